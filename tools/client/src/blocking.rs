@@ -22,7 +22,10 @@ type Stream = Transport<Socket<TcpStream, UnixStream>>;
 #[derive(Debug)]
 pub(crate) struct Connection {
     stream: Stream,
+    /// The read buffer. It keeps its length, so that it is not zeroed again for each read.
     input: Vec<u8>,
+    /// The number of received bytes at the start of `input`.
+    filled: usize,
     /// The length of the last returned frame, which is still at the start of `input`.
     taken: usize,
     last_received: Instant,
@@ -51,7 +54,8 @@ impl Connection {
                 (dial(endpoint, &access, timeout)?, access)
             }
         };
-        let mut connection = Self { stream, input: Vec::new(), taken: 0, last_received: Instant::now() };
+        let mut connection =
+            Self { stream, input: vec![0; READ_BYTES], filled: 0, taken: 0, last_received: Instant::now() };
         let mut out = Vec::new();
         access.greet(hello, &mut out);
         connection.send(&out)?;
@@ -77,7 +81,7 @@ impl Connection {
     /// Returns the next frame. Fails with `TimedOut` if the frame is incomplete after `timeout`; a later call resumes reading it.
     pub(crate) fn receive(&mut self, timeout: Duration) -> io::Result<Frame<'_>> {
         self.wait(timeout)?;
-        let split = frame::split(&self.input, FRAME_BYTES_MAX).map_err(invalid)?;
+        let split = frame::split(&self.input[..self.filled], FRAME_BYTES_MAX).map_err(invalid)?;
         let (frame, bytes) = split.ok_or_else(|| invalid("half a frame"))?;
         self.taken = bytes;
         Ok(frame)
@@ -102,12 +106,13 @@ impl Connection {
 
     /// Reads until `input` starts with a complete frame that has not been returned yet.
     fn wait(&mut self, timeout: Duration) -> io::Result<()> {
-        self.input.drain(..std::mem::take(&mut self.taken));
+        let taken = std::mem::take(&mut self.taken);
+        self.input.copy_within(taken..self.filled, 0);
+        self.filled -= taken;
         let until = crate::driver::deadline(timeout);
         loop {
-            let whole = frame::needed(&self.input, FRAME_BYTES_MAX).map_err(invalid)?;
-            let have = self.input.len();
-            if have >= whole {
+            let whole = frame::needed(&self.input[..self.filled], FRAME_BYTES_MAX).map_err(invalid)?;
+            if self.filled >= whole {
                 return Ok(());
             }
             let left = Some(until.saturating_duration_since(Instant::now()).max(Duration::from_millis(1)));
@@ -115,12 +120,16 @@ impl Connection {
                 Socket::Tcp(stream) => stream.set_read_timeout(left)?,
                 Socket::Unix(stream) => stream.set_read_timeout(left)?,
             }
-            self.input.resize(whole.max(have + READ_BYTES), 0);
-            let read = self.stream.read(&mut self.input[have..]);
-            self.input.truncate(have + *read.as_ref().unwrap_or(&0));
-            match read {
+            if self.input.len() < whole {
+                self.input.resize(whole, 0);
+            }
+            // Each small frame moves the bytes after it, so a buffer that a large frame has grown is not filled further.
+            match self.stream.read(&mut self.input[self.filled..whole.max(READ_BYTES)]) {
                 Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
-                Ok(_) => self.last_received = Instant::now(),
+                Ok(bytes) => {
+                    self.filled += bytes;
+                    self.last_received = Instant::now();
+                }
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Err(ErrorKind::TimedOut.into()),
                 Err(error) => return Err(error),
