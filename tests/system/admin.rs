@@ -417,7 +417,8 @@ fn progress_is_drawn_only_where_it_can_be_redrawn() {
     let keys = cluster.dir.join("keys.jsonl");
     std::fs::write(&keys, "{\"key\":\"a\",\"value\":\"1\"}\n").expect("a file");
     let keys = keys.to_str().expect("text");
-    for line in [&["import", keys][..], &["export"], &["snapshot", "save", "-"], &["bench", "update", "--duration=1"]] {
+    let bench = ["bench", "update", "--duration=1", "--warm-up=0", "--keys=100"];
+    for line in [&["import", keys][..], &["export"], &["snapshot", "save", "-"], &bench] {
         for (term, is_drawn) in [("xterm", true), ("dumb", false)] {
             let (mut screen, terminal) = terminal();
             let mut command = cluster.client_command(line);

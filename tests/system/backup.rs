@@ -161,15 +161,15 @@ fn check_states(cluster: &Cluster, expected: &State) {
 fn a_backup_under_load_becomes_a_cluster_with_the_state_of_its_revision_c42() {
     let old = Cluster::start("backup-load", 3);
     let writers = Writers::start(&old);
-    writers.wait_for_more(1000);
+    writers.wait_for_more(support::amount(KEYS, 1000));
     let before = writers.done.load(Ordering::Relaxed);
     let (file, revision) = save(&old, "backup.snap");
     writers.wait_for_more(200);
+    let written = writers.finish();
     for verb in ["inspect", "verify"] {
         let said = json(&offline(&["snapshot", verb, "-o", "json"]).arg(&file).output().expect("it runs"));
         assert_eq!(said["index"].as_u64(), Some(revision));
     }
-    let written = writers.finish();
     let at_revision = written.iter().filter(|(at, ..)| *at <= revision).count() as u64;
     assert!(at_revision >= before / 2 && (at_revision as usize) < written.len(), "the load went on meanwhile");
     let expected = state_at(&written, revision);

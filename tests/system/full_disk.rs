@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
 use protocol::reply::{Effect, Reason};
+use rustix::fs::{fallocate, FallocateFlags};
 use support::wait_for;
 
 use crate::harness::load::Load;
@@ -93,9 +94,16 @@ fn filler(cluster: &Cluster, node: usize) -> PathBuf {
 
 /// Fills a node's file system from another process.
 fn fill(cluster: &Cluster, node: usize) {
+    const PIECE_BYTES: u64 = 4 << 20;
     let path = filler(cluster, node);
+    // Allocating takes the space without writing it. `dd` then takes what is left, which is less than a piece.
+    let file = fs::File::create(&path).expect("there is space yet");
+    let mut allocated = 0;
+    while fallocate(&file, FallocateFlags::empty(), allocated, PIECE_BYTES).is_ok() {
+        allocated += PIECE_BYTES;
+    }
     let dd = Command::new("dd")
-        .args(["if=/dev/zero", "bs=64k", "conv=fsync"])
+        .args(["if=/dev/zero", "bs=64k", "oflag=append", "conv=notrunc,fsync"])
         .arg(format!("of={}", path.display()))
         .stderr(Stdio::null())
         .status()

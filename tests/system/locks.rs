@@ -1,5 +1,6 @@
 //! Expiring keys, leases, locks and elections, as used from a shell (C-50 to C-52).
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
@@ -296,12 +297,13 @@ fn every_node_lists_the_leases() {
     );
     let mut client = client::Client::new(client::Settings::new(vec![cluster.ports.client(0)])).expect("a client");
     let pages = (0..engine::limits::LEASES_PER_PAGE).map(|_| client.open_lease(60 * LONG).expect("a session").id.0);
-    let opened: Vec<u64> = pages.collect();
+    let opened: BTreeSet<u64> = pages.collect();
     for node in 0..3 {
         let said = cluster.cli_at(&cluster.ports.client(node), &["session", "list", "-o", "json"]);
         let list: serde_json::Value = serde_json::from_slice(&said.stdout).expect("one object");
         let sessions = list["sessions"].as_array().expect("a list");
-        assert!(opened.iter().all(|id| sessions.iter().any(|session| session["session"] == *id)));
+        let listed: BTreeSet<u64> = sessions.iter().filter_map(|session| session["session"].as_u64()).collect();
+        assert!(opened.is_subset(&listed));
         let owner = sessions.iter().find(|session| session["keys"] == 1).expect("one owns a key");
         assert_eq!((owner["session"].to_string(), &owner["ttl_ms"]), (first.clone(), &3_600_000.into()));
         assert!((3_000_000..3_600_000).contains(&owner["left_ms"].as_u64().expect("a time")), "{owner}");

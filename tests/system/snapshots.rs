@@ -49,8 +49,11 @@ fn is_cut_off(cluster: &Cluster, node: usize) -> bool {
     !names(&cluster.data(node)).contains(&"log-0000000000000001".to_owned())
 }
 
+/// Returns one of a node's counters, once the node answers.
 pub fn counter(cluster: &Cluster, node: usize, name: &str) -> u64 {
-    cluster.status_of(node).and_then(|status| status["counters"][name].as_u64()).unwrap_or(0)
+    let mut client = cluster.client_at(node, Duration::from_secs(1));
+    let status = wait_for(LONG, "the node's status", || client.status_of(&cluster.ports.client(node)).ok());
+    status.counters.iter().find(|(counter, _)| counter == name).expect("a counter").1
 }
 
 /// Writes `keys` keys with values of 4,000 bytes.

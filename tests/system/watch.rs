@@ -86,7 +86,7 @@ fn each_watcher_receives_every_change_once_despite_kills_c45() {
             watch(Watch::new(endpoints(&cluster, number), options("k/", start)), Arc::clone(&until))
         })
         .collect();
-    let events: u64 = std::env::var("RAFTKV_WATCHED").map_or(10_000, |events| events.parse().expect("a number"));
+    let events = support::amount(3_000, 30_000);
     let load = Load::paced(&cluster, "k", 16);
     for round in 0..3 {
         load.wait_for_more(events / 10, LONG);
@@ -96,7 +96,7 @@ fn each_watcher_receives_every_change_once_despite_kills_c45() {
         cluster.start_node(node);
         cluster.wait_caught_up();
     }
-    wait_until(10 * LONG, "the load", || load.acknowledged() >= events);
+    load.wait_for_more(events.saturating_sub(load.acknowledged()), 10 * LONG);
     let ledger = load.finish();
     // A final write, after all others.
     let mut client = Client::new(Settings::new(endpoints(&cluster, 0))).expect("a client");

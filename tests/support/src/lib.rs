@@ -15,16 +15,19 @@ use std::time::{Duration, Instant};
 
 pub use ports::Ports;
 
-/// Polls `ready` until it returns a value, and panics after `limit`. The interval grows over time, because a poll may start a process.
+/// Polls `ready` until it returns a value, and panics after `limit`. The pause grows with the time waited, and with the
+/// time that a poll takes, because a poll may start a process.
 pub fn wait_for<T>(limit: Duration, what: &str, mut ready: impl FnMut() -> Option<T>) -> T {
     let start = Instant::now();
     loop {
+        let polled = Instant::now();
         if let Some(found) = ready() {
             return found;
         }
         let waited = start.elapsed();
         assert!(waited < limit, "waited {limit:?} for: {what}");
-        std::thread::park_timeout((waited / 4).clamp(Duration::from_millis(5), Duration::from_millis(200)));
+        let pause = (waited / 4).max(2 * polled.elapsed());
+        std::thread::park_timeout(pause.clamp(Duration::from_millis(5), Duration::from_millis(200)));
     }
 }
 
