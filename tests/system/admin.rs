@@ -16,6 +16,7 @@ use crate::harness::{assert_refused, raw, said, wait_until, Cluster, Killed, Set
 
 const LONG: Duration = Duration::from_secs(30);
 const MONITORING: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/monitoring");
+const ALERT_TESTS: [&str; 2] = ["alerts.test.yml", "alerts.days.test.yml"];
 
 /// Sends the request and reads until the server closes the connection.
 fn exchange(cluster: &Cluster, node: usize, request: &[u8]) -> String {
@@ -206,8 +207,9 @@ fn every_metric_is_documented() {
 
 #[test]
 fn each_alert_has_a_test_and_all_series_of_alerts_and_plots_exist() {
-    let [alerts, tests, plots] = ["alerts.yml", "alerts.test.yml", "grafana.json"]
-        .map(|name| std::fs::read_to_string(format!("{MONITORING}/{name}")).expect("a file"));
+    let read = |name| std::fs::read_to_string(format!("{MONITORING}/{name}")).expect("a file");
+    let [alerts, plots] = ["alerts.yml", "grafana.json"].map(read);
+    let tests = ALERT_TESTS.map(read).concat();
     for alert in alerts.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
         assert!(tests.contains(&format!("alertname=\"{alert}\"")), "{alert} has no test");
     }
@@ -228,7 +230,7 @@ fn promtool_finds_nothing_wrong() {
     if !support::is_installed_for("alerts and metrics", "promtool") {
         return;
     }
-    let tested = Command::new("promtool").args(["test", "rules", "alerts.test.yml"]).current_dir(MONITORING).output();
+    let tested = Command::new("promtool").args(["test", "rules"]).args(ALERT_TESTS).current_dir(MONITORING).output();
     assert!(tested.as_ref().is_ok_and(|tested| tested.status.success()), "{tested:?}");
     let cluster = Cluster::start("admin-promtool", 3);
     let leader = cluster.wait_for_leader();
