@@ -32,7 +32,7 @@ fn kill_under_load(name: &str, size: usize, rounds: usize, distances: &[usize]) 
 
 #[test]
 fn the_leader_is_killed_again_and_again_under_load() {
-    kill_under_load("leader-kills", 3, amount(5, 20), &[0]);
+    kill_under_load("leader-kills", 3, amount(3, 20), &[0]);
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn seven_nodes_form_serve_lose_three_refuse_at_four_and_return() {
 
 #[test]
 fn five_nodes_survive_two_kills_under_load() {
-    kill_under_load("five", 5, 3, &[0, 2]);
+    kill_under_load("five", 5, amount(2, 6), &[0, 2]);
 }
 
 #[test]
@@ -337,7 +337,7 @@ fn an_import_through_two_kills_of_the_leader_is_complete_on_each_node() {
         let value = format!("Package: {name}\nVersion: 1.{number}\n{}", lines.join("\n"));
         (format!("{name}/1.{number}/amd64/1"), value)
     };
-    let count = amount(6_000, 30_000);
+    let count = amount(3_000, 30_000);
     let mut records: Vec<(String, String)> = (0..count).map(record).collect();
     let line = |(key, value): &(String, String)| serde_json::json!({ "key": key, "value": value }).to_string() + "\n";
     let mut command = cluster.client_command(&["import", "-"]);
@@ -396,7 +396,7 @@ fn a_local_cluster_speaks_json() {
 fn a_leader_that_is_stopped_lets_another_node_lead_first() {
     let mut cluster = Cluster::start("handover", 3);
     let load = Load::start(&cluster, "k", 8, u64::MAX);
-    for stop in 0..6 {
+    for stop in 0..amount(3, 6) {
         load.wait_for_more(100, LONG);
         cluster.wait_caught_up();
         let leader = cluster.wait_for_leader();

@@ -226,7 +226,7 @@ fn sum_of(cluster: &Cluster, key: &str) -> String {
 #[test]
 fn increments_through_copies_and_kills_make_the_exact_sum_t92() {
     const CLIENTS: u64 = 4;
-    let each: u64 = support::amount(2_500, 12_500);
+    let each: u64 = support::amount(1_500, 12_500);
     let mut cluster = Cluster::start("increments", 3);
     let clients: Vec<_> = (1..=CLIENTS)
         .map(|seed| {

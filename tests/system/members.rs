@@ -228,16 +228,18 @@ fn damage(data: &Path, is_cut: bool, random: &mut SplitMix64) -> String {
 }
 
 #[test]
-fn one_node_grows_to_seven_one_by_one_and_three_leave() {
-    let mut cluster = Cluster::start_founders("grown", 1, 7);
+fn one_node_grows_one_by_one_and_the_leaders_leave() {
+    let size = support::amount(3, 7);
+    let minority = size / 2;
+    let mut cluster = Cluster::start_founders("grown", 1, size);
     let load = Load::paced(&cluster, "k", 4);
-    for node in 1..7 {
+    for node in 1..size {
         load.wait_for_more(50, LONG);
         start_waiting(&mut cluster, node);
         member(&cluster, &["add", &node.to_string()]);
     }
-    assert_eq!(list(&cluster)["failures_tolerated"], 3);
-    for _ in 0..3 {
+    assert_eq!(list(&cluster)["failures_tolerated"], minority);
+    for _ in 0..minority {
         let leader = cluster.wait_for_leader();
         member(&cluster, &["remove", &leader.to_string()]);
         assert_eq!(cluster.wait_exit(leader, LONG), Some(78));

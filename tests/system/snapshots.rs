@@ -258,7 +258,8 @@ fn bytes_in(dir: &Path) -> u64 {
 /// growth.
 #[test]
 fn under_constant_load_the_disk_does_not_fill_up() {
-    let intervals = support::amount(40, 90);
+    // A log that is never cut must outgrow the bound below.
+    let intervals = support::amount(25, 90);
     let cluster = cluster("snapshot-disk", 3, &["--snapshot-log-bytes", "256KiB"]);
     let _updates = updates(&cluster);
     let mut largest = [0; 3];

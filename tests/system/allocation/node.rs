@@ -23,9 +23,10 @@ const KEYS: u64 = 1_000;
 const VALUE: [u8; 256] = [7; 256];
 const NODES: usize = 3;
 /// The number of measured operations across all connections, and the number of warm-up operations before them.
-static OPERATIONS: LazyLock<u64> = LazyLock::new(|| amount(20_000, 200_000));
-static WARM_UP: LazyLock<u64> = LazyLock::new(|| amount(20_000, 40_000));
-/// The value written before the measurement. These writes overflow the in-memory log tail, so arenas and queues reach their full size.
+static OPERATIONS: LazyLock<u64> = LazyLock::new(|| amount(10_000, 200_000));
+static WARM_UP: LazyLock<u64> = LazyLock::new(|| amount(6_000, 40_000));
+/// The value written before the measurement, so that arenas and queues reach their full size. The full amount of these
+/// writes overflows the longest in-memory log tail, and the small one the tail that is kept while no follower lags.
 const FILLING: [u8; 3_900] = [7; 3_900];
 const FILL: u64 = RAFT_TAIL_BYTES_MAX as u64 / FILLING.len() as u64 * 6 / 5;
 
@@ -50,7 +51,7 @@ fn operations_cost_no_allocation() {
     let cluster = Counted::start(&[]);
     let mut probe = cluster.client();
     let mut connections = cluster.connections();
-    run_all(&mut connections, 0, FILL, fill);
+    run_all(&mut connections, 0, amount(2 * KEYS, FILL), fill);
     for (name, request) in [("update", update as Make), ("get", get), ("insert", insert)] {
         run_all(&mut connections, 0, *WARM_UP, request);
         count(name, &cluster, &mut probe, || run_all(&mut connections, *WARM_UP, *OPERATIONS, request));

@@ -1,21 +1,21 @@
-//! Logs a million lines during puts. No put fails, and every line is either written or counted as dropped.
+//! Logs a burst of lines during puts. No put fails, and every line is either written or counted as dropped.
 //! `src/server/benches/logging` measures the latency of the puts.
 
 use std::io::Write as _;
 use std::process::Stdio;
 
-use support::wait_for;
+use engine::limits::LOG_LINES_QUEUED_MAX;
+use support::{amount, wait_for};
 
 use crate::harness::{again, wait_until, Cluster, Setup, LONG};
 
-const LINES: u64 = 1_000_000;
-
 #[test]
 fn a_burst_fails_no_put() {
+    let lines = amount(4 * LOG_LINES_QUEUED_MAX as u64, 1_000_000);
     if again::role().is_some() {
-        std::thread::spawn(|| {
+        std::thread::spawn(move || {
             std::io::stdin().read_line(&mut String::new()).expect("the test says when");
-            (0..LINES).for_each(|n| log::info!("line {n} of a burst: node {} and term {}", n % 7, n / 3));
+            (0..lines).for_each(|n| log::info!("line {n} of a burst: node {} and term {}", n % 7, n / 3));
         });
         return again::serve();
     }
@@ -33,10 +33,10 @@ fn a_burst_fails_no_put() {
 
     writeln!(begin).expect("the node listens");
     let mut client = cluster.client(LONG);
-    for number in 0..1_000 {
+    for number in 0..amount(200, 1_000) {
         client.put(format!("key {number}").as_bytes(), b"value").expect("every put succeeds");
     }
-    wait_until(LONG, "all lines are accounted for", || accounted() - before >= LINES);
+    wait_until(LONG, "all lines are accounted for", || accounted() - before >= lines);
     let reports_drops = || {
         let mut files = std::fs::read_dir(&logs).expect("listed").map(|entry| entry.expect("listed").path());
         files.any(|path| std::fs::read_to_string(path).is_ok_and(|text| text.contains("lines dropped:")))

@@ -31,7 +31,7 @@ fn histories_are_linearizable_across_kills_and_transfers_c69() {
         std::thread::spawn(move || run.client(number, port))
     };
     let clients: Vec<_> = (0..6).map(spawn).collect();
-    for _ in 0..3 {
+    for _ in 0..support::amount(2, 6) {
         run.progress();
         let leader = cluster.wait_for_leader();
         cluster.kill(leader);

@@ -64,8 +64,9 @@ fn renew(cluster: &Cluster, node: usize, ca: &Identity) {
 }
 
 #[test]
-fn twenty_rotations_and_a_new_ca_without_a_failed_request_c58() {
-    let (old, new, clients) = (Identity::ca(), Identity::ca(), Identity::ca());
+fn rotations_and_a_new_ca_without_a_failed_request_c58() {
+    let rotations_per_ca = support::amount(2, 10);
+    let [old, new, clients] = [(); 3].map(|()| Identity::ca());
     let both = format!("{}{}", old.pem, new.pem);
     let cluster = prepare("tls-rotate", 3, &old, &["--tls-client-ca=DIR/clients"]);
     std::fs::write(cluster.dir.join("clients"), &clients.pem).expect("a file");
@@ -76,7 +77,7 @@ fn twenty_rotations_and_a_new_ca_without_a_failed_request_c58() {
         load.wait_for_more(10, LONG);
     };
     let load = Load::paced_with(&cluster, clients.client().access(&both), "key", 2);
-    (0..10).for_each(|_| rotate(&cluster, &old, &load));
+    (0..rotations_per_ca).for_each(|_| rotate(&cluster, &old, &load));
 
     // Node 2 knows only the old CA, and must reconnect to nodes whose files contain only the new CA.
     for node in 0..2 {
@@ -90,8 +91,9 @@ fn twenty_rotations_and_a_new_ca_without_a_failed_request_c58() {
         until("the old authority is retired", || counter(&cluster, node, "tls_former_authorities") == 0);
         assert_alert(greet(secure(&cluster.ports.peer(node), &new, Some(&old.node()))), "of the old authority");
     }
-    (0..9).for_each(|_| rotate(&cluster, &new, &load));
-    assert_eq!(counter(&cluster, 0, "tls_reloads"), 20);
+    // The change of the CA was the first rotation.
+    (1..rotations_per_ca).for_each(|_| rotate(&cluster, &new, &load));
+    assert_eq!(counter(&cluster, 0, "tls_reloads"), 2 * rotations_per_ca);
     assert_no_request_failed(load).check(&cluster);
 }
 
