@@ -65,7 +65,8 @@ pub(crate) struct Turn<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Admission {
     Full,
-    /// Only the reserve has memory. The connection may stay for a probe or a renewal, if its protocol can refuse all else.
+    /// Only the reserve has memory. The connection may stay for a probe or a renewal, if its protocol can refuse all
+    /// else.
     Brief,
     Refused,
 }
@@ -81,7 +82,8 @@ pub(crate) enum Step {
     Retries(usize),
     /// The connection waits for a response. Handling that response returns [`After::Read`], which resumes the connection.
     Waits,
-    /// The connection waits until another request may be in flight, until the request batch or its output buffer has capacity, or for memory.
+    /// The connection waits until another request may be in flight, until the request batch or its output buffer has
+    /// capacity, or for memory.
     Paused,
     /// The connection's next request waits for a rate limit. The loop resumes it when its time has come.
     Limited,
@@ -185,8 +187,8 @@ impl FrontEnds {
         is_barred: bool,
         out: &mut Vec<u8>,
     ) -> (State, After) {
-        // A client that cannot be told why is closed at once. Released native clients treat a refused HELLO as a version
-        // mismatch, and would not try another node.
+        // A client that cannot be told why is closed at once. Released native clients treat a refused HELLO as a
+        // version mismatch, and would not try another node.
         let closed = || (State::EtcdOrNative, After::Close);
         let serve = |listener| match admission {
             Admission::Refused => closed(),

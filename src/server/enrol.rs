@@ -184,8 +184,8 @@ fn decide(flags: &Flags, stored: Option<Enrolment>, found: &Found, is_set_aside:
     })
 }
 
-/// Ranks the founders, and keeps their addresses and the token in the record. Flags may correct those, but a list with only this node
-/// does not replace them: deployers pass such a list to a member that they believe to have its data.
+/// Ranks the founders, and keeps their addresses and the token in the record. Flags may correct those, but a list with
+/// only this node does not replace them: deployers pass such a list to a member that they believe to have its data.
 fn founders(flags: &Flags, record: &mut Enrolment) -> Result<Vec<Member>, StartError> {
     let stored: Vec<String> = record.members.iter().map(|(_, address)| address.clone()).collect();
     let is_outranked = flags.initial_cluster.len() == 1 && stored.contains(&flags.own);

@@ -27,7 +27,8 @@ pub enum RecoverError {
     NoNode(PathBuf),
     /// The node belongs to no cluster yet, or nothing was ever written.
     Empty(PathBuf),
-    /// The directory is marked as unusable, for example because the node diverged or was rolled back. The text gives the reason.
+    /// The directory is marked as unusable, for example because the node diverged or was rolled back. The text gives
+    /// the reason.
     Unfit(String),
     /// A server is running in the directory.
     InUse(PathBuf),

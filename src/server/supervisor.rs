@@ -95,8 +95,8 @@ impl Supervisor {
         notify(self.socket.as_ref(), EXTEND);
     }
 
-    /// Sets the line that `systemctl status` shows. The text may quote a peer, and a line break in it would begin another
-    /// notification.
+    /// Sets the line that `systemctl status` shows. The text may quote a peer, and a line break in it would begin
+    /// another notification.
     pub fn describe(&self, text: &str) {
         notify(self.socket.as_ref(), &format!("STATUS={}", text.replace(char::is_control, " ")));
     }

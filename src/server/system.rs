@@ -25,7 +25,8 @@ pub fn now() -> Time {
 pub fn socket_memory(socket: BorrowedFd<'_>) -> io::Result<[usize; 2]> {
     let mut numbers = [0_u32; 9];
     let mut length = size_of_val(&numbers) as libc::socklen_t;
-    let (level, name) = (libc::SOL_SOCKET, libc::SO_MEMINFO);
+    let level = libc::SOL_SOCKET;
+    let name = libc::SO_MEMINFO;
     // SAFETY: the descriptor is open, and the kernel writes at most `length` bytes, which is the size of `numbers`.
     let result = unsafe { libc::getsockopt(socket.as_raw_fd(), level, name, numbers.as_mut_ptr().cast(), &mut length) };
     if result != 0 {
@@ -156,8 +157,9 @@ impl Signals {
         signals
     }
 
-    /// Starts a thread that never receives these signals. A thread that starts before [`Signals::block`] and may outlive
-    /// that call needs this, because it would otherwise run the handlers of [`exit_on_signals`] for a running server.
+    /// Starts a thread that never receives these signals. A thread that starts before [`Signals::block`] and may
+    /// outlive that call needs this, because it would otherwise run the handlers of [`exit_on_signals`] for a running
+    /// server.
     pub fn spawn_blocked(run: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
         let before = change_mask(libc::SIG_BLOCK, &Signals::new().set);
         let started = std::thread::Builder::new().spawn(run);

@@ -120,7 +120,8 @@ fn mask_times(text: String) -> String {
     String::from_utf8(bytes).expect("only digits have changed")
 }
 
-/// Replaces the default of `state-bytes-max`, which depends on the machine's memory, with "...", and drops the padding after it.
+/// Replaces the default of `state-bytes-max`, which depends on the machine's memory, with "...", and drops the padding
+/// after it.
 fn mask_memory_default(mut line: String) -> String {
     let before_number = [
         "the state is limited to ",

@@ -1,5 +1,5 @@
-//! What applying a command allocates (C-95). The size of a request says little about that: a step of a few bytes that
-//! appends to a value, renames it or changes its TTL copies the whole value.
+//! The memory that applying a command allocates (C-95). The size of a request says little about that: a step of a few
+//! bytes that appends to a value, renames it or changes its TTL copies the whole value.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,8 @@ use super::{expiry_bytes, write_bytes_max, Store, REMOVAL_BYTES, RESULT_BYTES_MA
 use crate::limits::forwarding::{FRACTION_BYTES_MAX, PROGRAM_COPIED_BYTES_MAX};
 use crate::limits::{KEYS_EXPIRED_PER_ENTRY, STORED_VALUE_BYTES_MAX};
 
-/// No step allocates more while no snapshot is open. The largest is a program that copies all that it may, and has the most instructions.
+/// No step allocates more while no snapshot is open. The largest is a program that copies all that it may, and has the
+/// most instructions.
 const STEP_BYTES_MAX: u64 = 3 * PROGRAM_COPIED_BYTES_MAX as u64;
 
 /// The most that a command allocates, apart from the removal of ranges.
@@ -30,7 +31,7 @@ pub struct Cost {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Grant {
     left: u64,
-    /// What the step needs at which the transaction has paused, or 0.
+    /// The memory needed by the step at which the transaction has paused, or 0.
     wanted: u64,
 }
 
@@ -155,7 +156,7 @@ impl Store {
     }
 }
 
-/// What a step of a transaction allocates. `stored` returns the length of a key's value.
+/// Returns the bytes that a step of a transaction allocates. `stored` returns the length of a key's value.
 #[inline]
 pub(super) fn step_bytes(step: &Step<'_>, stored: impl FnOnce(&[u8]) -> usize) -> u64 {
     match step.action {
@@ -165,8 +166,8 @@ pub(super) fn step_bytes(step: &Step<'_>, stored: impl FnOnce(&[u8]) -> usize) -
     }
 }
 
-/// What a write allocates: a node, a version that may hold a number, a record of the change, and an expiry
-/// with its reserve.
+/// Returns the bytes that a write allocates: a node, a version that may hold a number, a record of the change, and an
+/// expiry with its reserve.
 #[inline]
 fn write_bytes(key_bytes: usize, value_bytes: usize) -> u64 {
     write_bytes_max(key_bytes, value_bytes.max(FRACTION_BYTES_MAX)) + expiry_bytes(key_bytes) + REMOVAL_BYTES

@@ -21,12 +21,14 @@ pub const UNCOUNTED_BYTES: u64 = 4 * SPAN_BYTES as u64;
 pub struct StoreMemory {
     /// The existing keys, the leases and the sessions. `state-bytes-max` limits this.
     pub keys: u64,
-    /// What those take beyond their own size: the waste in slabs, spans and tables, the jumps of the versions, and the
-    /// writer's fingers. Single-write sessions, and the times and authors of the history, count here too.
+    /// The memory that those take beyond their own size: the waste in slabs, spans and tables, the jumps of the
+    /// versions, and the writer's fingers. Single-write sessions, and the times and authors of the history, count here
+    /// too.
     pub overhead: u64,
     /// The bytes that compacting the whole history would free.
     pub history: u64,
-    /// Old versions outside the history, and old sessions. Snapshots, views or readers hold them, or they are about to be freed.
+    /// Old versions outside the history, and old sessions. Snapshots, views or readers hold them, or they are about to
+    /// be freed.
     pub held: u64,
     /// Not allocated, but set aside for the removal of the keys that have a deadline or a lease (C-95).
     pub reserve: u64,
@@ -150,8 +152,8 @@ impl Store {
             + StoreMemory::beyond_blocks(self.table_heap.mapped(), all.charged + held, || self.table_heap.untouched())
     }
 
-    /// The most bytes by which [`StoreMemory::held`] grows if an entry renews, uses, closes or expires this many sessions
-    /// or leases, apart from the result that it stores. This is 0 unless a snapshot has captured the sessions.
+    /// The most bytes by which [`StoreMemory::held`] grows if an entry renews, uses, closes or expires this many
+    /// sessions or leases, apart from the result that it stores. This is 0 unless a snapshot has captured the sessions.
     pub fn copy_bytes_max(&self, sessions: u64) -> u64 {
         self.sessions.copy_bytes_max(usize::try_from(sessions).unwrap_or(usize::MAX)) as u64
     }

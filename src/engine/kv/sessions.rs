@@ -4,9 +4,9 @@
 //! executed, or marked as never executed. A retry gets the original result. The session table is part of the state machine: only entries
 //! change it, and sessions expire by log time, so it is the same on every node that has applied the same entries.
 //!
-//! Results are stored in a ring that grows up to the window size; after that, writes do not allocate. A queue holds each
-//! session's earliest possible expiry time. Using a session does not update the queue. When the queued time arrives, a session that has
-//! been used since is queued again with its new expiry time.
+//! Results are stored in a ring that grows up to the window size; after that, writes do not allocate. A queue holds
+//! each session's earliest possible expiry time. Using a session does not update the queue. When the queued time
+//! arrives, a session that has been used since is queued again with its new expiry time.
 
 mod captured;
 mod leases;

@@ -181,7 +181,8 @@ impl<T: Row> Table<T> {
         self.root.rows_past(|row| row.key().0 <= number)
     }
 
-    /// Passes the row with this key to `change`, together with the table's heap. Returns `None` if there is no such row.
+    /// Passes the row with this key to `change`, together with the table's heap. Returns `None` if there is no such
+    /// row.
     #[inline]
     pub(super) fn update<'k, R>(
         &mut self,

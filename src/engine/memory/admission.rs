@@ -12,7 +12,8 @@ use protocol::Index;
 pub struct Need {
     /// The need on the keys as they are now.
     pub bytes: u64,
-    /// What earlier entries can add to that, by enlarging what the write copies or removes. `None` if all are applied.
+    /// The bytes that earlier entries can add to that, by enlarging what the write copies or removes. `None` if all are
+    /// applied.
     pub unseen: Option<u64>,
 }
 

@@ -38,7 +38,7 @@ pub(super) struct Defragmentation {
 pub(super) struct Cycle {
     /// The unused space at the beginning.
     unused: u64,
-    /// What the moves may map beyond their part of the margin.
+    /// The bytes that the moves may map beyond their part of the margin.
     set_aside: u64,
     has_met_views: bool,
 }
@@ -68,7 +68,7 @@ impl Defragmentation {
         self.awaits_views &= is_short && has_views;
 
         let reducible = unused - self.settled;
-        // What is about to be freed may empty whole spans by itself.
+        // Memory that is about to be freed may empty whole spans by itself.
         let is_urgent = is_short && reducible > tolerated_unused(split.store) && !readings.can_free;
         if self.awaits_views || !is_urgent && reducible <= ignored_unused(used) {
             self.due = None;

@@ -18,7 +18,8 @@ pub struct Dial {
     position: usize,
     /// The IP addresses of that address that have not failed yet. Empty until its name is resolved.
     resolved: VecDeque<String>,
-    /// The IP address that was in use at the last success. It is tried first, because name servers rotate their answers.
+    /// The IP address that was in use at the last success. It is tried first, because name servers rotate their
+    /// answers.
     preferred: Option<String>,
     /// The time of the next attempt, or [`Time::NEVER`] while an attempt is in progress or a connection is open.
     due: Time,
@@ -94,7 +95,8 @@ impl Dial {
         Attempt { address, has_alternative: self.addresses.len() > 1 }
     }
 
-    /// Records the IP addresses of the name in `address`. The next attempt is due at once, and goes to the first of them.
+    /// Records the IP addresses of the name in `address`. The next attempt is due at once, and goes to the first of
+    /// them.
     pub fn resolved(&mut self, now: Time, address: &str, mut found: Vec<String>) {
         self.due = now;
         // The peer's addresses may have changed during the lookup.

@@ -156,7 +156,8 @@ mod tests {
 
     #[test]
     fn the_token_of_another_cluster_or_of_a_damaged_file_is_dropped_c138() {
-        let (files, dir) = (VirtualDisk::new(), Path::new("/node"));
+        let files = VirtualDisk::new();
+        let dir = Path::new("/node");
         let disk = Disk::virtual_(files.clone());
         disk.create_dir(dir).expect("created");
         let in_cluster = |id| Enrolment { place: Some((ClusterId(id), NodeId(0))), ..Enrolment::default() };

@@ -81,7 +81,7 @@ struct Route<K> {
     is_doubted: bool,
     /// When the last attempt began.
     called: Time,
-    /// What the probes of [`Target::Original`] have found at the addresses so far.
+    /// The results so far of the probes of [`Target::Original`] at the addresses.
     pass: Pass,
 }
 

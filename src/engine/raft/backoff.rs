@@ -1,7 +1,8 @@
 //! How long an election may take (C-16). The election timeout suits fast disks and links. Two measures stretch it:
 //!
 //! - A node expects the other voters' disks to be as slow as its own, and allows for their syncs in advance.
-//! - Whatever that estimate misses is covered by a back-off, which doubles with each election that ends without a leader.
+//! - Whatever that estimate misses is covered by a back-off, which doubles with each election that ends without a
+//!   leader.
 //!
 //! Only the wait that follows a vote, and a leader's quorum check, are stretched. A follower's wait for its leader and
 //! the retry of a PreVote are not, so neither failover nor a node that was cut off becomes slower.

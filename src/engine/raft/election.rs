@@ -428,7 +428,7 @@ impl Raft {
                 self.timers.backoff.double();
             }
         } else if self.should_yield(now) {
-            crate::mark!("raft: stepped down because others have more room");
+            crate::mark!("raft: stepped down because others have more capacity");
         } else if sabotage!(HungDiskLeads, self.leave_for_disk(now), false) {
             crate::mark!("raft: stepped down because the disk hangs");
         } else {

@@ -1,4 +1,4 @@
-//! What the core contributes to the detection of stalled nodes, and what it does about them (C-175). The replica decides
+//! The core's part in detecting stalled nodes, and its reaction to them (C-175). The replica decides
 //! which nodes are stalled. Safety depends on none of this.
 
 use protocol::NodeId;

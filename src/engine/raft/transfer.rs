@@ -22,8 +22,8 @@ pub(super) struct Transfer {
 }
 
 impl Raft {
-    /// Leader: starts transferring leadership to `to`, for at most [`Raft::transfer_timeout`]. Returns false if this node
-    /// is not the leader, `to` is not a connected peer, or another transfer is in progress.
+    /// Leader: starts transferring leadership to `to`, for at most [`Raft::transfer_timeout`]. Returns false if this
+    /// node is not the leader, `to` is not a connected peer, or another transfer is in progress.
     pub fn transfer(&mut self, now: Time, to: NodeId) -> bool {
         let until = now + self.transfer_timeout(to);
         let is_linked = self.links.contains(&to);

@@ -54,12 +54,14 @@ impl Replica {
     }
 
     /// Applies committed entries and publishes them together (C-19). The replies go into `effects`, so no client receives one before
-    /// publication. Returns the entries that remain once [`limits::APPLIED_BYTES_MAX`] is reached, once an entry pauses (C-85), or once
-    /// the next step does not fit into the `free` bytes (C-95).
+    /// publication. Returns the entries that remain once [`limits::APPLIED_BYTES_MAX`] is reached, once an entry pauses
+    /// (C-85), or once the next step does not fit into the `free` bytes (C-95).
     fn apply_all<'e>(&mut self, entries: &'e [Entry], free: u64, effects: &mut Effects) -> &'e [Entry] {
         let at_a_time = limits::APPLIED_BYTES_MAX.min(2 * self.settings.budgets.batch as u64);
         let bytes_before = self.store.bytes();
-        let (mut allocated, mut result_bytes, mut count) = (0, 0, 0);
+        let mut allocated = 0;
+        let mut result_bytes = 0;
+        let mut count = 0;
         // No snapshot or trim can begin while an entry is partly applied, so they get their turn after each such entry.
         let (mut applied, was_unfinished) = (self.store.applied(), self.store.is_unfinished());
         'batch: for some in entries.chunks(limits::WARM_KEYS) {

@@ -144,7 +144,8 @@ impl Replica {
 
     /// Recomputes the capacity and passes it to Raft. Called once per batch of inputs.
     pub(super) fn update_capacity(&mut self, effects: &mut Effects) {
-        let (used, own) = (self.memory.readings.store, &mut self.capacity);
+        let used = self.memory.readings.store;
+        let own = &mut self.capacity;
         let was_full = own.is_state_full() || own.is_memory_full();
         own.of_state = own.of_state.at(used.keys, own.state_bytes_max).min(Fullness::Beyond);
         own.of_own_memory = own.of_own_memory.within(used.fixed(), &self.memory.plan.own);
@@ -170,7 +171,8 @@ impl Replica {
     #[cold]
     fn log_fullness(&self, effects: &mut Effects) {
         let mib = |bytes: u64| format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20));
-        let (used, own) = (self.memory.readings.store, &self.capacity);
+        let used = self.memory.readings.store;
+        let own = &self.capacity;
         let limit = match (self.is_setting_reached(), own.is_state_full() || own.is_memory_full()) {
             (true, _) => format!("state-bytes-max is {}", mib(own.state_bytes_max)),
             (false, true) => format!(

@@ -285,8 +285,8 @@ impl Replica {
         (!is_open).then_some(is_committed)
     }
 
-    /// Whether the member list shows this node as a voter before it is one. It then gets no read permit, because scripts
-    /// take a linearizable read as proof that they may stop another member (C-177).
+    /// Whether the member list shows this node as a voter before it is one. It then gets no read permit, because
+    /// scripts take a linearizable read as proof that they may stop another member (C-177).
     pub(super) fn is_voter_only_by_list(&self) -> bool {
         self.raft().is_some_and(|raft| {
             raft.awaits_vote() && !roster::is_listed_as_learner(raft.committed_configuration(), self.settings.id)

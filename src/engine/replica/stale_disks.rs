@@ -35,8 +35,8 @@ impl Replica {
         }
     }
 
-    /// Leader only: the refusal by which a stale node under etcd's flags gets a new copy of the data, or waits until the
-    /// other process with its disk id is gone (C-136). Returns `None` if the node must exit like any other.
+    /// Leader only: the refusal by which a stale node under etcd's flags gets a new copy of the data, or waits until
+    /// the other process with its disk id is gone (C-136). Returns `None` if the node must exit like any other.
     fn renewal(&self, hello: &Hello) -> Option<Refusal> {
         let raft = self.raft().filter(|_| sabotage!(StaleDirectoryStays, is_known_by_url(hello), false))?;
         let member = raft.configuration().member(hello.node)?;

@@ -43,7 +43,7 @@ pub(super) struct Stalls {
     pub(super) condition: Condition,
 }
 
-/// What a node has concluded about itself and the members.
+/// A node's conclusions about itself and the members.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Condition {
     /// The report that the peers have.
@@ -58,7 +58,8 @@ pub(crate) struct Condition {
 
 impl Stalls {
     pub(super) fn new(now: Time) -> Stalls {
-        let (without_sync, received) = (VecDeque::new(), BTreeMap::new());
+        let without_sync = VecDeque::new();
+        let received = BTreeMap::new();
         Stalls {
             completed: now,
             overdue_in_a_row: 0,

@@ -97,7 +97,8 @@ impl Service {
         }
     }
 
-    /// Whether a write whose result takes `bytes` may be submitted now. A result cannot wait once its write is executed.
+    /// Whether a write whose result takes `bytes` may be submitted now. A result cannot wait once its write is
+    /// executed.
     #[inline]
     pub fn admits_result(&mut self, connection: &mut Connection, bytes: usize) -> bool {
         let held = connection.holdings.of(Share::Replies);

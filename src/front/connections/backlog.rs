@@ -108,8 +108,8 @@ impl Connections {
         }
     }
 
-    /// Encodes a connection's oldest postponed answers into `staged`. Does nothing if the connection has unsent output again.
-    /// Returns false if the first answer has to wait for memory.
+    /// Encodes a connection's oldest postponed answers into `staged`. Does nothing if the connection has unsent output
+    /// again. Returns false if the first answer has to wait for memory.
     fn stage_postponed(&mut self, id: ConnectionId, host: &dyn Host) -> bool {
         let Some(client) = self.clients.get_mut(id) else { return true };
         client.is_backlogged = false;

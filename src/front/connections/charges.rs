@@ -59,7 +59,8 @@ impl Connections {
     /// Decides whether a new connection fits. Half of the reserve is for probes and renewals, and the rest is for the
     /// Unix socket.
     pub(super) fn admission(&self, accepted: &Accepted, transport_bytes: usize) -> Admission {
-        let (ledger, bytes) = (&self.service.ledger, CONNECTION_BYTES + transport_bytes);
+        let ledger = &self.service.ledger;
+        let bytes = CONNECTION_BYTES + transport_bytes;
         let is_local = accepted.caller.address.is_none();
         if bytes <= ledger.free(Share::Connections) || is_local && ledger.fits_reserve(Share::Connections, bytes) {
             Admission::Full

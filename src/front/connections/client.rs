@@ -45,8 +45,8 @@ pub(super) struct Client {
     pub(super) is_closing: bool,
     /// The other side is a raftkv node that connected to the client port instead of the peer port.
     pub(super) is_peer: bool,
-    /// The connection is paused because the pool has no buffer. Its input deadline keeps running, because connections that each hold a small
-    /// buffer and wait for a large one would otherwise wait forever.
+    /// The connection is paused because the pool has no buffer. Its input deadline keeps running, because connections
+    /// that each hold a small buffer and wait for a large one would otherwise wait forever.
     pub(super) is_starved: bool,
     /// The node would take more input if the client sent it.
     pub(super) awaits_input: bool,
@@ -124,8 +124,8 @@ impl Client {
         !self.input.untaken().is_empty() || self.has_partial_input
     }
 
-    /// Whether `answer` may be encoded now, if the connection may have `unsent_max` bytes of unsent output. `staged` counts bytes that were
-    /// produced but are not in its buffer yet.
+    /// Whether `answer` may be encoded now, if the connection may have `unsent_max` bytes of unsent output. `staged`
+    /// counts bytes that were produced but are not in its buffer yet.
     #[inline(always)]
     pub(super) fn has_capacity(
         &mut self,
@@ -149,8 +149,8 @@ impl Client {
         self.is_closing && !self.has_unfinished()
     }
 
-    /// Whether the connection has postponed answers although all its output is sent. Such answers wait for memory or for the scan
-    /// budget, so no event on this connection's socket will resume them.
+    /// Whether the connection has postponed answers although all its output is sent. Such answers wait for memory or
+    /// for the scan budget, so no event on this connection's socket will resume them.
     pub(super) fn waits_for_others(&self) -> bool {
         self.connection.has_postponed() && self.output.unsent().is_empty()
     }

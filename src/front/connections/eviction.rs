@@ -45,7 +45,8 @@ impl Connections {
     /// The time of the next inspection before the next sweep, which makes one too.
     #[inline]
     pub(super) fn next_inspection(&self) -> Time {
-        let (ledger, inspections) = (&self.service.ledger, &self.inspections);
+        let ledger = &self.service.ledger;
+        let inspections = &self.inspections;
         let interval = if inspections.has_evicted || ledger.overdraft() > 0 {
             limits::URGENT_INSPECTION_MS
         } else if inspections.is_lingering || CONTESTED.into_iter().any(|share| ledger.is_short(share)) {
@@ -109,9 +110,11 @@ impl Connections {
     }
 
     fn slow_holders(&mut self) -> Vec<SlowHolder> {
-        let (now, mut slow) = (self.service.now(), Vec::new());
+        let now = self.service.now();
+        let mut slow = Vec::new();
         for client in self.clients.iter_mut() {
-            let (id, bytes) = (client.id(), CONTESTED.map(|share| client.connection.holdings.of(share)));
+            let id = client.id();
+            let bytes = CONTESTED.map(|share| client.connection.holdings.of(share));
             if client.is_slow(now) {
                 slow.push(SlowHolder { id, stream: None, bytes });
             } else if client.awaits_input && bytes != [0; 4] {

@@ -8,7 +8,8 @@
 //! ```
 //!
 //! The only form of backpressure is to stop reading (C-26). A connection is paused in a FIFO queue if it lacks a credit (the right to have one
-//! more request in flight), or memory for its request or its responses (C-180). Its socket then fills up, and TCP slows the client down.
+//! more request in flight), or memory for its request or its responses (C-180). Its socket then fills up, and TCP slows
+//! the client down.
 
 mod backlog;
 mod charges;
@@ -51,7 +52,8 @@ use holds::Hold;
 pub use listing::ClientInfo;
 use writing::Unsent;
 
-/// The output that a socket may still hold when it is closed. The kernel goes on sending it, but it is no longer charged.
+/// The output that a socket may still hold when it is closed. The kernel goes on sending it, but it is no longer
+/// charged.
 const ORPHANED_BYTES_MAX: usize = 4 * PREPAID_BYTES;
 
 /// The settings of one io thread's connections.
@@ -165,8 +167,8 @@ impl Connections {
         self.admit(now, accepted, 0);
     }
 
-    /// Takes a new connection whose transport holds `transport_bytes`. Returns false if it does not fit into the clients'
-    /// account. The loop then refuses it in its protocol's way, and closes it.
+    /// Takes a new connection whose transport holds `transport_bytes`. Returns false if it does not fit into the
+    /// clients' account. The loop then refuses it in its protocol's way, and closes it.
     pub fn admit(&mut self, now: Time, accepted: Accepted, transport_bytes: usize) -> bool {
         self.service.ledger.exchange();
         let admission = self.admission(&accepted, transport_bytes);
@@ -290,7 +292,8 @@ impl Connections {
 
     /// The longest time that the host may sleep if the loop is not busy, or `None` if there is no limit.
     pub fn sleep_max(&self, clock: impl FnOnce() -> Time) -> Option<Span> {
-        // Paused connections are polled, because no event reports that memory was freed or that fewer bytes are uncommitted.
+        // Paused connections are polled, because no event reports that memory was freed or that fewer bytes are
+        // uncommitted.
         let must_poll = !self.paused.is_empty() || self.service.ledger.has_waiter();
         let interval = Span::millis(if must_poll { limits::PAUSED_POLL_MS } else { limits::SWEEP_MS });
         let inspection = if self.clients.is_empty() { Time::NEVER } else { self.next_inspection() };

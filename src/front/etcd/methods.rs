@@ -115,7 +115,7 @@ pub static OPTIONS: Method = Method {
     reply: messages::Empty::schema,
 };
 
-/// What a client needs to call a method.
+/// The facts that a client needs to call a method.
 #[derive(Clone, Copy)]
 pub struct Route {
     /// The path in gRPC, or that of a page.

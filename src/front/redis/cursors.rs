@@ -66,7 +66,8 @@ mod tests {
     fn a_long_scan_evicts_no_cursors_and_abandoned_cursors_are_bounded_c73() {
         let (mut cursors, key) = (Cursors::new(u64::MAX), [7; 4096]);
         let account = &Account::default();
-        let (slow, mut fast) = (cursors.add(b"slow", 0, account), 0);
+        let slow = cursors.add(b"slow", 0, account);
+        let mut fast = 0;
         for _ in 0..CURSOR_BYTES_MAX / key.len() {
             fast = cursors.add(&key, fast, account);
             assert!(cursors.resume(fast).is_some() && fast < 1 << 53);

@@ -42,7 +42,8 @@ pub const DATABASES: u8 = 16;
 pub const KEYS_PER_STEP: usize = 1024;
 /// This many pattern matching steps count as one examined key towards a scan's work limit, because they take about as long.
 pub const MATCH_STEPS_PER_KEY: u64 = 64;
-/// The most memory for a node's SCAN cursors, in bytes: enough for tens of thousands of scans at once. Beyond this, the oldest cursors are dropped.
+/// The most memory for a node's SCAN cursors, in bytes: enough for tens of thousands of scans at once. Beyond this, the
+/// oldest cursors are dropped.
 pub const CURSOR_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Maximum number of scripts that a node remembers by their SHA-1.
 pub const SCRIPTS_MAX: usize = 1024;

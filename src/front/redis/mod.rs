@@ -296,7 +296,8 @@ impl FrontEnd {
             let mut rest = bytes;
             pinned.warm(std::iter::from_fn(|| resp::take_get(&mut rest)).take(turn.requests_left as usize));
         }
-        let (pending, has_unread) = (turn.output.pending(), turn.has_unread);
+        let pending = turn.output.pending();
+        let has_unread = turn.has_unread;
         let out = turn.output.out();
         let affordable_len = out.len() + affordable_bytes - unsent;
         let out_max = affordable_len.min(out.len() + CLIENT_OUT_BYTES_MAX);

@@ -76,7 +76,9 @@ fn ask_each<'a, T: Send + 'static>(
 ) -> BTreeMap<usize, T> {
     let (sender, receiver) = mpsc::channel();
     for (position, address) in addresses.enumerate() {
-        let (sender, ask, address) = (sender.clone(), ask.clone(), address.to_owned());
+        let sender = sender.clone();
+        let ask = ask.clone();
+        let address = address.to_owned();
         let answer = move || drop(sender.send((position, ask(&address))));
         if Signals::spawn_blocked(answer.clone()).is_err() {
             answer();

@@ -105,7 +105,8 @@ pub(super) fn load(
     Ok(Some(TlsConfig { files, hosts, credentials: Arc::new(Credentials::new(policy, material)) }))
 }
 
-/// Reads and checks the files. Dates are no reason to refuse them if time cures that, or if nobody gets the certificate.
+/// Reads and checks the files. Dates are no reason to refuse them if time cures that, or if nobody gets the
+/// certificate.
 fn material(
     typed: &MergedSettings,
     files: &Files,

@@ -89,8 +89,8 @@ pub fn exit_process_immediately(code: i32) -> ! {
     unsafe { libc::_exit(code) }
 }
 
-/// Waits briefly for the writer threads to drain their queues. Safe to call in a signal handler. Does nothing for a synchronous
-/// log, which has no queue.
+/// Waits briefly for the writer threads to drain their queues. Safe to call in a signal handler. Does nothing for a
+/// synchronous log, which has no queue.
 pub fn flush_in_signal_handler() {
     if let Some(Route::Queues(queues)) = FRONT.get().map(Front::route) {
         queues.flush(LOG_STALL);

@@ -109,7 +109,8 @@ impl Front {
             .flatten()
     }
 
-    /// Logs the record. If all queues are full, the record is dropped before formatting, which keeps excessive logging cheap.
+    /// Logs the record. If all queues are full, the record is dropped before formatting, which keeps excessive logging
+    /// cheap.
     fn log_with(&self, logger: &env_logger::Logger, record: &Record<'_>) {
         match &self.route {
             Route::Queues(queues) if queues.are_full() && logger.matches(record) => queues.drop_one(),

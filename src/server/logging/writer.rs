@@ -12,8 +12,8 @@ use super::queue::Queue;
 use super::record::Line;
 use super::sinks::Sinks;
 
-/// Starts a writer thread and waits until it has registered with the queue, so that a flush works even if the process exits
-/// immediately.
+/// Starts a writer thread and waits until it has registered with the queue, so that a flush works even if the process
+/// exits immediately.
 pub(super) fn start(queue: Queue, sinks: Sinks) -> io::Result<Arc<Queue>> {
     let queue = Arc::new(queue);
     let own = Arc::clone(&queue);

@@ -25,7 +25,8 @@ impl Blocking {
         Ok(Blocking { socket, poll, events: Events::with_capacity(1), timeout })
     }
 
-    /// Resolves `addresses`, and connects to the first IP address that completes the handshake. `dial` begins a connection.
+    /// Resolves `addresses`, and connects to the first IP address that completes the handshake. `dial` begins a
+    /// connection.
     pub fn connect(
         addresses: &[String],
         dial: impl Fn(SocketAddr) -> io::Result<Stream>,

@@ -1,5 +1,5 @@
-//! The certificates thread reloads the TLS files when they change. After a CA rotation, a second thread ends the trust in the old CAs (C-58).
-//! That one may block on name servers and other nodes, which must not delay a renewal (C-176).
+//! The certificates thread reloads the TLS files when they change. After a CA rotation, a second thread ends the trust
+//! in the old CAs (C-58). That one may block on name servers and other nodes, which must not delay a renewal (C-176).
 
 use std::io::{self};
 use std::net::SocketAddr;

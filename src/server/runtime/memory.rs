@@ -36,7 +36,7 @@ static OUTSIDE_STATES: AtomicI64 = AtomicI64::new(0);
 static HASH_WANTED: AtomicU64 = AtomicU64::new(0);
 static HASH_WANTED_UNTIL: AtomicU64 = AtomicU64::new(0);
 static HASH_RUNNING: AtomicU64 = AtomicU64::new(0);
-/// What the replica publishes, and the means to wake its thread. It is set once the state is loaded.
+/// The replica's published state, and the means to wake its thread. It is set once the state is loaded.
 static REPLICA: OnceLock<(Arc<Published>, Arc<Parking>)> = OnceLock::new();
 
 /// The state of the memory thread.
@@ -66,7 +66,8 @@ pub(super) fn spawn(budgets: Budgets) -> io::Result<()> {
         if let Some((published, raft)) = REPLICA.get() {
             watcher.read_limit(published, raft);
             watcher.check_excess(published);
-            // Clients that wait for the node are not closed for their unread input while the process has memory to spare.
+            // Clients that wait for the node are not closed for their unread input while the process has memory to
+            // spare.
             published.clients.set_tolerance((published.memory.spare() + slack(published.memory.limit())) / 2);
         }
         match LIMIT.load(Ordering::Relaxed) > SMALL_MEMORY_BYTES {

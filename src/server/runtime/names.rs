@@ -1,5 +1,5 @@
-//! Resolves host names for the raft thread. The system resolver blocks while a name server does not respond, so each name
-//! is resolved on a thread of its own, where it delays no other (C-176). The thread `names` hands out the answers.
+//! Resolves host names for the raft thread. The system resolver blocks while a name server does not respond, so each
+//! name is resolved on a thread of its own, where it delays no other (C-176). The thread `names` hands out the answers.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -73,7 +73,9 @@ impl Names {
             while let Some(mut batch) = self.wanted.take() {
                 for request in batch.drain(..) {
                     if let Some(address) = lookups.ask(now, request, self.found.batch()) {
-                        let (sender, parking, own) = (sender.clone(), self.place.parking.clone(), address.clone());
+                        let sender = sender.clone();
+                        let parking = self.place.parking.clone();
+                        let own = address.clone();
                         let started = std::thread::Builder::new().name("lookup".to_owned()).spawn(move || {
                             let answer = resolve(&own);
                             let _ = sender.send((own, answer)); // the node may be stopping

@@ -143,7 +143,8 @@ impl Source {
     }
 }
 
-/// Whether a certificate's name matches a name from the resolver. As in etcd, a wildcard stands for any number of labels.
+/// Whether a certificate's name matches a name from the resolver. As in etcd, a wildcard stands for any number of
+/// labels.
 fn is_match(own: &str, found: &str) -> bool {
     let own = own.trim_end_matches('.').to_ascii_lowercase();
     let found = found.trim_end_matches('.').to_ascii_lowercase();

@@ -1,8 +1,8 @@
 //! Tests what `status` claims (C-175).
 //!
-//! A run gives a working cluster lasting faults, and waits until the count of tolerated failures is steady. If that count
-//! is N, the run stops N random voters, and writes must go on. The count is taken from the nodes' published state by the
-//! code that `status`, the dashboard and the metrics use.
+//! A run gives a working cluster lasting faults, and waits until the count of tolerated failures is steady. If that
+//! count is N, the run stops N random voters, and writes must go on. The count is taken from the nodes' published state
+//! by the code that `status`, the dashboard and the metrics use.
 
 use std::collections::BTreeSet;
 

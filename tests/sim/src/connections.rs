@@ -20,7 +20,8 @@ use crate::random::Random;
 pub const FRAME_BYTES_MAX: usize = 1 << 20;
 /// The chance, in 1,000, that a socket accepts only a few bytes in an iteration.
 const SLOW_SOCKETS: u64 = 20;
-/// Limits on the unsent output of a connection, from which each process picks one at random. The small limits often postpone reads and watches.
+/// Limits on the unsent output of a connection, from which each process picks one at random. The small limits often
+/// postpone reads and watches.
 const UNSENT_BYTES: [usize; 4] = [600, 5_000, 1 << 20, 1 << 20];
 
 /// The io thread that holds a connection, and the connection's id within that thread.

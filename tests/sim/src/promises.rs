@@ -27,7 +27,8 @@ const EVENTS_MAX: u64 = 200_000;
 /// The observations that the checks in this module need.
 #[derive(Default)]
 pub struct Watch {
-    /// For each host and id of a peer, the time at which the node last received bytes that a follower sends to its leader.
+    /// For each host and id of a peer, the time at which the node last received bytes that a follower sends to its
+    /// leader.
     contacted: BTreeMap<(u32, u32), Time>,
     /// For each leader, since when a majority without it has been committing with much faster disks, or been silent.
     outpaced: BTreeMap<u32, Time>,

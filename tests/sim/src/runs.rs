@@ -50,7 +50,7 @@ const MARKS: &[&str] = &[
     "raft: committed by the others before the own sync",
     "raft: overwritten while a sync was under way",
     "raft: snapshot taken while a follower lags behind it",
-    "raft: stepped down because others have more room",
+    "raft: stepped down because others have more capacity",
     "raft: stepped down because the disk hangs",
     "raft: told to lead",
     "raft: transfer given up",

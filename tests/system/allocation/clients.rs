@@ -155,7 +155,8 @@ fn says(output: &[u8], text: &str) -> bool {
 #[test]
 fn connections_are_charged_and_refused_in_their_protocols_way_c180() {
     for protocol in [Protocol::Native, REDIS, Protocol::Etcd] {
-        let (mut node, mut sockets) = (Node::new(), Vec::new());
+        let mut node = Node::new();
+        let mut sockets = Vec::new();
         while node.account.free(Share::Connections) >= engine::account::CONNECTION_BYTES {
             sockets.push(connect(&mut node.cluster, protocol));
         }
@@ -187,7 +188,9 @@ fn connections_are_charged_and_refused_in_their_protocols_way_c180() {
 #[test]
 fn watches_are_charged_and_refused_with_the_setting_c180() {
     for protocol in [Protocol::Native, Protocol::Etcd] {
-        let (mut node, mut sockets, mut is_refused) = (Node::new(), Vec::new(), false);
+        let mut node = Node::new();
+        let mut sockets = Vec::new();
+        let mut is_refused = false;
         while !is_refused {
             let watch = |number: u32| {
                 let key = format!("/registry/configmaps/namespace-{}/name-{number:020}", sockets.len());
@@ -233,7 +236,8 @@ fn large_reads() -> Vec<(&'static str, Protocol, Vec<u8>, usize)> {
     let mut builder = TransactionBuilder::default();
     assert!(builder.then(Step::get(b"v/1")) && builder.then(Step::change(Operation::Update { key: b"w", value: b"" })));
     let writing = native(Request::Write(Command::Transaction(builder.transaction())), 1);
-    let (etcd, all) = (Protocol::Etcd, 3 * VALUE_BYTES);
+    let etcd = Protocol::Etcd;
+    let all = 3 * VALUE_BYTES;
     vec![
         ("get", Protocol::Native, native(Request::Get { key: b"v/1" }, 1).repeat(3), all),
         ("local get", Protocol::Native, local_get.repeat(3), all),
@@ -259,7 +263,8 @@ fn hung_readers_make_way_for_a_client_that_reads_c181() {
         let mut node = Node::new();
         let hung = if what == "KEYS" { 24 } else { 12 };
         let mut sockets: Vec<Socket> = (0..hung).map(|_| node.ask(protocol, &request, true)).collect();
-        let (reader, mut received) = (node.ask(protocol, &request, false), 0);
+        let reader = node.ask(protocol, &request, false);
+        let mut received = 0;
         node.cluster.settle();
         assert!(sockets.iter().all(|socket| !node.cluster.socket(*socket).is_closed), "{what}: none is slow yet");
         for step in 0.. {
@@ -389,7 +394,8 @@ fn a_pipeline_that_is_sent_before_it_is_read_gets_unused_memory_c180() {
     let mut node = Node::new();
     node.account.set_tolerance(16 << 20);
     let pipeline = [b"GET v/1\r\n".repeat(20), b"SET last 1\r\n".to_vec()].concat();
-    let (socket, keys) = (node.ask(REDIS, &pipeline, true), node.cluster.nodes[0].replica.published().keys());
+    let socket = node.ask(REDIS, &pipeline, true);
+    let keys = node.cluster.nodes[0].replica.published().keys();
     node.cluster.pass(Span::secs(2));
     assert_eq!(node.cluster.nodes[0].replica.published().keys(), keys + 1, "the last command is taken");
     let reader = node.ask(REDIS, b"GET v/1\r\n", false);

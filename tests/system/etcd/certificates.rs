@@ -37,7 +37,8 @@ fn members_can_share_one_self_signed_certificate_and_take_gos_key_exchanges_c126
 
 #[test]
 fn a_server_certificate_is_enough_only_for_a_recorded_member_c122() {
-    let (mut deployed, ca) = (Deployed::prepare("server-only", 2), Identity::ca());
+    let mut deployed = Deployed::prepare("server-only", 2);
+    let ca = Identity::ca();
     let dir = deployed.cluster.dir.clone();
     issue(&ca, &["127.0.0.1"], &[ServerAuth]).install(&dir, "peer", &ca.pem);
     issue(&ca, &[], &[ClientAuth]).install(&dir, "dialling", "");
@@ -63,7 +64,8 @@ fn a_server_certificate_is_enough_only_for_a_recorded_member_c122() {
 
 #[test]
 fn members_leave_out_a_certificate_for_dialling_that_the_others_would_refuse_c122() {
-    let (mut deployed, ca) = (Deployed::prepare("unfit-dialling", 2), Identity::ca());
+    let mut deployed = Deployed::prepare("unfit-dialling", 2);
+    let ca = Identity::ca();
     let dir = deployed.cluster.dir.clone();
     issue(&ca, &["127.0.0.1"], &[ServerAuth, ClientAuth]).install(&dir, "peer", &ca.pem);
     let expired = ca.issue(pki::params("peer", &[]), |params| params.not_after = rcgen::date_time_ymd(2020, 1, 1));
@@ -78,7 +80,8 @@ fn members_leave_out_a_certificate_for_dialling_that_the_others_would_refuse_c12
 
 #[test]
 fn only_a_directory_of_an_earlier_version_admits_a_member_from_an_uncovered_address_c127() {
-    let (mut deployed, ca) = (Deployed::prepare("sources", 2), Identity::ca());
+    let mut deployed = Deployed::prepare("sources", 2);
+    let ca = Identity::ca();
     let dir = deployed.cluster.dir.clone();
     // The members are at 127.0.0.9, but dial from 127.0.0.1, as if a router translated their addresses.
     issue(&ca, &["127.0.0.9"], &[ServerAuth, ClientAuth]).install(&dir, "peer", &ca.pem);
@@ -109,7 +112,8 @@ fn only_a_directory_of_an_earlier_version_admits_a_member_from_an_uncovered_addr
 /// The hosts file answers all lookups of this test.
 #[test]
 fn a_name_in_a_certificate_is_resolved_to_compare_it_with_the_caller_c127() {
-    let (mut deployed, ca) = (Deployed::prepare("source-names", 1), Identity::ca());
+    let mut deployed = Deployed::prepare("source-names", 1);
+    let ca = Identity::ca();
     issue(&ca, &["127.0.0.1"], &[ServerAuth]).install(&deployed.cluster.dir, "own", &ca.pem);
     let address = deployed.cluster.ports.client(0);
     let flags = deployed.flags(0, ["http"; 2]).replace("metrics-urls=", &format!("metrics-urls=https://{address},"));

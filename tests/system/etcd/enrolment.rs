@@ -47,7 +47,8 @@ fn after_a_rollback_of_one_of_two_status_names_the_member_to_force_c136() {
     deployed.start_plain("");
     let flags = [0, 1].map(|node| deployed.flags(node, ["http"; 2]));
     stop(&mut deployed, 1);
-    let (data, copy) = (deployed.path("node-1"), deployed.path("copy"));
+    let data = deployed.path("node-1");
+    let copy = deployed.path("copy");
     assert!(Command::new("cp").arg("-r").args([&data, &copy]).status().expect("cp runs").success());
     deployed.start(1, &flags[1]);
     (0..2).for_each(|node| deployed.wait_until_ready(node));

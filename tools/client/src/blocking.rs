@@ -123,7 +123,7 @@ impl Connection {
             if self.input.len() < whole {
                 self.input.resize(whole, 0);
             }
-            // Each small frame moves the bytes after it, so a buffer that a large frame has grown is not filled further.
+            // The read ahead is limited, because taking a frame moves all the bytes after it.
             match self.stream.read(&mut self.input[self.filled..whole.max(READ_BYTES)]) {
                 Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
                 Ok(bytes) => {

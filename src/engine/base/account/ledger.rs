@@ -143,7 +143,8 @@ impl Ledger {
         }
     }
 
-    /// Whether `bytes` fit if the reserve is used too. That is for a holder that must finish in order to release memory.
+    /// Whether `bytes` fit if the reserve is used too. That is for a holder that must finish in order to release
+    /// memory.
     pub fn fits_reserve(&self, share: Share, bytes: usize) -> bool {
         let balance = &self.balances[share as usize];
         bytes.cast_signed() <= balance.free + balance.reserve
@@ -154,7 +155,8 @@ impl Ledger {
         self.balances[share as usize].reserve.cast_unsigned()
     }
 
-    /// Whether half of the share would still be free after `bytes` more. Memory that only saves time is taken only then.
+    /// Whether half of the share would still be free after `bytes` more. Memory that only saves time is taken only
+    /// then.
     #[inline]
     pub fn is_ample(&self, share: Share, bytes: usize) -> bool {
         let balance = &self.balances[share as usize];
@@ -283,7 +285,8 @@ impl Holder<'_> {
     }
 
     /// Whether a holder of `held` bytes may take `bytes` more now. If not, the connection has a place in the queue, and
-    /// must ask again in the next iteration. A charge above [`Ledger::largest`] is admitted once it has the share alone.
+    /// must ask again in the next iteration. A charge above [`Ledger::largest`] is admitted once it has the share
+    /// alone.
     #[inline]
     pub fn admits(&mut self, share: Share, held: usize, bytes: usize) -> bool {
         let is_small = bytes <= UNREPORTED_BYTES_MAX;

@@ -33,8 +33,8 @@ pub const ACCEPTS_PER_TURN: usize = 16;
 pub const CAPACITY_POLL_MS: u64 = 10;
 /// Maximum number of lookups that a handshake thread runs to compare certificates with their callers' addresses.
 pub const SOURCE_LOOKUPS_MAX: usize = 32;
-/// How long the answer of such a lookup is used, in milliseconds. It outlasts the pause between two dials, so that a slow
-/// name server is still of use.
+/// How long the answer of such a lookup is used, in milliseconds. It outlasts the pause between two dials, so that a
+/// slow name server is still of use.
 pub const SOURCE_ANSWER_MS: u64 = 2_000;
 /// Interval between checks of the certificate files, in milliseconds.
 pub const FILES_POLL_MS: u64 = 1_000;

@@ -18,8 +18,8 @@ const ITEMS: u64 = 5_000;
 const SURVIVES: u64 = 20;
 /// The length of a key, and of the value that sessions read.
 const BYTES: usize = 1_500;
-/// What a store may hold in the global allocator: magazines, spare chunks of queues, and the lists of spans and fingers.
-/// One word for each item would take more.
+/// The bytes that a store may hold in the global allocator: magazines, spare chunks of queues, and the lists of spans
+/// and fingers. One word for each item would take more.
 const GLOBAL_BYTES_MAX: isize = 32 * 1024;
 
 #[derive(Clone, Copy, Debug)]

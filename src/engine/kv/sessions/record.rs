@@ -147,7 +147,8 @@ impl Session {
         for _ in 0..u32::from_le_bytes(head[8..].try_into().ok()?) {
             let (head, after) = rest.split_at_checked(STEP_RESULTS_HEAD_BYTES)?;
             let (results, after) = after.split_at_checked(u32::from_le_bytes(head[8..].try_into().ok()?) as usize)?;
-            let (before, sequence) = (self.step_results.len(), Sequence(u64_at(head, 0)));
+            let before = self.step_results.len();
+            let sequence = Sequence(u64_at(head, 0));
             self.step_results.keep(heap, sequence, results);
             if self.step_results.len() != before + 1 || protocol::transaction::Results::decode(results).is_err() {
                 return None;

@@ -1,8 +1,8 @@
 //! Transactions (C-48, C-85, C-86). All conditions are checked against the state before the entry. A dry run then computes the results of the
 //! chosen steps, and only if none is refused are the steps applied.
 //!
-//! Work on a range stops when the turn's allowance of keys is used up, and a step stops before it exceeds the turn's memory. The
-//! transaction is then called again with the same [`Progress`].
+//! Work on a range stops when the turn's allowance of keys is used up, and a step stops before it exceeds the turn's
+//! memory. The transaction is then called again with the same [`Progress`].
 
 mod dry_run;
 mod ranges;

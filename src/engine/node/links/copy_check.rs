@@ -5,8 +5,8 @@
 //! the connecting process is a copy or has exited. A restart cannot explain the difference: the old process exits before the new one starts,
 //! but the probe was answered after the connection was made.
 //!
-//! A member may have several peer URLs, and a name several IP addresses. One answer settles a check, but the original counts as gone only
-//! after a whole [`Pass`] over all of them (C-176).
+//! A member may have several peer URLs, and a name several IP addresses. One answer settles a check, but the original
+//! counts as gone only after a whole [`Pass`] over all of them (C-176).
 
 use protocol::format::{Hello, HelloReply, Member, Refusal, Start};
 use protocol::reply::Reason;
@@ -174,7 +174,8 @@ impl<K: Copy + Ord> Links<K> {
         self.apply_probe(now, node, began, result);
     }
 
-    /// Applies a result to each [`CopyCheck`] that was already open when its probes `began`. Probing continues while any remains open.
+    /// Applies a result to each [`CopyCheck`] that was already open when its probes `began`. Probing continues while
+    /// any remains open.
     fn apply_probe(&mut self, now: Time, node: NodeId, began: Time, probed: Probed) {
         for check in self.copy_checks.iter_mut().filter(|check| check.node == node) {
             check.state = match (check.state, probed) {

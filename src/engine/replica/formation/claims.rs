@@ -47,8 +47,8 @@ pub(super) struct Own<'a> {
 pub(super) enum Stage {
     /// The node's cluster replaces another one on purpose, or will do so.
     Restored,
-    /// The node has a cluster. It may be a mistake as long as its founders, this node among them, are still its only voters.
-    /// For several founders, that holds only in their first minute.
+    /// The node has a cluster. It may be a mistake as long as its founders, this node among them, are still its only
+    /// voters. For several founders, that holds only in their first minute.
     Member { may_be_mistake: bool },
     /// The node has no cluster yet, and may form one.
     Founder,

@@ -178,7 +178,8 @@ impl Formation {
                 if self.joins || self.enrolled.is_none() || is_same {
                     return Ok(());
                 }
-                let (theirs, ours) = (addresses(said, &hello.initial_members), addresses(own, &self.initial_members));
+                let theirs = addresses(said, &hello.initial_members);
+                let ours = addresses(own, &self.initial_members);
                 Err(Refusal::OtherFounders { node, theirs, ours })
             }
             (_, ClusterId(0)) if !is_known && !self.has_place(said) => {

@@ -85,8 +85,8 @@ pub(crate) fn advertised(hello: &Hello) -> Option<&Member> {
     hello.initial_members.iter().find(|member| member.id == hello.node)
 }
 
-/// Whether the sender runs under etcd's flags. Such a node advertises no client address in HELLO, because it publishes its
-/// client URLs through the log.
+/// Whether the sender runs under etcd's flags. Such a node advertises no client address in HELLO, because it publishes
+/// its client URLs through the log.
 pub(crate) fn is_known_by_url(hello: &Hello) -> bool {
     advertised(hello).is_some_and(|said| said.client_address.is_empty())
 }

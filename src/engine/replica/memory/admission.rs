@@ -33,7 +33,7 @@ pub(in crate::replica) struct Writes {
     pub(super) planned: Option<u64>,
 }
 
-/// What a write needs, as far as that is known.
+/// The memory that a write needs, as far as that is known.
 #[derive(Debug)]
 pub(super) struct Estimate {
     body: Bytes,

@@ -1,4 +1,4 @@
-//! What follows from a stalled disk (C-175).
+//! The consequences of a stalled disk (C-175).
 
 use health::Kind;
 

@@ -353,7 +353,8 @@ fn values_that_were_not_recorded_come_from_the_history_c88() {
 
 #[test]
 fn a_refusal_names_the_limit_that_a_watch_has_met() {
-    let (mut rig, range) = (Rig::new(), WatchedRange::of_revisions(b"a", b"b"));
+    let mut rig = Rig::new();
+    let range = WatchedRange::of_revisions(b"a", b"b");
     assert_eq!(rig.watches.check_capacity(id(1), &range, WATCH_BYTES + 4), Ok(()));
     rig.watch(1, b"a", b"b", Start::Now);
     assert_eq!(rig.watches.check_capacity(id(1), &range, 0), Ok(()), "it replaces the open watch");

@@ -33,8 +33,8 @@ pub struct Charges {
     are_detailed: bool,
 }
 
-/// Whether a connection should take no further frames while it has calls that will end by themselves. The calls in those
-/// frames might have to be refused.
+/// Whether a connection should take no further frames while it has calls that will end by themselves. The calls in
+/// those frames might have to be refused.
 #[inline]
 pub fn is_crowded(holder: &Holder<'_>) -> bool {
     let has_plenty =
@@ -114,7 +114,8 @@ impl Call {
         }
     }
 
-    /// Counts a call that has halted. Fails it if it has grown by much that it could not ask for, and that does not fit.
+    /// Counts a call that has halted. Fails it if it has grown by much that it could not ask for, and that does not
+    /// fit.
     #[inline]
     pub fn check_kept(&mut self, holder: &mut Holder<'_>) -> Result<(), Status> {
         let before = self.charges.bytes;

@@ -281,8 +281,8 @@ impl Listing {
         true
     }
 
-    /// Claims the memory for one more sorted key. The claim includes a piece of the reply and its conversion, because the
-    /// call may not wait for those while it holds the keys.
+    /// Claims the memory for one more sorted key. The claim includes a piece of the reply and its conversion, because
+    /// the call may not wait for those while it holds the keys.
     fn claim(&mut self, context: &mut Context<'_>, key_bytes: usize, value_bytes: usize) -> Result<(), Halt> {
         let keys_bytes = self.sorted.held() + key_bytes;
         if keys_bytes <= CLAIM_STEP_BYTES {

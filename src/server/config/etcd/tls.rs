@@ -144,8 +144,8 @@ impl Translation<'_> {
         Ok(())
     }
 
-    /// Returns the address that the gate `SetMemberLocalAddr` makes the member dial from, so that its certificate covers
-    /// it on a machine with several. That is the first IP address of its peer URLs beyond loopback.
+    /// Returns the address that the gate `SetMemberLocalAddr` makes the member dial from, so that its certificate
+    /// covers it on a machine with several. That is the first IP address of its peer URLs beyond loopback.
     fn own_source(&mut self, member: &EtcdMember) -> Option<IpAddr> {
         let gates = self.given.get("feature-gates")?;
         let is_on = |gate: &String| {

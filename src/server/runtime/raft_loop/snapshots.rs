@@ -16,7 +16,8 @@ use super::RaftLoop;
 use crate::runtime::bulk_worker::{Fetch, Job};
 use crate::runtime::names::{Answer, LookUp, Purpose};
 
-/// The address from which snapshots are fetched. After a failure, the next fetch tries the sender's next address (C-176).
+/// The address from which snapshots are fetched. After a failure, the next fetch tries the sender's next address
+/// (C-176).
 #[derive(Default)]
 pub(super) struct Source {
     /// Only its order of addresses is used, because Raft decides when to fetch.

@@ -46,7 +46,8 @@ impl Node {
         opened.map_err(unopened)
     }
 
-    /// Adapts the settings to the node's place. `beginning` is the provisional identity of a forced or restored cluster.
+    /// Adapts the settings to the node's place. `beginning` is the provisional identity of a forced or restored
+    /// cluster.
     pub fn enrolled_settings(&self, settings: Settings, place: &Place, beginning: Option<ClusterIdentity>) -> Settings {
         let formation = match beginning {
             Some(beginning) if beginning.members.len() > 1 => beginning,

@@ -208,8 +208,9 @@ fn apply_before_local_durability_t50() {
     net.assert_converged();
 }
 
-/// A leader whose log makes no progress for an election timeout, unlike its followers' logs, gives up its role. Another node takes
-/// over, and the hung node does not disrupt the new leader (C-13; in etcd#13527, heartbeats kept a stuck leader in office).
+/// A leader whose log makes no progress for an election timeout, unlike its followers' logs, gives up its role. Another
+/// node takes over, and the hung node does not disrupt the new leader (C-13; in etcd#13527, heartbeats kept a stuck
+/// leader in office).
 #[test]
 fn a_leader_with_a_hung_disk_steps_down_t101() {
     let mut net = Net::led(3);

@@ -18,8 +18,8 @@ use setups::{Program, LATER, RECORDED};
 const ADMITS: bool = true;
 const REFUSES: bool = false;
 
-/// What raftkv does instead of the recording. A pattern has the alternatives for the setup, the listener, the client
-/// and the attempt, or `*`.
+/// The attempts in which raftkv differs from the recording. A pattern has the alternatives for the setup, the listener,
+/// the client and the attempt, or `*`.
 const DIFFERENCES: &[(bool, &str)] = &[
     // etcd 3.6.14 does the same as raftkv.
     (REFUSES, "users,certified-users * none,nameless,bad-token Alarm,Status,LeaseGrant,LeaseTimeToLive"),

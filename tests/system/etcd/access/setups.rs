@@ -143,7 +143,8 @@ impl<'a> Trial<'a> {
     }
 
     fn try_listeners(&mut self, of_clients: Caller<'_>) {
-        let (ports, certificates) = (&self.deployed.cluster.ports, self.certificates);
+        let ports = &self.deployed.cluster.ports;
+        let certificates = self.certificates;
         let [peer, metrics, other] = [ports.peer(0), ports.admin(0), ports.client(0)];
         let plain = |address| Caller { address, ca: None, ..of_clients };
         let mut listeners = vec![("client", of_clients), ("metrics", plain(&metrics))];

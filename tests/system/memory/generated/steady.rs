@@ -1,7 +1,7 @@
 //! The steady clients. They connect before the load begins, and panic if one of them is not served.
 //!
-//! A writer counts up in one key at the leader. A Redis client reads each number at a follower, and a native watcher and
-//! an etcd watcher must see every number. A lease is renewed at a third of its TTL, and must stay.
+//! A writer counts up in one key at the leader. A Redis client reads each number at a follower, and a native watcher
+//! and an etcd watcher must see every number. A lease is renewed at a third of its TTL, and must stay.
 
 use std::io::Write as _;
 use std::net::TcpStream;

@@ -8,7 +8,7 @@ use client::Index;
 use super::kubernetes;
 use super::plan::Write;
 
-/// What the order needs to know of a write.
+/// The facts about a write that decide its place in the order.
 pub(super) struct Item {
     created: Index,
     /// The place of the write in the plan's spool.

@@ -79,7 +79,7 @@ pub(super) struct Tally {
     /// The store revision and the time in seconds at which the plan was made.
     pub(super) revision: u64,
     pub(super) time: u64,
-    /// What the user must know before agreeing.
+    /// The risks that the user must know of before agreeing.
     pub(super) warnings: Vec<String>,
 }
 
@@ -306,7 +306,8 @@ impl SavedPlan {
         read().map_err(|error| unreadable(&self.path, &error))
     }
 
-    /// Passes each write to `visit`, with whether it is done. [`SavedPlan::next`] still begins at the first that is not.
+    /// Passes each write to `visit`, with whether it is done. [`SavedPlan::next`] still begins at the first that is
+    /// not.
     pub(super) fn preview(&mut self, mut visit: impl FnMut(&Write, bool) -> Result<(), Report>) -> Result<(), Report> {
         let done_bytes = self.done.bytes.cast_signed();
         self.file.seek_relative(-done_bytes).map_err(|error| unreadable(&self.path, &error))?;

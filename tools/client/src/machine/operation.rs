@@ -71,7 +71,8 @@ impl Operation {
         }
     }
 
-    /// Forgets a redirect that is being followed. If the leader is too slow, the error must not say that it does not lead.
+    /// Forgets a redirect that is being followed. If the leader is too slow, the error must not say that it does not
+    /// lead.
     pub(super) fn forget_redirect_to(&mut self, target: EndpointId) {
         if self.reason == Reason::NotLeader && self.leader == Some(target) {
             (self.reason, self.cause, self.endpoint) = (Reason::None, Cause::Deadline, Some(target));

@@ -27,8 +27,8 @@ pub(in crate::kv::skiplist) struct Memory {
     pub(in crate::kv::skiplist) blocks: Blocks,
 }
 
-/// The head of a list: a node of maximum height without a key. Readers find it at a fixed address, so it cannot be moved.
-/// It is outside the list's heap, where it would keep its span mapped for ever.
+/// The head of a list: a node of maximum height without a key. Readers find it at a fixed address, so it cannot be
+/// moved. It is outside the list's heap, where it would keep its span mapped for ever.
 pub(in crate::kv::skiplist) struct Head(NonNull<Node>);
 
 impl Head {
@@ -284,8 +284,8 @@ unsafe fn write_node<'n>(
         height: u8::try_from(height).expect("LEVELS fits"),
         is_moved: AtomicBool::new(false),
     };
-    // SAFETY: we own the allocation exclusively, and it is large enough for header, tower and key. Each part is written where
-    // `NodeRef` reads it, with the alignment from `node_layout`.
+    // SAFETY: we own the allocation exclusively, and it is large enough for header, tower and key. Each part is written
+    // where `NodeRef` reads it, with the alignment from `node_layout`.
     unsafe {
         node.as_ptr().write(header);
         let tower = node.as_ptr().add(1).cast::<AtomicPtr<Node>>();

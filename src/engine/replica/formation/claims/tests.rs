@@ -103,7 +103,8 @@ fn a_joiner_needs_the_call_of_a_listed_member_c138() {
 
 #[test]
 fn a_joiner_takes_the_best_match_and_keeps_its_place_on_a_tie_c138() {
-    let (exact, larger) = (leader(WANTED, "bac"), leader(OLD, "cabd"));
+    let exact = leader(WANTED, "bac");
+    let larger = leader(OLD, "cabd");
     let just_started = Case { has_listened: false, ..node(JOINER, "abc", None) };
     assert_eq!(just_started.hears(std::slice::from_ref(&exact)), JOINS);
     assert_eq!(just_started.hears(std::slice::from_ref(&larger)), Ignore);
