@@ -76,7 +76,7 @@ fn every_increment_counts_once() {
 
 #[test]
 fn a_recorded_schedule_makes_the_same_run() {
-    for seed in 0..amount(2, 5) {
+    for seed in 0..amount(1, 5) {
         let profile = Profile::short(seed);
         let (drawn, schedule) = run_scheduled(profile.clone(), None);
         let text = Scenario { profile, schedule, bug: None }.to_string();

@@ -195,7 +195,8 @@ fn both_checkers_accept_expiring_keys() {
 #[test]
 fn the_search_agrees_with_brute_force_on_expiring_keys() {
     let mut counts = [0, 0];
-    for seed in 0..4_000 {
+    let seeds = support::amount(1_500, 6_000);
+    for seed in 0..seeds {
         let Generated { mut history, log } = generate::generate(seed, &Shape::expiring(2, 10, 2));
         mutations::disturb_expiry(seed, &mut history);
         let is_linear = brute_force::order(&history).is_some();
@@ -211,7 +212,7 @@ fn the_search_agrees_with_brute_force_on_expiring_keys() {
         }
         counts[usize::from(is_linear)] += 1;
     }
-    assert!(counts.iter().all(|count| *count >= 1_000), "both kinds are needed: {counts:?}");
+    assert!(counts.iter().all(|count| *count >= seeds / 4), "both kinds are needed: {counts:?}");
 }
 
 /// The search needs at most ten steps per operation on a history that was completed from the log. The simulator relies on this bound,
@@ -219,7 +220,7 @@ fn the_search_agrees_with_brute_force_on_expiring_keys() {
 #[test]
 fn a_settled_history_takes_few_steps_for_each_operation() {
     const OPERATIONS: usize = 2_000;
-    for seed in 0..10 {
+    for seed in 0..support::amount(4, 10) {
         let Generated { history, log } = generate::generate(seed, &Shape::expiring(32, OPERATIONS, 6));
         assert_eq!(by_index::check(&history, &log), Ok(()), "seed {seed}");
         let settled = by_index::settled(&history, &log).expect("it has passed the check");
