@@ -7,7 +7,7 @@
 //! | doubt | function |
 //! |---|---|
 //! | An earlier clock has shown the time too. | `shown_twice`, and `lagged_behind` at the levels without jumps |
-//! | The last write before the time is from a clock that was slow. | `may_be_later` |
+//! | The clock that has shown the time was slow. | `may_be_later` |
 //! | The first write after the time is from a clock that was fast. | `may_be_earlier` |
 
 use std::ops::Range;
@@ -51,7 +51,7 @@ impl Stamps {
 
         let doubt = self.shown_twice(time, &periods[..=position], run);
         let doubt = doubt.or_else(|| self.lagged_behind(time, &periods[position], run));
-        let doubt = doubt.or_else(|| may_be_later(run?, time, &periods));
+        let doubt = doubt.or_else(|| may_be_later(run?, time, &periods[..=position]));
         let doubt = doubt.or_else(|| run.filter(|run| u64::from(run.time) < time).and(may_be_earlier(next?, &periods)));
         match (doubt, run, next) {
             (Some(jump), ..) => ambiguous(jump),
@@ -71,9 +71,11 @@ impl Stamps {
     /// from another clock. If the leader's was set back, that makes it the wrong one, and its writes may be later.
     pub fn live_revision_at(&self, time: u64, last: Index, now: LogTime) -> RevisionAt {
         let is_ahead = self.time_at(now).is_some_and(|present| time >= present + u64::from(CLOCK_JUMP_SECONDS_MIN));
-        let periods = self.periods(last);
-        let left = periods.iter().rfind(|period| is_ahead && !period.is_confirmed());
-        left.and_then(|period| period.end).map_or_else(|| self.revision_at(time, last), ambiguous)
+        let has_later_write = |jump: &Jump| self.last().is_some_and(|run| run.revision >= jump.revision);
+        let unconfirmed = self.periods(last).into_iter().filter(|period| is_ahead && !period.is_confirmed());
+        let set_back =
+            unconfirmed.filter_map(|period| period.end).rfind(|end| end.set_back() > 0 && has_later_write(end));
+        set_back.map_or_else(|| self.revision_at(time, last), ambiguous)
     }
 
     fn periods(&self, last: Index) -> Vec<Period> {
@@ -124,15 +126,17 @@ impl Stamps {
     }
 }
 
-/// Returns a set-back that was made up for later, if the clock from before it puts `run` after `time`.
+/// Returns a set-back that was made up for later, if the clock from before it puts the result after `time`. The result
+/// is `run`, or the start of the last of `periods` if that is later.
 fn may_be_later(run: Run, time: u64, periods: &[Period]) -> Option<Jump> {
-    let own = periods.iter().position(|period| period.revisions.contains(&run.revision))?;
-    let other = periods[..own].iter().rposition(|period| {
-        let slow_by = period.ahead - periods[own].ahead;
-        let is_later = u64::from(run.time).saturating_add_signed(slow_by) > time;
+    let (own, earlier) = periods.split_last()?;
+    let shown = if own.revisions.contains(&run.revision) { run.time } else { own.start?.to };
+    let other = earlier.iter().rposition(|period| {
+        let slow_by = period.ahead - own.ahead;
+        let is_later = u64::from(shown).saturating_add_signed(slow_by) > time;
         period.is_confirmed() && slow_by >= APART_SECONDS_MIN && is_later
     })?;
-    next_set_back(&periods[other..])
+    next_set_back(&earlier[other..])
 }
 
 /// Returns a later set-back that has taken back the time of `run`, which may then have been at any earlier time.
