@@ -43,7 +43,10 @@ pub fn members(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply
     if MemberListRequest::decode(request)?.linearizable {
         work.confirm(context)?;
     }
-    check_has_id(context)?;
+    // A member that still receives its data knows only an old list, to which clients would switch their endpoints.
+    if context.shared.settings.is_under_etcd_flags && context.service.published().is_outsider() {
+        return Err(Status::NO_LEADER.into());
+    }
     let mut membership = context.service.published().listed();
     if membership.voters.is_empty() {
         // The cluster is not formed yet.

@@ -37,7 +37,7 @@ pub(super) fn info(call: &mut Call<'_, '_>, wanted: Arguments<'_>) -> Done {
         ("Server", server),
         ("Clients", format!("connected_clients:{clients} blocked_clients:0")),
         ("Memory", format!("used_memory:{} maxmemory_policy:noeviction", published.state().bytes)),
-        ("Persistence", "loading:0 aof_enabled:1".to_owned()),
+        ("Persistence", format!("loading:{} aof_enabled:1", u8::from(published.replayed_at().is_none()))),
         (
             "Stats",
             format!("total_connections_received:{connections} total_commands_processed:{commands} evicted_keys:0"),

@@ -19,10 +19,12 @@ pub(in crate::runtime) fn text(process: &Process) -> String {
     }
     let metrics = &process.metrics;
     let label = |name: &str, peer: u32| format!("{name}=\"{:x}\"", member_id(NodeId(peer)));
-    for (name, help, label) in [
-        ("etcd_server_id", "The member id in hexadecimal, as a label.", label("server_id", process.config.id.0)),
-        ("etcd_server_version", "The version of the API, as a label.", format!("server_version=\"{API_VERSION}\"")),
-    ] {
+    // Under etcd's flags, the id of a node without a cluster is a placeholder that may be another member's (C-130).
+    let has_id = process.config.etcd.is_none() || process.published.cluster().0 != 0;
+    let id = ("etcd_server_id", "The member id in hexadecimal, as a label.", label("server_id", process.config.id.0));
+    let version =
+        ("etcd_server_version", "The version of the API, as a label.", format!("server_version=\"{API_VERSION}\""));
+    for (name, help, label) in has_id.then_some(id).into_iter().chain([version]) {
         head(&mut text, name, "gauge", help);
         let _ = writeln!(text, "{name}{{{label}}} 1");
     }
