@@ -257,6 +257,8 @@ impl Replica {
         }
         replica.predict_users(&recovered.user_changes);
         replica.outbox.members = Some(replica.formation.places());
+        // Clients may ask before the first batch, and must not find a node without a cluster and a log then (C-177).
+        replica.publish(now);
         replica
     }
 

@@ -388,5 +388,8 @@ fn lists_of_clients_and_commands_take_their_filters() {
     assert_eq!(rig.ask(0, "CLIENT LIST ID 999999"), "");
     rig.check("COMMAND LIST FILTERBY PATTERN EVAL*; COMMAND LIST FILTERBY MODULE json", "[evalsha...eval]; []");
     rig.check("COMMAND INFO eval", "...movablekeys...");
-    rig.check("INFO", "...arch_bits:64...total_commands_processed:...used_cpu_user:...expires=0,avg_ttl=0...");
+    rig.check(
+        "INFO",
+        "...arch_bits:64...loading:0...total_commands_processed:...used_cpu_user:...expires=0,avg_ttl=0...",
+    );
 }

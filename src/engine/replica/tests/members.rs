@@ -302,6 +302,16 @@ fn a_learner_is_promoted_on_request_as_soon_as_it_is_in_sync_c177() {
     assert_eq!(rig.change(0, promote), done(Ok(())));
 }
 
+#[test]
+fn a_restarted_member_publishes_its_cluster_before_its_first_batch_c177() {
+    let identity = ClusterIdentity { cluster: ClusterId(7), members: vec![member(0, 100), member(1, 101)] };
+    let log = raft::Recovered::empty(&identity);
+    let recovered = Recovered { identity: Some(identity), log, snapshot: None, user_changes: Vec::new() };
+    let settings = Settings { id: NodeId(0), incarnation: Incarnation(100), ..Settings::for_tests() };
+    let published = Replica::new(Time(0), settings, recovered, Store::new()).published();
+    assert_eq!((published.cluster(), published.replayed_at()), (ClusterId(7), None));
+}
+
 /// A HELLO from node 5 to node 0. Node 5 belongs to an older cluster, which still lists the nodes in `claimed` (out of 0 to 2) as members.
 fn rival(claimed: &[u32], has_leader: bool) -> Hello {
     let founders = claimed.iter().map(|id| member(*id, 500 + u64::from(*id)));
