@@ -67,7 +67,7 @@ impl Service {
         }
         let mut credits = 1;
         let (reply_to, finished) = match completion {
-            Completion::Credit(credits) => return self.credits += credits,
+            Completion::Credit(credits) => return self.credits += i64::from(credits),
             Completion::Write { reply_to, result, credit } => {
                 credits = credit.into();
                 (reply_to, Finished::Written(result))
@@ -156,7 +156,7 @@ impl Service {
                     crate::mark!("service: read postponed");
                     read.timer.enter(if has_capacity { Phase::Scan } else { Phase::Send }, self.now);
                     read.kind.detach_keys();
-                    connection.postponed.push_back(Answer(Due::Read(read, index)));
+                    self.postpone_read(connection, read, index);
                 } else {
                     self.look_up(read, connection, pinned, respond);
                 }
@@ -206,7 +206,7 @@ impl Service {
     }
 
     /// Takes the connection's oldest postponed answer. Returns `None` if that answer has to wait for the scan budget.
-    pub fn next_postponed(&self, connection: &mut Connection) -> Option<Answer> {
+    pub fn next_postponed(&mut self, connection: &mut Connection) -> Option<Answer> {
         let scans = match &connection.postponed.front()?.0 {
             Due::Read(read, _) => read.is_scan(),
             Due::Watch(id) => self.watches.scans(*id),
@@ -215,7 +215,25 @@ impl Service {
         if scans && !self.may_scan(connection) {
             return None;
         }
-        connection.postponed.pop_front()
+        self.take_postponed(connection)
+    }
+
+    /// Queues a read that waits for its client, for memory or for the scan budget. It holds no credit meanwhile, because a
+    /// client that does not read could otherwise take them all. Its connection is charged for it instead (C-26).
+    #[cold]
+    fn postpone_read(&mut self, connection: &mut Connection, read: Read, index: Index) {
+        self.credits += 1;
+        self.postponed_reads += 1;
+        connection.postponed.push_back(Answer(Due::Read(read, index)));
+    }
+
+    pub(super) fn take_postponed(&mut self, connection: &mut Connection) -> Option<Answer> {
+        let answer = connection.postponed.pop_front()?;
+        if let Due::Read(..) = answer.0 {
+            self.credits -= 1;
+            self.postponed_reads -= 1;
+        }
+        Some(answer)
     }
 
     /// Releases the credit and the view of an answer whose connection is closed.
@@ -336,7 +354,7 @@ impl Service {
                     Continue::OpenView => return self.open_view_for(read),
                     Continue::NextIteration => {
                         read.timer.enter(Phase::Scan, self.now);
-                        return connection.postponed.push_back(Answer(Due::Read(read, Index(0))));
+                        return self.postpone_read(connection, read, Index(0));
                     }
                 }
             }

@@ -18,6 +18,11 @@ use crate::replica::ConnectionId;
 pub const SHORT_READ_BYTES: usize = 128;
 /// A place in a queue of reads.
 pub(super) const QUEUED_READ_BYTES: usize = size_of::<Answer>() + SHORT_READ_BYTES;
+/// The postponed reads of a connection that need no charge.
+const PREPAID_READS: u32 = 4;
+const _: () = assert!(PREPAID_READS as usize * QUEUED_READ_BYTES <= PREPAID_BYTES);
+/// With fewer postponed reads than this, a lack of memory has another cause, and shorter pipelines would not help.
+const FEW_POSTPONED_READS: usize = 1024;
 /// A reply without its keys and values.
 const REPLY_OVERHEAD_BYTES: usize = 256;
 /// The charge for a reply whose size is known only once it is built. A thread builds one reply at a time, and then
@@ -44,6 +49,14 @@ impl Service {
     pub fn admits_read(&self, connection: &Connection, bytes: usize) -> bool {
         let fits_reserve = || bytes <= PREPAID_BYTES || self.ledger.fits_reserve(Share::Calls, bytes.min(LIGHT_BYTES));
         bytes <= self.ledger.free(Share::Calls) || connection.in_flight == 0 && fits_reserve()
+    }
+
+    /// Whether the connection may begin a further read, which may have to be postponed. Once postponed reads lack memory,
+    /// each connection has only a few reads in flight.
+    #[inline]
+    pub fn may_pipeline(&self, connection: &Connection) -> bool {
+        let has_memory = || !self.ledger.is_short(Share::Unasked) && self.ledger.unused() > 0;
+        self.postponed_reads < FEW_POSTPONED_READS || connection.in_flight < PREPAID_READS || has_memory()
     }
 
     /// Whether there is memory for the reply to `answer`, on a connection whose client has yet to receive `pending`
@@ -129,7 +142,7 @@ impl Service {
         }
     }
 
-    /// Charges the queues of a connection's writes and postponed answers. The credits bound their length.
+    /// Charges the queues of a connection's writes and postponed answers.
     #[inline]
     pub fn count_queues(&mut self, connection: &mut Connection) {
         let Connection { holdings, writes, postponed, queues_charged, .. } = connection;

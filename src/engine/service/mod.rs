@@ -11,7 +11,8 @@
 //! answer             -->  a Response; a read is postponed while its connection has too much unsent output
 //! ```
 //!
-//! Every request in flight holds a credit (C-26). A front end must check [`Service::credits`] or [`Service::may_write`] before it calls.
+//! Every request in flight holds a credit, unless it is postponed (C-26).
+//! A front end must check [`Service::credits`] or [`Service::may_write`] before it calls.
 #![forbid(unsafe_code)]
 
 mod access;
@@ -118,7 +119,9 @@ pub struct Service {
     sizes: SizeLimits,
     /// The start of the current iteration of the event loop.
     now: Time,
-    credits: u32,
+    /// Postponed reads take their credits back even if none is free, so this can be negative.
+    credits: i64,
+    postponed_reads: usize,
     batch: Batch,
     /// Answers that the front end has yet to collect.
     due: Vec<Answer>,
@@ -170,7 +173,8 @@ impl Service {
             published,
             sizes: SizeLimits::LARGEST,
             now: Time(0),
-            credits,
+            credits: credits.into(),
+            postponed_reads: 0,
             batch: Batch { bytes_max: budgets.batch, ..Batch::default() },
             due: Vec::new(),
             commands: Arena::new(logged_bytes / usize::from(budgets.shape.io_threads.max(1)) + 2 * budgets.batch),
@@ -225,7 +229,7 @@ impl Service {
         if self.buffers.is_exhausted {
             0
         } else {
-            self.credits
+            self.credits.max(0) as u32
         }
     }
 
@@ -276,7 +280,9 @@ impl Service {
 
     /// Releases the credits, watches and charges of a closed connection. Later answers for it go to [`Service::discard`].
     pub fn close(&mut self, connection: &mut Connection) {
-        connection.postponed.drain(..).for_each(|answer| self.discard(answer));
+        while let Some(answer) = self.take_postponed(connection) {
+            self.discard(answer);
+        }
         for id in self.watches.of(connection.id) {
             self.end_watch(id);
         }

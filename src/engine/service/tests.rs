@@ -121,9 +121,11 @@ impl Rig {
         }
     }
 
-    /// Takes the responses so far, and checks that exactly `in_flight` requests still hold a credit.
+    /// Takes the responses so far, and checks that exactly `in_flight` requests have none. Each of those
+    /// holds a credit, unless it is postponed.
     fn responses(&mut self, in_flight: u32) -> Vec<(u64, Seen)> {
-        assert_eq!((self.service.credits(), self.connection.in_flight()), (CREDITS - in_flight, in_flight));
+        let credits = CREDITS - in_flight + self.connection.postponed.len() as u32;
+        assert_eq!((self.service.credits(), self.connection.in_flight()), (credits, in_flight));
         std::mem::take(&mut self.responses)
     }
 }

@@ -233,9 +233,12 @@ fn may_take(service: &Service, connection: &Connection, kind: Option<Kind>, inpu
     match kind {
         Some(Write) => service.may_write() || service.may_renew() && begins_with_renewal(input),
         Some(Get | GetEnd | Watch | SnapshotTake | Lead | MemberChange | Leases | Users | Login) => {
-            service.credits() > 0
+            service.credits() > 0 && service.may_pipeline(connection)
         }
-        Some(Scan) => service.credits() > 0 && service.may_scan(connection) && !service.is_batch_full(),
+        Some(Scan) => {
+            let may_read = service.credits() > 0 && service.may_pipeline(connection);
+            may_read && service.may_scan(connection) && !service.is_batch_full()
+        }
         Some(CloseView) => !service.is_batch_full(),
         _ => true,
     }

@@ -464,12 +464,17 @@ fn the_scratch_buffers_of_large_requests_are_charged_or_freed_c180() {
 }
 
 #[test]
-fn the_queues_of_deep_pipelines_are_charged_c180() {
+fn postponed_reads_are_charged_and_hold_no_credits_c26() {
     let mut node = Node::new();
     let pipeline = native(Request::Get { key: b"v/1" }, 1).repeat(500);
     node.before = (live_bytes(), node.account.used());
-    let sockets: Vec<Socket> = (0..24).map(|_| node.ask(Protocol::Native, &pipeline, true)).collect();
-    node.cluster.pass(TICK);
+    let credits = node.cluster.nodes[0].front.service().credits();
+    let mut sockets = Vec::new();
+    for _ in 0..60 {
+        sockets.push(node.ask(Protocol::Native, &pipeline, true));
+        node.cluster.settle();
+    }
+    assert_eq!(node.cluster.nodes[0].front.service().credits(), credits);
     node.check_charged("postponed reads", KEPT_BYTES);
     node.check_steady();
     node.finish(&sockets);
