@@ -91,11 +91,11 @@ impl Connections {
     /// Frees the buffers that are kept only to save time, and closes the connections that have lingered.
     fn release_idle_memory(&mut self, host: &mut dyn Host) {
         let is_scarce = |share| !self.service.ledger.is_ample(share, 0);
+        let lacks_replies = is_scarce(Share::Replies);
         if CONTESTED.into_iter().any(is_scarce) {
             self.buffers.trim();
             self.release_buffers();
         }
-        let lacks_replies = is_scarce(Share::Replies);
         let mut finished = Vec::new();
         for client in self.clients.iter_mut() {
             if !std::mem::take(&mut client.has_sent) || lacks_replies {
