@@ -426,9 +426,8 @@ fn what_can_never_fit_is_refused_with_the_setting_c180() {
 
 /// A Redis command in array form.
 fn resp(words: &[&str]) -> Vec<u8> {
-    let arguments: String =
-        words.iter().flat_map(|word| ["$", &word.len().to_string(), "\r\n", word, "\r\n"].map(String::from)).collect();
-    format!("*{}\r\n{arguments}", words.len()).into_bytes()
+    let bulk = |word: &&str| format!("${}\r\n{word}\r\n", word.len()).into_bytes();
+    format!("*{}\r\n", words.len()).bytes().chain(words.iter().flat_map(bulk)).collect()
 }
 
 /// A gRPC call on stream 1, whose request takes several frames.
@@ -501,10 +500,11 @@ fn replies_that_repeat_their_requests_wait_for_memory_c180() {
 fn a_result_stays_charged_after_its_connection_has_closed_c180() {
     let mut node = Node::new();
     node.cluster.nodes[0].is_disk_stalled = true;
-    let socket = node.ask(REDIS, b"MULTI\r\nGET v/1\r\nSET w 1\r\nEXEC\r\n", false);
+    node.ask(REDIS, b"MULTI\r\nGET v/1\r\nSET w 1\r\nEXEC\r\n", false);
     node.cluster.pass(TICK);
     let server = &mut node.cluster.nodes[0];
-    server.front.dismiss(socket.id, "the test closes it", &mut server.host);
+    let newest = server.front.list().last().expect("a connection").id;
+    server.front.dismiss(newest, "the test closes it", &mut server.host);
     node.cluster.pass(TICK);
     assert!(node.account.used_of(Share::Replies) >= VALUE_BYTES);
     node.cluster.nodes[0].is_disk_stalled = false;
