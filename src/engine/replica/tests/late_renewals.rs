@@ -110,7 +110,7 @@ fn an_early_answer_holds_if_its_entry_is_lost_c179() {
         holder.pass(Span::secs(seconds / 2));
         holder.pause_disks();
         for request in 3..7 {
-            holder.rig.write(0, request, Span::secs(1_000));
+            holder.rig.propose(0, request, &Command::Update { key: b"k", value: b"v" }, Span::secs(1_000));
             holder.pass(STEP);
         }
         assert_eq!(holder.renew(), Some(Span::secs(seconds.min(60))), "as much as an election extends it");
@@ -130,6 +130,21 @@ fn a_lease_that_no_election_would_extend_is_promised_only_the_time_it_has_left_c
     holder.pause_disks();
     let left = holder.renew().expect("an answer");
     assert!((Span::secs(6)..=Span::secs(7)).contains(&left), "{left:?}");
+}
+
+#[test]
+fn a_log_that_takes_no_more_entries_costs_no_lease_c179() {
+    let mut holder = Holder::new(3, Span::secs(5));
+    holder.pause_disks();
+    (3..9).for_each(|request| holder.rig.write(0, request, Span::secs(1_000)));
+    for _ in 0..8 {
+        holder.pass(Span::secs(1));
+        let left = holder.renew().expect("an answer");
+        assert!((Span::secs(2)..holder.ttl).contains(&left), "{left:?}");
+    }
+    holder.rig.disk_held.clear();
+    holder.pass(STEP);
+    holder.abandon();
 }
 
 #[test]
