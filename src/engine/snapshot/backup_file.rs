@@ -73,9 +73,10 @@ pub(super) enum Part<'a> {
 struct Input<'a, E> {
     read: &'a mut dyn FnMut(&mut [u8]) -> Result<usize, E>,
     name: &'a Path,
-    /// The bytes from `start` on are read, but not taken yet.
+    /// The bytes from `start` to `end` are read, but not taken yet.
     buffer: Vec<u8>,
     start: usize,
+    end: usize,
     /// The number of bytes taken.
     offset: u64,
     /// `None` if the size of the file shows that it has no hash.
@@ -196,7 +197,8 @@ fn read_some(stream: &mut impl Read, buffer: &mut [u8]) -> io::Result<usize> {
 
 impl<'a, E: From<SnapshotError>> Input<'a, E> {
     fn new(read: &'a mut dyn FnMut(&mut [u8]) -> Result<usize, E>, name: &'a Path, may_have_hash: bool) -> Self {
-        Input { read, name, buffer: Vec::new(), start: 0, offset: 0, trailer: may_have_hash.then(Trailer::default) }
+        let buffer = vec![0; limits::SNAPSHOT_BLOCK_BYTES];
+        Input { read, name, buffer, start: 0, end: 0, offset: 0, trailer: may_have_hash.then(Trailer::default) }
     }
 
     fn verify(mut self, visit: &mut dyn FnMut(Part<'_>) -> Result<(), E>) -> Result<Verified, E> {
@@ -299,19 +301,19 @@ impl<'a, E: From<SnapshotError>> Input<'a, E> {
 
     /// Returns the next `bytes` bytes without taking them, or fewer at the end of the input.
     fn peek(&mut self, bytes: usize) -> Result<&[u8], E> {
-        let mut end = self.buffer.len() - self.start;
-        if end < bytes {
-            self.buffer.drain(..std::mem::take(&mut self.start));
-            self.buffer.resize(bytes.max(limits::SNAPSHOT_BLOCK_BYTES), 0);
-            while end < bytes {
-                match (self.read)(&mut self.buffer[end..])? {
+        if self.end - self.start < bytes {
+            self.buffer.copy_within(self.start..self.end, 0);
+            self.end -= self.start;
+            self.start = 0;
+            self.buffer.resize(self.buffer.len().max(bytes), 0);
+            while self.end < bytes {
+                match (self.read)(&mut self.buffer[self.end..])? {
                     0 => break,
-                    length => end += length,
+                    length => self.end += length,
                 }
             }
-            self.buffer.truncate(end);
         }
-        Ok(&self.buffer[self.start..][..end.min(bytes)])
+        Ok(&self.buffer[self.start..self.end.min(self.start + bytes)])
     }
 
     /// Takes the next `bytes` bytes. Returns `None` if the input ends before them.

@@ -84,8 +84,13 @@ impl SnapshotReader {
         buffer: &'b mut Vec<u8>,
         bytes: usize,
     ) -> Result<Vec<Piece<'b>>, SnapshotError> {
-        buffer.resize(self.source.decoder.wants().max(self.bytes().min(bytes as u64) as usize), 0);
-        let (mut free, mut pieces) = (&mut buffer[..], Vec::new());
+        let length = self.source.decoder.wants().max(self.bytes().min(bytes as u64) as usize);
+        if buffer.len() < length {
+            // Unlike `resize`, this neither copies the old contents nor clears new pages byte by byte.
+            *buffer = vec![0; length];
+        }
+        let mut free = &mut buffer[..length];
+        let mut pieces = Vec::new();
         while let Some(bytes) = free.split_off_mut(..self.source.decoder.wants()).filter(|bytes| !bytes.is_empty()) {
             pieces.push(self.source.read_into(bytes)?);
         }
