@@ -155,6 +155,7 @@ mod switch {
         ForcedAgain, "forced-again", "--force-new-cluster acts at every start (C-137)";
         ForcedClusterYields, "forced-cluster-yields", "a forced cluster stops serving when an old member dials it (C-137)";
         GrownClusterYields, "grown-cluster-yields", "a retired member stops a founder whose cluster has grown (C-135)";
+        RestoredFoundersIgnored, "restored-founders-ignored", "a host whose restore was skipped forms an empty cluster (C-135)";
         TokenIgnored, "token-ignored", "a node joins or gives way to a cluster that has another token (C-138)";
         FirstCallerIsJoined, "first-caller-is-joined", "a node joins whichever cluster calls first (C-138)";
         // the log on the disk

@@ -390,6 +390,8 @@ impl Published {
 
     /// The replica's part of the status of node `own`, which is this node, without the findings.
     pub fn status(&self, own: NodeId) -> NodeStatus {
+        let is_leaderless = self.cluster() != ClusterId(0) && self.leader().is_none();
+        let last_term = is_leaderless.then(|| (health::LAST_TERM_COUNTER.to_owned(), self.last_term().0));
         NodeStatus {
             id: own,
             cluster: self.cluster(),
@@ -407,6 +409,7 @@ impl Published {
                 .impaired
                 .iter()
                 .map(|node| (health::impaired_counter(node.0), 1))
+                .chain(last_term)
                 .collect(),
             ..NodeStatus::default()
         }

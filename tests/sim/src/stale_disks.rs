@@ -43,9 +43,11 @@ impl World {
 
     /// Checks that a follower or candidate never refuses a running member's disk as stale. Such a refusal makes the member exit, so only a
     /// leader may send it (C-38).
-    pub fn check_refusal(&mut self, id: u32, connection: ConnectionNumber, reply: &HelloReply) {
+    pub fn check_refusal(&self, id: u32, connection: ConnectionNumber, reply: &HelloReply) {
         let HelloReply::Refused(refusal) = reply else { return };
-        let Some(peer) = self.network.peer(id, connection).filter(|peer| *peer != self.drill_machine()) else { return };
+        if self.network.peer(id, connection).is_none_or(|peer| peer == self.drill_machine()) {
+            return;
+        }
         let raft = self.nodes.get(id as usize).and_then(Node::raft);
         if refusal.reason == Reason::Outrun && raft.is_some_and(|raft| !raft.is_leader()) {
             violated("C-38: only a leader declares a disk stale", id, &refusal.text);

@@ -84,7 +84,7 @@ pub(super) fn decide(own: &Own, caller: &Caller, recent: &[&Caller]) -> Decision
     use Decision::{Block, Ignore, Join, Log, Report, Stop};
 
     let Some(claimed) = own.entry_in(caller) else { return Ignore };
-    let lacks_restore = caller.is_restored && own.founders.len() == 1;
+    let lacks_restore = sabotage!(RestoredFoundersIgnored, caller.is_restored, false) && own.founders.len() == 1;
     let place = if let Stage::Joiner { place, .. } = own.stage { place } else { None };
     let has_place = place == Some(caller.cluster) || caller.lists_disk(own.member.id, own.member.incarnation);
     // An exact match cannot be beaten. But a process that has just started does not know yet who else calls.

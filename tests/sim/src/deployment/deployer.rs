@@ -140,7 +140,7 @@ impl World {
                 self.clear_host(stray);
                 self.install(member, flags.expect("a member has flags"));
             }
-            Step::Restore { skipped, backup } => self.restore(skipped, &backup),
+            Step::Restore { skipped, backup } => self.restore_host(skipped, &backup),
             Step::Add(host) if self.is_ready_voter_of_three(host) => return self.stop_other_than(host),
             Step::Outage(member, flags) if self.deployer.has_written_since_faults => self.install(member, flags),
             Step::Stuck { best, rolled_back } if self.advises_force(best) => {

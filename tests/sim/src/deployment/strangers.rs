@@ -143,7 +143,7 @@ impl World {
         self.observed.retire_cluster();
         self.stop_strangers();
         let skipped = self.random.pick(members);
-        members.iter().filter(|host| **host != skipped).for_each(|host| self.restore(*host, &backup));
+        members.iter().filter(|host| **host != skipped).for_each(|host| self.restore_host(*host, &backup));
         let alone = Flags { initial_cluster: vec![peer_address(skipped)], ..self.flags(skipped) };
         self.install_later(Span::secs(2), skipped, alone);
         self.deployer.faults_until += Span::secs(8);
@@ -152,7 +152,7 @@ impl World {
     }
 
     /// Restores the backup on an empty disk, for a cluster of the wanted members, and starts the host.
-    pub(super) fn restore(&mut self, host: u32, backup: &[u8]) {
+    pub(super) fn restore_host(&mut self, host: u32, backup: &[u8]) {
         self.clear_host(host);
         let flags = self.flags(host);
         let members = enrolment::founders(flags.initial_cluster.clone());
