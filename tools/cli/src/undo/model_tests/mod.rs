@@ -319,11 +319,20 @@ impl Model<'_> {
             let written = keys.into_iter().filter(|key| after.is_undo && before.keys.get(*key) != after.keys.get(*key));
             for key in written.cloned().collect::<Vec<_>>() {
                 self.findings.reached.insert(if run.was_continued { "a continued write" } else { "a write" });
+                if self.was_updated_in_deletion(run, &key) {
+                    self.findings.reached.insert("an update during a deletion");
+                }
                 for promise in self.broken_by_write(run, &key, at) {
                     self.report(promise, &key, run);
                 }
             }
         }
+    }
+
+    fn was_updated_in_deletion(&self, run: &Run, key: &str) -> bool {
+        let (Form::Deletion, Meaning::Revert(runs)) = (&run.typed.form, &run.plan.meaning) else { return false };
+        let is_between = |change: &Index| runs.windows(2).any(|two| two[0].end() < change && change < two[1].start());
+        self.changes_of(key).iter().any(is_between)
     }
 
     /// Judges the undo's write to `key` in the moment at position `at`.
@@ -507,5 +516,5 @@ fn random_undos_beside_writers_do_no_harm_c154() {
     let broken: Vec<String> =
         findings.broken.iter().map(|(promise, example)| format!("BROKEN: {promise}\n{example}")).collect();
     assert!(broken.is_empty(), "{}", broken.join("\n"));
-    assert_eq!(findings.reached.len(), 6, "some situation has not occurred: {:?}", findings.reached);
+    assert_eq!(findings.reached.len(), 7, "some situation has not occurred: {:?}", findings.reached);
 }
