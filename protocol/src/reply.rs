@@ -144,8 +144,8 @@ pub enum Reason {
     NoRootRole = 47,
     /// While `default` is restricted, the role `root` cannot be removed, and the user `root` must keep it.
     RootNeeded = 48,
-    /// Removing or rewriting this many keys at one revision needs more memory than a member has. It can be done in
-    /// parts.
+    /// Removing or rewriting this many keys at one revision needs more memory than a member has, or the write's
+    /// ranges would visit the same keys too often. It can be done in parts.
     RemovalTooLarge = 49,
     /// A reason that this version does not know, sent by a newer server.
     Other = 0xffff,

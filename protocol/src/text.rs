@@ -86,7 +86,7 @@ impl fmt::Display for Reason {
             Self::NoRootUser => "there is no user `root`",
             Self::NoRootRole => "the user `root` does not hold the role `root`",
             Self::RootNeeded => "the user `root` must keep the role `root` while `default` is restricted",
-            Self::RemovalTooLarge => "the write needs too much memory",
+            Self::RemovalTooLarge => "the write needs too much memory or time",
             Self::Other => "a reason that this version does not know",
         })
     }

@@ -25,6 +25,8 @@ pub struct Cost {
     /// The bytes if earlier entries have made every value that it copies as long as a value can be.
     pub bytes_max: u64,
     pub removes_ranges: bool,
+    /// The number of ranges that the command compares, reads or removes.
+    pub ranges: u64,
 }
 
 /// The memory that the steps of a transaction may take before it pauses.
@@ -114,7 +116,11 @@ impl Store {
         let mut cost = Cost { bytes: SESSION_BYTES, ..Cost::default() };
         let mut writes = 0;
         let mut copies = 0;
-        for access in command.accesses().filter(|access| access.kind.writes()) {
+        for access in command.accesses() {
+            cost.ranges += u64::from(access.to.is_some());
+            if !access.kind.writes() {
+                continue;
+            }
             cost.removes_ranges |= access.to.is_some();
             cost.bytes += match access.kind {
                 AccessKind::Remove => REMOVAL_BYTES,

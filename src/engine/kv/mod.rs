@@ -240,6 +240,11 @@ impl Store {
         self.list.limit_recording(revision_bytes_max);
     }
 
+    /// Limits the growth of the writer's cache of rewritten keys, which is outside the counted heap.
+    pub fn limit_shortcuts(&mut self, bytes_max: usize) {
+        self.list.shortcut_bytes_max = bytes_max;
+    }
+
     /// Takes the key changes since the previous call. All of them are published. The list is empty if recording is off.
     pub fn take_changes(&mut self) -> Changes {
         self.list.take_changes()

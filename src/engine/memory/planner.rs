@@ -8,6 +8,8 @@
 //! 3. Shed history.
 //! 4. Borrow what the other accounts do not use.
 //! 5. End the process.
+//!
+//! Applying also produces changes and results for the io threads. Entries wait while one of those has too many to take.
 
 use protocol::memory::MemoryReport;
 use protocol::Index;
@@ -34,6 +36,8 @@ pub struct Readings {
     /// The memory that a password's hash wants, and the memory that one is using.
     pub hash_wanted: u64,
     pub hash_running: u64,
+    /// The changes and results of applied entries that an io thread has not taken yet.
+    pub undelivered: u64,
     /// What *Clients* could lend now, including its present loan.
     pub lendable: u64,
     /// What the next step of a committed entry needs, if it did not fit into the last plan. Otherwise 0.
@@ -129,7 +133,9 @@ impl Planner {
         let beside_step = used.history.saturating_sub((pages + step).saturating_sub(limit));
         let history_kept = beside_step.min(allowed - allowed / 16).max(history_min(margin));
         let free = ceiling.saturating_sub(pages + self.defragmentation.set_aside(used.unused));
-        let entries = if step <= free {
+        let entries = if readings.undelivered > budgets.undelivered_max() {
+            Entries::Wait
+        } else if step <= free {
             Entries::Apply(free)
         } else if has_relief || must_end_views || readings.hash_running > 0 {
             Entries::Wait

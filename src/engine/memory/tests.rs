@@ -46,12 +46,15 @@ fn is_shed(plan: &Plan) -> bool {
 #[test]
 fn each_counterexample_gets_its_remedy_c95() {
     type Expected = fn(&Plan) -> bool;
-    let table: [(&str, Readings, Expected); 19] = [
+    let table: [(&str, Readings, Expected); 20] = [
         ("a burst of appends gets only what is free", store(60, 10, 0), |plan| {
             plan.entries == Entries::Apply(12 * MIB)
         }),
         ("a step waits for what is being freed", Readings { can_free: true, ..blocked(60, 10, 12) }, |plan| {
             plan.entries == Entries::Wait && plan.delays_writes && plan.next < Time::NEVER
+        }),
+        ("an io thread is behind", Readings { undelivered: 17 * MIB, ..store(10, 0, 0) }, |plan| {
+            plan.entries == Entries::Wait && plan.next < Time::NEVER
         }),
         ("a snapshot is hurried", Readings { for_snapshot: 12 * MIB, ..blocked(60, 10, 12) }, |plan| {
             plan.entries == Entries::Wait && plan.readers.is_snapshot_urgent

@@ -60,8 +60,6 @@ pub use ready::{
 };
 pub use replication::AFTER_TRANSFER;
 
-/// Maximum bytes of entries that one `ready` returns for applying. At least one entry is returned.
-const APPLY_BYTES_MAX: usize = 1024 * 1024;
 /// A message that would raise the term by more than this is dropped, so that no peer can exhaust the term numbers.
 const TERM_JUMP_MAX: u64 = 1 << 32;
 
@@ -659,7 +657,7 @@ impl Raft {
                 None => {
                     if !self.fetching && bytes == 0 {
                         self.fetching = true;
-                        self.request_log_read(ReadPurpose::Apply, next, APPLY_BYTES_MAX, None);
+                        self.request_log_read(ReadPurpose::Apply, next, self.settings.tuning.read_bytes_max, None);
                     }
                     return;
                 }
@@ -668,7 +666,7 @@ impl Raft {
             bytes += 64 + entry.body.len();
             committed.push(entry);
             self.delivered = next;
-            if bytes >= APPLY_BYTES_MAX {
+            if bytes >= self.settings.tuning.read_bytes_max {
                 return;
             }
         }
@@ -685,7 +683,7 @@ impl Raft {
         let bytes_max = self.settings.tuning.tail_bytes_max;
         self.log.trim(self.delivered, bytes_max);
         // Entries can arrive faster than they are applied, for example while the node replays its log. They are then read back later.
-        self.log.trim(self.commit, bytes_max + APPLY_BYTES_MAX);
+        self.log.trim(self.commit, bytes_max + self.settings.tuning.read_bytes_max);
         // Keep the last entry that each follower has, because the next AppendEntries needs its chain value.
         let passed = self.followers().map(|(_, matched)| Index(matched.0.saturating_sub(1)));
         self.log.trim(passed.fold(self.applied, Index::min), bytes_max / limits::RAFT_TAIL_SPARE_SHARE);

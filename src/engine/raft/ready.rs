@@ -38,6 +38,9 @@ pub struct Tuning {
     pub commit_notice: Span,
     /// Maximum bytes of entries in one AppendEntries. A message can always carry one entry.
     pub append_bytes_max: usize,
+    /// Maximum bytes of entries that one `ready` returns for applying, and that are read ahead from the log. Either can
+    /// always have one entry.
+    pub read_bytes_max: usize,
     /// Maximum unacknowledged bytes per peer.
     pub inflight_bytes_max: usize,
     /// Maximum unacknowledged AppendEntries per peer.
@@ -57,6 +60,7 @@ impl Default for Tuning {
             heartbeat: Span::millis(limits::HEARTBEAT_MS),
             commit_notice: Span::micros(limits::COMMIT_NOTICE_US),
             append_bytes_max: limits::PEER_APPEND_BYTES_MAX,
+            read_bytes_max: limits::PEER_APPEND_BYTES_MAX,
             inflight_bytes_max: limits::PEER_INFLIGHT_BYTES_MAX,
             inflight_messages_max: limits::PEER_INFLIGHT_MESSAGES_MAX,
             tail_bytes_max: limits::RAFT_TAIL_BYTES_MAX,

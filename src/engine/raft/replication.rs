@@ -8,7 +8,6 @@ use protocol::{
 use super::progress::{Progress, State};
 use super::ready::{LogRead, LogReadResult, Proposal, ProposeError, ReadLog, ReadPurpose};
 use super::{membership, quorum, Follower, Raft, Role};
-use crate::limits;
 use crate::time::{Span, Time};
 
 /// The size of an entry excluding its body, in bytes.
@@ -226,7 +225,7 @@ impl Raft {
             return;
         }
         progress.fetching = true;
-        let bytes_max = self.settings.tuning.append_bytes_max + limits::KEY_BYTES_MAX + limits::STORED_VALUE_BYTES_MAX;
+        let bytes_max = self.settings.tuning.append_bytes_max + self.settings.tuning.read_bytes_max;
         self.request_log_read(ReadPurpose::Peer(progress.id), from, bytes_max, previous_chain);
     }
 

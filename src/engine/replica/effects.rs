@@ -533,6 +533,19 @@ pub enum Completion {
     },
 }
 
+impl Completion {
+    /// The bytes of the changes or results that applying has produced for this completion.
+    #[inline]
+    pub fn applied_bytes(&self) -> usize {
+        match self {
+            Completion::Changes(changes) => changes.bytes(),
+            Completion::TransactionResult { results, .. } => results.len(),
+            Completion::Relayed { result: ForwardResult::Many(results), .. } => results.len(),
+            _ => 0,
+        }
+    }
+}
+
 /// A member call that has taken effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Called {

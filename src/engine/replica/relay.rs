@@ -23,7 +23,7 @@ use protocol::{Entry, EntryHeader, Index, NodeId, RequestId, SessionId, Term};
 
 use super::{as_of, Completion, ConnectionId, Effects, Phase, Replica, ReplyTo, Request, WriteResult};
 use crate::kv::Executed;
-use crate::limits::forwarding::WRITE_MS;
+use crate::limits::forwarding::{FORWARDED_BYTES_MAX, WRITE_MS};
 use crate::time::{Span, Time};
 pub(super) use queue::Relayed;
 use queue::{Queue, Route, WAITS_FOR_APPLY};
@@ -44,7 +44,10 @@ pub(super) struct Relay {
 
 impl Relay {
     pub(super) fn new(random: u64, bytes_max: usize) -> Relay {
-        Relay { queues: [random, random ^ 1 << 63].map(Queue::new), proposed: 0, bytes_max }
+        // The leader holds the writes of all followers, beside its own.
+        let window_bytes = (bytes_max / 2).min(FORWARDED_BYTES_MAX);
+        let queues = [random, random ^ 1 << 63].map(|random| Queue::new(random, window_bytes));
+        Relay { queues, proposed: 0, bytes_max }
     }
 
     pub(super) fn push(&mut self, relayed: Relayed) {

@@ -356,7 +356,8 @@ impl Replica {
 
     fn expire_reads(&mut self, now: Time) {
         let mut refused = std::mem::take(&mut self.scratch.refused);
-        self.reads.excuse_watches(now, self.store.is_unfinished().then(|| self.store.applied().next()));
+        let is_in_entry = self.store.is_unfinished() || self.memory.blocked.is_some();
+        self.reads.excuse_watches(now, is_in_entry.then(|| self.store.applied().next()));
         self.reads.expire(now, self.leader, &mut refused);
         // Late renewals that get no permit go on waiting for their entry.
         for refusal in refused.drain(..).filter(|refusal| refusal.reader.io_loop != RELAY) {

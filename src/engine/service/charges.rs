@@ -36,6 +36,8 @@ const RECENT_WRITES_MAX: usize = 32;
 pub(super) struct Orphans {
     count: usize,
     charged: usize,
+    /// Their part of the window.
+    weight: usize,
 }
 
 impl Service {
@@ -151,11 +153,12 @@ impl Service {
         holder.count(Share::Unasked, queues_charged, bytes.saturating_sub(PREPAID_BYTES));
     }
 
-    /// Keeps the results of a closed connection's writes charged until the last of them has arrived.
+    /// Keeps a closed connection's writes and their results charged until the last of them has ended.
     pub(super) fn charge_orphans(&mut self, connection: &Connection) {
         let bytes = connection.writes.iter().map(|write| write.charged).sum();
-        if bytes > 0 {
-            let mut orphans = Orphans { count: connection.writes.len(), charged: 0 };
+        let weight = connection.writes.iter().map(|write| write.weight).sum();
+        if bytes > 0 || weight > 0 {
+            let mut orphans = Orphans { count: connection.writes.len(), charged: 0, weight };
             self.ledger.count(Share::Replies, &mut orphans.charged, bytes);
             self.orphans.insert(connection.id, orphans);
         }
@@ -166,6 +169,7 @@ impl Service {
         orphans.count -= 1;
         if orphans.count == 0 {
             self.ledger.count(Share::Replies, &mut orphans.charged, 0);
+            self.window.release(orphans.weight);
             self.orphans.remove(&connection);
         }
     }

@@ -74,6 +74,8 @@ pub(super) struct Submitted {
     pub(super) is_reported: bool,
     /// The bytes that are charged for the values that the write will return.
     pub(super) charged: usize,
+    /// The write's part of the thread's window.
+    pub(super) weight: usize,
 }
 
 /// The facts about a slow read that outlive its execution.
@@ -249,6 +251,7 @@ impl Service {
         };
         let Some(mut write) = write else { return };
         self.holder(connection).count(Share::Replies, &mut write.charged, 0);
+        self.window.release(write.weight);
         if self.logs.sampled_write.is_none() && finished.ending() != Ending::Failed {
             self.logs.sampled_write = Some(write.timer.entered());
         }
@@ -390,6 +393,7 @@ mod tests {
         let mut connection = Connection::new(Default::default(), Default::default());
         let write = || Submitted {
             charged: 0,
+            weight: 0,
             tag: Tag::default(),
             operation: "put",
             login: Identity::NONE,

@@ -11,8 +11,8 @@
 //! answer             -->  a Response; a read is postponed while its connection has too much unsent output
 //! ```
 //!
-//! Every request in flight holds a credit, unless it is postponed (C-26).
-//! A front end must check [`Service::credits`] or [`Service::may_write`] before it calls.
+//! Every request in flight holds a credit, unless it is postponed (C-26). Before it calls, a front end must check
+//! [`Service::credits`], or for a write [`Service::may_write`] and [`Service::admits_write`].
 #![forbid(unsafe_code)]
 
 mod access;
@@ -33,6 +33,7 @@ mod scans;
 mod tests;
 mod transactions;
 mod watches;
+mod window;
 mod writes;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -100,6 +101,8 @@ pub struct Connection {
     queues_charged: usize,
     /// The most writes that there were since [`Connection::settle`].
     writes_peak: usize,
+    /// The weight of the write that the connection is about to submit, or 0 if that write is light.
+    offered_weight: usize,
     slow_reports: Bucket,
     /// The number of requests without a response.
     in_flight: u32,
@@ -122,6 +125,7 @@ pub struct Service {
     /// Postponed reads take their credits back even if none is free, so this can be negative.
     credits: i64,
     postponed_reads: usize,
+    window: window::Window,
     batch: Batch,
     /// Answers that the front end has yet to collect.
     due: Vec<Answer>,
@@ -175,6 +179,7 @@ impl Service {
             now: Time(0),
             credits: credits.into(),
             postponed_reads: 0,
+            window: window::Window::new(budgets.window),
             batch: Batch { bytes_max: budgets.batch, ..Batch::default() },
             due: Vec::new(),
             commands: Arena::new(logged_bytes / usize::from(budgets.shape.io_threads.max(1)) + 2 * budgets.batch),
@@ -366,6 +371,7 @@ impl Connection {
             writes: VecDeque::new(),
             queues_charged: 0,
             writes_peak: 0,
+            offered_weight: 0,
             slow_reports: Bucket::of_events(SLOW_BURST_PER_CONNECTION, Span::millis(SLOW_INTERVAL_PER_CONNECTION_MS)),
             in_flight: 0,
             postponed: VecDeque::new(),

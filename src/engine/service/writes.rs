@@ -139,6 +139,7 @@ impl Service {
         let Write { body, checksum: body_checksum, session, sequence, route } = write;
         let (body, deadline) = (self.commands.keep(body), call.deadline);
         let timer = self.timer_of(connection, call);
+        let weight = self.window.charge(connection);
         connection.note_write(Submitted {
             tag: call.tag,
             operation: call.operation.unwrap_or_default(),
@@ -148,6 +149,7 @@ impl Service {
             is_audited: audited.is_some(),
             is_reported: false,
             charged: 0,
+            weight,
         });
         let reply_to = self.audited_reply_to(connection, call.tag, audited);
         self.batch.bytes += body.len();

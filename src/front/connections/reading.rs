@@ -27,10 +27,13 @@ impl Connections {
         self.readable.drain(..count);
     }
 
-    /// Gives each paused connection another try, in the order in which they were paused.
+    /// Gives each paused connection another try, in the order in which they were paused. The next round begins after
+    /// the last one that has started a request, because the first would otherwise take every credit that comes back.
     pub(super) fn resume_paused(&mut self, host: &mut dyn Host) {
         self.may_resume = false;
-        for _ in 0..self.paused.len() {
+        // The connections that have been paused again, up to the last one that has started a request.
+        let mut served = 0;
+        for untried in (0..self.paused.len()).rev() {
             let Some(id) = self.paused.pop_front() else { break };
             let Some(client) = self.clients.get_mut(id) else { continue };
             if client.waits_for_others() {
@@ -39,8 +42,13 @@ impl Connections {
                 continue;
             }
             (client.is_paused, client.is_starved) = (false, false);
+            let credits = self.service.credits();
             self.read_client(id, host);
+            if self.service.credits() < credits {
+                served = self.paused.len().saturating_sub(untried);
+            }
         }
+        self.paused.rotate_left(served.min(self.paused.len()));
     }
 
     pub(super) fn pause(&mut self, id: ConnectionId) {

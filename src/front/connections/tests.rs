@@ -10,6 +10,7 @@ use protocol::command::Command;
 use protocol::format::Hello;
 use protocol::reply::{Effect, Reason, Reply, ReplyHeader, Status};
 use protocol::request::{ReadMode, Request as Wire, RequestHeader};
+use protocol::transaction::{Action, Step as TransactionStep, TransactionBuilder, Ttl};
 use protocol::users::{Rights, UserAction, UserChange};
 use protocol::watch::{Events, Watch};
 use protocol::{split, Index, RequestId, SessionId, UserId};
@@ -200,6 +201,71 @@ fn a_connection_without_a_credit_continues_when_one_returns_c26() {
         credit: true,
     });
     assert_eq!(rig.turn().len(), 1);
+}
+
+/// Ends the proposed writes, and returns their connections.
+fn end_writes(rig: &mut Rig, requests: &[Request]) -> Vec<ConnectionId> {
+    let end = |request: &Request| {
+        let Request::Propose { reply_to, .. } = *request else { panic!("{request:?} is no write") };
+        let result = WriteResult::NotExecuted { reason: Reason::Overload, leader: None };
+        rig.front.complete(Completion::Write { reply_to, result, credit: true });
+        reply_to.connection
+    };
+    requests.iter().map(end).collect()
+}
+
+#[test]
+fn paused_connections_take_turns_at_the_credits_c26() {
+    let mut rig = Rig::with(unlimited(1), 1 << 24);
+    let [greedy, modest] = [(); 2].map(|()| rig.client());
+    rig.send(greedy, &frames(PUT, 100));
+    rig.send(modest, &frames(PUT, 1));
+    let mut served = Vec::new();
+    for _ in 0..4 {
+        let requests = rig.turn();
+        served.extend(end_writes(&mut rig, &requests));
+    }
+    assert_eq!(served, [greedy, greedy, modest, greedy]);
+}
+
+#[test]
+fn short_writes_that_copy_large_values_wait_and_light_ones_pass_them_c26() {
+    let mut settings = unlimited(limits::CREDITS);
+    settings.budgets.window = 250_000;
+    let mut rig = Rig::with(settings, 1 << 24);
+    rig.store.apply(Index(1), &Command::Put { key: b"large", value: &vec![7; 100_000] });
+    rig.store.publish(Index(1));
+    let mut builder = TransactionBuilder::default();
+    builder.then(TransactionStep::new(Action::Keep { key: b"large" }).with_ttl(Ttl::For(1_000)));
+    let expire = Wire::Write(Command::Transaction(builder.transaction()));
+    let [flood, light, next] = [(); 3].map(|()| rig.client());
+    rig.send(flood, &frames(expire, 100));
+    let in_flight = rig.turn();
+    assert_eq!(in_flight.len(), 3);
+    rig.send(light, &frames(PUT, 10));
+    assert_eq!(rig.turn().len(), 10);
+
+    rig.front.dismiss(flood, "it reconnects", &mut rig.host);
+    rig.send(next, &frames(expire, 100));
+    assert!(rig.turn().is_empty(), "the writes of a closed connection still count");
+    end_writes(&mut rig, &in_flight);
+    assert_eq!(rig.turn().len(), 3);
+}
+
+#[test]
+fn a_write_that_visits_many_keys_has_the_window_alone_c26() {
+    let mut rig = Rig::new();
+    for number in 1..=2_000_u64 {
+        rig.store.apply(Index(number), &Command::Put { key: &number.to_be_bytes(), value: b"" });
+    }
+    rig.store.publish(Index(2_000));
+    for (to, expected) in [(100_u64, 5), (2_000, 1)] {
+        let mut builder = TransactionBuilder::default();
+        builder.then(TransactionStep::new(Action::RemoveRange { from: &[0], to: &to.to_be_bytes() }));
+        let id = rig.client();
+        rig.send(id, &frames(Wire::Write(Command::Transaction(builder.transaction())), 5));
+        assert_eq!(rig.turn().len(), expected, "up to {to}");
+    }
 }
 
 #[test]

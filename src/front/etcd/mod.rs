@@ -149,7 +149,12 @@ impl Default for Shared {
 
 impl FrontEnd {
     pub(crate) fn new(shared: Arc<Shared>, seed: u64, counts: Counts) -> FrontEnd {
-        let scratch = Scratch { transaction: Default::default(), command: Vec::new(), random: SplitMix64::new(seed) };
+        let scratch = Scratch {
+            transaction: Default::default(),
+            command: Vec::new(),
+            stored_weight: 0,
+            random: SplitMix64::new(seed),
+        };
         FrontEnd { pool: Pool::new(shared.metrics.add_thread()), shared, scratch, counts, is_stopping: false }
     }
 

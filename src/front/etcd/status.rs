@@ -162,7 +162,7 @@ impl Status {
             Reason::NoSpace => Status::NO_SPACE,
             Reason::RemovalTooLarge => Status::new(
                 Code::ResourceExhausted,
-                "raftkv: not enough memory to change so many keys at once; nothing was changed, delete the range in parts or split the transaction",
+                "raftkv: not enough memory or time for so many keys at once; nothing was changed, delete the range in parts or split the transaction",
             ),
             Reason::Stopping => Status::STOPPED,
             Reason::Denied => Status::PERMISSION_DENIED,

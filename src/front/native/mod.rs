@@ -231,7 +231,10 @@ fn pass_gate(client: &mut Client, turn: &mut Turn<'_>, bytes_max: usize) -> Resu
 fn may_take(service: &Service, connection: &Connection, kind: Option<Kind>, input: &[u8]) -> bool {
     use Kind::*;
     match kind {
-        Some(Write) => service.may_write() || service.may_renew() && begins_with_renewal(input),
+        Some(Write) => {
+            service.may_write() && service.admits_offered_write(connection)
+                || service.may_renew() && begins_with_renewal(input)
+        }
         Some(Get | GetEnd | Watch | SnapshotTake | Lead | MemberChange | Leases | Users | Login) => {
             service.credits() > 0 && service.may_pipeline(connection)
         }

@@ -205,7 +205,7 @@ fn not_executed(out: &mut Vec<u8>, request: RequestId, reason: Reason, leader: O
         }
         Reason::NoSpace => "not enough disk space or memory for more data; keys can still be removed",
         Reason::RemovalTooLarge => {
-            "not enough memory to change so many keys at once; remove the range in parts, or split the transaction"
+            "not enough memory or time for so many keys at once; remove the range in parts, or split the transaction"
         }
         _ => "the request was not executed",
     };

@@ -33,11 +33,9 @@ impl FrontEnd {
     pub(super) fn take_request(&mut self, frame: &Frame<'_>, context: &mut Context<'_>) -> Result<(), Step> {
         let decoded = Request::decode(frame);
         let result_bytes = match &decoded {
-            Ok(Incoming {
-                request:
-                    Request::Write(command @ (Command::Transaction(_) | Command::Program(_) | Command::DatedProgram(_))),
-                ..
-            }) => context.admit_result(command).ok_or(Step::Paused)?,
+            Ok(Incoming { request: Request::Write(command), command: body, .. }) => {
+                context.admit_write(command, body.len()).ok_or(Step::Paused)?
+            }
             _ => 0,
         };
         if let Ok(Incoming { request, .. }) = &decoded {
@@ -80,9 +78,18 @@ impl FrontEnd {
 }
 
 impl Context<'_> {
-    fn admit_result(&mut self, command: &Command<'_>) -> Option<usize> {
-        let reader = &mut *self.reader;
-        let value_len = |key: &[u8]| reader.pin().get(key).map_or(0, |found| found.value.len());
+    /// Returns the bytes to charge for the write's result, or `None` if the write has to wait.
+    #[inline]
+    fn admit_write(&mut self, command: &Command<'_>, command_bytes: usize) -> Option<usize> {
+        match command {
+            Command::KeepLeases(_) => return self.service.admits_write(self.connection, 0).then_some(0),
+            Command::Transaction(_) | Command::Program(_) | Command::DatedProgram(_) => {}
+            _ => return self.service.admits_write(self.connection, command_bytes).then_some(0),
+        }
+        let pinned = self.reader.pin();
+        let weight = command_bytes + self.service.stored_weight(command, &pinned);
+        self.service.admits_write(self.connection, weight).then_some(())?;
+        let value_len = |key: &[u8]| pinned.get(key).map_or(0, |found| found.value.len());
         let bytes = Service::returned_bytes(self.connection, command, value_len);
         self.service.admits_result(self.connection, bytes).then_some(bytes)
     }

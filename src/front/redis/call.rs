@@ -247,20 +247,29 @@ impl Call<'_, '_> {
             return Err(Halt::Step(Step::Paused));
         }
         let Scratch { program, bytes, .. } = self.scratch;
+        let copies =
+            |one: &Instruction<'_>| matches!(one.op, Op::Append(..) | Op::Rename(_) | Op::Expire(_) | Op::Extend(_));
+        let value_len = |one: Instruction<'_>| self.turn.pinned.get(one.key).map_or(0, |found| found.value.len());
+        let copied_bytes = program.instructions().filter(copies).map(value_len).sum();
         let command = if program.is_dated() { Command::DatedProgram } else { Command::Program };
         bytes.clear();
         command(program.program().expect("a command names a key")).encode(bytes);
         self.client.has_large_write |= bytes.len() > redis::SERIES_BYTES_MAX;
-        self.propose(shape, numbered)?;
+        self.propose_copying(copied_bytes, shape, numbered)?;
         self.turn.service.charge_result(self.turn.connection, result_bytes);
         Ok(())
     }
 
-    /// Proposes the encoded command in the scratch buffer.
+    /// Proposes the encoded command in the scratch buffer, which copies no stored value.
     pub(super) fn propose(&mut self, shape: &mut Shape, numbered: Numbered) -> Done {
+        self.propose_copying(0, shape, numbered)
+    }
+
+    fn propose_copying(&mut self, copied_bytes: usize, shape: &mut Shape, numbered: Numbered) -> Done {
         self.check_not_refused()?;
         let user = self.writer()?;
-        if !self.turn.service.may_write() {
+        let weight = self.scratch.bytes.len() + copied_bytes;
+        if !self.turn.service.may_write() || !self.turn.service.admits_write(self.turn.connection, weight) {
             return Err(Halt::Step(Step::Paused));
         }
         let (body, (session, sequence)) = (&self.scratch.bytes, numbered);

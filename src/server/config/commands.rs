@@ -196,6 +196,7 @@ fn effective(typed: &MergedSettings, config: &Config) -> Vec<Effective> {
             "advertise-peer" => Some(own.peer_address.clone()),
             "io-threads" => Some(config.io_threads.to_string()),
             "client-bytes" if config.memory.is_some() => Some(Size(config.budgets.clients).show()),
+            "credits" => Some(config.credits.to_string()),
             "pool-bytes" => Some(Size(config.pool_bytes as u64).show()),
             "state-bytes-max" => Some(Size(config.state_bytes_max).show()),
             "history-bytes-max" => Some(Size(config.history_bytes_max).show()),

@@ -146,7 +146,6 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let io_threads = settings.io_threads.unwrap_or_else(|| limits::memory::default_io_threads(cores, memory));
     let snapshot_rate = settings.snapshot_bytes_per_second.and_then(|rate| rate.0);
-    let credits = settings.credits.unwrap_or(limits::CREDITS);
     let tls = tls::load(typed, id, &members, &mut warnings)?;
     let redis = listen::redis(typed, &mut warnings)?;
     let listen_etcd = listen::etcd(typed, &mut warnings)?;
@@ -158,6 +157,7 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
     let client_bytes = size(typed, "client-bytes", settings.client_bytes, limits::memory::CLIENT_BYTES)?;
     let shape = limits::memory::Shape { io_threads, client_bytes: settings.client_bytes.map(|_| client_bytes) };
     let budgets = memory.map_or(Budgets { shape, ..Budgets::UNLIMITED }, |memory| Budgets::within(memory, shape));
+    let credits = settings.credits.unwrap_or(budgets.credits);
     if memory.is_some() && shape.client_bytes.is_some_and(|bytes| bytes > budgets.clients) {
         let (name, mib) = (typed.name("client-bytes"), budgets.clients >> 20);
         warnings.push(format!("{name} is more than half of the memory; clients get {mib} MiB"));

@@ -236,7 +236,7 @@ settings! {
     /// Maximum size of a new value [default: 1MiB]
     #[arg(long, env = "RAFTKV_VALUE_BYTES_MAX", value_parser = reader::<Size>("value-bytes-max"), value_name = "SIZE")]
     value_bytes_max: Size,
-    /// Maximum requests in flight per I/O thread; further requests wait in their sockets [default: 16384]
+    /// Maximum requests in flight per I/O thread; further requests wait in their sockets [default: 16384; less with under 2 GiB of memory per thread]
     #[arg(long, env = "RAFTKV_CREDITS", value_parser = reader::<u32>("credits"), value_name = "N")]
     credits: u32,
     /// Maximum client connections per IP address, including handshakes; 0 means unlimited [default: 0]

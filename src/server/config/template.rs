@@ -19,6 +19,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("id", "0"),
     ("io-threads", "4"),
     ("client-bytes", "512MiB"),
+    ("credits", "16384"),
     ("pool-bytes", "64MiB"),
     ("name", "paris-1"),
     ("cluster-name", "production"),

@@ -83,12 +83,12 @@ pub fn start(options: Options) -> io::Result<()> {
     if FRONT.get().is_some() {
         return Ok(());
     }
-    let Options { filter, sinks, pattern, synchronous } = options;
+    let Options { filter, sinks, pattern, synchronous, queued_lines } = options;
     let level = sinks.iter().map(|sink| sink.level).max().unwrap_or(log::LevelFilter::Off);
     let route = if synchronous {
         Route::Direct(Mutex::new(Sinks::open(sinks, pattern, now())?))
     } else {
-        let lines_each = engine::limits::LOG_LINES_QUEUED_MAX / sinks.len().max(1);
+        let lines_each = queued_lines / sinks.len().max(1);
         let start_writer =
             |sink| writer::start(Queue::new(lines_each), Sinks::open(vec![sink], pattern.clone(), now())?);
         Route::Queues(Queues(sinks.into_iter().map(start_writer).collect::<io::Result<_>>()?))

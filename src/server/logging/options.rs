@@ -18,6 +18,8 @@ pub struct Options {
     pub pattern: Pattern,
     /// Whether to write in the calling thread, which then blocks on the sinks.
     pub synchronous: bool,
+    /// The lines that can be queued for all sinks together.
+    pub queued_lines: usize,
 }
 
 /// A log destination with its level and format.
@@ -87,6 +89,7 @@ impl Default for Options {
             sinks: vec![Sink::console()],
             pattern: Pattern::default(),
             synchronous: false,
+            queued_lines: engine::limits::LOG_LINES_QUEUED_MAX,
         }
     }
 }

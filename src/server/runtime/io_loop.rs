@@ -4,7 +4,7 @@ mod host;
 mod threads;
 
 use std::io;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,6 +44,8 @@ pub(super) struct IoLoop {
     source: Source,
     requests: Sender<Requests>,
     completions: Receiver<Completions>,
+    /// See [`IoLink::taken_bytes`](super::raft_loop::IoLink::taken_bytes).
+    taken_bytes: Arc<AtomicU64>,
     host: IoHost,
     connections: Connections,
     errands: Inbox<IoLoop>,
@@ -79,7 +81,18 @@ impl IoLoop {
         };
         let connections =
             Connections::new(settings, process.published.clone(), reader, process.pool.buffers(), process.recorder());
-        Ok(IoLoop { place, source, requests, completions, host, connections, errands, next_yield: Time(0) })
+        let taken_bytes = Arc::default();
+        Ok(IoLoop {
+            place,
+            source,
+            requests,
+            completions,
+            taken_bytes,
+            host,
+            connections,
+            errands,
+            next_yield: Time(0),
+        })
     }
 
     /// Returns the open connections, each with whether it uses TLS.
@@ -159,6 +172,9 @@ impl IoLoop {
     fn take_completions(&mut self) {
         while let Some(mut batch) = self.completions.take() {
             batch.completions.drain(..).for_each(|completion| self.connections.complete(completion));
+            if batch.applied_bytes > 0 {
+                self.taken_bytes.fetch_add(batch.applied_bytes, Ordering::Relaxed);
+            }
             if let Some(open) = batch.receipt.take() {
                 self.connections.service_mut().set_receipt(open.reply_to, open.into_trailer(system::now()));
             }

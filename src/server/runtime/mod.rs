@@ -231,7 +231,7 @@ fn work_done() -> Work {
 }
 
 fn start_logging(config: &Config) -> Result<(), StartError> {
-    logging::start(config.logging.clone())
+    logging::start(logging::Options { queued_lines: config.budgets.log_lines, ..config.logging.clone() })
         .map_err(|error| StartError { exit_code: exit::IO, text: format!("cannot start the server log: {error}") })?;
     logging::exit_on_panic();
     logging::exit_on_fatal_signals();

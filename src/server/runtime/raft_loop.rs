@@ -5,6 +5,7 @@
 mod snapshots;
 
 use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{mpsc, Arc};
 use std::time::Duration;
 
@@ -57,12 +58,17 @@ pub(super) struct Completions {
     pub(super) completions: Vec<Completion>,
     /// The latency breakdown for one of the completions, if its request asked for a breakdown.
     pub(super) receipt: Option<OpenReceipt>,
+    /// The sum of [`Completion::applied_bytes`].
+    pub(super) applied_bytes: u64,
 }
 
 /// The links to and from one io thread.
 pub(super) struct IoLink {
     pub(super) requests: Receiver<Requests>,
     pub(super) completions: Sender<Completions>,
+    /// The sum of [`Completions::applied_bytes`] of all batches so far, and of those that the io thread has taken.
+    pub(super) produced_bytes: u64,
+    pub(super) taken_bytes: Arc<AtomicU64>,
 }
 
 /// The raft thread's ends of its links.
@@ -150,6 +156,17 @@ impl Batch for Completions {
     fn clear(&mut self) {
         self.completions.clear();
         self.receipt = None;
+        self.applied_bytes = 0;
+    }
+}
+
+impl IoLink {
+    fn push(&mut self, completion: Completion) {
+        let bytes = completion.applied_bytes() as u64;
+        let batch = self.completions.batch();
+        batch.completions.push(completion);
+        batch.applied_bytes += bytes;
+        self.produced_bytes += bytes;
     }
 }
 
@@ -365,6 +382,9 @@ impl RaftLoop {
     /// Dispatches the replica's effects. Returns true if some remain for the next iteration.
     fn dispatch(&mut self, now: Time, effects: &mut Effects, seen: &mut Seen) -> bool {
         for _ in 0..limits::EFFECT_ROUNDS_MAX {
+            // The counter publishes no other data.
+            let undelivered = |io: &IoLink| io.produced_bytes - io.taken_bytes.load(Ordering::Relaxed);
+            self.replica.set_undelivered(self.links.io.iter().map(undelivered).max().unwrap_or(0));
             self.replica.effects(now, effects);
             let has_more = effects.deliver(|effect| self.handle(now, effect, seen));
             if !has_more {
@@ -393,7 +413,7 @@ impl RaftLoop {
             Effect::Completions(completions) => {
                 for (io_loop, completion) in completions {
                     if !self.peers.trace.keep(io_loop, &completion, now, system::now) {
-                        self.links.io[usize::from(io_loop)].completions.batch().completions.push(completion);
+                        self.links.io[usize::from(io_loop)].push(completion);
                     }
                 }
             }

@@ -221,6 +221,8 @@ impl Config {
             tuning: Tuning {
                 election_timeout_min: self.election_timeout_min,
                 heartbeat: self.heartbeat,
+                append_bytes_max: self.budgets.entries,
+                read_bytes_max: self.budgets.entries,
                 tail_bytes_max: self.budgets.tail,
                 uncommitted_bytes_max: self.budgets.uncommitted,
                 inflight_bytes_max: self.budgets.uncommitted.min(limits::PEER_INFLIGHT_BYTES_MAX),

@@ -266,6 +266,7 @@ fn settings(setting: Setting, id: usize) -> Settings {
             commit_notice,
             // One entry per message allows the most interleavings.
             append_bytes_max: 1,
+            read_bytes_max: 1 << 20,
             inflight_bytes_max: 1 << 20,
             inflight_messages_max: 2,
             tail_bytes_max: 1 << 20,

@@ -47,6 +47,16 @@ pub struct Budgets {
     pub recent_changes: usize,
     /// Writes that wait for the leader.
     pub relayed: usize,
+    /// The weight of the heavy writes that one io thread has in flight.
+    pub window: usize,
+    /// The default of `credits`.
+    pub credits: u32,
+    /// The entries of one message to a follower, of one read of the log, and of one round of applying.
+    pub entries: usize,
+    /// The writer's cache of rewritten keys.
+    pub shortcuts: usize,
+    /// The lines that the server log can queue.
+    pub log_lines: usize,
 }
 
 /// The settings that the split depends on.
@@ -127,6 +137,11 @@ impl Budgets {
         (self.recent_changes / 2).clamp(VALUE_BYTES_MAX, RECORDED_REVISION_BYTES_MAX)
     }
 
+    /// The changes and results on their way to an io thread, above which no more entries are applied.
+    pub fn undelivered_max(&self) -> u64 {
+        self.recent_changes as u64 / 4
+    }
+
     /// The lines of *Fixed*. They are the same for any cluster, and for any number of io threads up to the most that
     /// the memory has by default, so that nodes with equal memory have equal limits.
     pub fn holders(&self) -> [Holder; 9] {
@@ -154,6 +169,9 @@ impl Budgets {
     const fn unsplit(memory: u64, shape: Shape) -> Budgets {
         let io_threads = if shape.io_threads == 0 { 1 } else { shape.io_threads as u64 };
         let least = MIB as usize;
+        let batch = bounded(memory / 256 / io_threads, BATCH_BYTES_MIN, IO_BATCH_BYTES_MAX);
+        let relayed = bounded(memory / 128, least, forwarding::RELAYED_BYTES_MAX);
+        let credits = memory / 128 / CREDIT_BYTES / io_threads;
         Budgets {
             memory,
             shape,
@@ -165,9 +183,14 @@ impl Budgets {
             pool: bounded(memory / 32, POOL_BYTES.min as usize, POOL_BYTES.default as usize) as u64,
             tail: bounded(memory / 128, least, RAFT_TAIL_BYTES_MAX),
             uncommitted: bounded(memory / 128, least, RAFT_UNCOMMITTED_BYTES_MAX),
-            batch: bounded(memory / 256 / io_threads, BATCH_BYTES_MIN, IO_BATCH_BYTES_MAX),
+            batch,
             recent_changes: bounded(memory / 64, 2 * least, RECENT_CHANGES_BYTES),
-            relayed: bounded(memory / 128, least, forwarding::RELAYED_BYTES_MAX),
+            relayed,
+            window: relayed / io_threads as usize + 2 * batch,
+            credits: bounded(credits, DEFAULT_CREDITS_MIN, CREDITS as usize) as u32,
+            entries: bounded(memory / 1024, least / 4, PEER_APPEND_BYTES_MAX),
+            shortcuts: bounded(memory / 256, least / 2, SHORTCUT_BYTES_MAX),
+            log_lines: bounded(memory / 256 / LOG_SHORT_LINE_BYTES as u64, 1024, LOG_LINES_QUEUED_MAX),
         }
     }
 }
@@ -179,6 +202,9 @@ impl Default for Budgets {
 }
 
 const BATCH_BYTES_MIN: usize = 256 * 1024;
+/// A request in flight has a record in each queue that it passes, and the queues keep their capacity.
+const CREDIT_BYTES: u64 = 1024;
+const DEFAULT_CREDITS_MIN: usize = 1024;
 
 const fn bounded(share: u64, least: usize, most: usize) -> usize {
     match share {

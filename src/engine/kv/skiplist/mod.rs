@@ -95,6 +95,7 @@ pub(super) struct Writer {
     heights: Heights,
     fingers: Fingers,
     shortcuts: Shortcuts,
+    pub(super) shortcut_bytes_max: usize,
     walked: Walked,
     /// All of these are older than the records in `log`.
     superseded: Fifo<Superseded>,
@@ -179,6 +180,7 @@ impl Writer {
             heights: Heights::default(),
             fingers,
             shortcuts: Shortcuts::default(),
+            shortcut_bytes_max: crate::limits::SHORTCUT_BYTES_MAX,
             walked: Walked {
                 paths: [SearchPath { fingerprint: Fingerprint::default(), before: [head; FINGER_HEIGHT] }; LANES],
                 left: 0..0,
@@ -463,7 +465,7 @@ impl Writer {
         let place = self.place(head, wanted, path);
         if let Some(node) = place.node {
             // SAFETY: the node is linked, and `unlink_node` removes its tag.
-            unsafe { self.shortcuts.insert(tag, node) };
+            unsafe { self.shortcuts.insert(tag, node, self.shortcut_bytes_max) };
         }
         place
     }

@@ -8,12 +8,9 @@ use std::mem;
 use std::ptr::NonNull;
 
 use super::node::{prefetch, Node, NodeRef, Wanted};
-use crate::limits;
 
 /// Nodes per bucket. Together with their tags they fill a cache line.
 const WAYS: usize = 5;
-const BUCKETS_MAX: usize = limits::SHORTCUT_BYTES_MAX / size_of::<Bucket>();
-const _: () = assert!(BUCKETS_MAX.is_power_of_two());
 /// The table doubles when buckets hold this many nodes on average. At that load, one insertion in a hundred finds its bucket full.
 const LOAD_MAX: usize = 2;
 
@@ -71,12 +68,12 @@ impl Shortcuts {
         self.guess(head, tag).filter(|node| node.is(wanted))
     }
 
-    /// Caches a node, replacing any other node with the same tag.
+    /// Caches a node, replacing any other node with the same tag. The table does not grow beyond `bytes_max`.
     ///
     /// # Safety
     /// The node is linked, and [`Shortcuts::remove`] is called with this tag before it is unlinked.
-    pub(super) unsafe fn insert(&mut self, tag: Tag, node: NodeRef<'_>) {
-        if self.len >= LOAD_MAX * self.buckets.len() && self.buckets.len() < BUCKETS_MAX {
+    pub(super) unsafe fn insert(&mut self, tag: Tag, node: NodeRef<'_>, bytes_max: usize) {
+        if self.len >= LOAD_MAX * self.buckets.len() && 2 * size_of_val(&self.buckets[..]) <= bytes_max {
             self.double();
         }
         self.remove(tag);
@@ -124,7 +121,7 @@ impl Shortcuts {
     #[cfg(all(test, not(loom)))]
     pub(super) fn nodes(&self) -> Vec<NonNull<Node>> {
         let nodes: Vec<_> = self.buckets.iter().flat_map(|bucket| bucket.nodes).flatten().collect();
-        assert!(nodes.len() == self.len && size_of_val(&self.buckets[..]) <= limits::SHORTCUT_BYTES_MAX);
+        assert!(nodes.len() == self.len && size_of_val(&self.buckets[..]) <= crate::limits::SHORTCUT_BYTES_MAX);
         nodes
     }
 }

@@ -22,6 +22,10 @@ use crate::time::Time;
 const GROWTH_FACTOR: u64 = 16;
 /// The keys that are counted per batch. Counting a key is much faster than removing it.
 const COUNTED_KEYS: u64 = 4 * SLICE_KEYS;
+/// The ranges of one write may visit this many keys, or this many times the keys of the store if that is more. Applying
+/// cannot be interrupted by other entries, and is repeated in every replay. Removed keys that the history holds count.
+const VISITED_KEYS_MAX: u64 = 2 << 20;
+const PASSES_MAX: u64 = 4;
 
 #[derive(Debug, Default)]
 pub(in crate::replica) struct Writes {
@@ -38,8 +42,10 @@ pub(in crate::replica) struct Writes {
 pub(super) struct Estimate {
     body: Bytes,
     need: Need,
-    /// The removed ranges whose keys are not counted yet.
-    ranges: Vec<RemovalCount>,
+    /// The ranges whose keys are not counted yet, each with whether it is removed.
+    ranges: Vec<(RemovalCount, bool)>,
+    /// The keys that the count has visited.
+    visited: u64,
     /// The last entry that was in flight when the estimate began. It is made again once that entry is applied.
     again_after: Option<Index>,
 }
@@ -108,12 +114,12 @@ impl Replica {
         // The commands of level 0 write only what they contain. Most are small, and are not worth decoding.
         let cost = if level == 0 && body.len() <= COPIED_COMMAND_BYTES_MAX {
             let bytes = body.len() as u64 * GROWTH_FACTOR;
-            Cost { bytes, bytes_max: bytes, removes_ranges: false }
+            Cost { bytes, bytes_max: bytes, ..Cost::default() }
         } else {
             Command::decode(body).map(|command| self.store.cost(&command)).unwrap_or_default()
         };
         let of_ranges = if cost.removes_ranges { self.store.memory_to_remove_all() } else { 0 };
-        if self.memory.writes.admission.has_space_for(cost.bytes_max + of_ranges) {
+        if cost.ranges <= PASSES_MAX && self.memory.writes.admission.has_space_for(cost.bytes_max + of_ranges) {
             return Ok(cost.bytes);
         }
         self.judge(write, cost)
@@ -134,12 +140,16 @@ impl Replica {
             None => Estimate::new(body, cost, writes.admission.in_flight(), last),
         };
         let mut allowance = COUNTED_KEYS;
-        while let Some(range) = estimate.ranges.last_mut() {
+        while let Some((range, is_removed)) = estimate.ranges.last_mut() {
             if !range.advance(&self.store, &mut allowance) {
                 break;
             }
-            estimate.need.bytes += range.keys * REMOVAL_BYTES;
+            estimate.need.bytes += if *is_removed { range.keys * REMOVAL_BYTES } else { 0 };
             estimate.ranges.pop();
+        }
+        estimate.visited += COUNTED_KEYS - allowance;
+        if cost.ranges > PASSES_MAX && estimate.visited > VISITED_KEYS_MAX.max(PASSES_MAX * self.store.keys()) {
+            return Err(Fit::Refused);
         }
         let fit = match estimate.ranges.is_empty() {
             true => self.memory.writes.admission.fit(estimate.need, || self.may_pass(write)),
@@ -158,16 +168,19 @@ impl Replica {
 impl Estimate {
     /// Begins an estimate. `in_flight` is what the entries up to `last` can add to the keys, if any are not applied.
     fn new(body: &Bytes, cost: Cost, in_flight: Option<u64>, last: Index) -> Estimate {
-        let command = cost.removes_ranges.then(|| Command::decode(body).ok()).flatten();
-        let accesses = command.iter().flat_map(Command::accesses);
-        let removals = accesses.filter(|access| access.kind == AccessKind::Remove);
-        let ranges = removals.filter_map(|access| Some(RemovalCount::new(access.key, upper_bound(access.to?))));
+        let command = (cost.ranges > 0).then(|| Command::decode(body).ok()).flatten();
+        let ranges = command.iter().flat_map(Command::accesses).filter_map(|access| {
+            let is_removed = access.kind == AccessKind::Remove;
+            let to = access.to.filter(|_| is_removed || cost.ranges > PASSES_MAX)?;
+            Some((RemovalCount::new(access.key, upper_bound(to)), is_removed))
+        });
         // Removing a key takes less than adding it did.
         let unseen = in_flight.map(|added| cost.bytes_max - cost.bytes + if cost.removes_ranges { added } else { 0 });
         Estimate {
             body: body.clone(),
             need: Need { bytes: cost.bytes, unseen },
             ranges: ranges.collect(),
+            visited: 0,
             again_after: in_flight.map(|_| last),
         }
     }

@@ -39,6 +39,7 @@ pub struct ProcessMemory {
 pub(super) struct Memory {
     planner: Planner,
     process: ProcessMemory,
+    undelivered: u64,
     /// The readings and the plan of this batch.
     pub(super) readings: Readings,
     pub(super) plan: Plan,
@@ -62,6 +63,7 @@ impl Memory {
         Memory {
             planner,
             process: ProcessMemory::default(),
+            undelivered: 0,
             readings: Readings::default(),
             plan,
             blocked: None,
@@ -87,6 +89,11 @@ impl Memory {
 impl Replica {
     pub fn set_process_memory(&mut self, process: ProcessMemory) {
         self.memory.process = process;
+    }
+
+    /// Sets the bytes of changes and results that the slowest io thread has not taken yet.
+    pub fn set_undelivered(&mut self, bytes: u64) {
+        self.memory.undelivered = bytes;
     }
 
     pub fn budgets(&self) -> &Budgets {
@@ -129,6 +136,7 @@ impl Replica {
         self.take_readings();
         let mut plan = self.memory.planner.plan(now, &self.settings.budgets, &self.memory.readings);
         self.store.limit_readers(plan.readers);
+        self.store.limit_shortcuts(self.settings.budgets.shortcuts);
         match plan.entries {
             // Readers that have just lost what they held are relief.
             Entries::Shed(_) | Entries::Exit if self.store.can_free() => plan.entries = Entries::Wait,
@@ -168,6 +176,7 @@ impl Replica {
             other_states: if other_states > UNCOUNTED_BYTES { other_states } else { 0 },
             hash_wanted,
             hash_running,
+            undelivered: self.memory.undelivered,
             lendable: self.published.clients.lendable(),
             step: self.memory.blocked.map_or(0, |(_, bytes)| bytes),
             planned_write: self.memory.writes.planned.filter(|_| self.memory.writes.first.is_some()),

@@ -56,7 +56,9 @@ pub(super) struct Queue {
     /// Set when a new leader is known. Missing results from the old leader are awaited until this time.
     given_up_at: Option<Time>,
     bytes: usize,
+    /// The weight of the writes in flight, and the weight at which no more are sent.
     sent_bytes: usize,
+    window_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -81,7 +83,7 @@ enum State {
 impl Queue {
     /// Creates a queue. Numbering starts at a random value, so that neither a result meant for an earlier process nor the tag of another
     /// process matches a write.
-    pub(super) fn new(random: u64) -> Queue {
+    pub(super) fn new(random: u64, window_bytes: usize) -> Queue {
         Queue {
             slots: VecDeque::new(),
             first: random >> 3,
@@ -92,6 +94,7 @@ impl Queue {
             given_up_at: None,
             bytes: 0,
             sent_bytes: 0,
+            window_bytes,
         }
     }
 
@@ -248,7 +251,7 @@ impl Queue {
     }
 
     fn has_more(&self) -> bool {
-        self.next < self.slots.len() && self.sent_bytes < limits::FORWARDED_BYTES_MAX
+        self.next < self.slots.len() && self.sent_bytes < self.window_bytes
     }
 
     fn leads(&self, node: NodeId) -> bool {
@@ -343,7 +346,7 @@ mod tests {
 
     /// Writes 0 and 1 are in flight to the old leader, and write 2 is queued.
     fn in_flight() -> Queue {
-        let mut queue = Queue::new(0);
+        let mut queue = Queue::new(0, limits::FORWARDED_BYTES_MAX);
         (0..2).for_each(|_| push(&mut queue));
         assert_eq!(sent(&mut queue, Time(0), OLD), [0, 1]);
         push(&mut queue);
@@ -367,7 +370,7 @@ mod tests {
 
     /// Three tagged writes are in flight to the old leader, whose connection has closed. Returns the queue and their tags.
     fn orphaned() -> (Queue, Vec<Sequence>) {
-        let mut queue = Queue::new(0);
+        let mut queue = Queue::new(0, limits::FORWARDED_BYTES_MAX);
         (0..3).for_each(|_| push(&mut queue));
         assert!(queue.update_route(Time(0), Some(OLD)));
         let tags = std::iter::from_fn(|| queue.send(true)).map(|(_, write, _)| write.sequence).collect();
@@ -444,7 +447,8 @@ mod tests {
 
     #[test]
     fn a_silent_leader_is_sent_one_window() {
-        let (mut queue, window) = (Queue::new(0), limits::FORWARDED_BYTES_MAX / limits::FORWARD_OVERHEAD_BYTES);
+        let (mut queue, window) =
+            (Queue::new(0, limits::FORWARDED_BYTES_MAX), limits::FORWARDED_BYTES_MAX / limits::FORWARD_OVERHEAD_BYTES);
         while queue.bytes() < limits::RELAYED_BYTES_MAX {
             push(&mut queue);
         }

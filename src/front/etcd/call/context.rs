@@ -77,6 +77,8 @@ pub enum Results {
 pub struct Scratch {
     pub transaction: TransactionBuilder,
     pub command: Vec<u8>,
+    /// The [`Service::stored_weight`] of the transaction.
+    pub stored_weight: usize,
     pub random: SplitMix64,
 }
 
@@ -345,8 +347,12 @@ impl<'a> Context<'a> {
         command: Option<&Command<'_>>,
     ) -> Result<(), Halt> {
         self.history()?;
-        let may_renew = || Command::keeps_leases(&self.scratch.command) && self.service.may_renew();
-        (self.service.may_write() || may_renew()).then_some(()).ok_or(Halt::Paused)?;
+        let stored_weight = std::mem::take(&mut self.scratch.stored_weight);
+        let (may_submit, weight) = match Command::keeps_leases(&self.scratch.command) {
+            true => (self.service.may_renew(), 0),
+            false => (self.service.may_write(), self.scratch.command.len() + stored_weight),
+        };
+        (may_submit && self.service.admits_write(self.connection, weight)).then_some(()).ok_or(Halt::Paused)?;
         let user = user.or_else(|| self.service.writer(self.connection)).ok_or(Status::NO_LEADER)?;
         // A call times its own operation. The others are the renewals of a stream, which is not timed.
         let call = Call { operation: (number > 0).then_some("LeaseKeepAlive"), ..self.call(number) };

@@ -163,10 +163,15 @@ pub fn run(
         context.check_credit()?;
         let mut builder = std::mem::take(&mut context.scratch.transaction);
         builder.clear();
+        context.scratch.stored_weight = 0;
         let started = match build(context, &mut builder)? {
             Some(mode) => context.read(0, Query::Transaction(builder.transaction()), mode),
             None => {
                 let command = Command::Transaction(builder.transaction());
+                // Only such a transaction can have ranges.
+                if builder.transaction().is_extended() {
+                    context.scratch.stored_weight = context.service.stored_weight(&command, context.pinned);
+                }
                 context.encode(&command);
                 let fits = context.scratch.command.len() <= WRITE_BYTES_MAX + KEY_BYTES_MAX;
                 fits.then_some(()).ok_or(Status::TOO_LARGE)?;
@@ -304,6 +309,10 @@ impl Compiler<'_, '_> {
             Request::Put(put @ Put { key, value, lease, wants_previous }) => {
                 self.write(KeyRange::single(key), wants_previous)?;
                 check_sizes(self.context, key, value.unwrap_or_default())?;
+                if value.is_none() {
+                    let kept = self.context.pinned.get(key);
+                    self.context.scratch.stored_weight += kept.map_or(0, |found| found.value.len());
+                }
                 let has_guard = put.has_guard()
                     && nested.condition(Condition::missing(key))
                     && nested.then(Step::new(Action::Keep { key }));

@@ -50,12 +50,14 @@ impl IoThreads {
             let (requests, requests_in) = place.link_to::<Requests, _>(raft);
             let (completions, completions_in) = raft.link_to::<Completions, _>(&place);
             let (fetchers, fetchers_in) = place.link_to::<Vec<Download>, _>(bulk);
-            threads.links.push(IoLink { requests: requests_in, completions });
             threads.fetchers.push(fetchers_in);
             let (errands, inbox) = errands(place.parking.clone());
             threads.errands.push(errands);
             let host = IoHost::new(number, &place, listeners, fetchers, process.clone())?;
-            threads.loops.push(IoLoop::new(place, source, (requests, completions_in), host, reader, inbox)?);
+            let io_loop = IoLoop::new(place, source, (requests, completions_in), host, reader, inbox)?;
+            let taken_bytes = Arc::clone(&io_loop.taken_bytes);
+            threads.links.push(IoLink { requests: requests_in, completions, produced_bytes: 0, taken_bytes });
+            threads.loops.push(io_loop);
         }
         Ok(threads)
     }

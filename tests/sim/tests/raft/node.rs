@@ -380,6 +380,7 @@ pub fn settings(id: u32, seed: u64) -> Settings {
             heartbeat: HB,
             commit_notice: Span::ZERO,
             append_bytes_max: 1 << 20,
+            read_bytes_max: 1 << 20,
             inflight_bytes_max: 8 << 20,
             inflight_messages_max: 64,
             tail_bytes_max: 64 << 20,

@@ -192,6 +192,7 @@ fn settings(commit_notice: Span) -> Settings {
             heartbeat: Span::millis(100),
             commit_notice,
             append_bytes_max: 200,
+            read_bytes_max: 1 << 20,
             inflight_bytes_max: 1000,
             inflight_messages_max: 4,
             tail_bytes_max: 1 << 20,

@@ -36,8 +36,8 @@ pub fn write(client: &mut Client, class: usize, keys: u64, goes_on: impl Fn() ->
     (keys, None)
 }
 
-pub fn open_standing_leases(client: &mut Client) {
-    for name in (1..=STANDING_LEASES).filter_map(NonZeroU64::new) {
+pub fn open_standing_leases(client: &mut Client, goes_on: impl Fn() -> bool) {
+    for name in (1..=STANDING_LEASES).filter_map(NonZeroU64::new).take_while(|_| goes_on()) {
         if let Err(error) = client.open_named_lease(name, Duration::from_secs(600)) {
             // The lease may exist, or the store may be full.
             assert_ne!(error.reason, Reason::Deadline, "{error}");
@@ -62,7 +62,9 @@ pub fn remove_everything(client: &mut Client) {
         }
     }
     let revision = client.history().expect("history is on").revision;
-    client.change_history(HistoryAction::Compact(revision)).expect("nothing else compacts");
+    if let Err(error) = client.change_history(HistoryAction::Compact(revision)) {
+        assert_eq!(error.reason, Reason::Compacted, "only the leader's own trim can come first: {error}");
+    }
 }
 
 /// Removes a range, in as few parts as the cluster allows.

@@ -255,7 +255,7 @@ impl Load {
 
     /// Writes the keys that are missing, as far as they fit.
     fn fill(&self, client: &mut Client) {
-        fill::open_standing_leases(client);
+        fill::open_standing_leases(client, || self.goes_on());
         for (class, keys) in self.known.keys.into_iter().enumerate().rev() {
             if let (_, Some(error)) = fill::write(client, class, keys, || self.goes_on()) {
                 assert!(matches!(error.reason, Reason::NoSpace | Reason::Overload), "a write has failed: {error}");
@@ -271,7 +271,7 @@ impl Load {
             std::thread::park_timeout(Duration::from_secs(2));
             match bytes() {
                 Some(bytes) if bytes < filled / 10 * 9 => self.fill(client),
-                _ => fill::open_standing_leases(client),
+                _ => fill::open_standing_leases(client, || self.goes_on()),
             }
         }
     }
