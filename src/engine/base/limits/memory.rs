@@ -156,7 +156,7 @@ impl Budgets {
             // A small entry takes about twice its counted size.
             line("recent and uncommitted log entries", 2 * self.tail as u64),
             line("writes on their way into the log", 2 * threads * batch + log_write + largest_write),
-            line("writes that wait for the leader", self.relayed as u64),
+            line("requests in flight, also those that wait for the leader", self.relayed as u64),
             line("windows and read buffers of peers", (self.uncommitted + PEER_FRAME_BYTES_MAX) as u64),
             line("recent changes for watches", self.recent_changes as u64),
             line("blocks of snapshots", 2 * SNAPSHOT_BLOCK_BYTES as u64 + largest_write),

@@ -161,12 +161,12 @@ fn a_range_that_is_too_large_is_refused_and_can_be_removed_in_parts_c95() {
 fn a_write_whose_ranges_would_stop_applying_for_minutes_is_refused_c95() {
     let mut rig = cluster(&[64 * MIB]);
     let keys: Vec<_> = (0..2_000).map(key).collect();
-    let updates = transaction(keys.iter().map(|key| Step::change(Operation::Update { key, value: b"" })));
+    let mut updates = transaction(keys.iter().map(|key| Step::change(Operation::Update { key, value: b"" })));
     assert!(is_done(rig.execute(&Command::Transaction(updates.transaction()))));
     assert!(is_done(rig.remove_range(0, 2_000)), "the history keeps them in the list");
     let too_large = WriteResult::NotExecuted { reason: Reason::RemovalTooLarge, leader: None };
     for (ranges, is_refused) in [(20, false), (4_000, true)] {
-        let removals = transaction((0..ranges).map(|_| Step::new(Action::RemoveRange { from: &[0], to: &[1] })));
+        let mut removals = transaction((0..ranges).map(|_| Step::new(Action::RemoveRange { from: &[0], to: &[1] })));
         rig.send(1, &Command::Transaction(removals.transaction()));
         rig.run_for(2_000);
         let (_, result) = rig.results().pop().expect("a result");

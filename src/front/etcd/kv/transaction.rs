@@ -169,7 +169,7 @@ pub fn run(
             None => {
                 let command = Command::Transaction(builder.transaction());
                 // Only such a transaction can have ranges.
-                if builder.transaction().is_extended() {
+                if matches!(command, Command::Transaction(transaction) if transaction.is_extended()) {
                     context.scratch.stored_weight = context.service.stored_weight(&command, context.pinned);
                 }
                 context.encode(&command);
