@@ -1,4 +1,4 @@
-//! Keeps a lease through a pause of the cluster's disks (C-179).
+//! Keeps a lease through a pause of the cluster's disks.
 //!
 //! No renewal is answered during such a pause, but log time stands still, so the lease does not expire either. While
 //! the renewals are late, a second thread asks the leader how much time the lease has left. That needs no disk.
