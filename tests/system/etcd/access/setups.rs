@@ -58,7 +58,7 @@ pub const RECORDED: &[Setup] = &[
     setup("any-source", Subject::Listeners, "PEER --experimental-peer-skip-client-san-verification"),
     setup("users", Subject::Calls, ""),
     setup("certified-users", Subject::Calls, "CERT CA --client-cert-auth"),
-    setup("token-ttl", Subject::OldToken, "--auth-token-ttl=1"),
+    setup("token-ttl", Subject::OldToken, "--auth-token-ttl=1 --logger=zap"),
     setup("jwt-ttl", Subject::OldToken, "--auth-token=jwt,priv-key=jwt.key,sign-method=HS256,ttl=1s"),
 ];
 
@@ -131,7 +131,7 @@ impl<'a> Trial<'a> {
                 let is_admitted = || Caller { token: &token, ..caller }.call("KV/Range", &key("app")).is_some();
                 if self.program == Program::Etcd && !self.has("jwt") {
                     // Any use would extend a simple token of etcd, which logs when it drops one.
-                    self.deployed.wait_for_line(0, "for user app");
+                    self.deployed.wait_for_line(0, r#"deleted a simple token","user-name":"app""#);
                 } else {
                     wait_until(LONG, "the token expires", || !is_admitted());
                 }
