@@ -586,7 +586,7 @@ pub const ADMIN_DRAIN_MS: u64 = 1_000;
 /// A node is ready if it is at most this many entries behind the leader's commit index. Under load, that is a fraction of a second.
 pub const READY_BEHIND_ENTRIES_MAX: u64 = 10_000;
 /// A leader calls a member that has begun to listen within this many milliseconds, which allows for several attempts.
-pub const LEADER_CALLS_WITHIN_MS: u64 = 5 * PEER_RETRY_MS_MAX;
+pub const LEADER_CALLS_WITHIN_MS: u64 = 10 * PEER_RETRY_MS_MAX;
 /// How long a node that a leader has called expects its admission, beyond `replace-lost-disk`, in milliseconds.
 pub const ADMISSION_MS: u64 = 60_000;
 /// Number of skip list searches that are interleaved: enough to hide memory latency, and few enough that their nodes fit in the L1 cache.

@@ -525,6 +525,11 @@ impl Published {
         is_paused.store(&self.numbers.paused);
     }
 
+    /// Sets only the end of the replay, for a front end that runs without a replica.
+    pub fn set_replayed_at(&self, index: Index) {
+        Some(index).store(&self.numbers.replayed_at);
+    }
+
     pub(super) fn count_refused_message(&self) {
         self.refused_messages.fetch_add(1, Ordering::Relaxed);
     }

@@ -465,6 +465,8 @@ impl RaftLoop {
 
     /// Marks the data directory and exits the process, or restarts it with a new disk id or node id.
     fn stop(&self, Stop { exit_code, text, mark }: Stop, record: Option<&Enrolment>) -> ! {
+        // The files take a while, and the node must not report that it is ready meanwhile (C-177).
+        self.process.gauges.set_stopping();
         let directory = self.process.directory();
         let renew = |why: &str| -> ! {
             let own = self.replica.hello();

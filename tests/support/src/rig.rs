@@ -77,6 +77,7 @@ impl Rig {
         let (store, mut host, pool) = (Store::new(), MemoryHost::default(), Pool::new(1 << 24));
         let settings = Settings { wall_clock: || WALL_CLOCK_MS, ..unlimited(credits) };
         let published = Arc::new(Published::new(Time(0)));
+        published.set_replayed_at(protocol::Index(1));
         let loops = std::array::from_fn(|_| {
             let mut front = Connections::new(
                 settings.clone(),
