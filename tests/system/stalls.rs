@@ -26,7 +26,7 @@ fn pause_disk(cluster: &Cluster) -> Killed {
 }
 
 #[test]
-fn a_lease_outlasts_apause_that_is_longer_than_its_ttl_c179() {
+fn a_lease_outlasts_a_pause_that_is_longer_than_its_ttl_c179() {
     if !have_strace() {
         return;
     }
