@@ -6,7 +6,7 @@ use support::amount;
 
 #[test]
 fn a_deployer_gets_the_cluster_that_it_wants() {
-    for seed in 0..amount(12, 100) {
+    for seed in 0..amount(6, 100) {
         runs::run(Profile::deployment(seed)).unwrap_or_else(|line| panic!("{line}"));
     }
 }

@@ -20,6 +20,8 @@
 //! | | leads, and no better caller is expected | join with the listed id |
 //! | is a founder | | never form a cluster, and wait for that leader |
 
+use core::net::SocketAddr;
+
 use protocol::format::Member;
 use protocol::{ClusterId, NodeId};
 
@@ -148,10 +150,11 @@ impl Own<'_> {
     /// retired cluster may list the same addresses. One of the listed members must then have called for the cluster.
     fn objection(&self, caller: &Caller, recent: &[&Caller]) -> Option<Why> {
         let flags = self.flags?;
+        let is_listed = |address: &String| flags.others.iter().any(|other| may_be_same(other, address));
         let is_named = match flags.token {
             _ if flags.others.is_empty() => true,
-            Some(_) => caller.addresses().any(|address| flags.others.contains(address)),
-            None => recent.iter().any(|other| other.cluster == caller.cluster && flags.others.contains(&other.address)),
+            Some(_) => caller.addresses().any(is_listed),
+            None => recent.iter().any(|other| other.cluster == caller.cluster && is_listed(&other.address)),
         };
         let is_named = sabotage!(FirstCallerIsJoined, is_named, true);
         self.has_other_token(caller).then_some(Why::OtherToken).or((!is_named).then_some(Why::NotNamed))
@@ -164,6 +167,14 @@ impl Own<'_> {
         let is_surplus = |address: &&String| **address != self.member.peer_address && !flags.others.contains(address);
         sabotage!(FirstCallerIsJoined, missing.count() + caller.addresses().filter(is_surplus).count(), 0)
     }
+}
+
+/// Whether two addresses may be those of one node. etcd compares them after resolving them, so an IP address cannot rule a
+/// name out. Such a pair still counts as a difference when callers are compared.
+fn may_be_same(one: &str, other: &str) -> bool {
+    let is_ip = |address: &str| address.parse::<SocketAddr>().is_ok();
+    let has_same_port = one.rsplit(':').next() == other.rsplit(':').next();
+    one == other || has_same_port && is_ip(one) != is_ip(other)
 }
 
 #[cfg(test)]

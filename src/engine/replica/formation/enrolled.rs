@@ -121,7 +121,8 @@ impl Formation {
             )
         } else if self.joins {
             format!(
-                "waiting for the leader to admit this node as node {}, which takes a majority of the members",
+                "waiting for the leader to admit this node as node {}, which takes a majority of the members. `raftkv status` \
+                 names the way out if there is none",
                 self.id
             )
         } else if enrolled.is_listening {

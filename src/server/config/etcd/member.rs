@@ -5,7 +5,6 @@ use std::path::{Component, Path, PathBuf};
 use client::Address;
 use engine::limits::{DESCRIPTION_BYTES_MAX, MEMBERS_MAX};
 use engine::node::enrolment;
-use engine::replica::{Enrolment, Token};
 use notation::Peers;
 use protocol::roster;
 
@@ -14,7 +13,7 @@ use super::go;
 use crate::machine::look_up;
 use crate::value::Id;
 use crate::{refuse, ConfigError, Identity, Settings};
-use raftkv::enrol::{self, Flags};
+use raftkv::enrol::{self, Enrolment, Flags, Token};
 use raftkv::layout::{self, Layout};
 use raftkv::runtime::{EtcdMember, InitialMember, Url};
 

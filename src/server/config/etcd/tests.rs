@@ -53,7 +53,7 @@ fn a_member_needs_no_initial_flags_and_unchanged_ones_may_have_another_scheme_c1
     let data = tempfile::tempdir().expect("a directory");
     let dir = data.path().join("member/raftkv");
     std::fs::create_dir_all(&dir).expect("a directory");
-    let record = engine::replica::Enrolment {
+    let record = raftkv::enrol::Enrolment {
         place: Some((protocol::ClusterId(7), protocol::NodeId(1))),
         members: vec![(protocol::NodeId(1), "updated:2380".to_owned())],
         advertised: Some("given:2380".to_owned()),
