@@ -54,6 +54,9 @@ struct Args {
     /// Simulate a deployer that manages nodes under etcd's flags, instead of clients.
     #[arg(long, conflicts_with_all = ["increments", "short", "beyond", "bad_clocks", "scenario"])]
     deployments: bool,
+    /// The set of actions that the deployer favours in a single seed, as a test's failure gives it.
+    #[arg(long, requires_all = ["deployments", "seed"], conflicts_with_all = ["seeds", "minutes", "shrink"])]
+    favoured: Option<u32>,
     /// Bugs to plant. Without --hunt, only the first is enabled. A failure is expected.
     #[cfg(debug_assertions)]
     #[arg(long, value_delimiter = ',', value_parser = |name: &str| engine::sabotage::Bug::named(name).ok_or("no such bug"))]
@@ -108,7 +111,7 @@ fn main() -> ExitCode {
         return shrink_seed(profile(first), bug_name(&args));
     }
     if args.seeds.is_none() && args.minutes.is_none() && args.increments.is_none_or(|count| count == 1) {
-        return one(profile(first));
+        return one(Profile { favoured: args.favoured.unwrap_or(0), ..profile(first) });
     }
     let is_selective = !runs::ONLY.get_or_init(|| args.only).is_empty();
     println!("seeds from {first}");

@@ -3,6 +3,7 @@
 
 use engine::time::Span;
 
+pub use crate::deployment::Action;
 use crate::random::Random;
 
 /// The parameters of one run. Rates are per mille, and durations are in virtual time.
@@ -121,6 +122,8 @@ pub struct Profile {
     pub increments: bool,
     /// A deployer takes the place of the clients, and runs the nodes under etcd's flags.
     pub deploys: bool,
+    /// The deployer's actions that are far more frequent than the others: see [`Action::set_of`].
+    pub favoured: u32,
 }
 
 /// Extra time for a run in which a client sleeps.
@@ -387,6 +390,7 @@ impl Profile {
             etcd: false,
             increments: false,
             deploys: false,
+            favoured: 0,
             founders: 0,
             changes: r.chance(300),
         }

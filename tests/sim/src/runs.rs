@@ -281,7 +281,8 @@ fn replay(profile: &Profile) -> String {
         (profile.is_short, " --short"),
         (profile.increments, " --increments 1"),
     ];
-    let options: String = options.into_iter().filter(|(on, _)| *on).map(|(_, option)| option).collect();
+    let mut options: String = options.into_iter().filter(|(on, _)| *on).map(|(_, option)| option).collect();
+    options.extend((profile.favoured != 0).then(|| format!(" --favoured {}", profile.favoured)));
     let what = match SCENARIO.get() {
         Some(path) => format!("--scenario {path}"),
         None => format!("--seed {}{options}", profile.seed),

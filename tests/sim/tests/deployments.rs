@@ -28,21 +28,28 @@ fn member_calls_meet_scarce_memory() {
 #[cfg(debug_assertions)]
 fn sabotage_of_deployments_is_found() {
     use engine::sabotage::Bug;
-    // Each search begins at a seed that finds its bug. If a change moves that seed, the search only takes longer.
-    for (bug, invariant, first_seed) in [
-        (Bug::IdReused, "C-130", 1),
-        (Bug::RankTakenForId, "C-130: a member is the node at its peer URL", 35),
-        (Bug::LearnerGetsVote, "C-131", 0),
-        (Bug::FlagsOutrankDirectory, "C-134: the data directory outranks the flags", 19),
-        (Bug::MemberListNotKept, "C-134: a node starts", 3),
-        (Bug::SoleFounderFormsAtOnce, "C-135: a sole founder listens", 2),
-        (Bug::FindingForgotten, "C-135: a second cluster serves no more", 35),
-        (Bug::StaleDirectoryStays, "C-136", 1),
-        (Bug::ForcedAgain, "C-137", 4),
-        (Bug::ForcedClusterYields, "C-137: the deployer's own cluster", 4),
-        (Bug::IncarnationIgnored, "the cluster becomes what the deployer wants", 0),
-    ] {
-        let run = |seed| raftkv_sim::hunt::with(bug, || runs::run(Profile::deployment(seed))).err();
+    use raftkv_sim::profile::Action::{self, *};
+    // Each search begins at a seed that finds its bug. If a change moves that seed, the favoured actions keep it short.
+    let searches: [(Bug, &str, &[Action], u64); 15] = [
+        (Bug::IdReused, "C-130", &[Add, Remove], 0),
+        (Bug::RankTakenForId, "C-130: a member is the node at its peer URL", &[StartStray], 0),
+        (Bug::LearnerGetsVote, "C-131", &[Add, Damage], 0),
+        (Bug::FlagsOutrankDirectory, "C-134: the data directory outranks the flags", &[LoseDisk], 0),
+        (Bug::MemberListNotKept, "C-134: a node starts", &[Damage], 0),
+        (Bug::SoleFounderFormsAtOnce, "C-135: a sole founder listens", &[LoseDisk], 0),
+        (Bug::FindingForgotten, "C-135: a second cluster serves no more", &[LoseDisk], 0),
+        (Bug::RestoredFoundersIgnored, "C-135: a sole founder leaves restored ones", &[Restore], 0),
+        (Bug::GrownClusterYields, "C-137: the deployer's own cluster", &[Add, Rebuild], 0),
+        (Bug::StaleDirectoryStays, "C-136", &[RollBack], 0),
+        (Bug::ForcedAgain, "C-137", &[Force], 0),
+        (Bug::ForcedClusterYields, "C-137: the deployer's own cluster", &[Force], 0),
+        (Bug::TokenIgnored, "C-138", &[Rebuild], 0),
+        (Bug::FirstCallerIsJoined, "C-138", &[Add, Force], 0),
+        (Bug::IncarnationIgnored, "the cluster becomes what the deployer wants", &[LoseDisk], 0),
+    ];
+    for (bug, invariant, actions, first_seed) in searches {
+        let profile = |seed| Profile { favoured: Action::set_of(actions), ..Profile::deployment(seed) };
+        let run = |seed| raftkv_sim::hunt::with(bug, || runs::run(profile(seed))).err();
         let line = (first_seed..first_seed + 400).filter_map(run).find(|line| line.contains(invariant));
         println!("{}", line.unwrap_or_else(|| panic!("no seed finds {bug:?}")));
     }

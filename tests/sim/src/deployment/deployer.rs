@@ -14,7 +14,7 @@ use raftkv::enrol::Flags;
 
 use super::startup::dir;
 use super::strangers::Strangers;
-use super::{host_at, peer_address, peer_url, DiskHistory};
+use super::{host_at, peer_address, peer_url, Action, DiskHistory};
 use crate::nemesis::links_of;
 use crate::node::Node;
 use crate::oracle::violated;
@@ -264,40 +264,38 @@ impl World {
             self.nodes[member as usize].files().list(&dir().join(ASIDE)).is_ok_and(|names| !names.is_empty());
         let can_lose_data = (is_learner || membership.voters.len() >= 3) && !has_aside;
         let is_pair = membership.voters.len() == 2 && members.len() == 2;
-        let choice = self.random.below(19);
-        self.log(|| format!("considering step {choice} with member h{member} and h{other}"));
-        Some(match choice {
-            0..=4 if free.len() > 1 => self.add(other, &membership),
-            5 if is_learner => {
+        let can_be_forced = !members.iter().any(|host| self.has_force_flag(*host));
+        let action = Action::draw(&mut self.random, self.profile.favoured);
+        self.log(|| format!("considering {action:?} with member h{member} and h{other}"));
+        Some(match action {
+            Action::Add if free.len() > 1 => self.add(other, &membership),
+            Action::Promote if is_learner => {
                 self.observed.promoted.insert((self.observed.cluster?, id));
                 self.deployer.wanted.insert(member, false);
                 self.deployer.call = Some(MemberCall::Promote(id));
                 Step::Settle
             }
-            6 if is_learner || membership.voters.len() > 1 => {
+            Action::Remove if is_learner || membership.voters.len() > 1 => {
                 self.deployer.wanted.remove(&member);
                 self.deployer.call = Some(MemberCall::Remove(id));
                 Step::Remove(member)
             }
-            7 | 8 if can_lose_data => self.lose_disk(member),
-            9 if can_lose_data => self.damage(member),
-            10 if can_lose_data => self.copy_disk(member),
-            11 if membership.voters.len() >= 3 => self.start_stray(other, &membership)?,
-            12 if self.has_all_writes(member) && !self.has_force_flag(member) => self.force(member),
-            13 => {
+            Action::LoseDisk if can_lose_data => self.lose_disk(member),
+            Action::Damage if can_lose_data => self.damage(member),
+            Action::RollBack if can_lose_data || is_pair && can_be_forced && !has_aside => self.copy_disk(member),
+            Action::StartStray if membership.voters.len() >= 3 => self.start_stray(other, &membership)?,
+            Action::Force if self.has_all_writes(member) && !self.has_force_flag(member) => self.force(member),
+            Action::Abandon => {
                 self.deployer.call = Some(MemberCall::Add { peer_urls: vec![peer_url(other)], is_learner: false });
                 Step::Abandon
             }
-            14 => {
+            Action::RetryRemoval => {
                 self.deployer.call = Some(MemberCall::Remove(*self.deployer.removed.last()?));
                 engine::mark!("deployment: a removal was retried late");
                 Step::Settle
             }
-            15 | 16 if members.len() > 1 => self.rebuild(&members),
-            17 if members.len() > 1 && self.has_all_writes(member) => self.restore_some(member, &members),
-            18 if is_pair && !has_aside && !members.iter().any(|host| self.has_force_flag(*host)) => {
-                self.copy_disk(member)
-            }
+            Action::Rebuild if members.len() > 1 => self.rebuild(&members),
+            Action::Restore if members.len() > 1 && self.has_all_writes(member) => self.restore_some(member, &members),
             _ => return None,
         })
     }

@@ -8,11 +8,13 @@
 //! must reach the state that the deployer wants, with every acknowledged write, whatever the [`strangers`] do.
 //! [`checks`] has the other invariants.
 
+mod action;
 mod checks;
 mod deployer;
 mod startup;
 mod strangers;
 
+pub use action::Action;
 pub use checks::{DiskHistory, Observed};
 pub use deployer::Deployer;
 

@@ -20,6 +20,8 @@ use super::startup::dir;
 use crate::world::World;
 
 const BACKUPS: &str = "/backups";
+/// The files that a backup is saved to and restored from. A host may have both.
+const SAVED: &str = "/backups/saved.snap";
 const BACKUP: &str = "/backups/state.snap";
 /// Longer than the first minute of several founders, on any host's clock.
 const FIRST_MINUTE: Span = Span::secs(70);
@@ -136,8 +138,8 @@ impl World {
         let copy = self.nodes[source as usize].disk.duplicate();
         let files = engine::disk::Disk::virtual_(copy.clone());
         files.create_dir(Path::new(BACKUPS)).expect("the disk works");
-        recover::save_on(&files, dir(), Path::new(BACKUP), None, self.random.next()).expect("a member has data");
-        let backup = copy.contents(Path::new(BACKUP)).expect("it was saved");
+        recover::save_on(&files, dir(), Path::new(SAVED), None, self.random.next()).expect("a member has data");
+        let backup = copy.contents(Path::new(SAVED)).expect("it was saved");
 
         self.retire_members(members);
         self.observed.retire_cluster();
