@@ -263,7 +263,8 @@ fn replica_settings(id: u32, size: u32) -> replica::Settings {
         description: Default::default(),
         enrolment: None,
         initial_flags: Default::default(),
-        boot: u64::from(id) + 1,
+        // A node numbers its forwarded writes from here, and must not mistake those of another node for its own.
+        boot: (u64::from(id) + 1) << 40,
         seed: u64::from(id),
         tuning: Tuning::default(),
         budgets: Default::default(),
