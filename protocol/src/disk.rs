@@ -16,7 +16,6 @@ const HUNG: u64 = 8;
 
 /// The condition of the sender's disk. The default holds for a connection until its first report.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[allow(clippy::struct_excessive_bools, reason = "each is a flag on the wire")]
 pub struct DiskReport {
     /// The syncs of its log are overdue.
     pub is_stalled: bool,
