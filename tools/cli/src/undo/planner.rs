@@ -156,7 +156,10 @@ impl<'u, 'a> Planner<'u, 'a> {
                 deleted.extend(planner.narrow_to_deletion(change, run)?);
             }
             planner.revert_keys(deleted)
-        })
+        })?;
+        // The versions of a key end without an error where the history does, so a compaction may have hidden removals.
+        let (before, _) = run;
+        self.undo.cluster.changes(self.undo.selection.span(before, before)).map(drop).map_err(failed)
     }
 
     /// Narrows the change of a whole run to the part that the deletion has made. Returns `None` if there is no such

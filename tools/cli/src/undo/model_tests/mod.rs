@@ -502,6 +502,27 @@ fn a_revision_keeps_its_own_time_after_the_clock_was_set_back_c153() {
 }
 
 #[test]
+fn a_compaction_at_any_moment_of_an_undo_hides_no_removed_object_c154() {
+    let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect("a directory");
+    let mut findings = Findings::default();
+    for requests in 1.. {
+        let mut world = World::new(1);
+        world.delete_namespace();
+        let compacts_at = u64::MAX - requests;
+        world.compacts_at = Some(compacts_at);
+        let (plans, typed) = Default::default();
+        let mut model = Model { world, dir: dir.path(), plans, typed, findings: &mut findings, seed: requests };
+        let run = model.undo(&Typed { form: Form::Deletion, scope: Scope::Namespace, is_leased: false }, None);
+        assert!(run.exit.is_none() || model.world.keys().contains_key(NAMESPACE), "{requests}: {}", run.said);
+        if model.world.requests_left > compacts_at {
+            assert!(run.exit.is_some(), "nothing was compacted: {}", run.said);
+            break;
+        }
+    }
+    assert!(findings.broken.is_empty(), "{:#?}", findings.broken);
+}
+
+#[test]
 fn random_undos_beside_writers_do_no_harm_c154() {
     // Each plan is synced, which costs nothing in memory.
     let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect("a directory");

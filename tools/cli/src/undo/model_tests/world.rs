@@ -63,6 +63,8 @@ pub struct World {
     pub writers_percent: u64,
     /// The undo is killed after this many further requests.
     pub requests_left: u64,
+    /// The whole history is compacted as soon as `requests_left` has this value.
+    pub compacts_at: Option<u64>,
     /// The store revisions that the undo has been given.
     pub revisions_seen: Vec<Index>,
 }
@@ -79,6 +81,7 @@ impl World {
             user: ROOT,
             writers_percent: 0,
             requests_left: u64::MAX,
+            compacts_at: None,
             revisions_seen: Vec::new(),
         };
         world.store.reach_level(Index(1), protocol::FEATURE_LEVEL);
@@ -182,7 +185,7 @@ impl World {
         self.put_secret(secret);
     }
 
-    fn delete_namespace(&mut self) {
+    pub fn delete_namespace(&mut self) {
         let Some(namespace) = self.keys().get(NAMESPACE) else { return };
         self.put(NAMESPACE, &marked(&namespace.text).replace("Active", "Terminating"), Ttl::Forever);
         // A terminating namespace accepts updates of its objects.
@@ -299,6 +302,9 @@ impl World {
         self.requests_left = self.requests_left.checked_sub(1).ok_or_else(|| local_error("killed".to_owned()))?;
         if self.below(100) < self.writers_percent {
             self.step();
+        }
+        if self.compacts_at == Some(self.requests_left) {
+            self.run(&Command::History(HistoryAction::Compact(protocol::history::EVERYTHING)));
         }
         let is_denied = self.user == ANN && !from.is_empty() && !from.starts_with(b"app/");
         if is_denied {
