@@ -110,8 +110,9 @@ fn run_verb(client: &mut Client, globals: &Globals, verb: &HistoryVerb) -> Resul
         }
         HistoryVerb::On => HistoryAction::On,
         HistoryVerb::Off => HistoryAction::Off,
-        HistoryVerb::Compact { ref revision, .. } => {
-            HistoryAction::Compact(point::resolve_some(client, globals, revision.as_ref())?.unwrap_or(EVERYTHING))
+        HistoryVerb::Compact { revision: None, .. } => HistoryAction::Compact(EVERYTHING),
+        HistoryVerb::Compact { revision: Some(ref oldest), .. } => {
+            HistoryAction::Compact(point::resolve_for_change(client, globals, oldest)?)
         }
     };
     let revision = client.change_history(action).map_err(|error| match error.reason {

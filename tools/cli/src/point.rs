@@ -1,5 +1,7 @@
 //! Turns a time into a revision, for every command that accepts either (C-153).
 
+mod skew;
+
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use client::{Client, Error, Index, RevisionAt};
@@ -8,6 +10,7 @@ use notation::{Dated, Point, Undated};
 use crate::args::Globals;
 use crate::output;
 use crate::report::Report;
+pub(crate) use skew::Skew;
 
 /// The help of the option `--at`.
 pub(crate) const AT: &str =
@@ -15,12 +18,30 @@ pub(crate) const AT: &str =
 
 /// Returns the revision that a point stands for. For a time, a note says which one that is.
 pub(crate) fn resolve(client: &mut Client, globals: &Globals, point: &Point) -> Result<Index, Report> {
+    let (revision, skew) = resolve_with_skew(client, globals, point)?;
+    note_skew(globals, skew);
+    Ok(revision)
+}
+
+/// Like [`resolve`], for a command that changes something. A warning would come too late for that.
+pub(crate) fn resolve_for_change(client: &mut Client, globals: &Globals, point: &Point) -> Result<Index, Report> {
+    let (revision, skew) = resolve_with_skew(client, globals, point)?;
+    skew.map_or(Ok(revision), |skew| Err(skew.refusal()))
+}
+
+pub(crate) fn note_skew(globals: &Globals, skew: Option<Skew>) {
+    if let Some(skew) = skew {
+        output::note(globals, &skew.to_string());
+    }
+}
+
+fn resolve_with_skew(client: &mut Client, globals: &Globals, point: &Point) -> Result<(Index, Option<Skew>), Report> {
     match point {
-        Point::Revision(revision) => Ok(*revision),
+        Point::Revision(revision) => Ok((*revision, None)),
         Point::Time { seconds, .. } => {
             let dated = look_up(client, *seconds)?;
             output::note(globals, &dated.to_string());
-            Ok(dated.revision)
+            Ok((dated.revision, Skew::measure(client)))
         }
     }
 }
@@ -36,7 +57,7 @@ pub(crate) fn resolve_some(
 
 /// Returns the revision that a conditional write expects. A time stands for the revision that the key had then.
 pub(crate) fn expected(client: &mut Client, globals: &Globals, key: &[u8], point: &Point) -> Result<Index, Report> {
-    let revision = resolve(client, globals, point)?;
+    let revision = resolve_for_change(client, globals, point)?;
     if matches!(point, Point::Revision(_)) || key.is_empty() {
         return Ok(revision);
     }

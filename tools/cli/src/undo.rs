@@ -130,6 +130,12 @@ impl UndoArgs {
     fn overwrites(&self) -> bool {
         self.to.is_some() || self.from.is_some()
     }
+
+    /// The times among the words, in seconds since 1970.
+    fn times(&self) -> Vec<u64> {
+        let points = self.revisions.iter().flat_map(|run| [&run.first, &run.last]).chain(&self.to);
+        points.filter_map(|point| if let Point::Time { seconds, .. } = point { Some(*seconds) } else { None }).collect()
+    }
 }
 
 impl Selection {

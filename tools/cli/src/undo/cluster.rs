@@ -13,6 +13,7 @@ use protocol::reply::Versioned;
 use protocol::timeline::{DifferencePage, KeyState};
 
 use crate::args::Globals;
+use crate::point::Skew;
 use crate::report::Report;
 use crate::{lease, point};
 
@@ -30,6 +31,8 @@ pub(super) trait Cluster {
     fn id(&mut self) -> ClusterId;
     /// The wall clock in milliseconds since 1970.
     fn now_ms(&self) -> u64;
+    /// Compares that clock with the leader's.
+    fn skew(&mut self) -> Option<Skew>;
     /// The name of the user who runs the undo.
     fn user(&mut self) -> Result<String, Error>;
     fn history(&mut self) -> Result<HistoryStatus, Error>;
@@ -143,6 +146,10 @@ impl Cluster for Remote<'_> {
 
     fn now_ms(&self) -> u64 {
         jiff::Timestamp::now().as_millisecond().try_into().unwrap_or(0)
+    }
+
+    fn skew(&mut self) -> Option<Skew> {
+        Skew::measure(self.client)
     }
 
     fn user(&mut self) -> Result<String, Error> {

@@ -71,14 +71,11 @@ impl Origin {
             leased: arguments.leased,
             any_encryption_key: arguments.any_encryption_key,
         };
-        let points = arguments.revisions.iter().flat_map(|run| [&run.first, &run.last]).chain(&arguments.to);
-        let times =
-            points.filter_map(|point| if let Point::Time { seconds, .. } = point { Some(*seconds) } else { None });
         Ok(Origin {
             user: cluster.user().map_err(failed)?,
             cluster: cluster.id().0,
             words,
-            times: times.collect(),
+            times: arguments.times(),
             revisions: Vec::new(),
             backup: arguments.from.as_deref().and_then(FileStamp::of),
         })

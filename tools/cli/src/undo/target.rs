@@ -41,6 +41,11 @@ impl Target {
         selection: &Selection,
         history: &HistoryStatus,
     ) -> Result<Target, Report> {
+        // The times of a backup are not from the present leader's clock.
+        let depends_on_clocks = arguments.from.is_none() && !arguments.times().is_empty();
+        if let Some(skew) = depends_on_clocks.then(|| cluster.skew()).flatten() {
+            return Err(skew.refusal());
+        }
         let mut resolver = Resolver { cluster, dated: Vec::new() };
         let form = match (&arguments.from, &arguments.to, &selection.namespace) {
             (Some(file), ..) => Form::Backup(file.clone()),

@@ -20,6 +20,7 @@ use super::cluster::Cluster as _;
 use super::console::Console;
 use super::{BackupError, BackupKeys, UndoArgs};
 use crate::args::Output;
+use crate::point::Skew;
 use world::{Keys, Value, World, ANN, ELECTION, EVENT, LEASE_OBJECT, MARK, NAMESPACE, ROOT, START_MS, TTL_LOCK};
 
 const UNDOS_PER_SEED: usize = 12;
@@ -499,6 +500,23 @@ fn a_revision_keeps_its_own_time_after_the_clock_was_set_back_c153() {
     let revision = world.revision();
     let found = world.revision_at(set_back + 5).expect("an answer");
     assert_eq!(found, RevisionAt::Found { revision, time: written });
+}
+
+#[test]
+fn an_undo_takes_a_revision_but_no_time_while_the_clocks_disagree_c153() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut world = World::new(1);
+    let good = world.revision();
+    world.pass(10_000);
+    world.delete_namespace();
+    world.skew = Some(Skew { ahead_ms: -600_000 });
+    let mut findings = Findings::default();
+    let (plans, typed) = Default::default();
+    let mut model = Model { world, dir: dir.path(), plans, typed, findings: &mut findings, seed: 1 };
+    let mut undo = |form| model.undo(&Typed { form, scope: Scope::Key(NAMESPACE), is_leased: false }, None);
+    let refused = undo(Form::Ago);
+    assert!(refused.said.starts_with("AMBIGUOUS_TIME") && refused.said.contains("behind"), "{}", refused.said);
+    assert_eq!(undo(Form::To(good)).exit, Some(0));
 }
 
 #[test]

@@ -14,6 +14,7 @@ use protocol::users::{UserAction, UserChange};
 use protocol::watch::Happened;
 use protocol::LogTime;
 
+use crate::point::Skew;
 use crate::report::Report;
 use crate::undo::cluster::{local_error, owned, ChangePage, Cluster, Stored};
 
@@ -57,6 +58,8 @@ pub struct World {
     /// The number of the key with which Secrets are encrypted. The API server has no other.
     pub encryption_key: u64,
     pub moments: Vec<Moment>,
+    /// The difference between the leader's clock and that of the user.
+    pub skew: Option<Skew>,
     /// The user who runs the undo.
     pub user: UserId,
     /// Applications write before each request of an undo with this chance, in percent.
@@ -78,6 +81,7 @@ impl World {
             leases: Vec::new(),
             encryption_key: 1,
             moments: Vec::new(),
+            skew: None,
             user: ROOT,
             writers_percent: 0,
             requests_left: u64::MAX,
@@ -331,6 +335,10 @@ impl Cluster for World {
 
     fn now_ms(&self) -> u64 {
         START_MS + self.log_time.0
+    }
+
+    fn skew(&mut self) -> Option<Skew> {
+        self.skew
     }
 
     fn user(&mut self) -> Result<String, Error> {
