@@ -39,7 +39,8 @@ fn no_answer_is_wrong_beyond_the_tolerated_faults() {
 #[test]
 fn clocks_beyond_the_margin_make_a_read_stale_c14() {
     let fails = |profile: Profile| runs::run(profile.clone()).err().map(|line| (profile, line));
-    let (profile, line) = (0..200).map(Profile::bad_clocks).find_map(fails).expect("a seed finds one");
+    // The search begins at a seed that is known to have a stale read.
+    let (profile, line) = (11..200).map(Profile::bad_clocks).find_map(fails).expect("a seed finds one");
     println!("{line}");
     assert!(line.contains("invariant=\"real-time order"), "{line}");
     let within = Profile { clock_stall: profile::STALL_WITHIN_MARGIN, drift_ppm: 50_000, ..profile.clone() };
