@@ -337,7 +337,8 @@ pub const MEMBER_CALL_MS: u64 = 5_000;
 pub const PUBLISH_RETRY_MS: u64 = 500;
 /// How long a sole founder listens for the members of an existing cluster before it forms a new one, in milliseconds (C-135).
 pub const SOLE_FOUNDER_LISTENS_MS: u64 = 5_000;
-/// How many callers from other clusters a node compares with its flags. That is enough for three whole clusters (C-138).
+/// How many callers from other clusters a node compares with its flags. That is enough for three whole clusters
+/// (C-138).
 pub const CALLERS_KEPT: usize = 3 * MEMBERS_MAX;
 /// Interval between the log lines that say what a node without a cluster is waiting for, in milliseconds.
 pub const FORMATION_REPORT_MS: u64 = 10_000;
@@ -502,7 +503,8 @@ pub const SNAPSHOT_RETRY_MS_MAX: u64 = 2_000;
 /// Maximum bytes of commands in one batch from an io thread to the raft thread. Further writes wait in their sockets. Together with the
 /// raft thread's own limit, this bounds the commands that are decoded but not yet in the log to three full batches per io thread.
 pub const IO_BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// The largest write that does not count against its io thread's window, in bytes, with the stored values that it copies.
+/// The largest write that does not count against its io thread's window, in bytes, with the stored values that it
+/// copies.
 pub const LIGHT_WRITE_BYTES_MAX: usize = 512;
 /// Maximum number of batches in flight from one thread to another. All but two are small ([`PROPOSALS_DEFERRED_BYTES_MAX`]).
 pub const LINK_BATCHES_MAX: usize = 16;

@@ -386,7 +386,8 @@ impl Store {
     }
 
     fn over(mut built: Built, users: Arc<Users>) -> Self {
-        let (keys, level) = (built.keys(), built.level);
+        let keys = built.keys();
+        let level = built.level;
         let Tables { heap: table_heap, expiries, sessions } = built.take_tables();
         let stamps = std::mem::take(&mut built.stamps);
         let (list, slice_keys) = (skiplist::Writer::over(built), crate::limits::SLICE_KEYS);

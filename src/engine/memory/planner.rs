@@ -29,7 +29,8 @@ pub struct Readings {
     /// The old versions that snapshots hold, and those that the views of clients hold.
     pub for_snapshot: u64,
     pub for_views: u64,
-    /// A snapshot shares the sessions. Their table cannot be moved then, and a step that changes one copies a part of it.
+    /// A snapshot shares the sessions. Their table cannot be moved then, and a step that changes one copies a part of
+    /// it.
     pub shares_sessions: bool,
     /// A state that is being received or freed.
     pub other_states: u64,
@@ -154,7 +155,8 @@ impl Planner {
         let ends_views = must_end_views || self.defragmentation.awaits_views;
         readers.view_bytes = if ends_views { 0 } else { readers.view_bytes };
         readers.is_snapshot_urgent |= ends_views || is_blocked;
-        // Clients lend only what is about to be used. Keys that stay take from *Fixed* first, so that clients still fit.
+        // Clients lend only what is about to be used. Keys that stay take from *Fixed* first, so that clients still
+        // fit.
         let in_use = pages + entries.granted().unwrap_or(0).min(step.max(entry_margin(margin))) + readings.hash_wanted;
         let loan = in_use.saturating_sub(for_keys.clamp(store, store + budgets.idle_fixed()) + entry_margin(margin));
         let spare = ceiling.saturating_sub(pages);

@@ -251,7 +251,8 @@ pub struct Append {
 }
 
 impl Append {
-    /// Whether the append only tests the disk: it stores nothing, but must complete only after a write and a sync (C-175).
+    /// Whether the append only tests the disk: it stores nothing, but must complete only after a write and a sync
+    /// (C-175).
     pub fn is_probe(&self) -> bool {
         let Append { sequence: _, hard_state, identity, base, entries, compact, waiting } = self;
         let stores = !entries.is_empty() || hard_state.is_some() || identity.is_some() || base.is_some();

@@ -116,8 +116,9 @@ impl Reads {
         self.count_granted();
     }
 
-    /// Makes the overdue permits of watches ready if a majority has answered and an entry has delayed them that is large or
-    /// waits for memory. The other nodes have to apply that entry too, and the watches could not resume there if it is trimmed from the history at once.
+    /// Makes the overdue permits of watches ready if a majority has answered and an entry has delayed them that is
+    /// large or waits for memory. The other nodes have to apply that entry too, and the watches could not resume there
+    /// if it is trimmed from the history at once.
     pub(super) fn excuse_watches(&mut self, now: Time, partly_applied: Option<Index>) {
         let same = self.partly_applied.filter(|(index, _)| Some(*index) == partly_applied);
         self.partly_applied = same.or(partly_applied.map(|index| (index, now)));

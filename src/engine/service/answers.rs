@@ -218,8 +218,9 @@ impl Service {
         self.take_postponed(connection)
     }
 
-    /// Queues a read that waits for its client, for memory or for the scan budget. It holds no credit meanwhile, because a
-    /// client that does not read could otherwise take them all. Its connection is charged for it instead (C-26).
+    /// Queues a read that waits for its client, for memory or for the scan budget. It holds no credit meanwhile,
+    /// because a client that does not read could otherwise take them all. Its connection is charged for it instead
+    /// (C-26).
     #[cold]
     fn postpone_read(&mut self, connection: &mut Connection, read: Read, index: Index) {
         self.credits += 1;

@@ -53,8 +53,8 @@ impl Service {
         bytes <= self.ledger.free(Share::Calls) || connection.in_flight == 0 && fits_reserve()
     }
 
-    /// Whether the connection may begin a further read, which may have to be postponed. Once postponed reads lack memory,
-    /// each connection has only a few reads in flight.
+    /// Whether the connection may begin a further read, which may have to be postponed. Once postponed reads lack
+    /// memory, each connection has only a few reads in flight.
     #[inline]
     pub fn may_pipeline(&self, connection: &Connection) -> bool {
         let has_memory = || !self.ledger.is_short(Share::Unasked) && self.ledger.unused() > 0;

@@ -169,8 +169,8 @@ impl Service {
         shared.slow.add(request, std::mem::take(omitted), shared.shows_keys());
     }
 
-    /// Records a request that must `wait` for a rate limit, if that makes it slow. It may not have been read yet, so only
-    /// its client and its size are known.
+    /// Records a request that must `wait` for a rate limit, if that makes it slow. It may not have been read yet, so
+    /// only its client and its size are known.
     #[cold]
     pub fn report_delayed(&mut self, connection: &mut Connection, wait: Span, request_bytes: usize) {
         let is_slow = self.logs.shared.slow.threshold().is_some_and(|threshold| wait >= threshold);

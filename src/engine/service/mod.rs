@@ -283,7 +283,8 @@ impl Service {
         (self.batch.bytes, self.batch.uncredited) = (0, 0);
     }
 
-    /// Releases the credits, watches and charges of a closed connection. Later answers for it go to [`Service::discard`].
+    /// Releases the credits, watches and charges of a closed connection. Later answers for it go to
+    /// [`Service::discard`].
     pub fn close(&mut self, connection: &mut Connection) {
         while let Some(answer) = self.take_postponed(connection) {
             self.discard(answer);

@@ -270,7 +270,8 @@ impl FrontEnd {
         let Client { transport, calls, .. } = client;
         let (pool, settings) = (&mut self.pool, &self.shared.settings);
         let unsent_max = if turn.connection.has_postponed() { 0 } else { turn.unsent_max };
-        let (has_in_flight, requests_max) = (turn.connection.in_flight() > 0, turn.requests_left);
+        let has_in_flight = turn.connection.in_flight() > 0;
+        let requests_max = turn.requests_left;
         let mut intake = Intake {
             calls,
             pool,
@@ -291,8 +292,8 @@ impl FrontEnd {
             if has_input && turn.output.unsent().len() >= unsent_max {
                 break Step::Paused;
             }
-            // The calls that are taken run first. Only if none is in flight, further ones are taken and perhaps refused,
-            // because the others may wait for frames behind them.
+            // The calls that are taken run first. Only if none is in flight, further ones are taken and perhaps
+            // refused, because the others may wait for frames behind them.
             if has_input && is_crowded(&intake.holder) && (has_in_flight || turn.requests_left < requests_max) {
                 break if has_in_flight { Step::Paused } else { Step::Again };
             }

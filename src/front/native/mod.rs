@@ -167,7 +167,9 @@ impl FrontEnd {
                     return Err(Step::Paused);
                 }
                 let Turn { service, reader, sampler, host, connection, output, requests_left, .. } = turn;
-                let (host, pending, out) = (&mut **host, output.pending(), output.out());
+                let host = &mut **host;
+                let pending = output.pending();
+                let out = output.out();
                 let mut call = requests::Context { client, service, reader, sampler, host, connection, pending, out };
                 let taken = self.take_request(&frame, &mut call);
                 if taken == Err(Step::Paused) {

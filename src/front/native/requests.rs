@@ -28,7 +28,8 @@ pub(super) struct Context<'a> {
 }
 
 impl FrontEnd {
-    /// Starts or refuses one request, unless it returns [`Step::Paused`]. A frame that is not a request closes the connection, and so does a failed login (C-62).
+    /// Starts or refuses one request, unless it returns [`Step::Paused`]. A frame that is not a request closes the
+    /// connection, and so does a failed login (C-62).
     #[inline]
     pub(super) fn take_request(&mut self, frame: &Frame<'_>, context: &mut Context<'_>) -> Result<(), Step> {
         let decoded = Request::decode(frame);

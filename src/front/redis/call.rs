@@ -302,7 +302,8 @@ impl Call<'_, '_> {
         )))
     }
 
-    /// Refuses the command if the open transaction cannot grow by `bytes`. It may not wait, because it holds memory itself.
+    /// Refuses the command if the open transaction cannot grow by `bytes`. It may not wait, because it holds memory
+    /// itself.
     pub(super) fn check_held(&self, bytes: usize) -> Done {
         let held = self.client.held();
         let uncharged = held.saturating_sub(self.client.charged + PREPAID_BYTES);
@@ -427,7 +428,8 @@ impl Call<'_, '_> {
     #[inline]
     fn write_found(&mut self, shape: &Shape) -> Done {
         let Context { service, pinned, out, affordable_len, .. } = self.turn;
-        let (program, log_time) = (&self.scratch.program, service.published().log_time(service.now()));
+        let program = &self.scratch.program;
+        let log_time = service.published().log_time(service.now());
         let (mut bytes, mut has_overdue, before) = (0, false, out.len());
         let bytes_max = affordable_len.saturating_sub(before).min(redis::REPLY_BYTES_MAX);
         let mut results = program.instructions().map_while(|Instruction { key, op, .. }| {

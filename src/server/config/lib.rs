@@ -50,7 +50,8 @@ pub enum ConfigError {
     Refused(String),
     /// The TLS files are invalid, which they also are while they are being replaced one by one. Exit code 78.
     TlsFiles(String),
-    /// A host name needed to identify this node does not resolve yet, or its certificate is not valid yet. Exit code 75 (try again).
+    /// A host name needed to identify this node does not resolve yet, or its certificate is not valid yet. Exit code 75
+    /// (try again).
     NotYet(String),
     /// Two listeners have one port. Exit code 73, as for any port that is taken.
     PortTaken(String),
@@ -159,7 +160,8 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
     let budgets = memory.map_or(Budgets { shape, ..Budgets::UNLIMITED }, |memory| Budgets::within(memory, shape));
     let credits = settings.credits.unwrap_or(budgets.credits);
     if memory.is_some() && shape.client_bytes.is_some_and(|bytes| bytes > budgets.clients) {
-        let (name, mib) = (typed.name("client-bytes"), budgets.clients >> 20);
+        let name = typed.name("client-bytes");
+        let mib = budgets.clients >> 20;
         warnings.push(format!("{name} is more than half of the memory; clients get {mib} MiB"));
     }
     let state_bytes_max = Some(quota(typed, budgets.state, &mut warnings));

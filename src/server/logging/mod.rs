@@ -6,10 +6,10 @@
 //!    filter, its buffer; Target::Pipe -> queues.push ==>  (pattern or JSON), writes, rotates
 //! ```
 //!
-//! `env_logger` filters and formats the message, and pipes it into bounded queues. Logging never blocks: if a queue is full,
-//! the line is dropped and counted, and the count is logged later. Each thread has its own `env_logger`, so threads do not even
-//! share the pipe's mutex. When the filter changes, each thread builds a new logger. A line of typical length needs no
-//! allocation in the calling thread.
+//! `env_logger` filters and formats the message, and pipes it into bounded queues. Logging never blocks: if a queue is
+//! full, the line is dropped and counted, and the count is logged later. Each thread has its own `env_logger`, so
+//! threads do not even share the pipe's mutex. When the filter changes, each thread builds a new logger. A line of
+//! typical length needs no allocation in the calling thread.
 //!
 //! `flush` waits until all earlier lines are written, but gives up if the writer stalls or a time limit passes. It is called
 //! on normal exit, by the panic hook (exit code 70), and by the handler of fatal signals.

@@ -169,8 +169,8 @@ impl Own<'_> {
     }
 }
 
-/// Whether two addresses may be those of one node. etcd compares them after resolving them, so an IP address cannot rule a
-/// name out. Such a pair still counts as a difference when callers are compared.
+/// Whether two addresses may be those of one node. etcd compares them after resolving them, so an IP address cannot
+/// rule a name out. Such a pair still counts as a difference when callers are compared.
 fn may_be_same(one: &str, other: &str) -> bool {
     let is_ip = |address: &str| address.parse::<SocketAddr>().is_ok();
     let has_same_port = one.rsplit(':').next() == other.rsplit(':').next();

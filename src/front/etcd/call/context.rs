@@ -33,7 +33,8 @@ pub enum Halt {
     Wait,
     /// The call has had its share of work, and continues in the next step.
     Yield,
-    /// The service takes no further request now, the connection no further output, or the call waits for memory. The loop tries again when it resumes the connection.
+    /// The service takes no further request now, the connection no further output, or the call waits for memory. The
+    /// loop tries again when it resumes the connection.
     Paused,
     Failed(Status),
 }

@@ -62,7 +62,8 @@ fn of_node(process: &Process) -> [(&'static str, &'static str, &'static str, u64
     let failed = process.gauges.errors().into_iter().filter_map(is_unknown).sum();
     let pending = published.durable().0.saturating_sub(published.applied().0);
     let changes = process.metrics.total(Counter::LeaderChanges);
-    let (role, bytes) = (published.role(), published.memory.ledger().keys);
+    let role = published.role();
+    let bytes = published.memory.ledger().keys;
     [
         ("etcd_server_has_leader", "gauge", "1 = this node knows a leader.", published.leader().is_some().into()),
         ("etcd_server_is_leader", "gauge", "1 = this node is the leader.", (role == Role::Leader).into()),
