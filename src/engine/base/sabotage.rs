@@ -123,6 +123,8 @@ mod switch {
         CopyBringsNewest, "copy-brings-newest", "a retried transaction gets the results of the session's newest transaction instead of its own (C-48)";
         LevelNotRaised, "level-not-raised", "a new kind of command is logged without first ensuring that all members support it (C-49)";
         WatchSkips, "watch-skips", "a watch that resumes on another node skips the changes made while it was disconnected (C-45)";
+        // memory
+        RepliesNotCharged, "replies-not-charged", "replies that wait for their clients are not charged (C-180)";
         // health
         StallUnnoticed, "stall-unnoticed", "a voter whose disk hangs counts towards the tolerated failures (C-175)";
         // users

@@ -241,6 +241,30 @@ fn a_directory_on_which_the_third_release_aborts_starts_or_names_its_need_c99() 
     }
 }
 
+/// The fourth release lets the keys take more of the memory than this version does.
+#[test]
+#[ignore = "needs RAFTKV_FOURTH_RELEASE: `.ci/long memory` runs it"]
+fn a_directory_that_the_fourth_release_has_filled_starts_in_the_same_memory_c99() {
+    let fourth_release = std::env::var("RAFTKV_FOURTH_RELEASE").expect("RAFTKV_FOURTH_RELEASE names a program");
+    for (mib, value_bytes) in [(128, 100), (128, 5_000), (256, 5_000), (1024, 100_000)] {
+        let mut cluster = Cluster::prepare("filled", 1, Setup::default());
+        start_within(&mut cluster, 0, &fourth_release, mib);
+        client(&cluster).change_history(HistoryAction::On).expect("history can be turned on");
+        let group = Group { name: 0, numbers: 0..2_000_000 };
+        assert!(!group.write(&cluster, value_bytes, Ttl::Forever), "the store fills up");
+        let keys = group.count(&mut client(&cluster));
+        // The log then has updates of a full store to replay.
+        Group { name: 0, numbers: 0..keys / 4 }.write(&cluster, value_bytes, Ttl::Forever);
+        cluster.kill(0);
+
+        assert_eq!(missing_mib(&mut cluster, mib), None, "{mib} MiB, values of {value_bytes} bytes");
+        let mut client = client(&cluster);
+        assert_eq!(group.count(&mut client), keys);
+        group.remove(&mut client);
+        assert!(Group { name: 1, numbers: 0..keys / 2 }.write(&cluster, value_bytes, Ttl::Forever));
+    }
+}
+
 /// Starts the only node. Returns the memory that it asks for, unless it serves.
 fn missing_mib(cluster: &mut Cluster, mib: u64) -> Option<u64> {
     start_within(cluster, 0, raftkv(), mib);

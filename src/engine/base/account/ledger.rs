@@ -214,6 +214,7 @@ impl Ledger {
 
     #[inline]
     fn add(&mut self, share: Share, change: isize) {
+        let change = sabotage!(RepliesNotCharged, change, if share == Share::Replies { 0 } else { change });
         let balance = &mut self.balances[share as usize];
         balance.free -= change;
         balance.unreported += change;

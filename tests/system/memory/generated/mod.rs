@@ -63,6 +63,8 @@ struct Nodes {
     groups: Vec<Cgroup>,
     memory: u64,
     io_threads: u64,
+    /// The name of a planted bug that the nodes have.
+    bug: Option<&'static str>,
     audits: [Audit; 3],
     is_victim_down: bool,
 }
@@ -87,10 +89,21 @@ struct Stop<'a>(&'a Load);
 fn no_load_takes_a_node_over_its_memory_c94() {
     let setting = |name, default| std::env::var(name).map_or(default, |text| text.parse().expect("a number"));
     let time = Duration::from_secs(setting("SECONDS_PER_SEED", 120));
-    (support::seed()..).take(setting("SEEDS", 20) as usize).for_each(|seed| run(seed, time));
+    (support::seed()..).take(setting("SEEDS", 20) as usize).for_each(|seed| run(seed, time, None));
 }
 
-fn run(seed: u64, time: Duration) {
+#[test]
+#[ignore = "it takes minutes, and needs cgroups and a program with planted bugs: `.ci/long memory` runs it"]
+fn a_run_fails_if_one_charge_is_left_out_c180() {
+    let time = Duration::from_secs(120);
+    let fails = |seed| std::panic::catch_unwind(|| run(seed, time, Some("replies-not-charged"))).err();
+    // These seeds have the least memory.
+    let failure = [0, 3, 6].into_iter().find_map(fails).expect("a seed finds the bug");
+    let failure = failure.downcast::<String>().expect("it has a message");
+    assert!(failure.contains("exceeds its accounts") || failure.contains("has ended"), "{failure}");
+}
+
+fn run(seed: u64, time: Duration, bug: Option<&'static str>) {
     // Any 18 seeds in a row have every combination.
     let mib = MEMORY_MIB[seed as usize % 3];
     let percent = FILLED_PERCENT[seed as usize / 3 % 3];
@@ -98,7 +111,7 @@ fn run(seed: u64, time: Duration) {
     report(format!("seed {seed}: {mib} MiB, {percent} % full, {} TLS", if has_tls { "with" } else { "without" }));
     let ca = Identity::ca();
     let mut random = SplitMix64::new(seed);
-    let Some(mut nodes) = Nodes::start(mib << 20, 1 + random.below(mib / 128).min(3), &ca) else { return };
+    let Some(mut nodes) = Nodes::start(mib << 20, 1 + random.below(mib / 128).min(3), &ca, bug) else { return };
     let mut client = nodes.cluster.client(TIMEOUT);
     let keys_limit = nodes.metric("keys_limit_bytes");
     let mut steady = Steady::connect(&nodes.cluster.ports);
@@ -172,7 +185,7 @@ fn open_session(address: &str) -> SessionId {
 }
 
 impl Nodes {
-    fn start(memory: u64, io_threads: u64, ca: &Identity) -> Option<Nodes> {
+    fn start(memory: u64, io_threads: u64, ca: &Identity, bug: Option<&'static str>) -> Option<Nodes> {
         // The election timeout allows for a machine that the load keeps busy. Any election fails the steady clients.
         // A Redis read may wait as long as the other steady clients.
         let redis_wait = format!("--redis-leader-wait={}s", steady::DELAY_MAX.as_secs());
@@ -181,7 +194,7 @@ impl Nodes {
         let groups = (0..3).map(create).collect::<Result<_, _>>();
         let groups = groups.map_err(|error| support::skip("memory cgroups", &error.to_string())).ok()?;
         let mut nodes =
-            Nodes { cluster, groups, memory, io_threads, audits: Default::default(), is_victim_down: false };
+            Nodes { cluster, groups, memory, io_threads, bug, audits: Default::default(), is_victim_down: false };
         nodes.cluster.client_flags.clear();
         (0..3).for_each(|node| nodes.start_node(node));
         nodes.cluster.wait_caught_up();
@@ -195,7 +208,9 @@ impl Nodes {
     fn start_node(&mut self, node: usize) {
         let mut command = self.cluster.command(node);
         command.args(port_flags(&self.cluster.ports, node)).arg(format!("--io-threads={}", self.io_threads));
-        self.cluster.start_as(node, self.groups[node].command(&command));
+        let mut command = self.groups[node].command(&command);
+        command.envs(self.bug.map(|bug| ("RAFTKV_SABOTAGE", bug)));
+        self.cluster.start_as(node, command);
     }
 
     fn metric(&self, series: &str) -> u64 {
