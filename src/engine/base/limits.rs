@@ -689,6 +689,8 @@ pub const PAGE_VISITED_KEYS_MAX: u64 = 2 * PAGE_COUNTED_KEYS_MAX;
 pub const SCANNED_KEYS_PER_TURN: u64 = 64 * 1024;
 /// The keys that one connection may visit before the other connections have had their turn.
 pub const SCANNED_KEYS_PER_ROUND: u64 = 8 * 1024;
+/// Copying this many bytes takes about as long as visiting a key.
+pub const VISITED_KEY_BYTES: usize = 256;
 /// Size of an arena block for small commands, in bytes. A block holds a few hundred commands.
 pub const ARENA_BYTES: usize = 64 * 1024;
 /// The blocks in which an io thread keeps the keys of its reads in flight, in bytes.

@@ -5,13 +5,16 @@
 use protocol::command::Command;
 use protocol::reply::{Effect, Reason};
 use protocol::request::ViewId;
-use protocol::transaction::Transaction;
+use protocol::transaction::{Transaction, RESULTS_BYTES_MAX};
 
 use super::{Refusal, Respond, Response, Service, Tag};
 use crate::kv::{self, Outcome, Paused, Pinned, Walks};
 use crate::limits;
 use crate::replica::{Request, WriteResult};
 use crate::time::Time;
+
+/// This many bytes of a transaction count as a visited key, because each step of a few bytes makes a search.
+const ENCODED_BYTES_PER_KEY: usize = 4;
 
 #[derive(Debug)]
 pub(super) struct PendingTransaction {
@@ -70,7 +73,16 @@ impl Service {
                 kv::read(&transaction, (pinned, state), (&mut pending.walks, &mut self.counts), &mut allowance);
             (result, state.revision())
         });
-        self.scans.visited += limits::PAGE_VISITED_KEYS_MAX - allowance;
+        // Steps on single keys take time too, and so do results, even those that turn out too large to send.
+        let result_bytes = match &read {
+            Some((Ok((Outcome::TransactionRefused { why: kv::Refusal::ResultsTooLarge, .. }, _)), _)) => {
+                RESULTS_BYTES_MAX
+            }
+            Some((Ok((_, results)), _)) => results.len(),
+            _ => 0,
+        };
+        let other_work = pending.encoded.len() / ENCODED_BYTES_PER_KEY + result_bytes / limits::VISITED_KEY_BYTES;
+        self.scans.visited += limits::PAGE_VISITED_KEYS_MAX - allowance + other_work as u64;
         match (read, pending.view) {
             (Some((Ok((Outcome::TransactionResult { held }, results)), revision)), _) => {
                 respond(tag, Response::Transaction { held, revision, results: &results, effect: Effect::None });

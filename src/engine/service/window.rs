@@ -11,10 +11,8 @@ use protocol::command::Command;
 use super::ranges::upper_bound;
 use super::{Connection, Service};
 use crate::kv::Pinned;
-use crate::limits::LIGHT_WRITE_BYTES_MAX;
+use crate::limits::{LIGHT_WRITE_BYTES_MAX, VISITED_KEY_BYTES};
 
-/// Visiting a key takes about as long as copying this many bytes.
-const VISIT_WEIGHT: usize = 256;
 /// A range is weighed by visiting this many keys at most. A longer one weighs as much as the whole window.
 const WEIGHED_KEYS_MAX: u64 = 1024;
 
@@ -75,7 +73,7 @@ impl Service {
                 (_, Some(to)) => {
                     let mut range = pinned.range(access.key, upper_bound(to)).at_most(WEIGHED_KEYS_MAX);
                     range.by_ref().for_each(drop);
-                    range.rest().map_or(range.looked() as usize * VISIT_WEIGHT, |_| whole)
+                    range.rest().map_or(range.looked() as usize * VISITED_KEY_BYTES, |_| whole)
                 }
                 (AccessKind::Copy | AccessKind::SetTtl, None) => {
                     pinned.get(access.key).map_or(0, |found| found.value.len())

@@ -269,6 +269,23 @@ fn a_write_that_visits_many_keys_has_the_window_alone_c26() {
 }
 
 #[test]
+fn transactions_whose_results_are_too_large_do_not_hold_up_an_iteration_c26() {
+    let mut rig = Rig::new();
+    rig.store.apply(Index(1), &Command::Put { key: b"large", value: &vec![7; 600_000] });
+    rig.store.publish(Index(1));
+    let mut builder = TransactionBuilder::default();
+    assert!((0..4).all(|_| builder.then(TransactionStep::get(b"large"))));
+    let id = rig.client();
+    rig.send(id, &frames(Wire::ReadTransaction(builder.transaction()), 100));
+    let [Request::Read { token, .. }] = rig.turn()[..] else { panic!("the transactions share a permit") };
+    rig.front.complete(Completion::Read { token, result: Ok(Index(1)) });
+    rig.turn();
+    let output = &rig.host.socket(id).output;
+    let (_, reply_bytes) = split(output, 1 << 20).expect("a sound frame").expect("a refusal");
+    assert!(output.len() <= 10 * reply_bytes, "{} replies", output.len() / reply_bytes);
+}
+
+#[test]
 fn an_unknown_outcome_is_504_and_a_write_that_was_not_executed_is_503_c23() {
     let mut rig = Rig::new();
     let id = rig.client();

@@ -248,8 +248,10 @@ impl Nodes {
             client.status_of(&self.cluster.ports.client(VICTIM)).is_ok_and(|status| status.applied_index >= revision)
         });
         fill::remove_everything(&mut client);
+        assert_eq!(self.metric("keys"), 1, "only the key of the steady clients is left");
         // The sessions of the load stay for minutes, and a key takes more than its value.
-        let expected = keys_limit / 100 * 85 / CLASS_VALUE_BYTES[CLASS] as u64;
+        let free = keys_limit - self.metric("memory_bytes{part=\"keys\"}");
+        let expected = free / 100 * 92 / CLASS_VALUE_BYTES[CLASS] as u64;
         let (written, failure) = fill::write(&mut client, CLASS, expected, || true);
         assert!(failure.is_none(), "only {written} of {expected} keys fit after all was removed: {failure:?}");
         self.audit();
