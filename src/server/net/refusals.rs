@@ -93,6 +93,10 @@ impl Cause {
                  `client-bytes`, whichever is reached, or look for clients that leak connections"
             }
             (Cause::Address, _) => "its address has reached the connection limit; check that host, or raise `clients-per-address`",
+            (Cause::Http, Port::Peers) => {
+                "it sent HTTP; /metrics, /livez, /readyz and /status are at the admin port (`listen-admin`). If it is \
+                 a member of etcd, it cannot share a cluster with raftkv: move all members together, through a snapshot"
+            }
             (Cause::Http, _) => {
                 "it sent HTTP; /metrics, /livez, /readyz and /status are at the admin port (`listen-admin`), and etcd clients need \
                  `listen-etcd`"

@@ -5,15 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::replica::readiness::{Outset, StartSignal};
-use engine::time::Span;
+use engine::time::{Span, Time};
+use health::{Finding, Kind};
 
 use super::process::Process;
+use crate::net::port::Port;
 use crate::supervisor::Supervisor;
 use crate::system;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// How often the service manager hears what the node waits for.
 const REPORT_INTERVAL: Span = Span::secs(5);
+const FAILED_CALL: &str = "no cluster yet, and a call at the peer port has failed; the server log says why";
 
 /// Sends `READY=1`, now or later. Call this once the node listens.
 pub(super) fn send(outset: Option<Outset>, supervisor: &Arc<Supervisor>, process: &Arc<Process>) -> io::Result<()> {
@@ -32,7 +35,7 @@ fn wait(outset: Outset, supervisor: &Supervisor, process: &Process) {
     let mut report_due = listening_since + REPORT_INTERVAL;
     while !process.gauges.is_stopping() {
         let now = system::now();
-        let unready = process.ready(now).err();
+        let unready = why_unready(outset, process, now);
         let signal = outset.signal(unready.as_ref().map(|finding| finding.kind), now.since(listening_since));
         let Some(finding) = unready.filter(|_| signal != StartSignal::Ready) else {
             supervisor.ready();
@@ -48,4 +51,13 @@ fn wait(outset: Outset, supervisor: &Supervisor, process: &Process) {
         }
         std::thread::sleep(CHECK_INTERVAL);
     }
+}
+
+/// Returns why the node is not ready. A call that has failed at the peer port may have been a leader's, so the node can
+/// no longer claim that it only waits for its deployer.
+fn why_unready(outset: Outset, process: &Process, now: Time) -> Option<Finding> {
+    let finding = process.ready(now).err()?;
+    let is_uncalled = outset == Outset::AwaitsOthers && finding.kind == Kind::NotFormed;
+    let has_failed_call = process.gauges.refusals.counts(Port::Peers).any(|(_, count)| count > 0);
+    Some(if is_uncalled && has_failed_call { Finding::new(Kind::Refused, FAILED_CALL) } else { finding })
 }

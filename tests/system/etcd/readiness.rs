@@ -1,6 +1,7 @@
 //! What a member under etcd's flags shows before it counts (C-177).
 
 use std::io::{ErrorKind, Read as _, Write as _};
+use std::os::unix::net::UnixDatagram;
 
 use serde_json::json;
 use support::wait_for;
@@ -47,4 +48,28 @@ fn a_founder_greets_no_grpc_client_before_its_cluster_and_shows_its_log_after_a_
     for field in ["raftIndex", "raftTerm"] {
         assert!(int(&after[field]) >= int(&before[field]), "{before} {after}");
     }
+}
+
+/// A member of etcd calls like this after a MemberAdd. A leader with another CA or scheme fails in the same way.
+#[test]
+fn a_node_whose_caller_has_failed_does_not_report_that_its_start_is_complete_c177() {
+    let mut deployed = Deployed::prepare("as-etcd-failed-call", 2);
+    let dir = tempfile::tempdir().expect("a directory");
+    let manager = UnixDatagram::bind(dir.path().join("notify")).expect("a socket");
+    manager.set_read_timeout(Some(LONG)).expect("a socket");
+    let flags = format!("{} --initial-cluster-state=existing", deployed.flags(0, ["http"; 2]));
+    let mut command = deployed.command("etcd", &flags);
+    command.env("NOTIFY_SOCKET", dir.path().join("notify"));
+    deployed.cluster.start_as(0, command);
+    let mut caller = wait_for(LONG, "the port is open", || plain(&deployed.cluster.ports.peer(0)).ok());
+    caller.write_all(b"GET /raft/stream/message/1 HTTP/1.1\r\nHost: m0\r\n\r\n").expect("it is connected");
+
+    // The first status is due later than the signal of a node that nobody calls.
+    let mut message = [0; 256];
+    while !message.starts_with(b"STATUS=") {
+        manager.recv(&mut message).expect("a notification");
+        assert!(!message.starts_with(b"READY=1"), "{}", deployed.log(0));
+    }
+    assert!(String::from_utf8_lossy(&message).contains("a call at the peer port has failed"));
+    deployed.wait_for_line(0, "cannot share a cluster with raftkv");
 }
