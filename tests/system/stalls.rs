@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use client::{Lease, Settings};
 
-use crate::harness::{wait_until, Cluster, Killed};
+use crate::harness::{succeeded, wait_until, Cluster, Killed};
 
 const LONG: Duration = Duration::from_secs(30);
 
@@ -38,6 +38,28 @@ fn a_lease_outlasts_a_pause_that_is_longer_than_its_ttl_c179() {
     assert!(!lease.wait_lost(ttl * 3 / 2));
     drop(pause);
     cluster.client(LONG).keep_lease(lease.id()).expect("the lease exists");
+}
+
+/// The leader still tells the client how much time is left, but that time runs out.
+#[test]
+fn a_lease_whose_renewals_are_refused_is_given_up_a_tenth_of_its_ttl_early_c44() {
+    let cluster = Cluster::start("refused-lease", 1);
+    cluster.wait_for_leader();
+    cluster.succeed("user add root --no-password");
+    cluster.ok(&["user", "grant", "root", "admin", ""]);
+    let ttl = Duration::from_secs(4);
+    let lease = Lease::open(Settings::new(vec![cluster.endpoints()]), ttl).expect("a lease");
+    let socket = format!("unix:{}", cluster.data(0).display());
+    succeeded(&cluster.cli_at(&socket, &["user", "revoke", "default", "write", "", "--timeout=60s"]));
+    let mut client = cluster.client(LONG);
+    wait_until(LONG, "the holder gives up", || {
+        let listed = client.leases().expect("a list");
+        let left = Duration::from_millis(listed.first().map_or(0, |lease| lease.left_ms));
+        let is_alive = lease.is_alive();
+        // The server rounds its times to milliseconds.
+        assert!(!is_alive || left + Duration::from_millis(5) >= ttl / 10, "it relies on the last {left:?}");
+        !is_alive
+    });
 }
 
 #[test]

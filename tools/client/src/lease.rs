@@ -79,7 +79,7 @@ impl Lease {
         let sent = uptime();
         let id = client.open_lease(ttl)?.id;
         let state = Mutex::new(State {
-            until: sent + safe_ttl(ttl),
+            until: sent + safe_time(ttl, ttl),
             leader: last_answered(&mut client),
             is_lost: false,
             is_closing: false,
@@ -187,10 +187,11 @@ impl Shared {
 /// The interval at which a blocked call checks whether it should keep waiting.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Returns the part of the TTL that the client relies on. The margin is needed because clock rates differ between machines, and because
-/// log time runs up to 10% fast on older servers.
-fn safe_ttl(ttl: Duration) -> Duration {
-    ttl * 9 / 10
+/// Returns how long the client relies on a lease that has `left` of its `ttl`. The margin is a tenth of the TTL however
+/// little is left (C-44). It gives the holder time to stop before the next one starts, and covers clocks that run at
+/// different rates, and log time that runs up to 10% fast on older servers.
+fn safe_time(left: Duration, ttl: Duration) -> Duration {
+    left.saturating_sub(ttl / 10)
 }
 
 /// Renews the lease until its handle is dropped or the lease is lost.
@@ -214,7 +215,7 @@ fn renew_until_closed(shared: &Shared, mut client: Client, id: SessionId, ttl: D
         let mut state = shared.lock();
         match &kept {
             Ok(()) => {
-                state.until = state.until.max(sent + safe_ttl(ttl));
+                state.until = state.until.max(sent + safe_time(ttl, ttl));
                 state.leader = last_answered(&mut client);
             }
             Err(error) => {

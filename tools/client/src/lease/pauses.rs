@@ -9,7 +9,7 @@ use std::time::Duration;
 use protocol::reply::Role;
 use protocol::SessionId;
 
-use super::{safe_ttl, Shared, POLL_INTERVAL};
+use super::{safe_time, Shared, POLL_INTERVAL};
 use crate::access::Access;
 use crate::client::Client;
 use crate::clock::uptime;
@@ -38,7 +38,7 @@ pub(super) fn bridge(shared: &Shared, settings: &Settings, access: &Access, id: 
         client = client.or_else(|| Client::with_access(settings.clone(), access.clone()).ok());
         let Some(left) = client.as_mut().and_then(|client| time_left(client, &leader, id)) else { continue };
         let mut state = shared.lock();
-        state.until = state.until.max(sent + safe_ttl(left));
+        state.until = state.until.max(sent + safe_time(left, ttl));
     }
 }
 
