@@ -227,6 +227,8 @@ pub fn exit_on_signals() {
         // SAFETY: the handler is a static function with the signature that `signal` requires, and makes only async-signal-safe calls.
         unsafe { libc::signal(signal, handler as libc::sighandler_t) };
     }
+    // After a `restart`, the signals are still blocked, and one of them may be pending.
+    change_mask(libc::SIG_UNBLOCK, &Signals::new().set);
 }
 
 /// Makes SIGBUS exit with code 74. The signal means that a page of the mapped log is unreadable, because of a bad sector or because

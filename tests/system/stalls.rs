@@ -10,16 +10,16 @@ use crate::harness::{succeeded, wait_until, Cluster, Killed};
 
 const LONG: Duration = Duration::from_secs(30);
 
-fn have_strace() -> bool {
+pub fn have_strace() -> bool {
     support::is_installed_for("pauses of the disk", "strace")
 }
 
-/// Holds up each sync of node 0 for a minute, or until the result is dropped.
-fn pause_disk(cluster: &Cluster) -> Killed {
+/// Holds up each sync of a node for a minute, or until the result is dropped.
+pub fn pause_disk(cluster: &Cluster, node: usize) -> Killed {
     let said = cluster.dir.join("strace.err");
     let mut strace = Command::new("strace");
     strace.args(["-f", "-o", "/dev/null", "-e", "trace=fdatasync", "-e", "inject=fdatasync:delay_enter=60s"]);
-    strace.args(["-p", &cluster.pid(0).to_string()]).stdin(Stdio::null());
+    strace.args(["-p", &cluster.pid(node).to_string()]).stdin(Stdio::null());
     let tracer = Killed(strace.stderr(fs::File::create(&said).expect("a file")).spawn().expect("strace starts"));
     wait_until(LONG, "strace attaches", || fs::read_to_string(&said).unwrap_or_default().contains("attached"));
     tracer
@@ -34,7 +34,7 @@ fn a_lease_outlasts_a_pause_that_is_longer_than_its_ttl_c179() {
     cluster.wait_for_leader();
     let ttl = Duration::from_secs(6);
     let lease = Lease::open(Settings::new(vec![cluster.endpoints()]), ttl).expect("a lease");
-    let pause = pause_disk(&cluster);
+    let pause = pause_disk(&cluster, 0);
     assert!(!lease.wait_lost(ttl * 3 / 2));
     drop(pause);
     cluster.client(LONG).keep_lease(lease.id()).expect("the lease exists");
@@ -73,11 +73,11 @@ fn a_second_stall_is_logged_and_shown_and_does_not_keep_the_node_from_stopping_c
         let log = cluster.log(0);
         log.lines().rfind(|line| line.contains("stalled")).is_some_and(|line| line.contains("node 0 is stalled"))
     };
-    let pause = pause_disk(&cluster);
+    let pause = pause_disk(&cluster, 0);
     wait_until(LONG, "the stall is logged", || is_logged_as_stalled(&cluster));
     drop(pause);
     wait_until(LONG, "its end is logged", || !is_logged_as_stalled(&cluster));
-    let pause = pause_disk(&cluster);
+    let pause = pause_disk(&cluster, 0);
     wait_until(LONG, "the second stall is logged", || is_logged_as_stalled(&cluster));
     let top = cluster.ok(&["top", "--once"]);
     assert!(top.contains("node 0: stalled"), "{top}");

@@ -27,6 +27,8 @@ impl Signals {
         let run = move || {
             // A failed start has dropped the receiver, and is about to exit.
             let signal = blocked.wait_for_shutdown(|| _ = sender.send(None));
+            // The raft thread may be about to re-execute the program. A pending signal outlasts that, unlike this thread.
+            system::ask_for_shutdown();
             let _ = sender.send(Some(signal));
             std::thread::sleep(Duration::from_millis(limits::STOP_MS_MAX));
             exit_without_waiting();

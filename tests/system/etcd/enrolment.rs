@@ -7,6 +7,7 @@ use serde_json::json;
 use super::deployed::Deployed;
 use super::{b64, pairs, Gateway, LONG};
 use crate::harness::wait_until;
+use crate::stalls::{have_strace, pause_disk};
 
 fn stop(deployed: &mut Deployed, node: usize) {
     deployed.cluster.signal(node, libc::SIGTERM);
@@ -70,4 +71,26 @@ fn after_a_rollback_of_one_of_two_status_names_the_member_to_force_c136() {
     deployed.wait_until_ready(0);
     let read = Gateway::connect(&deployed.cluster, 0).call("kv/range", json!({ "key": b64("k") }));
     assert_eq!(pairs(&read["kvs"]), "k=v");
+}
+
+#[test]
+fn a_joiner_that_is_stopped_while_it_stores_its_id_does_not_restart_c130() {
+    if !have_strace() {
+        return;
+    }
+    let mut deployed = Deployed::prepare("enrolment-stop", 2);
+    let urls = [0, 1].map(|node| format!("http://{}", deployed.cluster.ports.peer(node)));
+    let flags = [0, 1].map(|node| deployed.flags(node, ["http"; 2]));
+    deployed.start(0, &format!("{} --initial-cluster=m0={}", flags[0], urls[0]));
+    deployed.start(1, &format!("{} --initial-cluster-state=existing", flags[1]));
+    deployed.wait_until_ready(0);
+    deployed.wait_for_line(1, "no cluster yet");
+    let pause = pause_disk(&deployed.cluster, 1);
+    let learner = json!({ "peerURLs": [urls[1]], "isLearner": true });
+    Gateway::connect(&deployed.cluster, 0).call("cluster/member/add", learner);
+    deployed.wait_for_line(1, "joining as node");
+    deployed.cluster.signal(1, libc::SIGTERM);
+    deployed.wait_for_line(1, "stopping on SIGTERM");
+    drop(pause);
+    assert_eq!(deployed.cluster.wait_exit(1, LONG), Some(0));
 }
