@@ -29,6 +29,8 @@ const HASH_TIMEOUT: Duration = Duration::from_secs(2);
 const HASH_POLL: Duration = Duration::from_millis(5);
 /// Memory that the store has freed for a hash stays free for this long, so that the next hash does not wait again.
 const HASH_KEPT: Span = Span::secs(10);
+/// Any client can cause a hash, so refusals are reported at most this often.
+const HASH_WARNING_INTERVAL: Span = Span::secs(60);
 
 /// The last reading of the limit, and the fields of [`ProcessMemory`] that other threads set.
 static LIMIT: AtomicU64 = AtomicU64::new(0);
@@ -36,6 +38,8 @@ static OUTSIDE_STATES: AtomicI64 = AtomicI64::new(0);
 static HASH_WANTED: AtomicU64 = AtomicU64::new(0);
 static HASH_WANTED_UNTIL: AtomicU64 = AtomicU64::new(0);
 static HASH_RUNNING: AtomicU64 = AtomicU64::new(0);
+/// The time before which no further hash is reported as refused.
+static NEXT_HASH_WARNING: AtomicU64 = AtomicU64::new(0);
 /// The replica's published state, and the means to wake its thread. It is set once the state is loaded.
 static REPLICA: OnceLock<(Arc<Published>, Arc<Parking>)> = OnceLock::new();
 
@@ -121,6 +125,7 @@ pub(super) fn borrow<T>(bytes: u64, work: impl FnOnce() -> T) -> Option<T> {
     let start = Instant::now();
     while published.memory.spare() < bytes {
         if start.elapsed() >= HASH_TIMEOUT {
+            warn_of_refused_hash(bytes, published.memory.spare());
             return None;
         }
         HASH_WANTED.store(bytes, Ordering::Relaxed);
@@ -132,6 +137,23 @@ pub(super) fn borrow<T>(bytes: u64, work: impl FnOnce() -> T) -> Option<T> {
     let result = work();
     HASH_RUNNING.store(0, Ordering::Relaxed);
     Some(result)
+}
+
+/// Names the cause of a refused login. Its client, which is not authenticated, is only told to try again. That never
+/// helps if the keys have taken the memory, as under a lowered limit.
+#[cold]
+fn warn_of_refused_hash(bytes: u64, spare: u64) {
+    let now = system::now();
+    if now.0 < NEXT_HASH_WARNING.load(Ordering::Relaxed) {
+        return;
+    }
+    NEXT_HASH_WARNING.store((now + HASH_WARNING_INTERVAL).0, Ordering::Relaxed);
+    let [needed_mib, spare_mib] = [bytes, spare].map(|bytes| bytes >> 20);
+    log::warn!(
+        "a login was refused as overload, because checking its password takes {needed_mib} MiB of memory and only \
+         {spare_mib} MiB are free. If this goes on, give the node more memory, or remove keys through the leader's admin \
+         socket (raftkv.sock), which needs no password"
+    );
 }
 
 impl Watcher {

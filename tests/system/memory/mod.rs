@@ -170,6 +170,20 @@ fn logins_do_not_take_a_node_over_its_memory_c94() {
 }
 
 #[test]
+fn a_node_says_why_it_refuses_a_login_whose_hash_does_not_fit_c94() {
+    let mut cluster = Cluster::prepare("no-hash", 1, Setup::default());
+    start_within(&mut cluster, 0, raftkv(), 32);
+    assert!(Group { name: 0, numbers: 0..150 }.write(&cluster, 20_000, Ttl::Forever));
+    let password = cluster.dir.join("password");
+    fs::write(&password, "a password").expect("there is space");
+    let password = password.to_string_lossy();
+    let login = cluster.cli(&["--user=app", "--password-file", &password, "--timeout=3s", "user", "whoami"]);
+    assert!(!login.status.success(), "{login:?}");
+    let names_memory = || cluster.log(0).contains("checking its password takes 19 MiB of memory");
+    wait_until(Duration::from_secs(60), "the log names the cause", names_memory);
+}
+
+#[test]
 fn a_node_follows_a_limit_that_changes_while_it_runs_c94() {
     let mut cluster = Cluster::prepare("resized", 1, Setup::default());
     start_within(&mut cluster, 0, raftkv(), 1024);
