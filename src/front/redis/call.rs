@@ -238,6 +238,14 @@ impl Call<'_, '_> {
         service::Service::returned_bytes(self.turn.connection, &Command::Program(program), value_len)
     }
 
+    /// The size of the stored values that the compiled write copies.
+    fn copied_bytes(&self) -> usize {
+        let copies =
+            |one: &Instruction<'_>| matches!(one.op, Op::Append(..) | Op::Rename(_) | Op::Expire(_) | Op::Extend(_));
+        let value_len = |one: Instruction<'_>| self.turn.pinned.get(one.key).map_or(0, |found| found.value.len());
+        self.scratch.program.instructions().filter(copies).map(value_len).sum()
+    }
+
     /// Like [`Call::propose_program`], but ignores the limit on value-returning writes in flight. Suspends the write
     /// until there is memory for its shape, its reply, and `value_bytes` of values.
     pub(super) fn propose_now(&mut self, shape: &mut Shape, numbered: Numbered, value_bytes: usize) -> Done {
@@ -246,11 +254,9 @@ impl Call<'_, '_> {
         if !self.turn.service.admits_result(self.turn.connection, result_bytes) {
             return Err(Halt::Step(Step::Paused));
         }
+        // Only writes that set or remove keys have this shape. They are the most common, and are not decoded again.
+        let copied_bytes = if matches!(shape, Shape::Ok) { 0 } else { self.copied_bytes() };
         let Scratch { program, bytes, .. } = self.scratch;
-        let copies =
-            |one: &Instruction<'_>| matches!(one.op, Op::Append(..) | Op::Rename(_) | Op::Expire(_) | Op::Extend(_));
-        let value_len = |one: Instruction<'_>| self.turn.pinned.get(one.key).map_or(0, |found| found.value.len());
-        let copied_bytes = program.instructions().filter(copies).map(value_len).sum();
         let command = if program.is_dated() { Command::DatedProgram } else { Command::Program };
         bytes.clear();
         command(program.program().expect("a command names a key")).encode(bytes);
@@ -345,12 +351,14 @@ impl Call<'_, '_> {
             Run::Read(compile) | Run::Write(compile) => {
                 let compiled = self.compile(command.name, compile, arguments);
                 let compiled = compiled.and_then(|shape| self.check_route().map(|()| shape));
+                let is_read = matches!(command.run, Run::Read(_));
                 if is_queued {
                     self.queue(compiled)
-                } else if matches!(compiled, Ok(Shape::Ok))
-                    || matches!(command.run, Run::Read(_)) && !self.client.writes.is_empty()
-                {
+                } else if matches!(compiled, Ok(Shape::Ok)) || is_read && !self.client.writes.is_empty() {
                     self.execute_series(&mut compiled?)
+                } else if is_read {
+                    debug_assert!(compiled.is_err() || self.only_reads());
+                    self.read(&mut compiled?)
                 } else {
                     self.execute(&mut compiled?)
                 }
