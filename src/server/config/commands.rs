@@ -171,6 +171,7 @@ fn summary_as_json(config: &Config) -> Value {
 fn memory(config: &Config) -> Vec<Holder> {
     let clients = Holder { what: "all that clients cause (client-bytes)", bytes: config.budgets.clients };
     let mut holders: Vec<Holder> = config.budgets.holders().into_iter().chain([clients]).collect();
+    holders.retain(|holder| holder.bytes > 0);
     holders.sort_by_key(|holder| std::cmp::Reverse(holder.bytes));
     holders
 }

@@ -193,7 +193,7 @@ fn a_node_follows_a_limit_that_changes_while_it_runs_c94() {
         counters.iter().find(|(name, _)| name == "keys_limit_bytes").expect("it is reported").1 >> 20
     };
     assert_eq!(keys_limit_mib(), 700);
-    for (mib, keys_mib) in [(256, 156), (512, 339)] {
+    for (mib, keys_mib) in [(256, 153), (512, 339)] {
         let limit = format!("--data={}:", (mib + STACKS_MIB) << 20);
         succeeded(
             &Command::new("prlimit").arg(format!("--pid={}", cluster.pid(0))).arg(limit).output().expect("it runs"),

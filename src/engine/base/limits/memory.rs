@@ -104,10 +104,16 @@ impl Budgets {
         keys_within(usable(self.store))
     }
 
-    /// The part of *Fixed* that *State* takes instead of ending the process. Half of that account is for a load of
-    /// writes, which a node does not have while it replays its log or while its store is full.
+    /// The part of *Fixed* that *State* takes instead of ending the process. The passing copies and half of the rest
+    /// are for a load of writes, which a node does not have while it replays its log or while its store is full.
     pub fn idle_fixed(&self) -> u64 {
-        self.fixed / 2
+        self.fixed.midpoint(self.passing_copies().min(self.fixed))
+    }
+
+    /// The largest request is copied while it is converted, and its changes while they are recorded. These copies do
+    /// not shrink with the memory. They fit into the other lines of a larger node, which are never all full.
+    fn passing_copies(&self) -> u64 {
+        (8 * MIB).saturating_sub(self.memory / 64)
     }
 
     /// The most that *Clients* lends. The rest lets an administrator connect and remove keys.
@@ -144,7 +150,7 @@ impl Budgets {
 
     /// The lines of *Fixed*. They are the same for any cluster, and for any number of io threads up to the most that
     /// the memory has by default, so that nodes with equal memory have equal limits.
-    pub fn holders(&self) -> [Holder; 9] {
+    pub fn holders(&self) -> [Holder; 10] {
         let threads = u64::from(self.shape.io_threads.max(default_io_threads(usize::MAX, Some(self.memory))));
         let batch = bounded(self.memory / 256 / threads, BATCH_BYTES_MIN, IO_BATCH_BYTES_MAX) as u64;
         let largest_write = (KEY_BYTES_MAX + STORED_VALUE_BYTES_MAX) as u64;
@@ -153,6 +159,7 @@ impl Budgets {
         let line = |what, bytes| Holder { what, bytes };
         [
             line("threads, and the reply that each io thread is encoding", (2 + 2 * threads) * MIB),
+            line("passing copies of the largest request", self.passing_copies()),
             // A small entry takes about twice its counted size.
             line("recent and uncommitted log entries", 2 * self.tail as u64),
             line("writes on their way into the log", 2 * threads * batch + log_write + largest_write),
@@ -252,7 +259,7 @@ mod tests {
     #[test]
     fn the_limits_of_the_keys_are_those_of_the_manual() {
         let state_mib = |mib: u64| Budgets::within(mib << 20, USUAL).state >> 20;
-        assert_eq!([128, 256, 512, 1024, 4096].map(state_mib), [67, 156, 339, 700, 2895]);
+        assert_eq!([128, 256, 512, 1024, 4096].map(state_mib), [62, 153, 339, 700, 2895]);
     }
 
     /// Earlier versions let the store take all memory but three eighths of a reserve, which was a quarter.
