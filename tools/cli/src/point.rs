@@ -18,30 +18,37 @@ pub(crate) const AT: &str =
 
 /// Returns the revision that a point stands for. For a time, a note says which one that is.
 pub(crate) fn resolve(client: &mut Client, globals: &Globals, point: &Point) -> Result<Index, Report> {
-    let (revision, skew) = resolve_with_skew(client, globals, point)?;
-    note_skew(globals, skew);
+    let revision = resolve_unless(client, globals, point, None)?;
+    note_skew(client, globals, point);
     Ok(revision)
 }
 
 /// Like [`resolve`], for a command that changes something. A warning would come too late for that.
 pub(crate) fn resolve_for_change(client: &mut Client, globals: &Globals, point: &Point) -> Result<Index, Report> {
-    let (revision, skew) = resolve_with_skew(client, globals, point)?;
-    skew.map_or(Ok(revision), |skew| Err(skew.refusal()))
+    let skew = skew_for(client, point);
+    resolve_unless(client, globals, point, skew)
 }
 
-pub(crate) fn note_skew(globals: &Globals, skew: Option<Skew>) {
-    if let Some(skew) = skew {
+/// Warns if a point is a time and the clocks disagree.
+pub(crate) fn note_skew(client: &mut Client, globals: &Globals, point: &Point) {
+    if let Some(skew) = skew_for(client, point) {
         output::note(globals, &skew.to_string());
     }
 }
 
-fn resolve_with_skew(client: &mut Client, globals: &Globals, point: &Point) -> Result<(Index, Option<Skew>), Report> {
+fn skew_for(client: &mut Client, point: &Point) -> Option<Skew> {
+    matches!(point, Point::Time { .. }).then(|| Skew::measure(client)).flatten()
+}
+
+/// Resolves a point, unless it is a time whose revision depends on `skew`.
+fn resolve_unless(client: &mut Client, globals: &Globals, point: &Point, skew: Option<Skew>) -> Result<Index, Report> {
     match point {
-        Point::Revision(revision) => Ok((*revision, None)),
+        Point::Revision(revision) => Ok(*revision),
         Point::Time { seconds, .. } => {
-            let dated = look_up(client, *seconds)?;
+            let look_up = |seconds| revision_at(client, seconds).map_err(|error| Report::of(&error, "history"));
+            let dated = dated_by_both_clocks(*seconds, skew, look_up)?;
             output::note(globals, &dated.to_string());
-            Ok((dated.revision, Skew::measure(client)))
+            Ok(dated.revision)
         }
     }
 }
@@ -65,8 +72,17 @@ pub(crate) fn expected(client: &mut Client, globals: &Globals, key: &[u8], point
     Ok(entry.map_or(Index(0), |entry| entry.revision))
 }
 
-fn look_up(client: &mut Client, seconds: u64) -> Result<Dated, Report> {
-    dated(seconds, revision_at(client, seconds).map_err(|error| Report::of(&error, "history"))?)
+/// Looks up a time, which may be from the leader's clock or from this machine's. It is refused if that matters.
+pub(crate) fn dated_by_both_clocks(
+    seconds: u64,
+    skew: Option<Skew>,
+    mut look_up: impl FnMut(u64) -> Result<RevisionAt, Report>,
+) -> Result<Dated, Report> {
+    let found = look_up(seconds)?;
+    match skew {
+        Some(skew) if look_up(skew.leader_time(seconds))? != found => Err(skew.refusal()),
+        _ => dated(seconds, found),
+    }
 }
 
 /// Looks up a time. A leader's clock that was set back by mistake gives later writes earlier times, and the cluster

@@ -36,8 +36,8 @@ pub(super) fn run(client: &mut Client, globals: &Globals, arguments: &LogArgs) -
     let prefix = arguments.prefix.as_deref().map(text::parse_key).transpose()?;
     let (from, to) = scan::range(&prefix.unwrap_or_default().bytes, None, None);
     let after = arguments.since.as_ref().map_or(Ok(Index(0)), |since| before(client, globals, since))?;
-    if matches!(arguments.since, Some(Point::Time { .. })) {
-        point::note_skew(globals, point::Skew::measure(client));
+    if let Some(since) = &arguments.since {
+        point::note_skew(client, globals, since);
     }
     let fits_screen = arguments.limit.is_none() && arguments.since.is_none() && table::is_shortened();
     let limit = arguments.limit.unwrap_or(if fits_screen { SCREEN_ROWS } else { usize::MAX });

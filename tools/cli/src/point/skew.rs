@@ -44,7 +44,12 @@ impl Skew {
         (ahead_ms.unsigned_abs() >= APART_MS_MIN).then_some(Skew { ahead_ms })
     }
 
-    /// The error of a command that would change something on the strength of a time.
+    /// Converts a time of this machine to the leader's clock. The skew is rounded up, because it is a lower bound.
+    pub(crate) fn leader_time(self, seconds: u64) -> u64 {
+        seconds.saturating_add_signed(self.ahead_ms / 1_000 + self.ahead_ms.signum())
+    }
+
+    /// The error of a command that would change something on the strength of a time that the clocks disagree on.
     pub(crate) fn refusal(self) -> Report {
         let hint = "name a revision instead, which `raftkv history log` lists; then synchronise the clocks";
         Report::new("AMBIGUOUS_TIME", exit::USAGE, self.to_string(), hint)

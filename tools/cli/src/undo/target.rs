@@ -8,8 +8,9 @@ use notation::{Dated, Point};
 use super::cluster::Cluster;
 use super::kubernetes::{self, Deletion};
 use super::{failed, Revisions, Selection, UndoArgs};
+use crate::exit;
+use crate::point::{self, Skew};
 use crate::report::Report;
-use crate::{exit, point};
 
 /// The revisions after the first, up to and including the second.
 pub(super) type Run = (Index, Index);
@@ -31,6 +32,7 @@ pub(super) enum Form {
 
 struct Resolver<'a> {
     cluster: &'a mut dyn Cluster,
+    skew: Option<Skew>,
     dated: Vec<Dated>,
 }
 
@@ -43,10 +45,8 @@ impl Target {
     ) -> Result<Target, Report> {
         // The times of a backup are not from the present leader's clock.
         let depends_on_clocks = arguments.from.is_none() && !arguments.times().is_empty();
-        if let Some(skew) = depends_on_clocks.then(|| cluster.skew()).flatten() {
-            return Err(skew.refusal());
-        }
-        let mut resolver = Resolver { cluster, dated: Vec::new() };
+        let skew = depends_on_clocks.then(|| cluster.skew()).flatten();
+        let mut resolver = Resolver { cluster, skew, dated: Vec::new() };
         let form = match (&arguments.from, &arguments.to, &selection.namespace) {
             (Some(file), ..) => Form::Backup(file.clone()),
             (None, Some(to), namespace) => {
@@ -125,7 +125,7 @@ impl Resolver<'_> {
     }
 
     fn look_up(&mut self, seconds: u64) -> Result<Dated, Report> {
-        point::dated(seconds, self.cluster.revision_at(seconds).map_err(failed)?)
+        point::dated_by_both_clocks(seconds, self.skew, |seconds| self.cluster.revision_at(seconds).map_err(failed))
     }
 }
 

@@ -503,20 +503,29 @@ fn a_revision_keeps_its_own_time_after_the_clock_was_set_back_c153() {
 }
 
 #[test]
-fn an_undo_takes_a_revision_but_no_time_while_the_clocks_disagree_c153() {
+fn an_undo_refuses_only_a_time_on_whose_revision_the_clocks_disagree_c153() {
     let dir = tempfile::tempdir().expect("a directory");
-    let mut world = World::new(1);
-    let good = world.revision();
-    world.pass(10_000);
-    world.delete_namespace();
-    world.skew = Some(Skew { ahead_ms: -600_000 });
     let mut findings = Findings::default();
-    let (plans, typed) = Default::default();
-    let mut model = Model { world, dir: dir.path(), plans, typed, findings: &mut findings, seed: 1 };
-    let mut undo = |form| model.undo(&Typed { form, scope: Scope::Key(NAMESPACE), is_leased: false }, None);
-    let refused = undo(Form::Ago);
-    assert!(refused.said.starts_with("AMBIGUOUS_TIME") && refused.said.contains("behind"), "{}", refused.said);
-    assert_eq!(undo(Form::To(good)).exit, Some(0));
+    // The time lies 96 seconds after the last good write, and 104 seconds before the mistake.
+    for (ahead_ms, is_refused) in [(-110_000, true), (-90_000, false), (90_000, false), (110_000, true)] {
+        let mut world = World::new(1);
+        let good = world.revision();
+        world.pass(200_000);
+        world.delete_namespace();
+        world.skew = Some(Skew { ahead_ms });
+        let plan = format!("--plan={}", dir.path().join("plan").display());
+        let to = format!("--to=@{}", START_MS / 1_000 + 96);
+        let line = Line::parse_from(["undo", &plan, &to, "--key", NAMESPACE]);
+        let result = super::undo(&mut world, &mut Transcript::default(), &line.arguments, open_backup);
+        let expected = if is_refused { Err("AMBIGUOUS_TIME".to_owned()) } else { Ok(0) };
+        assert_eq!(result.map_err(|report| report.name), expected, "{ahead_ms}");
+        assert_eq!(world.keys().contains_key(NAMESPACE), !is_refused, "{ahead_ms}");
+
+        let (plans, typed) = Default::default();
+        let mut model = Model { world, dir: dir.path(), plans, typed, findings: &mut findings, seed: 1 };
+        let by_revision = Typed { form: Form::To(good), scope: Scope::Key(NAMESPACE), is_leased: false };
+        assert_eq!(model.undo(&by_revision, None).exit, Some(0));
+    }
 }
 
 #[test]
