@@ -37,7 +37,7 @@ fn sabotage_of_deployments_is_found() {
         (Bug::FlagsOutrankDirectory, "C-134: the data directory outranks the flags", &[LoseDisk], 3),
         (Bug::MemberListNotKept, "C-134: a node starts", &[Damage], 2),
         (Bug::SoleFounderFormsAtOnce, "C-135: a sole founder listens", &[LoseDisk], 0),
-        (Bug::FindingForgotten, "C-135: a second cluster serves no more", &[LoseDisk], 0),
+        (Bug::FindingForgotten, "C-135: a second cluster serves no more", &[LoseDisk], 8),
         (Bug::RestoredFoundersIgnored, "C-135: a sole founder leaves restored ones", &[Restore], 1),
         (Bug::GrownClusterYields, "C-137: the deployer's own cluster", &[Add, Rebuild], 7),
         (Bug::StaleDirectoryStays, "C-136", &[RollBack], 0),
