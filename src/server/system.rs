@@ -252,19 +252,22 @@ pub fn exit_on_unreadable_map() {
     }
 }
 
-/// Makes the C library's allocator keep as little free memory as it can, at some cost in speed. By default, each thread
-/// keeps its own peak, which adds up to 20 MiB and more.
-pub fn keep_allocator_small() {
+/// Limits the free memory that the C library's allocator keeps, at some cost in speed. Each arena keeps at most twice
+/// `block_bytes` at its end, and larger blocks are mapped singly. By default, each thread has an arena that keeps up to
+/// 64 MiB, which [`trim_allocator`] does not return.
+pub fn limit_allocator(block_bytes: u64, has_one_arena: bool) {
     #[cfg(target_env = "gnu")]
-    for (option, value) in [
-        (libc::M_ARENA_MAX, 1),
-        (libc::M_MMAP_THRESHOLD, 64 << 10),
-        (libc::M_TRIM_THRESHOLD, 128 << 10),
-        (libc::M_TOP_PAD, 0),
-    ] {
-        // SAFETY: the call takes no pointers, and locks the allocator.
-        unsafe { libc::mallopt(option, value) };
+    {
+        let block_bytes = block_bytes.min(32 << 20) as i32;
+        let thresholds = [(libc::M_MMAP_THRESHOLD, block_bytes), (libc::M_TRIM_THRESHOLD, 2 * block_bytes)];
+        let one_arena = [(libc::M_ARENA_MAX, 1), (libc::M_TOP_PAD, 0)].into_iter().filter(|_| has_one_arena);
+        for (option, value) in thresholds.into_iter().chain(one_arena) {
+            // SAFETY: the call takes no pointers, and locks the allocator.
+            unsafe { libc::mallopt(option, value) };
+        }
     }
+    #[cfg(not(target_env = "gnu"))]
+    let _ = (block_bytes, has_one_arena);
 }
 
 /// Returns the free pages of the C library's allocator to the system. It keeps them otherwise, for example after many keys have expired.

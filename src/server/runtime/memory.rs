@@ -22,8 +22,11 @@ const MEASURE_INTERVAL: Duration = Duration::from_millis(100);
 const LIMIT_INTERVAL: Duration = Duration::from_secs(2);
 /// The shortest time between two attempts to return the allocator's free memory to the system. Each can stall other
 /// threads briefly. An excess that outlasts one is reported, at most once in `WARNING_INTERVAL`.
-const TRIM_INTERVAL: Duration = Duration::from_secs(5);
+const TRIM_INTERVAL: Duration = Duration::from_secs(1);
 const WARNING_INTERVAL: Duration = Duration::from_secs(600);
+/// The largest block that the allocator keeps for reuse: in a small node, and as a fraction of a larger one's memory.
+const SMALL_BLOCK_BYTES: u64 = 64 << 10;
+const BLOCK_SHARE: u64 = 512;
 /// How long [`borrow`] waits for the store to make way, and how often it looks meanwhile.
 const HASH_TIMEOUT: Duration = Duration::from_secs(2);
 const HASH_POLL: Duration = Duration::from_millis(5);
@@ -60,9 +63,8 @@ pub(super) fn spawn(budgets: Budgets) -> io::Result<()> {
     LIMIT.store(budgets.memory, Ordering::Relaxed);
     let meter = MemoryMeter::open();
     // The allocator returns a thread's free pages, but keeps them mapped. Each thread's peak would then count for ever.
-    if budgets.memory <= SMALL_MEMORY_BYTES || meter.as_ref().is_some_and(MemoryMeter::counts_mappings) {
-        system::keep_allocator_small();
-    }
+    let is_small = budgets.memory <= SMALL_MEMORY_BYTES || meter.as_ref().is_some_and(MemoryMeter::counts_mappings);
+    system::limit_allocator(if is_small { SMALL_BLOCK_BYTES } else { budgets.memory / BLOCK_SHARE }, is_small);
     let now = Instant::now();
     let mut watcher = Watcher { meter, reading: (None, now), trimmed: None, next_trim: now, next_warning: now };
     let run = move || loop {
