@@ -7,8 +7,8 @@ use engine::random::SplitMix64;
 pub const CLASS_VALUE_BYTES: [usize; 5] = [0, 100, 5_000, 100_000, VALUE_BYTES_MAX - 4_096];
 /// The start and the end of the range that has all keys of the load. The keys of the steady clients are outside.
 pub const ALL_KEYS: [&[u8]; 2] = [b"k/", b"k0"];
-/// The leases with the names up to this one exist throughout, unless the load closes them.
-pub const STANDING_LEASES: u64 = 4;
+/// The leases with these names exist throughout, unless the load closes them. No name is the id of a member.
+pub const STANDING_LEASES: std::ops::Range<u64> = 101..105;
 
 /// What the load knows about the cluster.
 #[derive(Clone, Debug, Default)]
@@ -121,9 +121,13 @@ impl<'a> Draw<'a> {
     /// Returns the name of a standing lease, or another name each time.
     pub fn lease(&mut self) -> u64 {
         match self.one_in(2) {
-            true => 1 + self.random.below(STANDING_LEASES),
-            false => 1 + STANDING_LEASES + self.number(),
+            true => self.standing_lease(),
+            false => STANDING_LEASES.end + self.number(),
         }
+    }
+
+    pub fn standing_lease(&mut self) -> u64 {
+        STANDING_LEASES.start + self.random.below(STANDING_LEASES.end - STANDING_LEASES.start)
     }
 
     /// Returns the name of a user, role, lock or channel.

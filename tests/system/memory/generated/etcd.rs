@@ -5,7 +5,7 @@ use front::etcd::wire::table::{Field, Kind, Schema};
 use front::etcd::Route;
 use support::grpc::Message;
 
-use super::draw::{self, Draw};
+use super::draw::Draw;
 
 const NESTING_MAX: usize = 4;
 
@@ -74,7 +74,7 @@ fn integer(name: &str, draw: &mut Draw<'_>) -> u64 {
         "TTL" => draw.ttl_seconds(),
         "limit" => draw.limit().into(),
         "watch_id" => 0,
-        "lease" | "version" if draw.one_in(3) => 1 + draw.below(draw::STANDING_LEASES as usize) as u64,
+        "lease" | "version" if draw.one_in(3) => draw.standing_lease(),
         "lease" | "version" => 0,
         _ if name == "rev" || name.ends_with("revision") => match draw.one_in(4) {
             true => draw.past_revision(),

@@ -37,7 +37,7 @@ pub fn write(client: &mut Client, class: usize, keys: u64, goes_on: impl Fn() ->
 }
 
 pub fn open_standing_leases(client: &mut Client, goes_on: impl Fn() -> bool) {
-    for name in (1..=STANDING_LEASES).filter_map(NonZeroU64::new).take_while(|_| goes_on()) {
+    for name in STANDING_LEASES.filter_map(NonZeroU64::new).take_while(|_| goes_on()) {
         if let Err(error) = client.open_named_lease(name, Duration::from_secs(600)) {
             // The lease may exist, or the store may be full.
             assert_ne!(error.reason, Reason::Deadline, "{error}");
