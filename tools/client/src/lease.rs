@@ -188,7 +188,7 @@ impl Shared {
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns how long the client relies on a lease that has `left` of its `ttl`. The margin is a tenth of the TTL however
-/// little is left (C-44). It gives the holder time to stop before the next one starts, and covers clocks that run at
+/// little is left. It gives the holder time to stop before the next one starts, and covers clocks that run at
 /// different rates, and log time that runs up to 10% fast on older servers.
 fn safe_time(left: Duration, ttl: Duration) -> Duration {
     left.saturating_sub(ttl / 10)
