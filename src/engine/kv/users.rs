@@ -12,6 +12,7 @@ mod tokens;
 
 use std::sync::Arc;
 
+use protocol::command::Command;
 use protocol::keys::ends_within_prefix;
 use protocol::roles::{Role, ROOT_NAME};
 use protocol::users::{Account, Grant, Rights, User, UserList, UserTable, DEFAULT_NAME};
@@ -39,6 +40,8 @@ pub struct Users {
     permissions: Arc<Permissions>,
     /// The rights that every client has on all keys. Most requests need no further check.
     public: Rights,
+    /// The size of the encoded users and roles.
+    bytes: usize,
 }
 
 impl Default for Users {
@@ -80,7 +83,8 @@ impl Users {
         if !roles.is_empty() {
             Role::encode_list(&roles, &mut encoded_roles);
         }
-        let fits = encoded.len() + encoded_roles.len() <= limits::USERS_BYTES_MAX
+        let bytes = encoded.len() + encoded_roles.len();
+        let fits = bytes <= limits::USERS_BYTES_MAX
             && table.accounts.len() <= limits::USERS_MAX
             && table.accounts.iter().all(|account| account.user.grants.len() <= limits::GRANTS_PER_USER_MAX)
             && roles_fit(&roles);
@@ -95,10 +99,21 @@ impl Users {
         let of_logins = table.revision.0 - auth_revision.0;
         let digest = digest::hash([digest::of_bytes(&encoded), of_roles, of_logins, 0]);
         let permissions = permissions.unwrap_or_else(|| Arc::new(Permissions::of(&table.accounts, &roles)));
-        Some(Self { table, roles, tokens, auth_revision, digest, public: permissions.public(), permissions })
+        Some(Self { table, roles, tokens, auth_revision, digest, public: permissions.public(), permissions, bytes })
     }
 
     /// The table, for a snapshot.
+    /// The bytes whose copying takes as long as applying `command` to these users, or 0 if it is not about users. Every
+    /// change, even a refused one, rebuilds all users and roles from many small allocations.
+    #[inline]
+    pub fn weight_of(&self, command: &Command<'_>) -> usize {
+        const WEIGHT_PER_BYTE: usize = 32;
+        match command {
+            Command::ChangeUsers(_) | Command::ChangeAuth(_) => self.bytes * WEIGHT_PER_BYTE,
+            _ => 0,
+        }
+    }
+
     pub fn table(&self) -> &UserTable {
         &self.table
     }

@@ -60,7 +60,7 @@ impl Replica {
         let at_a_time = limits::APPLIED_BYTES_MAX.min(2 * self.settings.budgets.batch as u64);
         let bytes_before = self.store.bytes();
         let mut allocated = 0;
-        let mut result_bytes = 0;
+        let mut other_bytes = 0;
         let mut count = 0;
         // No snapshot or trim can begin while an entry is partly applied, so they get their turn after each such entry.
         let (mut applied, was_unfinished) = (self.store.applied(), self.store.is_unfinished());
@@ -80,10 +80,12 @@ impl Replica {
                     break 'batch;
                 }
                 let Some(bytes) = self.apply(entry, command.as_ref(), effects) else { break 'batch };
-                result_bytes += bytes as u64;
+                // A change of users allocates nothing in the store, but takes long.
+                let of_users = command.as_ref().map_or(0, |command| self.store.users().weight_of(command));
+                other_bytes += (bytes + of_users) as u64;
                 (applied, count) = (id.index, count + 1);
                 allocated = self.store.bytes().saturating_sub(bytes_before);
-                if was_unfinished || allocated + result_bytes >= at_a_time {
+                if was_unfinished || allocated + other_bytes >= at_a_time {
                     break 'batch;
                 }
             }

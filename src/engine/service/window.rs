@@ -65,7 +65,7 @@ impl Service {
     /// The weight of what `command` copies and visits in the store as it is now.
     pub fn stored_weight(&self, command: &Command<'_>, pinned: &Pinned<'_>) -> usize {
         let whole = self.window.weight_max;
-        let mut weight = 0;
+        let mut weight = pinned.users().weight_of(command);
         for access in command.accesses() {
             weight += match (access.kind, access.to) {
                 // The write will wait in any case.

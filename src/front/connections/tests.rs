@@ -286,6 +286,17 @@ fn transactions_whose_results_are_too_large_do_not_hold_up_an_iteration_c26() {
 }
 
 #[test]
+fn changes_of_users_weigh_as_much_as_the_users_that_they_rebuild_c26() {
+    let mut settings = unlimited(limits::CREDITS);
+    settings.budgets.window = 1_000;
+    let mut rig = Rig::with(settings, 1 << 24);
+    let id = rig.client();
+    let remove = Command::ChangeUsers(UserChange { name: "nobody", action: UserAction::Remove });
+    rig.send(id, &frames(Wire::Write(remove), 100));
+    assert!((1..=2).contains(&rig.turn().len()));
+}
+
+#[test]
 fn an_unknown_outcome_is_504_and_a_write_that_was_not_executed_is_503_c23() {
     let mut rig = Rig::new();
     let id = rig.client();

@@ -85,6 +85,7 @@ impl Context<'_> {
         match command {
             Command::KeepLeases(_) => return self.service.admits_write(self.connection, 0).then_some(0),
             Command::Transaction(_) | Command::Program(_) | Command::DatedProgram(_) => {}
+            Command::ChangeUsers(_) | Command::ChangeAuth(_) => {}
             _ => return self.service.admits_write(self.connection, command_bytes).then_some(0),
         }
         let pinned = self.reader.pin();

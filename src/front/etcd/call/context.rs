@@ -78,7 +78,7 @@ pub enum Results {
 pub struct Scratch {
     pub transaction: TransactionBuilder,
     pub command: Vec<u8>,
-    /// The [`Service::stored_weight`] of the transaction.
+    /// The [`Service::stored_weight`] of the command.
     pub stored_weight: usize,
     pub random: SplitMix64,
 }
@@ -373,6 +373,7 @@ impl<'a> Context<'a> {
     pub fn write(&mut self, operation: &mut Operation, command: &Command<'_>) -> Result<Operation, Halt> {
         operation.result(|| {
             self.encode(command);
+            self.scratch.stored_weight = self.pinned.users().weight_of(command);
             self.submit_audited(0, Route::ForwardAndApply, None, Some(command))
         })
     }
