@@ -358,7 +358,7 @@ impl Call<'_, '_> {
                     self.execute_series(&mut compiled?)
                 } else if is_read {
                     debug_assert!(compiled.is_err() || self.only_reads());
-                    self.read(&mut compiled?)
+                    self.read(&compiled?)
                 } else {
                     self.execute(&mut compiled?)
                 }
