@@ -7,7 +7,7 @@ use protocol::message::Capacity;
 
 use super::progress::Progress;
 use super::{quorum, Raft, Role};
-use crate::time::{Span, Time};
+use crate::time::Time;
 
 /// The capacity of this node and, on a leader, of a majority.
 #[derive(Clone, Copy, Debug)]
@@ -19,7 +19,7 @@ pub(super) struct Capacities {
     pub(super) majority: Capacity,
     /// Since when a majority of the voters has had more capacity than this node, or `None` if that is not the case.
     others_have_more: Option<Time>,
-    /// No majority has answered for an election timeout, so nothing is known about its capacity.
+    /// No majority has answered for an election timeout with disks that work, so nothing is known about its capacity.
     is_cut_off: bool,
 }
 
@@ -59,20 +59,26 @@ impl Raft {
         }
     }
 
-    /// Leader: recomputes the capacity of a majority. An unresponsive follower counts as having none.
+    /// Leader: recomputes the capacity of a majority. A follower that is silent or whose disk hangs counts as having
+    /// none, and one that has not reported yet is unrestricted.
     pub(super) fn update_capacities(&mut self, now: Time) {
         let Role::Leader(leader) = &self.role else { return };
         let own = self.capacities.own;
         let timeout = self.settings.tuning.election_timeout_min;
+        let is_storing = |peer: &Progress| now.since(peer.contacted) < timeout && !self.stalls.hung.contains(&peer.id);
+        let capacity_of = |peer: &Progress| match is_storing(peer) {
+            true => peer.capacity.unwrap_or_default(),
+            false => Capacity::None,
+        };
         // A quorum finds the greatest value that a majority has reached, and the greatest `Capacity` allows the least.
-        let capacities = leader.voters().map(|peer| Reverse(peer.capacity_at(now, timeout)));
+        let capacities = leader.voters().map(|peer| Reverse(capacity_of(peer)));
         let majority = quorum::committed_with(Reverse(own), capacities).0;
         let own_alone = self.capacities.own_alone;
-        let has_more = |peer: &&Progress| peer.capacity.is_some() && peer.capacity_at(now, timeout).exceeds(own_alone);
+        let has_more = |peer: &&Progress| peer.capacity.is_some() && capacity_of(peer).exceeds(own_alone);
         let more = leader.voters().filter(has_more).count();
         let others_have_more = (more >= self.majority()).then(|| self.capacities.others_have_more.unwrap_or(now));
-        let answering = leader.voters().filter(|peer| now.since(peer.contacted) < timeout).count();
-        let is_cut_off = answering + 1 < self.majority();
+        let storing = leader.voters().filter(|peer| is_storing(peer)).count();
+        let is_cut_off = storing + 1 < self.majority();
         self.capacities = Capacities { own, own_alone, majority, others_have_more, is_cut_off };
     }
 
@@ -86,14 +92,6 @@ impl Raft {
 }
 
 impl Progress {
-    /// The follower's capacity. A follower that has been silent for `timeout` has no capacity, and one that has not reported yet is unrestricted.
-    fn capacity_at(&self, now: Time, timeout: Span) -> Capacity {
-        match now.since(self.contacted) < timeout {
-            true => self.capacity.unwrap_or_default(),
-            false => Capacity::None,
-        }
-    }
-
     /// Whether the follower has at least the leader's capacity, and can at least store deletions.
     pub(super) fn has_capacity_of(&self, leader: Capacity) -> bool {
         let own = self.capacity.unwrap_or_default();

@@ -11,6 +11,7 @@ pub(super) struct Stalls {
     /// The next `ready` must have an append, even an empty one.
     pub(super) wants_probe: bool,
     sidelined: Vec<NodeId>,
+    pub(super) hung: Vec<NodeId>,
 }
 
 impl Raft {
@@ -27,6 +28,12 @@ impl Raft {
     /// Sets the members that are neither made the leader, nor promoted, nor counted on in a change of members.
     pub fn set_sidelined(&mut self, members: Vec<NodeId>) {
         self.stalls.sidelined = members;
+    }
+
+    /// Sets the members whose disks hang while a majority's do not. They still answer, but their free space is of no use
+    /// (C-41).
+    pub fn set_hung(&mut self, members: Vec<NodeId>) {
+        self.stalls.hung = members;
     }
 
     pub fn is_sidelined(&self, member: NodeId) -> bool {

@@ -10,7 +10,8 @@
 //!   reads. It is then not ready, does not become the leader by a transfer, and does not count in a change of members.
 //!   If most disks are slow, avoiding them all would only turn a slow cluster into an unavailable one.
 //!
-//! A stalled node whose sync outlasts the clients' timeouts is *hung*. If that leaves no majority, `/health` fails.
+//! A stalled node whose sync outlasts the clients' timeouts is *hung*. If that leaves a majority, however slow, the
+//! node is sidelined. Otherwise `/health` fails.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -185,9 +186,12 @@ impl Replica {
         let is_majority_timely = timely_voters >= quorum::majority(configuration.voters.len());
         let reports = || configuration.voters.iter().filter_map(report_of);
         let syncing_voters = reports().filter(|report| !report.is_hung).count();
-        let cannot_commit =
-            reports().any(|report| report.is_hung) && syncing_voters < quorum::majority(configuration.voters.len());
-        let is_sidelined = |report: DiskReport| report.is_stalled && (is_majority_timely || report.fails_reads);
+        let is_majority_syncing = syncing_voters >= quorum::majority(configuration.voters.len());
+        let cannot_commit = reports().any(|report| report.is_hung) && !is_majority_syncing;
+        let is_outpaced = |report: DiskReport| if report.is_hung { is_majority_syncing } else { is_majority_timely };
+        let is_sidelined = |report: DiskReport| report.is_stalled && (is_outpaced(report) || report.fails_reads);
+        let hung = stalled.iter().filter(|(_, report)| report.is_hung && is_outpaced(*report));
+        raft.set_hung(hung.map(|(id, _)| *id).collect());
         let sidelined = stalled.into_iter().filter(|(_, report)| is_sidelined(*report));
         raft.set_sidelined(sidelined.map(|(id, _)| id).collect());
         let condition = Condition { own, is_unready: is_sidelined(own), cannot_commit, impaired };

@@ -1,9 +1,10 @@
 //! The consequences of a stalled disk (C-175).
 
 use health::Kind;
+use protocol::message::Capacity;
 
 use super::*;
-use crate::limits::{DISK_PROBE_MS, SYNC_OVERDUE_MS};
+use crate::limits::{DISK_PROBE_MS, SYNC_HUNG_MS, SYNC_OVERDUE_MS};
 use crate::replica::{Change, MemberChange, NotChanged, NotLed};
 
 impl Rig {
@@ -143,4 +144,37 @@ fn a_voter_that_fails_reads_is_not_counted_on_even_if_the_majority_is_stalled_c1
     assert_eq!(rig.stalled_and_ready(), [(true, true), (true, false), WELL]);
     assert_eq!(rig.rehearse_removal(2), Err(NotChanged::NoQuorum));
     assert_eq!(rig.rehearse_removal(1), Ok(()));
+}
+
+/// Both followers are reported as stalled, but writes complete only with node 2.
+#[test]
+fn a_hung_voter_is_not_counted_on_beside_a_slow_one_c175() {
+    let mut rig = Rig::led(3);
+    rig.disk_held.insert(1);
+    rig.write(0, 1, Span::secs(60));
+    rig.pass_ms(SYNC_HUNG_MS - SYNC_OVERDUE_MS);
+    rig.disk_held.insert(2);
+    rig.write(0, 2, Span::secs(60));
+    rig.pass_ms(SYNC_OVERDUE_MS + 300);
+    assert_eq!(rig.stalled_and_ready(), [WELL, (true, false), (true, true)]);
+    assert_eq!(rig.rehearse_removal(2), Err(NotChanged::NoQuorum));
+    assert_eq!(rig.rehearse_removal(1), Ok(()));
+}
+
+/// Writes that only node 2 can store would use up its reserve, and no removal could be committed afterwards.
+#[test]
+fn the_free_space_of_a_hung_disk_admits_no_write_c41() {
+    let mut rig = Rig::led(3);
+    let capacity_after = |rig: &mut Rig, ms| {
+        rig.pass_ms(ms);
+        rig.replicas[0].raft().expect("a member").capacity()
+    };
+    rig.replicas[2].step(rig.now, Input::Capacity(Capacity::NoGrowth));
+    rig.disk_held.insert(1);
+    rig.write(0, 1, Span::secs(60));
+    assert_eq!(capacity_after(&mut rig, SYNC_OVERDUE_MS + 300), Capacity::Enough, "a slow disk still stores writes");
+    assert_eq!(capacity_after(&mut rig, SYNC_HUNG_MS), Capacity::NoGrowth);
+    rig.cut.insert(2);
+    let timeout = rig.replicas[0].settings.tuning.election_timeout_min;
+    assert_ne!(capacity_after(&mut rig, timeout.as_millis() + 40), Capacity::None, "no disk is known to be full");
 }
