@@ -44,10 +44,21 @@ pub(super) struct Relay {
 
 impl Relay {
     pub(super) fn new(random: u64, bytes_max: usize) -> Relay {
-        // The leader holds the writes of all followers, beside its own.
-        let window_bytes = (bytes_max / 2).min(FORWARDED_BYTES_MAX);
-        let queues = [random, random ^ 1 << 63].map(|random| Queue::new(random, window_bytes));
+        let queues = [random, random ^ 1 << 63].map(|random| Queue::new(random, Relay::window_bytes(bytes_max)));
         Relay { queues, proposed: 0, bytes_max }
+    }
+
+    /// Lowers the bound of the queues to `bytes_max`, if it is higher.
+    pub(super) fn limit(&mut self, bytes_max: usize) {
+        self.bytes_max = self.bytes_max.min(bytes_max);
+        for queue in &mut self.queues {
+            queue.window_bytes = Relay::window_bytes(self.bytes_max);
+        }
+    }
+
+    /// The leader holds the writes of all followers, beside its own.
+    fn window_bytes(bytes_max: usize) -> usize {
+        (bytes_max / 2).min(FORWARDED_BYTES_MAX)
     }
 
     pub(super) fn push(&mut self, relayed: Relayed) {

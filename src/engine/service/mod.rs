@@ -170,7 +170,6 @@ struct Batch {
 impl Service {
     /// Creates the service of io thread `io_loop`.
     pub fn new(io_loop: u16, published: Arc<Published>, credits: u32, budgets: &Budgets) -> Service {
-        let logged_bytes = budgets.tail + budgets.uncommitted;
         Service {
             ledger: Ledger::new(published.clients.clone()),
             io_loop,
@@ -182,7 +181,7 @@ impl Service {
             window: window::Window::new(budgets.window),
             batch: Batch { bytes_max: budgets.batch, ..Batch::default() },
             due: Vec::new(),
-            commands: Arena::new(logged_bytes / usize::from(budgets.shape.io_threads.max(1)) + 2 * budgets.batch),
+            commands: arena_for_commands(budgets),
             keys: Arena::new(limits::ARENA_KEYS_BYTES_MAX),
             reads: reads::Reads::default(),
             overdue: overdue::Overdue::default(),
@@ -200,6 +199,13 @@ impl Service {
             audited: BTreeMap::new(),
             logs: logs::Logs::default(),
         }
+    }
+
+    /// Takes the bounds of a new split of the memory. The writes in flight stay, even if they exceed them.
+    pub fn set_budgets(&mut self, budgets: &Budgets) {
+        self.window.weight_max = budgets.window;
+        self.batch.bytes_max = budgets.batch;
+        self.commands = arena_for_commands(budgets);
     }
 
     pub fn set_time(&mut self, now: Time) {
@@ -349,6 +355,12 @@ impl Service {
     fn reply_to(&self, connection: ConnectionId, request: Tag) -> ReplyTo {
         ReplyTo { io_loop: self.io_loop, connection, request }
     }
+}
+
+/// One thread's part of the entries that Raft keeps in memory, and its batches.
+fn arena_for_commands(budgets: &Budgets) -> Arena {
+    let logged_bytes = budgets.tail + budgets.uncommitted;
+    Arena::new(logged_bytes / usize::from(budgets.shape.io_threads.max(1)) + 2 * budgets.batch)
 }
 
 impl Call {

@@ -21,7 +21,7 @@ pub(super) struct Window {
     /// The weight of the heavy writes in flight, also of closed connections. It exceeds `weight_max` by less than one
     /// write.
     weight: usize,
-    weight_max: usize,
+    pub(super) weight_max: usize,
 }
 
 impl Window {

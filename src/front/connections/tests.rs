@@ -253,6 +253,23 @@ fn short_writes_that_copy_large_values_wait_and_light_ones_pass_them_c26() {
 }
 
 #[test]
+fn a_lowered_memory_limit_narrows_the_window_c94() {
+    let mut rig = Rig::new();
+    let id = rig.client();
+    let value = vec![7; 1_000];
+    let put = Wire::Write(Command::Put { key: b"key", value: &value });
+    rig.send(id, &frames(put, 10));
+    let in_flight = rig.turn();
+    assert_eq!(in_flight.len(), 10);
+
+    rig.front.service_mut().set_budgets(&Budgets { window: 2_500, ..Budgets::UNLIMITED });
+    rig.send(id, &frames(put, 10));
+    assert!(rig.turn().is_empty(), "the earlier writes still count");
+    end_writes(&mut rig, &in_flight);
+    assert_eq!(rig.turn().len(), 3);
+}
+
+#[test]
 fn a_write_that_visits_many_keys_has_the_window_alone_c26() {
     let mut rig = Rig::new();
     for number in 1..=2_000_u64 {

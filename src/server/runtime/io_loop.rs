@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use engine::kv::Reader;
 use engine::limits;
+use engine::limits::memory::Budgets;
 use engine::mailbox::{Batch as _, Flush, Receiver, Sender};
 use engine::metrics::Counter;
 use engine::service::SizeLimits;
@@ -19,6 +20,7 @@ use log::warn;
 use mio::{Events, Poll};
 
 use super::errands::Inbox;
+use super::memory;
 use super::process::Process;
 use super::raft_loop::{Completions, Requests};
 use super::threads::Place;
@@ -51,6 +53,8 @@ pub(super) struct IoLoop {
     errands: Inbox<IoLoop>,
     /// The thread does not yield its core again before this time.
     next_yield: Time,
+    /// The lowest memory limit so far.
+    memory: u64,
 }
 
 impl IoLoop {
@@ -82,6 +86,7 @@ impl IoLoop {
         let connections =
             Connections::new(settings, process.published.clone(), reader, process.pool.buffers(), process.recorder());
         let taken_bytes = Arc::default();
+        let memory = process.config.budgets.memory;
         Ok(IoLoop {
             place,
             source,
@@ -92,6 +97,7 @@ impl IoLoop {
             connections,
             errands,
             next_yield: Time(0),
+            memory,
         })
     }
 
@@ -123,6 +129,7 @@ impl IoLoop {
             let timeout = self.prepare_to_sleep();
             self.poll(&mut events, timeout);
             let now = system::now();
+            self.follow_memory_limit();
             self.adopt(now);
             self.take_completions();
             self.read(now);
@@ -135,6 +142,17 @@ impl IoLoop {
             }
         }
         self.finish(&mut events);
+    }
+
+    /// Lowers the bounds of the writes in flight with the limit. Like those of the log, they rise only at a restart.
+    #[inline]
+    fn follow_memory_limit(&mut self) {
+        let limit = memory::limit();
+        if limit < self.memory {
+            self.memory = limit;
+            let budgets = Budgets::within(limit, self.host.process.config.budgets.shape);
+            self.connections.service_mut().set_budgets(&budgets);
+        }
     }
 
     /// Reads once more before stopping, to redirect the requests that arrived during the leadership transfer. Then sends responses for a short while.

@@ -92,6 +92,12 @@ pub(super) fn attach(process: &Process, raft: Arc<Parking>) {
     REPLICA.get_or_init(|| (process.published.clone(), raft));
 }
 
+/// The last reading of the limit.
+#[inline]
+pub(super) fn limit() -> u64 {
+    LIMIT.load(Ordering::Relaxed)
+}
+
 /// Tells the replica what the other threads know of the memory, and splits a changed limit anew. Called for each batch.
 pub(super) fn inform(now: Time, replica: &mut Replica, process: &Process) {
     let limit = LIMIT.load(Ordering::Relaxed);

@@ -100,7 +100,8 @@ impl Replica {
         &self.settings.budgets
     }
 
-    /// Takes a new split of the memory, whose limit has changed. The bounds of the log rise only at a restart.
+    /// Takes a new split of the memory, whose limit has changed. The bounds of the log and of the forwarded writes rise
+    /// only at a restart.
     pub fn set_budgets(&mut self, budgets: Budgets) {
         self.settings.tuning.tail_bytes_max = self.settings.tuning.tail_bytes_max.min(budgets.tail);
         self.settings.tuning.uncommitted_bytes_max =
@@ -109,6 +110,7 @@ impl Replica {
             raft.limit_log(self.settings.tuning.tail_bytes_max, self.settings.tuning.uncommitted_bytes_max);
         }
         self.memory.highest_limit = self.memory.highest_limit.max(budgets.memory);
+        self.relay.limit(budgets.relayed);
         self.settings.budgets = budgets;
         self.limit_recent_changes();
     }

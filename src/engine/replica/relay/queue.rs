@@ -58,7 +58,7 @@ pub(super) struct Queue {
     bytes: usize,
     /// The weight of the writes in flight, and the weight at which no more are sent.
     sent_bytes: usize,
-    window_bytes: usize,
+    pub(super) window_bytes: usize,
 }
 
 #[derive(Debug)]

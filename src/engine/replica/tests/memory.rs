@@ -485,6 +485,16 @@ fn a_lowered_limit_stops_growth_but_neither_updates_nor_watches_c94() {
     assert!(is_done(rig.put(100, 100_000)));
 }
 
+#[test]
+fn a_lowered_limit_bounds_the_writes_that_wait_for_the_leader_c94() {
+    let mut rig = cluster(&[64 * MIB; 3]);
+    let replica = &mut rig.replicas[2];
+    replica.relay.push(crate::replica::relay::Relayed::default());
+    assert!(!replica.relay.is_full());
+    replica.set_budgets(Budgets { relayed: 1, ..*replica.budgets() });
+    assert!(replica.relay.is_full());
+}
+
 /// A cluster whose size limit for history is 64 KiB, with 1 MB of young history.
 fn with_young_history(mut rig: Rig, prepare: impl FnOnce(&mut Rig)) -> Rig {
     rig.replicas[0].set_history_bytes_max(64 << 10);
