@@ -278,7 +278,9 @@ impl Formation {
             incarnation: self.incarnation,
             // A member advertises its own addresses. Older versions ignore them.
             initial_members: match self.identity() {
-                Some(_) => Vec::from_iter(self.own().map(|own| hello::own_entry(own, token, self.keeps_address()))),
+                Some(_) => {
+                    Vec::from_iter(self.announced().map(|own| hello::own_entry(own, token, self.keeps_address())))
+                }
                 None => self.initial_members.clone(),
             },
             life: self.start_records.own.clone(),

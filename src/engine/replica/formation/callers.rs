@@ -47,7 +47,10 @@ impl Formation {
         let text = match decision {
             Decision::Ignore => return false,
             Decision::Log if caller.cluster == ClusterId(0) => return false,
-            Decision::Log => format!("{claim}, whose cluster replaces that one: stop that node, and remove its data"),
+            Decision::Log => format!(
+                "{claim}, which was restored or forced. If that cluster is retired, stop its node. If it is in use, stop this \
+                 node, and move this node's data directory away to let it rejoin"
+            ),
             Decision::Report(why) => self.callers.reported.insert((now, explain(why, &claim, &caller))).1.clone(),
             Decision::Block(why) => {
                 let text = format!("no new cluster is formed: {}", explain(why, &claim, &caller));

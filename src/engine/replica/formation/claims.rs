@@ -170,11 +170,17 @@ impl Own<'_> {
 }
 
 /// Whether two addresses may be those of one node. etcd compares them after resolving them, so an IP address cannot
-/// rule a name out. Such a pair still counts as a difference when callers are compared.
+/// rule a name out, and a search domain may complete a name. Such a pair still counts as a difference when callers are
+/// compared.
 fn may_be_same(one: &str, other: &str) -> bool {
     let is_ip = |address: &str| address.parse::<SocketAddr>().is_ok();
     let has_same_port = one.rsplit(':').next() == other.rsplit(':').next();
-    one == other || has_same_port && is_ip(one) != is_ip(other)
+    let is_short_for = |short: &str, full: &str| {
+        let rest = short.rsplit_once(':').and_then(|(host, _)| full.strip_prefix(host));
+        rest.is_some_and(|rest| rest.starts_with('.'))
+    };
+    let may_be_one_host = is_ip(one) != is_ip(other) || is_short_for(one, other) || is_short_for(other, one);
+    one == other || has_same_port && may_be_one_host
 }
 
 #[cfg(test)]

@@ -70,6 +70,15 @@ impl Formation {
         self.enrolled.as_ref().is_some_and(|it| it.record.outranks(it.flags.advertised.as_deref()))
     }
 
+    /// This member as it describes itself in HELLO. A MemberUpdate counts without a restart, because the flags of the
+    /// next member that is added have the updated address (C-138).
+    pub(super) fn announced(&self) -> Option<Member> {
+        let own = self.own()?;
+        let enrolled = self.enrolled.as_ref().filter(|_| self.keeps_address());
+        let recorded = enrolled.and_then(|enrolled| enrolled.record.own_address());
+        Some(Member { peer_address: recorded.unwrap_or(&own.peer_address).to_owned(), ..own.clone() })
+    }
+
     /// The token of this node's cluster, or of the one that it asks for. A sole founder's default token does not count:
     /// the node may be a member that has lost its data after the `--initial-*` flags were removed.
     pub(super) fn distinctive_token(&self) -> Option<Token> {

@@ -67,9 +67,9 @@ impl Caller {
 }
 
 /// A member's first entry.
-pub(super) fn own_entry(own: &Member, token: Option<Token>, keeps_address: bool) -> Member {
+pub(super) fn own_entry(own: Member, token: Option<Token>, keeps_address: bool) -> Member {
     let token = token.map_or(0, |Token(token)| HAS_TOKEN | u64::from(token));
-    Member { incarnation: Incarnation(token | if keeps_address { KEEPS_ADDRESS } else { 0 }), ..own.clone() }
+    Member { incarnation: Incarnation(token | if keeps_address { KEEPS_ADDRESS } else { 0 }), ..own }
 }
 
 /// The entries that follow the first when the member `own` dials `to`.

@@ -417,6 +417,30 @@ fn a_member_with_unchanged_flags_does_not_undo_an_update_of_its_address_c134() {
 }
 
 #[test]
+fn a_member_calls_with_its_updated_address_before_it_restarts_c138() {
+    let flag = Some(members(3).remove(1).peer_address);
+    let mut one = enrolled(1, 7, Enrolment { advertised: flag.clone(), ..Enrolment::default() });
+    one.enrolled.as_mut().expect("it is enrolled").flags.advertised = flag;
+    let mut updated = Membership::of(&format_of_three());
+    updated.voters[1].peer_address = "updated:1".to_owned();
+    let updated = Arc::new(updated);
+    one.set_configuration(&updated, &updated);
+    assert_eq!(Caller::of(&one.hello()).expect("it lists itself").address, "updated:1");
+}
+
+#[test]
+fn a_restored_node_does_not_take_the_calling_cluster_for_retired_c137() {
+    let mut restored = enrolled(0, 7, Enrolment { intent: Intent::Restored, ..Enrolment::default() });
+    restored.incarnation = Incarnation(99);
+    let one = enrolled(1, 8, Enrolment::default());
+    let mut hello = one.hello();
+    one.address(&mut hello, NodeId(0), None);
+    let mut effects = crate::replica::Effects::default();
+    restored.called(NOW, &hello, &mut effects);
+    assert!(effects.warnings[0].contains("If it is in use, stop this node"), "{:?}", effects.warnings);
+}
+
+#[test]
 fn a_mismatch_of_cluster_ids_is_logged_only_if_most_members_are_in_one_other_cluster_c139() {
     let is_logged = |record: Enrolment, clusters: &[u64]| {
         let mut zero = enrolled(0, 7, record);

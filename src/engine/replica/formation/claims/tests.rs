@@ -127,6 +127,8 @@ fn damaged_data_outranks_the_flags_c134() {
 #[test]
 fn a_member_may_be_listed_by_its_name_or_by_its_ip_address_c138() {
     assert!(may_be_same("db1:2380", "10.0.0.1:2380") && may_be_same("[::1]:2380", "localhost:2380"));
+    assert!(may_be_same("db1.etcd:2380", "db1.etcd.ns.svc:2380") && may_be_same("db1.lan:2380", "db1:2380"));
+    assert!(!may_be_same("db1:2380", "db10.lan:2380") && !may_be_same("db1.old:2380", "db1.new:2380"));
     for (one, other) in [("db1:2380", "db2:2380"), ("10.0.0.1:2380", "10.0.0.2:2380"), ("db1:2380", "10.0.0.1:2390")] {
         assert!(!may_be_same(one, other), "{one}, {other}");
     }
