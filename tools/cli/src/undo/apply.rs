@@ -157,7 +157,7 @@ impl<'u, 'a> Applier<'u, 'a> {
             }
             // The interrupted run may have made the writes of this round, and only their keys can show that.
             if self.plan.is_resumed {
-                batches = batches.into_iter().map(|batch| self.without_changed(batch)).collect::<Result<_, _>>()?;
+                batches = self.without_changed(&batches)?;
                 self.plan.is_resumed = false;
             }
             while !batches.is_empty() {
@@ -267,9 +267,18 @@ impl<'u, 'a> Applier<'u, 'a> {
         // An error with an unknown effect is the one to report, if there are several.
         refused.sort_by_key(|(_, error)| error.as_ref().is_none_or(|error| error.effect == Effect::None));
         let mut again = Vec::new();
+        // Consecutive batches whose conditions have not held are read together.
+        let mut outdated = Vec::new();
         for (batch, error) in refused {
-            again.extend(self.rest_of(batch, error)?.into_iter().filter(|batch| !batch.is_empty()));
+            if let Some(error) = error.filter(|error| error.reason != Reason::RevisionMismatch) {
+                again.extend(self.without_changed(&std::mem::take(&mut outdated))?);
+                again.extend(self.rest_of(batch, &error)?);
+            } else {
+                outdated.push(batch);
+            }
         }
+        again.extend(self.without_changed(&outdated)?);
+        again.retain(|batch| !batch.is_empty());
         Ok(again)
     }
 
@@ -283,12 +292,9 @@ impl<'u, 'a> Applier<'u, 'a> {
         }
     }
 
-    /// Returns what remains to be sent of a batch whose conditions have not held, or that has failed with `error`.
-    fn rest_of(&mut self, mut batch: Batch, error: Option<Error>) -> Result<[Batch; 2], Report> {
-        let Some(error) = error.filter(|error| error.reason != Reason::RevisionMismatch) else {
-            return Ok([self.without_changed(batch)?, Vec::new()]);
-        };
-        let step = if let More::Refused(refused) = error.more { batch.get(refused.position as usize) } else { None };
+    /// Returns what remains to be sent of a batch that has failed with `error`.
+    fn rest_of(&mut self, mut batch: Batch, error: &Error) -> Result<[Batch; 2], Report> {
+        let step = if let More::Refused(refused) = &error.more { batch.get(refused.position as usize) } else { None };
         match (error.reason, step.map(|write| write.lifetime)) {
             (Reason::OwnerEnded | Reason::OwnsTooMany, Some(lease)) => {
                 let skip = if error.reason == Reason::OwnerEnded { Skip::LeaseEnded } else { Skip::OverLimit };
@@ -300,51 +306,55 @@ impl<'u, 'a> Applier<'u, 'a> {
                 Ok([batch, second])
             }
             _ if error.status == Status::TooLarge => Ok([self.without(batch, |_| true, Skip::OverLimit)?, Vec::new()]),
-            _ => Err(Report::of(&error, "undo")),
+            _ => Err(Report::of(error, "undo")),
         }
     }
 
-    /// Reads the keys of a batch, and drops the writes whose keys are no longer as the planner saw them.
-    fn without_changed(&mut self, batch: Batch) -> Result<Batch, Report> {
-        let mut rest = Vec::new();
-        for writes in batch.chunks(ROUND_REQUESTS_MAX) {
-            let keys: Vec<&[u8]> = writes.iter().map(|write| &*write.key).collect();
-            for (write, entry) in writes.iter().zip(self.undo.cluster.get_all(&keys)) {
+    /// Reads the keys of batches, and drops the writes whose keys are no longer as the planner saw them.
+    fn without_changed(&mut self, batches: &[Batch]) -> Result<Vec<Batch>, Report> {
+        let mut rest = vec![Batch::new(); batches.len()];
+        let numbered = batches.iter().enumerate();
+        let all: Vec<(usize, &Write)> =
+            numbered.flat_map(|(position, batch)| batch.iter().map(move |write| (position, write))).collect();
+        for writes in all.chunks(ROUND_REQUESTS_MAX) {
+            let keys: Vec<&[u8]> = writes.iter().map(|(_, write)| &*write.key).collect();
+            let mut removed: Vec<&[u8]> = Vec::new();
+            for (&(position, write), entry) in writes.iter().zip(self.undo.cluster.get_all(&keys)) {
                 let entry = entry.map_err(|error| Report::of(&error, &text::name(&write.key)))?;
                 let revision = entry.as_ref().map_or(Index(0), |entry| entry.revision);
                 let is_as_wanted = entry.map(|entry| entry.value) == write.value;
                 if revision == write.expected {
-                    rest.push(write.clone());
+                    rest[position].push(write.clone());
                 } else if is_as_wanted {
                     self.plan.done.written += 1;
-                    if self.plan.is_resumed {
-                        self.note_earlier_write(write, revision)?;
+                    // The interrupted run has made this write, so the result names its revision.
+                    if self.plan.is_resumed && write.value.is_some() {
+                        self.revisions.insert(revision);
+                    } else if self.plan.is_resumed {
+                        removed.push(&write.key);
                     }
                 } else {
                     self.skip(write, Skip::ChangedMeanwhile)?;
                 }
             }
+            self.note_removals(&removed)?;
         }
         Ok(rest)
     }
 
-    /// Notes the revision of a write that the interrupted run has made. `revision` is that of the key, if it exists.
-    fn note_earlier_write(&mut self, write: &Write, revision: Index) -> Result<(), Report> {
-        let revision = if write.value.is_some() { Some(revision) } else { self.removal_of(&write.key)? };
-        self.revisions.extend(revision);
-        Ok(())
-    }
-
-    /// Returns the revision at which a missing key was removed, if the history has it and it is later than the plan.
-    fn removal_of(&mut self, key: &[u8]) -> Result<Option<Index>, Report> {
-        let mut removal = None;
-        let result = self.undo.cluster.versions(key, &mut |revision, entry| {
-            removal = entry.is_none().then_some(revision);
+    /// Notes the revisions at which missing keys were removed, if the history has them after the plan.
+    fn note_removals(&mut self, keys: &[&[u8]]) -> Result<(), Report> {
+        let planned = Index(self.plan.tally.revision);
+        let revisions = &mut self.revisions;
+        let result = self.undo.cluster.versions(keys, &mut |_, revision, entry| {
+            if entry.is_none() && revision > planned {
+                revisions.insert(revision);
+            }
             false
         });
         match result {
             Err(error) if error.reason != Reason::HistoryOff => Err(failed(error)),
-            _ => Ok(removal.filter(|revision| revision.0 > self.plan.tally.revision)),
+            _ => Ok(()),
         }
     }
 

@@ -7,10 +7,11 @@ use std::time::Duration;
 use client::{
     Client, ClusterId, Command, Completion, Effect, Entry, Error, Expiry, HistoryStatus, Index, KeyExpiry, Reply,
     ReplyBody, Request, RevisionAt, RevisionSummary, ScanOptions, SessionId, Span, Status, Submission, Token,
-    TransactionBuilder, Version,
+    TransactionBuilder,
 };
 use protocol::reply::Versioned;
 use protocol::timeline::{DifferencePage, KeyState};
+use protocol::watch::Happened;
 
 use crate::args::Globals;
 use crate::point::Skew;
@@ -23,9 +24,12 @@ const POLL_TIMEOUT: Duration = Duration::from_millis(200);
 /// A page of a scan ends at this many keys, or after this many bytes.
 const PAGE_KEYS_MAX: u64 = 1024;
 const PAGE_BYTES_MAX: usize = 4 << 20;
+/// The most keys that are read at once. It bounds the memory that their replies take.
+pub(super) const READS_MAX: usize = 256;
 /// The client's own calls count their tokens from 1.
 const FIRST_TOKEN: u64 = u64::MAX / 2;
 
+/// A method that takes a slice sends all its requests at once, and returns their results in the same order.
 pub(super) trait Cluster {
     /// The cluster's id, which any answered request has revealed.
     fn id(&mut self) -> ClusterId;
@@ -39,9 +43,9 @@ pub(super) trait Cluster {
     fn revision_at(&mut self, seconds: u64) -> Result<RevisionAt, Error>;
     /// Describes the last revision of a span.
     fn summary(&mut self, span: Span<'_>) -> Result<Option<RevisionSummary>, Error>;
-    fn changes(&mut self, span: Span<'_>) -> Result<ChangePage, Error>;
-    /// Passes the versions of a key to `visit`, newest first, for as long as it returns true. A removal has no value.
-    fn versions(&mut self, key: &[u8], visit: &mut dyn FnMut(Index, Option<Entry>) -> bool) -> Result<(), Error>;
+    fn change_pages(&mut self, spans: &[Span<'_>]) -> Vec<Result<ChangePage, Error>>;
+    /// Reads a page of each key's versions, which starts at the given revision, or at the newest version for 0.
+    fn version_pages(&mut self, starts: &[(&[u8], Index)]) -> Vec<Result<VersionPage, Error>>;
     fn get_at(&mut self, key: &[u8], revision: Index) -> Result<Option<Entry>, Error>;
     /// Returns the first keys of a range. The result is empty only if the range is.
     fn scan(&mut self, from: &[u8], to: &[u8]) -> Result<Vec<(Vec<u8>, Stored)>, Error>;
@@ -52,7 +56,31 @@ pub(super) trait Cluster {
     fn expiries(&mut self, keys: &[&[u8]]) -> Vec<Result<Option<KeyExpiry>, Error>>;
     /// Executes transactions in order. Each result is the revision, or `None` if the conditions have not held.
     fn transact_all(&mut self, transactions: &mut [TransactionBuilder]) -> Vec<Result<Option<Index>, Error>>;
+
+    fn changes(&mut self, span: Span<'_>) -> Result<ChangePage, Error> {
+        self.change_pages(&[span]).remove(0)
+    }
+
+    /// Passes the versions of each key to `visit`, newest first, until it returns false for that key. The keys share
+    /// their round trips, so callers pass up to [`READS_MAX`] of them.
+    fn versions(&mut self, keys: &[&[u8]], visit: &mut VisitVersion<'_>) -> Result<(), Error> {
+        let mut open: Vec<(usize, Index)> = (0..keys.len()).map(|position| (position, Index(0))).collect();
+        while !open.is_empty() {
+            let starts: Vec<_> = open.iter().map(|&(position, start)| (keys[position], start)).collect();
+            for ((position, _), page) in std::mem::take(&mut open).into_iter().zip(self.version_pages(&starts)) {
+                let VersionPage { versions, resume } = page?;
+                let wants_more = versions.into_iter().all(|(revision, entry)| visit(position, revision, entry));
+                if wants_more && resume > Index(0) {
+                    open.push((position, resume));
+                }
+            }
+        }
+        Ok(())
+    }
 }
+
+/// Takes the position of a key, and the revision and value of one of its versions. A removal has no value.
+type VisitVersion<'a> = dyn FnMut(usize, Index, Option<Entry>) -> bool + 'a;
 
 /// A key's value and expiry.
 #[derive(Clone, Debug)]
@@ -88,6 +116,13 @@ pub(super) struct ChangePage {
     pub(super) has_hidden: bool,
 }
 
+/// Consecutive versions of a key, newest first.
+pub(super) struct VersionPage {
+    versions: Vec<(Index, Option<Entry>)>,
+    /// The revision at which the next page starts, or 0 if this is the last page.
+    resume: Index,
+}
+
 /// A cluster that is reached through the client.
 pub(super) struct Remote<'a> {
     pub(super) client: &'a mut Client,
@@ -107,6 +142,16 @@ impl ChangePage {
             latest: each.latest,
         });
         ChangePage { changes: changes.collect(), skip: page.skip, has_hidden: page.has_hidden }
+    }
+}
+
+impl VersionPage {
+    pub(super) fn of(versions: &[Happened<'_>], resume: Index) -> VersionPage {
+        let versions = versions.iter().map(|version| match version {
+            Happened::Written(versioned) => (versioned.revision, Some(owned(versioned))),
+            removal => (removal.revision(), None),
+        });
+        VersionPage { versions: versions.collect(), resume }
     }
 }
 
@@ -171,25 +216,20 @@ impl Cluster for Remote<'_> {
         self.client.revisions(span).next().transpose()
     }
 
-    fn changes(&mut self, span: Span<'_>) -> Result<ChangePage, Error> {
+    fn change_pages(&mut self, spans: &[Span<'_>]) -> Vec<Result<ChangePage, Error>> {
         let take = |reply: &Reply<'_>| match &reply.body {
             ReplyBody::Differences(page) => Some(ChangePage::of(page)),
             _ => None,
         };
-        self.call_all(std::iter::once(Request::Differences(span)), take).remove(0)
+        self.call_all(spans.iter().copied().map(Request::Differences), take)
     }
 
-    fn versions(&mut self, key: &[u8], visit: &mut dyn FnMut(Index, Option<Entry>) -> bool) -> Result<(), Error> {
-        for version in self.client.versions(key) {
-            let wants_more = match version? {
-                Version::Written(entry) => visit(entry.revision, Some(entry)),
-                removal => visit(removal.revision(), None),
-            };
-            if !wants_more {
-                break;
-            }
-        }
-        Ok(())
+    fn version_pages(&mut self, starts: &[(&[u8], Index)]) -> Vec<Result<VersionPage, Error>> {
+        let take = |reply: &Reply<'_>| match &reply.body {
+            ReplyBody::Versions(page) => Some(VersionPage::of(&page.changes, page.resume)),
+            _ => None,
+        };
+        self.call_all(starts.iter().map(|&(key, revision)| Request::Versions { key, revision }), take)
     }
 
     fn get_at(&mut self, key: &[u8], revision: Index) -> Result<Option<Entry>, Error> {

@@ -197,15 +197,19 @@ pub(super) fn is_marked(key: &[u8], value: &[u8]) -> bool {
     }
 }
 
-/// Returns the last value without a mark of the object that is marked at `revision`, if the history has it.
-pub(super) fn before_mark(cluster: &mut dyn Cluster, key: &[u8], revision: Index) -> Result<Option<Vec<u8>>, Report> {
-    let mut unmarked = None;
-    let result = cluster.versions(key, &mut |written, entry| match entry {
-        _ if written > revision => true,
-        Some(entry) if is_marked(key, &entry.value) => true,
+/// For each object that is marked at its revision, returns the last value without a mark, if the history has it.
+pub(super) fn before_marks(
+    cluster: &mut dyn Cluster,
+    marked: &[(&[u8], Index)],
+) -> Result<Vec<Option<Vec<u8>>>, Report> {
+    let (keys, revisions): (Vec<&[u8]>, Vec<Index>) = marked.iter().copied().unzip();
+    let mut unmarked = vec![None; keys.len()];
+    let result = cluster.versions(&keys, &mut |position, written, entry| match entry {
+        _ if written > revisions[position] => true,
+        Some(entry) if is_marked(keys[position], &entry.value) => true,
         // A removal ends the search, because any earlier value is that of another object.
         entry => {
-            unmarked = entry.map(|entry| entry.value);
+            unmarked[position] = entry.map(|entry| entry.value);
             false
         }
     });
@@ -222,11 +226,17 @@ pub(super) fn is_updated_after_mark(key: &[u8], unmarked: &[u8], marked: &[u8]) 
     objects.is_some_and(|(old, new)| !new.is("", "Namespace") && new.has_other_contents_than(&old))
 }
 
-/// Finds the last marks and removal of a key in the revisions of a namespace's deletion. They are all that the deletion
-/// does to an object, and any other write is someone else's work.
-pub(super) fn end_of(cluster: &mut dyn Cluster, key: &[u8], (after, up_to): Run) -> Result<Option<End>, Report> {
-    let mut end: Option<End> = None;
-    let mut visit = |revision: Index, entry: Option<client::Entry>| {
+/// Finds the last marks and removal of each key in the revisions of a namespace's deletion. They are all that the
+/// deletion does to an object, and any other write is someone else's work.
+pub(super) fn ends_of(
+    cluster: &mut dyn Cluster,
+    keys: &[&[u8]],
+    (after, up_to): Run,
+) -> Result<Vec<Option<End>>, Report> {
+    let mut ends: Vec<Option<End>> = keys.iter().map(|_| None).collect();
+    let mut visit = |position: usize, revision: Index, entry: Option<client::Entry>| {
+        let key = keys[position];
+        let end = &mut ends[position];
         if revision <= after || revision > up_to {
             return revision > after;
         }
@@ -241,8 +251,8 @@ pub(super) fn end_of(cluster: &mut dyn Cluster, key: &[u8], (after, up_to): Run)
         end.last_value = end.last_value.take().or(entry);
         true
     };
-    cluster.versions(key, &mut visit).map_err(failed)?;
-    Ok(end)
+    cluster.versions(keys, &mut visit).map_err(failed)?;
+    Ok(ends)
 }
 
 /// Names the things that do not return with an object. `is_namespace` says that its whole namespace returns.
@@ -312,7 +322,7 @@ pub(super) fn last_deletion(
     let mut next: Option<Index> = None;
     let mut has_beginning = false;
     let mut is_encrypted = false;
-    let mut visit = |revision: Index, entry: Option<client::Entry>| {
+    let mut visit = |_: usize, revision: Index, entry: Option<client::Entry>| {
         is_encrypted = entry.as_ref().is_some_and(|entry| encryption_key(&entry.value).is_some());
         let is_deleted = entry.as_ref().is_none_or(|entry| is_marked(&key, &entry.value));
         match &mut deletion {
@@ -326,7 +336,7 @@ pub(super) fn last_deletion(
         }
         !has_beginning && !is_encrypted
     };
-    cluster.versions(&key, &mut visit).map_err(|error| Report::of(&error, &text::name(&key)))?;
+    cluster.versions(&[&key[..]], &mut visit).map_err(|error| Report::of(&error, &text::name(&key)))?;
     if is_encrypted {
         let hint =
             format!("`raftkv history {}` shows when it changed; name a time before that with --to", text::name(&key));

@@ -7,7 +7,8 @@ use std::path::Path;
 use client::{Expiry, Index, Span};
 
 use super::backup::{BackupError, OpenBackup};
-use super::cluster::{local_error, Change, State, Stored};
+use super::cluster::{local_error, Change, State, Stored, READS_MAX};
+use super::kubernetes::End;
 use super::plan::Spool;
 use super::rules::{self, Rules, Skip, Wanted};
 use super::target::{Form, Run, Target};
@@ -15,8 +16,8 @@ use super::{failed, kubernetes, Undo};
 use crate::report::Report;
 use crate::{exit, history, text};
 
-/// The most keys whose current state is read at once.
-const READS_MAX: usize = 256;
+/// Keys of a backup are decided on as soon as their values have this many bytes, even if they are few.
+const UNDECIDED_BYTES_MAX: usize = 4 << 20;
 
 pub(super) struct Planner<'u, 'a> {
     undo: &'u mut Undo<'a>,
@@ -34,11 +35,29 @@ struct Changed {
     interrupted_at: Option<Index>,
 }
 
-/// The current keys of the selection that have not been compared yet.
-struct Current {
+/// A key that may need a write.
+struct Candidate {
+    key: Vec<u8>,
+    wanted: Option<Wanted>,
+    /// The state that the write would replace.
+    present: Option<Stored>,
+    /// A revision whose work that would destroy.
+    changed_at: Option<Index>,
+    /// The key has changed again after `present`, and is `current` now.
+    is_superseded: bool,
+    current: Option<Stored>,
+}
+
+/// The state of a comparison with a backup.
+#[derive(Default)]
+struct Comparison {
+    /// The current keys of the selection that have not been compared yet.
     page: VecDeque<(Vec<u8>, Stored)>,
     /// The start of the next page, or `None` after the last.
     next: Option<Vec<u8>>,
+    /// The compared keys that wait to be decided on together, and the size of their values.
+    undecided: Vec<Candidate>,
+    undecided_bytes: usize,
 }
 
 impl<'u, 'a> Planner<'u, 'a> {
@@ -151,9 +170,13 @@ impl<'u, 'a> Planner<'u, 'a> {
     /// Reverts the marks and removals in the run of a namespace's deletion, and none of the work beside them.
     fn revert_deletion(&mut self, run: Run) -> Result<(), Report> {
         self.for_each_page(run, |planner, changes| {
-            let mut deleted = Vec::new();
+            let mut selected = Vec::new();
             for change in changes {
-                deleted.extend(planner.narrow_to_deletion(change, run)?);
+                selected.extend(planner.selects(&change.key)?.then_some(change));
+            }
+            let mut deleted = Vec::new();
+            for part in parts(selected) {
+                deleted.extend(planner.narrow_to_deletion(part, run)?);
             }
             planner.revert_keys(deleted)
         })?;
@@ -162,53 +185,71 @@ impl<'u, 'a> Planner<'u, 'a> {
         self.undo.cluster.changes(self.undo.selection.span(before, before)).map(drop).map_err(failed)
     }
 
-    /// Narrows the change of a whole run to the part that the deletion has made. Returns `None` if there is no such
-    /// part, or if the key is skipped because that part cannot be separated from an update.
-    fn narrow_to_deletion(&mut self, mut change: Change, run: Run) -> Result<Option<Changed>, Report> {
-        if !self.selects(&change.key)? {
-            return Ok(None);
-        }
-        let Some(end) = kubernetes::end_of(self.undo.cluster, &change.key, run)? else { return Ok(None) };
-        if end.is_after_update {
-            change.before = self.state_before(&change.key, end.first)?;
-            self.caveats.insert(kubernetes::UPDATED);
-        }
-        if let Some(last) = &end.last_value {
-            let is_updated =
-                |old: &Stored| kubernetes::is_updated_after_mark(&change.key, &old.entry.value, &last.value);
-            if !kubernetes::is_marked(&change.key, &last.value) || change.before.stored.as_ref().is_some_and(is_updated)
-            {
-                return self.skip(&change.key, Skip::UpdatedInDeletion(last.revision)).map(|()| None);
+    /// Narrows the changes of a whole run to the parts that the deletion has made. Drops a key without such a part,
+    /// and skips it if that part cannot be separated from an update.
+    fn narrow_to_deletion(&mut self, changes: Vec<Change>, run: Run) -> Result<Vec<Changed>, Report> {
+        let keys: Vec<&[u8]> = changes.iter().map(|change| &*change.key).collect();
+        let ends = kubernetes::ends_of(self.undo.cluster, &keys, run)?;
+        let ended: Vec<(Change, End)> =
+            changes.into_iter().zip(ends).filter_map(|(change, end)| Some((change, end?))).collect();
+        let updated = ended.iter().filter(|(_, end)| end.is_after_update);
+        let firsts: Vec<(&[u8], Index)> = updated.map(|(change, end)| (&*change.key, end.first)).collect();
+        let mut updates = self.states_before(&firsts)?.into_iter();
+        let mut narrowed = Vec::new();
+        for (mut change, end) in ended {
+            if end.is_after_update {
+                change.before = updates.next().expect("each such key was read");
+                self.caveats.insert(kubernetes::UPDATED);
             }
+            if let Some(last) = &end.last_value {
+                let is_updated =
+                    |old: &Stored| kubernetes::is_updated_after_mark(&change.key, &old.entry.value, &last.value);
+                let is_mark = kubernetes::is_marked(&change.key, &last.value);
+                if !is_mark || change.before.stored.as_ref().is_some_and(is_updated) {
+                    self.skip(&change.key, Skip::UpdatedInDeletion(last.revision))?;
+                    continue;
+                }
+            }
+            // A key that was written after its end is superseded, so its current state replaces this one.
+            change.after.since = end.last;
+            narrowed.push(Changed { change, interrupted_at: None });
         }
-        // A key that was written after its end is superseded, so its current state replaces this one.
-        change.after.since = end.last;
-        Ok(Some(Changed { change, interrupted_at: None }))
+        Ok(narrowed)
     }
 
-    /// Returns the state that a revision has replaced, which must have changed the key.
-    fn state_before(&mut self, key: &[u8], revision: Index) -> Result<State, Report> {
-        let to = [key, &[0]].concat();
-        let mut span = Span { from: key, to: &to, after: revision.previous(), up_to: revision, skip: 0 };
-        loop {
-            let mut page = self.undo.cluster.changes(span).map_err(failed)?;
-            match page.changes.pop() {
-                Some(change) => return Ok(change.before),
-                None if page.skip > 0 => span.skip = page.skip,
-                None => return Err(failed(local_error(format!("revision {revision} lacks one of its changes")))),
+    /// For each key and a revision that has changed it, returns the state that this revision has replaced.
+    fn states_before(&mut self, changes: &[(&[u8], Index)]) -> Result<Vec<State>, Report> {
+        let bounds: Vec<Vec<u8>> = changes.iter().map(|(key, _)| [*key, &[0]].concat()).collect();
+        let mut open = Vec::new();
+        for (position, (&(from, up_to), to)) in changes.iter().zip(&bounds).enumerate() {
+            open.push((position, Span { from, to, after: up_to.previous(), up_to, skip: 0 }));
+        }
+        let mut states = BTreeMap::new();
+        while !open.is_empty() {
+            let (positions, spans): (Vec<usize>, Vec<Span<'_>>) = std::mem::take(&mut open).into_iter().unzip();
+            let pages = self.undo.cluster.change_pages(&spans);
+            for ((position, span), page) in positions.into_iter().zip(spans).zip(pages) {
+                let mut page = page.map_err(failed)?;
+                if let Some(change) = page.changes.pop() {
+                    states.insert(position, change.before);
+                } else if page.skip > 0 {
+                    open.push((position, Span { skip: page.skip, ..span }));
+                } else {
+                    return Err(failed(local_error(format!("revision {} lacks one of its changes", span.up_to))));
+                }
             }
         }
+        Ok(states.into_values().collect())
     }
 
     /// Reads the keys that have changed after their run, because an earlier undo may have brought them back.
     fn revert_keys(&mut self, all: Vec<Changed>) -> Result<(), Report> {
-        let mut all = all.into_iter().peekable();
-        while all.peek().is_some() {
-            let part: Vec<Changed> = all.by_ref().take(READS_MAX).collect();
+        for part in parts(all) {
             let superseded = part.iter().filter(|changed| changed.is_superseded());
             let keys: Vec<&[u8]> = superseded.map(|changed| &*changed.change.key).collect();
             let entries = self.undo.cluster.get_all(&keys);
             let mut reads = entries.into_iter().zip(self.undo.cluster.expiries(&keys));
+            let mut candidates = Vec::new();
             for changed in part {
                 let mut current = None;
                 if changed.is_superseded() {
@@ -216,30 +257,11 @@ impl<'u, 'a> Planner<'u, 'a> {
                     let found = entry.map_err(failed)?.zip(expiry.map_err(failed)?);
                     current = found.map(|(entry, expiry)| Stored { entry, expiry });
                 }
-                self.revert_key(changed, current)?;
+                candidates.push(changed.into_candidate(current, self.undo.cluster.now_ms()));
             }
+            self.decide_all(candidates)?;
         }
         Ok(())
-    }
-
-    /// `current` is the state of a key that is [superseded](Changed::is_superseded).
-    fn revert_key(&mut self, changed: Changed, current: Option<Stored>) -> Result<(), Report> {
-        let is_superseded = changed.is_superseded();
-        let Changed { change: Change { key, before, after, latest }, interrupted_at } = changed;
-        let now_ms = self.undo.cluster.now_ms();
-        let wanted = before.stored.map(|Stored { entry, expiry }| Wanted {
-            value: entry.value,
-            revision: entry.revision,
-            create_revision: entry.create_revision,
-            expiry: expiry.ends,
-            deadline_ms: if expiry.left_ms == 0 { 0 } else { now_ms.saturating_add(expiry.left_ms) },
-        });
-        if is_superseded && rules::is_back(self.undo.cluster, &key, wanted.as_ref(), current.as_ref())? {
-            self.undo.view.looked_at();
-            return Ok(());
-        }
-        let changed_at = is_superseded.then_some(latest).or(interrupted_at);
-        self.decide(&key, wanted, after.stored, changed_at)
     }
 
     /// Walks over the keys of a backup and the current keys side by side. Returns the words for the backup's state.
@@ -261,7 +283,7 @@ impl<'u, 'a> Planner<'u, 'a> {
             Some(_) => Expiry::With(named.get(&expiry.lease_name()).copied().unwrap_or_default()),
             None => expiry,
         };
-        let mut current = Current { page: VecDeque::new(), next: Some(selection.from.clone()) };
+        let mut comparison = Comparison { next: Some(selection.from.clone()), ..Comparison::default() };
         let mut result = Ok(());
         let mut has_keys = false;
         (backup.read)(&selection.from, &selection.to, &mut |item, expiry| {
@@ -282,10 +304,11 @@ impl<'u, 'a> Planner<'u, 'a> {
                 } else {
                     0
                 },
+                unmarked: None,
             };
             result = self
-                .remove_before(Some(item.key), &mut current)
-                .and_then(|same| self.decide(item.key, Some(wanted), same, None));
+                .remove_before(Some(item.key), &mut comparison)
+                .and_then(|same| self.compare(item.key.to_vec(), Some(wanted), same, &mut comparison));
             result.is_ok()
         })
         .map_err(unreadable)?;
@@ -296,41 +319,65 @@ impl<'u, 'a> Planner<'u, 'a> {
             let hint = "check the name and the file; --to chooses an earlier point in the file's history";
             return Err(Report::new("NOT_FOUND", exit::NOT_FOUND, what, hint));
         }
-        self.remove_before(None, &mut current)?;
+        self.remove_before(None, &mut comparison)?;
+        self.decide_all(comparison.undecided)?;
         Ok(format!("the backup's {}", revision_and_time(backup.revision, backup.time)))
     }
 
     /// Plans the removal of the current keys before `end`, or of all that are left, because the backup lacks them.
     /// Returns the current value of `end`.
-    fn remove_before(&mut self, end: Option<&[u8]>, current: &mut Current) -> Result<Option<Stored>, Report> {
+    fn remove_before(&mut self, end: Option<&[u8]>, comparison: &mut Comparison) -> Result<Option<Stored>, Report> {
         loop {
-            if let Some(from) = current.next.take_if(|_| current.page.is_empty()) {
-                current.page = self.undo.cluster.scan(&from, &self.undo.selection.to).map_err(failed)?.into();
-                current.next = current.page.back().map(|(last, _)| [&last[..], &[0]].concat());
+            if let Some(from) = comparison.next.take_if(|_| comparison.page.is_empty()) {
+                comparison.page = self.undo.cluster.scan(&from, &self.undo.selection.to).map_err(failed)?.into();
+                comparison.next = comparison.page.back().map(|(last, _)| [&last[..], &[0]].concat());
             }
-            let is_reached = current.page.front().is_some_and(|(key, _)| end.is_none_or(|end| **key <= *end));
-            match is_reached.then(|| current.page.pop_front()).flatten() {
+            let is_reached = comparison.page.front().is_some_and(|(key, _)| end.is_none_or(|end| **key <= *end));
+            match is_reached.then(|| comparison.page.pop_front()).flatten() {
                 Some((key, stored)) if Some(&*key) == end => return Ok(Some(stored)),
-                Some((key, stored)) => self.decide(&key, None, Some(stored), None)?,
+                Some((key, stored)) => self.compare(key, None, Some(stored), comparison)?,
                 None => return Ok(None),
             }
         }
     }
 
-    /// Plans the write that turns `present` into `wanted`. `changed_at` is a revision whose work that would destroy.
-    fn decide(
+    /// Adds a key to the undecided ones, and decides on them if they are enough.
+    fn compare(
         &mut self,
-        key: &[u8],
+        key: Vec<u8>,
         wanted: Option<Wanted>,
         present: Option<Stored>,
-        changed_at: Option<Index>,
+        comparison: &mut Comparison,
     ) -> Result<(), Report> {
-        let is_selected = self.selects(key)?;
-        let Undo { cluster, view, selection, .. } = self.undo;
-        view.looked_at();
-        if !is_selected || rules::is_back(*cluster, key, wanted.as_ref(), present.as_ref())? {
+        comparison.undecided_bytes += wanted.as_ref().map_or(0, |wanted| wanted.value.len());
+        comparison.undecided_bytes += present.as_ref().map_or(0, |present| present.entry.value.len());
+        let candidate = Candidate { key, wanted, present, changed_at: None, is_superseded: false, current: None };
+        comparison.undecided.push(candidate);
+        if comparison.undecided.len() < READS_MAX && comparison.undecided_bytes < UNDECIDED_BYTES_MAX {
             return Ok(());
         }
+        comparison.undecided_bytes = 0;
+        self.decide_all(std::mem::take(&mut comparison.undecided))
+    }
+
+    /// Reads what the rules need of the history for all candidates at once, and then decides on them in order.
+    fn decide_all(&mut self, mut candidates: Vec<Candidate>) -> Result<(), Report> {
+        let wanted = candidates.iter_mut().filter_map(|each| Some((&*each.key, each.wanted.as_mut()?)));
+        rules::find_unmarked(self.undo.cluster, wanted)?;
+        candidates.into_iter().try_for_each(|candidate| self.decide(candidate))
+    }
+
+    /// Plans the write that gives a key its wanted state.
+    fn decide(&mut self, candidate: Candidate) -> Result<(), Report> {
+        let Candidate { key, wanted, present, changed_at, is_superseded, current } = candidate;
+        let key = &key[..];
+        self.undo.view.looked_at();
+        let now_ms = self.undo.cluster.now_ms();
+        let is_back = |state: &Option<Stored>| rules::is_back(now_ms, key, wanted.as_ref(), state.as_ref());
+        if is_superseded && is_back(&current) || is_back(&present) || !self.selects(key)? {
+            return Ok(());
+        }
+        let Undo { cluster, view, selection, .. } = self.undo;
         let old = wanted.as_ref().map(|wanted| &wanted.value);
         let new = present.as_ref().map(|present| &present.entry.value);
         let is_object = old.into_iter().chain(new).any(|value| kubernetes::is_object(key, value));
@@ -370,12 +417,34 @@ impl Changed {
         self.change.latest > self.change.after.since
     }
 
+    /// `current` is the state of a key that is [superseded](Changed::is_superseded).
+    fn into_candidate(self, current: Option<Stored>, now_ms: u64) -> Candidate {
+        let is_superseded = self.is_superseded();
+        let Changed { change: Change { key, before, after, latest }, interrupted_at } = self;
+        let wanted = before.stored.map(|Stored { entry, expiry }| Wanted {
+            value: entry.value,
+            revision: entry.revision,
+            create_revision: entry.create_revision,
+            expiry: expiry.ends,
+            deadline_ms: if expiry.left_ms == 0 { 0 } else { now_ms.saturating_add(expiry.left_ms) },
+            unmarked: None,
+        });
+        let changed_at = is_superseded.then_some(latest).or(interrupted_at);
+        Candidate { key, wanted, present: after.stored, changed_at, is_superseded, current }
+    }
+
     /// Joins the changes of a later run.
     fn followed_by(self, mut later: Change) -> Changed {
         let between = Some(later.before.since).filter(|since| *since != self.change.after.since);
         later.before = self.change.before;
         Changed { change: later, interrupted_at: between.or(self.interrupted_at) }
     }
+}
+
+/// Divides items into parts whose keys can be read at once.
+fn parts<T>(all: Vec<T>) -> impl Iterator<Item = Vec<T>> {
+    let mut rest = all.into_iter();
+    std::iter::from_fn(move || Some(rest.by_ref().take(READS_MAX).collect::<Vec<T>>()).filter(|part| !part.is_empty()))
 }
 
 fn revision_and_time(revision: Index, time: Option<u64>) -> String {

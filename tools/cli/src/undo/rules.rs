@@ -48,6 +48,8 @@ pub(super) struct Wanted {
     pub(super) expiry: Expiry,
     /// For a key with a TTL: when it expires, in milliseconds since 1970.
     pub(super) deadline_ms: u64,
+    /// For an object that is marked for deletion: its value before the mark, once [`find_unmarked`] has found it.
+    pub(super) unmarked: Option<Vec<u8>>,
 }
 
 pub(super) struct Rules<'a> {
@@ -92,8 +94,7 @@ impl<'a> Rules<'a> {
         // A controller would delete a marked object within seconds, together with anything that has taken its place.
         let is_being_deleted = present.is_some_and(|present| kubernetes::is_marked(key, &present.entry.value));
         if !is_being_deleted && kubernetes::is_marked(key, &wanted.value) {
-            let unmarked =
-                if present.is_none() { kubernetes::before_mark(cluster, key, wanted.revision)? } else { None };
+            let unmarked = wanted.unmarked.take().filter(|_| present.is_none());
             let Some(unmarked) = unmarked else { return Ok(Err(Skip::Marked)) };
             if kubernetes::is_updated_after_mark(key, &unmarked, &wanted.value) {
                 return Ok(Err(Skip::UpdatedInDeletion(wanted.revision)));
@@ -182,28 +183,37 @@ impl Skip {
     }
 }
 
-/// Whether a key is already as an undo would leave it.
-pub(super) fn is_back(
+/// Looks up the values that marked objects had before their marks.
+pub(super) fn find_unmarked<'w>(
     cluster: &mut dyn Cluster,
-    key: &[u8],
-    wanted: Option<&Wanted>,
-    present: Option<&Stored>,
-) -> Result<bool, Report> {
+    all: impl Iterator<Item = (&'w [u8], &'w mut Wanted)>,
+) -> Result<(), Report> {
+    let in_history = all.filter(|(_, wanted)| wanted.revision > Index(0));
+    let marked: Vec<_> = in_history.filter(|(key, wanted)| kubernetes::is_marked(key, &wanted.value)).collect();
+    let marks: Vec<(&[u8], Index)> = marked.iter().map(|(key, wanted)| (*key, wanted.revision)).collect();
+    let values = kubernetes::before_marks(cluster, &marks)?;
+    for ((_, wanted), unmarked) in marked.into_iter().zip(values) {
+        wanted.unmarked = unmarked;
+    }
+    Ok(())
+}
+
+/// Whether a key is already as an undo would leave it.
+pub(super) fn is_back(now_ms: u64, key: &[u8], wanted: Option<&Wanted>, present: Option<&Stored>) -> bool {
     let (Some(wanted), Some(Stored { entry, expiry })) = (wanted, present) else {
-        return Ok(wanted.is_none() && present.is_none());
+        return wanted.is_none() && present.is_none();
     };
     let expires_alike = match (wanted.expiry, expiry.ends) {
         (old, new) if old == new => true,
         (Expiry::At(_), Expiry::At(_)) => {
-            let deadline_ms = cluster.now_ms().saturating_add(expiry.left_ms);
+            let deadline_ms = now_ms.saturating_add(expiry.left_ms);
             deadline_ms.abs_diff(wanted.deadline_ms) <= DEADLINE_TOLERANCE_MS
         }
         (old, new) => old.lease().is_some() && old.lease() == new.lease(),
     };
     if !expires_alike || wanted.value == entry.value {
-        return Ok(expires_alike);
+        return expires_alike;
     }
-    let returns_unmarked = kubernetes::is_marked(key, &wanted.value)
-        && !kubernetes::is_updated_after_mark(key, &entry.value, &wanted.value);
-    Ok(returns_unmarked && kubernetes::before_mark(cluster, key, wanted.revision)?.as_ref() == Some(&entry.value))
+    wanted.unmarked.as_ref() == Some(&entry.value)
+        && !kubernetes::is_updated_after_mark(key, &entry.value, &wanted.value)
 }

@@ -21,7 +21,7 @@ use super::console::Console;
 use super::{BackupError, BackupKeys, UndoArgs};
 use crate::args::Output;
 use crate::point::Skew;
-use world::{Keys, Value, World, ANN, ELECTION, EVENT, LEASE_OBJECT, MARK, NAMESPACE, ROOT, START_MS, TTL_LOCK};
+use world::{Keys, Value, World, ANN, CLAIM, ELECTION, EVENT, LEASE_OBJECT, MARK, NAMESPACE, ROOT, START_MS, TTL_LOCK};
 
 const UNDOS_PER_SEED: usize = 12;
 /// This stands for a time that the model computes, because its clock is not the machine's.
@@ -209,7 +209,10 @@ impl Model<'_> {
             3 => (Form::Deletion, Scope::Namespace),
             4 => (Form::To(self.choose_revision()), scope),
             5 | 6 => (Form::Ago, scope),
-            _ => (self.save_backup(), scope),
+            _ => {
+                let revision = self.choose_revision();
+                (self.save_backup(revision), scope)
+            }
         };
         self.typed.push(Typed { form, scope, is_leased: self.world.below(4) == 0 });
         self.typed[self.typed.len() - 1].clone()
@@ -227,8 +230,7 @@ impl Model<'_> {
         one.min(other)..=one.max(other)
     }
 
-    fn save_backup(&mut self) -> Form {
-        let revision = self.choose_revision();
+    fn save_backup(&self, revision: Index) -> Form {
         let file = self.dir.join(format!("{}-{}.snap", self.seed, self.typed.len()));
         let record = |(key, value): (&String, &Value)| {
             let deadline = if let Expiry::At(time) = value.expiry { time.0 } else { 0 };
@@ -547,6 +549,36 @@ fn a_compaction_at_any_moment_of_an_undo_hides_no_removed_object_c154() {
         }
     }
     assert!(findings.broken.is_empty(), "{:#?}", findings.broken);
+}
+
+/// Plans each form of undo for a deleted namespace with this many claims, and returns the round trips of each.
+fn round_trips_of_plans(count: usize) -> [u64; 4] {
+    let dir = tempfile::tempdir().expect("a directory");
+    let claims: Vec<String> = (0..count).map(|number| format!("{CLAIM}-{number}")).collect();
+    let mut world = World::new(1);
+    world.mark_namespace_with(&claims);
+    let marked = world.revision();
+    for key in claims.iter().map(String::as_str).chain([NAMESPACE]) {
+        world.remove(key);
+    }
+    let removals = Form::Revisions(vec![marked.next()..=world.revision()]);
+    let mut findings = Findings::default();
+    let (plans, typed) = Default::default();
+    let mut model = Model { world, dir: dir.path(), plans, typed, findings: &mut findings, seed: 1 };
+    // The revisions in the model's backups are older than any object, so no value before a mark is found.
+    let backup = (model.save_backup(marked), "skip   ");
+    let forms = [(Form::Deletion, "restore"), (Form::To(marked), "restore"), (removals, "restore"), backup];
+    forms.map(|(form, action)| {
+        model.world.round_trips = 0;
+        let run = model.undo(&Typed { form, scope: Scope::Namespace, is_leased: false }, Some("--dry-run"));
+        assert_eq!(run.said.matches(&format!("{action}  {CLAIM}-")).count(), count, "{}", run.said);
+        model.world.round_trips
+    })
+}
+
+#[test]
+fn the_objects_of_a_page_share_their_round_trips_c155() {
+    assert_eq!(round_trips_of_plans(40), round_trips_of_plans(2));
 }
 
 #[test]

@@ -11,12 +11,11 @@ use engine::kv::{expiry_at, upper_bound, Outcome, Refusal, Reply, Store, Timelin
 use engine::random::SplitMix64;
 use protocol::keys::prefix_end;
 use protocol::users::{UserAction, UserChange};
-use protocol::watch::Happened;
 use protocol::LogTime;
 
 use crate::point::Skew;
 use crate::report::Report;
-use crate::undo::cluster::{local_error, owned, ChangePage, Cluster, Stored};
+use crate::undo::cluster::{local_error, owned, ChangePage, Cluster, Stored, VersionPage};
 
 pub const ROOT: UserId = UserId(2);
 /// This user may read and write only the keys under `app/`.
@@ -30,6 +29,8 @@ pub const EVENT: &str = "/registry/events/shop/started";
 pub const TTL_LOCK: &str = "app/lock";
 pub const ELECTION: &str = "app/leader/";
 pub const MARK: &str = r#""deletionTimestamp":"2023-11-14T22:13:20Z","#;
+/// A page of versions is short, so that many keys need several.
+const PAGE_VERSIONS_MAX: usize = 3;
 const SECRETS: [&str; 3] = ["/registry/secrets/shop/a", "/registry/secrets/shop/b", "/registry/secrets/other/a"];
 
 /// A key's value, its expiry, and the revision of its last write.
@@ -70,6 +71,8 @@ pub struct World {
     pub compacts_at: Option<u64>,
     /// The store revisions that the undo has been given.
     pub revisions_seen: Vec<Index>,
+    /// The number of times that the undo has waited for replies.
+    pub round_trips: u64,
 }
 
 impl World {
@@ -87,6 +90,7 @@ impl World {
             requests_left: u64::MAX,
             compacts_at: None,
             revisions_seen: Vec::new(),
+            round_trips: 0,
         };
         world.store.reach_level(Index(1), protocol::FEATURE_LEVEL);
         let both = Rights::READ.with(Rights::WRITE);
@@ -203,6 +207,22 @@ impl World {
         }
     }
 
+    /// Creates claims, and begins to delete their namespace. Each claim is updated and then marked.
+    pub fn mark_namespace_with(&mut self, claims: &[String]) {
+        for claim in claims {
+            self.put_object(claim, "PersistentVolumeClaim");
+        }
+        self.mark(NAMESPACE);
+        for claim in claims {
+            self.put_object(claim, "PersistentVolumeClaim");
+            self.mark(claim);
+        }
+    }
+
+    fn mark(&mut self, key: &str) {
+        self.put(key, &marked(&self.keys()[key].text), Ttl::Forever);
+    }
+
     /// Deletes an object with a finalizer: one revision marks it, and another removes it.
     fn delete_object(&mut self, key: &str) {
         let Some(object) = self.keys().get(key) else { return };
@@ -251,7 +271,7 @@ impl World {
         self.transact(Step::change(Operation::Update { key: key.as_bytes(), value: value.as_bytes() }).with_ttl(ttl));
     }
 
-    fn remove(&mut self, key: &str) {
+    pub fn remove(&mut self, key: &str) {
         self.run(&Command::Remove { key: key.as_bytes() });
     }
 
@@ -303,6 +323,7 @@ impl World {
 
     /// Begins a request of the undo for the keys from `from` on. Applications may get ahead of it.
     fn request(&mut self, from: &[u8]) -> Result<(), Error> {
+        self.round_trips += 1;
         self.requests_left = self.requests_left.checked_sub(1).ok_or_else(|| local_error("killed".to_owned()))?;
         if self.below(100) < self.writers_percent {
             self.step();
@@ -315,6 +336,14 @@ impl World {
             return Err(refused(Status::BadRequest, Reason::Denied));
         }
         Ok(())
+    }
+
+    /// Answers requests that were sent together, and so share a round trip.
+    fn at_once<R, T>(&mut self, requests: impl Iterator<Item = R>, answer: impl Fn(&mut World, R) -> T) -> Vec<T> {
+        let before = self.round_trips;
+        let results: Vec<T> = requests.map(|request| answer(self, request)).collect();
+        self.round_trips = before + u64::from(!results.is_empty());
+        results
     }
 
     fn read<T>(&self, read: impl FnOnce(&mut Timeline<'_>) -> Result<T, Refusal>) -> Result<T, Error> {
@@ -361,23 +390,25 @@ impl Cluster for World {
         self.read(|timeline| Ok(timeline.revisions(&span)?.revisions.into_iter().next()))
     }
 
-    fn changes(&mut self, span: Span<'_>) -> Result<ChangePage, Error> {
-        self.request(span.from)?;
-        self.read(|timeline| Ok(ChangePage::of(&timeline.differences(&span, self.log_time)?)))
+    fn change_pages(&mut self, spans: &[Span<'_>]) -> Vec<Result<ChangePage, Error>> {
+        self.at_once(spans.iter(), |world, span| {
+            world.request(span.from)?;
+            world.read(|timeline| Ok(ChangePage::of(&timeline.differences(span, world.log_time)?)))
+        })
     }
 
-    fn versions(&mut self, key: &[u8], visit: &mut dyn FnMut(Index, Option<Entry>) -> bool) -> Result<(), Error> {
-        self.request(key)?;
-        let mut reader = self.store.reader();
-        let pinned = reader.pin();
-        let history = pinned.history().expect("history is on");
-        for version in history.versions(key, pinned.applied()).expect("the last revision is not compacted") {
-            let entry = if let Happened::Written(versioned) = version { Some(owned(&versioned)) } else { None };
-            if !visit(version.revision(), entry) {
-                break;
-            }
-        }
-        Ok(())
+    fn version_pages(&mut self, starts: &[(&[u8], Index)]) -> Vec<Result<VersionPage, Error>> {
+        self.at_once(starts.iter(), |world, &(key, start)| {
+            world.request(key)?;
+            let mut reader = world.store.reader();
+            let pinned = reader.pin();
+            let history = pinned.history().expect("history is on");
+            let newest = if start == Index(0) { pinned.applied() } else { start };
+            let mut rest = history.versions(key, newest).map_err(|_| refused(Status::BadRequest, Reason::Compacted))?;
+            let versions: Vec<_> = rest.by_ref().take(PAGE_VERSIONS_MAX).collect();
+            let resume = rest.next().map_or(Index(0), |next| next.revision().max(history.bounds().first()));
+            Ok(VersionPage::of(&versions, resume))
+        })
     }
 
     fn get_at(&mut self, key: &[u8], revision: Index) -> Result<Option<Entry>, Error> {
@@ -402,24 +433,23 @@ impl Cluster for World {
     }
 
     fn get_all(&mut self, keys: &[&[u8]]) -> Vec<Result<Option<Entry>, Error>> {
-        keys.iter().map(|key| self.request(key).map(|()| self.store.get(key).as_ref().map(owned))).collect()
+        self.at_once(keys.iter(), |world, key| world.request(key).map(|()| world.store.get(key).as_ref().map(owned)))
     }
 
     fn expiries(&mut self, keys: &[&[u8]]) -> Vec<Result<Option<client::KeyExpiry>, Error>> {
-        let expiry = |key: &&[u8]| {
-            self.request(key)?;
-            Ok(self.range(key, &[*key, &[0]].concat()).pop().map(|(_, stored)| stored.expiry))
-        };
-        keys.iter().map(expiry).collect()
+        self.at_once(keys.iter(), |world, key| {
+            world.request(key)?;
+            Ok(world.range(key, &[*key, &[0]].concat()).pop().map(|(_, stored)| stored.expiry))
+        })
     }
 
     fn transact_all(&mut self, transactions: &mut [TransactionBuilder]) -> Vec<Result<Option<Index>, Error>> {
-        let transact = |builder: &mut TransactionBuilder| {
-            self.request(b"")?;
-            match self.execute(self.user, &Command::Transaction(builder.transaction()), true) {
+        self.at_once(transactions.iter_mut(), |world, builder| {
+            world.request(b"")?;
+            match world.execute(world.user, &Command::Transaction(builder.transaction()), true) {
                 // The last request of a killed undo takes effect, but its reply is lost.
-                _ if self.requests_left == 0 => Err(local_error("killed".to_owned())),
-                Outcome::TransactionResult { held } => Ok(held.then_some(self.store.applied())),
+                _ if world.requests_left == 0 => Err(local_error("killed".to_owned())),
+                Outcome::TransactionResult { held } => Ok(held.then_some(world.store.applied())),
                 Outcome::TransactionRefused { position, why } => {
                     let (status, reason) = why.status().unwrap_or((Status::ConditionFailed, Reason::RevisionMismatch));
                     let step = client::RefusedOperation { position: position.into(), revision: Index(0) };
@@ -427,8 +457,7 @@ impl Cluster for World {
                 }
                 _ => Err(refused(Status::BadRequest, Reason::Denied)),
             }
-        };
-        transactions.iter_mut().map(transact).collect()
+        })
     }
 }
 
