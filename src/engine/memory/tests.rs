@@ -13,7 +13,7 @@ const MIB: u64 = 1 << 20;
 /// Entries wait at 82. *Clients* can lend 12, and *Fixed* 13.
 const BUDGETS: Budgets = Budgets {
     memory: 128 * MIB,
-    fixed: 20 * MIB,
+    fixed: 26 * MIB,
     clients: 16 * MIB,
     store: 80 * MIB,
     margin: 6 * MIB,

@@ -27,6 +27,8 @@ pub struct Budgets {
     pub shape: Shape,
     /// The account *Fixed*, which is the sum of [`Budgets::holders`].
     pub fixed: u64,
+    /// The part of *Fixed* for the passing copies of the largest request.
+    pub passing: u64,
     /// The account *Clients*.
     pub clients: u64,
     /// The part of the account *State* that the store may fill, with its history and the unused space in its spans.
@@ -82,7 +84,10 @@ impl Budgets {
     /// Splits `memory` bytes.
     pub fn within(memory: u64, shape: Shape) -> Budgets {
         let unsplit = Budgets::unsplit(memory, shape);
-        let fixed = unsplit.holders().iter().map(|holder| holder.bytes).sum::<u64>().min(memory / 2);
+        let wanted: u64 = unsplit.holders().iter().map(|holder| holder.bytes).sum();
+        let fixed = wanted.min(memory / 2);
+        // A node that is too small for all lines lacks this one first.
+        let passing = unsplit.passing_copies().saturating_sub(wanted - fixed);
         // A small node needs a larger share, because the largest request and its reply do not shrink with it.
         let share = (memory / 8).min(32 * MIB).max(memory / 10).clamp(CLIENT_BYTES.min, CLIENT_BYTES.default);
         let clients = shape.client_bytes.unwrap_or(share).min(memory / 2);
@@ -91,7 +96,7 @@ impl Budgets {
         let store = account - margin;
         // The rest is for the indexes of the keys, and for the history.
         let state = (usable(store) / 11 * 10 / MIB * MIB).clamp(STATE_BYTES.min, STATE_BYTES.max);
-        Budgets { fixed, clients, store, margin, state, ..unsplit }
+        Budgets { fixed, passing, clients, store, margin, state, ..unsplit }
     }
 
     /// The sizes of the three accounts, with their names.
@@ -107,7 +112,7 @@ impl Budgets {
     /// The part of *Fixed* that *State* takes instead of ending the process. The passing copies and half of the rest
     /// are for a load of writes, which a node does not have while it replays its log or while its store is full.
     pub fn idle_fixed(&self) -> u64 {
-        self.fixed.midpoint(self.passing_copies().min(self.fixed))
+        self.fixed.midpoint(self.passing)
     }
 
     /// The largest request is copied while it is converted, and its changes while they are recorded. These copies do
@@ -183,6 +188,7 @@ impl Budgets {
             memory,
             shape,
             fixed: 0,
+            passing: 0,
             clients: 0,
             store: memory - memory / MARGIN_SHARE,
             margin: memory / MARGIN_SHARE,

@@ -429,6 +429,7 @@ fn a_read_that_no_longer_fits_is_not_sent_c09() {
     let mut net = Net::lone_leader(3, log_of(12, &BIG), |settings| {
         settings.tuning.tail_bytes_max = 0;
         settings.tuning.append_bytes_max = 200;
+        settings.tuning.read_bytes_max = 3 * (64 + BIG.len());
     });
     net.deliver(1, 0, 2, reply(1, 13));
     assert_eq!(net.commit(0), 13, "everything is durable, applied and out of memory");
