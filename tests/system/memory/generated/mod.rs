@@ -217,6 +217,14 @@ impl Nodes {
         Metrics::read(&self.cluster.ports.admin(0)).and_then(|metrics| metrics.get(series)).expect("a metric")
     }
 
+    /// The part of the leader's state that no compaction or defragmentation frees.
+    fn unfreeable_bytes(&self) -> u64 {
+        let metrics = Metrics::read(&self.cluster.ports.admin(0)).expect("the leader answers");
+        let part = |name| metrics.get(&format!("memory_bytes{{part=\"{name}\"}}")).expect("a part");
+        let state = metrics.get("memory_account_used_bytes{account=\"state\"}").expect("an account");
+        state.saturating_sub(["history", "held", "unused"].map(part).iter().sum())
+    }
+
     fn kill_or_start_victim(&mut self) {
         match self.is_victim_down {
             true => self.start_node(VICTIM),
@@ -249,9 +257,10 @@ impl Nodes {
         });
         fill::remove_everything(&mut client);
         assert_eq!(self.metric("keys"), 1, "only the key of the steady clients is left");
-        // The sessions of the load stay for minutes, and a key takes more than its value.
-        let free = keys_limit - self.metric("memory_bytes{part=\"keys\"}");
-        let expected = free / 100 * 92 / CLASS_VALUE_BYTES[CLASS] as u64;
+        // The sessions of the load and their results stay for minutes, and a key takes more than its value.
+        let of_sessions = self.unfreeable_bytes();
+        assert!(of_sessions <= keys_limit / 2, "{of_sessions} bytes are left");
+        let expected = (keys_limit - of_sessions) / 100 * 95 / CLASS_VALUE_BYTES[CLASS] as u64;
         let (written, failure) = fill::write(&mut client, CLASS, expected, || true);
         assert!(failure.is_none(), "only {written} of {expected} keys fit after all was removed: {failure:?}");
         self.audit();
