@@ -35,7 +35,8 @@ impl Formation {
         let Some(caller) = Caller::of(hello).filter(|_| is_other_cluster) else { return false };
         // A member that lists this disk is about to send the cluster identity.
         let is_expected = self.has_id() && caller.lists_disk(self.id, self.incarnation);
-        if is_expected || self.situation(now).is_none_or(|own| own.entry_in(&caller).is_none()) {
+        let is_unconcerned = |own: Own| own.entry_in(&caller).is_none() && own.if_unlisted(&caller) == Decision::Ignore;
+        if is_expected || self.situation(now).is_none_or(is_unconcerned) {
             return false;
         }
         self.callers.remember(now, &caller);
@@ -49,7 +50,7 @@ impl Formation {
             Decision::Log if caller.cluster == ClusterId(0) => return false,
             Decision::Log => format!(
                 "{claim}, which was restored or forced. If that cluster is retired, stop its node. If it is in use, stop this \
-                 node, and move this node's data directory away to let it rejoin"
+                 node, move this node's data directory away, and start it with --initial-cluster-state=existing"
             ),
             Decision::Report(why) => self.callers.reported.insert((now, explain(why, &claim, &caller))).1.clone(),
             Decision::Block(why) => {
@@ -154,6 +155,11 @@ fn explain(why: Why, claim: &str, caller: &Caller) -> String {
         Why::OlderCluster => format!(
             "{claim} with another data directory, so this may be a second cluster. If volumes were lost, stop the nodes and \
              mount them, or use `raftkv recover` on that cluster's nodes. If that cluster is retired, stop its node"
+        ),
+        Why::OtherAddress => format!(
+            "{claim} as its member at {}. To rejoin, stop this node, move its data directory away, and put that address in \
+             --initial-advertise-peer-urls and --initial-cluster. If that cluster is retired, stop its node",
+            caller.others.first().map_or("", |dialled| dialled.peer_address.as_str()).escape_debug()
         ),
         Why::OtherData => format!(
             "{claim}, whose damaged data belongs to another cluster. To join the caller's, remove this node's data directory"

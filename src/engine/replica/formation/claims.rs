@@ -5,6 +5,8 @@
 //!
 //! | this node | the caller | decision |
 //! |---|---|---|
+//! | is a sole founder that is not listed | has dialled it as a member | form no cluster, or report it |
+//! | was restored or forced | has only a reservation here | ignore it |
 //! | was restored or forced | | log it |
 //! | is a sole founder without a cluster | is a restored founder | form no cluster |
 //! | joins, or is alone in a cluster that may be a mistake | is a restored founder | report it |
@@ -75,6 +77,7 @@ pub(super) enum Decision {
 pub(super) enum Why {
     NotRestored,
     OlderCluster,
+    OtherAddress,
     OtherData,
     OtherToken,
     NotNamed,
@@ -85,7 +88,7 @@ pub(super) enum Why {
 pub(super) fn decide(own: &Own, caller: &Caller, recent: &[&Caller]) -> Decision {
     use Decision::{Block, Ignore, Join, Log, Report, Stop};
 
-    let Some(claimed) = own.entry_in(caller) else { return Ignore };
+    let Some(claimed) = own.entry_in(caller) else { return own.if_unlisted(caller) };
     let lacks_restore = sabotage!(RestoredFoundersIgnored, caller.is_restored, false) && own.founders.len() == 1;
     let place = if let Stage::Joiner { place, .. } = own.stage { place } else { None };
     let has_place = place == Some(caller.cluster) || caller.lists_disk(own.member.id, own.member.incarnation);
@@ -99,6 +102,7 @@ pub(super) fn decide(own: &Own, caller: &Caller, recent: &[&Caller]) -> Decision
     };
     let objection = own.objection(caller, recent).or(recent.iter().any(is_better).then_some(Why::WorseMatch));
     match (own.stage, objection) {
+        (Stage::Restored, _) if claimed.incarnation == NEW => Ignore,
         (Stage::Restored, _) => Log,
         (Stage::Founder, _) if lacks_restore => Block(Why::NotRestored),
         (Stage::Member { may_be_mistake: true } | Stage::Joiner { .. }, _) if lacks_restore => Report(Why::NotRestored),
@@ -118,6 +122,21 @@ pub(super) fn decide(own: &Own, caller: &Caller, recent: &[&Caller]) -> Decision
 }
 
 impl Own<'_> {
+    /// Decides about a call that was meant for a member at another address. This node may be that member, if its
+    /// address was recorded only in the lost directory (C-134). An outdated DNS record looks the same, so nothing is
+    /// stopped.
+    pub(super) fn if_unlisted(&self, caller: &Caller) -> Decision {
+        let dials_member =
+            caller.cluster != ClusterId(0) && caller.others.first().is_some_and(|it| it.incarnation != NEW);
+        let may_be_it =
+            dials_member && self.flags.is_some() && self.founders.len() == 1 && !self.has_other_token(caller);
+        match self.stage {
+            Stage::Founder if may_be_it => Decision::Block(Why::OtherAddress),
+            Stage::Member { may_be_mistake: true } if may_be_it => Decision::Report(Why::OtherAddress),
+            _ => Decision::Ignore,
+        }
+    }
+
     /// The entry by which the caller claims this node.
     pub(super) fn entry_in<'c>(&self, caller: &'c Caller) -> Option<&'c Member> {
         let entry = caller.others.iter().find(|entry| self.is_same(&self.member, entry, caller))?;

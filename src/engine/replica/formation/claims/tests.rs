@@ -63,11 +63,14 @@ fn a_claim_stops_only_a_cluster_that_may_be_a_mistake_c135() {
     assert_eq!(node(FRESH, "a", Some(2)).hears(&[Caller { token: None, ..follower(OLD, "da") }]), Stop);
     assert_eq!(node(Stage::Member { may_be_mistake: false }, "a", Some(1)).hears(&old), stays);
     assert_eq!(node(Stage::Restored, "a", Some(1)).hears(&old), Log);
-    assert_eq!(node(FRESH, "a", Some(1)).hears(&[leader(OLD, "db")]), Ignore);
+    assert_eq!(node(FRESH, "a", Some(1)).hears(&[leader(OLD, "db")]), Report(Why::OtherAddress));
+    assert_eq!(node(Stage::Founder, "a", Some(1)).hears(&[leader(OLD, "db")]), Block(Why::OtherAddress));
 
     let mut reserving = leader(OLD, "da");
     reserving.others[0].incarnation = NEW;
-    assert_eq!(node(FRESH, "a", Some(1)).hears(&[reserving]), Ignore);
+    let reserving = [reserving];
+    assert_eq!(node(FRESH, "a", Some(1)).hears(&reserving), Ignore);
+    assert_eq!(node(Stage::Restored, "a", Some(1)).hears(&reserving), Ignore);
 }
 
 #[test]
