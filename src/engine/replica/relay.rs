@@ -147,6 +147,7 @@ impl Replica {
     pub(super) fn forwarded(&mut self, now: Time, from: NodeId, term: Term, number: u64, write: Write) {
         let reason = match Command::decode(&write.body) {
             _ if self.route() != Some(Route { leader: self.settings.id, term }) => Reason::NotLeader,
+            _ if self.is_crowded() && !Command::keeps_leases(&write.body) => Reason::Overload,
             Ok(command) if may_be_forwarded(&command) => {
                 let body_checksum = Entry::checksum(&write.body);
                 return self.propose_relayed(now, (from, term), number, write, body_checksum);
@@ -155,6 +156,15 @@ impl Replica {
         };
         let reply = Message::ForwardReply { number, verdict: ForwardResult::NotExecuted(reason) };
         self.outbox.messages.push(self.formation.envelope(from, reply).into());
+    }
+
+    /// Whether more writes wait than the windows of all members hold. A follower frees its window when a write times
+    /// out there, although the write may still wait here.
+    fn is_crowded(&self) -> bool {
+        let budgets = &self.settings.budgets;
+        // The windows of larger members must not take more than an eighth of this node's memory.
+        let windows = (self.formation.members().len() * FORWARDED_BYTES_MAX).min((budgets.memory / 8) as usize);
+        self.waiting.bytes() + self.memory.writes.delayed.bytes() >= 2 * budgets.relayed + windows
     }
 
     /// Converts the completions for [`RELAY`] into results for the forwarding nodes, and answers this node's own forwarded writes.

@@ -3,7 +3,7 @@
 //! Writes normally wait here briefly, to be proposed as one group (`group_commit.rs`).
 //!
 //! At the limit of uncommitted bytes, Raft accepts no writes (C-26). They then wait until an entry commits, and the io loops soon stop
-//! reading from clients. The queue never refuses a write for lack of capacity, because the credits bound its length.
+//! reading from clients. The credits bound the writes of this node's clients, and `relay.rs` refuses forwarded ones if too many wait.
 
 use std::collections::VecDeque;
 

@@ -95,3 +95,23 @@ fn forwarded_writes_take_part_in_group_commit() {
     rig.relay(0, Op::Add(1));
     assert!(!rig.replicas[0].propose_waiting(rig.now) && rig.replicas[0].has_waiting());
 }
+
+/// A follower sends more writes than its window holds once earlier ones have timed out there.
+#[test]
+fn a_leader_refuses_forwarded_writes_while_too_many_wait_c94() {
+    let mut rig = Rig::led(3);
+    let budgets = *rig.replicas[0].budgets();
+    rig.replicas[0].set_budgets(crate::limits::memory::Budgets { relayed: 1 << 20, ..budgets });
+    let term = rig.replicas[0].published().term();
+    let write = program(Op::Set(&vec![7; 1_000_000], 0));
+    for number in 0..40 {
+        let forward = Message::Forward { number, write: write.clone() };
+        let envelope = rig.replicas[1].formation.envelope(NodeId(0), forward);
+        rig.replicas[0].step(rig.now, Input::Peer(Envelope { term, ..envelope }));
+    }
+    assert!((14_000_000..16_000_000).contains(&rig.replicas[0].waiting.bytes()));
+    let mut effects = Effects::default();
+    rig.replicas[0].effects(rig.now, &mut effects);
+    let refusal = Message::ForwardReply { number: 39, verdict: ForwardResult::NotExecuted(Reason::Overload) };
+    assert!(envelopes(&effects).any(|envelope| envelope.message == refusal));
+}
