@@ -208,6 +208,11 @@ impl Service {
         self.commands = arena_for_commands(budgets);
     }
 
+    /// Lowers the number of requests that may be in flight.
+    pub fn withdraw_credits(&mut self, credits: u32) {
+        self.credits -= i64::from(credits);
+    }
+
     pub fn set_time(&mut self, now: Time) {
         self.now = now;
         self.logs.set_time(now);

@@ -253,6 +253,17 @@ fn short_writes_that_copy_large_values_wait_and_light_ones_pass_them_c26() {
 }
 
 #[test]
+fn withdrawn_credits_do_not_come_back_with_their_requests_c94() {
+    let mut rig = Rig::with(unlimited(10), 1 << 24);
+    let id = rig.client();
+    rig.send(id, &frames(PUT, 100));
+    let in_flight = rig.turn();
+    rig.front.service_mut().withdraw_credits(7);
+    end_writes(&mut rig, &in_flight);
+    assert_eq!([in_flight.len(), rig.turn().len()], [10, 3]);
+}
+
+#[test]
 fn a_lowered_memory_limit_narrows_the_window_c94() {
     let mut rig = Rig::new();
     let id = rig.client();

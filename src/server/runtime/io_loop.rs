@@ -149,8 +149,12 @@ impl IoLoop {
     fn follow_memory_limit(&mut self) {
         let limit = memory::limit();
         if limit < self.memory {
+            let config = &self.host.process.config;
+            let [before, budgets] = [self.memory, limit].map(|memory| Budgets::within(memory, config.budgets.shape));
             self.memory = limit;
-            let budgets = Budgets::within(limit, self.host.process.config.budgets.shape);
+            if config.credits == config.budgets.credits {
+                self.connections.service_mut().withdraw_credits(before.credits - budgets.credits);
+            }
             self.connections.service_mut().set_budgets(&budgets);
         }
     }

@@ -62,9 +62,7 @@ pub(super) fn spawn(budgets: Budgets) -> io::Result<()> {
     pool::on_out_of_memory(exit_out_of_memory);
     LIMIT.store(budgets.memory, Ordering::Relaxed);
     let meter = MemoryMeter::open();
-    // The allocator returns a thread's free pages, but keeps them mapped. Each thread's peak would then count for ever.
-    let is_small = budgets.memory <= SMALL_MEMORY_BYTES || meter.as_ref().is_some_and(MemoryMeter::counts_mappings);
-    system::limit_allocator(if is_small { SMALL_BLOCK_BYTES } else { budgets.memory / BLOCK_SHARE }, is_small);
+    limit_allocator(budgets.memory, meter.as_ref());
     let now = Instant::now();
     let mut watcher = Watcher { meter, reading: (None, now), trimmed: None, next_trim: now, next_warning: now };
     let run = move || loop {
@@ -82,6 +80,12 @@ pub(super) fn spawn(budgets: Budgets) -> io::Result<()> {
         }
     };
     std::thread::Builder::new().name("memory".to_owned()).spawn(run).map(drop)
+}
+
+fn limit_allocator(memory: u64, meter: Option<&MemoryMeter>) {
+    // The allocator returns a thread's free pages, but keeps them mapped. Each thread's peak would then count for ever.
+    let is_small = memory <= SMALL_MEMORY_BYTES || meter.is_some_and(MemoryMeter::counts_mappings);
+    system::limit_allocator(if is_small { SMALL_BLOCK_BYTES } else { memory / BLOCK_SHARE }, is_small);
 }
 
 /// Opens the accounts. `raft` wakes the replica's thread.
@@ -179,7 +183,9 @@ impl Watcher {
             let (previous, _) = std::mem::replace(&mut self.reading, (limit, Instant::now()));
             // A file that cannot be read for a moment looks like a higher limit, so that needs a second reading.
             if let Some(limit) = limit.filter(|bytes| *bytes < LIMIT.load(Ordering::Relaxed) || limit == previous) {
-                LIMIT.store(limit, Ordering::Relaxed);
+                if LIMIT.swap(limit, Ordering::Relaxed) != limit {
+                    limit_allocator(limit, self.meter.as_ref());
+                }
             }
         }
         if published.memory.limit() != LIMIT.load(Ordering::Relaxed) {
