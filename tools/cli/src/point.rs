@@ -1,6 +1,8 @@
 //! Turns a time into a revision, for every command that accepts either (C-153).
 
 mod skew;
+#[cfg(test)]
+mod tests;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -25,6 +27,11 @@ pub(crate) fn resolve(client: &mut Client, globals: &Globals, point: &Point) -> 
 
 /// Like [`resolve`], for a command that changes something. A warning would come too late for that.
 pub(crate) fn resolve_for_change(client: &mut Client, globals: &Globals, point: &Point) -> Result<Index, Report> {
+    // The clocks are compared through the node that has answered last. Before any answer, that is the first endpoint,
+    // which may be down.
+    if let Point::Time { seconds, .. } = point {
+        client.revision_at(*seconds).map_err(|error| Report::of(&error, "history"))?;
+    }
     let skew = skew_for(client, point);
     resolve_unless(client, globals, point, skew)
 }
