@@ -44,6 +44,8 @@ pub struct Machine {
     has_unknown_outcome: bool,
     sent: BTreeMap<RequestId, Operation>,
     last_request: RequestId,
+    /// The last reply to a read. Later reads on its connection have been waiting behind it until then.
+    last_read: Option<(ConnectionId, RequestId, Time)>,
     /// A lower bound on the next deadline, retry or attempt timeout. Recomputed when it passes.
     alarm: Time,
     /// The time since which no endpoint has been reachable.
@@ -84,6 +86,7 @@ impl Machine {
             has_unknown_outcome: false,
             sent: BTreeMap::new(),
             last_request: RequestId(0),
+            last_read: None,
             alarm: Time(u64::MAX),
             unreachable_since: None,
             random: settings.seed | 1,
@@ -320,6 +323,9 @@ impl Machine {
         }
         let mut operation = self.sent.remove(&request).expect("just looked up");
         operation.attempt = None;
+        if operation.kind == Kind::Read {
+            self.last_read = Some((connection, request, now));
+        }
         let Answer { status, reason, leader, .. } = *answer;
         (operation.reason, operation.cause) = (reason, Cause::Answered);
         if operation.origin == Origin::Own(Own::OpenSession) {
@@ -538,12 +544,21 @@ impl Machine {
 
     fn expire_sent(&mut self, now: Time) {
         let timeout = self.settings.read_attempt_timeout;
-        let due = |operation: &Operation| {
-            let since = operation.attempt.map_or(now, |(_, since)| since);
+        let last_read = self.last_read;
+        let due = |(request, operation): (&RequestId, &Operation)| {
+            let since = match (operation.attempt, last_read) {
+                // A repetition would only lengthen the queue on a slow link.
+                (Some((on, since)), Some((connection, earlier, answered)))
+                    if operation.kind == Kind::Read && on == connection && earlier < *request =>
+                {
+                    since.max(answered)
+                }
+                (attempt, _) => attempt.map_or(now, |(_, since)| since),
+            };
             operation.deadline.min(operation.attempt_deadline(since, timeout))
         };
         let late: Vec<RequestId> =
-            self.sent.iter().filter(|(_, operation)| due(operation) <= now).map(|(request, _)| *request).collect();
+            self.sent.iter().filter(|sent| due(*sent) <= now).map(|(request, _)| *request).collect();
         for request in late {
             let mut operation = self.sent.remove(&request).expect("just listed");
             let connection = operation.attempt.take().map(|(connection, _)| connection);
@@ -558,7 +573,7 @@ impl Machine {
                 self.requeue(Operation { timeouts: operation.timeouts + 1, ..operation }, now);
             }
         }
-        self.alarm = self.sent.values().map(due).min().map_or(self.alarm, |next| self.alarm.min(next));
+        self.alarm = self.sent.iter().map(due).min().map_or(self.alarm, |next| self.alarm.min(next));
     }
 
     /// Switches away from an endpoint after an attempt timed out. For an urgent attempt, also closes the connection if no other attempt uses it.

@@ -54,7 +54,8 @@ pub struct Settings {
     pub sessions: bool,
     /// How long to wait for a connection and its HELLO.
     pub connect_timeout: Span,
-    /// How long one attempt of a read may take before another node is asked.
+    /// How long one attempt of a read may take before another node is asked. The time during which the node answers
+    /// earlier reads on the same connection does not count.
     pub read_attempt_timeout: Span,
     /// How long all known endpoints must be unreachable before operations fail early.
     pub unreachable_patience: Option<Span>,

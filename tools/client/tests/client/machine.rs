@@ -289,6 +289,34 @@ fn an_unanswered_read_is_retried_on_another_node() {
 }
 
 #[test]
+fn a_read_waits_behind_earlier_reads_only_while_they_are_answered() {
+    let mut rig = Rig::new();
+    let first = rig.sent(Kind::Read);
+    let [second, third, _] = [2, 3, 4].map(|token| send(&rig.submit(token, Kind::Read)));
+    for sent in [first, second, third] {
+        rig.now.0 += 900 * MS;
+        assert_eq!(rig.step(Input::Tick), []);
+        assert!(answered(&rig.reply(sent, Status::Ok, Reason::None)));
+    }
+    // The node freezes.
+    let last_reply = rig.now;
+    assert_ne!(connect(&rig.wait()).endpoint, first.connection.endpoint);
+    assert_eq!(rig.now.0 - last_reply.0, 1000 * MS);
+}
+
+#[test]
+fn replies_to_later_reads_do_not_delay_the_retry_of_a_read() {
+    let mut rig = Rig::new();
+    let start = rig.now;
+    let stuck = rig.sent(Kind::Read);
+    let later = send(&rig.submit(2, Kind::Read));
+    rig.now.0 += 900 * MS;
+    assert!(answered(&rig.reply(later, Status::Ok, Reason::None)));
+    assert_ne!(connect(&rig.wait()).endpoint, stuck.connection.endpoint);
+    assert_eq!(rig.now.0 - start.0, 1000 * MS);
+}
+
+#[test]
 fn a_cluster_that_is_slower_than_the_first_attempt_still_answers() {
     // With sessions, the first request opens the session.
     for (kind, sessions, expected) in [(Kind::Read, false, [1, 1, 1, 2, 4]), (Kind::Write, true, [1, 2, 4, 8, 16])] {
