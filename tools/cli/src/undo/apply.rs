@@ -13,7 +13,7 @@ use super::kubernetes::EncryptionKeys;
 use super::later::LaterChanges;
 use super::plan::{Lifetime, SavedPlan, Write};
 use super::rules::Skip;
-use super::{failed, Undo};
+use super::{failed, order, Undo};
 use crate::report::Report;
 use crate::text;
 
@@ -160,8 +160,10 @@ impl<'u, 'a> Applier<'u, 'a> {
                 batches = self.without_changed(&batches)?;
                 self.plan.is_resumed = false;
             }
-            while !batches.is_empty() {
-                batches = self.send(batches)?;
+            for mut stage in order::stages(batches) {
+                while !stage.is_empty() {
+                    stage = self.send(stage)?;
+                }
             }
             self.plan.mark_done(&Vec::from_iter(std::mem::take(&mut self.revisions)))?;
             self.undo.view.wrote(self.plan.done.written + self.plan.done.not_written, self.plan.tally.writes());

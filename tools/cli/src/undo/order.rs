@@ -26,6 +26,25 @@ impl Item {
     }
 }
 
+/// Divides transactions so that no object is in flight together with its owner. After a change of the leader, the
+/// client repeats them in any order.
+pub(super) fn stages(batches: Vec<Vec<Write>>) -> Vec<Vec<Vec<Write>>> {
+    let mut stages = Vec::new();
+    let mut stage = Vec::new();
+    let mut uids: BTreeSet<String> = BTreeSet::new();
+    for batch in batches {
+        let items: Vec<Item> = batch.iter().map(|write| Item::of(write, 0)).collect();
+        if items.iter().flat_map(|item| &item.owners).any(|owner| uids.contains(owner)) {
+            stages.push(std::mem::take(&mut stage));
+            uids.clear();
+        }
+        uids.extend(items.into_iter().filter_map(|item| item.uid));
+        stage.push(batch);
+    }
+    stages.push(stage);
+    stages
+}
+
 /// Returns the offsets of all items in order. Objects that own each other, and their dependents, come last.
 pub(super) fn offsets(mut items: Vec<Item>) -> Vec<u64> {
     items.sort_unstable_by_key(|item| (item.created, item.offset));

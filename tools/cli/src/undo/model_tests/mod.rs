@@ -582,6 +582,25 @@ fn the_objects_of_a_page_share_their_round_trips_c155() {
 }
 
 #[test]
+fn owners_return_first_in_whatever_order_a_round_takes_effect_c155() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let claims: Vec<String> = (0..4).map(|number| format!("{CLAIM}-{number}")).collect();
+    let mut world = World::new(1);
+    world.put_chain_of_owners(&claims);
+    let good = world.revision();
+    for claim in &claims {
+        world.remove(claim);
+    }
+    world.reverses = true;
+    let plan = format!("--plan={}", dir.path().join("plan").display());
+    let line = Line::parse_from(["undo", &plan, &format!("--to={good}"), "--namespace=shop"]);
+    let result = super::undo(&mut world, &mut Transcript::default(), &line.arguments, open_backup);
+    assert_eq!(result.map_err(|report| report.name), Ok(0));
+    let revisions: Vec<Index> = claims.iter().map(|claim| world.keys()[claim].revision).collect();
+    assert!(revisions.windows(2).all(|pair| pair[0] < pair[1]), "{revisions:?}");
+}
+
+#[test]
 fn random_undos_beside_writers_do_no_harm_c154() {
     // Each plan is synced, which costs nothing in memory.
     let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect("a directory");

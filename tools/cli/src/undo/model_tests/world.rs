@@ -73,6 +73,8 @@ pub struct World {
     pub revisions_seen: Vec<Index>,
     /// The number of times that the undo has waited for replies.
     pub round_trips: u64,
+    /// Requests that were sent together take effect in reverse, as they may after a change of the leader.
+    pub reverses: bool,
 }
 
 impl World {
@@ -91,6 +93,7 @@ impl World {
             compacts_at: None,
             revisions_seen: Vec::new(),
             round_trips: 0,
+            reverses: false,
         };
         world.store.reach_level(Index(1), protocol::FEATURE_LEVEL);
         let both = Rights::READ.with(Rights::WRITE);
@@ -219,6 +222,16 @@ impl World {
         }
     }
 
+    /// Creates claims, each of which owns the next.
+    pub fn put_chain_of_owners(&mut self, claims: &[String]) {
+        for claim in claims {
+            let previous = self.store.applied().previous();
+            let metadata = format!(r#""metadata":{{"ownerReferences":[{{"uid":"{previous}"}}],"#);
+            let text = object("PersistentVolumeClaim", self.store.applied());
+            self.put(claim, &text.replace(r#""metadata":{"#, &metadata), Ttl::Forever);
+        }
+    }
+
     fn mark(&mut self, key: &str) {
         self.put(key, &marked(&self.keys()[key].text), Ttl::Forever);
     }
@@ -341,7 +354,14 @@ impl World {
     /// Answers requests that were sent together, and so share a round trip.
     fn at_once<R, T>(&mut self, requests: impl Iterator<Item = R>, answer: impl Fn(&mut World, R) -> T) -> Vec<T> {
         let before = self.round_trips;
-        let results: Vec<T> = requests.map(|request| answer(self, request)).collect();
+        let mut requests: Vec<R> = requests.collect();
+        if self.reverses {
+            requests.reverse();
+        }
+        let mut results: Vec<T> = requests.into_iter().map(|request| answer(self, request)).collect();
+        if self.reverses {
+            results.reverse();
+        }
         self.round_trips = before + u64::from(!results.is_empty());
         results
     }
