@@ -122,7 +122,11 @@ impl Raft {
     pub fn would_have_quorum(&self, now: Time, next: &Membership) -> bool {
         let timeout = self.settings.tuning.election_timeout_min;
         let is_here = |voter: &&Member| {
-            let follows = |peer: &Progress| now.since(peer.contacted) < timeout && peer.follows_closely();
+            let follows = |peer: &Progress| {
+                // A paused follower still answers and its log matches, but it stores no new entry (C-41).
+                let is_paused = peer.is_paused(self.capacities.majority);
+                now.since(peer.contacted) < timeout && peer.follows_closely() && !is_paused
+            };
             voter.id == self.settings.id
                 || self.links.contains(&voter.id) && self.progress_of(voter.id).is_some_and(follows)
         };

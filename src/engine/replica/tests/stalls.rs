@@ -178,3 +178,17 @@ fn the_free_space_of_a_hung_disk_admits_no_write_c41() {
     let timeout = rig.replicas[0].settings.tuning.election_timeout_min;
     assert_ne!(capacity_after(&mut rig, timeout.as_millis() + 40), Capacity::None, "no disk is known to be full");
 }
+
+/// Without node 1, every entry would need node 2's full disk, even the one that removes node 2.
+#[test]
+fn a_paused_voter_is_not_counted_on_in_a_change_of_members_c41() {
+    let mut rig = Rig::led(3);
+    rig.replicas[2].step(rig.now, Input::Capacity(Capacity::None));
+    rig.pass_ms(500);
+    assert_eq!(rig.rehearse_removal(1), Err(NotChanged::NoQuorum));
+    assert_eq!(rig.rehearse_removal(2), Ok(()));
+
+    rig.replicas[2].step(rig.now, Input::Capacity(Capacity::Enough));
+    rig.pass_ms(500);
+    assert_eq!(rig.rehearse_removal(1), Ok(()));
+}
