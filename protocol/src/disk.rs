@@ -23,7 +23,7 @@ pub struct DiskReport {
     pub is_short_of_space: bool,
     /// It is stalled, and cannot serve linearizable reads until a sync completes.
     pub fails_reads: bool,
-    /// It is stalled, and has waited for one sync longer than clients wait for a write.
+    /// It is stalled, and its current or latest sync has taken longer than clients wait for a write.
     pub is_hung: bool,
 }
 

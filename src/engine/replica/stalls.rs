@@ -10,8 +10,8 @@
 //!   reads. It is then not ready, does not become the leader by a transfer, and does not count in a change of members.
 //!   If most disks are slow, avoiding them all would only turn a slow cluster into an unavailable one.
 //!
-//! A stalled node whose sync outlasts the clients' timeouts is *hung*. If that leaves a majority, however slow, the
-//! node is sidelined. Otherwise `/health` fails.
+//! A stalled node whose sync outlasts the clients' timeouts is *hung*, until a later sync is faster. If that leaves a
+//! majority, however slow, the node is sidelined. Otherwise `/health` fails.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -27,6 +27,8 @@ use crate::time::{Span, Time};
 const OVERDUE: Span = Span::millis(limits::SYNC_OVERDUE_MS);
 const HUNG: Span = Span::millis(limits::SYNC_HUNG_MS);
 const PROBE_AFTER: Span = Span::millis(limits::DISK_PROBE_MS);
+/// Not zero, because appends that complete at the same time are taken to have shared a sync.
+const PROBE_AFTER_HANG: Span = Span::millis(1);
 /// How often a busy node looks for silent members while none is impaired.
 const REVIEW_INTERVAL: Span = Span::millis(100);
 
@@ -36,6 +38,8 @@ pub(super) struct Stalls {
     completed: Time,
     /// How many of the latest syncs were overdue. A single one ends its stall when it completes.
     overdue_in_a_row: u32,
+    /// The latest completed sync hung, so the next one is expected to hang too.
+    has_hung: bool,
     /// The appends in flight that only carry messages or a compaction, and therefore need no sync.
     without_sync: VecDeque<AppendSequence>,
     /// The reports of the connected nodes.
@@ -64,6 +68,7 @@ impl Stalls {
         Stalls {
             completed: now,
             overdue_in_a_row: 0,
+            has_hung: false,
             without_sync,
             received,
             next_review: now,
@@ -94,6 +99,7 @@ impl Stalls {
         // The appends that shared a sync complete together, and only the first of them shows how long it took.
         if now > self.completed {
             self.overdue_in_a_row = if is_overdue(now, raft) { self.overdue_in_a_row.saturating_add(1) } else { 0 };
+            self.has_hung = hangs(now, raft);
             self.completed = now;
         }
     }
@@ -103,10 +109,17 @@ impl Stalls {
         self.next_review = Time(0);
     }
 
+    /// A disk that hung once has probably recovered, so it may prove that at once. One that stays slow is left idle
+    /// between probes, because they delay its votes and keep it from campaigning.
+    fn next_probe(&self) -> Time {
+        let has_hung_once = self.has_hung && self.overdue_in_a_row == 1;
+        self.completed + if has_hung_once { PROBE_AFTER_HANG } else { PROBE_AFTER }
+    }
+
     /// When the disk must be probed, or the sync in flight becomes overdue or hung.
     pub(super) fn next_deadline(&self, raft: &Raft) -> Time {
         match raft.waiting_since() {
-            None => self.completed + PROBE_AFTER,
+            None => self.next_probe(),
             Some(_) if self.condition.own.is_hung => Time::NEVER,
             Some(since) if self.condition.own.is_stalled => since + HUNG,
             Some(since) => since + OVERDUE,
@@ -118,12 +131,12 @@ impl Replica {
     /// Judges this node's disk, and probes it if it has been idle. Called once per batch of inputs.
     pub(super) fn watch_disk(&mut self, now: Time, effects: &mut Effects) {
         let Phase::Member(raft) = &mut self.phase else { return };
-        if raft.waiting_since().is_none() && now >= self.stalls.completed + PROBE_AFTER {
+        if raft.waiting_since().is_none() && now >= self.stalls.next_probe() {
             raft.probe_disk();
         }
-        let is_stalled = is_overdue(now, raft) || self.stalls.overdue_in_a_row >= 2;
+        let is_hung = hangs(now, raft) || self.stalls.has_hung;
+        let is_stalled = is_hung || is_overdue(now, raft) || self.stalls.overdue_in_a_row >= 2;
         let fails_reads = is_stalled && !raft.reads_without_sync();
-        let is_hung = raft.waiting_since().is_some_and(|since| now.since(since) >= HUNG);
         let own = DiskReport { is_stalled, is_short_of_space: self.capacity.is_disk_short(), fails_reads, is_hung };
         let Stalls { condition, next_review, .. } = &self.stalls;
         let has_changed = own != condition.own;
@@ -203,6 +216,10 @@ impl Replica {
 
 fn is_overdue(now: Time, raft: &Raft) -> bool {
     raft.waiting_since().is_some_and(|since| now.since(since) >= OVERDUE)
+}
+
+fn hangs(now: Time, raft: &Raft) -> bool {
+    raft.waiting_since().is_some_and(|since| now.since(since) >= HUNG)
 }
 
 fn log_change(node: NodeId, before: DiskReport, after: DiskReport, effects: &mut Effects) {

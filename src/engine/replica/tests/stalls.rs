@@ -161,6 +161,29 @@ fn a_hung_voter_is_not_counted_on_beside_a_slow_one_c175() {
     assert_eq!(rig.rehearse_removal(1), Ok(()));
 }
 
+/// Node 1's syncs do complete, but each one only after the clients have given up.
+#[test]
+fn a_disk_counts_as_hung_until_a_sync_is_faster_c175() {
+    let mut rig = Rig::led(3);
+    rig.disk_held.insert(1);
+    rig.pass_ms(DISK_PROBE_MS + SYNC_HUNG_MS + 100);
+    rig.disk_held.clear();
+    rig.pass_ms(100);
+    assert_eq!(rig.stalled_and_ready(), [WELL; 3], "an idle disk that has recovered proves it at once");
+
+    rig.disk_held.insert(1);
+    rig.write(0, 1, Span::secs(60));
+    rig.pass_ms(SYNC_HUNG_MS + 100);
+    rig.disk_held.clear();
+    rig.sync(1);
+    rig.disk_held.extend([1, 2]);
+    rig.write(0, 2, Span::secs(60));
+    rig.pass_ms(SYNC_OVERDUE_MS + 300);
+    assert_eq!(rig.stalled_and_ready(), [WELL, (true, false), (true, true)]);
+    assert_eq!(rig.rehearse_removal(2), Err(NotChanged::NoQuorum));
+    assert_eq!(rig.rehearse_removal(1), Ok(()));
+}
+
 /// Writes that only node 2 can store would use up its reserve, and no removal could be committed afterwards.
 #[test]
 fn the_free_space_of_a_hung_disk_admits_no_write_c41() {
