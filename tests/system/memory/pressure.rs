@@ -6,7 +6,9 @@ use std::num::NonZeroU64;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use client::{Client, Event, HistoryAction, Index, NodeId, ScanOptions, Start, Ttl, Watch, WatchOptions};
+use client::{
+    Client, Error, Event, HistoryAction, Index, NodeId, Reason, ScanOptions, Start, Ttl, Watch, WatchOptions,
+};
 use engine::limits::memory::{Budgets, Shape};
 use engine::random::SplitMix64;
 
@@ -240,7 +242,14 @@ impl Run {
         self.names += 1;
         let name = NonZeroU64::new(self.names).expect("it was raised");
         let ttl = if closes { TIMEOUT } else { LEASE_TTL };
-        let lease = self.client.open_named_lease(name, ttl).expect("there is space").id;
+        // The groups that were removed may have been too small to end the refusals of a full store.
+        let lease = loop {
+            match self.client.open_named_lease(name, ttl) {
+                Err(Error { reason: Reason::NoSpace, .. }) => self.check_refusal(self.key_bytes()),
+                result => break result.expect("only a full store refuses a lease").id,
+            }
+            self.remove_groups_from(self.groups.len() - 1);
+        };
         let (kept, is_filled, mut keeper) = (self.groups.len(), AtomicBool::new(false), client(&self.cluster));
         std::thread::scope(|scope| {
             let _stop = Stop(&is_filled);
