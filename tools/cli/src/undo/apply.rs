@@ -160,10 +160,8 @@ impl<'u, 'a> Applier<'u, 'a> {
                 batches = self.without_changed(&batches)?;
                 self.plan.is_resumed = false;
             }
-            for mut stage in order::stages(batches) {
-                while !stage.is_empty() {
-                    stage = self.send(stage)?;
-                }
+            while !batches.is_empty() {
+                batches = self.send(batches)?;
             }
             self.plan.mark_done(&Vec::from_iter(std::mem::take(&mut self.revisions)))?;
             self.undo.view.wrote(self.plan.done.written + self.plan.done.not_written, self.plan.tally.writes());
@@ -256,6 +254,7 @@ impl<'u, 'a> Applier<'u, 'a> {
             sent.extend(Some(rest).filter(|rest| !rest.is_empty()));
         }
         let mut transactions: Vec<_> = sent.iter().map(|batch| transaction(batch, now_ms)).collect();
+        order::require_owners(&sent, &mut transactions);
         let results = self.undo.cluster.transact_all(&mut transactions);
         let mut refused = Vec::new();
         for (batch, result) in sent.into_iter().zip(results) {

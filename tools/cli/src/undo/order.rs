@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::Index;
+use client::{CompareTarget, Comparison, Condition, Index, TransactionBuilder};
 
 use super::kubernetes;
 use super::plan::Write;
@@ -26,23 +26,20 @@ impl Item {
     }
 }
 
-/// Divides transactions so that no object is in flight together with its owner. After a change of the leader, the
-/// client repeats them in any order.
-pub(super) fn stages(batches: Vec<Vec<Write>>) -> Vec<Vec<Vec<Write>>> {
-    let mut stages = Vec::new();
-    let mut stage = Vec::new();
-    let mut uids: BTreeSet<String> = BTreeSet::new();
-    for batch in batches {
+/// Makes each transaction conditional on the writes of its owners in earlier ones. After a change of the leader, the
+/// client repeats them in any order, and one that comes too early is then refused and sent again. Waiting for the owner's
+/// reply instead would give its controller the time to create other dependents under the same names.
+pub(super) fn require_owners(batches: &[Vec<Write>], transactions: &mut [TransactionBuilder]) {
+    let mut earlier: BTreeMap<String, &Write> = BTreeMap::new();
+    for (batch, transaction) in batches.iter().zip(transactions) {
         let items: Vec<Item> = batch.iter().map(|write| Item::of(write, 0)).collect();
-        if items.iter().flat_map(|item| &item.owners).any(|owner| uids.contains(owner)) {
-            stages.push(std::mem::take(&mut stage));
-            uids.clear();
+        for owner in items.iter().flat_map(|item| &item.owners).filter_map(|uid| earlier.get(uid)) {
+            let fact = CompareTarget::Revision(owner.expected);
+            // An object with more owners than a transaction has conditions waits for the first of them.
+            let _ = transaction.condition(Condition { key: &owner.key, fact, is: Comparison::Unequal });
         }
-        uids.extend(items.into_iter().filter_map(|item| item.uid));
-        stage.push(batch);
+        earlier.extend(items.into_iter().zip(batch).filter_map(|(item, write)| Some((item.uid?, write))));
     }
-    stages.push(stage);
-    stages
 }
 
 /// Returns the offsets of all items in order. Objects that own each other, and their dependents, come last.
