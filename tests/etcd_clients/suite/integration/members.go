@@ -82,7 +82,11 @@ func (m *member) ReadyNotify() <-chan struct{} {
 
 func (c *ClusterV3) MustNewMember(t testing.TB, added *clientv3.MemberAddResponse) *member {
 	number := len(c.Members)
-	listed := fmt.Sprintf("--initial-cluster=m0=%s,m%d=%s", peerURL(0), number, added.Member.PeerURLs[0])
+	// etcd demands the complete list, and its own helper passes it.
+	listed := fmt.Sprintf("--initial-cluster=m%d=%s", number, added.Member.PeerURLs[0])
+	for _, other := range c.Members {
+		listed += fmt.Sprintf(",%s=%s", other.Name, other.PeerURLs[0].String())
+	}
 	return newMember(t, number, added.Member.PeerURLs[0], listed, "--initial-cluster-state=existing")
 }
 
