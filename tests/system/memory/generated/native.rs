@@ -55,7 +55,7 @@ pub fn encode(name: &str, draw: &mut Draw<'_>, number: u64, session: SessionId) 
     let watch = Watch { from, to, start, ..Watch::default() };
     let span = Span { from, to, after: revision, up_to: Index(draw.known.revision), skip: 0 };
     // A lease's id is the index of the entry that opened it, so a recent revision is often one.
-    let lease = SessionId(revision.0 + number);
+    let lease = SessionId((revision.0 + number).max(super::steady::LEASE_ID_MAX + 1));
     let lease_bytes = lease.0.to_le_bytes();
     let mut batch = BatchBuilder::default();
     let mut transaction = TransactionBuilder::default();

@@ -22,6 +22,8 @@ const KEY: &str = "steady";
 /// The longest that the steady clients may take for one number, all together. It allows for a busy machine.
 pub const DELAY_MAX: Duration = Duration::from_secs(10);
 const LEASE_TTL: Duration = Duration::from_secs(15);
+/// The load closes no lease with an id up to this one. The steady lease is among the cluster's first entries.
+pub const LEASE_ID_MAX: u64 = 100;
 
 pub struct Steady {
     number: u64,
@@ -50,6 +52,7 @@ impl Steady {
         let mut writer = greeted(&ports.client(0));
         let open = Request::Write(Command::OpenLease { ttl_ms: LEASE_TTL.as_millis() as u64 });
         let (_, lease) = ask(&mut writer, &open).expect("the leader answers");
+        assert!(lease.0 <= LEASE_ID_MAX);
         let mut native_watcher = greeted(&ports.client(0));
         let watch = Watch { from: KEY.as_bytes(), to: b"t", ..Watch::default() };
         native_watcher.write_all(&encoded(1, &Request::Watch(watch))).expect("the leader reads");
