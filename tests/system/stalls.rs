@@ -1,4 +1,4 @@
-//! What operators and clients see of a disk that pauses. `strace` delays the syncs of a real process.
+//! Tests the reports and the leases of a node whose disk pauses. `strace` delays the syncs of a real process.
 
 use std::fs;
 use std::process::{Command, Stdio};

@@ -1,4 +1,4 @@
-//! What a member's data directory and its `--initial-*` flags decide at a restart.
+//! Tests whether a member's data directory or its `--initial-*` flags decide at a restart.
 
 use std::process::Command;
 

@@ -1,4 +1,4 @@
-//! What a member under etcd's flags shows before it counts (C-177).
+//! Tests the probes and replies of a member under etcd's flags before it counts (C-177).
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::os::unix::net::UnixDatagram;
