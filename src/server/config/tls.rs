@@ -12,11 +12,12 @@ use rustls::pki_types::{DnsName, UnixTime};
 
 use super::source::MergedSettings;
 use super::{absent, paths, refuse, ConfigError, Settings};
+use raftkv::layout::{self, Layout};
 use raftkv::net::port::Port;
 use raftkv::net::tls::{
     Contents, Credentials, FileError, Files, KeyPair, Material, Mode, NodeRule, Policy, UserNames, DIALLING_FLAGS,
 };
-use raftkv::runtime::{CertifiedHosts, TlsConfig, Url};
+use raftkv::runtime::{is_inherited, CertifiedHosts, TlsConfig, Url};
 
 /// Whether a TLS client must present a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -222,7 +223,9 @@ fn files(typed: &MergedSettings, id: NodeId, warnings: &mut Vec<String>) -> Resu
     for (key, given) in [("tls-crl", &settings.tls_crl), ("client-crl-file", &client_crl)] {
         crls.extend(path(key, given)?.map(|path| (key, path)));
     }
-    Ok(Files { node, dialling, server, client_ca, crls })
+    let dir = typed.etcd.as_ref().and_then(|etcd| layout::node_dir(&etcd.member.data_dir, Layout::Member).ok());
+    let are_inherited = dir.is_some_and(|dir| is_inherited(&dir));
+    Ok(Files { node, dialling, server, client_ca, crls, are_inherited })
 }
 
 /// Returns the host that clients verify in this node's certificate when they are redirected to it as the leader.

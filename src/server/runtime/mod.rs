@@ -89,6 +89,7 @@ use process::Process;
 use raft_loop::RaftLoop;
 use running::Server;
 pub use settings::{AdminListen, CertifiedHosts, Config, RedisConfig, RequestConfig, TlsConfig, RELOADABLE};
+pub use sources::is_inherited;
 use threads::Place;
 use wal_loop::WalLoop;
 

@@ -63,6 +63,11 @@ pub(super) fn is_enforced(dir: &Path) -> bool {
     dir.join(MARKER).try_exists().unwrap_or(true)
 }
 
+/// Returns true if the node in `dir` has got its place in a cluster under version 0.4.0.
+pub fn is_inherited(dir: &Path) -> bool {
+    !is_enforced(dir) && crate::enrol::peek(dir).place.is_some()
+}
+
 impl Sources {
     pub(super) fn new(parking: Arc<Parking>) -> Sources {
         Sources { running: BTreeSet::new(), answers: BTreeMap::new(), arrived: Arc::default(), parking, resolve }

@@ -112,6 +112,74 @@ fn only_a_directory_of_an_earlier_version_admits_a_member_from_an_uncovered_addr
     wait_for_line(&deployed, "127.0.0.1 is admitted only because the data directory is from an earlier version");
 }
 
+#[test]
+fn members_of_an_earlier_version_keep_an_unfit_issuer_of_their_own_and_no_other_c126() {
+    let mut deployed = Deployed::prepare("inherited", 2);
+    let dir = deployed.cluster.dir.clone();
+    let ca = Identity::ca();
+    let unfit = ca.renamed(pki::params("authority", &[]));
+    let stranger = Identity::self_signed(pki::params("stranger", &[]));
+    ca.node().install(&dir, "peer", &ca.pem);
+    start(&mut deployed, [""; 2]);
+    (0..2).for_each(|node| deployed.wait_until_ready(node));
+    deployed.cluster.kill_all();
+
+    ca.node().install(&dir, "peer", &format!("{}{}", stranger.pem, unfit.pem));
+    let refusal = |deployed: &mut Deployed, more: &str| {
+        deployed.start(0, &format!("{} {PEER_TLS} {more}", deployed.flags(0, ["https"; 2])));
+        assert_eq!(deployed.cluster.wait_exit(0, super::LONG), Some(78));
+        deployed.log(0)
+    };
+    let for_clients = "--cert-file=peer.cert --key-file=peer.key";
+    assert!(refusal(&mut deployed, for_clients).contains("issuer that is not a CA"));
+    for node in 0..2 {
+        std::fs::remove_file(dir.join(format!("node-{node}/member/raftkv/checks-sources"))).expect("a marker");
+    }
+    let with_same_ca = format!("{for_clients} --trusted-ca-file=peer.ca");
+    assert!(refusal(&mut deployed, &with_same_ca).contains("the clients of that issuer would now be refused"));
+
+    start(&mut deployed, [""; 2]);
+    (0..2).for_each(|node| deployed.wait_until_ready(node));
+    deployed.wait_for_line(0, "no new member can start with it");
+
+    let beside_intermediate = ca.issue(pki::ca_params("other"), |_| {});
+    for (kind, caller, is_admitted) in [
+        ("member", ca.node(), true),
+        ("stranger", stranger.node(), false),
+        ("beside", beside_intermediate.node(), false),
+    ] {
+        let mut stream = secure(&deployed.cluster.ports.peer(0), &ca, Some(&caller));
+        let error = request(&mut stream, "GET /", "").err().map(|error| error.to_string());
+        assert_eq!(!error.is_some_and(|error| error.contains("alert")), is_admitted, "{kind}");
+    }
+}
+
+#[test]
+fn a_member_of_an_earlier_version_warns_of_a_ca_whose_clients_it_now_refuses_c126() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let ca = Identity::ca();
+    let warnings = |trusted: &Identity| {
+        ca.node().install(dir.path(), "own", &trusted.pem);
+        let [cert, key, client_ca] = ["own.cert", "own.key", "own.ca"].map(|name| dir.path().join(name));
+        let server = Some(KeyPair { cert, key });
+        let files = Files { server, client_ca: Some(client_ca), are_inherited: true, ..Files::default() };
+        let checked = Contents::read(&files).expect("files").check(&NodeRule::Host { own: "127.0.0.1".to_owned() });
+        checked.expect("the files are usable").warnings
+    };
+    assert_eq!(warnings(&ca), []);
+    assert!(warnings(&ca.renamed(pki::params("authority", &[])))[0].why.contains("issuer that is not a CA"));
+}
+
+#[test]
+fn a_plain_call_at_a_url_with_https_is_explained_without_raftkvs_settings() {
+    let ca = Identity::ca();
+    let deployed = start_for_clients("plain-call", &ca, &ca.pem, "");
+    let stream = super::deployed::plain(&deployed.cluster.ports.etcd(0)).expect("the port is open");
+    assert!(request(stream, "GET /health", "").expect("a reply").contains("use https://"));
+    deployed.wait_for_line(0, "it did not use TLS");
+    assert!(!deployed.log(0).contains("`tls ="));
+}
+
 /// The hosts file answers all lookups of this test.
 #[test]
 fn a_name_in_a_certificate_is_resolved_to_compare_it_with_the_caller_c127() {

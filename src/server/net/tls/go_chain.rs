@@ -56,6 +56,15 @@ pub fn verify(
     Search { ca_certs, intermediates: &intermediates, usage, now, signature_checks: 0 }.complete(&[&own])
 }
 
+/// Checks that the client certificates which `ca` has signed can be valid at `now`.
+pub fn check_issuer_of_clients(ca: &TrustedCa, now: UnixTime) -> Result<(), CertificateError> {
+    let issuer = certificate::parse(&ca.certificate).ok_or(CertificateError::BadEncoding)?;
+    check_extensions(&issuer, Usage::Client, |extension| is_understood(extension) || only_locates(extension))?;
+    // Only the length of the path counts.
+    check_issuer(&[&issuer], &issuer, issuer.is_ca() || is_version_1(&issuer))?;
+    check_dates(&issuer, now)
+}
+
 impl<'a> Search<'a> {
     /// Tries each certificate that is named as the issuer of the last one in `path`. If all fail, returns the error of
     /// the one that came closest.

@@ -11,11 +11,11 @@ use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, Error, InconsistentKeys};
 
 use super::certificate::{self, Validity};
-use super::chain::{verify_issued, TrustedCa, Usage};
+use super::chain::{verify_by_webpki, verify_issued, TrustedCa, Usage};
 use super::pem::{FileError, PemFile};
 use super::revocations::Revocations;
 use super::verifier::{NodeVerifier, Trust, PROVIDER};
-use super::{errors, AllowedNames, Files, KeyPair, NodeRule, DIALLING_FLAGS};
+use super::{errors, go_chain, AllowedNames, Files, KeyPair, NodeRule, DIALLING_FLAGS};
 
 /// The contents of all TLS files. Comparing contents detects every kind of change: in place, by rename, or through a symlink.
 #[derive(PartialEq, Eq)]
@@ -25,6 +25,7 @@ pub struct Contents {
     server: Option<Pair>,
     client_ca: Option<PemFile>,
     crls: Vec<PemFile>,
+    are_inherited: bool,
 }
 
 #[derive(PartialEq, Eq)]
@@ -77,6 +78,7 @@ impl Contents {
             server: files.server.as_ref().map(|own| pair(["tls-server-cert", "tls-server-key"], own)).transpose()?,
             client_ca: files.client_ca.as_ref().map(|path| PemFile::read("tls-client-ca", path)).transpose()?,
             crls: read_crls(files)?,
+            are_inherited: files.are_inherited,
         })
     }
 
@@ -95,12 +97,17 @@ impl Contents {
     pub fn check_at(self, rule: &NodeRule, now: UnixTime) -> Result<Material, FileError> {
         let node_cas = self.node.as_ref().map(|(_, ca)| read_ca_certs(ca, rule)).transpose()?;
         let (ca_certs, of_cas) = node_cas.unwrap_or_default();
-        let trust = Trust { ca_certs, revocations: read_revocations(&self.crls)? };
+        let mut trust = Trust { ca_certs, revocations: read_revocations(&self.crls)? };
         let client_ca_certs =
             self.client_ca.as_ref().map(|ca| read_ca_certs(ca, rule)).transpose()?.map(|(all, _)| all);
+        let mut warnings = Vec::new();
+        if self.are_inherited {
+            let of_clients = client_ca_certs.as_deref().unwrap_or_default();
+            warnings.extend(self.excuse_issuers(&mut trust.ca_certs, of_clients, rule, now)?);
+            warnings.extend(self.client_ca.as_ref().and_then(|file| without_issuer(file, of_clients, now)));
+        }
         let node = self.node.as_ref().map(|(own, _)| own.identity(&trust, of_cas, rule, now)).transpose()?;
         let (mut identity, of_node) = node.unzip();
-        let mut warnings = Vec::new();
         if let Some(identity) = &mut identity {
             warnings.extend(self.add_dialling(identity, &trust, rule)?);
         }
@@ -127,6 +134,37 @@ impl Contents {
             has_etcd_flags,
             checked_at: now,
         })
+    }
+
+    /// Excuses the issuers of this node's certificate if only version 0.4.0 accepts them, and returns a warning. They
+    /// have made this member, so they gain nothing by standing for the others (C-126). Clients get no such excuse. If
+    /// they have the same CA, the upgrade must therefore stop at its first member.
+    fn excuse_issuers(
+        &self,
+        ca_certs: &mut [TrustedCa],
+        of_clients: &[TrustedCa],
+        rule: &NodeRule,
+        now: UnixTime,
+    ) -> Result<Option<FileError>, FileError> {
+        let Some((pair, _)) = &self.node else { return Ok(None) };
+        let chain = pair.certified_key(rule)?.cert;
+        let (own, intermediates) = chain.split_first().expect("a file without a certificate is refused");
+        let Err(error) = verify_issued(ca_certs, Usage::Server, own, intermediates, now) else { return Ok(None) };
+        let is_issuer =
+            |ca: &TrustedCa| verify_by_webpki(slice::from_ref(ca), Usage::Server, own, intermediates, now).is_ok();
+        let Some(ca) = ca_certs.iter_mut().find(|ca| is_issuer(ca)) else { return Ok(None) };
+        let why = explain_invalid_node_cert(&error, own, rule);
+        let report = |consequence: &str| {
+            pair.cert.error(format!(
+                "{why}. Version 0.4.0 accepted that, but {consequence}. Correct the issuer's certificate, keeping its \
+                 name and key, and install it on all members before the next restart"
+            ))
+        };
+        if of_clients.contains(ca) {
+            return Err(report("the clients of that issuer would now be refused"));
+        }
+        ca.excused = Some(intermediates.to_vec());
+        Ok(Some(report("no new member can start with it")))
     }
 
     /// Gives `identity` its certificate for dialling, unless other nodes would refuse that. Version 0.4.0 has ignored
@@ -245,6 +283,13 @@ fn join(
         return Err(InconsistentKeys::KeyMismatch.into());
     }
     Ok(CertifiedKey::new(chain, key))
+}
+
+/// Returns a warning if none of `ca_certs`, which are those of `file`, can issue client certificates.
+fn without_issuer(file: &PemFile, ca_certs: &[TrustedCa], now: UnixTime) -> Option<FileError> {
+    let faults: Option<Vec<_>> = ca_certs.iter().map(|ca| go_chain::check_issuer_of_clients(ca, now).err()).collect();
+    let why = errors::describe_certificate_error(faults?.first()?);
+    Some(file.error(format!("unlike in version 0.4.0, a client certificate that it has issued is refused: that {why}")))
 }
 
 /// Returns a warning for each revocation list that applies to none of `cas`.
