@@ -105,8 +105,14 @@ impl Cause {
             (Cause::OtherProtocol, Port::Metrics) => "it did not send HTTP; this port has only metrics and health pages",
             (Cause::OtherProtocol, Port::EtcdHttp) => "it did not send HTTP; other clients need one of --listen-client-urls",
             (Cause::Tls, Port::Etcd | Port::EtcdHttp | Port::Metrics) => "it used TLS, but this address has none; use http://, or give the address a certificate",
-            (Cause::Tls, _) => "it used TLS, but this node has `tls = off`; give this node a certificate, or turn TLS off at the other end",
-            (Cause::Plain, Port::Peers) => "it did not use TLS; all nodes need `tls = prefer` before one has `require`",
+            (Cause::Tls, _) => "it used TLS, but this port has none; give this node a certificate, or turn TLS off at the other end",
+            (Cause::Plain, Port::Peers) => {
+                "it did not use TLS; under etcd's flags, all peer URLs need https://, and otherwise all nodes need \
+                 `tls = prefer` before one has `require`"
+            }
+            (Cause::Plain, Port::Etcd | Port::EtcdHttp | Port::Metrics) => {
+                "it did not use TLS, but this address demands it; use https://, or add an http:// address with another port"
+            }
             (Cause::Plain, _) => "it did not use TLS, but this node has `tls = require`; turn TLS on in that client",
             (Cause::Handshake, _) => "the TLS handshake failed; `raftkv log level debug` shows why each one fails",
             (Cause::OtherProtocol, Port::Peers) => {
@@ -131,7 +137,7 @@ impl Refusals {
     /// reply, because a silent close would look like a node that is shutting down.
     pub fn wrong_protocol(&self, now: Time, cause: Cause, stream: &mut Stream) {
         if cause == Cause::Tls {
-            send_refusal(stream, Reason::Malformed, "the node has `tls = off`");
+            send_refusal(stream, Reason::Malformed, "this port has no TLS");
         } else if (stream.port(), cause) == (Port::Etcd, Cause::OtherProtocol) {
             send_refusal(stream, Reason::Malformed, "this is the port for etcd clients");
         }

@@ -354,7 +354,7 @@ impl HandshakeLoop {
             PortProtocol::Text { refusal: None } => return self.hand_over(key),
             PortProtocol::Text { refusal: Some(text) } => drop(stream.write(text.as_bytes())),
             PortProtocol::Frames | PortProtocol::HttpOrFrames => {
-                refusals::send_refusal(stream, Reason::TlsRequired, "the node accepts only TLS (`tls = require`)")
+                refusals::send_refusal(stream, Reason::TlsRequired, "the node accepts only TLS at this port")
             }
         }
         self.process.gauges.refusals.closed(system::now(), stream.port(), Cause::Plain, stream);

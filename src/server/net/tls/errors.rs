@@ -18,7 +18,9 @@ pub fn explain(error: &io::Error) -> String {
             format!("it shares no TLS version or algorithm with this port ({what:?})")
         }
         Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
-            "it does not speak TLS; all nodes need `tls = accept` before one has `prefer`".to_owned()
+            "it does not speak TLS; under etcd's flags, all peer URLs need https://, and otherwise all nodes need \
+             `tls = accept` before one has `prefer`"
+                .to_owned()
         }
         _ => error.to_string(),
     }
