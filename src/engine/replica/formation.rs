@@ -34,7 +34,7 @@ use crate::time::{Span, Time};
 use callers::Callers;
 use enrolled::Enrolled;
 pub(crate) use hello::{advertised, is_known_by_url};
-use hello::{mark, Caller};
+use hello::{is_restored, mark, Caller};
 pub use waiting::Waiting;
 
 /// This node's formation state, and its knowledge of its peers' state.
@@ -358,7 +358,7 @@ impl Formation {
             Some(Member { incarnation: expected, .. }) if hello.life.former == *expected => {
                 Err(Refusal::Recovering(node))
             }
-            Some(_) if Caller::of(hello).is_some_and(|caller| caller.is_restored) => Err(Refusal::Restored(node)),
+            _ if is_restored(hello) => Err(Refusal::Restored(node)),
             Some(Member { incarnation: expected, .. }) => {
                 Err(Refusal::OtherIncarnation { node, theirs: incarnation, expected: *expected })
             }

@@ -62,7 +62,7 @@ pub enum Refusal {
     OtherCluster { node: NodeId, theirs: ClusterId, own: NodeId, ours: ClusterId },
     /// The peer belongs to a cluster, and this node was restored to form a new one (C-42).
     NotRestored { node: NodeId, theirs: ClusterId, own: NodeId },
-    /// The peer has a member's id, but was restored to form a new cluster (C-42).
+    /// The peer was restored to form a new cluster (C-42).
     Restored(NodeId),
     /// The cluster lists the peer's node id with a different disk id.
     OtherIncarnation {
@@ -304,7 +304,8 @@ impl fmt::Display for Refusal {
             Refusal::NotRestored { node, theirs, own } => write!(
                 f,
                 "refused node {node}: it belongs to cluster {:016x}, and node {own} was restored from a backup for a new one; \
-                 restore node {node} from the same file",
+                 to keep the present cluster, start node {own} with its original or an empty data directory. To go back \
+                 to the backup, restore node {node} from the same file",
                 theirs.0
             ),
             Refusal::Restored(node) => write!(

@@ -96,6 +96,11 @@ pub(crate) fn is_known_by_url(hello: &Hello) -> bool {
     advertised(hello).is_some_and(|said| said.client_address.is_empty())
 }
 
+/// Whether the sender is a founder that was restored from a backup, and so is meant for a new cluster.
+pub(super) fn is_restored(hello: &Hello) -> bool {
+    Caller::of(hello).is_some_and(|caller| caller.is_restored)
+}
+
 /// The mark that identifies the backup from which these founders were restored, or [`NEW`].
 pub(super) fn mark(founders: &[Member]) -> Incarnation {
     founders.first().map_or(NEW, |member| member.incarnation)

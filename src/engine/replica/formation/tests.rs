@@ -362,7 +362,21 @@ fn another_backup_a_new_node_and_another_cluster_are_refused_by_name_c42() {
     let elsewhere = node(1, 11, 3, Some(&format_of_three()));
     let text = why(&ours, &elsewhere.hello());
     assert!(text.starts_with("refused node 1: it belongs to cluster"), "{text}");
-    assert!(text.ends_with("and node 0 was restored from a backup for a new one; restore node 1 from the same file"));
+    assert!(text.contains("for a new one; to keep the present cluster, start node 0 with its original"), "{text}");
+    assert!(text.ends_with("To go back to the backup, restore node 1 from the same file"), "{text}");
+}
+
+#[test]
+fn a_restored_node_does_not_wait_to_replace_a_disk_c42() {
+    let mut member = node(0, 10, 3, Some(&format_of_three()));
+    for id in [2, 3] {
+        let mut hello = Hello { node: NodeId(id), incarnation: Incarnation(99), ..restored(2, 77, 500).hello() };
+        hello.initial_members[2].id = NodeId(id);
+        assert_eq!(member.admit(&hello), Err(Refusal::Restored(NodeId(id))));
+        member.refused(NOW, &hello, String::new());
+        assert_eq!(member.waiting(), []);
+    }
+    assert_eq!(member.refusals().len(), 1, "status shows the refusal");
 }
 
 #[test]

@@ -5,7 +5,7 @@ use protocol::format::{Hello, Member};
 use protocol::roster::ROSTER_LEVEL;
 use protocol::{ClusterId, Incarnation};
 
-use super::{advertised, is_known_by_url, Connection, Formation, NEW};
+use super::{advertised, is_known_by_url, is_restored, Connection, Formation, NEW};
 use crate::limits::{ADDRESS_BYTES_MAX, MEMBERS_MAX, WAITING_KEPT_MS};
 use crate::time::{Span, Time};
 
@@ -99,8 +99,11 @@ impl Formation {
         self.places().iter().any(|place| (place.id, &place.peer_address) == (node.id, &node.peer_address))
     }
 
-    /// Returns false if the HELLO lacks a valid disk id or addresses.
+    /// Returns false if the HELLO lacks a valid disk id or addresses, or if its sender is meant for a new cluster (C-42).
     fn list_as_waiting(&mut self, now: Time, hello: &Hello, has_answered: bool) -> bool {
+        if is_restored(hello) {
+            return false;
+        }
         let fits = |address: &str| address.contains(':') && address.len() <= ADDRESS_BYTES_MAX;
         let Some(member) = self.sender_of(hello).filter(|member| member.incarnation != NEW) else { return false };
         let is_known = self.places().iter().any(|place| place.id == member.id);
