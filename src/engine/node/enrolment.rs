@@ -18,6 +18,7 @@
 //! cluster 9c01f6ae33d47b58        the cluster that the other lines are about, once it is known
 //! token 1f3a90c2                  the checksum of its --initial-cluster-token
 //! advertised 10.0.0.1:2380        the address in --initial-advertise-peer-urls
+//! updated 1 10.0.0.2:2380         the former address of a member that has not answered at its present one
 //! end 77c0e1d4
 //! ```
 
@@ -76,6 +77,7 @@ pub fn write(disk: &Disk, dir: &Path, record: &Enrolment) -> Result<(), Failed> 
     initial.extend(record.place.map(|(cluster, _)| format!("cluster {:016x}\n", cluster.0)));
     initial.extend(record.token.map(|Token(token)| format!("token {token:08x}\n")));
     initial.extend(record.advertised.iter().map(|address| format!("advertised {}\n", address.escape_debug())));
+    initial.extend(record.updated.iter().map(|(id, former)| format!("updated {id} {}\n", former.escape_debug())));
     let initial = initial.concat();
     if read_text(disk, &dir.join(INITIAL_NAME))?.as_ref() != Some(&initial) {
         text_file::write(disk, dir, INITIAL_NAME, initial)?;
@@ -119,6 +121,10 @@ fn with_initial(mut record: Enrolment, text: &str) -> Option<Enrolment> {
             }
             "token" => record.token = Some(Token(u32::from_str_radix(value, 16).ok()?)),
             "advertised" => record.advertised = Some(value.to_owned()),
+            "updated" => {
+                let (id, former) = value.split_once(' ')?;
+                record.updated.push((NodeId(id.parse().ok()?), former.to_owned()));
+            }
             _ => {} // a later version may add lines
         }
     }
@@ -144,6 +150,7 @@ mod tests {
             second_cluster: Some("this node serves no clients".to_owned()),
             token: Some(Token::of("first")),
             advertised: Some("[::1]:2380".to_owned()),
+            updated: vec![(NodeId(0), "b:2380".to_owned()), (NodeId(1), String::new())],
         };
         for record in [member, founder] {
             write(&disk, dir, &record).expect("written");

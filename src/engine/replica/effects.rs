@@ -286,8 +286,13 @@ pub enum Input {
     },
     /// This node has reached a connected peer at the address that the peer advertises (C-37).
     Reached(Hello),
-    /// The connected members that do not answer at their recorded addresses (C-134).
-    Unreached(Vec<NodeId>),
+    /// The results of the probes of the connected members' recorded addresses (C-134).
+    Probed {
+        /// The members that have answered, with those addresses.
+        reached: Vec<(NodeId, String)>,
+        /// The members that have not answered in time.
+        unreached: Vec<NodeId>,
+    },
     /// A node that is not admitted has answered at the address that is recorded for its id (C-131).
     Answered(Hello),
     Request(Request),

@@ -1,6 +1,7 @@
 //! The record of a node's place in a cluster, under etcd's flags. It outranks the flags, and outlives
 //! the node's data (C-134).
 
+use protocol::format::Member;
 use protocol::{ClusterId, NodeId};
 
 /// The contents of the files `members` and `initial`.
@@ -20,9 +21,18 @@ pub struct Enrolment {
     pub token: Option<Token>,
     /// The address in `--initial-advertise-peer-urls` when the cluster's record last agreed with that flag.
     pub advertised: Option<String>,
+    /// The other members that have not answered at their addresses since these were updated, each with its former
+    /// address. That is empty if the update has preceded this node's admission.
+    pub updated: Vec<(NodeId, String)>,
 }
 
 impl Enrolment {
+    /// The former address of a member whose present one has only been typed, and so may be a stranger's (C-134).
+    pub fn former_address(&self, member: &Member) -> Option<&String> {
+        let (_, known) = self.updated.iter().chain(&self.members).find(|(id, _)| *id == member.id)?;
+        (*known != member.peer_address).then_some(known)
+    }
+
     /// Whether the recorded address outranks this one of `--initial-advertise-peer-urls`, because the flag is absent or
     /// has not changed. A changed flag moves the member (C-37).
     pub fn outranks(&self, advertised: Option<&str>) -> bool {

@@ -305,7 +305,7 @@ impl Formation {
     /// Completes the HELLO with which a member dials `to`.
     pub(super) fn address(&self, hello: &mut Hello, to: NodeId, leader: Option<NodeId>) {
         if self.identity().is_some() {
-            hello.initial_members.extend(hello::further_entries(&self.places(), self.id, to, leader));
+            hello.initial_members.extend(hello::further_entries(&self.claimed_places(), self.id, to, leader));
         }
     }
 

@@ -298,6 +298,12 @@ impl Replica {
         self.formation.configuration().names(node, incarnation)
     }
 
+    /// The addresses whose hosts the certificate of a HELLO's sender may cover in place of the one that it names. A
+    /// member whose address was mistyped in an update would otherwise never hear of the correction (C-122).
+    pub fn known_addresses(&self, hello: &Hello) -> Vec<&String> {
+        self.formation.known_addresses(hello)
+    }
+
     /// Whether this node has an unsent vote reply for the connecting node's id, but for a different disk id. Admitting the connection would
     /// deliver the vote to a process with a different log (C-31).
     pub fn has_vote_for_other_disk(&self, hello: &Hello) -> bool {
@@ -340,7 +346,10 @@ impl Replica {
                 self.outbox.warnings.extend(self.formation.replaced_cluster());
             }
             Input::Reached(hello) => self.formation.reached(&hello),
-            Input::Unreached(nodes) => self.names_changed |= self.formation.set_unreached(nodes),
+            Input::Probed { reached, unreached } => {
+                self.formation.confirm_addresses(&reached);
+                self.names_changed |= self.formation.set_unreached(unreached);
+            }
             Input::Answered(hello) => self.names_changed |= self.formation.answered(now, &hello),
             Input::Request(request) => self.request(now, request),
             Input::Persisted { sequence, queue_us, sync_us } => match &mut self.phase {

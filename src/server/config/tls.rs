@@ -174,8 +174,13 @@ fn check_hosts(
         ));
     }
     let Some(host) = hosts.for_peers.as_ref().filter(|host| !material.is_node_of(host)) else { return Ok(()) };
-    let why =
-        format!("{} does not cover {host}, the host of the peer URL: other members refuse it", typed.name("tls-cert"));
+    let why = format!("{} does not cover {host}, the host of the peer URL", typed.name("tls-cert"));
+    // The member must run to learn that a mistyped URL was corrected (C-122).
+    if typed.etcd.as_ref().is_some_and(|etcd| etcd.member.is_updated) {
+        warnings.push(format!("{why} that the cluster lists. If that is wrong, `etcdctl member update` corrects it"));
+        return Ok(());
+    }
+    let why = format!("{why}: other members refuse it");
     if typed.etcd.as_ref().is_some_and(|etcd| etcd.member.initial_cluster.len() > 1) {
         return refuse(why);
     }

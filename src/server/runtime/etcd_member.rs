@@ -15,6 +15,8 @@ pub struct EtcdMember {
     pub peer_urls: Vec<Url>,
     /// The address in `--initial-advertise-peer-urls`, if that is given. The data directory may outrank it (C-134).
     pub advertised: Option<String>,
+    /// Whether `peer_urls` come from the data directory, and differ from what the flags last gave.
+    pub is_updated: bool,
     pub client_urls: Vec<Url>,
     /// Sorted by [`Url::first`]. The list need not have this member.
     pub initial_cluster: Vec<InitialMember>,

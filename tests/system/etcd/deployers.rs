@@ -135,6 +135,20 @@ fn autobase_adds_the_member_before_it_starts_the_host() {
 }
 
 #[test]
+fn a_member_returns_after_an_update_to_a_host_that_its_certificate_lacks_c122() {
+    let mut managed = Managed::found("mistyped-update", "");
+    let member = managed.members().into_iter().find(|member| member["name"] == "m1").expect("it is listed");
+    let mistyped = managed.peer_url(3).replace("127.0.0.1", "127.0.0.9");
+    managed.call(1, "cluster/member/update", &json!({ "ID": member["ID"], "peerURLs": [mistyped] }));
+    managed.deployed.cluster.signal(1, libc::SIGTERM);
+    assert_eq!(managed.deployed.cluster.wait_exit(1, LONG), Some(0));
+    managed.call(0, "cluster/member/update", &json!({ "ID": member["ID"], "peerURLs": member["peerURLs"] }));
+    managed.start(1, "");
+    managed.deployed.wait_for_line(1, "`etcdctl member update` corrects it");
+    managed.deployed.wait_until_ready(1);
+}
+
+#[test]
 fn debians_unit_starts_a_cluster_with_the_drop_in_of_the_manual() {
     let Ok(unit) = fs::read_to_string("/lib/systemd/system/etcd.service") else {
         return support::skip("etcd-unit", "the package etcd-server is not installed");

@@ -21,7 +21,7 @@ pub(super) struct AddressCheck {
 }
 
 impl<K: Copy + Ord> Links<K> {
-    /// Schedules the probes, and reports the members that have answered none in time. Call this a few times a second.
+    /// Schedules the probes, and reports their results. Call this a few times a second.
     pub fn check_recorded_addresses(&mut self, now: Time, replica: &mut Replica) {
         let is_checked = |member: &&Member| {
             let hello = self.connected_as(member.id);
@@ -42,7 +42,9 @@ impl<K: Copy + Ord> Links<K> {
         let timeout = Span::millis(limits::PEER_MOVED_MS);
         let is_overdue = |check: &&AddressCheck| check.open_since.is_some_and(|since| now.since(since) >= timeout);
         let unreached = self.address_checks.iter().filter(is_overdue).map(|check| check.node).collect();
-        replica.step(now, Input::Unreached(unreached));
+        let answered = self.address_checks.iter().filter(|check| check.open_since.is_none());
+        let reached = answered.map(|check| (check.node, check.addresses[0].clone())).collect();
+        replica.step(now, Input::Probed { reached, unreached });
     }
 
     /// Handles the reply to a probe of the recorded address of `node`.

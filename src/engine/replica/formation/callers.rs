@@ -165,9 +165,9 @@ fn explain(why: Why, claim: &str, caller: &Caller) -> String {
              mount them, or use `raftkv recover` on that cluster's nodes. If that cluster is retired, stop its node"
         ),
         Why::AddedTooLate => format!(
-            "{claim} as an added member, but this node has formed a cluster of its own. To join the caller's, stop this \
-             node, move its data directory away, and start it with the settings that `etcdctl member add` has printed. \
-             Otherwise remove that member from the caller's cluster"
+            "{claim} as an added or updated member, but this node has formed a cluster of its own. If that peer URL is a \
+             mistake, correct it in the caller's cluster. To join that cluster, stop this node, move its data directory \
+             away, and start it with that cluster's --initial-cluster and --initial-cluster-state=existing"
         ),
         Why::OtherAddress => format!(
             "{claim} as its member at {}. If this node is that member, stop it, move its data directory away, and put that \

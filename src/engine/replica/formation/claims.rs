@@ -3,7 +3,8 @@
 //! Members dial every member and reservation that they are not connected to, and list all of them in HELLO. A list that
 //! has this node, but not its disk, is a *claim*. A call that arrives here although the list lacks this node is
 //! *misdirected*: the member's address may have been updated, or a DNS record may be outdated. The flags *object* to a
-//! cluster that has another token, that they do not name, or that matches them worse than another caller.
+//! cluster that has another token, that they do not name, or that matches them worse than another caller. A member
+//! that has not answered at its updated address counts as a reservation.
 //!
 //! The first row that fits decides:
 //!

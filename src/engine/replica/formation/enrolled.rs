@@ -87,6 +87,36 @@ impl Formation {
         Some(Member { peer_address: recorded.unwrap_or(&own.peer_address).to_owned(), ..own.clone() })
     }
 
+    /// The members and reservations as this node lists them in a call. An address that has only been typed shows no
+    /// lost disk, so it is listed without one, like a reservation (C-135).
+    pub(super) fn claimed_places(&self) -> Vec<Member> {
+        let mut places = self.places();
+        for place in places.iter_mut().filter(|place| self.former_address(place).is_some()) {
+            place.incarnation = NEW;
+        }
+        places
+    }
+
+    fn former_address(&self, member: &Member) -> Option<&String> {
+        self.enrolled.as_ref()?.record.former_address(member).filter(|_| member.id != self.id)
+    }
+
+    /// The recorded and the former address of a member that only repeats in HELLO what it takes for its recorded one.
+    pub(in crate::replica) fn known_addresses(&self, hello: &Hello) -> Vec<&String> {
+        let repeats = hello.cluster == self.cluster() && Caller::of(hello).is_some_and(|caller| caller.keeps_address);
+        let member = self.configuration.member(hello.node).filter(|it| repeats && it.incarnation == hello.incarnation);
+        let former = member.and_then(|member| self.former_address(member)).filter(|former| !former.is_empty());
+        member.map(|member| &member.peer_address).into_iter().chain(former).collect()
+    }
+
+    /// Records that these members have answered at these addresses.
+    pub(in crate::replica) fn confirm_addresses(&mut self, reached: &[(NodeId, String)]) {
+        let Some(enrolled) = self.enrolled.as_mut().filter(|it| !it.record.updated.is_empty()) else { return };
+        enrolled.change(|Enrolment { members, updated, .. }| {
+            updated.retain(|(id, _)| !members.iter().any(|member| member.0 == *id && reached.contains(member)));
+        });
+    }
+
     /// The token of this node's cluster, or of the one that it asks for. A sole founder's default token does not count:
     /// the node may be a member that has lost its data after the `--initial-*` flags were removed.
     pub(super) fn distinctive_token(&self) -> Option<Token> {
@@ -104,13 +134,16 @@ impl Formation {
         let place = id.map(|id| (caller.cluster, id));
         let mut members = Vec::from_iter(caller.others.iter().map(|member| (member.id, member.peer_address.clone())));
         members.push((caller.node, caller.address.clone()));
+        // Unlike a reservation, a member that is listed without its disk has a client address.
+        let is_updated = |member: &&Member| member.incarnation == NEW && !member.client_address.is_empty();
+        let updated = caller.others.iter().filter(is_updated).map(|member| (member.id, String::new())).collect();
         let is_listed = self.own().is_some_and(|own| members.contains(&(own.id, own.peer_address.clone())));
         let is_new = |enrolled: &&mut Enrolled| place.is_none() || place != enrolled.record.place || !is_listed;
         let Some(enrolled) = self.enrolled.as_mut().filter(is_new) else { return false };
         let advertised = enrolled.flags.advertised.clone();
         let record = enrolled.record.clone();
         enrolled.record =
-            Enrolment { intent: Intent::Joins, place, members, token: caller.token, advertised, ..record };
+            Enrolment { intent: Intent::Joins, place, members, token: caller.token, advertised, updated, ..record };
         enrolled.has_changed = true;
         // Nothing may be formed or admitted under the old id until the process has restarted.
         enrolled.has_id = false;
@@ -178,6 +211,8 @@ impl Formation {
         let is_newest = self.is_settled() && self.configuration.names(self.id, self.incarnation);
         let place = Some((self.cluster(), self.id));
         let is_at_recorded_address = self.own().is_some_and(|own| self.has_place(own));
+        let with_former = |member: &Member| Some((member.id, self.former_address(member)?.clone()));
+        let updated = self.members.iter().filter_map(with_former).collect();
         let Some(enrolled) = self.enrolled.as_mut().filter(|_| sabotage!(MemberListNotKept, is_newest, false)) else {
             return;
         };
@@ -185,7 +220,7 @@ impl Formation {
         // A changed flag counts as changed until the cluster has recorded its address.
         let advertised = enrolled.flags.advertised.clone().filter(|_| is_at_recorded_address);
         let advertised = advertised.or_else(|| enrolled.record.advertised.clone());
-        enrolled.change(|record| *record = Enrolment { place, members, advertised, ..record.clone() });
+        enrolled.change(|record| *record = Enrolment { place, members, advertised, updated, ..record.clone() });
     }
 
     /// The refusals that must precede all comparisons of ids, because one of the two nodes may have only a rank.

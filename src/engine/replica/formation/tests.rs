@@ -489,6 +489,62 @@ fn a_member_calls_with_its_updated_address_before_it_restarts_c138() {
     assert_eq!(Caller::of(&one.hello()).expect("it lists itself").address, "updated:1");
 }
 
+/// Makes `member` know that node 2 is at `address`.
+fn update(member: &mut Formation, address: &str) {
+    let mut updated = Membership::of(&format_of_three());
+    updated.voters[2].peer_address = address.to_owned();
+    let updated = Arc::new(updated);
+    member.set_configuration(&updated, &updated);
+}
+
+#[test]
+fn an_updated_address_is_claimed_only_once_the_member_has_answered_there_c135() {
+    let call = |member: &Formation, to| {
+        let mut hello = member.hello();
+        member.address(&mut hello, NodeId(to), None);
+        Caller::of(&hello).expect("it lists itself")
+    };
+    let claims = |member: &Formation| call(member, 2).lists_disk(NodeId(2), Incarnation(12));
+    let given = members(3).remove(2).peer_address;
+    let mut zero = enrolled(0, 7, Enrolment::default());
+    update(&mut zero, &given);
+    update(&mut zero, "typo:1");
+    zero.confirm_addresses(&[(NodeId(2), given.clone())]);
+    assert!(!claims(&zero));
+
+    let mut joiner = empty(1, true, None);
+    joiner.take_place(&call(&zero, 1), Some(NodeId(1)));
+    for (id, node) in [(0, &mut zero), (1, &mut joiner)] {
+        let mut restarted = enrolled(id, 7, node.take_enrolment().expect("it has changed"));
+        update(&mut restarted, "typo:1");
+        assert!(!claims(&restarted), "node {id}");
+    }
+
+    update(&mut zero, &given);
+    assert!(claims(&zero), "the update was undone");
+    update(&mut zero, "new:1");
+    zero.confirm_addresses(&[(NodeId(2), "new:1".to_owned())]);
+    assert!(claims(&zero));
+}
+
+#[test]
+fn only_the_member_itself_is_known_at_its_former_address_c122() {
+    let given = members(3).remove(2).peer_address;
+    let [mut zero, mut two] = [0, 2].map(|id| enrolled(id, 7, Enrolment::default()));
+    for node in [&mut zero, &mut two] {
+        update(node, &given);
+        update(node, "typo:1");
+    }
+    let hello = two.hello();
+    assert_eq!(zero.known_addresses(&hello), ["typo:1", given.as_str()]);
+    let other_disk = Hello { incarnation: Incarnation(99), ..hello.clone() };
+    let other_cluster = Hello { cluster: ClusterId(8), ..hello.clone() };
+    let asks_to_move = enrolled(2, 7, Enrolment::default()).hello();
+    assert!([other_disk, other_cluster, asks_to_move].iter().all(|hello| zero.known_addresses(hello).is_empty()));
+    zero.confirm_addresses(&[(NodeId(2), "typo:1".to_owned())]);
+    assert_eq!(zero.known_addresses(&hello), ["typo:1"]);
+}
+
 #[test]
 fn a_restored_node_does_not_take_the_calling_cluster_for_retired_c137() {
     let mut restored = enrolled(0, 7, Enrolment { intent: Intent::Restored, ..Enrolment::default() });

@@ -46,6 +46,7 @@ pub(super) fn read(given: &Given) -> Result<EtcdMember, ConfigError> {
         client_urls: advertised(given, "advertise-client-urls", CLIENT_URL)?,
         advertised: given.get("initial-advertise-peer-urls").map(|_| Url::first(&peer_urls).address.clone()),
         peer_urls,
+        is_updated: false,
         initial_cluster,
         alias: None,
         token: given.get("initial-cluster-token").map_or(Token::DEFAULT, |token| &token.text).to_owned(),
@@ -55,7 +56,10 @@ pub(super) fn read(given: &Given) -> Result<EtcdMember, ConfigError> {
     };
     let record = layout::node_dir(&member.data_dir, Layout::Member).map(|dir| enrol::peek(&dir)).unwrap_or_default();
     match record.own_address().filter(|_| record.outranks(member.advertised.as_deref())) {
-        Some(address) => use_recorded_address(given, &mut member, address)?,
+        Some(address) => {
+            member.is_updated = record.advertised.as_deref() != Some(address);
+            use_recorded_address(given, &mut member, address)?;
+        }
         None => {
             member.peer_urls = listed_for_wildcard(given, &member)?.unwrap_or(member.peer_urls);
             member.peer_urls = listed_urls(&member, name, &record)?.unwrap_or(member.peer_urls);
