@@ -1,25 +1,24 @@
 //! The entry point of raftkv: parses the command line and dispatches to the subcommands.
 
 mod as_etcd;
+mod backups;
 
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::LazyLock;
 
-use archive::{ArchiveVerb, Replayed};
+use archive::ArchiveVerb;
 use clap::error::ErrorKind;
 use clap::{ArgMatches, CommandFactory, FromArgMatches as _, Parser, Subcommand};
-use config::{ConfigCommand, IdentityArgs, ServeArgs};
-use engine::snapshot;
-use notation::{forget_empty_variables, forget_variables_of_clients, Point};
+use config::{ConfigCommand, ServeArgs};
+use notation::{forget_empty_variables, forget_variables_of_clients};
 use protocol::reply::Build;
-use raftkv::inspect;
 use raftkv::logging;
-use raftkv::recover;
-use raftkv::restore::{self, etcd, past::PastKeys, NewNode, RestoreError, Source};
 use raftkv::runtime::{self, Hooks};
 use raftkv::system;
+
+use backups::{open_backup, recover, run_snapshot, RecoverVerb, SnapshotVerb, RECOVER_EXAMPLES, SNAPSHOT_EXAMPLES};
 
 #[global_allocator]
 static ALLOCATOR: engine::pool::Allocator = engine::pool::Allocator;
@@ -59,88 +58,6 @@ enum Command {
     Recover(RecoverVerb),
     #[command(flatten)]
     Client(cli::ClientCommand),
-}
-
-#[derive(Subcommand)]
-enum SnapshotVerb {
-    /// Save a consistent snapshot of the running cluster to a local file
-    #[command(before_help = SAVE_EXAMPLES)]
-    Save(cli::SaveArgs),
-    /// Create a node's data directory for a new cluster from a snapshot
-    #[command(before_help = RESTORE_EXAMPLES)]
-    Restore {
-        /// Snapshot file from `snapshot save`, a node's data directory or etcd, or an archive; - = standard input
-        file: PathBuf,
-        #[command(flatten)]
-        node: IdentityArgs,
-        #[command(flatten)]
-        etcd: etcd::RestoreArgs,
-        /// Restore the keys as they were at this revision or time of the file's history, such as 14:05
-        #[arg(long, value_name = "WHEN")]
-        at: Option<Point>,
-        #[command(flatten)]
-        archive: cli::ArchiveArgs,
-    },
-    /// Write a backup as a snapshot that etcd's own tools restore
-    #[command(before_help = CONVERT_EXAMPLES)]
-    Convert {
-        #[command(flatten)]
-        arguments: etcd::convert::ConvertArgs,
-        #[command(flatten)]
-        point: ArchivePoint,
-    },
-    /// Make a node write a snapshot to its data directory now
-    Take(cli::TakeArgs),
-    /// Show the metadata in a snapshot file's header and footer
-    Inspect {
-        /// Snapshot file from `snapshot save` or from a node's data directory, or an archive; - = standard input
-        file: PathBuf,
-        #[command(flatten)]
-        etcd: etcd::ReadArgs,
-        #[command(flatten)]
-        point: ArchivePoint,
-    },
-    /// Verify every checksum of a snapshot file; exit code 9 if it is damaged
-    Verify {
-        /// Snapshot file from `snapshot save` or from a node's data directory, or an archive; - = standard input
-        file: PathBuf,
-        #[command(flatten)]
-        etcd: etcd::ReadArgs,
-        #[command(flatten)]
-        point: ArchivePoint,
-    },
-}
-
-/// The state of an archive that stands in for a backup file.
-#[derive(clap::Args)]
-struct ArchivePoint {
-    /// For an archive: the revision or time, such as 14:05 [default: its end]
-    #[arg(long, value_name = "WHEN")]
-    at: Option<Point>,
-    #[command(flatten)]
-    archive: cli::ArchiveArgs,
-}
-
-#[derive(Subcommand)]
-enum RecoverVerb {
-    /// Show which surviving data directory to recover from, and which writes are uncertain; changes nothing
-    #[command(before_help = RECOVER_PLAN_EXAMPLES)]
-    Plan {
-        /// Data directories of all surviving nodes, which must be stopped; copies are accepted
-        #[arg(required = true, value_name = "DIR")]
-        dirs: Vec<PathBuf>,
-    },
-    /// Save a stopped node's state to a file for `raftkv snapshot restore`; the data directory is not changed
-    #[command(before_help = RECOVER_SAVE_EXAMPLES)]
-    Save {
-        /// The node's data directory
-        dir: PathBuf,
-        /// The file to write; it must not exist
-        file: PathBuf,
-        /// Omit the writes after this revision or time, such as 14:05 [default: the node's last revision]
-        #[arg(long, value_name = "WHEN")]
-        until: Option<Point>,
-    },
 }
 
 impl Command {
@@ -231,70 +148,6 @@ const FLAMEGRAPH_EXAMPLES: &str = "\
 Examples:
   raftkv flamegraph                  the leader, for 10 s, into flamegraph.svg
   raftkv flamegraph --node 1 --seconds 30 --out follower.svg";
-
-const SNAPSHOT_EXAMPLES: &str = "\
-Examples:
-  raftkv snapshot save b.snap        back up all acknowledged writes
-  raftkv snapshot restore b.snap --data d0 --id 0
-                                     create a new cluster from that file
-  raftkv snapshot verify b.snap      exit code 9 if the file is damaged
-  raftkv snapshot inspect d0/snapshot-00000000000186a0
-                                     show the snapshot's cluster and index
-  raftkv snapshot take               snapshot the leader now (or --node N)";
-
-const RECOVER_EXAMPLES: &str = "\
-Examples:
-  raftkv recover plan d0 d1          pick the most complete data directory
-  raftkv recover save d1 last.snap   save node 1's state to a file
-  raftkv snapshot restore last.snap --data new --id 1
-                                     create a new cluster from that file";
-
-const RECOVER_PLAN_EXAMPLES: &str = "\
-Examples:
-  raftkv recover plan /var/lib/raftkv/node
-  raftkv recover plan db2/node db3/node
-                                     directories copied from two machines
-Stop the nodes first.";
-
-const RECOVER_SAVE_EXAMPLES: &str = "\
-Examples:
-  raftkv recover save d1 last.snap   save node 1's state
-  raftkv recover save d1 last.snap --until 9000
-                                     without the writes after revision 9000";
-
-const SAVE_EXAMPLES: &str = "\
-Examples:
-  raftkv snapshot save b.snap        from a follower of the local cluster
-  raftkv --endpoints db1:7400 snapshot save b.snap
-                                     from that node
-  raftkv snapshot save --to backups --keep 14
-                                     a dated file; keeps the newest 14
-  raftkv snapshot save - | gzip > b.gz
-                                     exit code 0 only if it is complete
-  raftkv --endpoints db1:7400 snapshot save --local b.snap
-                                     its local state; needs no majority";
-
-const CONVERT_EXAMPLES: &str = "\
-Examples:
-  raftkv snapshot convert --to etcd b.snap etcd.db
-  etcdutl snapshot restore etcd.db --data-dir /var/lib/etcd";
-
-const RESTORE_EXAMPLES: &str = "\
-Examples:
-  raftkv snapshot restore b.snap --data d0 --id 0
-                                     a single-node cluster
-  raftkv snapshot restore b.snap --config raftkv.toml
-                                     the node described by this settings file
-  gunzip -c b.gz | raftkv snapshot restore - --data d0 --id 0
-  raftkv snapshot restore b.snap --at 14:05 --data d0 --id 0
-                                     the keys as they were at that time
-
-Three nodes: use the same file and --peers, but each node's own --id and --data:
-  PEERS=0=a:7400/a:7401,1=b:7400/b:7401,2=c:7400/c:7401
-  raftkv snapshot restore b.snap --data d0 --id 0 --peers $PEERS
-
-A node that stopped because its state differs from the majority's stays in its
-cluster; only its state is replaced.";
 
 fn main() -> ExitCode {
     let empty = forget_empty_variables();
@@ -429,159 +282,6 @@ fn measure(globals: &cli::Globals, run: impl FnOnce(&bench::Environment) -> Exit
         json: globals.output == cli::Output::Json,
         fail: cli::not_measured,
     })
-}
-
-fn run_snapshot(verb: &SnapshotVerb, globals: &cli::Globals) -> ExitCode {
-    let as_json = globals.output == cli::Output::Json;
-    match verb {
-        SnapshotVerb::Save(arguments) => cli::save_snapshot(arguments, globals, check_snapshot),
-        SnapshotVerb::Restore { file, node, etcd, at, archive } => {
-            restore(file, node, *etcd, at.as_ref(), archive, globals)
-        }
-        SnapshotVerb::Convert { arguments, point } => with_file(&arguments.file, point, globals, |file| {
-            match etcd::convert::convert(&etcd::convert::ConvertArgs { file: file.to_owned(), ..arguments.clone() }) {
-                Ok(converted) if as_json => cli::print(&converted.json().to_string()),
-                Ok(converted) => cli::print(&converted.to_string()),
-                Err(error) => cli::refuse(error.code().0, error.code().1, error.to_string(), error.hint(), globals),
-            }
-        }),
-        SnapshotVerb::Take(arguments) => cli::take_snapshot(arguments, globals),
-        SnapshotVerb::Inspect { file, etcd, point } => {
-            with_file(file, point, globals, |file| inspect::run(file, false, *etcd, as_json).into())
-        }
-        SnapshotVerb::Verify { file, etcd, point } => {
-            with_file(file, point, globals, |file| inspect::run(file, true, *etcd, as_json).into())
-        }
-    }
-}
-
-/// Runs a command on a backup file, or on the state of an archive as such a file.
-fn with_file(
-    path: &Path,
-    point: &ArchivePoint,
-    globals: &cli::Globals,
-    run: impl FnOnce(&Path) -> ExitCode,
-) -> ExitCode {
-    let notes = archive::notes(globals);
-    match Replayed::of(path, &point.archive, point.at.as_ref(), &std::env::temp_dir(), notes) {
-        Ok(Some(replayed)) => {
-            cli::note(globals, &replayed.to_string());
-            run(&replayed.path())
-        }
-        Ok(None) if point.at.is_some() => archive::Error::Usage("--at needs an archive here".to_owned()).show(globals),
-        Ok(None) => run(path),
-        Err(error) => error.show(globals),
-    }
-}
-
-/// Creates a checker that validates a snapshot file while it is downloaded.
-fn check_snapshot() -> cli::SnapshotCheck {
-    let mut verifier = snapshot::DownloadVerifier::default();
-    Box::new(move |bytes| {
-        let hash = verifier.push(bytes).map_err(|damaged| damaged.to_string())?;
-        let newer_format = verifier.newer_format().map(|format| format.to_string());
-        Ok(hash.map(|hash| cli::WholeSnapshot { hash, newer_format }))
-    })
-}
-
-/// Opens the file or the archive of `undo --from`.
-fn open_backup(
-    file: &Path,
-    options: &cli::ArchiveArgs,
-    at: Option<&Point>,
-    scratch: &Path,
-) -> Result<cli::BackupKeys, cli::BackupError> {
-    if at.is_none() && archive::is_archive(file) {
-        let why = "the end of an archive has the mistake too, so name a time before it with --to";
-        return Err(archive::Error::Usage(why.to_owned()).into());
-    }
-    let replayed = Replayed::of(file, options, at, scratch, std::sync::Arc::new(|text| eprintln!("note: {text}")))?;
-    let dated = replayed.as_ref().and_then(|replayed| replayed.dated);
-    let (file, at) = replayed.as_ref().map_or((file.to_owned(), at), |replayed| (replayed.path(), None));
-    let unreadable = |error: RestoreError| {
-        let (name, exit) = error.code();
-        cli::BackupError { name, exit, what: error.to_string(), hint: error.hint() }
-    };
-    let keys = PastKeys::open(&file, at, scratch).map_err(unreadable)?;
-    Ok(cli::BackupKeys {
-        cluster: keys.cluster(),
-        revision: keys.chosen.revision,
-        time: dated.map(|dated| dated.time).or(keys.time()),
-        dated: dated.or(keys.chosen.dated),
-        offset_ms: keys.offset_ms(),
-        read: Box::new(move |from, to, visit| {
-            // The closure owns the replayed file, which has to stay open for as long as it may be read.
-            let _owned = &replayed;
-            keys.read(from, to, visit).map_err(unreadable)
-        }),
-    })
-}
-
-fn restore(
-    file: &Path,
-    node: &IdentityArgs,
-    etcd: etcd::RestoreArgs,
-    at: Option<&Point>,
-    options: &cli::ArchiveArgs,
-    globals: &cli::Globals,
-) -> ExitCode {
-    let as_json = globals.output == cli::Output::Json;
-    let identity = match config::identity(node.clone(), restore::has_diverged) {
-        Ok(identity) => identity,
-        Err(error) => return refuse(error.exit_code(), "CONFIG", &error.to_string(), as_json),
-    };
-    let config::Identity { id, node_dir: data, members, .. } = identity.clone();
-    // The data directory's file system has to hold the state anyway.
-    let scratch = restore::owner::first_existing(&data);
-    let replayed = match Replayed::of(file, options, at, &scratch, archive::notes(globals)) {
-        Ok(replayed) => replayed,
-        Err(error) => return error.show(globals),
-    };
-    let chosen = replayed.as_ref().map(|replayed| replayed.for_restore() + "\n").unwrap_or_default();
-    let revision = replayed.as_ref().map(|replayed| Point::Revision(replayed.revision));
-    let at = revision.as_ref().or(at);
-    let source = Source::open(&replayed.as_ref().map_or(file.to_owned(), Replayed::path)).map_err(RestoreError::Disk);
-    match source.and_then(|source| restore::restore(source, &NewNode { id, data, members }, etcd, at, system::random)) {
-        Ok(restored) if as_json => {
-            let mut object = restored.json();
-            replayed.inspect(|replayed| object["line"] = replayed.line.as_str().into());
-            cli::print(&object.to_string())
-        }
-        // This command line may lack the node's addresses and certificates, and a start without them would move the
-        // node.
-        Ok(restored) if restored.is_replaced_state() => {
-            cli::print(&format!("{chosen}{restored}\nstart the node with the settings that it had before"))
-        }
-        Ok(restored) => cli::print(&format!("{chosen}{restored}\n{}", identity.next_step(node.config.as_deref()))),
-        Err(error) => {
-            let (name, exit) = error.code();
-            cli::refuse(name, exit, error.to_string(), error.hint(), globals)
-        }
-    }
-}
-
-fn recover(verb: &RecoverVerb, globals: &cli::Globals) -> ExitCode {
-    let as_json = globals.output == cli::Output::Json;
-    let said = match verb {
-        RecoverVerb::Plan { dirs } => recover::plan(dirs).map(|plan| match as_json {
-            true => plan.json().to_string(),
-            false => plan.to_string(),
-        }),
-        RecoverVerb::Save { dir, file, until } => {
-            let boot = system::random().unwrap_or_default();
-            recover::save(dir, file, until.as_ref(), boot).map(|saved| match as_json {
-                true => saved.json().to_string(),
-                false => saved.to_string(),
-            })
-        }
-    };
-    said.map_or_else(
-        |error| {
-            let (name, exit) = error.code();
-            cli::refuse(name, exit, error.to_string(), error.hint(), globals)
-        },
-        |said| cli::print(&said),
-    )
 }
 
 fn serve(args: ServeArgs, as_json: bool) -> ExitCode {

@@ -252,7 +252,7 @@ fn rust_files(folder: &Path, out: &mut Vec<PathBuf>) {
 /// Every shipped source file with the module that it belongs to. Files named `tests` or `*_tests` are skipped.
 fn sources() -> Vec<(String, PathBuf)> {
     let mut sources = Vec::from(
-        ["src/main.rs", "src/as_etcd/mod.rs", "src/as_etcd/etcdutl.rs"]
+        ["src/main.rs", "src/backups.rs", "src/as_etcd/mod.rs", "src/as_etcd/etcdutl.rs"]
             .map(|file| ("main".to_owned(), root().join(file))),
     );
     for (module, folder) in MEMBERS {
