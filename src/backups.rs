@@ -194,7 +194,7 @@ fn with_file(
     match Replayed::of(path, &point.archive, point.at.as_ref(), &std::env::temp_dir(), notes) {
         Ok(Some(replayed)) => {
             cli::note(globals, &replayed.to_string());
-            run(&replayed.path())
+            run(&replayed.file.path)
         }
         Ok(None) if point.at.is_some() => archive::Error::Usage("--at needs an archive here".to_owned()).show(globals),
         Ok(None) => run(path),
@@ -225,12 +225,12 @@ pub(crate) fn open_backup(
     }
     let replayed = Replayed::of(file, options, at, scratch, std::sync::Arc::new(|text| eprintln!("note: {text}")))?;
     let dated = replayed.as_ref().and_then(|replayed| replayed.dated);
-    let (file, at) = replayed.as_ref().map_or((file.to_owned(), at), |replayed| (replayed.path(), None));
+    let (file, at) = replayed.as_ref().map_or((file, at), |replayed| (&replayed.file.path, None));
     let unreadable = |error: RestoreError| {
         let (name, exit) = error.code();
         cli::BackupError { name, exit, what: error.to_string(), hint: error.hint() }
     };
-    let keys = PastKeys::open(&file, at, scratch).map_err(unreadable)?;
+    let keys = PastKeys::open(file, at, scratch).map_err(unreadable)?;
     Ok(cli::BackupKeys {
         cluster: keys.cluster(),
         revision: keys.chosen.revision,
@@ -268,7 +268,8 @@ fn restore(
     let chosen = replayed.as_ref().map(|replayed| replayed.for_restore() + "\n").unwrap_or_default();
     let revision = replayed.as_ref().map(|replayed| Point::Revision(replayed.revision));
     let at = revision.as_ref().or(at);
-    let source = Source::open(&replayed.as_ref().map_or(file.to_owned(), Replayed::path)).map_err(RestoreError::Disk);
+    let source =
+        Source::open(replayed.as_ref().map_or(file, |replayed| &replayed.file.path)).map_err(RestoreError::Disk);
     match source.and_then(|source| restore::restore(source, &NewNode { id, data, members }, etcd, at, system::random)) {
         Ok(restored) if as_json => {
             let mut object = restored.json();

@@ -1,13 +1,11 @@
 //! Builds the state at a revision from a base and the chunks after it (C-193). Nothing is used before it is verified.
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::io::Read as _;
-use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use engine::disk::Disk;
+use engine::disk::{Disk, Temporary};
 use engine::kv::{Changes, Pinned, Store};
 use engine::snapshot::{self, SnapshotError};
 use protocol::roster::Membership;
@@ -44,20 +42,6 @@ pub(crate) struct State {
 /// Takes an entry that has just been applied, its time in milliseconds, its changes, and the state before it.
 pub(crate) type VisitEntry<'a> = dyn FnMut(&Entry, Option<u64>, &Changes, &Pinned<'_>) + 'a;
 
-/// A private file without a name, so that not even a killed process leaves its contents behind.
-pub(crate) struct Temporary(pub(crate) File);
-
-impl Temporary {
-    pub(crate) fn create(dir: &Path) -> Result<Temporary, Error> {
-        tempfile::tempfile_in(dir).map(Temporary).map_err(Error::storage("create a file in", &dir.to_string_lossy()))
-    }
-
-    /// The path at which this process can open the file again.
-    pub(crate) fn path(&self) -> PathBuf {
-        format!("/proc/self/fd/{}", self.0.as_raw_fd()).into()
-    }
-}
-
 impl Reader {
     pub(crate) fn open(path: &Path, identity: Option<&Path>, scratch: &Path, notes: Notes) -> Result<Reader, Error> {
         let identities = identity.map(|file| seal::read_keys(file, Identity::parse, "AGE-SECRET-KEY-1..."));
@@ -67,9 +51,9 @@ impl Reader {
     }
 
     pub(crate) fn base(&self, base: &Object) -> Result<State, Error> {
-        let mut file = Temporary::create(&self.scratch)?;
-        seal::open(base, self.location.get(base)?, &self.identities, &mut file.0)?;
-        let restored = snapshot::load(&Disk::real(), &file.path()).map_err(|error| match error {
+        let mut copy = Temporary::create(&self.scratch).map_err(|failed| Error::Storage(failed.to_string()))?;
+        seal::open(base, self.location.get(base)?, &self.identities, &mut copy.file)?;
+        let restored = snapshot::load(&Disk::real(), &copy.path).map_err(|error| match error {
             SnapshotError::Newer { .. } => Error::Newer(base.to_string()),
             SnapshotError::Disk(failed) => Error::Storage(failed.to_string()),
             error => Error::damaged(base, error),

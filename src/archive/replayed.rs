@@ -1,10 +1,10 @@
 //! An archive in the place of a backup file (C-193).
 
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use cli::ArchiveArgs;
-use engine::disk::Disk;
+use engine::disk::{Disk, Temporary};
 use engine::kv::snapshot::Header;
 use engine::snapshot;
 use notation::{Dated, Point};
@@ -13,7 +13,7 @@ use protocol::{Incarnation, Index, NodeId};
 
 use crate::line::Line;
 use crate::object::LineName;
-use crate::replay::{Reader, State, Temporary};
+use crate::replay::{Reader, State};
 use crate::{location, Error, Notes};
 
 /// A temporary backup file with an archive's state at one revision.
@@ -23,7 +23,7 @@ pub struct Replayed {
     pub dated: Option<Dated>,
     /// If this is the end of the line: the second from which on it may lack writes.
     end: Option<u64>,
-    file: Temporary,
+    pub file: Temporary,
 }
 
 /// Opens the line that the options mean. Returns `None` if `path` is no archive.
@@ -56,8 +56,8 @@ pub(crate) fn write(line: LineName, state: &State, scratch: &Path) -> Result<Tem
         features: state.store.features(),
         users: state.store.users().clone(),
     };
-    let file = Temporary::create(scratch)?;
-    snapshot::write_into(&Disk::real(), &file.path(), scratch, &header, &state.store)?;
+    let file = Temporary::create(scratch).map_err(|failed| Error::Storage(failed.to_string()))?;
+    snapshot::write_into(&Disk::real(), &file.path, scratch, &header, &state.store)?;
     Ok(file)
 }
 
@@ -81,10 +81,6 @@ impl Replayed {
         let ends = line.strands.iter().filter(|strand| at.is_none() && strand.last() == revision);
         let end = ends.map(|strand| strand.tip.time_ms / 1_000).max();
         Ok(Some(Replayed { revision, line: line.name.to_string(), dated, end, file }))
-    }
-
-    pub fn path(&self) -> PathBuf {
-        self.file.path()
     }
 
     /// Says what a restore has chosen, and what follows from that.

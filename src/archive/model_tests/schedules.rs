@@ -339,9 +339,8 @@ fn nodes_that_restore_from_different_bases_form_one_cluster_c193() {
         let mut line = rig.line(None).expect("one line");
         let (_, last) = line.extent();
         let file = replayed::write(line.name, line.state_at(last).expect("replayed"), &scratch()).expect("written");
-        beginnings.push(
-            Backup::open(&Disk::real(), &file.path()).expect("a backup").restore_point(&[member()], Jump::Growing),
-        );
+        beginnings
+            .push(Backup::open(&Disk::real(), &file.path).expect("a backup").restore_point(&[member()], Jump::Growing));
         rig.bucket.contents().objects.remove(&base.to_string());
     }
     assert!(beginnings.len() > 2 && beginnings.iter().all(|beginning| *beginning == beginnings[0]));

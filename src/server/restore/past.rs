@@ -1,12 +1,8 @@
 //! Chooses a revision in the history of a backup, and reads the keys that the backup had then (C-156).
-#![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a `Disk` has no files without a name")]
 
-use std::fs::{File, OpenOptions};
-use std::os::fd::AsRawFd as _;
-use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use engine::disk::Disk;
+use engine::disk::{Disk, Temporary};
 use engine::replica;
 use engine::snapshot::{Backup, ForeignState, Past, Rewound};
 use notation::{Dated, Point, Undated};
@@ -38,13 +34,6 @@ enum Contents {
     Etcd(ForeignState),
 }
 
-/// A private file without a name, so that not even a killed process leaves its contents behind.
-struct Temporary {
-    file: File,
-    /// The name under which it was created, for error messages.
-    former_name: PathBuf,
-}
-
 impl Chosen {
     /// Finds a point in a backup's history. Without a point, chooses the last revision.
     pub(super) fn of(past: &Past, point: Option<&Point>) -> Result<Chosen, RestoreError> {
@@ -73,9 +62,9 @@ impl PastKeys {
             return Ok(PastKeys { chosen, contents: Contents::Etcd(state), _converted: None });
         }
         let mut backup = Backup::open(&disk, path)?;
-        let converted = backup.log().map(|_| Temporary::create(scratch)).transpose()?;
+        let converted = backup.log().map(|_| Temporary::create(scratch)).transpose().map_err(RestoreError::Disk)?;
         if let Some(converted) = &converted {
-            backup = backup.apply_log_into(&converted.path(), &converted.former_name, replica::replay)?;
+            backup = backup.apply_log_into(&converted.path, scratch, replica::replay)?;
         }
         let chosen = Chosen::of(backup.past(), point)?;
         Ok(PastKeys { chosen, contents: Contents::Backup(backup), _converted: converted })
@@ -135,23 +124,6 @@ impl PastKeys {
     }
 }
 
-impl Temporary {
-    fn create(dir: &Path) -> Result<Temporary, RestoreError> {
-        let name = dir.join(format!("raftkv-backup-{}.partial", std::process::id()));
-        // In a container, an interrupted run may have had the same process id.
-        let _ = std::fs::remove_file(&name);
-        let created = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&name);
-        let file = created.map_err(RestoreError::io("create", &name))?;
-        std::fs::remove_file(&name).map_err(RestoreError::io("remove", &name))?;
-        Ok(Temporary { file, former_name: name })
-    }
-
-    /// The path at which this process can open the file again.
-    fn path(&self) -> PathBuf {
-        format!("/proc/self/fd/{}", self.file.as_raw_fd()).into()
-    }
-}
-
 pub(super) fn not_in_file(revision: Index, first: Index, last: Index) -> RestoreError {
     let (name, exit) = if revision > last { ("FUTURE_REVISION", 2) } else { ("COMPACTED", 1) };
     let has = if first == last { format!("only revision {last}") } else { format!("the revisions {first} to {last}") };
@@ -175,18 +147,4 @@ pub fn describe(Rewound { ended_keys, .. }: Rewound, last: Index) -> String {
 /// Like [`describe`], for scripts.
 pub fn json(Rewound { ended_keys, .. }: Rewound, last: Index) -> Value {
     json!({ "from_revision": last.0, "ended_keys": ended_keys })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_temporary_file_has_no_name_that_a_kill_could_leave_behind() {
-        let dir = tempfile::tempdir().expect("a directory");
-        let temporary = Temporary::create(dir.path()).expect("it is created");
-        std::fs::write(temporary.path(), "private").expect("written");
-        assert_eq!(std::fs::read(temporary.path()).expect("read"), b"private");
-        assert_eq!(std::fs::read_dir(dir.path()).expect("listed").count(), 0);
-    }
 }

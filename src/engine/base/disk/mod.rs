@@ -23,6 +23,7 @@ mod memory;
 mod pages;
 mod real;
 mod reserve;
+mod temporary;
 mod virtual_disk;
 
 #[cfg(test)]
@@ -30,6 +31,7 @@ pub(crate) use direct::tests::expects_direct;
 pub use pages::Pages;
 pub use real::{syncs_completed, thread_bytes_written};
 pub use reserve::{is_full, is_unreadable, Reserve};
+pub use temporary::Temporary;
 pub use virtual_disk::VirtualDisk;
 
 /// The unit in which the kernel caches, and in which a power cut keeps or loses bytes.
