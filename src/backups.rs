@@ -225,7 +225,7 @@ pub(crate) fn open_backup(
     }
     let replayed = Replayed::of(file, options, at, scratch, std::sync::Arc::new(|text| eprintln!("note: {text}")))?;
     let dated = replayed.as_ref().and_then(|replayed| replayed.dated);
-    let (file, at) = replayed.as_ref().map_or((file, at), |replayed| (&replayed.file.path, None));
+    let (file, at) = replayed.as_ref().map_or((file, at), |replayed| (replayed.file.path.as_path(), None));
     let unreadable = |error: RestoreError| {
         let (name, exit) = error.code();
         cli::BackupError { name, exit, what: error.to_string(), hint: error.hint() }

@@ -145,11 +145,12 @@ tests:
         exp_samples: [{labels: '{job="raftkv-vanished"}', value: 1}]
   - interval: 1m
     input_series:
-      - {series: 'raftkv_archive_timestamp_seconds{job="raftkv-healthy",instance="before"}', values: 1+0x10}
-      - {series: 'raftkv_archive_timestamp_seconds{job="raftkv-healthy",instance="now"}', values: 1+60x10}
-      - {series: 'raftkv_archive_timestamp_seconds{job="raftkv-without-archive"}', values: 0+0x10}
-      - {series: 'raftkv_archive_timestamp_seconds{job="raftkv-faulty"}', values: 1+0x2 0+0x7}
+      - {series: 'raftkv_archive_timestamp_seconds{job="raftkv",archive="working",instance="before"}', values: 1+0x10}
+      - {series: 'raftkv_archive_timestamp_seconds{job="raftkv",archive="working",instance="never"}', values: 0+0x10}
+      - {series: 'raftkv_archive_timestamp_seconds{job="raftkv",archive="working",instance="now"}', values: 1+60x10}
+      - {series: 'raftkv_archive_timestamp_seconds{job="raftkv",archive="expected"}', values: 0+0x10}
+      - {series: 'raftkv_archive_timestamp_seconds{job="raftkv",archive="forgotten"}', values: 1+0x2 stale}
     promql_expr_test:
-      - expr: count by (job) (ALERTS{alertname="RaftkvArchiveStale", alertstate="firing"})
+      - expr: count by (archive) (ALERTS{alertname="RaftkvArchiveStale", alertstate="firing"})
         eval_time: 10m
-        exp_samples: [{labels: '{job="raftkv-faulty"}', value: 1}]
+        exp_samples: [{labels: '{archive="expected"}', value: 1}, {labels: '{archive="forgotten"}', value: 1}]

@@ -109,12 +109,12 @@ groups:
           summary: "{{ $labels.job }} has not been backed up for two days."
           description: "Check the job that runs `raftkv snapshot save`."
       - alert: RaftkvArchiveStale
-        # An archiver reports to one node at a time, which forgets that when it restarts.
-        expr: time() - (max by (job) (max_over_time(raftkv_archive_timestamp_seconds[1d])) > 0) > 300
+        # An archiver reports to one node at a time. Nodes show 0 for an archive of their setting `archives` until it reports.
+        expr: time() - max by (job, archive) (max_over_time(raftkv_archive_timestamp_seconds[1d])) > 300
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "The archive of {{ $labels.job }} is more than five minutes behind."
+          summary: "The archive {{ $labels.archive }} of {{ $labels.job }} can restore no time of the last five minutes."
           description: "Check `raftkv archive run` and its messages."
       - alert: RaftkvLogLinesDropped
         expr: increase(raftkv_log_lines_dropped_total[10m]) > 0

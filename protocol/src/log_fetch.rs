@@ -4,8 +4,8 @@
 //!
 //! | kind | payload, with sizes in bytes |
 //! |---|---|
-//! | 0xe3 | after (8), lag (8), most bytes (4), reserved (4) |
-//! | 0xe4 | cluster, last, previous, wall clock, log time, offset (8 each), flags (1), reserved (15), entries |
+//! | 0xe3 | after (8), most bytes (4), lag (4), length of the name (4), name |
+//! | 0xe4 | cluster, last, previous, wall clock, log time, offset (8 each), flags (1), entries |
 //!
 //! Flag 1 says that `previous` is set, and flag 2 that the offset is.
 
@@ -15,23 +15,25 @@ use crate::entry::{Chain, Entry, EntryHeader};
 use crate::error::DecodeError;
 use crate::frame::{self, Frame, Out};
 use crate::ids::{ClusterId, Index, LogTime};
-use crate::wire::Fields;
+use crate::wire::{put_bytes, Fields};
 
-const FETCH_BYTES: usize = 24;
-const PAGE_HEAD_BYTES: usize = 64;
+const FETCH_HEAD_BYTES: usize = 20;
+const PAGE_HEAD_BYTES: usize = 49;
 const HAS_PREVIOUS: u8 = 1;
 const HAS_OFFSET: u8 = 2;
 
 /// A request for the committed entries after an index. It names no term and no chain hash: the client compares those.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LogFetch {
+pub struct LogFetch<'a> {
     /// The index before the first wanted entry, or [`LogFetch::END`].
     pub after: Index,
     /// The size of the entries to return. A page may be smaller, and has one entry even if that is larger. 0 asks for
     /// no entries.
     pub bytes_max: u32,
-    /// How far the client's archive is behind the present, in milliseconds, or 0 if the client has no archive.
-    pub lag_ms: u64,
+    /// The name of the archive that the client writes, or nothing.
+    pub archive: &'a str,
+    /// The age in seconds of the newest time that this archive can restore, or [`LogFetch::NOT_RESTORABLE`].
+    pub lag: u32,
 }
 
 /// Consecutive committed entries, and the state of the log that they are from.
@@ -53,31 +55,34 @@ pub struct LogPage {
     pub entries: Bytes,
 }
 
-impl LogFetch {
+impl<'a> LogFetch<'a> {
     /// The number of this frame's kind.
     pub const NUMBER: u8 = 0xe3;
     /// Stands for the node's [`LogPage::last`].
     pub const END: Index = Index(u64::MAX);
+    /// The lag of an archive whose end cannot be restored by time, because it lacks a base or times.
+    pub const NOT_RESTORABLE: u32 = u32::MAX;
 
     /// Appends the frame.
     pub fn encode(&self, out: &mut impl Out) {
-        frame::write_numbered(Self::NUMBER, FETCH_BYTES, FETCH_BYTES, out, |out| {
+        let bytes = FETCH_HEAD_BYTES + self.archive.len();
+        frame::write_numbered(Self::NUMBER, bytes, bytes, out, |out| {
             out.put_u64_le(self.after.0);
-            out.put_u64_le(self.lag_ms);
             out.put_u32_le(self.bytes_max);
-            out.put_u32_le(0);
+            out.put_u32_le(self.lag);
+            put_bytes(out, self.archive.as_bytes());
         });
     }
 
     /// Decodes the frame.
-    pub fn decode(frame: &Frame<'_>) -> Result<Self, DecodeError> {
+    pub fn decode(frame: &Frame<'a>) -> Result<Self, DecodeError> {
         let mut fields = fields_of(frame, Self::NUMBER)?;
         let after = Index(fields.u64("after")?);
-        let lag_ms = fields.u64("lag")?;
         let bytes_max = fields.u32("bytes max")?;
-        fields.zeroes(4, "log fetch reserved")?;
+        let lag = fields.u32("lag")?;
+        let archive = fields.text("archive")?;
         fields.end()?;
-        Ok(Self { after, bytes_max, lag_ms })
+        Ok(Self { after, bytes_max, archive, lag })
     }
 }
 
@@ -96,7 +101,6 @@ impl LogPage {
             out.put_u64_le(self.log_time.0);
             out.put_i64_le(self.offset_ms.unwrap_or(0));
             out.put_u8(self.previous.map_or(0, |_| HAS_PREVIOUS) | self.offset_ms.map_or(0, |_| HAS_OFFSET));
-            out.put_slice(&[0; 15]);
             out.put_slice(&self.entries);
         });
     }
@@ -111,7 +115,6 @@ impl LogPage {
         let log_time = LogTime(fields.u64("log time")?);
         let offset_ms = fields.u64("offset")?.cast_signed();
         let flags = fields.flags(HAS_PREVIOUS | HAS_OFFSET, "log page flags")?;
-        fields.zeroes(15, "log page reserved")?;
         Ok(Self {
             cluster,
             last,

@@ -27,7 +27,7 @@ pub(crate) trait Cluster {
 pub(crate) trait Node {
     /// Returns an index that covers every write that was acknowledged before this call.
     fn read_index(&mut self) -> Result<Index, Error>;
-    fn fetch(&mut self, fetch: LogFetch) -> Result<LogPage, Error>;
+    fn fetch(&mut self, fetch: LogFetch<'_>) -> Result<LogPage, Error>;
     /// Opens a snapshot at `at_least` or later, and returns its index. The node takes one if it has to.
     fn open_snapshot(&mut self, at_least: Index) -> Result<Index, Error>;
     /// Returns the next bytes of that snapshot, or none at its end.
@@ -145,7 +145,7 @@ impl Node for RemoteNode {
         self.client.count(&options).map(|(_, revision)| revision).map_err(|error| failed(&error))
     }
 
-    fn fetch(&mut self, fetch: LogFetch) -> Result<LogPage, Error> {
+    fn fetch(&mut self, fetch: LogFetch<'_>) -> Result<LogPage, Error> {
         self.transfer(|transfer| transfer.log(&fetch))
     }
 

@@ -34,6 +34,8 @@ const REACHES: [u64; 3] = [1 << 20, 1 << 25, u64::MAX];
 
 /// The settings and the state that both halves of an archiver have.
 pub(crate) struct Archiver {
+    /// The name under which nodes show the archive.
+    pub(crate) name: String,
     pub(crate) location: Location,
     pub(crate) recipients: Recipients,
     pub(crate) every_ms: u64,
@@ -66,8 +68,6 @@ pub(crate) struct Follower {
     has_read: bool,
     /// The time of the last chunk that was cut, if that had no entries.
     idle_mark_ms: Option<u64>,
-    /// The time up to which the archive can be restored, or else that of the first attempt.
-    usable_ms: u64,
     /// Whether the last writes had times.
     is_dated: bool,
 }
@@ -113,17 +113,15 @@ impl Archiver {
 
 impl Follower {
     pub(crate) fn new(archiver: Arc<Archiver>, cluster: Box<dyn Cluster>) -> Follower {
-        let now_ms = cluster.now_ms();
         Follower {
+            round_ms: cluster.now_ms(),
             archiver,
             cluster,
             session: None,
             open: None,
             unsent: VecDeque::new(),
-            round_ms: now_ms,
             has_read: false,
             idle_mark_ms: None,
-            usable_ms: now_ms,
             is_dated: true,
         }
     }
@@ -176,7 +174,7 @@ impl Follower {
         if self.session.is_none() {
             self.connect()?;
         }
-        let lag_ms = self.lag_ms();
+        let report = LogFetch { archive: &self.archiver.name, lag: self.lag(), ..LogFetch::default() };
         let (Some(session), Some(open)) = (&mut self.session, &mut self.open) else { unreachable!("it is connected") };
         // Without a majority the read fails, but the entries that were committed before are still worth having.
         let mut read = Ok(());
@@ -188,7 +186,7 @@ impl Follower {
         // A node under load always has more, so the step ends at what it had first.
         let mut goal = None;
         loop {
-            let page = session.node.fetch(LogFetch { after: open.object.to.index, bytes_max: PAGE_BYTES, lag_ms })?;
+            let page = session.node.fetch(LogFetch { after: open.object.to.index, bytes_max: PAGE_BYTES, ..report })?;
             if Relation::of(&page, open.object.line, open.object.to) != Relation::Continues {
                 return Err(Error::Cluster("the node no longer has the next entries".to_owned()));
             }
@@ -255,6 +253,7 @@ impl Follower {
                 Found::Continued(other) if is_own(&strand) => {
                     self.use_node(other.unwrap_or(node));
                     self.begin_run(OpenChunk::after(&strand.tip), Some(Object::clone(&strand.tip)));
+                    self.is_dated = !strand.lacks_times();
                     (self.archiver.notes)(&format!("continuing the line {line} after revision {index}"));
                     return Ok(());
                 }
@@ -277,7 +276,7 @@ impl Follower {
     fn start(&mut self, mut node: Box<dyn Node>, line: LineName, before: Option<Object>) -> Result<(), Error> {
         let asked_ms = self.cluster.now_ms();
         let read_index = node.read_index()?;
-        let end = LogFetch { after: LogFetch::END, bytes_max: 0, lag_ms: self.lag_ms() };
+        let end = LogFetch { after: LogFetch::END, bytes_max: 0, archive: &self.archiver.name, lag: self.lag() };
         let mut page = node.fetch(end)?;
         // The last entries of the read may not be durable on this node yet.
         while page.last < read_index && self.cluster.now_ms().abs_diff(asked_ms) < ROUND_WAIT_MS {
@@ -332,7 +331,7 @@ impl Follower {
     fn cut(&mut self, idle_mark_ms: u64) -> Result<(), Error> {
         let Some(open) = &self.open else { return Ok(()) };
         let Object { kind, time_ms, from, .. } = open.object;
-        if open.is_dated != self.is_dated && (self.is_dated || open.object.has_entries()) {
+        if open.is_dated != self.is_dated && (self.is_dated || open.object.latest_ms > 0) {
             self.is_dated = open.is_dated;
             let times = if open.is_dated { "times again".to_owned() } else { format!("no times; {TIMES_HINT}") };
             (self.archiver.notes)(&format!("the writes after revision {} have {times}", from.index));
@@ -368,12 +367,13 @@ impl Follower {
         Ok(())
     }
 
-    /// The lag for the node's status. Chunks count only once there is a base to replay them on.
-    fn lag_ms(&mut self) -> u64 {
+    /// The age of the newest time that can be restored, in seconds. That takes a base, and writes with times (C-196).
+    fn lag(&self) -> u32 {
         let progress = self.archiver.progress();
-        if let Some(tip) = progress.tip.as_ref().filter(|_| progress.run_with_base == progress.run) {
-            self.usable_ms = tip.time_ms;
-        }
-        self.cluster.now_ms().saturating_sub(self.usable_ms).max(1)
+        // A time after undated writes can be restored once the log has times and a later read is stored.
+        let has_times = |tip: &&Object| self.is_dated || tip.offset_ms.is_some() && !tip.has_entries();
+        let tip = progress.tip.as_ref().filter(has_times).filter(|_| progress.run_with_base == progress.run);
+        let age = tip.map(|tip| self.cluster.now_ms().saturating_sub(tip.time_ms) / 1_000);
+        age.and_then(|age| age.try_into().ok()).unwrap_or(LogFetch::NOT_RESTORABLE)
     }
 }

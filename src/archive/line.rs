@@ -288,7 +288,7 @@ fn rest_of_log(cluster: &mut dyn Cluster, address: &str, tip: &Object) -> Result
     let present = node.read_index()?;
     let mut rest = OpenChunk::after(tip);
     loop {
-        let page = node.fetch(LogFetch { after: rest.object.to.index, bytes_max: PAGE_BYTES, lag_ms: 0 })?;
+        let page = node.fetch(LogFetch { after: rest.object.to.index, bytes_max: PAGE_BYTES, archive: "", lag: 0 })?;
         if Relation::of(&page, tip.line, rest.object.to) != Relation::Continues || rest.len() > UNSTORED_BYTES_MAX {
             return Ok(None);
         }

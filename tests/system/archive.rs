@@ -10,7 +10,7 @@ use protocol::snapshot::GoneReason;
 use serde_json::Value;
 
 use crate::harness::load::{parse_export, Load};
-use crate::harness::{assert_refused, raftkv, succeeded, wait_until, Cluster, Killed, LONG};
+use crate::harness::{assert_refused, raftkv, succeeded, wait_until, Cluster, Killed, Setup, LONG};
 
 fn location(cluster: &Cluster) -> String {
     cluster.dir.join("archive").display().to_string()
@@ -55,7 +55,7 @@ fn all_nodes_and_disks_are_destroyed_under_load_and_the_archive_has_the_writes_c
     load.wait_for_more(100, LONG);
     let acknowledged = Instant::now();
     wait_for_revision(&cluster, revision(&cluster, "update marker 1"));
-    assert!(crate::harness::text(&cluster.cli(&["status"]).stdout).contains("the archive is"));
+    assert!(crate::harness::text(&cluster.cli(&["status"]).stdout).contains("the archive "));
     let ledger = load.finish();
     cluster.kill_all();
     archiver.0.kill().expect("it runs");
@@ -163,11 +163,32 @@ fn an_archiver_at_the_socket_of_a_follower_gets_times_c192() {
 }
 
 #[test]
+fn an_expected_archive_is_missed_from_the_start_beside_another_and_after_a_restart_c196() {
+    let mut cluster = Cluster::start_with("archive-expected", 1, Setup::with_flags(&["--archives=offsite"]));
+    let is_missed = |cluster: &Cluster| cluster.succeed("status").contains("the archive offsite lacks");
+    assert!(is_missed(&cluster));
+    let _other = start(&cluster);
+    let working = format!("the archive {} is", location(&cluster));
+    wait_until(LONG, "the other archive works", || cluster.succeed("status").contains(&working));
+    assert!(is_missed(&cluster));
+
+    let offsite = cluster.dir.join("offsite").display().to_string();
+    let mut command = cluster.client_command(&["archive", "run", &offsite, "--name=offsite"]);
+    let archiver = Killed(command.stderr(std::process::Stdio::null()).spawn().expect("it starts"));
+    wait_until(LONG, "both archives work", || !cluster.succeed("status -o json").contains("archive_stale"));
+    drop(archiver);
+    cluster.kill_all();
+    cluster.start_all();
+    cluster.wait_for_leader();
+    assert!(is_missed(&cluster));
+}
+
+#[test]
 fn no_index_harms_a_node_and_archivers_take_no_place_of_a_backup_c190() {
     let cluster = Cluster::start("archive-fetch", 1);
     let last = revision(&cluster, "put k v");
     let open = || SnapshotFetch::open(&cluster.ports.client(0), LONG).expect("it connects");
-    let after = |index| LogFetch { after: Index(index), bytes_max: u32::MAX, lag_ms: u64::MAX };
+    let after = |index| LogFetch { after: Index(index), bytes_max: u32::MAX, archive: "a", lag: u32::MAX };
     let mut archivers = [open(), open()];
     for archiver in &mut archivers {
         wait_until(LONG, "the write is durable", || archiver.log(&after(0)).expect("a page").last.0 >= last);

@@ -44,6 +44,9 @@ pub struct RunArgs {
     /// Delete what no point within this time needs, such as 30d [default: delete nothing]
     #[arg(long, value_name = "TIME", value_parser = super::time_with_unit)]
     keep: Option<Millis>,
+    /// The archive's name in `raftkv status` and in the nodes' setting `archives` [default: the location]
+    #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    name: Option<String>,
 }
 
 /// Reports the failures of one half, and spaces its attempts.
@@ -69,6 +72,7 @@ pub(super) fn run(arguments: &RunArgs, globals: &Globals) -> Result<ExitCode, Er
     }
     let notes = crate::notes(globals);
     let archiver = Arc::new(Archiver {
+        name: arguments.name.clone().unwrap_or_else(|| arguments.location.display().to_string()),
         location,
         recipients,
         every_ms: arguments.every.as_millis() as u64,

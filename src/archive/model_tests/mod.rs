@@ -71,6 +71,7 @@ impl Rig {
     /// Starts an archiver, and kills the one in its place.
     fn start(&mut self, place: usize) {
         let archiver = Arc::new(Archiver {
+            name: "model".to_owned(),
             location: Location(self.bucket.clone()),
             recipients: self.recipients.clone(),
             every_ms: EVERY_MS,

@@ -4,6 +4,7 @@ use engine::disk::Disk;
 use engine::snapshot::{Backup, Jump};
 use notation::Point;
 use protocol::command::Command;
+use protocol::log_fetch::LogFetch;
 
 use super::world::member;
 use super::*;
@@ -374,6 +375,7 @@ fn an_archiver_finds_the_end_of_its_newest_line_without_listing_all_of_it_c191()
         }
     }
     let archiver = Archiver {
+        name: "model".to_owned(),
         location: Location(rig.bucket.clone()),
         recipients: Recipients::default(),
         every_ms: EVERY_MS,
@@ -403,4 +405,30 @@ fn an_archive_lacks_times_from_its_first_write_without_one_until_the_log_has_the
         [1_usize, 2, 3, 4].map(|count| Strand::all(&chunks[..count])[0].lacks_times()),
         [false, true, true, false]
     );
+}
+
+#[test]
+fn an_archiver_reports_a_lag_only_with_a_base_and_with_times_c196() {
+    let mut rig = Rig::new(22, None);
+    rig.bucket.contents().damages_bases = true;
+    rig.run(3_000, true);
+    assert_eq!(rig.world().lag, Some(LogFetch::NOT_RESTORABLE), "no base can be stored");
+    rig.bucket.contents().damages_bases = false;
+    rig.run(3_000, true);
+    assert!(rig.world().lag <= Some(2));
+
+    let mut rig = Rig::new(23, None);
+    rig.world().lacks_times = true;
+    rig.run(3_000, true);
+    for restarts in [false, true] {
+        if restarts {
+            rig.start(0);
+        }
+        rig.run(3_000, false);
+        assert!(rig.strands()[0].lacks_times() && !rig.strands()[0].bases.is_empty());
+        assert_eq!(rig.world().lag, Some(LogFetch::NOT_RESTORABLE), "restarts: {restarts}");
+    }
+    rig.world().lacks_times = false;
+    rig.run(3_000, true);
+    assert!(rig.world().lag <= Some(2));
 }

@@ -62,6 +62,10 @@ pub(super) struct World {
     pub(super) now_ms: u64,
     /// How far the archivers' clock is ahead.
     pub(super) archiver_ahead_ms: i64,
+    /// The lag that an archiver has reported last.
+    pub(super) lag: Option<u32>,
+    /// The leader logs no times, as below feature level 7.
+    pub(super) lacks_times: bool,
     log_time_ms: u64,
     logged_offset_ms: Option<i64>,
     /// The last one is the present.
@@ -92,6 +96,8 @@ impl World {
             random: SplitMix64::new(seed),
             now_ms: BEGINNING_MS,
             archiver_ahead_ms: 0,
+            lag: None,
+            lacks_times: false,
             log_time_ms: BEGINNING_MS - 5_000_000,
             logged_offset_ms: None,
             histories: Vec::new(),
@@ -183,7 +189,7 @@ impl World {
         };
         let offset_ms = Some(self.now_ms.wrapping_sub(self.log_time_ms).cast_signed());
         let has_expired = self.store.next_expiry().is_some_and(|expiry| expiry.0 <= self.log_time_ms);
-        if std::mem::replace(&mut self.logged_offset_ms, offset_ms) != offset_ms || has_expired {
+        if !self.lacks_times && std::mem::replace(&mut self.logged_offset_ms, offset_ms) != offset_ms || has_expired {
             self.append(EntryKind::Command, encoded(&Command::RemoveEnded), self.now_ms);
         }
         self.append(EntryKind::Command, encoded(command), 0);
@@ -268,9 +274,12 @@ impl Node for Connection {
             .ok_or_else(|| Error::Cluster("no majority".to_owned()))
     }
 
-    fn fetch(&mut self, fetch: LogFetch) -> Result<LogPage, Error> {
+    fn fetch(&mut self, fetch: LogFetch<'_>) -> Result<LogPage, Error> {
         let Process { first, stuck_at, synced_to, .. } = self.process()?;
         let mut world = self.world.0.borrow_mut();
+        if !fetch.archive.is_empty() {
+            world.lag = Some(fetch.lag);
+        }
         let count = if fetch.bytes_max == 0 { 0 } else { 1 + world.random.below(8) as usize };
         let last = stuck_at.into_iter().chain(synced_to).fold(world.last(), u64::min).max(first);
         let after = if fetch.after == LogFetch::END { last } else { fetch.after.0 };

@@ -461,6 +461,10 @@ pub const SNAPSHOTS_SERVED_MAX: usize = 4;
 pub const BACKUPS_SERVED_MAX: usize = 2;
 /// Maximum number of clients that follow the log at once. They do not count as backups, because they never finish.
 pub const ARCHIVERS_SERVED_MAX: usize = 2;
+/// Maximum number of archives whose lag a node shows. Those of its settings come first.
+pub const ARCHIVES_MAX: usize = 64;
+/// A longer name of an archive is shown without its beginning.
+pub const ARCHIVE_NAME_BYTES_MAX: usize = 256;
 /// Maximum number of backup connections that an io thread queues for the bulk worker. Further backup connections are closed.
 pub const BACKUPS_WAITING_MAX: usize = 2 * BACKUPS_SERVED_MAX;
 /// How long a partly downloaded snapshot stays readable after the client's connection closes, in milliseconds. The client can resume the

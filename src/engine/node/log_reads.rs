@@ -26,11 +26,11 @@ pub fn read(reader: &LogReader, wanted: ReadLog) -> Result<LogRead, WalError> {
 pub fn page(
     reader: &LogReader,
     published: &Published,
-    fetch: &LogFetch,
+    fetch: &LogFetch<'_>,
     now: Time,
     wall_clock_ms: u64,
 ) -> Result<LogPage, WalError> {
-    published.archive.report(now, fetch.lag_ms);
+    published.archive.report(now, fetch.archive, fetch.lag);
     let last = published.archive.settled();
     let after = if fetch.after == LogFetch::END { last } else { fetch.after };
     let previous = if after <= last { reader.position(after)? } else { None };

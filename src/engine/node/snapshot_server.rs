@@ -149,7 +149,7 @@ impl SnapshotServer {
         &mut self,
         now: Time,
         connection: &mut Connection,
-        fetch: &LogFetch,
+        fetch: &LogFetch<'_>,
         read: impl FnOnce() -> Result<LogPage, WalError>,
         output: &mut Vec<u8>,
     ) {

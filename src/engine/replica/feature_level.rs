@@ -41,7 +41,7 @@ impl Replica {
         let Some(raft) = self.raft().filter(|raft| raft.is_leader()) else { return false };
         let current = raft.configuration();
         // A history needs the automatic level for its times and authors, and an archive for its times.
-        let is_archived = || self.published.archive.lag_ms(now).is_some();
+        let is_archived = || self.published.archive.is_expected();
         let is_wanted = || self.is_newest_level_wanted || self.store.history_bounds().is_some() || is_archived();
         let may_be_reached = || is_wanted() && !self.is_level_held && self.all_support(AUTOMATIC_LEVEL);
         let level = if current.level < AUTOMATIC_LEVEL && may_be_reached() {

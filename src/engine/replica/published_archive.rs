@@ -1,18 +1,21 @@
-//! The index up to which an archiver may read, and the lag that it has reported (C-190).
+//! The index up to which an archiver may read, and the lag of each archive (C-190, C-196).
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
 
 use protocol::Index;
 
+use crate::limits::{ARCHIVES_MAX, ARCHIVE_NAME_BYTES_MAX};
 use crate::time::Time;
 
 #[derive(Debug, Default)]
 pub struct PublishedArchive {
-    /// See [`PublishedArchive::settled`].
     settled: AtomicU64,
-    /// The last lag that an archiver has reported, in milliseconds, or 0 if none has.
-    lag_ms: AtomicU64,
-    reported_at: AtomicU64,
+    /// The last lag of each archive in seconds, and when it was reported.
+    reports: Mutex<BTreeMap<String, (u32, Time)>>,
+    /// Whether there are reports. The raft thread asks that for each batch.
+    is_expected: AtomicBool,
 }
 
 impl PublishedArchive {
@@ -27,18 +30,54 @@ impl PublishedArchive {
         self.settled.store(index.0, Ordering::Release);
     }
 
-    /// Records the lag that an archiver has sent. 0 is no report.
-    pub fn report(&self, now: Time, lag_ms: u64) {
-        if lag_ms > 0 {
-            self.reported_at.store(now.0, Ordering::Relaxed);
-            self.lag_ms.store(lag_ms, Ordering::Relaxed);
+    /// Records the lag of an archive. An empty name is no report.
+    pub fn report(&self, now: Time, name: &str, lag: u32) {
+        if name.is_empty() {
+            return;
         }
+        // The name appears in labels of metrics and on terminals.
+        let name = name.replace(|letter: char| !letter.is_ascii_graphic() || "\"\\".contains(letter), "_");
+        let name = &name[name.len().saturating_sub(ARCHIVE_NAME_BYTES_MAX)..];
+        let mut reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
+        if reports.len() < ARCHIVES_MAX || reports.contains_key(name) {
+            reports.insert(name.to_owned(), (lag, now));
+        }
+        self.is_expected.store(true, Ordering::Relaxed);
     }
 
-    /// How far the archive is behind as far as this node knows, in milliseconds. It is `None` if no archiver has read
-    /// from this process.
-    pub fn lag_ms(&self, now: Time) -> Option<u64> {
-        let reported = Some(self.lag_ms.load(Ordering::Relaxed)).filter(|lag_ms| *lag_ms > 0)?;
-        Some(reported.saturating_add(now.since(Time(self.reported_at.load(Ordering::Relaxed))).as_millis()))
+    pub(super) fn is_expected(&self) -> bool {
+        self.is_expected.load(Ordering::Relaxed)
+    }
+
+    /// The lag of each archive in seconds, as far as this node knows. It grows while no report comes.
+    pub fn lags(&self, now: Time) -> BTreeMap<String, u32> {
+        let age = |then| u32::try_from(now.since(then).as_millis() / 1_000).unwrap_or(u32::MAX);
+        let reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
+        reports.iter().map(|(name, &(lag, then))| (name.clone(), lag.saturating_add(age(then)))).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::time::Span;
+
+    #[test]
+    fn each_archive_ages_by_itself_and_names_are_harmless_and_bounded_c196() {
+        let archive = PublishedArchive::default();
+        archive.report(Time(0), "", 1);
+        assert!(!archive.is_expected());
+        let later = Time(0) + Span::millis(9_000);
+        archive.report(Time(0), "dead", 1);
+        archive.report(Time(0), "silent", u32::MAX);
+        archive.report(later, "a\"\\\n\u{1b}é", 2);
+        let expected = [("a_____", 2), ("dead", 10), ("silent", u32::MAX)].map(|(name, lag)| (name.to_owned(), lag));
+        assert_eq!(archive.lags(later), expected.into());
+
+        (0..99).for_each(|number| archive.report(later, &format!("{number:999}"), 0));
+        archive.report(later, "dead", 3);
+        let lags = archive.lags(later);
+        assert_eq!((lags.len(), lags["dead"]), (ARCHIVES_MAX, 3));
+        assert!(lags.keys().all(|name| name.len() <= ARCHIVE_NAME_BYTES_MAX));
     }
 }

@@ -77,9 +77,9 @@ pub struct NodeDetails {
     /// The time at which this process last sent a whole backup.
     #[serde(default)]
     pub last_backup_ms: Option<u64>,
-    /// How far the archive is behind, if an archiver has read from this process.
+    /// The lag of each archive in seconds, as far as this node knows.
     #[serde(default)]
-    pub archive_lag_ms: Option<u64>,
+    pub archive_lags: BTreeMap<String, u32>,
 }
 
 /// A node's metrics since its previous sample. A latency is `None` if nothing was measured.

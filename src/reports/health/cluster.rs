@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use protocol::log_fetch::LogFetch;
 use protocol::reply::{MemberStatus, NodeStatus, Role};
 
 use crate::finding::named;
@@ -22,8 +23,8 @@ pub const LAST_TERM_COUNTER: &str = "last_log_term";
 /// The status counter of a node that knows of no majority whose disks work.
 pub const CANNOT_COMMIT_COUNTER: &str = "cannot_commit";
 
-/// The status counter with the archive's lag in seconds. It is 0 at a node from which no archiver has read.
-pub const ARCHIVE_LAG_COUNTER: &str = "archive_lag_seconds";
+/// Begins the status counters with the lags of archives in seconds. The archive's name follows.
+pub const ARCHIVE_LAG_PREFIX: &str = "archive_lag_seconds:";
 /// An archive that is further behind is stale. That of an idle cluster advances only once a minute.
 pub const ARCHIVE_LAG_MS_MAX: u64 = 300_000;
 
@@ -96,17 +97,29 @@ pub fn judge(nodes: &[Node]) -> Vec<Finding> {
         findings.push(Finding::new(Kind::NotFormed, "the cluster is not formed yet"));
     }
     findings.extend(settings(&statuses).into_iter().chain(flagged(&statuses)));
-    let stale = |lag_ms| Finding::new(Kind::ArchiveStale, format!("the archive is {} min behind", lag_ms / 60_000));
-    findings.extend(archive_lag_ms(nodes).filter(|lag_ms| *lag_ms > ARCHIVE_LAG_MS_MAX).map(stale));
+    findings.extend(archive_lags(nodes).into_iter().filter_map(|(name, lag)| stale_archive(name, lag)));
     findings.sort_by_key(|finding| finding.kind);
     findings
 }
 
-/// Returns the archive's lag. An archiver reports to one node at a time, so the lowest lag is the newest.
-pub fn archive_lag_ms(nodes: &[Node]) -> Option<u64> {
-    let counters = nodes.iter().filter_map(|node| node.status.as_ref()).flat_map(|status| &status.counters);
-    let lags = counters.filter(|(name, seconds)| name == ARCHIVE_LAG_COUNTER && *seconds > 0);
-    lags.map(|(_, seconds)| seconds.saturating_mul(1_000)).min()
+/// Returns the lag of each archive in seconds. An archiver reports to one node at a time, so the least is the newest.
+pub fn archive_lags(nodes: &[Node]) -> BTreeMap<&str, u64> {
+    let mut lags = BTreeMap::<&str, u64>::new();
+    for (counter, lag) in nodes.iter().filter_map(|node| node.status.as_ref()).flat_map(|status| &status.counters) {
+        let Some(name) = counter.strip_prefix(ARCHIVE_LAG_PREFIX) else { continue };
+        lags.entry(name).and_modify(|least| *least = (*least).min(*lag)).or_insert(*lag);
+    }
+    lags
+}
+
+/// Returns the warning for an archive with this lag, if it needs one.
+pub fn stale_archive(name: &str, lag: u64) -> Option<Finding> {
+    let problem = match lag < u64::from(LogFetch::NOT_RESTORABLE) {
+        true => format!("is {} min behind", lag / 60),
+        false => "lacks a base, the times of its newest writes, or an archiver".to_owned(),
+    };
+    (lag > ARCHIVE_LAG_MS_MAX / 1_000)
+        .then(|| Finding::new(Kind::ArchiveStale, format!("the archive {name} {problem}")))
 }
 
 /// Returns the highest commit index among the nodes.

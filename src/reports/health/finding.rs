@@ -77,7 +77,7 @@ kinds! {
     SettingDiffers = "setting_differs";
     /// A changed setting takes effect at the next start.
     RestartNeeded = "restart_needed";
-    /// An archiver has read from the cluster, and its archive is more than five minutes behind.
+    /// An archive is not known to restore any time of the last five minutes, or its newest writes have no times.
     ArchiveStale = "archive_stale";
     /// A leader's clock was set back, and the history still has revisions from before that.
     ClockJumped = "clock_jumped";
@@ -137,9 +137,7 @@ impl Kind {
             Kind::Paused => "look for a slow disk, follower or leader, or a snapshot in progress",
             Kind::HistoryShort => "raise history-bytes-max, or give all nodes more memory if the keys nearly fill it",
             Kind::RateLimited => "`raftkv top --slow` shows whose, and `raftkv clients limit` lists the limits",
-            Kind::ArchiveStale => {
-                "check `raftkv archive run` and its messages; nodes forget a retired archive when they restart"
-            }
+            Kind::ArchiveStale => "check its archiver; to retire it, restart the nodes without it in `archives`",
             Kind::LessMemory => "give all nodes the same memory",
             Kind::OpenToEveryone => "unless the whole network is trusted, set up users or require TLS",
             Kind::ClockJumped => "synchronise the clocks of all nodes, and name those revisions by number",

@@ -9,7 +9,7 @@ mod probe;
 mod voters;
 
 pub use cluster::{
-    archive_lag_ms, behind, judge, Node, ARCHIVE_LAG_COUNTER, ARCHIVE_LAG_MS_MAX, CANNOT_COMMIT_COUNTER,
+    archive_lags, behind, judge, stale_archive, Node, ARCHIVE_LAG_MS_MAX, ARCHIVE_LAG_PREFIX, CANNOT_COMMIT_COUNTER,
     LAST_TERM_COUNTER, LIMITED_COUNTER, OPEN_COUNTER, RESTORED_COUNTER,
 };
 pub use finding::{named, Finding, Kind, NO_CURRENT_MAJORITY, STALLED};

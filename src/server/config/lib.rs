@@ -219,6 +219,7 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
         is_state_limit_default: settings.state_bytes_max.is_none(),
         history_bytes_max,
         history_min_age: Span::millis(bounded(typed, "history-min-age", history_min_age, history_min_age.0)?.0),
+        archives: settings.archives.clone().map_or_else(Vec::new, |names| names.0),
         snapshot_log_bytes: size(typed, "snapshot-log-bytes", settings.snapshot_log_bytes, limits::SNAPSHOT_LOG_BYTES)?,
         snapshot_bytes_per_second: snapshot_rate
             .map(|rate| bounded(typed, "snapshot-bytes-per-second", rate, rate.0).map(|Size(bytes)| bytes))

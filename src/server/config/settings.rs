@@ -266,6 +266,9 @@ settings! {
     /// Changes younger than this may exceed history-bytes-max while memory is free [default: 1h; 0s if history-bytes-max is set]
     #[arg(long, env = "RAFTKV_HISTORY_MIN_AGE", value_parser = reader::<Millis>("history-min-age"), value_name = "TIME")]
     history_min_age: Millis,
+    /// Archives that `status` and the alert expect, each by its archiver's location or --name [default: none]
+    #[arg(long, env = "RAFTKV_ARCHIVES", value_parser = reader::<Names>("archives"), value_name = "NAME,...")]
+    archives: Names,
     /// Minimum growth of the Raft log between two snapshots; with a large state, a snapshot also waits until it would halve the time of a
     /// start, or until writes pause [default: 64MiB]
     #[arg(long, env = "RAFTKV_SNAPSHOT_LOG_BYTES", value_parser = reader::<Size>("snapshot-log-bytes"), value_name = "SIZE")]

@@ -262,18 +262,13 @@ pub(super) const TABLE: &[Row] = &[
     ),
     gauge(
         "archive_timestamp_seconds",
-        "Up to when the archive is complete, as an archiver has last told this process; 0 = none has.",
+        "The newest time that this archive can restore; 0 = unknown.",
         |process, now| {
-            let complete = |lag_ms| crate::system::wall_clock_ms().saturating_sub(lag_ms) / 1_000;
-            Value::Number(process.published.archive.lag_ms(now).map_or(0, complete))
+            let newest = |lag: u32| (crate::system::wall_clock_ms() / 1_000).saturating_sub(lag.into());
+            let lags = process.published.archive.lags(now).into_iter();
+            Value::By("archive", lags.map(|(name, lag)| (name, newest(lag))).collect())
         },
     ),
-    gauge(
-        "archive_lag_seconds",
-        "The age of that time; 0 = no archiver has read from this process.",
-        |process, now| Value::Number(process.published.archive.lag_ms(now).unwrap_or(0).div_ceil(1_000)),
-    )
-    .in_status(health::ARCHIVE_LAG_COUNTER),
     gauge(
         "log_bytes_since_snapshot",
         "Bytes of entries applied since the newest snapshot was started.",

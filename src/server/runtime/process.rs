@@ -12,6 +12,7 @@ use engine::replica::{Published, Stop};
 use engine::time::Time;
 use front::{etcd, redis, Protocol};
 use health::{Finding, Kind, Probe, Vitals};
+use protocol::log_fetch::LogFetch;
 use protocol::members::Members;
 use protocol::reply::{Build, NodeStatus};
 
@@ -89,6 +90,7 @@ impl Process {
         let for_tls = if config.tls.is_some() { limits::tls::OPEN_FILES_KEPT } else { 0 };
         let kept = limits::OPEN_FILES_KEPT + for_tls + 3 * usize::from(config.io_threads);
         let live = Live::new(&config);
+        config.archives.iter().for_each(|name| published.archive.report(started, name, LogFetch::NOT_RESTORABLE));
         Process {
             redis: Arc::new(redis::Shared::new(config.of_redis(), started, SplitMix64::new(started.0).draw())),
             etcd: Arc::new(etcd::Shared::new(config.of_etcd())),
@@ -159,6 +161,8 @@ impl Process {
         let is_open = self.config.admits_any_host() && !published.users.known().users.is_restricted();
         counters.extend(is_open.then(|| (health::OPEN_COUNTER.to_owned(), 1)));
         counters.extend(self.live.rates.has_delayed_recently(now).then(|| (health::LIMITED_COUNTER.to_owned(), 1)));
+        let lags = published.archive.lags(now).into_iter();
+        counters.extend(lags.map(|(name, lag)| (format!("{}{name}", health::ARCHIVE_LAG_PREFIX), lag.into())));
         let of_replica = published.status(self.config.id);
         counters.extend(of_replica.counters);
         let mut status = NodeStatus {

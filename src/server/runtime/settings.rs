@@ -111,6 +111,8 @@ pub struct Config {
     pub history_bytes_max: u64,
     /// Younger changes may exceed that size while memory is free.
     pub history_min_age: Span,
+    /// The archives that count as broken until their archivers report (C-196).
+    pub archives: Vec<String>,
     /// The minimum number of bytes of applied entries between snapshots.
     pub snapshot_log_bytes: u64,
     /// The rate limit for writing snapshots and, separately, for sending them.
@@ -324,6 +326,7 @@ impl Config {
             ("state-bytes-max", self.state_bytes_max != new.state_bytes_max),
             ("history-bytes-max", self.history_bytes_max != new.history_bytes_max),
             ("history-min-age", self.history_min_age != new.history_min_age),
+            ("archives", self.archives != new.archives),
             ("snapshot-log-bytes", self.snapshot_log_bytes != new.snapshot_log_bytes),
             ("snapshot-bytes-per-second", self.snapshot_bytes_per_second != new.snapshot_bytes_per_second),
         ];

@@ -233,19 +233,24 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_report_of_an_archiver_decides_whether_the_archive_is_stale() {
-        let said = |lags: [u64; 3]| {
+    fn each_archive_is_judged_by_its_own_newest_report_c196() {
+        const UNKNOWN: u64 = u32::MAX as u64;
+        let said = |lags: [&[(&str, u64)]; 3]| {
             let report = |id: u32| {
-                let counter = (health::ARCHIVE_LAG_COUNTER.to_owned(), lags[id as usize]);
+                let counter = |(name, lag): &(&str, u64)| (format!("{}{name}", health::ARCHIVE_LAG_PREFIX), *lag);
                 changed(node(id, if id == 0 { Role::Leader } else { Role::Follower }), |status| {
-                    status.counters.push(counter)
+                    status.counters.extend(lags[id as usize].iter().map(counter));
                 })
             };
             view::text(&rows(&[0, 1, 2].map(report), true), false)
         };
-        assert!(!said([0; 3]).contains("archive"));
-        assert!(said([0, 900, 4]).starts_with("all is well"));
-        assert!(said([0, 900, 600]).starts_with("the archive is 10 min behind"));
+        assert!(!said([&[]; 3]).contains("archive"));
+        let working = said([&[("a", UNKNOWN)], &[("a", 900)], &[("a", 0)]]);
+        assert!(working.starts_with("all is well") && working.contains("the archive a is 0"), "{working}");
+        assert!(
+            said([&[("a", 4)], &[("b", 900)], &[("a", 4), ("b", 600)]]).starts_with("the archive b is 10 min behind")
+        );
+        assert!(said([&[("a", 4)], &[("b", UNKNOWN)], &[]]).starts_with("the archive b lacks a base"));
     }
 
     #[test]

@@ -114,7 +114,7 @@ impl SnapshotFetch {
 
     /// Reads committed log entries. A connection that has asked for any can no longer download a snapshot. A node
     /// before version 0.5.0 closes the connection.
-    pub fn log(&mut self, fetch: &LogFetch) -> Result<LogPage, FetchError> {
+    pub fn log(&mut self, fetch: &LogFetch<'_>) -> Result<LogPage, FetchError> {
         let mut out = Vec::new();
         fetch.encode(&mut out);
         self.connection.send(&out)?;

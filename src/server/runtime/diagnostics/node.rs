@@ -48,7 +48,7 @@ fn details(process: &Process, seconds: u64) -> NodeDetails {
         samples: process.diagnostics.timeline.since(since_ms),
         events: process.events.since(since_ms),
         outages: process.events.outages(),
-        archive_lag_ms: process.published.archive.lag_ms(system::now()),
+        archive_lags: process.published.archive.lags(system::now()),
         last_backup_ms: Some(process.gauges.last_backup() * 1_000).filter(|at_ms| *at_ms > 0),
     }
 }

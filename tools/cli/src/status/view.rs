@@ -25,8 +25,9 @@ pub(super) fn text(rows: &[Row], colour: bool) -> String {
             colour,
         ),
     };
-    let archive = health::archive_lag_ms(rows).map(|lag_ms| format!("\n\nthe archive is {} behind", uptime(lag_ms)));
-    let more: String = [memory(rows), archive, first_expiry(rows)].into_iter().flatten().collect();
+    let lags = health::archive_lags(rows).into_iter().filter(|(name, lag)| health::stale_archive(name, *lag).is_none());
+    let archives = lags.map(|(name, lag)| format!("\n\nthe archive {name} is {} behind", uptime(lag * 1_000)));
+    let more: String = memory(rows).into_iter().chain(archives).chain(first_expiry(rows)).collect();
     format!("{headline}\n{}{more}", nodes(rows).trim_end())
 }
 

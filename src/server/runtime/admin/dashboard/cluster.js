@@ -94,8 +94,11 @@ function drawPicture(nodes, syncTimeOf, writesPerSecond) {
 // A node remembers only the backups that it has sent since it started.
 function lastBackup(nodes) {
   const reports = nodes.map((node) => node.details).filter(Boolean);
-  const lags = reports.map((details) => details.archive_lag_ms).filter((lag) => lag != null);
-  if (lags.length > 0) return `the archive is ${duration(Math.min(...lags))} behind`;
+  // An archiver reports to one node at a time, so the least lag of an archive is the newest.
+  const lags = new Map();
+  for (const [name, lag] of reports.flatMap((details) => Object.entries(details.archive_lags ?? {}))) lags.set(name, Math.min(lag, lags.get(name) ?? lag));
+  const state = (lag) => (lag === 2 ** 32 - 1 ? "not known to work" : `${duration(lag * 1000)} behind`);
+  if (lags.size > 0) return [...lags].map(([name, lag]) => `the archive ${name} is ${state(lag)}`).join(" · ");
   const ages = reports.filter((details) => details.last_backup_ms != null).map((details) => details.now_ms - details.last_backup_ms);
   if (ages.length === 0) return "no backup was taken from the running nodes since they started";
   return `last backup ${duration(Math.max(0, Math.min(...ages)))} ago`;
