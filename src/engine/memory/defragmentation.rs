@@ -2,8 +2,9 @@
 //! while, and at once when memory is short.
 //!
 //! A span is freed only when all its blocks have been moved, so a cycle must not run out of memory halfway. It gets the
-//! part of the margin that entries never take, or half of the free memory if that is more. A cycle may free nothing
-//! yet, but repeated cycles end once entries and views stop (C-186).
+//! part of the margin that entries never take, or half of the free memory if that is more. Entries wait for that memory
+//! until the cycle ends, so the cycle is hurried as they come near it. A cycle may free nothing yet, but repeated cycles
+//! end once entries and views stop (C-186).
 
 use super::Readings;
 use crate::limits::memory::Budgets;
@@ -55,7 +56,10 @@ impl Defragmentation {
             if self.due.is_some_and(|due| now < due) {
                 return Moves::None;
             }
-            let (steps, pause) = if is_short { URGENT_PACE } else { BACKGROUND_PACE };
+            // The entries began with as much as is set aside. The cycle should end before they have used it up.
+            let set_aside = self.set_aside(unused);
+            let is_in_the_way = free < set_aside + set_aside / 2 + readings.step;
+            let (steps, pause) = if is_short || is_in_the_way { URGENT_PACE } else { BACKGROUND_PACE };
             self.due = Some(now + Span::millis(pause));
             return Moves::Continue(steps);
         }

@@ -6,7 +6,7 @@ use protocol::Index;
 use super::*;
 use crate::kv::StoreMemory;
 use crate::limits::memory::Budgets;
-use crate::limits::thresholds::LOAN_TIMEOUT_MS;
+use crate::limits::thresholds::{BACKGROUND_PACE, DEFRAGMENT_IDLE_MS, LOAN_TIMEOUT_MS, URGENT_PACE};
 use crate::time::{Span, Time};
 
 const MIB: u64 = 1 << 20;
@@ -123,6 +123,26 @@ fn cycles_are_repeated_until_the_store_has_nothing_to_move_c96() {
     }
     planner.nothing_to_move(readings.store.unused);
     assert!(is_shed(&planner.plan(Time(0), &BUDGETS, &readings)));
+}
+
+/// A cycle begins in the background of a half-empty store, and a burst of writes then fills the history.
+#[test]
+fn no_entry_waits_for_a_cycle_that_is_not_hurried_c96() {
+    let mut planner = Planner::default();
+    let mut now = Time(0);
+    let mut plan_with = |history, is_defragmenting| {
+        now = now + Span::millis(DEFRAGMENT_IDLE_MS);
+        planner.plan(now, &BUDGETS, &Readings { is_defragmenting, ..fragmented(20, history, 10) })
+    };
+    plan_with(0, false);
+    assert!(matches!(plan_with(0, false).moves, Moves::Begin { .. }));
+
+    let plans: Vec<_> = (0..50).map(|history| plan_with(history, true)).collect();
+    assert_eq!(plans[0].moves, Moves::Continue(BACKGROUND_PACE.0));
+    let first_wait = plans.iter().position(|plan| plan.entries == Entries::Wait).expect("the cycle keeps its memory");
+    for plan in &plans[first_wait - 5..] {
+        assert_eq!(plan.moves, Moves::Continue(URGENT_PACE.0), "{plan:?}");
+    }
 }
 
 /// A snapshot holds one version in every sparse span.
