@@ -190,7 +190,7 @@ impl Call<'_, '_> {
     fn check_not_refused(&mut self) -> Done {
         let knows_leader = || self.turn.service.published().leader().is_some();
         match self.client.permit {
-            Permit::Refused(reason) => Err(errors::unread(reason)),
+            Permit::Refused(reason) => Err(errors::unread(reason, self.turn.service.published().behind() > 0)),
             _ if self.client.pipeline.has_given_up(knows_leader) => Err(errors::not_executed(Reason::NoLeader)),
             _ => Ok(()),
         }

@@ -96,9 +96,14 @@ pub(super) fn above_memory(bytes_max: usize) -> Halt {
     ))
 }
 
-/// The error for a command whose read permit was refused or timed out.
-pub(super) fn unread(reason: Reason) -> Halt {
-    not_executed(if reason == Reason::Deadline { Reason::NoLeader } else { reason })
+/// The error for a command whose read permit was refused or timed out. A permit needs both an answer from the leader
+/// and the entries that the leader has committed. The node lacks some of those if it `is_behind`.
+pub(super) fn unread(reason: Reason, is_behind: bool) -> Halt {
+    match reason {
+        Reason::Deadline if is_behind => Halt::Unavailable("this node has not applied the latest writes yet"),
+        Reason::Deadline => not_executed(Reason::NoLeader),
+        _ => not_executed(reason),
+    }
 }
 
 /// The error for a command that was definitely not executed. Never use it for other outcomes, because clients retry the command (C-68).
@@ -131,6 +136,21 @@ pub(super) fn unknown(reason: Reason) -> Halt {
         Reason::LeaderChanged => {
             "ERR outcome unknown: the leader was lost while the command was in flight; the command may have taken effect"
         }
-        _ => "ERR outcome unknown: no majority confirmed it in time; the command may have taken effect",
+        _ => "ERR outcome unknown: its result did not arrive in time; the command may have taken effect",
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_is_behind_does_not_blame_the_leader_c68() {
+        let blames_leader = |(reason, is_behind)| match unread(reason, is_behind) {
+            Halt::Unavailable(cause) => cause.contains("leader"),
+            other => panic!("clients would not retry after {other:?}"),
+        };
+        let cases = [(Reason::Deadline, true), (Reason::Deadline, false), (Reason::NoLeader, true)];
+        assert_eq!(cases.map(blames_leader), [false, true, true]);
+    }
 }
