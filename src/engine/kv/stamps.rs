@@ -185,7 +185,8 @@ impl Stamps {
         StampRecords { rest: self, position: 0 }
     }
 
-    fn bytes(&self) -> u64 {
+    /// The memory of the stamps, in bytes.
+    pub fn bytes(&self) -> u64 {
         let chunks = self.chunks.len() * (size_of::<Chunk>() + 4 * size_of::<usize>());
         let names = self.names.len() * 2 * size_of::<(UserId, Name)>();
         self.runs * size_of::<PackedRun>() as u64 + (chunks + names + self.jumps.len() * size_of::<Jump>()) as u64

@@ -7,7 +7,7 @@ use protocol::Index;
 
 use crate::disk::Disk;
 use crate::kv::snapshot::{Header, Piece, Reason};
-use crate::kv::{expiry_bytes, Builder, Restored, Stamps, REMOVAL_BYTES};
+use crate::kv::{expiry_bytes, Builder, Restored, StampRecord, Stamps, REMOVAL_BYTES};
 
 use super::reader::SnapshotReader;
 use super::{SnapshotError, Snapshots};
@@ -163,7 +163,7 @@ impl PartialState {
                 };
                 self.header = Some(header);
             }
-            Piece::Stamps(records) => records.into_iter().for_each(|record| self.stamps.add(record)),
+            Piece::Stamps(records) => self.add_stamps(records),
             Piece::Changes(changes) => {
                 for change in changes {
                     self.builder.push_change(&change);
@@ -191,12 +191,27 @@ impl PartialState {
         }
     }
 
+    /// Adds a block of times and authors, without the runs that end within the history that is shed.
+    fn add_stamps(&mut self, records: Vec<StampRecord>) {
+        let first_kept = self.shedding.and_then(|survey| survey.last).map_or(Index(0), |(revision, _)| revision);
+        let mut records = records.into_iter().peekable();
+        while let Some(record) = records.next() {
+            let is_shed = matches!(
+                (&record, records.peek()),
+                (StampRecord::Run(_), Some(StampRecord::Run(next))) if next.revision <= first_kept
+            );
+            if !is_shed {
+                self.stamps.add(record);
+            }
+        }
+    }
+
     pub(super) fn keys(&self) -> u64 {
         self.builder.keys()
     }
 
     pub(super) fn bytes(&self) -> u64 {
-        self.builder.memory()
+        self.builder.memory() + self.stamps.bytes()
     }
 
     /// Returns the state. Call this after the decoder has returned the end of the file.
@@ -214,5 +229,30 @@ impl PartialState {
 impl std::fmt::Debug for PartialState {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "a state with {} keys", self.keys())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::UserId;
+
+    use super::*;
+    use crate::kv::Run;
+
+    /// Two users have written in turn, so that each revision has a run of its own.
+    #[test]
+    fn times_and_authors_are_charged_and_are_shed_with_their_history_c99() {
+        const RUNS: u64 = 10_000;
+        let run = |revision| Run { revision: Index(revision), time: 7, lag: 0, author: UserId(revision as u32 % 2) };
+        let load = |shedding| {
+            let mut state = PartialState { shedding, ..PartialState::default() };
+            let empty = state.bytes();
+            state.add(Piece::Stamps((1..=RUNS).map(run).map(StampRecord::Run).collect()), u64::MAX);
+            (state.bytes() - empty, state.stamps.first())
+        };
+        let (whole, first) = load(None);
+        assert!(whole >= 8 * RUNS && first == Some(run(1)), "{whole} bytes from {first:?}");
+        let (shed, first) = load(Some(Survey { last: Some((Index(RUNS - 1), 7)), ..Survey::default() }));
+        assert!(shed < whole / 100 && first == Some(run(RUNS - 1)), "{shed} bytes from {first:?}");
     }
 }
