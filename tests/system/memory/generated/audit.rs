@@ -23,17 +23,21 @@ pub struct Metrics(String);
 impl Audit {
     /// Takes one sample. A node that is down or starting gives none.
     pub fn sample(&mut self, pid: u32, admin: &str, memory: u64) -> Result<(), String> {
+        let read_accounts = || Metrics::read(admin)?.accounted();
+        let before = self.exceeds_since.and_then(|_| read_accounts());
         let Some(anonymous) = anonymous_bytes(pid) else { return Ok(()) };
         self.peak = self.peak.max(anonymous);
-        let Some(accounted) = Metrics::read(admin).and_then(|metrics| metrics.accounted()) else { return Ok(()) };
-        // The metrics are later than the measurement. A node that has dropped its state since, or has restarted itself
-        // to load a snapshot, no longer accounts for that memory.
-        let anonymous = anonymous.min(anonymous_bytes(pid).unwrap_or(0));
+        let Some(accounted) = read_accounts() else { return Ok(()) };
         let excess = anonymous.saturating_sub(accounted);
         self.largest_excess = self.largest_excess.max(excess);
         if excess <= slack(memory) {
             self.exceeds_since = None;
-        } else if self.exceeds_since.get_or_insert_with(Instant::now).elapsed() >= LASTING {
+            return Ok(());
+        }
+        let has_lasted = self.exceeds_since.get_or_insert_with(Instant::now).elapsed() >= LASTING;
+        // A node may drop its state, or restart to load a snapshot, between the measurement and the metrics. The sample
+        // that fails a run must therefore exceed the accounts on both sides. Any other leaves the clock running.
+        if has_lasted && before.is_some_and(|before| anonymous > before + slack(memory)) {
             return Err(format!("it has {} MiB, and accounts for {} MiB", anonymous >> 20, accounted >> 20));
         }
         Ok(())
