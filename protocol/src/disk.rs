@@ -4,7 +4,6 @@
 
 use crate::error::DecodeError;
 use crate::frame::{self, Frame, Out};
-use crate::wire::Fields;
 
 /// The feature level that a node needs to receive a [`DiskReport`].
 pub const DISK_REPORT_LEVEL: u32 = 8;
@@ -52,11 +51,7 @@ impl DiskReport {
 
     /// Decodes a frame whose kind number is [`DiskReport::NUMBER`]. Unknown flags are ignored.
     pub fn decode(frame: &Frame<'_>) -> Result<Self, DecodeError> {
-        if frame.number() != Self::NUMBER {
-            return Err(DecodeError::WrongKind { received: frame.kind()? });
-        }
-        frame.check_covered(frame.payload().len())?;
-        let mut fields = Fields::new(frame.payload());
+        let mut fields = frame.fields_of(Self::NUMBER)?;
         let flags = fields.u64("flags")?;
         fields.end()?;
         Ok(Self {

@@ -17,6 +17,7 @@ use crate::command::{BATCH_OPERATIONS_MAX, OPERATION_HEAD_BYTES_MAX};
 use crate::error::DecodeError;
 pub use crate::error::FrameError;
 use crate::kind::Kind;
+use crate::wire::Fields;
 
 /// The size of the frame header in bytes.
 pub const HEADER_BYTES: usize = 16;
@@ -88,6 +89,15 @@ impl<'a> Frame<'a> {
         let kind = self.kind()?;
         self.check_covered(kind.head_bytes().unwrap_or(self.payload.len()))?;
         Ok(kind)
+    }
+
+    /// Returns the fields of a frame that must have this number, and a checksum that covers all of its payload.
+    pub(crate) fn fields_of(&self, number: u8) -> Result<Fields<'a>, DecodeError> {
+        if self.number() != number {
+            return Err(DecodeError::WrongKind { received: self.kind()? });
+        }
+        self.check_covered(self.payload.len())?;
+        Ok(Fields::new(self.payload))
     }
 
     /// Checks that the checksum covers the first `head` bytes of the payload, and no others.

@@ -5,7 +5,6 @@
 
 use crate::error::DecodeError;
 use crate::frame::{self, Frame, Out};
-use crate::wire::Fields;
 
 /// The feature level that a node needs to receive a [`MemoryReport`].
 pub const MEMORY_REPORT_LEVEL: u32 = 7;
@@ -41,11 +40,7 @@ impl MemoryReport {
 
     /// Decodes a frame whose kind number is [`MemoryReport::NUMBER`].
     pub fn decode(frame: &Frame<'_>) -> Result<Self, DecodeError> {
-        if frame.number() != Self::NUMBER {
-            return Err(DecodeError::WrongKind { received: frame.kind()? });
-        }
-        frame.check_covered(frame.payload().len())?;
-        let mut fields = Fields::new(frame.payload());
+        let mut fields = frame.fields_of(Self::NUMBER)?;
         let report = Self {
             memory: fields.u64("memory")?,
             state: fields.u64("limit of the state")?,

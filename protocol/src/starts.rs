@@ -7,7 +7,6 @@ use crate::error::DecodeError;
 use crate::format::Start;
 use crate::frame::{self, Frame, Out};
 use crate::ids::{ClusterId, Incarnation, NodeId};
-use crate::wire::Fields;
 
 /// The feature level that a node needs to receive a [`StartReport`].
 pub const START_REPORT_LEVEL: u32 = 5;
@@ -47,11 +46,7 @@ impl StartReport {
 
     /// Decodes a frame whose kind number is [`StartReport::NUMBER`].
     pub fn decode(frame: &Frame<'_>) -> Result<Self, DecodeError> {
-        if frame.number() != Self::NUMBER {
-            return Err(DecodeError::WrongKind { received: frame.kind()? });
-        }
-        frame.check_covered(frame.payload().len())?;
-        let mut fields = Fields::new(frame.payload());
+        let mut fields = frame.fields_of(Self::NUMBER)?;
         let (cluster, node) = (ClusterId(fields.u64("cluster")?), NodeId(fields.u32("node")?));
         fields.zeroes(4, "reserved")?;
         let incarnation = Incarnation(fields.u64("incarnation")?);

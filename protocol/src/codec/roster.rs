@@ -101,11 +101,7 @@ impl MemberMessage {
 
     /// Decodes a frame whose kind number is [`MemberMessage::NUMBER`].
     pub fn decode(frame: &Frame<'_>) -> Result<Self, DecodeError> {
-        if frame.number() != Self::NUMBER {
-            return Err(DecodeError::WrongKind { received: frame.kind()? });
-        }
-        frame.check_covered(frame.payload().len())?;
-        let mut fields = Fields::new(frame.payload());
+        let mut fields = frame.fields_of(Self::NUMBER)?;
         let cluster = ClusterId(fields.u64("cluster")?);
         let number = fields.u64("call number")?;
         let body = MemberBody::decode(&mut fields)?;
