@@ -76,7 +76,7 @@ impl<'a> LogFetch<'a> {
 
     /// Decodes the frame.
     pub fn decode(frame: &Frame<'a>) -> Result<Self, DecodeError> {
-        let mut fields = fields_of(frame, Self::NUMBER)?;
+        let mut fields = frame.fields_of(Self::NUMBER)?;
         let after = Index(fields.u64("after")?);
         let bytes_max = fields.u32("bytes max")?;
         let lag = fields.u32("lag")?;
@@ -107,7 +107,7 @@ impl LogPage {
 
     /// Decodes the frame, but not its entries.
     pub fn decode(frame: &Frame<'_>) -> Result<Self, DecodeError> {
-        let mut fields = fields_of(frame, Self::NUMBER)?;
+        let mut fields = frame.fields_of(Self::NUMBER)?;
         let cluster = ClusterId(fields.u64("cluster")?);
         let last = Index(fields.u64("last")?);
         let previous = Chain(fields.u64("previous")?);
@@ -139,12 +139,4 @@ impl Entry {
         entry.verify_body()?;
         Ok(entry)
     }
-}
-
-fn fields_of<'a>(frame: &Frame<'a>, number: u8) -> Result<Fields<'a>, DecodeError> {
-    if frame.number() != number {
-        return Err(DecodeError::WrongKind { received: frame.kind()? });
-    }
-    frame.check_covered(frame.payload().len())?;
-    Ok(Fields::new(frame.payload()))
 }

@@ -36,7 +36,7 @@ pub(crate) const TIMES_HINT: &str =
 /// A chunk that is being filled.
 pub(crate) struct OpenChunk {
     pub(crate) object: Object,
-    entries: Vec<u8>,
+    pub(crate) entries: Vec<u8>,
     offset_at_start_ms: Option<i64>,
     /// Every entry of this chunk was acknowledged after this time.
     begun_ms: u64,
@@ -67,10 +67,6 @@ impl OpenChunk {
             begun_ms: time_ms,
             is_dated: true,
         }
-    }
-
-    pub(crate) fn len(&self) -> usize {
-        self.entries.len()
     }
 
     pub(crate) fn is_full(&self) -> bool {

@@ -45,39 +45,24 @@ impl Error {
         Error::Point(Undated { name, exit, what: what.into(), hint: hint.into() })
     }
 
-    /// The error's name for scripts, and the exit code.
-    pub(crate) fn code(&self) -> (&'static str, u8) {
+    /// The error's name for scripts, the exit code, and the remedy.
+    pub(crate) fn code(&self) -> (&'static str, u8, &str) {
         match self {
-            Error::Usage(_) => ("USAGE", 2),
-            Error::Storage(_) => ("STORAGE", 1),
-            Error::Damaged(_) => ("DAMAGED", 9),
-            Error::Newer(_) => exit::NEWER_FORMAT,
-            Error::Locked(_) => ("ENCRYPTED", 7),
-            Error::Cluster(_) => ("UNREACHABLE", 5),
-            Error::Denied(_) => ("DENIED", 7),
-            Error::Point(undated) => (undated.name, undated.exit),
-        }
-    }
-
-    fn hint(&self) -> &str {
-        match self {
-            Error::Usage(_) => "`raftkv archive --help` has examples",
-            Error::Storage(_) => "check the location, its permissions and the free space; it is safe to try again",
-            Error::Damaged(_) => {
-                "name a point that does not need this object; `raftkv archive verify` checks all of them"
-            }
-            Error::Newer(_) => exit::NEWER_FORMAT_HINT,
-            Error::Locked(_) => "give --identity a file with the secret key of one of the archive's recipients",
-            Error::Cluster(_) => "`raftkv status` shows which nodes are up; the archiver needs version 0.5.0 on them",
-            Error::Denied(_) => "reading the log needs a user with admin on all keys",
-            Error::Point(undated) => &undated.hint,
+            Error::Usage(_) => ("USAGE", 2, "`raftkv archive --help` has examples"),
+            Error::Storage(_) => ("STORAGE", 1, "check the location, its permissions and free space; a retry is safe"),
+            Error::Damaged(_) => ("DAMAGED", 9, "name another point; `raftkv archive verify` checks all objects"),
+            Error::Newer(_) => (exit::NEWER_FORMAT.0, exit::NEWER_FORMAT.1, exit::NEWER_FORMAT_HINT),
+            Error::Locked(_) => ("ENCRYPTED", 7, "give --identity a file with the secret key of one of its recipients"),
+            Error::Cluster(_) => ("UNREACHABLE", 5, "`raftkv status` shows which nodes are up; they need raftkv 0.5.0"),
+            Error::Denied(_) => ("DENIED", 7, "reading the log needs a user with admin on all keys"),
+            Error::Point(undated) => (undated.name, undated.exit, &undated.hint),
         }
     }
 
     /// Prints the error, and returns the exit code.
     pub fn show(&self, globals: &cli::Globals) -> ExitCode {
-        let (name, exit) = self.code();
-        cli::refuse(name, exit, self.to_string(), self.hint().to_owned(), globals)
+        let (name, exit, hint) = self.code();
+        cli::refuse(name, exit, self.to_string(), hint.to_owned(), globals)
     }
 }
 
@@ -102,7 +87,7 @@ impl From<SnapshotError> for Error {
 
 impl From<Error> for cli::BackupError {
     fn from(error: Error) -> cli::BackupError {
-        let (name, exit) = error.code();
-        cli::BackupError { name, exit, what: error.to_string(), hint: error.hint().to_owned() }
+        let (name, exit, hint) = error.code();
+        cli::BackupError { name, exit, what: error.to_string(), hint: hint.to_owned() }
     }
 }

@@ -289,7 +289,8 @@ fn rest_of_log(cluster: &mut dyn Cluster, address: &str, tip: &Object) -> Result
     let mut rest = OpenChunk::after(tip);
     loop {
         let page = node.fetch(LogFetch { after: rest.object.to.index, bytes_max: PAGE_BYTES, archive: "", lag: 0 })?;
-        if Relation::of(&page, tip.line, rest.object.to) != Relation::Continues || rest.len() > UNSTORED_BYTES_MAX {
+        let is_too_long = rest.entries.len() > UNSTORED_BYTES_MAX;
+        if Relation::of(&page, tip.line, rest.object.to) != Relation::Continues || is_too_long {
             return Ok(None);
         }
         rest.extend(&page, cluster.now_ms())?;

@@ -18,6 +18,7 @@ use crate::Error;
 
 /// The version of the names and of the chunks' contents.
 pub(crate) const VERSION: u32 = 1;
+const KINDS: [(Kind, &str); 3] = [(Kind::Base, "base"), (Kind::Start, "start"), (Kind::Chunk, "chunk")];
 
 /// One history of one cluster. The number rises when the same id goes on with another log, as after a rollback.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -125,11 +126,7 @@ impl Object {
     /// The name up to the checksum.
     pub(crate) fn stem(&self) -> String {
         let Object { line, from, to, time_ms, log_time_ms, earliest_ms, latest_ms, bytes, recipients, .. } = self;
-        let kind = match self.kind {
-            Kind::Base => "base",
-            Kind::Start => "start",
-            Kind::Chunk => "chunk",
-        };
+        let (_, kind) = KINDS.iter().find(|(kind, _)| *kind == self.kind).expect("each kind has a name");
         let offset = self.offset_ms.map_or("none".to_owned(), |offset| offset.to_string());
         let links = format!("{:020}_{}_{kind}_{:016x}_{:016x}", from.index.0, to.index.0, from.chain, to.chain);
         let times = format!("{time_ms}_{log_time_ms}_{earliest_ms}_{latest_ms}_{offset}");
@@ -145,11 +142,7 @@ impl Object {
         let hex = |text| u64::from_str_radix(text, 16).ok();
         let object = Object {
             line,
-            kind: match kind {
-                "base" => Kind::Base,
-                "start" => Kind::Start,
-                _ => Kind::Chunk,
-            },
+            kind: KINDS.iter().find(|(_, name)| *name == kind)?.0,
             from: Link { index: Index(number(from)?), chain: hex(from_chain)? },
             to: Link { index: Index(number(to)?), chain: hex(to_chain)? },
             time_ms: number(time)?,

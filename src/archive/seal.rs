@@ -18,7 +18,7 @@ const KEY_FILE_BYTES_MAX: u64 = 1 << 20;
 pub(crate) struct Recipients(Vec<Recipient>);
 
 /// Hashes and counts the bytes that pass.
-struct Summed<T> {
+pub(crate) struct Summed<T> {
     inner: T,
     context: Context,
     bytes: u64,
@@ -84,11 +84,6 @@ pub(crate) fn read_keys<K>(path: &Path, parse: fn(&str) -> Option<K>, form: &str
     Some(keys).filter(|keys| !keys.is_empty()).ok_or_else(|| Error::Usage(format!("{shown} has no key")))
 }
 
-/// Checks stored bytes against their name.
-pub(crate) fn check(object: &Object, stored: impl Read) -> Result<(), Error> {
-    Summed::new(stored).check_rest(object)
-}
-
 /// Writes the contents of an object to `out`. They may be used only if this succeeds.
 pub(crate) fn open(
     object: &Object,
@@ -136,7 +131,7 @@ fn first_word(context: Context) -> u64 {
 }
 
 impl<T> Summed<T> {
-    fn new(inner: T) -> Summed<T> {
+    pub(crate) fn new(inner: T) -> Summed<T> {
         Summed { inner, context: Context::new(&SHA256), bytes: 0, has_failed: false }
     }
 
@@ -149,7 +144,7 @@ impl<T> Summed<T> {
 }
 
 impl<R: Read> Summed<R> {
-    fn check_rest(mut self, object: &Object) -> Result<(), Error> {
+    pub(crate) fn check_rest(mut self, object: &Object) -> Result<(), Error> {
         io::copy(&mut self, &mut io::sink()).map_err(Error::storage("read", &object.to_string()))?;
         let is_intact = checksum(self.context, object) == object.checksum;
         is_intact.then_some(()).ok_or_else(|| Error::damaged(object, "its checksum is not the one in its name"))

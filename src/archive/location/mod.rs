@@ -91,7 +91,7 @@ impl Location {
 
     /// Reads an object back, and compares it with its checksum.
     pub(crate) fn check(&self, object: &Object) -> Result<(), Error> {
-        seal::check(object, self.get(object)?)
+        seal::Summed::new(self.get(object)?).check_rest(object)
     }
 
     pub(crate) fn delete(&self, object: &Object) -> Result<(), Error> {
