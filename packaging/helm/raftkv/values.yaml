@@ -115,8 +115,7 @@ backup:
   # Further volumes, which that container can mount.
   volumes: []
 
-# The continuous backup. To restore one that is on a claim, set `backup.claimName` to that claim and `restore.file` to ".".
-# Give --line and --at in `restore.options`, because the restored cluster adds a line. The chart cannot restore an encrypted archive.
+# The continuous backup. The nodes expect it, so `raftkv status` and the alert notice an archiver that never starts.
 archive:
   enabled: false
   # Either s3://BUCKET/PREFIX, or an existing PersistentVolumeClaim.
@@ -137,7 +136,11 @@ archive:
 
 restore:
   # A file on `backup.claimName` from which the nodes fill their empty volumes. Unset it once they are ready.
+  # For an archive, this is "." on that claim, or s3://BUCKET/PREFIX with `archive.secretName` and `archive.caConfigMapName`.
+  # An archive needs --line and --at in `options`, because the restored cluster adds a line.
   file: ""
+  # For an encrypted archive: a secret with the key key.txt, from `age-keygen`. Delete it after the restore.
+  identitySecretName: ""
   # Further options of `raftkv snapshot restore`, such as --bump-revision=0.
   options: []
 

@@ -21,6 +21,7 @@ VALID = {
     "archive in S3": TLS | {"client": {"tlsSecretName": "admin"},
                             "archive": ON | {"location": "s3://b/p", "recipients": ["age1a"], "keep": "30d", "secretName": "s3", "caConfigMapName": "ca"}},
     "restore": TLS | {"restore": {"file": "a backup.snap", "options": ["--bump-revision=0"]}, "backup": {"claimName": "backups"}},
+    "restore from S3": PLAIN | {"restore": {"file": "s3://b/p", "identitySecretName": "age"}, "archive": {"secretName": "s3", "caConfigMapName": "ca"}},
     "passwords": IMAGE | BACKUP | {"tls": {"secretName": "nodes", "clientCerts": "optional"}, "client": {"loginSecretName": "admin"},
                                    "serviceMonitor": ON | {"loginSecretName": "prometheus"}},
     "accept": PLAIN | BACKUP | {"tls": {"secretName": "nodes", "mode": "accept"}, "serviceMonitor": ON},
@@ -55,6 +56,7 @@ INVALID = [
     (PLAIN | {"backup": ON}, "set backup.claimName"),
     (PLAIN | {"backup": {"keep": 0}}, "keep"),
     (PLAIN | BACKUP | {"restore": {"file": "a"}, "replicas": 5}, "replicas to equal founders"),
+    (PLAIN | {"restore": {"file": "s3://b/p"}}, "archive.secretName"),
     (PLAIN | {"archive": ON}, "either archive.location"),
     (PLAIN | {"archive": ON | {"location": "s3://b"}}, "archive.recipients"),
     (TLS | {"archive": ON | {"claimName": "archive"}}, "set client.tlsSecretName"),
@@ -86,6 +88,15 @@ def test(world):
             "image": IMAGE["image"] | {"digest": None}, "etcd": ON | {"port": None}, "service": {"type": None},
             "backup": BACKUP["backup"] | {"upload": None, "volumes": None}, "restore": {"file": "a", "options": None}}
         same(render(PLAIN | later), render(PLAIN | BACKUP | {"etcd": ON, "restore": {"file": "a"}}))
+
+    with check("only the init container of a restore from S3 gets the credentials and the secret key"):
+        init, node = render(VALID["restore from S3"]).split("initContainers:")[1].split("volumes:")[0].split("containers:")
+        needed = ['"restore","s3://b/p","--identity=', "secretRef", "AWS_CA_BUNDLE", "name: s3-ca", "name: identity"]
+        same([(part in init, part in node) for part in needed], [(True, False)] * len(needed))
+
+    with check("the nodes expect the chart's archive beside those of the settings"):
+        for others, expected in [({}, "/archive"), ({"archives": "a,b"}, "/archive,a,b"), ({"archives": ["a", "b"]}, "/archive,a,b")]:
+            same(re.findall(r'RAFTKV_ARCHIVES, value: "(.*)"', render(VALID["archive"] | {"settings": others})), [expected])
 
     with check("a parent chart turns it on and off"):
         parent = world.work / "parent"

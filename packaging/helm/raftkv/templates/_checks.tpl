@@ -30,7 +30,11 @@
 {{- if and .backup.upload (not (get .backup.upload "image")) }}
   {{- fail "set backup.upload.image" }}
 {{- end }}
-{{- if and (or (and .backup.enabled (not .backup.upload)) .restore.file) (not .backup.claimName) }}
+{{- $restoresFromS3 := hasPrefix "s3://" (.restore.file | default "") }}
+{{- if and $restoresFromS3 (not (get (.archive | default dict) "secretName")) }}
+  {{- fail "a restore from S3 needs the credentials in archive.secretName" }}
+{{- end }}
+{{- if and (or (and .backup.enabled (not .backup.upload)) (and .restore.file (not $restoresFromS3))) (not .backup.claimName) }}
   {{- fail "set backup.claimName to the PersistentVolumeClaim that holds the backups" }}
 {{- end }}
 {{- if and .restore.file (gt $replicas $founders) }}

@@ -68,6 +68,11 @@ securityContext:
   {{- if hasKey $settings $key }}{{ fail (printf "settings.%s is set by the chart; use the chart's own values" $key) }}{{ end }}
   {{- $_ = set $settings $key $value }}
 {{- end }}
+{{- $archive := .Values.archive | default dict }}
+{{- if $archive.enabled }}
+  {{- $others := get $settings "archives" | default list | join "," }}
+  {{- $_ = set $settings "archives" (list ($archive.location | default "/archive") $others | compact | join ",") }}
+{{- end }}
 {{- $names := list }}
 {{- range $key, $value := $settings }}
 {{- $name := printf "RAFTKV_%s" ($key | upper | replace "-" "_") }}

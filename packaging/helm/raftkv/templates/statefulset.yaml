@@ -31,16 +31,36 @@ spec:
           maxSkew: 1
           whenUnsatisfiable: ScheduleAnyway
           labelSelector: {{- toYaml $nodes | nindent 12 }}
+      {{- $isInS3 := hasPrefix "s3://" (.Values.restore.file | default "") }}
+      {{- $s3 := ternary (.Values.archive | default dict) (dict) $isInS3 }}
       {{- if .Values.restore.file }}
       initContainers:
         - name: restore
           {{- include "raftkv.container" . | nindent 10 }}
-          args: {{ concat (list "snapshot" "restore" (printf "/backups/%s" .Values.restore.file)) (.Values.restore.options | default list) | toJson }}
-          env: {{- include "raftkv.nodeEnv" . | trim | nindent 12 }}
+          {{- $args := list "snapshot" "restore" (printf "%s%s" (ternary "" "/backups/" $isInS3) .Values.restore.file) }}
+          {{- if .Values.restore.identitySecretName }}{{ $args = append $args "--identity=/etc/raftkv/identity/key.txt" }}{{ end }}
+          args: {{ concat $args (.Values.restore.options | default list) | toJson }}
+          env:
+            {{- include "raftkv.nodeEnv" . | trim | nindent 12 }}
+            {{- if $s3.caConfigMapName }}
+            - {name: AWS_CA_BUNDLE, value: /etc/raftkv/s3/ca.crt}
+            {{- end }}
+          {{- with $s3.secretName }}
+          envFrom:
+            - secretRef: {name: {{ quote . }}}
+          {{- end }}
           resources: {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/raftkv}
+            {{- if not $isInS3 }}
             - {name: backups, mountPath: /backups, readOnly: true}
+            {{- end }}
+            {{- if $s3.caConfigMapName }}
+            - {name: s3-ca, mountPath: /etc/raftkv/s3, readOnly: true}
+            {{- end }}
+            {{- if .Values.restore.identitySecretName }}
+            - {name: identity, mountPath: /etc/raftkv/identity, readOnly: true}
+            {{- end }}
       {{- end }}
       containers:
         - name: raftkv
@@ -87,7 +107,13 @@ spec:
             secretName: {{ quote . }}
             defaultMode: 288 # 0440
         {{- end }}
-        {{- if .Values.restore.file }}
+        {{- with $s3.caConfigMapName }}
+        - {name: s3-ca, configMap: {name: {{ quote . }}}}
+        {{- end }}
+        {{- if and .Values.restore.file .Values.restore.identitySecretName }}
+        - {name: identity, secret: {secretName: {{ quote .Values.restore.identitySecretName }}, defaultMode: 288}} # 0440
+        {{- end }}
+        {{- if and .Values.restore.file (not $isInS3) }}
         - name: backups
           persistentVolumeClaim: {claimName: {{ quote .Values.backup.claimName }}, readOnly: true}
         {{- end }}
