@@ -325,7 +325,6 @@ Examples:
   raftkv member move 2 --client db4:7400 --peer db4:7401
                                      node 2 has moved to another machine
   raftkv member promote 3            make learner 3 a voter
-  raftkv lease list                  open leases, time left and number of keys
   raftkv user remove app1            app1 can no longer log in";
 
 /// Selects the examples for the subcommand `words` from those of its parent command and [`OF_SUBCOMMANDS`].
