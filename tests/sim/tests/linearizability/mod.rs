@@ -52,8 +52,11 @@ fn histories_with_known_results() {
     assert!(counts[0] >= 5 && counts[1] >= 5, "{counts:?}");
 }
 
+/// Checks `wgl` against porcupine's test data. Put its files into `DIR/jepsen` and `DIR/kv`. Add
+/// `DIR/jepsen/verdicts.tsv`, with a file name, a tab and `true` or `false` on each line. Then run
+/// `RAFTKV_HISTORIES=DIR cargo test --workspace --test sim external_histories -- --ignored --nocapture`.
 #[test]
-#[ignore = "it needs porcupine's histories: see docs/internals/testing.md"]
+#[ignore = "it needs porcupine's histories: see the test's comment"]
 fn external_histories() {
     let folder = std::env::var_os("RAFTKV_HISTORIES").expect("RAFTKV_HISTORIES names a folder");
     let cases = external::cases(Path::new(&folder));
