@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use engine::account::{Account, Capacity, Share, BYTES_MIN, THREAD_BYTES};
+use engine::account::{Account, Capacity, Share, BYTES_MIN, PREPAID_BYTES, THREAD_BYTES};
 use engine::limits::{CLIENT_SLOW_AFTER_MS, STORED_VALUE_BYTES_MAX};
 use engine::service::Caller;
 use engine::time::Span;
@@ -552,6 +552,34 @@ fn the_small_sorts_of_a_transaction_have_one_bound_c180() {
         node.cluster.pass(Span::millis(100));
         assert!(says(&node.cluster.receive(socket), expected), "{sorts} sorts");
     }
+}
+
+#[test]
+fn a_range_waits_for_memory_without_its_keys_c180() {
+    const WAITING: usize = 20;
+    let mut node = Node::new();
+    // The sort of these 115 keys is too small for a claim, and the first of them has a large value.
+    let sort = Message::default().with_bytes(1, "k/1/9").with_bytes(2, "w").with_number(5, 2).with_number(6, 0);
+    let sort = grpc::call(1, "/etcdserverpb.KV/Range", &sort);
+    let sort_as_json = post("/v3/kv/range", r#"{"key":"ay8xLzk=","range_end":"dw==","sort_order":"DESCEND"}"#);
+    let hung: Vec<_> = (0..30).map(|_| node.ask(Protocol::Etcd, &sort, true)).collect();
+    node.cluster.pass(TICK);
+    let before = node.account.used_of(Share::Replies);
+
+    let requests = [(Protocol::Etcd, &sort), (GATEWAY, &sort_as_json)].into_iter().cycle().take(WAITING);
+    let waiting: Vec<_> = requests.map(|(protocol, request)| node.ask(protocol, request, false)).collect();
+    node.cluster.pass(TICK);
+    let held = node.account.used_of(Share::Replies) - before;
+    assert!(held <= (WAITING * PREPAID_BYTES) as u64, "the waiting calls hold {held} bytes");
+
+    // A call that has dropped its keys is answered once the others have gone.
+    for socket in waiting[1..].iter().chain(&hung) {
+        node.cluster.socket(*socket).is_shut_down = true;
+        node.cluster.notify(*socket, true);
+    }
+    node.cluster.pass(Span::secs(3));
+    let reply = node.cluster.receive(waiting[0]);
+    assert!(reply.len() > 3 * VALUE_BYTES && reply.ends_with(b"grpc-status\x010"), "{} bytes", reply.len());
 }
 
 /// Stores `keys` values of 10 kB. Returns a transaction that reads `lists` lists of 32 ranges, counts for several

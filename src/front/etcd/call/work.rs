@@ -34,6 +34,8 @@ pub enum Task {
     /// A read waits for the removal of its expired key, or has done so.
     Expiring,
     Listing(Box<Listing>, Header),
+    /// A Range has dropped its reply, and waits for this many bytes before it lists its keys again.
+    Relisting(usize),
     /// A measured listing is being sent in several messages.
     Streaming(Box<Listing>, Header),
     /// A transaction is executed, and waits for this many bytes for the tree of its reply.

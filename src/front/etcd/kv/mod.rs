@@ -6,6 +6,7 @@ pub mod outcome;
 mod sorted;
 pub mod transaction;
 
+use engine::account::PREPAID_BYTES;
 use engine::kv::{Found, Outcome, Refusal};
 use engine::replica::WriteResult;
 use engine::service::is_overdue;
@@ -25,13 +26,27 @@ use crate::etcd::wire::table::Begin;
 
 pub fn range(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     let request = admit(context, request, work)?;
+    if let Task::Relisting(bytes) = work.task {
+        context.claim_at_most(bytes)?;
+        work.task = Task::New;
+    }
     let is_listing = matches!(work.task, Task::Listing(..));
     if !is_listing && request.range.end.is_empty() && get(context, &request, work, reply)? {
         return Ok(());
     }
     let (listing, header) = measure(context, &request, work)?;
     RangeResponse::write(&mut reply.bytes).header(&header).more(listing.has_more()).count(listing.count);
-    reply.append(context, List::Keys(listing))
+    reply.append(context, List::Keys(listing))?;
+    // Replies that waited with their keys for a piece or a conversion could together leave too little for the first.
+    if reply.held() > PREPAID_BYTES && context.reservation.bytes() == 0 {
+        let needed = reply.bytes_to_send(context);
+        if let Err(halt) = context.claim_at_most(needed) {
+            *reply = Reply::default();
+            work.task = Task::Relisting(needed);
+            return Err(halt);
+        }
+    }
+    Ok(())
 }
 
 /// Sends the reply of a Range in several messages, of which only the last has more than keys.
