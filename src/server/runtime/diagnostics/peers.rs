@@ -15,7 +15,7 @@ use engine::account::Charge;
 use engine::limits::diagnostics::{
     NODE_REPORT_BYTES_MAX, PEER_IDLE_MS, PEER_TIMEOUT_MS, PEER_WAIT_MS, REPORT_EXPANSION, THREAD_STACK_BYTES,
 };
-use engine::limits::MEMBERS_MAX;
+use engine::limits::{MEMBERS_MAX, PEER_READ_BUFFER_BYTES};
 use engine::service::Refusal;
 use log::debug;
 use protocol::format::{Hello, HelloReply, Purpose};
@@ -153,15 +153,18 @@ fn ask(process: &Process, member: &(NodeId, Vec<String>), kept: &mut Option<Bloc
     };
     let (sent, sent_ms) = (Instant::now(), system::wall_clock_ms());
     connection.send(encoded(Request::Diagnostics { query: &query.to_string() }))?;
+    let mut has_grown = false;
     let report =
         connection.receive(NODE_REPORT_BYTES_MAX, |frame| match Reply::decode(frame).map_err(io::Error::other)? {
             Reply { header, body: ReplyBody::Message(json), .. } if header.status == Status::Ok => {
+                has_grown = json.len() > PEER_READ_BUFFER_BYTES;
                 Ok(Ok(charged_copy(process, json)))
             }
             Reply { body: ReplyBody::Message(why), .. } => Ok(Err(NoAnswer::Refused(why.to_owned()))),
             _ => Err(io::Error::other("it sent an unexpected reply")),
         })?;
-    *kept = Some(connection);
+    // The read buffer of a large report must not outlive the report's charge.
+    *kept = (!has_grown).then_some(connection);
     let took = sent.elapsed();
     let (json, charge) = report?;
     Ok(Answer { status, json, took, middle_ms: sent_ms + took.as_millis() as u64 / 2, charge })
@@ -237,6 +240,14 @@ pub(in crate::runtime) fn answer(process: &Arc<Process>, node: NodeId, socket: P
     }
 }
 
+/// Builds this node's report for another member. The charge pays for the report and its frame until they are sent.
+fn charged_report(process: &Process, query: &Query) -> Result<(String, Charge), Refusal> {
+    const NO_MEMORY: &str = "its report does not fit into its memory for clients now: try again, or raise client-bytes";
+    let json = node::report(process, query)?;
+    let charge = process.published.clients.try_charge(json.capacity() + json.len());
+    Ok((json, charge.ok_or_else(|| Refusal::not_now(Reason::Overload, NO_MEMORY))?))
+}
+
 fn answer_all(process: &Process, node: NodeId, socket: PeerConnection) -> io::Result<std::convert::Infallible> {
     let mut connection = Blocking::new(socket, Duration::from_millis(PEER_IDLE_MS))?;
     loop {
@@ -250,11 +261,11 @@ fn answer_all(process: &Process, node: NodeId, socket: PeerConnection) -> io::Re
         if process.published.client_address(node).is_none() {
             return Err(io::Error::other("it is not a member"));
         }
-        let report =
-            query.map(|query| node::report(process, &query.map_err(|why| Refusal::invalid(Reason::Unsupported, why))?));
+        let report = query
+            .map(|query| charged_report(process, &query.map_err(|why| Refusal::invalid(Reason::Unsupported, why))?));
         let (status, reason, body) = match &report {
             None => (Status::Ok, Reason::None, ReplyBody::Status(Box::new(process.status(system::now())))),
-            Some(Ok(json)) => (Status::Ok, Reason::None, ReplyBody::Message(json)),
+            Some(Ok((json, _))) => (Status::Ok, Reason::None, ReplyBody::Message(json)),
             Some(Err(refusal)) => (Status::NotExecuted, refusal.reason(), ReplyBody::Message(refusal.text())),
         };
         let (header, mut frame) = (
