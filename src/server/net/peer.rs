@@ -214,8 +214,9 @@ impl PeerConnection {
         self.incoming.bytes.capacity() + self.outgoing.copied.capacity() + self.outgoing.deferred_bytes
     }
 
-    /// Frees the memory that only an earlier burst of output has needed.
+    /// Frees the memory that only an earlier large frame or burst of output has needed.
     pub fn settle(&mut self) {
+        self.incoming.shrink();
         self.outgoing.copied.shrink_to_fit();
         self.outgoing.results.shrink_to_fit();
     }
@@ -255,18 +256,30 @@ fn may_be_overtaken(message: &Message) -> bool {
 }
 
 impl Incoming {
-    /// Moves unconsumed bytes to the front. Grows the buffer for an oversized frame, and shrinks it again afterwards.
+    /// Moves unconsumed bytes to the front. Grows the buffer for an oversized frame. It keeps that size until
+    /// [`Incoming::shrink`], because such frames come in runs, and each growth copies and clears memory.
     fn compact(&mut self) {
         self.bytes.copy_within(self.start..self.end, 0);
         self.end -= self.start;
         self.start = 0;
-        // `next_frame` reports an invalid length. Here it just must not cause an allocation.
-        let needed = frame::needed(&self.bytes[..self.end], PEER_FRAME_BYTES_MAX).unwrap_or(0);
-        let wanted = needed.max(PEER_READ_BUFFER_BYTES);
-        if wanted > self.bytes.len() || self.end == 0 && self.bytes.len() > PEER_READ_BUFFER_BYTES {
-            self.bytes.resize(wanted, 0);
-            self.bytes.shrink_to(wanted);
+        let needed = self.needed();
+        if needed > self.bytes.len() {
+            self.bytes.reserve_exact(needed - self.bytes.len());
+            self.bytes.resize(needed, 0);
         }
+    }
+
+    /// Returns the buffer to its normal size, as far as the unconsumed bytes and their first frame allow.
+    fn shrink(&mut self) {
+        self.compact();
+        self.bytes.truncate(self.needed().max(self.end).max(PEER_READ_BUFFER_BYTES));
+        self.bytes.shrink_to_fit();
+    }
+
+    /// The size of the first unconsumed frame, as far as it is known.
+    fn needed(&self) -> usize {
+        // `next_frame` reports an invalid length. Here it just must not cause an allocation.
+        frame::needed(&self.bytes[self.start..self.end], PEER_FRAME_BYTES_MAX).unwrap_or(0)
     }
 }
 
@@ -455,8 +468,23 @@ mod tests {
             assert!(!one.wants_flush());
         }
         assert!(other.fill().is_ok());
-        other.incoming.compact();
-        assert_eq!(other.incoming.bytes.len(), PEER_READ_BUFFER_BYTES, "the large frame's buffer is given back");
+        assert!(other.buffer_bytes() > 1_000_000, "the buffer is ready for the next large frame");
+        other.settle();
+        assert_eq!(other.buffer_bytes(), PEER_READ_BUFFER_BYTES, "the large frame's buffer is given back");
+    }
+
+    #[test]
+    fn settling_keeps_the_unconsumed_input() {
+        let sent = [envelope(&[10]), envelope(&[300_000]), envelope(&[400_000])];
+        let mut bytes = Vec::new();
+        sent.iter().for_each(|message| message.encode(&mut bytes));
+        let (_, socket) = pair();
+        let mut connection = PeerConnection::taken_over(Stream::from_std(socket), &bytes, &[]);
+        for message in sent {
+            connection.settle();
+            let frame = connection.next_frame(PEER_FRAME_BYTES_MAX).expect("a sound frame").expect("a whole frame");
+            assert!(Envelope::decode(&frame, Bytes::copy_from_slice).expect("a message") == message);
+        }
     }
 
     #[test]
