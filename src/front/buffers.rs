@@ -3,7 +3,7 @@
 
 use std::io::{self, ErrorKind};
 
-use engine::limits::CLIENT_OUT_BYTES_KEPT;
+use engine::limits::{CLIENT_OUT_BYTES_KEPT, CLIENT_OUT_BYTES_MAX};
 use engine::pool::{Buffer, Buffers};
 
 /// Bytes that were received and are not decoded yet.
@@ -146,6 +146,11 @@ impl Output {
         self.in_transport = bytes;
     }
 
+    /// Whether the buffer is empty, and still has the capacity that a burst of output has needed.
+    pub fn has_burst_capacity(&self) -> bool {
+        self.bytes.is_empty() && self.bytes.capacity() > CLIENT_OUT_BYTES_KEPT
+    }
+
     /// Frees the buffer if everything is sent, and otherwise the capacity that doubling has left unused.
     pub fn release(&mut self) {
         if self.bytes.is_empty() {
@@ -155,7 +160,8 @@ impl Output {
         }
     }
 
-    /// Sends as much as the socket accepts. Returns whether that was everything.
+    /// Sends as much as the socket accepts. Returns whether that was everything. The buffer then stays until
+    /// [`Output::release`], unless it is very large. A busy connection would otherwise regrow it in every iteration.
     pub fn flush(&mut self, mut write: impl FnMut(&[u8]) -> io::Result<usize>) -> io::Result<bool> {
         let Output { bytes, sent, surplus_from, .. } = self;
         while *sent < bytes.len() {
@@ -175,7 +181,7 @@ impl Output {
             }
         }
         bytes.clear();
-        if bytes.capacity() > CLIENT_OUT_BYTES_KEPT {
+        if bytes.capacity() > CLIENT_OUT_BYTES_MAX {
             // Shrinking in place would leave a hole in the heap that is just too small for the next response of this size.
             *bytes = Vec::new();
         }
@@ -186,8 +192,6 @@ impl Output {
 
 #[cfg(test)]
 mod tests {
-    use engine::limits::CLIENT_OUT_BYTES_MAX;
-
     use super::*;
 
     /// A socket that accepts `capacity` bytes into `received`, and then blocks.
@@ -207,7 +211,9 @@ mod tests {
         while !output.flush(socket(7_777, &mut received)).expect("no error") {
             assert_eq!(output.unsent(), &reply[received.len()..]);
         }
-        assert!(received == reply && output.held() == 0);
+        assert!(received == reply && output.has_burst_capacity());
+        output.release();
+        assert_eq!(output.held(), 0);
     }
 
     #[test]

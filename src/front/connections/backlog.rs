@@ -26,7 +26,7 @@ pub(super) struct Backlog {
     /// The bytes of the changes that arrived in this iteration.
     changed_bytes: usize,
     /// A reused buffer in which one connection's output is assembled before it is sent. The connection's own buffer is not used for this,
-    /// because that buffer is freed when it is empty, and each write would have to map new pages.
+    /// because each of many watchers would then grow a buffer for the same events.
     staged: Vec<u8>,
 }
 

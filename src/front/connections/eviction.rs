@@ -126,7 +126,8 @@ impl Connections {
         }
         let mut finished = Vec::new();
         for client in self.clients.iter_mut() {
-            if !std::mem::take(&mut client.has_sent) || lacks_replies {
+            let is_quiet = !std::mem::take(&mut client.has_sent);
+            if is_quiet || lacks_replies || client.output.has_burst_capacity() {
                 client.output.release();
                 client.count_output(&mut self.service);
             }

@@ -455,6 +455,20 @@ fn many_watches_are_served_over_several_iterations_and_get_more_per_frame() {
 }
 
 #[test]
+fn the_output_buffer_of_a_burst_is_kept_until_the_next_sweep() {
+    let mut rig = Rig::new();
+    let id = rig.watcher(1);
+    let is_kept = |rig: &mut Rig| rig.front.clients.get_mut(id).expect("it is open").output.has_burst_capacity();
+    rig.host.socket(id).output_max = 1_000;
+    rig.change(1, 100_000);
+    rig.read_changes(id, 1, 1);
+    assert!(is_kept(&mut rig));
+    rig.host.now = Time(0) + Span::millis(limits::SWEEP_MS);
+    rig.turn();
+    assert!(!is_kept(&mut rig), "the buffer is freed although the connection has just used it");
+}
+
+#[test]
 fn a_client_that_does_not_read_is_sent_nothing_and_misses_nothing_c47() {
     let mut rig = Rig::new();
     let id = rig.watcher(4);
