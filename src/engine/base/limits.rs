@@ -17,7 +17,7 @@ pub const STORED_VALUE_BYTES_MAX: usize = 1536 * 1024;
 /// Longest value that is parsed as a number, in bytes: enough for any 64-bit number and some leading zeroes. Without this limit, a batch
 /// of 128 increments could make every node read 128 MiB to apply one entry.
 pub const NUMBER_BYTES_MAX: usize = 32;
-/// Commands up to this size are copied into an arena, so that a small command does not pin a read buffer (C-27).
+/// Commands up to this size are small: they are copied into an arena (C-27), and are not worth decoding for their cost.
 pub const COPIED_COMMAND_BYTES_MAX: usize = 4 * 1024;
 
 // users
@@ -679,7 +679,8 @@ pub const SOCKET_BUFFER_PARTS: u64 = 512;
 pub const SOCKET_BUFFER_BYTES: std::ops::Range<u64> = 128 * 1024..1024 * 1024;
 /// How long a connection that does not fit may stay for a probe or a renewal, in milliseconds.
 pub const BRIEF_CONNECTION_MS: u64 = 1_000;
-/// Capacity that an idle connection keeps for replies, in bytes.
+/// Capacity for replies that a connection keeps through an inspection, in bytes. Between inspections it may keep up to
+/// [`CLIENT_OUT_BYTES_MAX`], while memory is ample.
 pub const CLIENT_OUT_BYTES_KEPT: usize = 16 * 1024;
 /// Reads are postponed while a connection has too much unsent output. At most this many of them are answered before other connections are
 /// served, and fewer if the replies reach `CLIENT_OUT_BYTES_MAX` bytes.
@@ -707,6 +708,9 @@ pub const SCANNED_KEYS_PER_ROUND: u64 = 8 * 1024;
 pub const VISITED_KEY_BYTES: usize = 256;
 /// Size of an arena block for small commands, in bytes. A block holds a few hundred commands.
 pub const ARENA_BYTES: usize = 64 * 1024;
+/// The largest body in an arena. Less than an eighth of a full block is therefore unused.
+pub const ARENA_BODY_BYTES_MAX: usize = ARENA_BYTES / 8;
+const _: () = assert!(COPIED_COMMAND_BYTES_MAX <= ARENA_BODY_BYTES_MAX);
 /// The blocks in which an io thread keeps the keys of its reads in flight, in bytes.
 pub const ARENA_KEYS_BYTES_MAX: usize = 4 * ARENA_BYTES;
 /// Pre-faulted memory that is kept ready for growing heaps, in bytes: two spans of 2 MiB. At 100,000 new keys of 256 B per second, a span

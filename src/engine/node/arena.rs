@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::limits::{ARENA_BYTES, COPIED_COMMAND_BYTES_MAX};
+use crate::limits::{ARENA_BODY_BYTES_MAX, ARENA_BYTES};
 
 /// The number of oldest blocks checked for reuse before a new one is allocated. The oldest blocks usually become free first.
 const REUSE_CANDIDATES: usize = 4;
@@ -34,7 +34,7 @@ impl Arena {
     /// Copies bytes out of a read buffer. Small bodies go into a block, so that they neither pin the buffer nor need their own
     /// allocation (C-27).
     pub fn keep(&mut self, bytes: &[u8]) -> Bytes {
-        if bytes.len() > COPIED_COMMAND_BYTES_MAX {
+        if bytes.len() > ARENA_BODY_BYTES_MAX {
             return Bytes::copy_from_slice(bytes);
         }
         let mut block = match self.block.take() {
@@ -103,14 +103,14 @@ mod tests {
     #[test]
     fn small_bodies_share_a_block_and_large_ones_do_not() {
         let mut arena = Arena::new(64 * ARENA_BYTES);
-        let small: Vec<Bytes> = (0..20).map(|n| arena.keep(&[n; COPIED_COMMAND_BYTES_MAX])).collect();
+        let small: Vec<Bytes> = (0..20).map(|n| arena.keep(&[n; ARENA_BODY_BYTES_MAX])).collect();
         for (n, bytes) in (0..).zip(&small) {
-            assert_eq!(bytes[..], [n; COPIED_COMMAND_BYTES_MAX]);
+            assert_eq!(bytes[..], [n; ARENA_BODY_BYTES_MAX]);
         }
-        assert_eq!(small[1].as_ptr() as usize - small[0].as_ptr() as usize, COPIED_COMMAND_BYTES_MAX);
+        assert_eq!(small[1].as_ptr() as usize - small[0].as_ptr() as usize, ARENA_BODY_BYTES_MAX);
         let before = arena.block.as_ref().map(BytesMut::capacity);
-        let large = arena.keep(&[7; COPIED_COMMAND_BYTES_MAX + 1]);
-        assert_eq!(large[..], [7; COPIED_COMMAND_BYTES_MAX + 1]);
+        let large = arena.keep(&[7; ARENA_BODY_BYTES_MAX + 1]);
+        assert_eq!(large[..], [7; ARENA_BODY_BYTES_MAX + 1]);
         assert_eq!(arena.block.as_ref().map(BytesMut::capacity), before, "it has an allocation of its own");
         assert!(arena.keep(&[]).is_empty());
     }
