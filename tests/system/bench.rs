@@ -329,6 +329,7 @@ fn assert_puts_were_measured(phase: &Value) {
 }
 
 #[test]
+#[ignore = "it measures etcd too: .ci/long runs it"]
 fn watchers_receive_every_write_at_every_peer() {
     let (report, peers) = beside_etcd("watch --watchers 0,40 --duration 0.5 --load 4x1");
     let measured = report["measured"].as_array().expect("a list");
@@ -342,6 +343,7 @@ fn watchers_receive_every_write_at_every_peer() {
 }
 
 #[test]
+#[ignore = "it measures etcd too: .ci/long runs it"]
 fn all_keys_expire_at_every_peer() {
     let (report, peers) = beside_etcd("expiry --keys 2345 --ttl 3 --rate 100 --duration 0.2");
     for peer in (0..peers).map(|place| &report["peers"][place]) {
@@ -353,6 +355,7 @@ fn all_keys_expire_at_every_peer() {
 }
 
 #[test]
+#[ignore = "it measures etcd too: .ci/long runs it"]
 fn sessions_are_kept_alive_at_every_peer() {
     let (report, peers) = beside_etcd("sessions --sessions 320 --every 1 --rate 100 --duration 0.2");
     for phase in (0..peers).flat_map(|place| ["paced", "peak"].map(|phase| &report["peers"][place][phase])) {
