@@ -500,8 +500,6 @@ pub const SNAPSHOT_ASKERS_MAX: usize = 64;
 pub const SNAPSHOT_RETAKE_MS: u64 = 10_000;
 /// Maximum number of times that [`SNAPSHOT_RETAKE_MS`] doubles for automatic retries. The longest delay is eleven minutes.
 pub const SNAPSHOT_RETAKE_DOUBLED_MAX: u32 = 6;
-/// On a nearly full disk, the log size that triggers a snapshot is divided by this number.
-pub const SNAPSHOT_SHORT_SHARE: u64 = 8;
 /// How long a leader keeps entries for a follower that neither acknowledges new entries nor fetches snapshot bytes, in milliseconds. Long
 /// enough for a restart or for loading a large snapshot.
 pub const SNAPSHOT_TRANSFER_TIMEOUT_MS: u64 = 60_000;
@@ -563,6 +561,12 @@ pub const FILES_KEPT: u64 = 16;
 pub const RESERVE_STEP_BYTES: u64 = 256 << 20;
 /// Interval between checks of the disk's free space, in milliseconds.
 pub const SPACE_POLL_MS: u64 = 500;
+/// The same while the log grows by whole segments, or a snapshot is being written.
+pub const SPACE_BUSY_POLL_MS: u64 = 100;
+/// The share of a file system that the snapshot reserve and spare files leave free. A kubelet evicts pods below it.
+pub const KEPT_FREE_PERCENT: u64 = 15;
+/// A short disk limits the history to no less than the size of the keys divided by this number, so that watches work.
+pub const HISTORY_KEPT_SHARE: u64 = 8;
 /// Interval at which the log checks for free space after running out of it, in milliseconds.
 pub const NO_SPACE_RETRY_MS: u64 = 100;
 /// Idle time after which the log writes an empty Batch record, in milliseconds. The record proves that the last write was synced (C-3).
@@ -733,7 +737,7 @@ pub const SNAPSHOT_BLOCK_BYTES: usize = 256 * 1024;
 pub const SNAPSHOT_IDENTITY_BYTES_MAX: usize = 16 * 1024;
 /// Bytes written to a snapshot file between two syncs of the file. Each such sync delays log syncs by a few milliseconds.
 pub const SNAPSHOT_SYNC_BYTES: u64 = 1024 * 1024;
-/// Number of complete snapshots to keep. The log reaches back to the older one, so no data is lost if the newest is unreadable.
+/// Number of complete snapshots to keep while they fit (C-41). The older one and its log can replace the newest.
 pub const SNAPSHOTS_KEPT: usize = 2;
 /// Number of damaged snapshots that are kept for inspection. Older ones are deleted, because each may be as large as the state.
 pub const SNAPSHOTS_DAMAGED_KEPT: usize = 2;

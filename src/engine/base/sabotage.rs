@@ -132,6 +132,8 @@ mod switch {
         RoleKeepsPermission, "role-keeps-permission", "the users of a role keep a permission that the role has lost (C-110)";
         // snapshots
         SnapshotShowsNewest, "snapshot-shows-newest", "a snapshot includes changes to keys that were made after its last index (C-22)";
+        FallbackStays, "fallback-stays", "the older snapshot and its log stay, however large they are (C-41)";
+        FallbackYieldsUnread, "fallback-yields-unread", "the older snapshot is removed before the newest was read back (C-41)";
         // the Redis and etcd ports, and forwarded writes
         UnknownIsLoading, "unknown-is-loading", "a forwarded write with an unknown outcome gets LOADING, which makes clients retry it (C-67)";
         ForwardedTwice, "forwarded-twice", "a follower forwards a write again although the first attempt may have been executed (C-69)";

@@ -32,6 +32,11 @@ impl Backups {
         }
     }
 
+    /// Closes the snapshots that end before `index`.
+    pub(super) fn close_before(&mut self, index: Index) {
+        self.files.retain(|(_, file)| file.summary().position.id.index >= index);
+    }
+
     /// Closes the idle files. Returns the next closing time.
     pub(super) fn expire(&mut self, now: Time) -> Time {
         self.files.retain(|(until, _)| *until > now);

@@ -114,6 +114,10 @@ impl Download {
         }
     }
 
+    pub(super) fn file(&self) -> Option<&SnapshotSender> {
+        self.file.as_ref()
+    }
+
     pub(super) fn has_log(&self) -> bool {
         self.log.is_some()
     }

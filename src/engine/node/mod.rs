@@ -5,7 +5,6 @@
 pub mod arena;
 mod backup_files;
 pub mod dial;
-pub mod disk_demand;
 pub mod download;
 pub mod enrolment;
 pub mod greeting;
@@ -18,6 +17,7 @@ pub mod snapshot_fetcher;
 pub mod snapshot_server;
 pub mod snapshot_worker;
 pub mod snapshot_writer;
+pub mod space_keeper;
 pub mod start_history;
 pub mod startup;
 pub mod text_file;

@@ -13,6 +13,8 @@ const TOLERANCE_PERCENT: u64 = 25;
 const LOG_GROWTH_BYTES: u64 = 16 << 20;
 /// After that, snapshots move at least this many times as fast as the log grows.
 const LOG_RATE_FACTOR: u64 = 2;
+/// The same on a disk with little space for the log (C-41).
+const TIGHT_LOG_RATE_FACTOR: u64 = 8;
 
 /// The log's activity since the process started.
 #[derive(Clone, Copy, Debug, Default)]
@@ -42,6 +44,7 @@ pub struct Pace {
     quiet_commit_us: u64,
     /// The bytes that the log has appended since the current work began.
     log_growth: u64,
+    is_disk_tight: bool,
 }
 
 impl Pace {
@@ -55,7 +58,12 @@ impl Pace {
             busy_until: Time(0),
             quiet_commit_us: 0,
             log_growth: 0,
+            is_disk_tight: false,
         }
+    }
+
+    pub(super) fn set_disk_tight(&mut self, is_tight: bool) {
+        self.is_disk_tight = is_tight;
     }
 
     /// Adapts the rate if the current window has ended. Call this before each step of snapshot work, and regularly while there is none.
@@ -83,7 +91,12 @@ impl Pace {
             Some(_) => rate / 2,
         };
         self.log_growth += appended;
-        let ahead_of_log = if self.log_growth > LOG_GROWTH_BYTES { LOG_RATE_FACTOR * per_second(appended) } else { 0 };
+        let factor = match self.is_disk_tight {
+            true => TIGHT_LOG_RATE_FACTOR,
+            false if self.log_growth > LOG_GROWTH_BYTES => LOG_RATE_FACTOR,
+            false => 0,
+        };
+        let ahead_of_log = factor * per_second(appended);
         // A limit far above the real speed would take many windows to bring down again.
         self.bytes_per_second = wanted.min(2 * per_second(moved)).max(ahead_of_log).max(slowest);
     }

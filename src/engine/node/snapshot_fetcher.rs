@@ -103,6 +103,17 @@ impl SnapshotFetcher {
         self.active.is_some()
     }
 
+    /// The bytes received so far and the size of the file, if a fetch is in progress.
+    pub(super) fn progress(&self) -> Option<(u64, u64)> {
+        let Active { wanted, stage, .. } = self.active.as_ref()?;
+        let received = match stage {
+            Step::Resuming(receiving, _) | Step::Pulling(receiving, _) => receiving.wants(),
+            _ => 0,
+        };
+        // The size is a peer's claim, and must not overflow any sum.
+        Some((received, wanted.offer.bytes.min(limits::HISTORY_BYTES.max)))
+    }
+
     /// The maximum size of the next incoming frame.
     pub fn frame_bytes_max(&self) -> usize {
         match &self.active {

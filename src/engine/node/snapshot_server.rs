@@ -29,8 +29,10 @@ pub struct SnapshotServer {
     peers: usize,
     /// The number of open client connections.
     clients: usize,
-    /// The number of connections that follow the log. They are not counted in `clients`.
-    archivers: usize,
+    /// [`Connection::archived`] of each connection that follows the log. They are not counted in `clients`.
+    archivers: Vec<Index>,
+    /// Snapshots that end before this index are not sent any further, because their space is needed (C-41).
+    oldest_sent: Index,
     /// The rate limit shared by all peer connections.
     throttle: Throttle,
     /// The rate limit shared by all client connections. It is separate, so that a backup does not slow down a follower.
@@ -57,8 +59,8 @@ pub struct Connection {
     file: Option<Arc<SnapshotSender>>,
     /// The connection was refused, and closes once its output is sent.
     is_refused: bool,
-    /// The client has fetched log entries.
-    is_archiver: bool,
+    /// If the client has fetched log entries, the index after which it needs them.
+    archived: Option<Index>,
     /// The connection closes if no further request is handled before this time.
     deadline: Time,
     /// When progress was last reported to the replica.
@@ -77,12 +79,33 @@ impl SnapshotServer {
             refuse(output, GoneReason::Busy, BUSY);
         }
         let deadline = now + Span::millis(limits::SNAPSHOT_IDLE_MS);
-        Connection { peer, file: None, is_refused, is_archiver: false, deadline, reported_at: Time(0) }
+        Connection { peer, file: None, is_refused, archived: None, deadline, reported_at: Time(0) }
     }
 
     pub fn close(&mut self, connection: Connection) {
-        let count = if connection.is_archiver { &mut self.archivers } else { self.connection_count(connection.peer) };
-        *count -= 1;
+        self.uncount(&connection);
+    }
+
+    fn uncount(&mut self, connection: &Connection) {
+        match self.archivers.iter().position(|archived| Some(*archived) == connection.archived) {
+            Some(place) => _ = self.archivers.swap_remove(place),
+            None => *self.connection_count(connection.peer) -= 1,
+        }
+    }
+
+    /// The index after which the connected archivers need the log.
+    pub(super) fn archived(&self) -> Option<Index> {
+        self.archivers.iter().min().copied()
+    }
+
+    /// Ends the transfers of snapshots that end before `index`, so that their files are closed.
+    pub(super) fn stop_sending_before(&mut self, index: Index) {
+        self.oldest_sent = index;
+        self.backups.close_before(index);
+    }
+
+    fn is_given_up(&self, file: Option<&SnapshotSender>) -> bool {
+        file.is_some_and(|file| file.summary().position.id.index < self.oldest_sent)
     }
 
     /// The earliest time at which the connection's next frame may be answered, which may be in the past. `is_flushed` means that all the
@@ -91,10 +114,11 @@ impl SnapshotServer {
         let throttle = if connection.peer.is_some() { &self.throttle } else { &self.backup_throttle };
         match is_flushed {
             _ if now >= connection.deadline => Err("the connection was idle for too long"),
+            _ if self.is_given_up(connection.file.as_deref()) => Err("the disk space of its snapshot is needed"),
             false => Ok(connection.deadline),
             true if connection.is_refused => Err("it was refused"),
             // The log comes at the rate of the writes, and an archiver that is held below it would never catch up.
-            true if connection.is_archiver => Ok(now),
+            true if connection.archived.is_some() => Ok(now),
             true => Ok(throttle.due().min(connection.deadline)),
         }
     }
@@ -109,7 +133,7 @@ impl SnapshotServer {
         output: &mut Vec<u8>,
     ) -> Result<(), String> {
         let mut fetch = match Transfer::decode(frame) {
-            Ok(Transfer::Fetch(_)) if connection.is_archiver => return Err("it follows the log".to_owned()),
+            Ok(Transfer::Fetch(_)) if connection.archived.is_some() => return Err("it follows the log".to_owned()),
             Ok(Transfer::Fetch(fetch)) => fetch,
             Ok(other) => return Err(format!("it sent {}", other.kind())),
             Err(error) => return Err(error.to_string()),
@@ -155,17 +179,22 @@ impl SnapshotServer {
     ) {
         assert!(connection.peer.is_none(), "members get their entries from Raft");
         connection.deadline = now + Span::millis(limits::SNAPSHOT_IDLE_MS);
-        if fetch.bytes_max > 0 && !connection.is_archiver {
-            if self.archivers >= limits::ARCHIVERS_SERVED_MAX {
-                connection.is_refused = true;
-                return refuse(output, GoneReason::Busy, "too many archivers are reading from this node");
-            }
-            connection.is_archiver = true;
-            self.clients -= 1;
-            self.archivers += 1;
+        let is_full = self.archivers.len() >= limits::ARCHIVERS_SERVED_MAX;
+        if fetch.bytes_max > 0 && connection.archived.is_none() && is_full {
+            connection.is_refused = true;
+            return refuse(output, GoneReason::Busy, "too many archivers are reading from this node");
         }
         match read() {
-            Ok(page) => page.encode(output),
+            Ok(page) => {
+                if fetch.bytes_max > 0 {
+                    // Holding the log does not help an archiver whose entries are already gone.
+                    let archived = if page.previous.is_some() { fetch.after } else { LogFetch::END };
+                    self.uncount(connection);
+                    self.archivers.push(archived);
+                    connection.archived = Some(archived);
+                }
+                page.encode(output);
+            }
             Err(error) => {
                 connection.is_refused = true;
                 refuse(output, GoneReason::Unreadable, &error.to_string());
@@ -193,7 +222,10 @@ impl SnapshotServer {
             }
             WantedPart::Next(Ticket(ticket)) => {
                 let position = self.downloads.iter().position(|open| Arc::ptr_eq(&open.ticket.0, &ticket));
-                self.downloads.swap_remove(position.ok_or("the download was idle for too long")?)
+                self.downloads.swap_remove(
+                    position
+                        .ok_or("the download was idle for too long, or the disk space of its snapshot was needed")?,
+                )
             }
         };
         let part = open.download.read(log, shared).map(|part| BackupPart { ticket: open.ticket.clone(), ..part });
@@ -255,9 +287,10 @@ impl SnapshotServer {
     }
 
     fn close_idle_downloads(&mut self, now: Time) {
-        let is_idle =
-            |download: &OpenDownload| download.connection.deadline <= now || Arc::strong_count(&download.ticket.0) == 1;
-        while let Some(position) = self.downloads.iter().position(is_idle) {
+        let is_idle = |open: &OpenDownload| open.connection.deadline <= now || Arc::strong_count(&open.ticket.0) == 1;
+        while let Some(position) =
+            self.downloads.iter().position(|open| is_idle(open) || self.is_given_up(open.download.file()))
+        {
             let idle = self.downloads.swap_remove(position);
             self.close(idle.connection);
         }

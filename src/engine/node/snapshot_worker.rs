@@ -50,6 +50,8 @@ pub struct Shared {
     pub pace: Pace,
     /// Inputs for the replica, in order. The caller drains them.
     pub inputs: Vec<Input>,
+    /// The newest snapshot is being read back, and the snapshot in progress waits for the space that this frees.
+    pub(super) is_reading_back: bool,
 }
 
 impl SnapshotWorker {
@@ -62,6 +64,7 @@ impl SnapshotWorker {
                 recorder,
                 pace: Pace::new(options.bytes_per_second),
                 inputs: Vec::new(),
+                is_reading_back: false,
             },
             writer: SnapshotWriter::new(reader),
             server: SnapshotServer::default(),

@@ -35,9 +35,9 @@ impl SnapshotWriter {
         }
     }
 
-    /// The current size of the unfinished file, in bytes.
-    pub fn bytes(&self) -> u64 {
-        self.active.as_ref().map_or(0, IncrementalWriter::bytes)
+    /// The current size of the unfinished file, in bytes, if there is one.
+    pub(super) fn bytes(&self) -> Option<u64> {
+        self.active.as_ref().map(IncrementalWriter::bytes)
     }
 
     /// Writes one block. Returns when the next one is due.
@@ -45,6 +45,8 @@ impl SnapshotWriter {
         let Some(taking) = &mut self.active else { return Time::NEVER };
         if self.reader.is_snapshot_urgent() {
             self.throttle = Throttle::default();
+        } else if shared.is_reading_back {
+            return now + URGENCY_CHECK;
         } else if now < self.throttle.due() {
             return self.throttle.due().min(now + URGENCY_CHECK);
         }
@@ -70,7 +72,7 @@ impl SnapshotWriter {
     }
 }
 
-/// Records a finished snapshot and removes old ones. Two snapshots are kept, and the log reaches back to the older one.
+/// Records a finished snapshot and removes old ones. The previous snapshot becomes the fallback (C-41).
 fn finished(summary: &Summary, shared: &mut Shared) -> SnapshotFile {
     let Summary { position, bytes, keys, .. } = *summary;
     crate::mark!("node: snapshot taken");

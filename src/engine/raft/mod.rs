@@ -61,6 +61,7 @@ pub use ready::{
     ProposeError, ReadLog, ReadPurpose, ReadRefused, ReadState, Ready, Recovered, Settings, Stop, TermRun, Tuning,
 };
 pub use replication::AFTER_TRANSFER;
+pub use snapshot::{HeldFor, Retention};
 
 /// A message that would raise the term by more than this is dropped, so that no peer can exhaust the term numbers.
 const TERM_JUMP_MAX: u64 = 1 << 32;

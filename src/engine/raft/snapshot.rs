@@ -23,6 +23,28 @@ pub(super) struct Snapshots {
     /// The offer for the newest snapshot, or `None` once its file is known to be damaged.
     newest: Option<SnapshotOffer>,
     fetch: Fetch,
+    retention: Retention,
+}
+
+/// How much of the log the disk has space for (C-41).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Retention {
+    /// The last index of a snapshot that was read back. The log may be compacted up to it, even if it is the newest.
+    pub verified: Index,
+    pub held_for: HeldFor,
+    /// The index after which an archiver still needs the entries.
+    pub archived: Option<Index>,
+}
+
+/// The lagging followers for which a leader keeps entries.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum HeldFor {
+    /// Those that have made progress lately, even if they are restarting now.
+    #[default]
+    Progressing,
+    /// Of those, only the ones that answer.
+    Answering,
+    Nobody,
 }
 
 /// The state of a snapshot fetch, including the backoff after a failure.
@@ -50,17 +72,24 @@ impl Snapshots {
 
     /// The position up to which the log may be compacted, which is the end of one of the snapshots. Followers still need the entries after `floor`.
     ///
-    /// The newest snapshot is never chosen: if its file is damaged, the previous snapshot and the log must be able to replace it. Among the other
-    /// snapshots, the newest that ends at or below `floor` is chosen. If all end above `floor` and the list of snapshots is full, the oldest is
-    /// chosen, and compaction stops waiting for lagging followers.
+    /// Among the [`Snapshots::candidates`], the newest that ends at or below `floor` is chosen. If all end above
+    /// `floor` and the list of snapshots is full, the oldest is chosen, and compaction stops waiting for lagging
+    /// followers.
     ///
     /// The result may equal `base` and still free segments. This happens when recovery could not verify the entries before a snapshot: it then
     /// moved the base to that snapshot, but left the older segments on disk.
     fn compaction_point(&self, base: Index, floor: Index) -> Option<Position> {
-        let older = self.ends.iter().take(self.ends.len().saturating_sub(1));
+        let older = self.ends.iter().take(self.candidates());
         let full = self.ends.len() == limits::SNAPSHOTS_HELD_MAX;
         let below = older.clone().rev().find(|end| end.id.index <= floor);
         below.or_else(|| older.clone().next().filter(|_| full)).filter(|end| end.id.index >= base).copied()
+    }
+
+    /// The number of snapshots up to which the log may be compacted. The newest counts only once it has been read
+    /// back: if its file is damaged, the previous snapshot and the log must be able to replace it.
+    fn candidates(&self) -> usize {
+        let is_unverified = self.ends.back().is_some_and(|newest| newest.id.index != self.retention.verified);
+        self.ends.len() - usize::from(is_unverified)
     }
 }
 
@@ -75,6 +104,10 @@ impl Raft {
         if self.snapshots.ends.back().is_none_or(|newest| newest.id.index < end.id.index) {
             self.snapshots.note(end, bytes);
         }
+    }
+
+    pub fn set_retention(&mut self, retention: Retention) {
+        self.snapshots.retention = retention;
     }
 
     /// Records that the snapshot ending at `last` is damaged. If it is the newest one, the node stops offering snapshots and postpones
@@ -206,11 +239,12 @@ impl Raft {
 
     /// Compacts the log as far as allowed. Returns the new base, if there was anything to compact.
     pub(super) fn compact(&mut self, now: Time) -> Option<Position> {
-        if self.snapshots.ends.len() < 2 {
+        if self.snapshots.candidates() == 0 {
             return None;
         }
         let (base, durable) = (self.log.base().id.index, self.log.durable());
-        let compaction_point = self.snapshots.compaction_point(base, self.needed_by_followers(now))?;
+        let archived = self.snapshots.retention.archived.unwrap_or(Index(u64::MAX));
+        let compaction_point = self.snapshots.compaction_point(base, self.needed_by_followers(now).min(archived))?;
         if compaction_point.id.index > durable {
             return None;
         }
@@ -223,7 +257,12 @@ impl Raft {
     fn needed_by_followers(&self, now: Time) -> Index {
         let Role::Leader(leader) = &self.role else { return Index(u64::MAX) };
         let timeout = self.settings.tuning.snapshot_timeout;
-        let progressing = leader.peers.iter().filter(|peer| now.since(peer.advanced) < timeout);
+        let is_held = |peer: &Progress| match self.snapshots.retention.held_for {
+            HeldFor::Progressing => true,
+            HeldFor::Answering => now.since(peer.contacted) < self.settings.tuning.election_timeout_min,
+            HeldFor::Nobody => false,
+        };
+        let progressing = leader.peers.iter().filter(|peer| now.since(peer.advanced) < timeout && is_held(peer));
         let needs = progressing.map(|peer| match peer.state {
             State::Snapshot { needs, .. } => needs,
             State::Probe { .. } | State::Replicate(_) => peer.matched,

@@ -111,7 +111,7 @@ impl OwnCapacity {
         self.refused
     }
 
-    /// Whether disk space is low, in which case the log is compacted sooner.
+    /// Whether the disk restricts writes.
     pub(super) fn is_disk_short(&self) -> bool {
         self.disk != Capacity::Enough
     }

@@ -308,6 +308,8 @@ pub enum Input {
     LogRead(raft::LogRead),
     /// Reports which kinds of writes the free disk space now allows (C-41).
     Capacity(Capacity),
+    /// Reports what the replica must do to keep its files within the disk (C-41).
+    SpaceLimits(SpaceLimits),
     /// The result of [`Effects::take_snapshot`].
     SnapshotTaken(Result<SnapshotFile, NotTaken>),
     /// The result of [`Effects::fetch_snapshot`]: the verified state and the size of its file, which is now durable on this node, or an
@@ -329,6 +331,16 @@ pub enum Input {
         /// The last index that the snapshot covers.
         last: Index,
     },
+}
+
+/// The replica's part of the rule for disk space (C-41).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SpaceLimits {
+    /// The last index of a snapshot that a newer one must replace, or 0 if the first one is due.
+    pub outdated: Option<Index>,
+    /// The most bytes that the history may take in a snapshot.
+    pub history_bytes_max: Option<u64>,
+    pub retention: raft::Retention,
 }
 
 /// The reason why a snapshot was not taken.

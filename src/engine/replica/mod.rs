@@ -51,6 +51,7 @@ mod requests;
 mod roster;
 mod session_offers;
 mod snapshot_schedule;
+mod snapshot_size;
 mod snapshots;
 mod stale_disks;
 mod stalls;
@@ -75,8 +76,8 @@ pub use clock::as_of;
 pub use digests::PublishedDigests;
 pub use effects::{
     Called, Change, Completion, ConditionChange, ConnectionId, Effect, Effects, FetchSnapshot, Input, Mark,
-    MemberChange, NotChanged, NotLed, NotTaken, Recovered, ReplyTo, Request, Seen, Settings, SnapshotFile, Stop,
-    TakeSnapshot, WriteResult,
+    MemberChange, NotChanged, NotLed, NotTaken, Recovered, ReplyTo, Request, Seen, Settings, SnapshotFile, SpaceLimits,
+    Stop, TakeSnapshot, WriteResult,
 };
 pub use enrolment::{Enrolment, InitialFlags, Intent, Token};
 pub use formation::Waiting as WaitingNode;
@@ -370,6 +371,7 @@ impl Replica {
             Input::SnapshotStored => self.snapshot_stored(),
             Input::SnapshotDamaged { last, why } => self.snapshot_damaged(last, &why),
             Input::Capacity(capacity) => self.set_disk_capacity(capacity),
+            Input::SpaceLimits(limits) => self.set_space_limits(limits),
             Input::SnapshotServed { to, last } => {
                 self.clock.is_wanted = true;
                 if let Phase::Member(raft) = &mut self.phase {
@@ -673,8 +675,9 @@ impl Replica {
         if let Some(file) = newest {
             raft.snapshot_taken(applied, file.bytes);
         }
-        self.snapshots = Snapshots::new(applied, newest);
+        let space = std::mem::replace(&mut self.snapshots, Snapshots::new(applied, newest)).space;
         self.phase = Phase::Member(Box::new(raft));
+        self.set_space_limits(space);
         self.withdraw_if_stopped(now);
         self.member_calls.publish_due = now;
         self.take_digest_if_due(applied.id.index);
@@ -707,7 +710,7 @@ impl Replica {
                 keys: self.store.keys(),
                 deadlines: self.store.deadlines(),
                 sessions: self.store.sessions().counts(),
-                state: self.snapshots.size(&self.store),
+                state: self.state_size(),
                 capacity: self.capacity.for_writes(raft.capacity()),
                 is_state_full: self.is_setting_reached(),
                 is_memory_full: self.capacity.is_state_full() || self.capacity.is_memory_full(),

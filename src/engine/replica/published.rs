@@ -190,8 +190,10 @@ const NO_OFFSET: i64 = i64::MIN;
 pub struct StateSize {
     /// Bytes of keys, values and old versions that are not freed yet.
     pub bytes: u64,
-    /// Bytes of the history that are also values of existing keys. A snapshot file has them twice.
-    pub repeated: u64,
+    /// The estimated size of a snapshot that begins now, in bytes.
+    pub snapshot_bytes: u64,
+    /// The part of that size that is history.
+    pub history_bytes: u64,
     /// The last index of the newest snapshot, or 0 if there is none.
     pub snapshot: Index,
     /// Bytes of entries applied since the newest snapshot was started.

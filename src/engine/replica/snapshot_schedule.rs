@@ -4,7 +4,6 @@
 
 use std::ops::AddAssign;
 
-use crate::limits;
 use crate::time::{Span, Time};
 
 /// The cost of replaying an entry, beyond its bytes. An entry is decoded and its key is searched for, whereas a loaded key is only appended.
@@ -71,16 +70,14 @@ pub(super) struct Schedule {
 }
 
 impl Schedule {
-    /// Whether a snapshot is due. When disk space is short, the log must be compacted sooner.
-    pub(super) fn is_due(&mut self, now: Time, replay: Replay, threshold: Threshold, is_disk_short: bool) -> bool {
-        let share = if is_disk_short { limits::SNAPSHOT_SHORT_SHARE } else { 1 };
+    /// Whether a snapshot is due.
+    pub(super) fn is_due(&mut self, now: Time, replay: Replay, threshold: Threshold) -> bool {
         let (cost, watched) = (replay.cost(), self.watched.take());
-        if replay.bytes < threshold.log_bytes / share || cost < threshold.load_cost / IDLE_SHARE {
+        if replay.bytes < threshold.log_bytes || cost < threshold.load_cost / IDLE_SHARE {
             return false;
         }
-        let busy_cost = if is_disk_short { threshold.load_cost / share } else { threshold.busy_cost() };
         match watched {
-            _ if cost >= busy_cost => return true,
+            _ if cost >= threshold.busy_cost() => return true,
             Some((end, _)) if now < end => self.watched = watched,
             Some((_, before)) if cost.saturating_sub(before) < IDLE_COST => return true,
             _ => self.watched = Some((now + IDLE, cost)),
@@ -112,7 +109,7 @@ mod tests {
 
     #[test]
     fn small_entries_make_a_snapshot_due_sooner_than_large_ones() {
-        let is_due = |replay| Schedule::default().is_due(Time(0), replay, LARGE_STATE, false);
+        let is_due = |replay| Schedule::default().is_due(Time(0), replay, LARGE_STATE);
         assert_eq!([entries(450, 170), entries(550, 170)].map(is_due), [false, true]);
         assert_eq!([entries(1_900, 65_536), entries(2_000, 65_536)].map(is_due), [false, true]);
     }
@@ -123,7 +120,7 @@ mod tests {
         for keys in (1..=1_000).map(|step| step * 10_000) {
             let replay = Replay { entries: keys - last, bytes: (keys - last) * 170 };
             let threshold = Threshold { log_bytes: 64 * MIB, load_cost: keys * 200, growth: (keys - last) * 200 };
-            if Schedule::default().is_due(Time(0), replay, threshold, false) {
+            if Schedule::default().is_due(Time(0), replay, threshold) {
                 (last, written) = (keys, written + keys);
             }
             assert!(2 * written < 3 * keys && (keys < 1_000_000 || 4 * last > keys), "{written} at {keys}");
@@ -133,7 +130,7 @@ mod tests {
     #[test]
     fn an_idle_node_takes_a_snapshot_early_and_a_busy_one_does_not() {
         let mut schedule = Schedule::default();
-        let mut at = |periods, replay| schedule.is_due(Time(0) + IDLE.times(periods), replay, LARGE_STATE, false);
+        let mut at = |periods, replay| schedule.is_due(Time(0) + IDLE.times(periods), replay, LARGE_STATE);
         assert!(!at(0, entries(63, 170)) && !at(60, entries(63, 170)), "the minimum holds for an idle node too");
         assert!((61..70).all(|period| !at(period, entries(period + 10, 170))), "writes go on");
         let mut nearly_idle = entries(79, 170);

@@ -9,12 +9,14 @@ use protocol::roster::Membership;
 use protocol::{Entry, Index, LogTime, Position};
 
 use super::effects::{
-    Completion, Effects, FetchSnapshot, Mark, NotTaken, ReplyTo, SnapshotFile, Stop, TakeSnapshot, WriteResult,
+    Completion, Effects, FetchSnapshot, Mark, NotTaken, ReplyTo, SnapshotFile, SpaceLimits, Stop, TakeSnapshot,
+    WriteResult,
 };
 use super::snapshot_schedule::{load_cost, Replay, Schedule, Threshold};
+use super::snapshot_size::{Measured, RepeatedShare};
 use super::{Phase, Replica, StateSize};
 use crate::exit;
-use crate::kv::{Contents, Restored, Store};
+use crate::kv::{Contents, Restored};
 use crate::limits;
 use crate::raft::{self, Installed, Raft};
 use crate::time::{Span, Time};
@@ -32,6 +34,8 @@ pub(super) struct Snapshots {
     /// The load cost of the state when that snapshot was started, or `None` until it is first computed.
     load_cost: Option<u64>,
     schedule: Schedule,
+    repeated_share: RepeatedShare,
+    pub(super) space: SpaceLimits,
     taking: Option<ActiveSnapshot>,
     /// The earliest time for the next attempt after a failure.
     not_before: Option<Time>,
@@ -50,6 +54,7 @@ struct ActiveSnapshot {
     view: ViewId,
     /// The entries that a start must still replay if the snapshot fails.
     replay: Replay,
+    measured: Measured,
     askers: Vec<Waiter>,
     /// An installed snapshot has replaced the state, so this snapshot does not become the newest even if it succeeds.
     is_superseded: bool,
@@ -70,14 +75,6 @@ impl Snapshots {
     /// Creates the state at startup. `applied` is where `newest` ends, if it exists. A restored state has no snapshot, and gets one at once.
     pub(super) fn new(applied: Position, newest: Option<SnapshotFile>) -> Self {
         Self { applied, newest, is_forced: newest.is_none() && applied.id.index > Index(0), ..Self::default() }
-    }
-
-    /// The [`StateSize`] to publish.
-    pub(super) fn size(&self, store: &Store) -> StateSize {
-        let snapshot = self.newest.map_or(Index(0), |newest| newest.position.id.index);
-        let history = store.history_size();
-        let repeated = history.bytes.saturating_sub(history.memory);
-        StateSize { bytes: store.bytes(), repeated, snapshot, log_bytes: self.replay.bytes }
     }
 
     pub(super) fn next_deadline(&self) -> Time {
@@ -105,6 +102,26 @@ impl Snapshots {
 }
 
 impl Replica {
+    /// The [`StateSize`] to publish.
+    pub(super) fn state_size(&self) -> StateSize {
+        let Snapshots { newest, replay, repeated_share, .. } = &self.snapshots;
+        let measured = Measured::new(&self.store, &self.memory.readings.store);
+        StateSize {
+            bytes: self.store.bytes(),
+            snapshot_bytes: measured.file_bytes(*repeated_share),
+            history_bytes: measured.history_bytes(*repeated_share),
+            snapshot: newest.map_or(Index(0), |newest| newest.position.id.index),
+            log_bytes: replay.bytes,
+        }
+    }
+
+    pub(super) fn set_space_limits(&mut self, limits: SpaceLimits) {
+        self.snapshots.space = limits;
+        if let Phase::Member(raft) = &mut self.phase {
+            raft.set_retention(limits.retention);
+        }
+    }
+
     /// Counts an applied entry towards the next snapshot.
     pub(super) fn note_applied(&mut self, entry: &Entry) {
         self.snapshots.applied = entry.header.position();
@@ -122,7 +139,7 @@ impl Replica {
         }
     }
 
-    /// Starts a snapshot if the [`Schedule`] says that one is due, or a client has requested one.
+    /// Starts a snapshot if the [`Schedule`] says that one is due, the disk needs one, or a client has requested one.
     pub(super) fn take_snapshot_if_due(&mut self, now: Time, effects: &mut Effects) {
         self.answer_with_newest();
         let snapshots = &mut self.snapshots;
@@ -139,13 +156,19 @@ impl Replica {
         {
             return snapshots.schedule.pause();
         }
+        let measure = || Measured::new(&self.store, &self.store.memory());
+        if let (None, Some(loaded)) = (snapshots.load_cost, snapshots.newest) {
+            snapshots.repeated_share = measure().share_in(loaded.bytes);
+        }
         let bytes = load_cost(self.store.bytes(), self.store.history_size().changes);
         let growth = bytes.saturating_sub(*snapshots.load_cost.get_or_insert(bytes));
         let [load_cost, growth] =
             [bytes, growth].map(|cost| cost.saturating_mul(self.settings.snapshot_state_percent) / 100);
         let threshold = Threshold { log_bytes: self.settings.snapshot_log_bytes_min, load_cost, growth };
-        let is_due = snapshots.schedule.is_due(now, snapshots.replay, threshold, self.capacity.is_disk_short());
-        let enough = snapshots.damaged || snapshots.is_forced || is_due;
+        let is_due = snapshots.schedule.is_due(now, snapshots.replay, threshold);
+        let newest = snapshots.newest.map_or(Index(0), |newest| newest.position.id.index);
+        let is_outdated = snapshots.space.outdated == Some(newest) && snapshots.applied.id.index > newest;
+        let enough = snapshots.damaged || snapshots.is_forced || is_due || is_outdated;
         if !enough && snapshots.asked.is_empty() {
             return;
         }
@@ -154,6 +177,7 @@ impl Replica {
         if self.is_ahead_of_disk() && !threshold.is_far_exceeded_by(self.snapshots.replay) {
             return;
         }
+        let measured = measure();
         let Ok(view) = self.store.open_snapshot_view(self.settings.boot) else {
             // The previous snapshot's view is still being closed.
             self.snapshots.not_before = Some(now + Span::millis(limits::SNAPSHOT_VIEW_RETRY_MS));
@@ -175,7 +199,7 @@ impl Replica {
         self.snapshots.load_cost = Some(bytes);
         let replay = std::mem::take(&mut self.snapshots.replay);
         let askers = std::mem::take(&mut self.snapshots.asked);
-        self.snapshots.taking = Some(ActiveSnapshot { view, replay, askers, is_superseded: false });
+        self.snapshots.taking = Some(ActiveSnapshot { view, replay, measured, askers, is_superseded: false });
         effects.take_snapshot = Some(TakeSnapshot { contents, view });
     }
 
@@ -196,6 +220,7 @@ impl Replica {
                 self.snapshots.failures = 0;
                 if let (Phase::Member(raft), false) = (&mut self.phase, taking.is_superseded) {
                     raft.snapshot_taken(file.position, file.bytes);
+                    self.snapshots.repeated_share = taking.measured.share_in(file.bytes);
                     (self.snapshots.newest, self.snapshots.damaged) = (Some(file), false);
                 }
                 self.answer_askers(taking.askers, Ok(file));

@@ -1,8 +1,8 @@
 //! Keeps the history within its limits, by proposing compactions (C-82), and turns it on for a node that needs it.
 //!
 //! The leader applies its own `history-bytes-max` and `history-min-age`, within the memory of the smallest member
-//! (C-98). Any node also asks for a compaction when the history takes memory that it needs. A compaction is an ordinary
-//! entry, so all nodes keep the same history.
+//! (C-98). Any node also asks for a compaction when the history takes memory or disk space that it needs. A compaction
+//! is an ordinary entry, so all nodes keep the same history.
 
 use std::collections::VecDeque;
 
@@ -126,7 +126,8 @@ impl Replica {
         let shed = if self.store.has_shed_history() { bounds.compacted } else { Index(0) };
         let for_size =
             if is_leader { sabotage!(HistoryNotTrimmed, self.compaction_for_size(now), Index(0)) } else { Index(0) };
-        let revision = self.compaction_for_memory(is_leader).max(for_size).max(shed);
+        let revision =
+            self.compaction_for_memory(is_leader).max(self.compaction_for_disk(is_leader)).max(for_size).max(shed);
         if revision == Index(0) {
             return;
         }
@@ -158,6 +159,20 @@ impl Replica {
             true => self.store.compaction_to_keep(HistoryLimit::Memory(with_slack(allowed))),
             false => Index(0),
         }
+    }
+
+    /// The compaction that keeps the snapshots within the disk, or 0 (C-41).
+    fn compaction_for_disk(&self, is_leader: bool) -> Index {
+        let Some(allowed) = self.snapshots.space.history_bytes_max else { return Index(0) };
+        let in_file = self.state_size().history_bytes;
+        // A follower lets the leader go first.
+        if in_file <= allowed + if is_leader { 0 } else { allowed / 16 } {
+            return Index(0);
+        }
+        crate::mark!("replica: history yielded to the disk");
+        let memory = u128::from(self.store.history_size().memory) * u128::from(allowed) / u128::from(in_file);
+        let memory = u64::try_from(memory).expect("it is less than the history's memory");
+        self.store.compaction_to_keep(HistoryLimit::Memory(with_slack(memory)))
     }
 
     /// The compaction that keeps the history within `history-bytes-max`, apart from its young changes, or 0.

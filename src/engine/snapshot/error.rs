@@ -83,7 +83,7 @@ impl SnapshotError {
     }
 
     /// Whether the file is damaged or unreadable, in which case another snapshot may be usable.
-    pub(super) fn is_corruption(&self) -> bool {
+    pub(crate) fn is_corruption(&self) -> bool {
         match self {
             SnapshotError::Damaged { .. } => true,
             SnapshotError::Disk(failed) => failed.operation == READ && !failed.is_full(),

@@ -7,7 +7,7 @@
 //!   snapshot-0000000000000abc                    complete; holds the state after the entry at that index
 //!   snapshot-0000000000000abc.taking             being written; removed at startup
 //!   snapshot-<index>-<bytes>-<hash>.receiving    partly received; the transfer resumes at its end
-//!   snapshot-0000000000000abc.damaged            set aside for the operator to inspect
+//!   snapshot-0000000000000abc.damaged            set aside for the operator to inspect, while there is space
 //! ```
 //!
 //! A file gets its final name once it is fully synced, and is used once the directory is synced too. The header is authoritative, and the name
@@ -16,6 +16,7 @@
 mod backup_file;
 mod blocking_writer;
 mod error;
+mod fallback;
 mod foreign;
 mod inspect;
 mod loader;
@@ -32,6 +33,7 @@ mod verifier;
 mod writer;
 
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
 
 use protocol::{ClusterId, Index, Position};
 
@@ -45,6 +47,7 @@ use reader::SnapshotReader;
 
 pub use backup_file::{prelude, read_stream, LogTail, Trailer};
 pub use error::SnapshotError;
+pub use fallback::ReadBack;
 pub use foreign::{ForeignKey, ForeignState};
 pub use inspect::{inspect, verify, verify_stream, Report};
 pub use loader::{in_turn, RunBoth, SnapshotLoader};
@@ -90,6 +93,10 @@ pub struct Snapshots {
     dir: PathBuf,
     /// Ascending by index.
     kept: Vec<Kept>,
+    /// The senders and the sizes of removed snapshots.
+    removed: Vec<(Weak<()>, u64)>,
+    /// The size of the files that were set aside.
+    damaged_bytes: u64,
     /// The memory into which [`Snapshots::load_newest`] loads.
     budgets: Budgets,
     run_both: RunBoth,
@@ -101,6 +108,14 @@ struct Kept {
     path: PathBuf,
     /// The snapshot was found damaged or unreadable. The node still tries to load it after a restart.
     is_suspect: bool,
+    /// Each [`SnapshotSender`] of the file has a clone.
+    senders: Arc<()>,
+}
+
+impl Kept {
+    fn new(summary: Summary, path: PathBuf) -> Kept {
+        Kept { summary, path, is_suspect: false, senders: Arc::default() }
+    }
 }
 
 impl Snapshots {
@@ -113,6 +128,8 @@ impl Snapshots {
             disk: disk.clone(),
             dir: dir.to_owned(),
             kept: Vec::new(),
+            removed: Vec::new(),
+            damaged_bytes: 0,
             budgets: Budgets::UNLIMITED,
             run_both: in_turn,
         };
@@ -120,7 +137,7 @@ impl Snapshots {
             let path = dir.join(&name);
             match name.rsplit_once('.') {
                 None => match SnapshotReader::open(disk, path.clone()).and_then(|mut reader| reader.summary()) {
-                    Ok(summary) => snapshots.kept.push(Kept { summary, path, is_suspect: false }),
+                    Ok(summary) => snapshots.kept.push(Kept::new(summary, path)),
                     Err(error) if error.is_corruption() => snapshots.set_aside_file(&path, &error)?,
                     Err(error) => return Err(error),
                 },
@@ -130,7 +147,7 @@ impl Snapshots {
         }
         snapshots.kept.sort_by_key(|kept| kept.summary.position.id.index);
         snapshots.remove_parts_up_to_newest()?;
-        snapshots.remove_surplus_damaged()?;
+        snapshots.keep_damaged(limits::SNAPSHOTS_DAMAGED_KEPT)?;
         // A process that was killed may have renamed a file and not synced the directory.
         snapshots.sync_dir()?;
         Ok(snapshots)
@@ -230,6 +247,7 @@ impl Snapshots {
             }
         }
         if surplus > 0 {
+            self.remove_parts_up_to_newest()?;
             self.sync_dir()?;
         }
         Ok(surplus)
@@ -245,8 +263,15 @@ impl Snapshots {
         } else {
             self.disk.unlink(&path).map_err(SnapshotError::io("remove", &path))?;
         }
-        self.kept.remove(place);
+        self.forget(place);
         Ok(())
+    }
+
+    /// Takes a snapshot whose name is gone off the list.
+    fn forget(&mut self, place: usize) {
+        let Kept { summary, senders, .. } = self.kept.remove(place);
+        self.removed.retain(|(senders, _)| senders.strong_count() > 0);
+        self.removed.push((Arc::downgrade(&senders), summary.bytes));
     }
 
     /// Renames the unreadable snapshot at `index` to `.damaged`, and logs `why`.
@@ -256,29 +281,31 @@ impl Snapshots {
         self.set_aside_file(&kept.path, why)
     }
 
-    fn set_aside_file(&self, path: &Path, why: &SnapshotError) -> Result<(), SnapshotError> {
+    fn set_aside_file(&mut self, path: &Path, why: &SnapshotError) -> Result<(), SnapshotError> {
         log::warn!("{why}; it is set aside as .{DAMAGED} and an older one is used");
         self.rename_damaged(path)?;
         self.sync_dir()
     }
 
-    fn rename_damaged(&self, path: &Path) -> Result<(), SnapshotError> {
+    fn rename_damaged(&mut self, path: &Path) -> Result<(), SnapshotError> {
         let mut aside = path.as_os_str().to_owned();
         aside.push(".");
         aside.push(DAMAGED);
         self.disk.rename(path, Path::new(&aside)).map_err(SnapshotError::io("rename", path))?;
-        self.remove_surplus_damaged()
+        self.keep_damaged(limits::SNAPSHOTS_DAMAGED_KEPT)
     }
 
-    /// Keeps only the newest `.damaged` files. Their names sort in index order.
-    fn remove_surplus_damaged(&self) -> Result<(), SnapshotError> {
+    /// Keeps only the newest `count` `.damaged` files, and measures them. Their names sort in index order.
+    fn keep_damaged(&mut self, count: usize) -> Result<(), SnapshotError> {
         let mut damaged = self.names()?;
         damaged.retain(|name| name.rsplit_once('.').is_some_and(|(_, ending)| ending == DAMAGED));
         damaged.sort();
-        for name in damaged.iter().rev().skip(limits::SNAPSHOTS_DAMAGED_KEPT) {
+        for name in damaged.iter().rev().skip(count) {
             let path = self.dir.join(name);
             self.disk.unlink(&path).map_err(SnapshotError::io("remove", &path))?;
         }
+        let size = |name: &String| self.disk.open_to_read(&self.dir.join(name)).and_then(|file| file.size()).ok();
+        self.damaged_bytes = damaged.iter().rev().take(count).filter_map(size).sum();
         Ok(())
     }
 
@@ -294,7 +321,7 @@ impl Snapshots {
         }
         self.kept.retain(|kept| kept.path != path);
         let place = self.kept.partition_point(|kept| kept.summary.position.id.index <= summary.position.id.index);
-        self.kept.insert(place, Kept { summary, path, is_suspect: false });
+        self.kept.insert(place, Kept::new(summary, path));
         Ok(())
     }
 

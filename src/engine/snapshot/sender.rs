@@ -1,6 +1,7 @@
 //! Serves a snapshot to other nodes, and rechecks a snapshot whose transfers keep failing.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use protocol::{Index, NodeId};
 
@@ -94,13 +95,15 @@ pub struct SnapshotSender {
     file: File,
     path: PathBuf,
     summary: Summary,
+    /// Lets [`Snapshots::held_bytes`] count the file.
+    _held: Arc<()>,
 }
 
 impl SnapshotSender {
     pub fn open(snapshots: &Snapshots, index: Index) -> Result<Self, SnapshotError> {
         let kept = snapshots.find(index)?;
         let file = snapshots.disk.open_to_read(&kept.path).map_err(SnapshotError::io("open", &kept.path))?;
-        Ok(Self { file, path: kept.path.clone(), summary: kept.summary })
+        Ok(Self { file, path: kept.path.clone(), summary: kept.summary, _held: kept.senders.clone() })
     }
 
     pub fn summary(&self) -> Summary {

@@ -36,6 +36,14 @@ pub(super) struct Mark {
     pub(super) continues: bool,
 }
 
+impl Mark {
+    /// Whether a compaction up to `cut` leaves no entry that is stored before this mark. A log that was never compacted
+    /// must stay complete, because there may be no snapshot.
+    pub(super) fn follows_only(self, cut: Index) -> bool {
+        cut > Index(0) && self.index <= if self.is_base { cut } else { cut.next() }
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Marks {
     chunks: Vec<OnceLock<Box<[Slot]>>>,

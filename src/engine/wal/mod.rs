@@ -45,7 +45,6 @@ pub use reader::{LogReader, ReadResult};
 pub use record::VERSION as LOG_VERSION;
 pub use recovery::Segments;
 
-use index::Mark;
 use meta::MetaFiles;
 use reader::View;
 use record::Owner;
@@ -382,9 +381,7 @@ impl Wal {
     /// Hands the segments whose entries are all compacted to the [`Preparer`], which recycles or deletes their files (C-5). Does no I/O.
     pub fn release_covered(&mut self) {
         let cut = self.view.cut();
-        // A log that was never compacted must stay complete, because there may be no snapshot.
-        let covers = |next: Mark| cut > Index(0) && next.index <= if next.is_base { cut } else { cut.next() };
-        while self.view.mark_after_oldest().is_some_and(covers) {
+        while self.view.mark_after_oldest().is_some_and(|next| next.follows_only(cut)) {
             let oldest = self.view.remove_oldest().expect("it has a successor");
             self.preparer.recycler().release(oldest, self.view.segment_count());
         }
@@ -394,7 +391,7 @@ impl Wal {
     pub fn free_space(&mut self) -> Result<(), WalError> {
         self.refuse_if_poisoned()?;
         let recycler = self.preparer.recycler();
-        recycler.set_disk_short(true);
+        recycler.limit_spares(0);
         let freed = std::iter::repeat_with(|| recycler.step()).find(|step| !matches!(step, Ok(true)));
         self.poison_on_error(freed.transpose().map(drop))
     }

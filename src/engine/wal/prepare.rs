@@ -128,9 +128,14 @@ impl Preparer {
         self.shared.given_up.store(false, Ordering::Relaxed);
     }
 
-    /// Sets whether the disk is short of space. No spare files are kept while it is.
-    pub fn set_disk_short(&self, is_short: bool) {
-        self.shared.recycler.set_disk_short(is_short);
+    /// Limits the spare files to `bytes`.
+    pub fn limit_spares(&self, bytes: u64) {
+        self.shared.recycler.limit_spares(bytes);
+    }
+
+    /// The bytes of the files that the log has released, and that are not deleted.
+    pub fn spare_bytes(&self) -> u64 {
+        self.shared.recycler.spare_bytes()
     }
 
     fn prepare_step(&self, next: &mut Next) -> Result<(), WalError> {

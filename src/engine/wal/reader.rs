@@ -2,6 +2,7 @@
 #![forbid(unsafe_code)]
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, RwLock};
 
@@ -183,6 +184,19 @@ impl LogReader {
     /// The index of the last durable entry.
     pub fn last(&self) -> Index {
         Index(self.view.last.load(Ordering::Acquire)) // pairs with `publish`
+    }
+
+    /// The bytes of the segments that a compaction up to `index` releases, and of the later ones except the last.
+    pub fn bytes_around(&self, index: Index) -> (u64, u64) {
+        let segments = self.view.segments.read().expect("no panic holds it");
+        let covered = |at: &usize| {
+            let next = segments.range(at + 1..).find_map(|segment| segment.marks.first());
+            next.is_some_and(|next| next.follows_only(index))
+        };
+        let closed = segments.len().saturating_sub(1);
+        let released = (0..closed).take_while(covered).count();
+        let bytes = |range: Range<usize>| segments.range(range).map(|segment| segment.header.bytes).sum();
+        (bytes(0..released), bytes(released..closed))
     }
 
     /// The position of the durable entry at `index`, or `None` if the log does not have it.

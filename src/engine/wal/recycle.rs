@@ -40,17 +40,18 @@ struct Files {
     demand: usize,
     /// The file system cannot overwrite old files efficiently.
     is_reuse_slow: bool,
-    is_disk_short: bool,
+    /// The number of spare files that the disk has space for, if it is limited (C-41).
+    spares_allowed: Option<usize>,
     /// The disk was too full even to remove a file.
     is_paused: bool,
 }
 
 impl Files {
     fn spares_max(&self) -> usize {
-        if self.is_disk_short || self.is_reuse_slow {
+        if self.is_reuse_slow {
             0
         } else {
-            self.demand + 1
+            self.spares_allowed.unwrap_or(usize::MAX).min(self.demand + 1)
         }
     }
 }
@@ -79,6 +80,8 @@ impl Recycler {
         let mut files = self.files();
         files.obsolete.push_back(segment);
         (files.demand, files.is_paused) = (remaining, false);
+        // The limit was computed while this file counted as a part of the log. Keeping it takes no more space.
+        files.spares_allowed = files.spares_allowed.map(|allowed| allowed.saturating_add(1));
     }
 
     /// Records whether the file system lets old files be overwritten efficiently.
@@ -86,10 +89,18 @@ impl Recycler {
         self.files().is_reuse_slow = !is_reusable;
     }
 
-    /// While the disk is short of space, obsolete segments and spare files are deleted.
-    pub(super) fn set_disk_short(&self, is_short: bool) {
+    /// Has obsolete segments and spare files deleted, as far as they take more than `bytes`.
+    pub(super) fn limit_spares(&self, bytes: u64) {
         let mut files = self.files();
-        (files.is_disk_short, files.is_paused) = (is_short, false);
+        files.spares_allowed = usize::try_from(bytes / self.segment_bytes).ok();
+        files.is_paused = false;
+    }
+
+    /// The bytes of the obsolete segments and the spare files.
+    pub(super) fn spare_bytes(&self) -> u64 {
+        let files = self.files();
+        let obsolete: u64 = files.obsolete.iter().map(|segment| segment.header.bytes).sum();
+        obsolete + files.spares.len() as u64 * self.segment_bytes
     }
 
     /// Whether [`Recycler::step`] has work to do.

@@ -89,6 +89,8 @@ kinds! {
     RateLimited = "rate_limited";
     /// A node has less memory than another, which limits the keys and the history of the whole cluster.
     LessMemory = "less_memory";
+    /// A node has given up its second snapshot or a part of the history for lack of disk space.
+    DiskShort = "disk_short";
 }
 
 impl Kind {
@@ -106,6 +108,7 @@ impl Kind {
                 | OpenToEveryone
                 | RateLimited
                 | LessMemory
+                | DiskShort
         )
     }
 
@@ -138,6 +141,7 @@ impl Kind {
             Kind::HistoryShort => "raise history-bytes-max, or give all nodes more memory if the keys nearly fill it",
             Kind::RateLimited => "`raftkv top --slow` shows whose, and `raftkv clients limit` lists the limits",
             Kind::ArchiveStale => "check its archiver; to retire it, restart the nodes without it in `archives`",
+            Kind::DiskShort => "give its data directory space for four times the keys and the history",
             Kind::LessMemory => "give all nodes the same memory",
             Kind::OpenToEveryone => "unless the whole network is trusted, set up users or require TLS",
             Kind::ClockJumped => "synchronise the clocks of all nodes, and name those revisions by number",

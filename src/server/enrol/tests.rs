@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use engine::disk::VirtualDisk;
 use engine::random::SplitMix64;
 use engine::snapshot::Newest;
-use engine::space::Demand;
+use engine::space::{Sizes, Usage};
 use engine::wal::{Options, Wal};
 use protocol::command::Command;
 use protocol::format::{ClusterIdentity, HardState};
@@ -191,7 +191,8 @@ fn a_member_whose_record_changes_starts_on_a_full_disk_c41() {
     start(&files, &Flags { forces_new_cluster: true, ..flags("b") }).expect("it starts");
     files.set_free_space(Some(1 << 20));
     let mut space = Space::open(&Disk::virtual_(files.clone()), dir()).expect("the disk works");
-    space.check(&Demand::default()).expect("the reserve is filled");
+    let sizes = Sizes { segment: 1 << 20, snapshot_log: 1 << 20, log_reserve: 1 << 20 };
+    space.check(&sizes, &Usage::default()).expect("the reserve is filled");
     files.set_free_space(Some(0));
     assert!(!start(&files, &flags("b")).expect("it draws on the reserve").record.is_forced);
 }

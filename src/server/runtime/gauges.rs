@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Mutex, PoisonError};
 
 use engine::limits;
 use engine::time::Time;
@@ -35,6 +36,8 @@ pub(super) struct Gauges {
     /// Free bytes on the data directory's file system.
     disk_free: AtomicU64,
     disk_reserved: AtomicU64,
+    /// The warning about what has yielded for lack of disk space.
+    yielded: Mutex<Option<String>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,6 +74,7 @@ impl Gauges {
             refusals: Refusals::default(),
             disk_free: AtomicU64::new(0),
             disk_reserved: AtomicU64::new(0),
+            yielded: Mutex::default(),
         }
     }
 
@@ -156,6 +160,14 @@ impl Gauges {
     pub(super) fn set_space(&self, free: u64, reserved: u64) {
         self.disk_free.store(free, Ordering::Relaxed);
         self.disk_reserved.store(reserved, Ordering::Relaxed);
+    }
+
+    pub(super) fn set_yielded(&self, warning: Option<String>) {
+        *self.yielded.lock().unwrap_or_else(PoisonError::into_inner) = warning;
+    }
+
+    pub(super) fn yielded(&self) -> Option<String> {
+        self.yielded.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Returns the free bytes on the disk, and the bytes that this node has reserved on it.

@@ -188,6 +188,7 @@ impl Process {
         findings.extend(
             self.certificates.iter().flat_map(|certificates| certificates.notes()).map(as_kind(Kind::Certificate)),
         );
+        findings.extend(self.gauges.yielded().map(as_kind(Kind::DiskShort)));
         findings.extend(self.live.rejected_reload().map(as_kind(Kind::ReloadFailed)));
         findings
     }

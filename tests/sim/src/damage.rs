@@ -15,7 +15,7 @@ use engine::time::{Span, Time};
 use engine::wal;
 use protocol::format::{Life, Member};
 use protocol::roster::Membership;
-use protocol::{ClusterId, Incarnation, NodeId};
+use protocol::{ClusterId, Incarnation, Index, NodeId};
 
 use crate::node::{open, Node, DATA};
 use crate::oracle::{violated, Memory};
@@ -28,9 +28,11 @@ pub struct Damage {
     pub harmed: bool,
     /// Files damaged since the node last started successfully. Damaged snapshots stay listed for as long as they exist.
     files: BTreeSet<String>,
-    /// Only one snapshot holds the state that precedes the log, so there is no fallback. Set when the log is restarted at a snapshot or a
-    /// damaged snapshot is set aside. Cleared when the next snapshot is taken.
+    /// Only one snapshot holds the state that precedes the log, so there is no fallback. Set when the log is restarted at a snapshot, a
+    /// damaged snapshot is set aside, or the fallback yields. Cleared when the next snapshot is taken.
     pub is_covered_once: bool,
+    /// The last snapshot for which the node has begun to give up all others.
+    pub only_snapshot: Index,
     /// The node has started successfully, so both meta files exist. Before that, a power cut may have come between writing the two files.
     has_meta_twins: bool,
     /// A write went, or will go, to the wrong offset. Stale bytes may then look valid, so this disk gets no further damage.

@@ -12,6 +12,7 @@ mod connections;
 mod counters;
 mod damage;
 mod deployment;
+mod disk_use;
 mod drills;
 mod ends;
 mod etcd;

@@ -4,14 +4,16 @@ use std::collections::VecDeque;
 use std::path::Path;
 
 use engine::disk::{Disk, VirtualDisk};
-use engine::exit::StartError;
+use engine::exit::{self, StartError};
 use engine::node::links::Links;
 use engine::node::log_writer::LogWriter;
+use engine::node::space_keeper::SpaceKeeper;
 use engine::node::start_history::Starts;
 use engine::node::startup::{self, Storage, StorageError};
 use engine::raft::{self, Raft, Tuning};
 use engine::replica::{Input, ReadsBy, Replica, Settings};
 use engine::snapshot::Taker;
+use engine::space::Space;
 use engine::time::{Span, Time};
 use engine::wal::{LogReader, Options, Preparer, WalError};
 use protocol::format::{Life, Member};
@@ -23,6 +25,7 @@ use crate::clock::Clock;
 use crate::connections::{Connections, LocalClient};
 use crate::damage::Damage;
 use crate::deployment::DiskHistory;
+use crate::disk_use::{self, DiskUse};
 use crate::etcd::EtcdClient;
 use crate::memory::{self, Memory};
 use crate::network::ConnectionNumber;
@@ -69,7 +72,7 @@ pub struct Node {
     /// The value of `slow_disk` when the latest group began. Its sync may outlast a burst.
     slow_group: Span,
     pub disk_is_full: bool,
-    /// The free-space level that the server would report for this disk.
+    /// A limit on the capacity that the node reports, so that every level occurs.
     pub capacity: Capacity,
     clock: Clock,
     /// An upcoming sync will fail.
@@ -90,6 +93,7 @@ pub struct Process {
     pub log_base: Position,
     pub connections: Connections,
     pub bulk: Bulk,
+    pub disk_use: DiskUse,
     pub starts: Starts,
     pub inbox: Vec<Arrived>,
     pub links: Links<ConnectionNumber>,
@@ -140,9 +144,11 @@ impl Node {
         self.life += 1;
         let place = self.enrol()?;
         let options = self.wal_options(profile);
+        let space = Space::open(&self.files(), Path::new(DATA))
+            .map_err(|error| StartError { exit_code: exit::IO, text: error.to_string() })?;
         let storage = match &place {
-            Some(place) => self.open_enrolled(place, options)?,
-            None => open(self.disk.clone(), options).map_err(unopened)?,
+            Some(place) => self.open_enrolled(place, &space, options)?,
+            None => open_with_reserves(&space, options).map_err(unopened)?,
         };
         let Storage { wal, snapshots, mut store, recovered, incarnation, mut starts, beginning, .. } = storage;
         let seconds = (self.wall_clock / 1000) as u64;
@@ -174,7 +180,7 @@ impl Node {
         let io_threads = if profile.deploys { 0 } else { 1 + (self.id + self.life - 1) % 3 };
         let readers = (0..io_threads).map(|_| store.reader()).collect();
         let taker = Taker { node: settings.id, incarnation };
-        let bulk = Bulk::new(snapshots, store.reader(), taker);
+        let bulk = Bulk::new(snapshots, store.reader(), taker, SpaceKeeper::new(space, disk_use::sizes(profile), &wal));
         let log_reader = wal.reader();
         let mut replica = Replica::new(self.local(now), settings, recovered, store);
         if profile.deploys {
@@ -206,6 +212,7 @@ impl Node {
             log_reader,
             log_base,
             bulk,
+            disk_use: DiskUse::default(),
             starts,
             inbox: vec![Arrived::Input(Input::Capacity(self.capacity))],
             links,
@@ -409,7 +416,13 @@ impl Node {
     }
 }
 
-/// Opens and recovers the storage on a disk, as a starting node does.
+/// Opens and recovers the storage, as a starting node does.
+pub fn open_with_reserves(space: &Space, options: Options) -> Result<Storage, StorageError> {
+    let (log, snapshots) = (space.for_log(), space.for_snapshots());
+    startup::open(&log, &snapshots, Path::new(DATA), options, Default::default(), engine::snapshot::in_turn)
+}
+
+/// Opens and recovers the storage on a copy of a disk.
 pub fn open(disk: VirtualDisk, options: Options) -> Result<Storage, StorageError> {
     let disk = Disk::virtual_(disk);
     startup::open(&disk, &disk, Path::new(DATA), options, Default::default(), engine::snapshot::in_turn)

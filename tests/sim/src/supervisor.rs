@@ -67,6 +67,7 @@ impl World {
         self.note_written_pages(id);
         self.observe_start(id);
         self.wake(id, now);
+        self.wake_bulk(id, now);
     }
 
     /// Ends a process at its own request. `record` is its changed enrolment, if any.

@@ -8,7 +8,8 @@ use engine::node::greeting::greet_node;
 use engine::node::snapshot_fetcher::Wanted;
 use engine::node::snapshot_server;
 use engine::node::snapshot_worker::{SnapshotOptions, SnapshotWorker};
-use engine::replica::{Enrolment, FetchSnapshot, Input, TakeSnapshot};
+use engine::node::space_keeper::SpaceKeeper;
+use engine::replica::{Enrolment, FetchSnapshot, Input, StateSize, TakeSnapshot};
 use engine::snapshot::{Snapshots, Taker};
 use engine::time::{Span, Time};
 use protocol::format::{Hello, HelloReply};
@@ -29,6 +30,7 @@ const RECORD_RETRY: Span = Span::secs(1);
 
 pub struct Bulk {
     worker: SnapshotWorker,
+    pub keeper: SpaceKeeper,
     /// The connection over which this node fetches a snapshot, and the frames received on it.
     fetching: Option<(ConnectionNumber, VecDeque<Vec<u8>>)>,
     /// The connections over which other nodes fetch snapshots from this node.
@@ -49,13 +51,15 @@ struct Serving {
 struct Sent {
     frames: Vec<(ConnectionNumber, Vec<u8>)>,
     closed: Vec<ConnectionNumber>,
+    has_checked_space: bool,
 }
 
 impl Bulk {
-    pub fn new(snapshots: Snapshots, reader: Reader, taker: Taker) -> Self {
+    pub fn new(snapshots: Snapshots, reader: Reader, taker: Taker, keeper: SpaceKeeper) -> Self {
         let options = SnapshotOptions { taker, bytes_per_second: Some(BYTES_PER_SECOND), chunk_bytes: CHUNK_BYTES };
         Self {
             worker: SnapshotWorker::new(snapshots, reader, options, Metrics::default().recorder()),
+            keeper,
             fetching: None,
             serving: BTreeMap::new(),
             next_turn: Time::NEVER,
@@ -79,8 +83,9 @@ impl Bulk {
     }
 
     /// Runs one iteration of the worker, assuming that all earlier output has been sent. Returns the time of the next iteration.
-    fn turn(&mut self, now: Time, sent: &mut Sent) -> Time {
-        let mut next = Time::NEVER;
+    fn turn(&mut self, now: Time, state: StateSize, sent: &mut Sent) -> Time {
+        let (mut next, has_checked_space) = self.keeper.turn(now, state, &mut self.worker);
+        sent.has_checked_space = has_checked_space;
         for (number, Serving { connection, arrived }) in &mut self.serving {
             let SnapshotWorker { server, shared, .. } = &mut self.worker;
             match server.next(now, connection, true) {
@@ -152,6 +157,7 @@ impl World {
         let now = self.queue.now();
         let local = self.nodes[id as usize].local(now);
         let paused_until = self.nodes[id as usize].paused_until;
+        let state = self.process(id).replica.published().state();
         let bulk = &mut self.process(id).bulk;
         if bulk.next_turn != now {
             return;
@@ -161,7 +167,8 @@ impl World {
             return self.wake_bulk(id, paused_until);
         }
         let mut sent = Sent::default();
-        let mut next = bulk.turn(local, &mut sent);
+        let mut next = bulk.turn(local, state, &mut sent);
+        let reading_back = bulk.keeper.reading_back();
         if !self.nodes[id as usize].store_record() {
             next = next.min(local + RECORD_RETRY);
         }
@@ -174,6 +181,10 @@ impl World {
             self.network.close(&mut self.queue, connection, false);
         }
         self.take_bulk_inputs(id);
+        self.nodes[id as usize].note_read_back(reading_back);
+        if sent.has_checked_space {
+            self.check_disk_use(id);
+        }
         let next = self.nodes[id as usize].global(next);
         self.wake_bulk(id, next);
     }
@@ -235,9 +246,15 @@ impl World {
     }
 
     fn take_bulk_inputs(&mut self, id: u32) {
-        for input in std::mem::take(&mut self.process(id).bulk.worker.shared.inputs) {
-            if matches!(input, Input::SnapshotTaken(Ok(_))) {
-                self.nodes[id as usize].damage.is_covered_once = false;
+        for mut input in std::mem::take(&mut self.process(id).bulk.worker.shared.inputs) {
+            let node = &mut self.nodes[id as usize];
+            match &mut input {
+                Input::SnapshotTaken(Ok(file)) => {
+                    node.damage.is_covered_once = file.position.id.index == node.damage.only_snapshot;
+                }
+                Input::SpaceLimits(limits) => node.check_verified(limits.retention.verified),
+                Input::Capacity(capacity) => *capacity = capacity.lower(node.capacity),
+                _ => {}
             }
             self.input(id, input);
         }

@@ -295,13 +295,11 @@ impl World {
         }
     }
 
-    /// Reports the disk's free-space level to the replica, as the bulk worker would.
+    /// Reports the lower of the capacity that a fault has set, and the one that the bulk worker has last measured.
     pub fn report_free_space(&mut self, id: u32) {
-        if let Some(process) = self.nodes[id as usize].process.as_ref() {
-            process.preparer.try_again();
-            process.preparer.set_disk_short(self.nodes[id as usize].capacity != Capacity::Enough);
-        }
-        self.input(id, Input::Capacity(self.nodes[id as usize].capacity));
+        let node = &self.nodes[id as usize];
+        let measured = node.process.as_ref().map(|process| process.bulk.keeper.report().plan.capacity);
+        self.input(id, Input::Capacity(node.capacity.lower(measured.unwrap_or(Capacity::Enough))));
     }
 
     fn fault(&mut self) {

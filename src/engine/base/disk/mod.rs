@@ -475,8 +475,9 @@ impl File {
     /// has touched stay cached.
     pub fn uncache(&self) {
         self.counts.uncached.fetch_add(1, Relaxed);
-        if let FileInner::Real(file) = &self.inner {
-            cache::uncache(file, None);
+        match &self.inner {
+            FileInner::Real(file) => cache::uncache(file, None),
+            FileInner::Virtual(handle) => handle.uncache(),
         }
     }
 

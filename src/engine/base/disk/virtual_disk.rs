@@ -389,6 +389,15 @@ impl Handle {
     }
 
     /// Drops the cache, or verifies it if the file is mapped. The file must have just been synced.
+    pub(super) fn uncache(&self) {
+        // Like the system call, this is only advice and cannot fail.
+        let _ = self.with(|inode| {
+            if Arc::strong_count(&inode.memory) == 1 && inode.dirty.is_empty() && inode.size == inode.durable_size {
+                inode.forget_cache();
+            }
+        });
+    }
+
     pub(super) fn drop_cache(&self) -> io::Result<Dropped> {
         self.with(|inode| {
             if Arc::strong_count(&inode.memory) == 1 {

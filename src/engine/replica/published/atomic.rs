@@ -105,9 +105,15 @@ packed!(
 );
 packed!(
     StateSize,
-    4,
-    |size| [size.bytes, size.repeated, size.snapshot.0, size.log_bytes],
-    |[bytes, repeated, snapshot, log_bytes]| StateSize { bytes, repeated, snapshot: Index(snapshot), log_bytes }
+    5,
+    |size| [size.bytes, size.snapshot_bytes, size.history_bytes, size.snapshot.0, size.log_bytes],
+    |[bytes, snapshot_bytes, history_bytes, snapshot, log_bytes]| StateSize {
+        bytes,
+        snapshot_bytes,
+        history_bytes,
+        snapshot: Index(snapshot),
+        log_bytes
+    }
 );
 
 #[cfg(test)]
@@ -129,6 +135,6 @@ mod tests {
         assert_kept(&[None, Some(NodeId(0)), Some(NodeId(u32::MAX))]);
         assert_kept(&[None, Some(Index(1))]);
         assert_kept(&[SessionCounts { open: 1, leases: 2, expired: 3, repeated: 4 }]);
-        assert_kept(&[StateSize { bytes: 1, repeated: 2, snapshot: Index(3), log_bytes: 4 }]);
+        assert_kept(&[StateSize { bytes: 1, snapshot_bytes: 2, history_bytes: 5, snapshot: Index(3), log_bytes: 4 }]);
     }
 }

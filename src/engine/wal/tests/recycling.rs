@@ -118,7 +118,7 @@ fn spare_files_survive_a_restart_and_go_when_space_is_short_c41() {
     rig.disk.set_free_space(Some(0));
     rig.open().unwrap();
     assert!(spares > 1 && rig.spares() == spares - 1, "the start's new segment is made from one");
-    rig.wal().preparer.set_disk_short(true);
+    rig.wal().preparer.limit_spares(0);
     assert_eq!(rig.retire_all(), 0);
 
     let mut rig = Rig::after_cycles(2);

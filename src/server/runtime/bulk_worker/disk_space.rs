@@ -1,95 +1,84 @@
-//! Monitors free disk space a few times per second, on the bulk worker thread (C-41).
+//! Runs the rule for disk space on the bulk worker thread, and reports its results to the operator (C-41).
 
 use std::sync::Arc;
 
 use engine::limits;
-use engine::node::disk_demand::{demand, fits_snapshot};
-use engine::node::snapshot_worker::{Shared, SnapshotWorker};
-use engine::replica::Input;
-use engine::snapshot::Snapshots;
-use engine::space::{Demand, Space, SpaceReport};
-use engine::time::{Span, Time};
-use engine::wal::Preparer;
+use engine::node::snapshot_worker::SnapshotWorker;
+use engine::node::space_keeper::{SpaceKeeper, Yielded};
+use engine::space::{Sizes, Space, SpaceReport};
+use engine::time::Time;
+use engine::wal::Wal;
 use log::{info, warn};
 use protocol::message::Capacity;
 
 use crate::background::Task;
 use crate::runtime::process::Process;
 
-/// Tracks free disk space, and notifies the raft thread when the kinds of writes that still fit ([`Capacity`]) change.
 pub(crate) struct SpaceMonitor {
-    space: Space,
+    keeper: SpaceKeeper,
     process: Arc<Process>,
-    preparer: Preparer,
-    /// The capacity last reported to the raft thread.
+    /// The capacity that was last reported.
     reported: Capacity,
-    /// The time of the next check.
-    due: Time,
 }
 
 impl SpaceMonitor {
-    pub(crate) fn new(space: Space, process: Arc<Process>, preparer: Preparer) -> SpaceMonitor {
-        SpaceMonitor { space, process, preparer, reported: Capacity::Enough, due: Time(0) }
+    pub(crate) fn new(space: Space, wal: &Wal, process: Arc<Process>) -> SpaceMonitor {
+        let sizes = Sizes {
+            segment: process.config.segment_bytes,
+            snapshot_log: process.config.snapshot_log_bytes,
+            log_reserve: limits::LOG_RESERVE_BYTES,
+        };
+        SpaceMonitor { keeper: SpaceKeeper::new(space, sizes, wal), process, reported: Capacity::Enough }
     }
 
-    /// Checks free space if a check is due. Returns the time of the next check.
+    /// Does the work that is due. Returns when to call this again.
     pub(super) fn turn(&mut self, now: Time, snapshots: &mut SnapshotWorker) -> Time {
-        if now < self.due {
-            return self.due;
-        }
-        let (shared, unfinished) = (&mut snapshots.shared, snapshots.writer.bytes());
-        self.due = now + Span::millis(limits::SPACE_POLL_MS);
-        let checked = self.space.check(&self.demand(&shared.snapshots, unfinished));
-        if let Ok(found) = &checked {
-            self.process.gauges.set_space(found.free, found.reserved);
-            if found.free > 0 {
-                self.preparer.try_again();
-            }
-            // Spare log files go before writes have to be refused.
-            let is_tight = found.free.saturating_add(found.reserved) / 5 * 4 < found.enough();
-            self.preparer.set_disk_short(is_tight || found.capacity != Capacity::Enough);
-            if found.capacity != self.reported {
-                self.report(found, shared);
-            }
-        }
-        if let Some(error) = checked.as_ref().err().or(self.space.reserve_error()) {
-            if self.process.background.failure(Task::KeepReserve).is_none() {
+        let (next, has_checked) = self.keeper.turn(now, self.process.published.state(), snapshots);
+        let (found, background) = (*self.keeper.report(), &self.process.background);
+        if let Some(error) = self.keeper.failure() {
+            if background.failure(Task::KeepReserve).is_none() {
                 let why = format!("cannot reserve disk space in {}: {error}", self.process.config.data.display());
                 warn!("{why}");
-                self.process.background.failed(Task::KeepReserve, why);
+                background.failed(Task::KeepReserve, why);
             }
-        } else if self.reported == Capacity::Enough {
-            self.process.background.succeeded(Task::KeepReserve);
+        } else if found.plan.capacity == Capacity::Enough {
+            background.succeeded(Task::KeepReserve);
         }
-        self.due
+        if has_checked {
+            self.process.gauges.set_space(found.free, found.reserved);
+            self.process.gauges.set_yielded(describe(self.keeper.yielded()));
+        }
+        if found.plan.capacity != self.reported {
+            self.report(&found);
+        }
+        next
     }
 
     /// Checks that a snapshot is likely to fit on the disk. The error is a message for the operator.
     pub(super) fn check_snapshot(&self) -> Result<(), String> {
-        let (left, state) = (self.space.left_for_snapshot().unwrap_or(u64::MAX), self.process.published.state());
-        if fits_snapshot(left, state) {
+        let left = self.keeper.report().for_snapshot;
+        let needed = self.process.published.state().snapshot_bytes;
+        // The size is estimated from the memory, where small keys take up to twice as much.
+        if left >= needed / 2 {
             return Ok(());
         }
         let data = self.process.config.data.display();
-        Err(format!("no space left in {data}: about {} are needed, {} are available", mib(state.bytes), mib(left)))
+        Err(format!("no space left in {data}: about {} are needed, {} are available", mib(needed), mib(left)))
     }
 
-    fn demand(&self, snapshots: &Snapshots, unfinished: u64) -> Demand {
-        let kept = snapshots.kept().map(|kept| kept.bytes).sum();
-        demand(self.process.published.state(), kept, unfinished, self.process.config.snapshot_log_bytes)
-    }
-
-    fn report(&mut self, found: &SpaceReport, shared: &mut Shared) {
-        let SpaceReport { capacity, free, reserved, .. } = *found;
+    fn report(&mut self, found: &SpaceReport) {
+        let SpaceReport { plan, free, reserved, .. } = *found;
         let data = self.process.config.data.display();
-        if capacity == Capacity::Enough {
+        if plan.capacity == Capacity::Enough {
             info!("{data} has enough free space again: {} are free", mib(free));
         } else {
-            let (free, reserved, needed) = (mib(free), mib(reserved), mib(found.enough()));
+            let needed = mib(free + reserved + plan.missing);
             let why = match found.lacks_inodes {
                 true => format!("the file system of {data} has run out of inodes: remove files from it (see `df -i`)"),
                 false => format!(
-                    "the disk is nearly full: {free} free and {reserved} in reserve in {data}, {needed} are needed"
+                    "the disk is nearly full: {} free and {} in reserve in {data}, {needed} are needed",
+                    mib(free),
+                    mib(reserved)
                 ),
             };
             if self.reported == Capacity::Enough {
@@ -97,9 +86,16 @@ impl SpaceMonitor {
             }
             self.process.background.failed(Task::KeepReserve, why);
         }
-        self.reported = capacity;
-        shared.inputs.push(Input::Capacity(capacity));
+        self.reported = plan.capacity;
     }
+}
+
+/// The warning for `status`, if anything has yielded.
+fn describe(yielded: Yielded) -> Option<String> {
+    let fallback = yielded.fallback.then(|| "its second snapshot".to_owned());
+    let history = yielded.history_beyond.map(|bytes| format!("the history beyond {}", mib(bytes)));
+    let given_up = fallback.into_iter().chain(history).reduce(|first, second| format!("{first} and {second}"))?;
+    Some(format!("disk space is short, so this node has given up {given_up}"))
 }
 
 fn mib(bytes: u64) -> String {

@@ -117,7 +117,7 @@ impl BulkWorker {
             starts,
             unstored: None,
             throttle: LogThrottle::default(),
-            space_monitor: SpaceMonitor::new(space, process.clone(), wal.preparer()),
+            space_monitor: SpaceMonitor::new(space, wal, process.clone()),
             directory_due: Time(0),
             backups_sent: 0,
             serving: Serving::new(registry()?)?.with_log(wal.reader()),

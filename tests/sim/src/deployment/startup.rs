@@ -6,6 +6,7 @@ use engine::exit::StartError;
 use engine::node::enrolment;
 use engine::node::startup::Storage;
 use engine::replica::{Enrolment, Mark, Settings, Stop};
+use engine::space::Space;
 use engine::time::Span;
 use engine::wal::Options;
 use protocol::format::ClusterIdentity;
@@ -14,7 +15,7 @@ use raftkv::data_directory::{DataDirectory, FormerIdentity};
 use raftkv::enrol::{self, Place};
 
 use super::peer_url;
-use crate::node::{open, unopened, Node, DATA};
+use crate::node::{open_with_reserves, unopened, Node, DATA};
 use crate::oracle::violated;
 use crate::world::World;
 
@@ -30,15 +31,15 @@ impl Node {
     }
 
     /// Opens the node's files, and sets them aside if they are damaged and another node may have a copy.
-    pub fn open_enrolled(&mut self, place: &Place, options: Options) -> Result<Storage, StartError> {
+    pub fn open_enrolled(&mut self, place: &Place, space: &Space, options: Options) -> Result<Storage, StartError> {
         let options = Options { node: place.id, may_renumber: true, ..options };
         let files = self.files();
         let directory = DataDirectory::new(&files, dir());
         let mut former = directory.finish_setting_aside()?;
-        let opened = match open(self.disk.clone(), options.clone()) {
+        let opened = match open_with_reserves(space, options.clone()) {
             Err(error) if error.is_loss() && place.has_others => {
                 former = Some(directory.set_aside(&error.to_string())?);
-                open(self.disk.clone(), options)
+                open_with_reserves(space, options)
             }
             opened => opened,
         };

@@ -1,0 +1,230 @@
+//! Carries out the rule for disk space (C-41): measures the node's files a few times per second, lets the fallback
+//! and the spare files yield, and sends the replica its part of the plan.
+
+use log::debug;
+use protocol::message::Capacity;
+use protocol::Index;
+
+use super::snapshot_worker::{Shared, SnapshotWorker};
+use crate::limits;
+use crate::raft::{HeldFor, Retention};
+use crate::replica::{Input, SpaceLimits, StateSize};
+use crate::snapshot::{Progress, ReadBack, SnapshotError};
+use crate::space::{Plan, Sizes, Space, SpaceReport, Usage};
+use crate::time::{Span, Time};
+use crate::wal::{LogReader, Preparer, Wal};
+
+const POLL: Span = Span::millis(limits::SPACE_POLL_MS);
+const BUSY_POLL: Span = Span::millis(limits::SPACE_BUSY_POLL_MS);
+
+/// Keeps a node's files within the rule. It runs on the thread of the [`SnapshotWorker`].
+pub struct SpaceKeeper {
+    space: Space,
+    sizes: Sizes,
+    log: LogReader,
+    preparer: Preparer,
+    /// The time of the next check.
+    due: Time,
+    /// Until this time the log counts as growing fast, and the checks are more frequent.
+    busy_until: Time,
+    usage: Usage,
+    report: SpaceReport,
+    /// The limits that the replica has.
+    limits: SpaceLimits,
+    read_back: Option<ReadBack>,
+    /// The last index of the snapshot whose fallback has yielded, or 0.
+    verified: Index,
+    yielded: Yielded,
+    /// The error of the last check or read-back.
+    failure: Option<String>,
+}
+
+/// What a node has given up because its disk is short of space.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Yielded {
+    /// The node has a single snapshot.
+    pub fallback: bool,
+    /// The size to which the disk limits the history, in bytes.
+    pub history_beyond: Option<u64>,
+}
+
+impl SpaceKeeper {
+    pub fn new(space: Space, sizes: Sizes, wal: &Wal) -> SpaceKeeper {
+        SpaceKeeper {
+            space,
+            sizes,
+            log: wal.reader(),
+            preparer: wal.preparer(),
+            due: Time(0),
+            busy_until: Time(0),
+            usage: Usage::default(),
+            report: SpaceReport { for_snapshot: u64::MAX, ..SpaceReport::default() },
+            limits: SpaceLimits::default(),
+            read_back: None,
+            verified: Index(0),
+            yielded: Yielded::default(),
+            failure: None,
+        }
+    }
+
+    /// Reads one block back, and checks the files if that is due. Call this before each [`SnapshotWorker::step`].
+    /// Returns when to call it again, and whether there was a check.
+    pub fn turn(&mut self, now: Time, state: StateSize, worker: &mut SnapshotWorker) -> (Time, bool) {
+        let was_reading = self.read_back.is_some();
+        self.read_block(now, &mut worker.shared);
+        // A snapshot must not write its first block before its space is planned.
+        let has_begun_or_ended = unfinished(worker).is_some() != self.usage.unfinished.is_some();
+        let is_due = now >= self.due || has_begun_or_ended;
+        if is_due {
+            self.check(now, state, worker);
+        }
+        worker.shared.is_reading_back = self.read_back.is_some();
+        (if was_reading || self.read_back.is_some() { now } else { self.due }, is_due)
+    }
+
+    /// The result of the last check.
+    pub fn report(&self) -> &SpaceReport {
+        &self.report
+    }
+
+    /// The last index of the snapshot that is being read back.
+    pub fn reading_back(&self) -> Option<Index> {
+        self.read_back.as_ref().map(ReadBack::index)
+    }
+
+    pub fn yielded(&self) -> Yielded {
+        self.yielded
+    }
+
+    /// Why the last check could not keep the reserves or free the fallback, unless the disk is merely full.
+    pub fn failure(&self) -> Option<String> {
+        self.failure.clone().or_else(|| self.space.reserve_error().map(ToString::to_string))
+    }
+
+    fn check(&mut self, now: Time, state: StateSize, worker: &mut SnapshotWorker) {
+        let newest = worker.shared.snapshots.newest_good().map_or(Index(0), |newest| newest.position.id.index);
+        let usage = self.measure(newest, state, worker);
+        if usage.log != self.usage.log {
+            self.busy_until = now + POLL;
+        }
+        self.usage = usage;
+        self.due = now + if now < self.busy_until || usage.unfinished.is_some() { BUSY_POLL } else { POLL };
+        let capacity_before = self.report.plan.capacity;
+        self.failure = None;
+        match self.space.check(&self.sizes, &usage) {
+            Ok(report) => self.report = report,
+            Err(error) => return self.failure = Some(error.to_string()),
+        }
+        let plan = self.report.plan;
+        if plan.capacity != capacity_before {
+            worker.shared.inputs.push(Input::Capacity(plan.capacity));
+        }
+        if self.report.free > 0 {
+            self.preparer.try_again();
+        }
+        self.preparer.limit_spares(plan.spares_max);
+        worker.shared.pace.set_disk_tight(plan.is_tight);
+        self.give_way(&plan, newest, state, worker);
+
+        let is_alone = newest > Index(0) && (self.verified == newest || usage.fallback == 0);
+        let is_short = plan.is_tight || plan.needs_space || plan.capacity != Capacity::Enough;
+        let history_beyond = plan.history_max.filter(|max| usage.history >= max - max / 8);
+        self.yielded = Yielded { fallback: is_alone && is_short, history_beyond };
+    }
+
+    fn measure(&self, newest: Index, state: StateSize, worker: &SnapshotWorker) -> Usage {
+        let snapshots = &worker.shared.snapshots;
+        let (log_before, log) = self.log.bytes_around(newest);
+        let newest = snapshots.newest_good().map(|newest| newest.bytes);
+        let offered = worker.fetcher.progress().map_or(0, |(_, total)| total);
+        // The size of the state is unknown until the replica has published it.
+        let own = if state.snapshot_bytes > 0 { state.snapshot_bytes } else { newest.unwrap_or(0) };
+        Usage {
+            next: own.max(offered),
+            history: state.history_bytes,
+            unfinished: unfinished(worker),
+            newest: newest.unwrap_or(0),
+            log,
+            // Without a good snapshot, no file may go.
+            fallback: newest.map_or(0, |newest| snapshots.bytes() - newest + log_before),
+            held: snapshots.held_bytes(),
+            spares: self.preparer.spare_bytes(),
+        }
+    }
+
+    /// Gives up what the plan asks for: first the fallback, and then what is held for others.
+    fn give_way(&mut self, plan: &Plan, newest: Index, state: StateSize, worker: &mut SnapshotWorker) {
+        let has_yielded = newest > Index(0) && self.verified == newest;
+        let is_in_the_way = plan.needs_space || plan.is_fallback_too_large;
+        let must_yield = sabotage!(FallbackStays, self.usage.fallback > 0 && is_in_the_way, false);
+        let may_yield = self.may_be_only_snapshot(newest, state, &worker.shared);
+        if must_yield && may_yield && !has_yielded && self.read_back.is_none() {
+            match ReadBack::begin(&worker.shared.snapshots, newest) {
+                Ok(read_back) => self.read_back = Some(read_back),
+                Err(error) => self.fail(newest, &error, &mut worker.shared),
+            }
+        }
+        let held_for = match plan.needs_space {
+            true if has_yielded || self.usage.fallback == 0 => HeldFor::Nobody,
+            _ if has_yielded || must_yield => HeldFor::Answering,
+            _ => HeldFor::Progressing,
+        };
+        let holds_nothing = held_for == HeldFor::Nobody;
+        worker.server.stop_sending_before(if holds_nothing { newest } else { Index(0) });
+        let archived = worker.server.archived().filter(|archived| *archived < newest && !holds_nothing);
+        let regains_fallback = has_yielded && !plan.is_tight && !plan.needs_space;
+        let is_snapshot_due = plan.is_snapshot_due || regains_fallback || must_yield && !may_yield;
+        let limits = SpaceLimits {
+            // During a snapshot, the sizes still describe the files that it replaces.
+            outdated: Some(state.snapshot).filter(|_| is_snapshot_due && self.usage.unfinished.is_none()),
+            history_bytes_max: plan.history_max,
+            retention: Retention { verified: self.verified, held_for, archived },
+        };
+        if std::mem::replace(&mut self.limits, limits) != limits {
+            worker.shared.inputs.push(Input::SpaceLimits(limits));
+        }
+    }
+
+    /// Whether the node could do without all snapshots but the one that ends at `newest`.
+    fn may_be_only_snapshot(&self, newest: Index, state: StateSize, shared: &Shared) -> bool {
+        let offers_another = state.snapshot != Index(0) && state.snapshot != newest;
+        // A suspect snapshot that is newer may be the only copy of the entries in between.
+        let is_last = shared.snapshots.newest() == shared.snapshots.newest_good();
+        !offers_another && (is_last || matches!(self.log.position(newest), Ok(Some(_))))
+    }
+
+    fn read_block(&mut self, now: Time, shared: &mut Shared) {
+        let Some(read_back) = &mut self.read_back else { return };
+        let index = read_back.index();
+        match read_back.step(&mut shared.snapshots) {
+            Ok(Progress::More) => return,
+            Ok(Progress::Abandoned) => {}
+            Ok(Progress::Done(())) => {
+                crate::mark!("node: fallback yielded");
+                debug!("the snapshot at index {index} was read back, and all other snapshots were removed");
+                self.verified = index;
+                self.limits.retention.verified = index;
+                shared.inputs.push(Input::SpaceLimits(self.limits));
+            }
+            Err(error) => self.fail(index, &error, shared),
+        }
+        self.read_back = None;
+        // The log is compacted on other threads. A check before that would take it for held.
+        self.due = now + BUSY_POLL;
+    }
+
+    fn fail(&mut self, index: Index, error: &SnapshotError, shared: &mut Shared) {
+        if error.is_corruption() {
+            crate::mark!("node: snapshot found damaged when read back");
+            shared.damaged(index, error.to_string());
+        } else {
+            self.failure = Some(error.to_string());
+        }
+    }
+}
+
+/// The bytes on disk of the snapshots that are being taken or fetched, if there are any.
+fn unfinished(worker: &SnapshotWorker) -> Option<u64> {
+    let received = worker.fetcher.progress().map(|(received, _)| received);
+    worker.writer.bytes().into_iter().chain(received).reduce(u64::saturating_add)
+}

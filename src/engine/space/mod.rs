@@ -1,0 +1,136 @@
+//! Disk space management (C-41): the rule in `plan.rs`, and the reserve files that it sizes.
+//!
+//! ```text
+//! data directory
+//!   reserve-log         blocks for the log: deletions, votes, no-ops, and writes in flight when the disk fills
+//!   reserve-snapshots   blocks for the next snapshot, as far as the older snapshot and its log do not hold them
+//! ```
+//!
+//! When the disk is full, writes draw on these reserves ([`Disk::with_reserve`]). The reserves are refilled once there
+//! is free space again.
+#![forbid(unsafe_code)]
+
+mod plan;
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use protocol::message::Capacity;
+
+use crate::disk::{self, Disk, Reserve};
+use crate::limits;
+
+use plan::Volume;
+pub use plan::{Plan, Sizes, Usage};
+
+/// The space reserves of a data directory, managed by a single thread.
+#[derive(Debug)]
+pub struct Space {
+    disk: Disk,
+    dir: PathBuf,
+    log: Reserve,
+    snapshots: Reserve,
+    capacity: Capacity,
+    /// The error that prevented the reserves from being allocated, although there is free space.
+    reserve_error: Option<io::Error>,
+}
+
+/// The result of a free space check.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SpaceReport {
+    pub plan: Plan,
+    /// Free bytes, available to any process.
+    pub free: u64,
+    /// Too few inodes are free, so the free bytes count as 0.
+    pub lacks_inodes: bool,
+    /// Bytes in the reserve files.
+    pub reserved: u64,
+    /// The bytes that a snapshot can get: those that are free, those in its reserve, and those that yield.
+    pub for_snapshot: u64,
+}
+
+impl Space {
+    /// Opens the reserves in `dir`, at the size that the previous process left them.
+    pub fn open(disk: &Disk, dir: &Path) -> io::Result<Space> {
+        let reserve = |name| Reserve::open(disk, dir.join(name));
+        Ok(Space {
+            disk: disk.clone(),
+            dir: dir.to_owned(),
+            log: reserve("reserve-log")?,
+            snapshots: reserve("reserve-snapshots")?,
+            capacity: Capacity::Enough,
+            reserve_error: None,
+        })
+    }
+
+    /// The handle through which the log and the node's small files are written. Its writes can draw on the log's
+    /// reserve.
+    pub fn for_log(&self) -> Disk {
+        self.disk.with_reserve(&self.log)
+    }
+
+    /// The handle through which snapshots are written. Its writes can draw on the snapshot reserve.
+    pub fn for_snapshots(&self) -> Disk {
+        self.disk.with_reserve(&self.snapshots)
+    }
+
+    /// Checks the free space, makes a plan, and resizes the reserves towards it. Call this a few times per second.
+    pub fn check(&mut self, sizes: &Sizes, usage: &Usage) -> io::Result<SpaceReport> {
+        let found = self.disk.free_space(&self.dir)?;
+        let mut free = found.bytes;
+        let plan = self.plan(sizes, usage, found.total, free);
+        self.reserve_error = None;
+        // A reserve that shrinks comes first, because the other one may need its space.
+        let mut reserves = [(&self.log, plan.log_reserve), (&self.snapshots, plan.snapshot_reserve)];
+        reserves.sort_by_key(|(reserve, wanted)| reserve.bytes() <= *wanted);
+        for (reserve, wanted) in reserves {
+            match adjust(reserve, wanted, free) {
+                Ok(left) => free = left,
+                // The file system, a system call filter or a file size limit refused the allocation. Rely on the free
+                // space alone.
+                Err(error) => self.reserve_error = Some(error),
+            }
+        }
+        let lacks_inodes = found.files < limits::FILES_KEPT;
+        if lacks_inodes {
+            free = 0;
+        }
+        // Growing a reserve may have shown that a quota leaves less than the file system reports.
+        let mut plan = self.plan(sizes, usage, found.total, free);
+        if lacks_inodes {
+            plan.capacity = plan.capacity.lower(Capacity::NoGrowth);
+        }
+        self.capacity = plan.capacity;
+        let reserved = self.log.bytes() + self.snapshots.bytes();
+        let for_snapshot = free.saturating_add(self.snapshots.bytes() + usage.fallback + usage.held + usage.spares);
+        Ok(SpaceReport { plan, free, lacks_inodes, reserved, for_snapshot })
+    }
+
+    /// The error, other than a full disk, that prevented the last check from resizing the reserves.
+    pub fn reserve_error(&self) -> Option<&io::Error> {
+        self.reserve_error.as_ref()
+    }
+
+    fn plan(&self, sizes: &Sizes, usage: &Usage, total: u64, free: u64) -> Plan {
+        let volume = Volume { total, free, log_reserve: self.log.bytes(), snapshot_reserve: self.snapshots.bytes() };
+        Plan::new(sizes, usage, &volume, self.capacity)
+    }
+}
+
+/// Resizes a reserve towards `wanted`. Returns the remaining free bytes, or 0 if the reserve could not grow although
+/// there seemed to be space (because of a quota).
+fn adjust(reserve: &Reserve, wanted: u64, free: u64) -> io::Result<u64> {
+    let has = reserve.bytes();
+    if has > wanted {
+        reserve.resize(wanted)?;
+        return Ok(free.saturating_add(has - wanted));
+    }
+    let more = (wanted - has).min(free).min(limits::RESERVE_STEP_BYTES);
+    match reserve.resize(has + more) {
+        Ok(()) => Ok(free - more),
+        Err(error) if disk::is_full(&error) => Ok(0),
+        Err(error) => Err(error),
+    }
+}

@@ -1,0 +1,172 @@
+//! The rule for disk space (C-41), as a pure function from the sizes of a node's files to what it must do about them.
+//!
+//! A node *needs* its newest snapshot, the log after it, and space for the next snapshot. Everything else *yields*:
+//!
+//! - The *fallback* is the older snapshot with the log up to the newest. It replaces a damaged newest snapshot, and it
+//!   is also the reserve for the next one. An empty file reserves only what the fallback does not cover.
+//! - Spare log files, and whatever is held for followers, archivers and backups.
+//! - The history, which makes every snapshot larger.
+//!
+//! Sizes are compared with S, the size of the next snapshot. Under steady updates they go through this cycle:
+//!
+//! ```text
+//!                             older   its log   newest   its log   next     sum
+//! a snapshot is complete        S      3/4 S      S        0              2 3/4 S
+//! the next is due               S      3/4 S      S      3/4 S            3 1/2 S
+//! the fallback yields                             S      3/4 S    1/8 S   1 7/8 S
+//! the next is complete                            S      5/4 S      S     3 1/4 S
+//! ```
+
+use protocol::message::Capacity;
+
+use crate::limits;
+
+/// The settings that the rule depends on, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct Sizes {
+    pub segment: u64,
+    /// The least growth of the log between two snapshots, while there is enough space.
+    pub snapshot_log: u64,
+    /// The size of the log's reserve on a large disk.
+    pub log_reserve: u64,
+}
+
+/// The sizes of a node's state and files, in bytes.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Usage {
+    /// The size of the next snapshot, whether it is taken here or fetched.
+    pub next: u64,
+    /// The part of `next` that is history.
+    pub history: u64,
+    /// The part of the next snapshot that is on disk, if it is being written.
+    pub unfinished: Option<u64>,
+    /// The newest snapshot that is not known to be damaged.
+    pub newest: u64,
+    /// The segments with entries after that snapshot, except the one being written.
+    pub log: u64,
+    /// The other snapshots, and the segments before those of `log`.
+    pub fallback: u64,
+    /// Removed snapshots that are still being sent.
+    pub held: u64,
+    pub spares: u64,
+}
+
+/// The bytes of a file system and of the node's reserves in it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Volume {
+    pub total: u64,
+    /// Available to any process.
+    pub free: u64,
+    pub log_reserve: u64,
+    pub snapshot_reserve: u64,
+}
+
+/// What a node must do about its files.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Plan {
+    /// The kinds of write that the node can still accept.
+    pub capacity: Capacity,
+    /// The bytes that must be freed before the node accepts all writes again.
+    pub missing: u64,
+    /// A snapshot is due for the space that it frees.
+    pub is_snapshot_due: bool,
+    /// The fallback is larger than the state justifies.
+    pub is_fallback_too_large: bool,
+    /// The log or the snapshot in progress is about to need the space of everything that can yield.
+    pub needs_space: bool,
+    /// The disk is too small for the whole cycle, so snapshots come sooner and must be faster.
+    pub is_tight: bool,
+    /// The limit on [`Usage::history`], if the history is anywhere near it.
+    pub history_max: Option<u64>,
+    pub spares_max: u64,
+    pub log_reserve: u64,
+    pub snapshot_reserve: u64,
+}
+
+impl Plan {
+    /// Applies the rule. `before` is the capacity of the previous plan.
+    pub fn new(sizes: &Sizes, usage: &Usage, volume: &Volume, before: Capacity) -> Plan {
+        let Usage { next, newest, log, fallback, held, spares, .. } = *usage;
+        let unfinished = usage.unfinished.unwrap_or(0);
+        let unwritten = next.saturating_sub(unfinished);
+        let log_needs = sizes.log_reserve.min(volume.total / limits::LOG_RESERVE_SHARE);
+        // Sums stay far from overflow even on a file system that reports no limit.
+        let free = volume.free.min(u64::MAX / 16);
+        let can_yield = fallback + held + spares;
+
+        // The log gets only what the next snapshot leaves, or it could never be compacted. If the snapshot does not
+        // fit anyway, removals go on, because they make it smaller.
+        let without_snapshot = free + volume.log_reserve + can_yield;
+        let available = without_snapshot + volume.snapshot_reserve;
+        let for_log = available.saturating_sub(unwritten);
+        let with_snapshot = capacity(before, for_log, log_needs).min(Capacity::Removals);
+        let is_tight = for_log + log < 2 * log_needs + next + next / 2;
+
+        // On a tight disk, half of the log's space is left for the writes that arrive during the snapshot.
+        let freed = log + newest.saturating_sub(next);
+        let is_half_used = freed >= for_log.saturating_sub(log_needs).max(log_needs / 8).max(1);
+        let is_log_too_large = newest + log >= next + next / 4 * 3 + sizes.snapshot_log + sizes.segment;
+
+        // The log goes on growing while the newest snapshot is read back, so the fallback must yield a little early.
+        let to_write = usage.unfinished.map_or(0, |_| unwritten.saturating_sub(volume.snapshot_reserve));
+        let surplus = (free + spares).checked_sub(to_write + log_needs + next / 8);
+        let kept_free = (volume.total / 100 * limits::KEPT_FREE_PERCENT).min(u64::MAX / 32).max(log_needs);
+        let at_rest_max = 3 * next + 2 * sizes.snapshot_log + 2 * sizes.segment;
+        let spares_max = at_rest_max
+            .saturating_sub(newest + log + fallback + held + unfinished)
+            .min((free + spares).saturating_sub(kept_free))
+            .min(surplus.unwrap_or(0));
+
+        // A snapshot cannot draw on the log's reserve, so that reserve must not hold space that the snapshot needs.
+        let log_reserve = if for_log == 0 { log_needs } else { for_log.min(log_needs) };
+        let unreserved = (free + volume.log_reserve + volume.snapshot_reserve).saturating_sub(log_reserve);
+        let snapshot_reserve_max = match usage.unfinished {
+            // These blocks are about to be written, and the log must not get them first.
+            Some(_) if is_tight => unreserved,
+            // Another process has filled the disk, which is what the reserve is for.
+            _ if free < log_needs => volume.snapshot_reserve.min(unreserved),
+            _ => unreserved.saturating_sub(kept_free),
+        };
+
+        // Two snapshots and half as much log must fit.
+        let for_cycle = (available + unfinished + newest + log).saturating_sub(2 * log_needs);
+        let next_max = (for_cycle / 5 * 2).min((available + unfinished).saturating_sub(log_needs / 2));
+        let keys = next.saturating_sub(usage.history);
+        let history_max = next_max.saturating_sub(keys).max(keys / limits::HISTORY_KEPT_SHARE).max(log_needs);
+
+        Plan {
+            capacity: with_snapshot.lower(capacity(before, without_snapshot, log_needs)),
+            missing: (accepts_all_from(log_needs).div_ceil(4) * 5 + unwritten).saturating_sub(available),
+            is_snapshot_due: is_half_used || is_log_too_large,
+            is_fallback_too_large: fallback + newest + unfinished
+                > 3 * next - next / 8 + sizes.snapshot_log + 2 * sizes.segment,
+            needs_space: surplus.is_none(),
+            is_tight,
+            history_max: Some(history_max).filter(|max| *max < 2 * usage.history + next / 2 + log_needs),
+            spares_max,
+            log_reserve,
+            snapshot_reserve: in_steps(unwritten.saturating_sub(can_yield), log_needs).min(snapshot_reserve_max),
+        }
+    }
+}
+
+/// Rounds the size of a reserve up, so that its file is not resized for every few writes.
+fn in_steps(bytes: u64, log_needs: u64) -> u64 {
+    bytes.next_multiple_of((log_needs / 64).max(1))
+}
+
+fn accepts_all_from(log_needs: u64) -> u64 {
+    log_needs + log_needs / 8
+}
+
+/// The kinds of write that the log can accept with `bytes` available, given that it needs `needs` bytes. To avoid
+/// flapping, a restriction is lifted only when `bytes` is 25 % above the threshold that imposed it.
+fn capacity(before: Capacity, bytes: u64, needs: u64) -> Capacity {
+    let at = |bytes: u64| match bytes {
+        _ if bytes < needs / 4 => Capacity::None,
+        _ if bytes < needs / 2 => Capacity::Removals,
+        _ if bytes < accepts_all_from(needs) => Capacity::NoGrowth,
+        _ => Capacity::Enough,
+    };
+    at(bytes).max(before.min(at(bytes / 5 * 4)))
+}

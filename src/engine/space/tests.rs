@@ -1,0 +1,223 @@
+use super::*;
+use crate::disk::{File, VirtualDisk};
+
+const KIB: u64 = 1 << 10;
+const MIB: u64 = 1 << 20;
+const GIB: u64 = 1 << 30;
+const DIR: &str = "/data";
+const DEFAULTS: Sizes = Sizes {
+    segment: limits::SEGMENT_BYTES.default,
+    snapshot_log: limits::SNAPSHOT_LOG_BYTES.default,
+    log_reserve: limits::LOG_RESERVE_BYTES,
+};
+
+/// A disk that also holds a file of another process.
+struct Rig {
+    disk: VirtualDisk,
+    space: Space,
+    other: File,
+}
+
+impl Rig {
+    /// Creates a disk with a total size of `bytes`.
+    fn new(bytes: u64) -> Rig {
+        let disk = VirtualDisk::new();
+        disk.set_free_space(Some(bytes));
+        let files = Disk::virtual_(disk.clone());
+        let other = files.create(Path::new("/other")).expect("a name");
+        Rig { disk, space: Space::open(&files, Path::new(DIR)).expect("an empty directory"), other }
+    }
+
+    fn check(&mut self, usage: &Usage) -> SpaceReport {
+        self.space.check(&DEFAULTS, usage).expect("a good disk")
+    }
+
+    /// Resizes the other process's file so that `free` bytes remain free.
+    fn leave(&self, free: u64) {
+        let now = self.space.disk.free_space(Path::new(DIR)).expect("a good disk").bytes;
+        let has = self.other.size().expect("open");
+        match free.checked_sub(now) {
+            Some(less) => self.other.truncate(has - less).expect("shorter"),
+            None => self.other.allocate(has + now - free).expect("there is space"),
+        }
+    }
+}
+
+fn with_state(next: u64) -> Usage {
+    Usage { next, newest: next, ..Usage::default() }
+}
+
+#[test]
+fn a_full_disk_is_seen_before_the_reserve_is_drawn_on_c41() {
+    let mut rig = Rig::new(8 * MIB);
+    let found = rig.check(&Usage::default());
+    assert_eq!((found.plan.capacity, found.reserved, found.free), (Capacity::Enough, MIB, 7 * MIB));
+    rig.leave(100 * KIB);
+    let found = rig.check(&Usage::default());
+    assert_eq!((found.plan.capacity, found.reserved), (Capacity::NoGrowth, MIB));
+}
+
+#[test]
+fn the_reported_space_requirement_is_sufficient_c41() {
+    for usage in [Usage::default(), with_state(MIB / 2)] {
+        for (less, capacity) in [(50 * KIB, Capacity::NoGrowth), (0, Capacity::Enough)] {
+            let mut rig = Rig::new(8 * MIB);
+            rig.check(&usage);
+            rig.leave(0);
+            let plan = rig.check(&usage).plan;
+            assert_eq!(plan.capacity, Capacity::NoGrowth);
+            rig.leave(plan.missing - less);
+            assert_eq!(rig.check(&usage).plan.capacity, capacity, "{less} bytes less than enough for {usage:?}");
+        }
+    }
+}
+
+#[test]
+fn free_space_is_used_when_nothing_can_be_reserved_c41() {
+    let mut rig = Rig::new(8 * MIB);
+    rig.disk.fail_write(1);
+    for (reserved, has_error) in [(0, true), (MIB, false)] {
+        let found = rig.check(&Usage::default());
+        assert_eq!((found.plan.capacity, found.reserved), (Capacity::Enough, reserved));
+        assert_eq!(rig.space.reserve_error().is_some(), has_error);
+    }
+}
+
+#[test]
+fn capacity_falls_with_the_log_reserve_and_returns_with_free_space_c41() {
+    let mut rig = Rig::new(80 * MIB);
+    rig.check(&Usage::default());
+    rig.leave(0);
+    let file = rig.space.for_log().create(Path::new("/data/log")).expect("a name");
+    let mut seen = vec![Capacity::Enough];
+    for piece in 0..10 {
+        file.write_at(piece * MIB, &vec![1; MIB as usize]).expect("out of the reserve");
+        seen.push(rig.check(&Usage::default()).plan.capacity);
+    }
+    seen.dedup();
+    assert_eq!(seen, [Capacity::Enough, Capacity::NoGrowth, Capacity::Removals, Capacity::None]);
+    assert!(file.write_at(10 * MIB, &[1]).is_err(), "nothing is left");
+    rig.leave(10 * MIB);
+    assert_eq!(rig.check(&Usage::default()).plan.capacity, Capacity::NoGrowth, "a little is not enough");
+    rig.leave(10 * MIB);
+    let found = rig.check(&Usage::default());
+    assert_eq!((found.plan.capacity, found.reserved), (Capacity::Enough, 10 * MIB));
+}
+
+#[test]
+fn the_next_snapshot_fits_when_other_processes_fill_the_disk_c41() {
+    let mut rig = Rig::new(8 * MIB);
+    let usage = with_state(2 * MIB);
+    assert_eq!(rig.check(&usage).reserved, 3 * MIB);
+    rig.leave(0);
+    assert_eq!(rig.check(&usage).plan.capacity, Capacity::NoGrowth);
+    let taking = rig.space.for_snapshots().create(Path::new("/data/snapshot")).expect("a name");
+    taking.write_at(0, &vec![1; 2 * MIB as usize]).expect("out of its reserve");
+    let found = rig.check(&Usage { unfinished: Some(2 * MIB), ..usage });
+    assert_eq!((found.plan.capacity, found.reserved), (Capacity::NoGrowth, MIB), "the log keeps its own");
+}
+
+#[test]
+fn the_snapshot_reserve_and_spare_files_leave_the_last_15_percent_free_c41() {
+    for free in (1..40).map(|percent| percent * GIB) {
+        // An earlier version has left a reserve for three snapshots.
+        for (snapshot_reserve, spares) in [(0, 0), (0, 3 * GIB), (12 * GIB, GIB)] {
+            let volume = Volume { total: 100 * GIB, free, log_reserve: DEFAULTS.log_reserve, snapshot_reserve };
+            let plan = Plan::new(&DEFAULTS, &Usage { spares, ..with_state(4 * GIB) }, &volume, Capacity::Enough);
+            let empty = plan.snapshot_reserve + plan.spares_max.min(spares);
+            let left = free + snapshot_reserve + spares - empty;
+            assert!(empty == 0 || left >= 15 * GIB, "{plan:?} for {volume:?}");
+            assert!(empty == 4 * GIB || left < 16 * GIB, "{plan:?} for {volume:?}");
+        }
+    }
+}
+
+/// A node under endless updates that obeys each plan. A step is a segment of log.
+#[derive(Debug, Default)]
+struct Model {
+    usage: Usage,
+    /// The part of the log that the snapshot in progress covers.
+    covered: u64,
+    /// The bytes that are left to read back.
+    unread: Option<u64>,
+    plan: Plan,
+}
+
+impl Model {
+    fn used(&self) -> u64 {
+        let Usage { newest, log, fallback, unfinished, .. } = self.usage;
+        // One segment is being written, and another is prepared.
+        let files = newest + log + fallback + unfinished.unwrap_or(0) + 2 * DEFAULTS.segment;
+        files + self.plan.log_reserve + self.plan.snapshot_reserve
+    }
+
+    fn step(&mut self, total: u64, keys: u64, history_max: u64) {
+        let Plan { log_reserve, snapshot_reserve, capacity, .. } = self.plan;
+        // The reserves give way to writes.
+        let snapshot_reserve = snapshot_reserve.saturating_sub(self.used().saturating_sub(total));
+        self.plan.snapshot_reserve = snapshot_reserve;
+        let free = total.checked_sub(self.used()).unwrap_or_else(|| panic!("the disk is full: {self:?}"));
+        self.plan = Plan::new(&DEFAULTS, &self.usage, &Volume { total, free, log_reserve, snapshot_reserve }, capacity);
+        let Model { usage, plan, .. } = self;
+        usage.log += DEFAULTS.segment;
+        usage.history = (usage.history + DEFAULTS.segment).min(history_max).min(plan.history_max.unwrap_or(u64::MAX));
+        usage.next = keys + usage.history;
+        let speed = if plan.is_tight { 8 } else { 2 } * DEFAULTS.segment;
+        if usage.fallback > 0 && (plan.needs_space || plan.is_fallback_too_large) || self.unread.is_some() {
+            self.unread = self.unread.unwrap_or(usage.newest).checked_sub(16 * DEFAULTS.segment);
+            usage.fallback = if self.unread.is_some() { usage.fallback } else { 0 };
+            return;
+        }
+        match usage.unfinished {
+            None if plan.is_snapshot_due => (usage.unfinished, self.covered) = (Some(0), usage.log),
+            None => {}
+            Some(written) if written + speed < usage.next => usage.unfinished = Some(written + speed),
+            Some(_) => {
+                usage.fallback = usage.newest + self.covered;
+                (usage.newest, usage.log, usage.unfinished) = (usage.next, usage.log - self.covered, None);
+            }
+        }
+    }
+}
+
+#[test]
+fn files_stay_within_four_times_the_state_and_three_times_between_snapshots_c41() {
+    for (keys, history) in [(MIB, 0), (100 * MIB, 0), (GIB, 2 * GIB), (8 * GIB, 0)] {
+        let mut model = Model { usage: with_state(keys), ..Model::default() };
+        let mut had_fallback = false;
+        for _ in 0..5_000 {
+            model.step(1_000 * GIB, keys, history);
+            let Usage { next, log, fallback, .. } = model.usage;
+            assert!(model.used() <= 4 * next + 256 * MIB, "{model:?}");
+            had_fallback |= fallback > 0;
+            // An idle node takes a snapshot, which leaves it without this log.
+            let is_settled = model.usage.unfinished.is_none() && model.unread.is_none();
+            assert!(!is_settled || model.used() - log <= 3 * next + 256 * MIB, "{model:?}");
+        }
+        assert!(had_fallback && model.usage.history == history, "nothing else yields on a large disk: {model:?}");
+    }
+}
+
+#[test]
+fn a_volume_of_8_gib_takes_2_gib_of_keys_and_endless_updates_c41() {
+    let mut model = Model { usage: with_state(2 * GIB), ..Model::default() };
+    for _ in 0..5_000 {
+        model.step(7_500 * MIB, 2 * GIB, 2 * GIB);
+        assert_eq!(model.plan.capacity, Capacity::Enough, "{model:?}");
+    }
+    assert!((GIB / 2..GIB).contains(&model.usage.history), "{model:?}");
+}
+
+#[test]
+fn the_log_stops_before_it_takes_the_space_of_the_next_snapshot_c41() {
+    let plan = |free| {
+        let volume = Volume { total: 100 * GIB, free, log_reserve: 64 * MIB, snapshot_reserve: 0 };
+        let plan = Plan::new(&DEFAULTS, &Usage { log: GIB, ..with_state(2 * GIB) }, &volume, Capacity::Enough);
+        (plan.capacity, plan.is_snapshot_due, plan.log_reserve / MIB)
+    };
+    assert_eq!(plan(4 * GIB), (Capacity::Enough, false, 64));
+    assert_eq!(plan(3 * GIB), (Capacity::Enough, true, 64));
+    assert_eq!(plan(2 * GIB), (Capacity::NoGrowth, true, 64));
+    assert_eq!(plan(2 * GIB - 40 * MIB), (Capacity::Removals, true, 24), "the snapshot still fits");
+    assert_eq!(plan(GIB), (Capacity::Removals, true, 64), "removals can make it fit");
+}

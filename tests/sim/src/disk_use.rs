@@ -1,0 +1,117 @@
+//! Checks the rule for disk space (C-41) against the files on the simulated disks.
+
+use std::path::Path;
+
+use engine::snapshot::verify_stream;
+use engine::space::Sizes;
+use engine::time::Span;
+use protocol::Index;
+
+use crate::node::{Node, DATA};
+use crate::oracle::violated;
+use crate::profile::Profile;
+use crate::world::World;
+
+/// The number of checks in a row for which the files may exceed a bound. The rule acts only at a check, and a snapshot
+/// takes a few more. It is also longer than the pause after which an idle node takes a snapshot.
+const CHECKS_TOLERATED: u32 = 20;
+/// The meta files, the start history, and the headers of the snapshots.
+const SMALL_FILES_BYTES: u64 = 48 * 1024;
+
+/// What the checks remember about one process.
+#[derive(Default)]
+pub struct DiskUse {
+    checks_above_bound: u32,
+    /// The bytes that the log had written at the last check.
+    written: u64,
+    checks_at_rest: u32,
+    /// The snapshot that is being read back.
+    reading_back: Option<Index>,
+    /// A snapshot that was damaged before its read-back began.
+    damaged: Option<Index>,
+}
+
+/// The settings of the rule, in the proportions of the defaults as far as the profile allows.
+pub fn sizes(profile: &Profile) -> Sizes {
+    Sizes {
+        segment: profile.segment_bytes,
+        snapshot_log: profile.snapshot_log_bytes,
+        log_reserve: profile.segment_bytes,
+    }
+}
+
+impl World {
+    /// Checks the size of a node's files. Call this whenever the node has checked them itself.
+    pub fn check_disk_use(&mut self, id: u32) {
+        let is_excused = self.may_exceed_bounds(id);
+        let Sizes { segment, snapshot_log, log_reserve } = sizes(&self.profile);
+        let node = &mut self.nodes[id as usize];
+        let files = node.disk.files();
+        let own = files.iter().filter(|(path, _)| path.parent() == Some(Path::new(DATA)));
+        let used: u64 = own.map(|(_, bytes)| bytes).sum();
+        let written = node.written();
+        let process = node.process.as_mut().expect("it runs");
+        let state = process.replica.published().state().snapshot_bytes;
+        let seen = &mut process.disk_use;
+        let is_unchanged = std::mem::replace(&mut seen.written, written) == written;
+        seen.checks_at_rest = if is_unchanged { seen.checks_at_rest + 1 } else { 0 };
+        let times = if seen.checks_at_rest > 0 { 3 } else { 4 };
+        // With the default settings, this is 256 MiB.
+        let fixed = 2 * snapshot_log + 4 * segment + log_reserve;
+        let is_above = used > times * state + fixed + SMALL_FILES_BYTES;
+        seen.checks_above_bound = if is_above && !is_excused { seen.checks_above_bound + 1 } else { 0 };
+        if seen.checks_above_bound > CHECKS_TOLERATED {
+            violated("C-41: files stay within their bound", id, format!("{used} bytes for {state}: {files:?}"));
+        }
+    }
+
+    /// Whether a fault keeps the node from freeing files, or it rightly holds them for a follower.
+    fn may_exceed_bounds(&self, id: u32) -> bool {
+        let node = &self.nodes[id as usize];
+        let Some(raft) = node.raft() else { return true };
+        let replica = &node.running().replica;
+        let is_disk_faulty = node.disk_is_full
+            || node.disk_fails
+            || node.damage.harmed
+            || node.slow_disk > Span::ZERO
+            || self.queue.now() < node.disk_hangs_until;
+        // A snapshot frees only entries that are applied, and each start of a process begins a segment.
+        let applied = replica.store().applied();
+        let snapshot = replica.published().state().snapshot;
+        let is_waiting = applied < raft.last().index && node.running().disk_use.checks_at_rest > 0;
+        let is_stuck = is_waiting || applied == snapshot || replica.store().has_shed_history();
+        let is_running = |follower: u32| self.profile.deploys || self.nodes[follower as usize].process.is_some();
+        let holds_log = raft.followers().any(|(follower, matched)| matched < snapshot && is_running(follower.0));
+        is_disk_faulty || is_stuck || holds_log
+    }
+}
+
+impl Node {
+    /// Notes which snapshot the node is reading back. Call this after each iteration of the bulk worker.
+    pub fn note_read_back(&mut self, index: Option<Index>) {
+        let before = std::mem::replace(&mut self.process.as_mut().expect("it runs").disk_use.reading_back, index);
+        let Some(index) = index.filter(|_| index != before) else { return };
+        let is_damaged = self.damage.harmed && !self.is_intact(index);
+        self.process.as_mut().expect("it runs").disk_use.damaged = Some(index).filter(|_| is_damaged);
+        if !is_damaged {
+            // The other snapshots may go at any time from now on.
+            self.damage.is_covered_once = true;
+            self.damage.only_snapshot = index;
+        }
+    }
+
+    /// Checks the snapshot for which the node has given up all others.
+    pub fn check_verified(&self, verified: Index) {
+        let seen = &self.running().disk_use;
+        if seen.damaged == Some(verified) && seen.reading_back == Some(verified) {
+            violated("C-41: a fallback yields only to an intact snapshot", self.id, format!("at {verified}"));
+        }
+    }
+
+    fn is_intact(&self, snapshot: Index) -> bool {
+        let disk = self.disk.duplicate();
+        disk.power_cut(0);
+        let path = Path::new(DATA).join(format!("snapshot-{:016x}", snapshot.0));
+        disk.contents(&path).is_some_and(|bytes| verify_stream(&bytes[..], &path).is_ok())
+    }
+}
