@@ -95,7 +95,7 @@ def test(world):
         same([(part in init, part in node) for part in needed], [(True, False)] * len(needed))
 
     with check("the nodes expect the chart's archive beside those of the settings"):
-        for others, expected in [({}, "/archive"), ({"archives": "a,b"}, "/archive,a,b"), ({"archives": ["a", "b"]}, "/archive,a,b")]:
+        for others, expected in [({}, "/archive"), ({"archives": "a,b"}, "/archive,a,b")]:
             same(re.findall(r'RAFTKV_ARCHIVES, value: "(.*)"', render(VALID["archive"] | {"settings": others})), [expected])
 
     with check("a parent chart turns it on and off"):

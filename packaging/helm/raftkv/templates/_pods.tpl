@@ -70,7 +70,7 @@ securityContext:
 {{- end }}
 {{- $archive := .Values.archive | default dict }}
 {{- if $archive.enabled }}
-  {{- $others := get $settings "archives" | default list | join "," }}
+  {{- $others := get $settings "archives" }}
   {{- $_ = set $settings "archives" (list ($archive.location | default "/archive") $others | compact | join ",") }}
 {{- end }}
 {{- $names := list }}
