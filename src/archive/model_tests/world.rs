@@ -6,7 +6,7 @@ use std::io::{Cursor, Read};
 use std::rc::Rc;
 use std::sync::Mutex;
 
-use engine::disk::Disk;
+use engine::disk::{Disk, Temporary};
 use engine::kv::snapshot::Header;
 use engine::kv::Store;
 use engine::random::SplitMix64;
@@ -21,7 +21,6 @@ use protocol::{ClusterId, Entry, EntryKind, Incarnation, Index, LogTime, NodeId,
 
 use crate::cluster::{Cluster, Node};
 use crate::location::Storage;
-use crate::replay::Temporary;
 use crate::Error;
 
 pub(super) const NODES: usize = 3;
@@ -219,8 +218,8 @@ impl World {
             users: self.store.users().clone(),
         };
         let file = Temporary::create(&super::scratch()).expect("a file");
-        engine::snapshot::write_into(&Disk::real(), &file.path(), &file.path(), &header, &self.store).expect("written");
-        std::fs::read(file.path()).expect("read")
+        engine::snapshot::write_into(&Disk::real(), &file.path, &file.path, &header, &self.store).expect("written");
+        std::fs::read(file.path).expect("read")
     }
 }
 
