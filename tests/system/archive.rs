@@ -55,7 +55,8 @@ fn all_nodes_and_disks_are_destroyed_under_load_and_the_archive_has_the_writes_c
     load.wait_for_more(100, LONG);
     let acknowledged = Instant::now();
     wait_for_revision(&cluster, revision(&cluster, "update marker 1"));
-    assert!(crate::harness::text(&cluster.cli(&["status"]).stdout).contains("the archive "));
+    let shows_lag = || crate::harness::text(&cluster.cli(&["status"]).stdout).contains(&format!("{archive} is"));
+    wait_until(LONG, "the status shows the lag", shows_lag);
     let ledger = load.finish();
     cluster.kill_all();
     archiver.0.kill().expect("it runs");

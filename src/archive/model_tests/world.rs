@@ -219,7 +219,7 @@ impl World {
         };
         let file = Temporary::create(&super::scratch()).expect("a file");
         engine::snapshot::write_into(&Disk::real(), &file.path, &file.path, &header, &self.store).expect("written");
-        std::fs::read(file.path).expect("read")
+        std::fs::read(&file.path).expect("read")
     }
 }
 
