@@ -570,7 +570,7 @@ fn a_range_waits_for_memory_without_its_keys_c180() {
     let waiting: Vec<_> = requests.map(|(protocol, request)| node.ask(protocol, request, false)).collect();
     node.cluster.pass(TICK);
     let held = node.account.used_of(Share::Replies) - before;
-    assert!(held <= (WAITING * PREPAID_BYTES) as u64, "the waiting calls hold {held} bytes");
+    assert!(held <= WAITING * PREPAID_BYTES, "the waiting calls hold {held} bytes");
 
     // A call that has dropped its keys is answered once the others have gone.
     for socket in waiting[1..].iter().chain(&hung) {
