@@ -7,8 +7,11 @@ use std::path::Path;
 use notation::{existing_or_intended, unquoted};
 
 use super::table::{nearest, Rule, Takes, RESTRICT_IF_EMPTY};
-use super::{go, yaml};
+use super::yaml::{self, Key};
+use super::{go, member};
 use crate::{refuse, ConfigError};
+use raftkv::layout::{self, Layout};
+use raftkv::runtime::is_inherited;
 
 const PREFIX: &str = "ETCD_";
 /// etcd's file also takes these names of Go fields as keys. They can restrict access, so they must not be ignored.
@@ -38,6 +41,8 @@ pub(super) struct Given {
     /// The names of everything that has no effect. Their values are dropped at once, because they may be passwords.
     pub(super) ignored: Vec<String>,
     pub(super) warnings: Vec<String>,
+    /// The warnings about keys that are ignored because etcd does not read them where they stand.
+    pub(super) misplaced: Vec<String>,
     pub(super) has_file: bool,
 }
 
@@ -149,11 +154,35 @@ impl Given {
         self.get(name).map_or_else(|| format!("--{name}"), |value| value.source.clone())
     }
 
+    /// Adds the misplaced keys to a refusal, which may be about the lack of one of them.
+    pub(super) fn explain(&self, error: ConfigError) -> ConfigError {
+        match error {
+            ConfigError::Refused(why) if !self.misplaced.is_empty() => {
+                ConfigError::Refused(format!("{why}; {}", self.misplaced.join("; ")))
+            }
+            other => other,
+        }
+    }
+
     fn read_file(&mut self, file: &Value) -> Result<(), ConfigError> {
         let path = file.parse(|text| existing_or_intended(Path::new(text), is_variable(&file.source)))?;
-        let yaml::File { flags, replaced } = yaml::read(&path).map_err(ConfigError::Refused)?;
+        let yaml::File { keys, replaced } = yaml::read(&path).map_err(ConfigError::Refused)?;
         self.ignored.extend(replaced);
-        for (name, value) in flags {
+        let reads_misplaced = keys.iter().any(|key| key.misplacement.is_some()) && names_inherited_directory(&keys);
+        for Key { flag: name, value, misplacement } in keys {
+            let source = &value.source;
+            match misplacement {
+                None => {}
+                Some(_) if value.text.is_empty() => continue,
+                Some(why) if reads_misplaced => self.warnings.push(format!(
+                    "{source} applies only because the data directory is from version 0.4.0, and will be ignored after \
+                     a recovery or on a new member: {why}. Move it"
+                )),
+                Some(why) => {
+                    self.misplaced.push(format!("{source} is ignored, as in etcd: {why}"));
+                    continue;
+                }
+            }
             match self.values.get(&name) {
                 // The sample files of old versions list keys that are gone, without values.
                 _ if value.counts_as_none(&name) => {}
@@ -213,6 +242,15 @@ impl Value {
     }
 }
 
+/// Returns true if version 0.4.0 has made the member whose directory it finds with these keys. That version has read
+/// misplaced keys, so the member's users and its protection may depend on them (C-120).
+fn names_inherited_directory(keys: &[Key]) -> bool {
+    let value =
+        |flag: &str| keys.iter().find(|key| key.flag == flag && !key.value.text.is_empty()).map(|key| &key.value);
+    let data = member::data_dir(value("data-dir"), value("name"));
+    layout::node_dir(&data, Layout::Member).is_ok_and(|dir| is_inherited(&dir))
+}
+
 /// Returns true if the source of a value is one of etcd's variables.
 pub(crate) fn is_variable(source: &str) -> bool {
     source.starts_with(PREFIX)
@@ -243,6 +281,9 @@ fn unknown(source: &str, name: &str) -> String {
 /// Returns the warning about a key of the file that stands for the unknown flag `name`. etcd ignores such keys too.
 fn unknown_key(name: &str, value: &Value) -> String {
     let key = value.source.split(' ').next().unwrap_or_default();
+    if yaml::matters(key) {
+        return format!("{} is ignored, as in etcd: {}", value.source, yaml::describe_place(key));
+    }
     // A section adds a prefix to its keys, which the suggestion must not have.
     let prefix = name.strip_suffix(key).unwrap_or_default();
     let meant = nearest(&name.replace('_', "-")).and_then(|flag| flag.strip_prefix(prefix));

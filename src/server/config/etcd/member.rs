@@ -9,7 +9,7 @@ use engine::node::enrolment;
 use notation::Peers;
 use protocol::roster;
 
-use super::given::{EtcdArgs, Given};
+use super::given::{EtcdArgs, Given, Value};
 use super::go;
 use crate::machine::{is_local, look_up};
 use crate::value::Id;
@@ -18,11 +18,18 @@ use raftkv::enrol::{self, Enrolment, Flags, Token};
 use raftkv::layout::{self, Layout};
 use raftkv::runtime::{EtcdMember, InitialMember, Url};
 
+const NAME: &str = "default";
 pub(super) const CLIENT_URL: &str = "http://localhost:2379";
 pub(super) const PEER_URL: &str = "http://localhost:2380";
 
 pub(super) fn name(given: &Given) -> &str {
-    given.get("name").map_or("default", |name| &name.text)
+    given.get("name").map_or(NAME, |name| &name.text)
+}
+
+/// Returns the directory that `--data-dir` and `--name` stand for.
+pub(super) fn data_dir(dir: Option<&Value>, name: Option<&Value>) -> PathBuf {
+    let name = name.map_or(NAME, |name| &name.text);
+    dir.map_or_else(|| format!("{name}.etcd").into(), |dir| PathBuf::from(&dir.text))
 }
 
 /// Validates each flag by itself. Whether `--initial-cluster` fits this member matters only for an empty directory.
@@ -42,7 +49,7 @@ pub(super) fn read(given: &Given) -> Result<EtcdMember, ConfigError> {
     })?;
     let learners_max = given.parsed("max-learners", go::unsigned)?.unwrap_or(1);
     let mut member = EtcdMember {
-        data_dir: given.get("data-dir").map_or_else(|| format!("{name}.etcd").into(), |dir| PathBuf::from(&dir.text)),
+        data_dir: data_dir(given.get("data-dir"), given.get("name")),
         client_urls: advertised(given, "advertise-client-urls", CLIENT_URL)?,
         advertised: given.get("initial-advertise-peer-urls").map(|_| Url::first(&peer_urls).address.clone()),
         peer_urls,

@@ -92,7 +92,8 @@ struct Translation<'a> {
 /// deployer writes the flags and an operator often cannot change them.
 pub(super) fn merge(mut typed: MergedSettings, args: &EtcdArgs) -> Result<MergedSettings, ConfigError> {
     let given = Given::read(args)?;
-    let Translation { settings, own, sources, warnings, mut ignored, .. } = translate(&given)?;
+    let Translation { settings, own, sources, warnings, mut ignored, .. } =
+        translate(&given).map_err(|error| given.explain(error))?;
     for key in OWNED {
         if typed.origin(key) != Origin::Default {
             ignored.push(typed.name(key));
@@ -132,7 +133,7 @@ fn translate(given: &Given) -> Result<Translation<'_>, ConfigError> {
         http_urls: None,
         access: Access::default(),
     };
-    let warnings = given.warnings.clone();
+    let warnings = [&given.misplaced[..], &given.warnings[..]].concat();
     let ignored = given.ignored.clone();
     let mut translation = Translation { given, settings, own, sources: BTreeMap::new(), warnings, ignored };
     member::place(&member, &mut translation.settings);

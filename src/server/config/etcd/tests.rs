@@ -245,7 +245,7 @@ fn two_listeners_on_one_port_exit_like_any_port_that_is_taken() {
 fn a_file_that_cannot_be_read_is_refused_with_its_line() {
     let laughs: String = (1..30).map(|level| format!("k{level}: &a{level} [*a{0}, *a{0}]\n", level - 1)).collect();
     for (text, why) in [
-        ("key-file: a\nclient-transport-security: {key-file: b}", "key-file (f:2) repeats key-file (f:1)"),
+        ("listen-client-urls: https://localhost:1\ncert-file: a", "needs --cert-file; cert-file (f:2) is ignored"),
         ("name: 'a\ndata-dir: d\ncors: b\n", "f:1: this is not YAML"),
         ("cors: ['a',\ndata-dir: d\nname: b\n", "f:2: this is not YAML"),
         ("name: a\n---\nname: b", "f:3: the file has a second document"),
@@ -276,9 +276,49 @@ fn settings_that_ask_for_nothing_give_only_warnings_c120() {
     let file = "data-dir: /d\nwal-dir: /d/wal\nenable-v2: true\ndata_dir: e\nextra: {a: b}\nname: a\nname: a\n\
                 peer-transport-security:\n  auto-tls: true\n  peer-client-cert-auth: true\n";
     let warnings = in_file(file, "").expect("valid").warnings;
-    let ends = ["did you mean `data-dir`?", "has no such key", "did you mean `client-cert-auth`?", ":9)"];
+    let ends = ["did you mean `data-dir`?", "has no such key", "in the section `peer-transport-security`", ":9)"];
     assert!(warnings.len() == 4 && warnings.iter().zip(ends).all(|(text, end)| text.ends_with(end)), "{warnings:?}");
     assert!(["enable-v2", "wal-dir", "auto-tls"].iter().all(|key| warnings[3].contains(key)), "{warnings:?}");
+}
+
+#[test]
+fn a_key_counts_only_at_its_place_unless_the_directory_is_inherited_c120() {
+    let data = tempfile::tempdir().expect("a directory");
+    let file = data.path().join("f");
+    let read = |text: &str| {
+        std::fs::write(&file, text).expect("a file");
+        Given::read(&EtcdArgs::without_variables(vec!["--config-file".into(), file.clone().into()])).expect(text)
+    };
+    let data_dir = format!("data-dir: {}", data.path().display());
+    let of_clients = "client-transport-security";
+    let cases = [
+        ("client-cert-auth: true".to_owned(), "client-cert-auth", "in the section `client-transport-security`"),
+        ("peer-cert-allowed-cn: a".to_owned(), "peer-cert-allowed-cn", "`allowed-cn` in the section `peer-"),
+        (format!("{of_clients}: {{force-new-cluster: true}}"), "force-new-cluster", "at the top level"),
+        (format!("{of_clients}: {{peer-key-file: k}}"), "peer-key-file", "`key-file` in the section `peer-"),
+        (format!("{of_clients}: {{client-cert-auth: true}}\n{of_clients}:"), "client-cert-auth", "only the last"),
+    ];
+    for (text, flag, place) in &cases {
+        let given = read(&format!("{data_dir}\n{text}"));
+        assert!(given.get(flag).is_none() && given.misplaced[0].contains(place), "{text}: {given:?}");
+    }
+    let placed = read(&format!("{of_clients}: {{client-cert-auth: true}}\npeer-transport-security: {{crl-file: l}}"));
+    assert!(placed.get("client-cert-auth").and(placed.get("peer-crl-file")).is_some() && placed.misplaced.is_empty());
+
+    let dir = data.path().join("member/raftkv");
+    std::fs::create_dir_all(&dir).expect("a directory");
+    let place = Some((protocol::ClusterId(7), protocol::NodeId(1)));
+    let members = vec![(protocol::NodeId(1), "localhost:2380".to_owned())];
+    let record = raftkv::enrol::Enrolment { place, members, ..Default::default() };
+    engine::node::enrolment::write(&engine::disk::Disk::real(), &dir, &record).expect("stored");
+    for (text, flag, place) in &cases {
+        let given = read(&format!("{data_dir}\n{text}"));
+        assert!(given.get(flag).is_some() && given.warnings[0].contains(place), "{text}: {given:?}");
+    }
+    let in_section = format!("{of_clients}:\n  {data_dir}");
+    assert!(read(&in_section).get("data-dir").is_some());
+    std::fs::write(dir.join("checks-sources"), "").expect("a marker");
+    assert!(read(&in_section).get("data-dir").is_none());
 }
 
 #[test]

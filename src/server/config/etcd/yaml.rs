@@ -40,10 +40,17 @@ struct Entry {
 /// The contents of etcd's file.
 #[derive(Default)]
 pub(super) struct File {
-    /// The values by the names of their flags.
-    pub(super) flags: Vec<(String, Value)>,
+    pub(super) keys: Vec<Key>,
     /// The sources of the values that a later line with the same key replaces.
     pub(super) replaced: Vec<String>,
+}
+
+/// A key that has a value.
+pub(super) struct Key {
+    pub(super) flag: String,
+    pub(super) value: Value,
+    /// Why etcd does not read the key, although it is named after a flag that matters.
+    pub(super) misplacement: Option<String>,
 }
 
 struct Reader<'a> {
@@ -101,7 +108,7 @@ fn parse(text: &str, path: &Path) -> Result<File, Failure> {
             Node::Nothing => {}
             Node::Text(text) if text.is_empty() => {}
             Node::Text(_) => return Err((line, "etcd's file has lines such as `name: default`".to_owned())),
-            Node::Map(_) if !file.flags.is_empty() => return Err((line, "the file has a second document".to_owned())),
+            Node::Map(_) if !file.keys.is_empty() => return Err((line, "the file has a second document".to_owned())),
             Node::Map(entries) => reader.flatten(entries, "", path, &mut file)?,
         }
     }
@@ -188,12 +195,18 @@ impl<'a> Reader<'a> {
             let flag = flag_of(section, &key);
             let text = match &**value {
                 Node::Map(inner) if section.is_empty() && SECTIONS.contains(&key.as_str()) => {
+                    let start = file.keys.len();
                     self.flatten(inner, &key, path, file)?;
+                    if own.get(key.as_str()).is_some_and(|last| !Rc::ptr_eq(&last.value, value)) {
+                        for replaced in file.keys[start..].iter_mut().filter(|inner| matters(&inner.flag)) {
+                            replaced.misplacement = Some(format!("etcd reads only the last `{key}`"));
+                        }
+                    }
                     continue;
                 }
                 Node::Nothing => continue,
                 Node::Map(inner) if inner.is_empty() => continue,
-                Node::Map(_) if Rule::of(&flag).and_then(Rule::takes).is_some() => {
+                Node::Map(_) if matters(&flag) => {
                     return Err((*line, format!("`{}` is not a section of etcd's file", key.escape_debug())))
                 }
                 // The key is ignored, so its value only has to be present.
@@ -207,31 +220,68 @@ impl<'a> Reader<'a> {
             if matches!(last, Some(Node::Text(last)) if !last.is_empty() && *last != text) {
                 file.replaced.push(source);
             } else {
-                file.flags.push((flag, Value { text, source }));
+                let is_misplaced = matters(&flag) && place_of(&flag) != (section, key.as_str());
+                let misplacement = is_misplaced.then(|| describe_place(&flag));
+                file.keys.push(Key { flag, value: Value { text, source }, misplacement });
             }
         }
         Ok(())
     }
 }
 
-const SECTIONS: [&str; 4] =
-    ["client-transport-security", "peer-transport-security", "socket-options", "discovery-config"];
+const OF_CLIENTS: &str = "client-transport-security";
+const OF_PEERS: &str = "peer-transport-security";
+const OF_DISCOVERY: &str = "discovery-config";
+const SECTIONS: [&str; 4] = [OF_CLIENTS, OF_PEERS, OF_DISCOVERY, "socket-options"];
 
-/// Returns the flag that a key of a section stands for.
+/// The keys of the two sections about TLS. etcd takes a revocation list only in a Go field, which raftkv refuses, so
+/// `crl-file` stands in for that.
+const TLS_KEYS: [&str; 11] = [
+    "cert-file",
+    "key-file",
+    "client-cert-file",
+    "client-key-file",
+    "client-cert-auth",
+    "trusted-ca-file",
+    "auto-tls",
+    "allowed-cn",
+    "allowed-hostname",
+    "skip-client-san-verification",
+    "crl-file",
+];
+
+/// Returns true if raftkv honours or refuses the flag.
+pub(super) fn matters(flag: &str) -> bool {
+    Rule::of(flag).and_then(Rule::takes).is_some()
+}
+
+/// Returns the flag that a key of a section is named after.
 fn flag_of(section: &str, key: &str) -> String {
     let key = plain(key);
     let prefix = match (section, &*key) {
-        ("client-transport-security", "allowed-cn" | "allowed-hostname") => "client-cert-",
-        ("client-transport-security", "crl-file" | "skip-client-san-verification") => "client-",
-        // etcd's file has these only in its sections, so elsewhere they must not turn a check off.
-        (_, "peer-skip-client-san-verification" | "client-skip-client-san-verification") => "misplaced-",
-        ("peer-transport-security", "allowed-cn" | "allowed-hostname") => "peer-cert-",
-        ("peer-transport-security", _) => "peer-",
+        (OF_CLIENTS, "allowed-cn" | "allowed-hostname") => "client-cert-",
+        (OF_CLIENTS, "crl-file" | "skip-client-san-verification") => "client-",
+        (OF_PEERS, "allowed-cn" | "allowed-hostname") => "peer-cert-",
+        (OF_PEERS, _) => "peer-",
+        (OF_DISCOVERY, _) => "discovery-",
         ("socket-options", _) => "socket-",
-        ("discovery-config", _) => "discovery-",
         _ => "",
     };
     format!("{prefix}{key}")
+}
+
+/// Returns the one section and key at which etcd reads a flag that matters (C-120).
+fn place_of(flag: &str) -> (&str, &str) {
+    let of_tls = [OF_CLIENTS, OF_PEERS].into_iter().flat_map(|section| TLS_KEYS.map(|key| (section, key)));
+    let mut places = of_tls.chain([(OF_DISCOVERY, "endpoints"), (OF_DISCOVERY, "token")]);
+    places.find(|(section, key)| flag_of(section, key) == flag).unwrap_or(("", flag))
+}
+
+pub(super) fn describe_place(flag: &str) -> String {
+    match place_of(flag) {
+        ("", key) => format!("its place is `{key}` at the top level"),
+        (section, key) => format!("its place is `{key}` in the section `{section}`"),
+    }
 }
 
 /// Suggests the likely mistake in a line that cannot be read.
