@@ -230,7 +230,11 @@ fn files(typed: &MergedSettings, id: NodeId, warnings: &mut Vec<String>) -> Resu
     }
     let dir = typed.etcd.as_ref().and_then(|etcd| layout::node_dir(&etcd.member.data_dir, Layout::Member).ok());
     let are_inherited = dir.is_some_and(|dir| is_inherited(&dir));
-    Ok(Files { node, dialling, server, client_ca, crls, are_inherited })
+    let mut files = Files { node, dialling, server, client_ca, crls, are_inherited, flags: Vec::new() };
+    if typed.etcd.is_some() {
+        files.flags = files.all().into_iter().map(|(key, _)| (key, typed.name(key))).collect();
+    }
+    Ok(files)
 }
 
 /// Returns the host that clients verify in this node's certificate when they are redirected to it as the leader.

@@ -39,7 +39,7 @@ pub(super) struct State {
     pub(super) credentials: Arc<Credentials>,
     pub(super) reloads: u64,
     /// The error that prevents changed TLS files from being loaded.
-    pub(super) failure: Option<FileError>,
+    pub(super) failure: Option<String>,
     /// A member that has not yet presented a new certificate. Former CAs stay trusted while there is such a member.
     awaited: Option<NodeId>,
 }
@@ -174,11 +174,11 @@ impl Certificates {
                 lock(&self.state).credentials = Arc::new(credentials);
             }
         }
-        lock(&self.state).failure = renewed.as_ref().err().cloned();
+        lock(&self.state).failure = renewed.as_ref().err().map(|error| files.describe(error));
         if let Ok(Some(credentials)) = renewed {
             let expiry = credentials.material.validity.expiry((system::wall_clock_ms() / 1000) as i64);
             info!("reloaded the TLS files; the earliest of their certificates {expiry}");
-            credentials.material.warnings.iter().for_each(|warning| warn!("{warning}"));
+            credentials.material.warnings.iter().for_each(|warning| warn!("{}", files.describe(warning)));
             let mut state = lock(&self.state);
             (state.credentials, state.awaited) = (Arc::new(credentials), None);
             state.reloads += 1;
@@ -206,7 +206,7 @@ impl Certificates {
         if awaited.is_none() {
             let retired = Arc::new(credentials.without_former());
             lock(&self.state).credentials = retired;
-            info!("all members have a certificate from tls-ca: former CAs are no longer trusted");
+            info!("all members have a certificate from a current CA: former CAs are no longer trusted");
         }
     }
 }

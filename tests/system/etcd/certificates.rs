@@ -171,6 +171,14 @@ fn a_member_of_an_earlier_version_warns_of_a_ca_whose_clients_it_now_refuses_c12
 }
 
 #[test]
+fn a_failed_reload_names_etcds_flag() {
+    let ca = Identity::ca();
+    let deployed = start_for_clients("failed-reload", &ca, &ca.pem, "");
+    std::fs::remove_file(deployed.cluster.dir.join("own.ca")).expect("a file");
+    deployed.wait_for_line(0, "could not be loaded: --trusted-ca-file ");
+}
+
+#[test]
 fn a_plain_call_at_a_url_with_https_is_explained_without_raftkvs_settings() {
     let ca = Identity::ca();
     let deployed = start_for_clients("plain-call", &ca, &ca.pem, "");

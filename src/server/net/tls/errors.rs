@@ -48,7 +48,7 @@ pub fn describe_certificate_error(error: &CertificateError) -> String {
         NotValidYetContext { not_before, .. } => {
             format!("or its issuer is not valid before {}; check the clocks", date(not_before.as_secs() as i64))
         }
-        Revoked => "is revoked (tls-crl)".to_owned(),
+        Revoked => "is revoked".to_owned(),
         UnknownIssuer => "is not from a trusted CA, or its intermediates are missing".to_owned(),
         BadSignature => {
             "has a signature that does not verify: another CA of the same name, or a wrong or weak key".to_owned()

@@ -113,6 +113,8 @@ pub struct Files {
     pub crls: Vec<(&'static str, PathBuf)>,
     /// The files are those of a member that version 0.4.0 has started under etcd's flags, with fewer checks (C-126).
     pub are_inherited: bool,
+    /// Under etcd's flags, the flag that stands for each setting, as the user wrote it.
+    pub flags: Vec<(&'static str, String)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -147,6 +149,13 @@ impl Files {
         let dialling = self.dialling.iter().flat_map(|own| DIALLING_FLAGS.into_iter().zip([&own.cert, &own.key]));
         let crls = self.crls.iter().map(|(key, path)| (*key, path));
         node.chain(dialling).chain(server).chain(client_ca).chain(crls).collect()
+    }
+
+    /// Describes an error in one of the files, under the name by which the user knows its setting.
+    pub fn describe(&self, error: &FileError) -> String {
+        let flag = self.flags.iter().find(|(key, _)| *key == error.key);
+        let name = flag.map_or(error.key, |(_, flag)| flag.as_str());
+        format!("{name} {}: {}", error.path.display(), error.why)
     }
 
     /// Returns the paths of the private keys, with the settings that name them.
