@@ -38,23 +38,15 @@ impl Server {
     /// Applies the reloadable settings, and logs which settings were applied and which need a restart.
     pub(super) fn reload(&mut self, read: Result<Config, String>) {
         let started = &self.process.config;
-        let read = read.and_then(|new| {
-            match started.segment_bytes < limits::segment_bytes_min(new.key_bytes_max, new.value_bytes_max) {
-                true => {
-                    Err("the largest entry would not fit in a segment of the size that this server was started with"
-                        .to_owned())
-                }
-                false => Ok(new),
-            }
-        });
+        let read = read.and_then(|new| check_reload(started, &new).map(|()| new).map_err(str::to_owned));
         self.process.live.set_rejected_reload(read.as_ref().err().cloned());
         let new = match read {
             Ok(new) => new,
             Err(why) => return warn!("SIGHUP: no settings were changed: {why}"),
         };
         let is_reloadable = |key: &&str| RELOADABLE.contains(key);
-        let reloaded: Vec<&str> = self.loaded.differences(&new).into_iter().filter(is_reloadable).collect();
-        let restart: Vec<&str> = started.differences(&new).into_iter().filter(|key| !is_reloadable(key)).collect();
+        let reloaded: Vec<_> = self.loaded.differences(&new).into_iter().filter(is_reloadable).collect();
+        let restart: Vec<_> = started.differences(&new).into_iter().filter(|key| !is_reloadable(key)).collect();
         if reloaded.contains(&"log") {
             logging::set_filter(new.logging.filter.clone());
         }
@@ -63,8 +55,31 @@ impl Server {
             certificates.reload(new.tls.as_ref().map(|tls| &tls.files));
         }
         new.warnings.iter().for_each(|warning| warn!("{warning}"));
-        let list = |keys: &[&str]| if keys.is_empty() { "nothing".to_owned() } else { keys.join(", ") };
+        let list = |keys: &[&'static str]| {
+            let names = keys.iter().map(|&key| new.tls.as_ref().map_or(key, |tls| tls.files.name(key)));
+            if keys.is_empty() {
+                "nothing".to_owned()
+            } else {
+                names.collect::<Vec<_>>().join(", ")
+            }
+        };
         info!("SIGHUP: reloaded: {}; needs a restart: {}", list(&reloaded), list(&restart));
         self.loaded = new;
     }
+}
+
+/// Refuses settings whose reloadable part does not fit what the server was started with.
+fn check_reload(started: &Config, new: &Config) -> Result<(), &'static str> {
+    if started.segment_bytes < limits::segment_bytes_min(new.key_bytes_max, new.value_bytes_max) {
+        return Err("the largest entry would not fit in a segment of the size that this server was started with");
+    }
+    // Under etcd's flags, these files decide which listeners use TLS, and whether clients need certificates (C-121).
+    let uses = |config: &Config| {
+        let files = &config.tls.as_ref()?.files;
+        Some([files.node.is_some(), files.server.is_some(), files.client_ca.is_some()])
+    };
+    if started.etcd.is_some() && uses(started) != uses(new) {
+        return Err("the file turns TLS or the CA of the clients on or off, which needs a restart");
+    }
+    Ok(())
 }

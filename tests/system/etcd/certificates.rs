@@ -179,6 +179,31 @@ fn a_failed_reload_names_etcds_flag() {
 }
 
 #[test]
+fn a_reload_does_not_make_the_peers_ca_that_of_the_clients_c121() {
+    let mut deployed = Deployed::prepare("reloaded-file", 1);
+    let dir = deployed.cluster.dir.clone();
+    let (of_clients, of_peers) = (Identity::ca(), Identity::ca());
+    of_clients.node().install(&dir, "own", &of_clients.pem);
+    of_peers.node().install(&dir, "peer", &of_peers.pem);
+    let (client, peer) = (deployed.cluster.ports.etcd(0), deployed.cluster.ports.peer(0));
+    let without_ca = format!(
+        "data-dir: node-0\nlisten-client-urls: https://{client}\nadvertise-client-urls: https://{client}\n\
+         listen-peer-urls: https://{peer}\ninitial-advertise-peer-urls: https://{peer}\n\
+         peer-transport-security: {{cert-file: peer.cert, key-file: peer.key, trusted-ca-file: peer.ca}}\n\
+         client-transport-security:\n  cert-file: own.cert\n  key-file: own.key\n"
+    );
+    std::fs::write(dir.join("etcd.yml"), format!("{without_ca}  trusted-ca-file: own.ca\n")).expect("a file");
+    deployed.start(0, "--config-file=etcd.yml");
+    deployed.wait_until_ready(0);
+
+    std::fs::write(dir.join("etcd.yml"), without_ca).expect("a file");
+    deployed.cluster.signal(0, libc::SIGHUP);
+    deployed.wait_for_line(0, "SIGHUP: ");
+    assert!(!admits(&deployed, &of_clients, &of_peers.node()));
+    assert!(admits(&deployed, &of_clients, &of_clients.node()));
+}
+
+#[test]
 fn a_plain_call_at_a_url_with_https_is_explained_without_raftkvs_settings() {
     let ca = Identity::ca();
     let deployed = start_for_clients("plain-call", &ca, &ca.pem, "");

@@ -151,11 +151,13 @@ impl Files {
         node.chain(dialling).chain(server).chain(client_ca).chain(crls).collect()
     }
 
-    /// Describes an error in one of the files, under the name by which the user knows its setting.
+    /// Returns the name by which the user knows the setting `key`.
+    pub fn name(&self, key: &'static str) -> &str {
+        self.flags.iter().find(|(own, _)| *own == key).map_or(key, |(_, flag)| flag.as_str())
+    }
+
     pub fn describe(&self, error: &FileError) -> String {
-        let flag = self.flags.iter().find(|(key, _)| *key == error.key);
-        let name = flag.map_or(error.key, |(_, flag)| flag.as_str());
-        format!("{name} {}: {}", error.path.display(), error.why)
+        format!("{} {}: {}", self.name(error.key), error.path.display(), error.why)
     }
 
     /// Returns the paths of the private keys, with the settings that name them.
