@@ -185,9 +185,11 @@ fn a_reload_does_not_make_the_peers_ca_that_of_the_clients_c121() {
     let (of_clients, of_peers) = (Identity::ca(), Identity::ca());
     of_clients.node().install(&dir, "own", &of_clients.pem);
     of_peers.node().install(&dir, "peer", &of_peers.pem);
-    let (client, peer) = (deployed.cluster.ports.etcd(0), deployed.cluster.ports.peer(0));
+    let ports = &deployed.cluster.ports;
+    let (client, peer, metrics) = (ports.etcd(0), ports.peer(0), ports.admin(0));
     let without_ca = format!(
         "data-dir: node-0\nlisten-client-urls: https://{client}\nadvertise-client-urls: https://{client}\n\
+         listen-metrics-urls: http://{metrics}\n\
          listen-peer-urls: https://{peer}\ninitial-advertise-peer-urls: https://{peer}\n\
          peer-transport-security: {{cert-file: peer.cert, key-file: peer.key, trusted-ca-file: peer.ca}}\n\
          client-transport-security:\n  cert-file: own.cert\n  key-file: own.key\n"
