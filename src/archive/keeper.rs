@@ -174,8 +174,7 @@ impl Keeper {
     fn download(&mut self, mut node: Box<dyn Node>, base: Object, since_ms: u64, tip: &Object) -> Result<Stage, Error> {
         // This also keeps the connection from being idle.
         let relation = Relation::of(&probe(&mut *node, tip.to.index)?, tip.line, tip.to);
-        let is_planted = cfg!(test) && std::env::var_os("PLANT_EARLY_BASE").is_some();
-        if relation != Relation::Continues || tip.to.index < base.from.index && !is_planted {
+        if relation != Relation::Continues || tip.to.index < base.from.index {
             let may_wait = relation != Relation::Differs && self.cluster.now_ms().abs_diff(since_ms) < OPENED_MS_MAX;
             let what = format!("no stored chunk has reached the snapshot at revision {}", base.from.index);
             return may_wait.then_some(Stage::Opened(node, base, since_ms)).ok_or(Error::Cluster(what));
