@@ -213,7 +213,7 @@ fn each_alert_has_a_test_and_all_series_of_alerts_and_plots_exist() {
     for alert in alerts.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
         assert!(tests.contains(&format!("alertname=\"{alert}\"")), "{alert} has no test");
     }
-    let cluster = Cluster::start("admin-series", 3);
+    let cluster = Cluster::start_with("admin-series", 3, Setup::with_flags(&["--archives=offsite"]));
     let (leader, both) = (cluster.wait_for_leader(), alerts + &plots);
     let words = both.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
     let named: BTreeSet<&str> =
