@@ -220,11 +220,12 @@ impl Call {
         let prefix = if self.headers.is_grpc { PREFIX_BYTES } else { 0 };
         self.reply.bytes.resize(prefix, 0);
         let handled = self.handle(context, method, line);
-        let length = self.reply.len() - prefix;
-        if handled.is_err() || length == 0 {
+        // A handler that waits for memory may have dropped the reply, with its prefix.
+        if handled.is_err() || self.reply.len() == prefix {
             self.reply.clear();
             return handled;
         }
+        let length = self.reply.len() - prefix;
         self.reply_bytes += length;
         if self.headers.is_grpc {
             let length = u32::try_from(length)
