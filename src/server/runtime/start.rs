@@ -60,6 +60,8 @@ fn find_place(config: &mut Config) -> Result<Option<Place>, StartError> {
 /// Opens and recovers the data directory. Files that cannot be trusted are refused with an explanation and exit code 78.
 pub(super) fn open(config: &mut Config) -> Result<Opened, StartError> {
     let refused = |text| StartError { exit_code: exit::REFUSED, text };
+    // A forced recovery keeps the member's settings and certificates, and so must keep what they mean.
+    let is_inherited = sources::is_inherited(&config.data);
     let place = find_place(config)?;
     let dir = &config.data;
     let disk = Disk::anchored(dir, is_log_or_meta)?;
@@ -89,7 +91,7 @@ pub(super) fn open(config: &mut Config) -> Result<Opened, StartError> {
     let beginning = storage.beginning.as_ref();
     // A node that had no cluster cannot depend on a caller that an earlier version has admitted (C-127).
     let is_new = former.is_none() && (storage.recovered.identity.is_none() || beginning.is_some());
-    if place.is_some() && is_new {
+    if place.is_some() && is_new && !is_inherited {
         sources::enforce(&disk, dir)?;
     }
     // The restore has named the founders, so the flags need not.

@@ -152,6 +152,13 @@ fn members_of_an_earlier_version_keep_an_unfit_issuer_of_their_own_and_no_other_
         let error = request(&mut stream, "GET /", "").err().map(|error| error.to_string());
         assert_eq!(!error.is_some_and(|error| error.contains("alert")), is_admitted, "{kind}");
     }
+
+    // The survivor of a forced recovery starts again with the same files.
+    for more in ["--force-new-cluster", ""] {
+        deployed.cluster.kill_all();
+        deployed.start(0, &format!("{} {PEER_TLS} {more}", deployed.flags(0, ["http", "https"])));
+        deployed.wait_until_ready(0);
+    }
 }
 
 #[test]

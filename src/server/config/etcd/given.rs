@@ -176,7 +176,7 @@ impl Given {
                 Some(_) if value.text.is_empty() => continue,
                 Some(why) if reads_misplaced => self.warnings.push(format!(
                     "{source} applies only because the data directory is from version 0.4.0, and will be ignored after \
-                     a recovery or on a new member: {why}. Move it"
+                     a restore or on a new member: {why}. Move it"
                 )),
                 Some(why) => {
                     self.misplaced.push(format!("{source} is ignored, as in etcd: {why}"));
