@@ -100,7 +100,7 @@ enum PeerError {
     Refused(Refusal),
     /// The data is malformed. The string describes the error.
     Malformed(String),
-    /// The peer's certificate does not entitle it to this host, which its HELLO claims.
+    /// The peer's certificate does not entitle it to this host, which its HELLO claims or a probe has dialled.
     Uncertified(String),
 }
 

@@ -149,6 +149,26 @@ fn a_member_returns_after_an_update_to_a_host_that_its_certificate_lacks_c122() 
 }
 
 #[test]
+fn an_answer_at_a_host_that_the_certificate_lacks_does_not_lock_the_member_out_c122() {
+    let mut managed = Managed::found("uncertified-update", "");
+    let member = managed.members().into_iter().find(|member| member["name"] == "m1").expect("it is listed");
+    let uncertified = managed.peer_url(1).replace("127.0.0.1", "127.0.0.9");
+    let listeners = format!("ETCD_LISTEN_PEER_URLS={},{uncertified}", managed.peer_url(1));
+    let restart = |managed: &mut Managed| {
+        managed.deployed.cluster.signal(1, libc::SIGTERM);
+        assert_eq!(managed.deployed.cluster.wait_exit(1, LONG), Some(0));
+        managed.start(1, &listeners);
+    };
+    restart(&mut managed);
+    managed.call(1, "cluster/member/update", &json!({ "ID": member["ID"], "peerURLs": [uncertified] }));
+    for node in [0, 2] {
+        managed.deployed.wait_for_line(node, "its certificate does not cover `127.0.0.9`");
+    }
+    restart(&mut managed);
+    managed.deployed.wait_until_ready(1);
+}
+
+#[test]
 fn debians_unit_starts_a_cluster_with_the_drop_in_of_the_manual() {
     let Ok(unit) = fs::read_to_string("/lib/systemd/system/etcd.service") else {
         return support::skip("etcd-unit", "the package etcd-server is not installed");

@@ -35,8 +35,8 @@ impl Formation {
         }
         for member in self.members.iter().filter(|member| self.unreached.contains(&member.id)) {
             let text = format!(
-                "node {} is connected, but does not answer at its peer address, {}. If that is wrong, `etcdctl member \
-                 update {:x} --peer-urls=URL` corrects it",
+                "node {} is connected, but does not answer at its peer address, {}, or its certificate lacks that \
+                 host. If the address is wrong, `etcdctl member update {:x} --peer-urls=URL` corrects it",
                 member.id,
                 member.peer_address,
                 u64::from(member.id.0) + 1

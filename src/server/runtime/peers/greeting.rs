@@ -2,7 +2,7 @@
 
 use client::Address;
 use engine::limits;
-use engine::node::links::{Answered, Stage};
+use engine::node::links::{Answered, Stage, Target};
 use engine::replica::Replica;
 use engine::time::Time;
 use protocol::format::{Hello, HelloReply, Purpose, Refusal};
@@ -42,7 +42,7 @@ impl Peers {
         let answered = if let Stage::HelloSent(_) = stage {
             let answer = HelloReply::decode(&frame).map_err(|error| malformed(&error))?;
             if let HelloReply::Accepted(hello) = &answer {
-                check_host(&self.process, socket.stream(), hello, replica)?;
+                check_host(&self.process, socket.stream(), stage, hello, replica)?;
             }
             self.links.answer(now, key, answer, replica)
         } else {
@@ -50,7 +50,7 @@ impl Peers {
             if hello.purpose == Purpose::Client {
                 self.process.gauges.refusals.closed(now, Port::Peers, Cause::OtherPort, socket.stream());
             }
-            check_host(&self.process, socket.stream(), &hello, replica)?;
+            check_host(&self.process, socket.stream(), stage, &hello, replica)?;
             self.links.hello(now, key, hello, replica)
         };
         self.answer(now, key, answered, replica);
@@ -84,19 +84,30 @@ impl Peers {
 }
 
 /// Checks that a node's certificate covers the host that it claims in its HELLO, or one that it is known at (C-122).
-fn check_host(process: &Process, stream: &Stream, hello: &Hello, replica: &Replica) -> Result<(), PeerError> {
+/// The answer to a probe of the recorded address needs that very host, because the former one is then forgotten.
+fn check_host(
+    process: &Process,
+    stream: &Stream,
+    stage: Stage,
+    hello: &Hello,
+    replica: &Replica,
+) -> Result<(), PeerError> {
     let Some(certificates) = process.certificates.as_ref().filter(|_| process.config.etcd.is_some()) else {
         return Ok(());
     };
-    let own = hello.initial_members.iter().find(|member| member.id == hello.node);
-    let host = own.and_then(|member| Address::parse(&member.peer_address).ok()).map_or("", |address| address.host);
+    let (member, alternatives) = match stage {
+        Stage::HelloSent(Target::Recorded(node)) => {
+            (replica.raft().and_then(|raft| raft.configuration().member(node)), Vec::new())
+        }
+        _ => (hello.initial_members.iter().find(|member| member.id == hello.node), replica.known_addresses(hello)),
+    };
+    let host = member.and_then(|member| Address::parse(&member.peer_address).ok()).map_or("", |address| address.host);
     // A node that only fetches a snapshot or a report need not name its address.
-    let must_name_host = own.is_some() || hello.purpose == Purpose::Peer;
+    let must_name_host = member.is_some() || hello.purpose == Purpose::Peer;
     let credentials = certificates.credentials();
     let is_covered =
         |address: &String| Address::parse(address).is_ok_and(|at| credentials.admits_host(stream, at.host));
-    let is_certified =
-        || credentials.admits_host(stream, host) || replica.known_addresses(hello).into_iter().any(is_covered);
+    let is_certified = || credentials.admits_host(stream, host) || alternatives.into_iter().any(is_covered);
     if must_name_host && !is_certified() {
         return Err(PeerError::Uncertified(host.to_owned()));
     }
