@@ -560,13 +560,16 @@ fn a_range_waits_for_memory_without_its_keys_c180() {
     let mut node = Node::new();
     // The sort of these 115 keys is too small for a claim, and the first of them has a large value.
     let sort = Message::default().with_bytes(1, "k/1/9").with_bytes(2, "w").with_number(5, 2).with_number(6, 0);
+    let transaction = Message::default().with_bytes(2, Message::default().with_bytes(1, &sort));
+    let transaction = grpc::call(1, "/etcdserverpb.KV/Txn", &transaction);
     let sort = grpc::call(1, "/etcdserverpb.KV/Range", &sort);
     let sort_as_json = post("/v3/kv/range", r#"{"key":"ay8xLzk=","range_end":"dw==","sort_order":"DESCEND"}"#);
     let hung: Vec<_> = (0..30).map(|_| node.ask(Protocol::Etcd, &sort, true)).collect();
     node.cluster.pass(TICK);
     let before = node.account.used_of(Share::Replies);
 
-    let requests = [(Protocol::Etcd, &sort), (GATEWAY, &sort_as_json)].into_iter().cycle().take(WAITING);
+    let kinds = [(Protocol::Etcd, &sort), (GATEWAY, &sort_as_json), (Protocol::Etcd, &transaction)];
+    let requests = kinds.into_iter().cycle().take(WAITING);
     let waiting: Vec<_> = requests.map(|(protocol, request)| node.ask(protocol, request, false)).collect();
     node.cluster.pass(TICK);
     let held = node.account.used_of(Share::Replies) - before;
