@@ -204,18 +204,50 @@ fn write_large(cluster: &Cluster, count: usize) -> Result<(), client::Error> {
     (0..count).try_for_each(|number| client.update(format!("k{number}").as_bytes(), &[b'v'; 100_000]).map(drop))
 }
 
-/// The cause appears in the reply, in `status` and in a metric, until a snapshot succeeds.
-#[test]
-fn a_snapshot_without_free_space_reports_the_cause_everywhere() {
-    let mut cluster = Cluster::prepare("snapshot-without-room", 1, Setup::with_flags(&["--segment-bytes", "2MiB"]));
+/// Starts one node on a tmpfs of this size. Returns `None` if that cannot be mounted.
+fn start_alone(name: &str, mib: u64) -> Option<(Cluster, Mounts)> {
+    let flags = ["--segment-bytes", "256KiB", "--value-bytes-max", "128KiB"];
+    let mut cluster = Cluster::prepare(name, 1, Setup::with_flags(&flags));
     let mounts = Mounts(vec![cluster.data(0)]);
-    let small = Kind { name: "tmpfs", mib: 30, is_direct: false };
-    if let Err(why) = unshare_mounts().and_then(|()| small.mount(&mounts.0[0])) {
-        return support::skip("snapshots without free space", &why);
+    if let Err(why) = unshare_mounts().and_then(|()| Kind { mib, ..TMPFS }.mount(&mounts.0[0])) {
+        support::skip(name, &why);
+        return None;
     }
     cluster.start_all();
     cluster.wait_for_leader();
-    write_large(&cluster, 150).expect("half of the disk is free");
+    Some((cluster, mounts))
+}
+
+/// The keys take a sixth of the volume. The writes pause for snapshots, because they could fill so small a volume
+/// between two checks of the node.
+#[test]
+fn the_second_snapshot_and_the_history_yield_before_any_write_is_refused_c41() {
+    let Some((cluster, _mounts)) = start_alone("small-volume", 24) else { return };
+    cluster.succeed("history on");
+    let mut client = cluster.client_at(0, LONG);
+    let mut written = 0;
+    let mut seen = String::new();
+    wait_until(LONG, "status has named both, and the volume was written over", || {
+        for _ in 0..10 {
+            client.update(format!("k{}", written % 40).as_bytes(), &[b'v'; 100_000]).expect("no write is refused");
+            written += 1;
+        }
+        cluster.succeed("snapshot take");
+        seen += &notes(&cluster, 0);
+        written >= 250 && seen.contains("given up its second snapshot") && seen.contains("the history beyond")
+    });
+}
+
+/// The cause appears in the reply, in `status` and in a metric, until a snapshot succeeds.
+#[test]
+fn a_snapshot_without_free_space_reports_the_cause_everywhere() {
+    let Some((cluster, mounts)) = start_alone("snapshot-without-room", 80) else { return };
+    // The last 15 % of a file system hold no reserve for the snapshot.
+    let other = fs::File::create(cluster.data(0).join("another")).expect("there is space");
+    fallocate(&other, FallocateFlags::empty(), 0, 58 << 20).expect("there is space");
+    write_large(&cluster, 30).expect("there is space");
+    fill(&cluster, 0);
+    wait_until(LONG, "the node says so", || notes(&cluster, 0).contains("the disk is nearly full"));
     let refused = cluster.cli(&["snapshot", "take"]);
     assert_refused(&refused, 8, "no snapshot could be taken: ");
     assert_refused(&refused, 8, "no space left");

@@ -276,6 +276,21 @@ fn bytes_in(dir: &Path) -> u64 {
     used.filter_map(|name| std::fs::metadata(dir.join(name)).ok()).map(|metadata| metadata.len()).sum()
 }
 
+/// No write follows the removal, and it adds almost nothing to the log.
+#[test]
+fn the_files_of_removed_keys_are_freed_and_a_sole_member_regains_its_second_snapshot_c41() {
+    let cluster = cluster("snapshot-shrink", 1, &["--snapshot-log-bytes", "128KiB"]);
+    let snapshots = || names(&cluster.data(0)).iter().filter(|name| name.starts_with("snapshot-")).count();
+    fill(&cluster, 500);
+    take(&cluster, 0);
+    cluster.succeed("remove --prefix fill/");
+    wait_until(LONG, "the files shrink", || bytes_in(&cluster.data(0)) < 1 << 20);
+    wait_until(LONG, "there are two snapshots", || {
+        cluster.succeed("update k v");
+        snapshots() == 2 && !names(&cluster.data(0)).iter().any(|name| name.ends_with(".taking"))
+    });
+}
+
 /// Updates the same keys while many snapshots are taken. A node's disk usage is bounded by its state and settings, not by the total
 /// written. On a loaded machine the log grows by more than `--snapshot-log-bytes` between snapshots, so the bound uses the measured
 /// growth.

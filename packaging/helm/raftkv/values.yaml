@@ -60,7 +60,7 @@ resources:
 
 # Each node's volume. Kubernetes does not allow changing these values after the installation.
 storage:
-  # Ten times the size of the state.
+  # Four times the keys and the history, plus 256 MiB.
   size: 10Gi
   # Empty means the default class. It must provide ext4 or XFS, not NFS.
   className: ""

@@ -107,13 +107,18 @@ impl Plan {
         let is_half_used = freed >= for_log.saturating_sub(log_needs).max(log_needs / 8).max(1);
         let is_log_too_large = newest + log >= next + next / 4 * 3 + sizes.snapshot_log + sizes.segment;
 
+        // The bounds leave space for the log's reserve and two more segments. An idle node has hardly any `log`.
+        let snapshots = fallback + newest + unfinished;
+        let is_above_rest = snapshots > 3 * next - next / 8 + sizes.snapshot_log + 2 * sizes.segment;
+        let is_near_peak = snapshots + log > 4 * next - next / 4 + 2 * sizes.snapshot_log + sizes.segment;
+
         // The log goes on growing while the newest snapshot is read back, so the fallback must yield a little early.
         let to_write = usage.unfinished.map_or(0, |_| unwritten.saturating_sub(volume.snapshot_reserve));
         let surplus = (free + spares).checked_sub(to_write + log_needs + next / 8);
         let kept_free = (volume.total / 100 * limits::KEPT_FREE_PERCENT).min(u64::MAX / 32).max(log_needs);
         let at_rest_max = 3 * next + 2 * sizes.snapshot_log + 2 * sizes.segment;
         let spares_max = at_rest_max
-            .saturating_sub(newest + log + fallback + held + unfinished)
+            .saturating_sub(snapshots + log + held)
             .min((free + spares).saturating_sub(kept_free))
             .min(surplus.unwrap_or(0));
 
@@ -138,8 +143,7 @@ impl Plan {
             capacity: with_snapshot.lower(capacity(before, without_snapshot, log_needs)),
             missing: (accepts_all_from(log_needs).div_ceil(4) * 5 + unwritten).saturating_sub(available),
             is_snapshot_due: is_half_used || is_log_too_large,
-            is_fallback_too_large: fallback + newest + unfinished
-                > 3 * next - next / 8 + sizes.snapshot_log + 2 * sizes.segment,
+            is_fallback_too_large: is_above_rest || is_near_peak,
             needs_space: surplus.is_none(),
             is_tight,
             history_max: Some(history_max).filter(|max| *max < 2 * usage.history + next / 2 + log_needs),

@@ -127,7 +127,7 @@ fn the_snapshot_reserve_and_spare_files_leave_the_last_15_percent_free_c41() {
             let empty = plan.snapshot_reserve + plan.spares_max.min(spares);
             let left = free + snapshot_reserve + spares - empty;
             assert!(empty == 0 || left >= 15 * GIB, "{plan:?} for {volume:?}");
-            assert!(empty == 4 * GIB || left < 16 * GIB, "{plan:?} for {volume:?}");
+            assert!(empty == 4 * GIB || left <= 15 * GIB + spares, "{plan:?} for {volume:?}");
         }
     }
 }

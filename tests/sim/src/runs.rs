@@ -42,6 +42,7 @@ const MARKS: &[&str] = &[
     "kv: history shed",
     "kv: version moved",
     "kv: view abandoned",
+    "node: fallback yielded",
     "node: read by lease",
     "node: read waited for an overdue key",
     "node: snapshot fetched",

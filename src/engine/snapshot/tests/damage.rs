@@ -168,6 +168,34 @@ fn a_suspect_snapshot_does_not_displace_the_previous_good_one_c05() {
     assert_eq!(names(&rig.disk), [name(&path(&first)), aside, name(&path(&third))]);
 }
 
+fn read_back(snapshots: &mut Snapshots, summary: &Summary) -> Result<Progress<()>, SnapshotError> {
+    let mut read_back = ReadBack::begin(snapshots, summary.position.id.index)?;
+    loop {
+        match read_back.step(snapshots)? {
+            Progress::More => {}
+            end => return Ok(end),
+        }
+    }
+}
+
+#[test]
+fn other_snapshots_are_removed_only_for_one_that_was_read_back_c41() {
+    let (rig, [first, second], _) = two();
+    let mut snapshots = rig.open().expect("good");
+    assert_eq!(read_back(&mut snapshots, &first).expect("intact"), Progress::Abandoned, "it is not the newest");
+    rig.disk.flip_bits(&path(&second), second.bytes / 2, 1);
+    assert!(read_back(&mut snapshots, &second).is_err_and(|error| error.is_corruption()));
+    assert_eq!(snapshots.bytes(), first.bytes + second.bytes);
+
+    let sender = SnapshotSender::open(&snapshots, second.position.id.index).expect("it is there");
+    snapshots.mark_suspect(second.position.id.index);
+    assert_eq!(read_back(&mut snapshots, &first).expect("intact"), Progress::Done(()));
+    assert_eq!(names(&rig.disk), [name(&path(&first))]);
+    assert_eq!((snapshots.bytes(), snapshots.held_bytes()), (first.bytes, second.bytes));
+    drop(sender);
+    assert_eq!(snapshots.held_bytes(), 0);
+}
+
 /// A suspect snapshot may be intact, and may be the only one.
 #[test]
 fn a_suspect_snapshot_stays_until_there_are_enough_others() {

@@ -1,7 +1,7 @@
 //! T-81 to T-89: snapshots, log compaction, and restarts from snapshots.
 
 use engine::limits;
-use engine::raft::{Input, Installed, LogRead, LogReadResult, ReadPurpose};
+use engine::raft::{HeldFor, Input, Installed, LogRead, LogReadResult, ReadPurpose, Retention};
 use engine::time::Span;
 use protocol::message::{Envelope, Message};
 use protocol::{Index, NodeId, Term};
@@ -435,6 +435,45 @@ fn entries_are_kept_for_a_follower_that_makes_progress_l10() {
     net.run(HB.times(6));
     net.snapshot_twice(0);
     assert!(base(&net, 0) > net.last_index(2).0);
+}
+
+/// Takes a snapshot on the leader, and returns its last index.
+fn snapshot_after_a_write(net: &mut Net) -> Index {
+    net.replicate(0, "one more");
+    net.run(HB);
+    net.snapshot(0);
+    net.last_index(0)
+}
+
+fn base_with(net: &mut Net, retention: Retention) -> Index {
+    net.call(0, |raft, _| raft.set_retention(retention));
+    net.run(HB);
+    Index(base(net, 0))
+}
+
+#[test]
+fn the_log_is_compacted_up_to_the_newest_snapshot_once_that_is_verified_and_archived_c41() {
+    let mut net = three(|_| {});
+    let verified = snapshot_after_a_write(&mut net);
+    assert_eq!(base_with(&mut net, Retention::default()), Index(0));
+    let retention = Retention { verified, ..Retention::default() };
+    assert_eq!(base_with(&mut net, Retention { archived: Some(verified.previous()), ..retention }), Index(0));
+    assert_eq!(base_with(&mut net, retention), verified);
+    snapshot_after_a_write(&mut net);
+    assert_eq!(base_with(&mut net, retention), verified, "the next snapshot is not verified");
+}
+
+#[test]
+fn entries_for_a_silent_follower_yield_to_the_disk_c41() {
+    for held_for in [HeldFor::Progressing, HeldFor::Answering, HeldFor::Nobody] {
+        let mut net = three(|_| {});
+        net.isolate(2);
+        let verified = snapshot_after_a_write(&mut net);
+        let retention = Retention { verified, held_for, archived: None };
+        assert_eq!(base_with(&mut net, retention) == verified, held_for == HeldFor::Nobody, "{held_for:?}");
+        net.run(ET);
+        assert_eq!(base_with(&mut net, retention) == verified, held_for != HeldFor::Progressing, "{held_for:?}");
+    }
 }
 
 // --- T-87 ---
