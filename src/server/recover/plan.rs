@@ -11,6 +11,8 @@ use engine::disk::Disk;
 use notation::quoted;
 use protocol::accesses::AccessKind;
 use protocol::command::Command;
+use protocol::history::HistoryAction;
+use protocol::users::{UserAction, UserChange};
 use protocol::{ClusterId, Entry, EntryId, EntryKind, Index, NodeId};
 use serde_json::{json, Value};
 
@@ -146,7 +148,8 @@ impl Uncertain {
     }
 }
 
-/// Describes the write in an entry. Returns `None` if the entry is not a write.
+/// Describes the change of keys, access or history that a client has asked for in an entry. Returns `None` for the
+/// cluster's own bookkeeping, and for a change of members, which no recovery keeps.
 fn write(entry: &Entry) -> Option<(Index, String)> {
     if entry.header.kind != EntryKind::Command {
         return None;
@@ -160,9 +163,17 @@ fn write(entry: &Entry) -> Option<(Index, String)> {
         Command::Transaction(all) if all.steps().count() > 1 => format!("a transaction: {}, ...", first?),
         Command::Transaction(_) => format!("a transaction: {}", first?),
         Command::CloseLease { lease } => format!("close lease {lease} and remove its keys"),
+        Command::ChangeUsers(UserChange {
+            action: UserAction::AddToken(_) | UserAction::AddTokenWithTtl(..), ..
+        })
+        | Command::History(HistoryAction::Trim(_)) => return None,
+        Command::ChangeUsers(change) => change.to_string(),
+        Command::ChangeAuth(change) => change.to_string(),
+        Command::History(action) => action.to_string(),
         _ => first? + more,
     };
-    Some((entry.header.id.index, what))
+    // The name of a role may contain control characters.
+    Some((entry.header.id.index, what.replace(char::is_control, "?")))
 }
 
 fn verb(command: &Command<'_>, kind: AccessKind) -> &'static str {
@@ -304,6 +315,7 @@ impl fmt::Display for Plan {
 #[cfg(test)]
 mod tests {
     use protocol::command::Operation;
+    use protocol::roles::AuthChange;
     use protocol::transaction::{Step, TransactionBuilder};
     use protocol::{Position, SessionId, Term};
 
@@ -323,5 +335,19 @@ mod tests {
         assert!(builder.otherwise(Step::change(Operation::Remove { key: b"b" })));
         assert_eq!(words(Command::Transaction(builder.transaction())).as_deref(), Some("a transaction: remove b, ..."));
         assert!(words(Command::CloseLease { lease: SessionId(7) }).is_some());
+    }
+
+    #[test]
+    fn changes_of_access_and_history_are_among_the_uncertain_writes() {
+        let of_user = |action| Command::ChangeUsers(UserChange { name: "app", action });
+        for (command, expected) in [
+            (of_user(UserAction::Remove), Some("user remove app")),
+            (Command::ChangeAuth(AuthChange::Disable), Some("auth disable")),
+            (Command::History(HistoryAction::Off), Some("history off")),
+            (of_user(UserAction::AddToken(&[1; 32])), None),
+            (Command::History(HistoryAction::Trim(Index(5))), None),
+        ] {
+            assert_eq!(words(command).as_deref(), expected);
+        }
     }
 }
