@@ -274,6 +274,7 @@ fn hint(error: &Error) -> String {
         _ if error.cause == Cause::Deadline || error.reason == Reason::Deadline => {
             "`raftkv status` shows the cluster's health; --timeout allows more time"
         }
+        (Status::BadRequest, _) => "correct the command; `raftkv COMMAND --help` shows its arguments",
         _ => "`raftkv status` shows the cluster's health",
     };
     text.to_owned()
@@ -298,9 +299,15 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_is_too_large_is_never_blamed_on_the_clusters_health() {
-        for reason in [Reason::ResultsTooLarge, Reason::ValueTooLarge, Reason::None] {
-            let hint = hint(&error(Status::TooLarge, reason, Effect::None, Cause::Answered));
+    fn a_request_that_is_invalid_or_too_large_is_never_blamed_on_the_clusters_health() {
+        for (status, reason) in [
+            (Status::TooLarge, Reason::ResultsTooLarge),
+            (Status::TooLarge, Reason::ValueTooLarge),
+            (Status::TooLarge, Reason::None),
+            (Status::BadRequest, Reason::Malformed),
+            (Status::BadRequest, Reason::None),
+        ] {
+            let hint = hint(&error(status, reason, Effect::None, Cause::Answered));
             assert!(!hint.contains("raftkv status"), "{reason:?}: {hint}");
         }
     }
