@@ -394,7 +394,8 @@ pub const PEER_ACCEPTS_PER_TURN: usize = 16;
 pub const ACCEPT_RETRY_MS: u64 = 250;
 /// Interval at which a node retries resolving its own host name, in milliseconds.
 pub const NAMES_RETRY_MS: u64 = 500;
-/// A peer connection is closed if it is not admitted within this many milliseconds.
+/// The time for each step of opening a peer connection, in milliseconds. The steps are the TCP handshake, the TLS
+/// handshake and the greeting, and each takes a round trip.
 pub const PEER_GREETING_MS: u64 = 3_000;
 /// How long a name server is waited for before a peer's next address is tried, in milliseconds.
 pub const PEER_LOOKUP_MS: u64 = 1_000;

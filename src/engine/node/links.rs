@@ -248,10 +248,12 @@ impl<K: Copy + Ord> Links<K> {
     }
 
     /// Records that an outgoing TCP connection is established. Returns the HELLO to send.
-    pub fn connected(&mut self, key: K, replica: &Replica) -> Option<Hello> {
+    pub fn connected(&mut self, now: Time, key: K, replica: &Replica) -> Option<Hello> {
         let connection = self.connections.get_mut(&key)?;
         let Stage::Connecting(target) = connection.stage else { return None };
         connection.stage = Stage::HelloSent(target);
+        // A probe gets this time too. Otherwise a distant original would look silent, and its copy be admitted (C-77).
+        connection.at = now + Span::millis(limits::PEER_GREETING_MS);
         Some(match target {
             Target::Node(node) => replica.hello_to(node),
             Target::Join(_) => replica.hello(),

@@ -51,6 +51,8 @@ struct Active {
 enum Step {
     /// There is no connection yet.
     Connecting,
+    /// The TCP connection is established, and the TLS handshake is not complete.
+    Securing,
     /// Waiting for the reply to HELLO.
     Greeting,
     /// Waiting for the file's size and hash.
@@ -84,11 +86,20 @@ impl SnapshotFetcher {
         self.active = Some(Active { wanted, stage: Step::Connecting, deadline });
     }
 
+    /// Gives the TLS handshake its own deadline once it has begun. Further calls have no effect.
+    pub fn securing(&mut self, now: Time) {
+        if let Some(active @ Active { stage: Step::Connecting, .. }) = &mut self.active {
+            active.stage = Step::Securing;
+            active.deadline = now + Span::millis(limits::PEER_GREETING_MS);
+        }
+    }
+
     /// Queues the HELLO once the connection is open.
-    pub fn connected(&mut self) {
+    pub fn connected(&mut self, now: Time) {
         let Some(active) = &mut self.active else { return };
         active.wanted.hello.encode(&mut self.output);
         active.stage = Step::Greeting;
+        active.deadline = now + Span::millis(limits::PEER_GREETING_MS);
     }
 
     /// Fails the fetch because the connection has closed or could not be opened.
@@ -179,7 +190,9 @@ impl SnapshotFetcher {
                 shared.recorder.add(Counter::SnapshotBytesReceived, chunk.bytes.len() as u64);
                 self.pull(wanted, receiving, asked, shared)
             }
-            Step::Connecting | Step::Resuming(..) => Err("it sent data that was not requested".to_owned()),
+            Step::Connecting | Step::Securing | Step::Resuming(..) => {
+                Err("it sent data that was not requested".to_owned())
+            }
             Step::Done(_) => Ok(stage),
         }
     }

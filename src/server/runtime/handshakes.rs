@@ -72,6 +72,8 @@ struct Pending {
     stream: Stream,
     stage: Stage,
     deadline: Time,
+    /// The TCP connection is established.
+    is_connected: bool,
     seat: TransitGuard,
 }
 
@@ -237,7 +239,13 @@ impl HandshakeLoop {
                 }
             }
             let deadline = now + timeout(bounds::HANDSHAKE_MS);
-            self.insert(Pending { stream, stage: Stage::Silent, deadline, seat: self.seats.take() });
+            self.insert(Pending {
+                stream,
+                stage: Stage::Silent,
+                deadline,
+                is_connected: true,
+                seat: self.seats.take(),
+            });
         }
     }
 
@@ -247,7 +255,8 @@ impl HandshakeLoop {
         for (target, address) in calls.unwrap_or_default() {
             match self.certificates.dial(address) {
                 Ok(stream) => {
-                    self.insert(Pending { stream, stage: Stage::Dialling(target), deadline, seat: self.seats.take() })
+                    let stage = Stage::Dialling(target);
+                    self.insert(Pending { stream, stage, deadline, is_connected: false, seat: self.seats.take() });
                 }
                 Err(error) => self.called.batch().push((target, Err(error))),
             }
@@ -267,7 +276,12 @@ impl HandshakeLoop {
     }
 
     fn advance(&mut self, Ready { key, ends, .. }: Ready) {
-        let Pending { stream, stage, .. } = &mut self.pending[key];
+        let Pending { stream, stage, deadline, is_connected, .. } = &mut self.pending[key];
+        if !*is_connected {
+            // The first event of a dialled socket ends the TCP handshake. The TLS handshake takes another round trip.
+            *is_connected = true;
+            *deadline = system::now() + Span::millis(limits::PEER_GREETING_MS);
+        }
         match stage {
             Stage::Silent => match is_tls(stream) {
                 Some(true) => self.begin_handshake(key),

@@ -410,7 +410,7 @@ impl Peers {
             let Some(connection) = self.connections.get_mut(key) else { continue };
             match connection.socket.stream().establish() {
                 Ok(true) => {
-                    if let Some(hello) = self.links.connected(key, replica) {
+                    if let Some(hello) = self.links.connected(now, key, replica) {
                         connection.socket.send_hello(&hello);
                         note(&mut self.unsent, key);
                     }

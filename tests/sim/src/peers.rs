@@ -97,7 +97,7 @@ impl World {
         let Process { links, replica, .. } = self.process(id);
         match packet {
             Packet::Opened if is_of_ended_drill => {}
-            Packet::Opened => match links.connected(connection, replica) {
+            Packet::Opened => match links.connected(now, connection, replica) {
                 Some(hello) => self.greet(id, connection, |out| hello.encode(out)),
                 None => links.accepted(now, connection),
             },

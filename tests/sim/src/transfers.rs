@@ -190,10 +190,11 @@ impl World {
     }
 
     pub fn take_transfer_packet(&mut self, id: u32, connection: ConnectionNumber, packet: Packet) {
+        let now = self.nodes[id as usize].local(self.queue.now());
         let bulk = &mut self.process(id).bulk;
         let fetching = bulk.fetching.as_mut().filter(|(own, _)| *own == connection);
         match (packet, fetching, bulk.serving.get_mut(&connection)) {
-            (Packet::Opened, Some(_), _) => bulk.worker.fetcher.connected(),
+            (Packet::Opened, Some(_), _) => bulk.worker.fetcher.connected(now),
             (Packet::Opened, None, _) | (Packet::Part(_), ..) => return,
             (Packet::Refused | Packet::Closed, ..) => {
                 bulk.disconnected(connection);

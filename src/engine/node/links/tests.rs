@@ -74,7 +74,7 @@ impl Rig {
     fn dial(&mut self, target: Target, hello: Hello) -> (Key, Answered<Key>) {
         self.next += 1;
         self.links.dialled(self.now, self.next, target);
-        assert!(self.links.connected(self.next, &self.replica).is_some());
+        assert!(self.links.connected(self.now, self.next, &self.replica).is_some());
         (self.next, self.links.answer(self.now, self.next, HelloReply::Accepted(hello), &mut self.replica))
     }
 
@@ -97,6 +97,20 @@ fn the_higher_id_dials_first_and_the_other_one_later() {
     assert_eq!(rig.calls(), [Target::Node(NodeId(0)), Target::Join(0)]);
     rig.now += Span::secs(2);
     assert!(rig.calls().contains(&Target::Node(NodeId(2))));
+}
+
+#[test]
+fn the_greeting_of_a_call_or_a_probe_has_its_own_deadline() {
+    let step = Span::millis(limits::PEER_GREETING_MS);
+    let round_trip = Span::millis(limits::PEER_GREETING_MS * 2 / 3);
+    for target in [Target::Node(NodeId(0)), Target::Join(0), Target::Original(NodeId(2))] {
+        let Rig { mut links, replica, now, .. } = Rig::new();
+        links.dialled(now, 1, target);
+        let connected = now + round_trip;
+        assert!(links.connected(connected, 1, &replica).is_some());
+        assert!(links.late(connected + round_trip).is_empty(), "{target}");
+        assert_eq!(links.late(connected + step), [1], "{target}");
+    }
 }
 
 #[test]

@@ -106,7 +106,9 @@ impl SenderConnection {
         if self.ready && !self.is_connected {
             self.is_connected = self.socket.stream().establish().map_err(|error| tls::explain(&error))?;
             if self.is_connected {
-                fetcher.connected();
+                fetcher.connected(now);
+            } else {
+                fetcher.securing(now);
             }
             self.ready = self.is_connected;
         }
