@@ -9,7 +9,7 @@
 //! | is ready | `READY=1` |
 //! | waits for other founders or for MemberAdd, and no leader has called | `READY=1`, or its deployer would never go on |
 //! | was called by a leader, or is catching up | more time |
-//! | has no place, but a cluster lists it, no member answers it, or a call at its peer port has failed | none |
+//! | has no place, but a cluster lists it, no member answers it, or a call at its peer port has just failed | none |
 //! | listens as a sole founder, has no leader, is sidelined, or serves no clients | none |
 
 use health::{Finding, Kind};
