@@ -47,6 +47,8 @@ impl Memory for Nothing {
     fn take(&mut self, _bytes: usize) -> NonNull<u8> {
         NonNull::dangling()
     }
+    /// # Safety
+    /// The requirements are those of [`Memory::give`].
     unsafe fn give(&mut self, _block: NonNull<u8>, _bytes: usize) {}
 }
 
@@ -55,6 +57,8 @@ impl Memory for System {
         // SAFETY: no size is 0.
         touched(NonNull::new(unsafe { alloc(layout(bytes)) }).expect("there is memory"))
     }
+    /// # Safety
+    /// The requirements are those of [`Memory::give`].
     unsafe fn give(&mut self, block: NonNull<u8>, bytes: usize) {
         // SAFETY: guaranteed by the caller.
         unsafe { dealloc(block.as_ptr(), layout(bytes)) }
@@ -65,6 +69,8 @@ impl Memory for Cache {
     fn take(&mut self, bytes: usize) -> NonNull<u8> {
         touched(self.alloc(bytes).expect("there is memory"))
     }
+    /// # Safety
+    /// The requirements are those of [`Memory::give`].
     unsafe fn give(&mut self, block: NonNull<u8>, bytes: usize) {
         // SAFETY: guaranteed by the caller.
         unsafe { self.free(block, bytes) }

@@ -74,6 +74,8 @@ static ALLOCATOR: Counting = Counting;
 
 // SAFETY: every call is forwarded unchanged to the system allocator, and counting does not allocate.
 unsafe impl GlobalAlloc for Counting {
+    /// # Safety
+    /// The requirements are those of [`GlobalAlloc::alloc`].
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(Calls { taken: 1, bytes: layout.size() as u64, ..Calls::default() });
         LIVE.set(LIVE.get() + block_bytes(layout.size()));
@@ -81,6 +83,8 @@ unsafe impl GlobalAlloc for Counting {
         unsafe { System.alloc(layout) }
     }
 
+    /// # Safety
+    /// The requirements are those of [`GlobalAlloc::alloc_zeroed`].
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         count(Calls { taken: 1, bytes: layout.size() as u64, ..Calls::default() });
         LIVE.set(LIVE.get() + block_bytes(layout.size()));
@@ -88,6 +92,8 @@ unsafe impl GlobalAlloc for Counting {
         unsafe { System.alloc_zeroed(layout) }
     }
 
+    /// # Safety
+    /// The requirements are those of [`GlobalAlloc::realloc`].
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
         count(Calls { taken: 1, bytes: bytes as u64, given: 1, mapped: 0 });
         LIVE.set(LIVE.get() + block_bytes(bytes) - block_bytes(layout.size()));
@@ -95,6 +101,8 @@ unsafe impl GlobalAlloc for Counting {
         unsafe { System.realloc(pointer, layout, bytes) }
     }
 
+    /// # Safety
+    /// The requirements are those of [`GlobalAlloc::dealloc`].
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
         count(Calls { given: 1, ..Calls::default() });
         LIVE.set(LIVE.get() - block_bytes(layout.size()));

@@ -12,10 +12,10 @@ pub(super) struct Memory {
     capacity: usize,
 }
 
-// SAFETY: plain bytes, owned by this value. All writes and copies out happen under the virtual disk's lock. Slices are created only by
-// `Map::slice`, whose caller guarantees that the range is not written.
+// SAFETY: this value owns plain bytes of the global allocator, which any thread may use and free.
 unsafe impl Send for Memory {}
-// SAFETY: as above.
+// SAFETY: all writes and copies out happen under the virtual disk's lock. Slices are created only by `Map::slice`,
+// whose caller guarantees that the range is not written.
 unsafe impl Sync for Memory {}
 
 impl Memory {

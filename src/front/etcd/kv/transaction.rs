@@ -142,8 +142,8 @@ fn execute(
     }
 }
 
-/// Builds the tree of a reply once its `bytes` are claimed. If an earlier attempt has lost its claim, the reservation is
-/// twice as large as that claim, so the attempts end.
+/// Builds the tree of a reply once its `bytes` are claimed. If an earlier attempt has lost its claim, the reservation
+/// is twice as large as that claim, so the attempts end.
 #[cold]
 fn claimed_tree(
     context: &mut Context<'_>,
