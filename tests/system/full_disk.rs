@@ -4,6 +4,7 @@
 //! The tests need root, `mount` and `mkfs`. Without them, they report what was skipped.
 
 use std::fs;
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
@@ -236,6 +237,30 @@ fn the_second_snapshot_and_the_history_yield_before_any_write_is_refused_c41() {
         seen += &notes(&cluster, 0);
         written >= 250 && seen.contains("given up its second snapshot") && seen.contains("the history beyond")
     });
+}
+
+/// The files that the follower sets aside leave no space for a second copy of the data.
+#[test]
+fn damaged_files_yield_to_the_new_copy_c41() {
+    let flags = ["--segment-bytes", "256KiB", "--value-bytes-max", "128KiB"];
+    let mut cluster = Cluster::prepare("small-volume-damaged", 3, Setup::with_flags(&flags));
+    let mounts = Mounts(vec![cluster.data(2)]);
+    if let Err(why) = unshare_mounts().and_then(|()| Kind { mib: 16, ..TMPFS }.mount(&mounts.0[0])) {
+        return support::skip("damaged files on a small volume", &why);
+    }
+    cluster.start_all();
+    cluster.wait_for_leader();
+    write_large(&cluster, 40).expect("there is space");
+    cluster.wait_caught_up();
+    cluster.kill(2);
+    // This file stands in for the two snapshots and the spare files of a node under load.
+    let _ = fs::remove_file(cluster.data(2).join("reserve-snapshots"));
+    fs::write(cluster.data(2).join("snapshot-0000000000000001.damaged"), vec![0; 7 << 20]).expect("there is space");
+    let log = fs::File::options().write(true).open(cluster.data(2).join("log-0000000000000001")).expect("a log");
+    log.write_all_at(b"damage", 20_000).expect("the same space");
+    cluster.start_node(2);
+    wait_until(LONG, "the files are given up", || cluster.log(2).contains("removed the damaged files"));
+    cluster.wait_caught_up();
 }
 
 /// The cause appears in the reply, in `status` and in a metric, until a snapshot succeeds.

@@ -31,6 +31,8 @@ pub struct SnapshotServer {
     clients: usize,
     /// [`Connection::archived`] of each connection that follows the log. They are not counted in `clients`.
     archivers: Vec<Index>,
+    /// The deadline and the position of the archiver whose connection has closed last. It may be restarting.
+    departed_archiver: Option<(Time, Index)>,
     /// Snapshots that end before this index are not sent any further, because their space is needed (C-41).
     oldest_sent: Index,
     /// The rate limit shared by all peer connections.
@@ -84,6 +86,9 @@ impl SnapshotServer {
 
     pub fn close(&mut self, connection: Connection) {
         self.uncount(&connection);
+        if let Some(archived) = connection.archived {
+            self.departed_archiver = Some((connection.deadline, archived));
+        }
     }
 
     fn uncount(&mut self, connection: &Connection) {
@@ -96,6 +101,11 @@ impl SnapshotServer {
     /// The index after which the connected archivers need the log.
     pub(super) fn archived(&self) -> Option<Index> {
         self.archivers.iter().min().copied()
+    }
+
+    /// Whether an archiver that has left a moment ago would need entries up to `index` if it came back.
+    pub(super) fn expects_archiver_before(&self, now: Time, index: Index) -> bool {
+        self.departed_archiver.is_some_and(|(deadline, archived)| now < deadline && archived < index)
     }
 
     /// Ends the transfers of snapshots that end before `index`, so that their files are closed.

@@ -34,6 +34,8 @@ pub struct SpaceKeeper {
     read_back: Option<ReadBack>,
     /// The last index of the snapshot whose fallback has yielded, or 0.
     verified: Index,
+    /// The log of the fallback stays for an archiver that may be restarting.
+    awaits_archiver: bool,
     yielded: Yielded,
     /// The error of the last check or read-back.
     failure: Option<String>,
@@ -62,6 +64,7 @@ impl SpaceKeeper {
             limits: SpaceLimits::default(),
             read_back: None,
             verified: Index(0),
+            awaits_archiver: false,
             yielded: Yielded::default(),
             failure: None,
         }
@@ -124,7 +127,7 @@ impl SpaceKeeper {
         }
         self.preparer.limit_spares(plan.spares_max);
         worker.shared.pace.set_disk_tight(plan.is_tight);
-        self.give_way(&plan, newest, state, worker);
+        self.give_way(now, &plan, newest, state, worker);
 
         let is_alone = newest > Index(0) && (self.verified == newest || usage.fallback == 0);
         let is_short = plan.is_tight || plan.needs_space || plan.capacity != Capacity::Enough;
@@ -153,7 +156,7 @@ impl SpaceKeeper {
     }
 
     /// Gives up what the plan asks for: first the fallback, and then what is held for others.
-    fn give_way(&mut self, plan: &Plan, newest: Index, state: StateSize, worker: &mut SnapshotWorker) {
+    fn give_way(&mut self, now: Time, plan: &Plan, newest: Index, state: StateSize, worker: &mut SnapshotWorker) {
         let has_yielded = newest > Index(0) && self.verified == newest;
         let is_in_the_way = plan.needs_space || plan.is_fallback_too_large;
         let must_yield = sabotage!(FallbackStays, self.usage.fallback > 0 && is_in_the_way, false);
@@ -172,13 +175,15 @@ impl SpaceKeeper {
         let holds_nothing = held_for == HeldFor::Nobody;
         worker.server.stop_sending_before(if holds_nothing { newest } else { Index(0) });
         let archived = worker.server.archived().filter(|archived| *archived < newest && !holds_nothing);
+        self.awaits_archiver = !holds_nothing && worker.server.expects_archiver_before(now, newest);
+        let verified = if self.awaits_archiver { Index(0) } else { self.verified };
         let regains_fallback = has_yielded && !plan.is_tight && !plan.needs_space;
         let is_snapshot_due = plan.is_snapshot_due || regains_fallback || must_yield && !may_yield;
         let limits = SpaceLimits {
             // During a snapshot, the sizes still describe the files that it replaces.
             outdated: Some(state.snapshot).filter(|_| is_snapshot_due && self.usage.unfinished.is_none()),
             history_bytes_max: plan.history_max,
-            retention: Retention { verified: self.verified, held_for, archived },
+            retention: Retention { verified, held_for, archived },
         };
         if std::mem::replace(&mut self.limits, limits) != limits {
             worker.shared.inputs.push(Input::SpaceLimits(limits));
@@ -203,8 +208,10 @@ impl SpaceKeeper {
                 crate::mark!("node: fallback yielded");
                 debug!("the snapshot at index {index} was read back, and all other snapshots were removed");
                 self.verified = index;
-                self.limits.retention.verified = index;
-                shared.inputs.push(Input::SpaceLimits(self.limits));
+                if !self.awaits_archiver {
+                    self.limits.retention.verified = index;
+                    shared.inputs.push(Input::SpaceLimits(self.limits));
+                }
             }
             Err(error) => self.fail(index, &error, shared),
         }

@@ -79,6 +79,19 @@ impl DataDirectory {
         }
     }
 
+    /// Removes the old files early, because the new copy needs their space (C-41). Call this only while the node follows
+    /// a leader, which has all committed entries.
+    pub fn give_up_damaged(&self) {
+        let aside = self.subdirectory(ASIDE);
+        if !aside.list().is_ok_and(|names| !names.is_empty()) {
+            return;
+        }
+        match aside.delete() {
+            Ok(()) => warn!("disk space is short: removed the damaged files from {}", aside.path.display()),
+            Err(failed) => warn!("cannot remove {}, whose space is needed: {failed}", aside.path.display()),
+        }
+    }
+
     fn move_aside(&self) -> Result<(), Failed> {
         self.move_files(&self.subdirectory(ASIDE), belongs_to_disk_id)?;
         self.advance(State::Damaged, State::Rejoins)

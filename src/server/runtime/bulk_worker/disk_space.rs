@@ -19,6 +19,8 @@ pub(crate) struct SpaceMonitor {
     process: Arc<Process>,
     /// The capacity that was last reported.
     reported: Capacity,
+    /// The files that were set aside at this start may still exist (C-34).
+    may_have_damaged_files: bool,
 }
 
 impl SpaceMonitor {
@@ -28,7 +30,12 @@ impl SpaceMonitor {
             snapshot_log: process.config.snapshot_log_bytes,
             log_reserve: limits::LOG_RESERVE_BYTES,
         };
-        SpaceMonitor { keeper: SpaceKeeper::new(space, sizes, wal), process, reported: Capacity::Enough }
+        SpaceMonitor {
+            keeper: SpaceKeeper::new(space, sizes, wal),
+            process,
+            reported: Capacity::Enough,
+            may_have_damaged_files: true,
+        }
     }
 
     /// Does the work that is due. Returns when to call this again.
@@ -47,6 +54,11 @@ impl SpaceMonitor {
         if has_checked {
             self.process.gauges.set_space(found.free, found.reserved);
             self.process.gauges.set_yielded(describe(self.keeper.yielded()));
+        }
+        let is_short = found.plan.is_tight || found.plan.needs_space;
+        if is_short && self.may_have_damaged_files && self.process.published.leader().is_some() {
+            self.may_have_damaged_files = false;
+            self.process.directory().give_up_damaged();
         }
         if found.plan.capacity != self.reported {
             self.report(&found);
