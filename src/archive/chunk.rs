@@ -31,7 +31,7 @@ pub(crate) const BYTES_MAX: u64 = 64 << 20;
 /// make all times up to the one that it has shown ambiguous.
 const CLOCK_ERROR_MS_MAX: u64 = 60_000;
 pub(crate) const TIMES_HINT: &str =
-    "times need clocks that agree within a minute, and feature level 7, which an archiver raises only at the leader";
+    "times need clocks that agree within a minute, and feature level 7, which the nodes' setting `archives` turns on";
 
 /// A chunk that is being filled.
 pub(crate) struct OpenChunk {
@@ -39,7 +39,7 @@ pub(crate) struct OpenChunk {
     pub(crate) entries: Vec<u8>,
     offset_at_start_ms: Option<i64>,
     /// Every entry of this chunk was acknowledged after this time.
-    begun_ms: u64,
+    pub(crate) begun_ms: u64,
     pub(crate) is_dated: bool,
 }
 
@@ -71,11 +71,6 @@ impl OpenChunk {
 
     pub(crate) fn is_full(&self) -> bool {
         self.entries.len() >= FULL_BYTES
-    }
-
-    /// Whether a read has vouched for another time since the chunk began.
-    pub(crate) fn has_later_time(&self) -> bool {
-        self.object.time_ms != self.begun_ms
     }
 
     /// Appends the entries of a page that continues this chunk. `now_ms` is the archiver's clock.

@@ -52,6 +52,8 @@ pub(crate) struct Progress {
     pub(crate) run: u64,
     /// The last run that is known to have a base.
     pub(crate) run_with_base: u64,
+    /// When the keeper has last looked whether that base still exists.
+    pub(crate) looked_ms: u64,
     /// The sum of the [`replay_cost`] of all chunks that were stored.
     pub(crate) cost: u64,
 }
@@ -339,7 +341,7 @@ impl Follower {
         // The first idle round is recorded, because it completes the second of the last write.
         let is_news = match self.idle_mark_ms {
             Some(marked_ms) => time_ms.abs_diff(marked_ms) >= idle_mark_ms,
-            None => open.has_later_time(),
+            None => time_ms != open.begun_ms,
         };
         if !open.object.has_entries() && kind != Kind::Start && !is_news {
             return Ok(());

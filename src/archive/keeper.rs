@@ -15,10 +15,13 @@ use crate::strand::Strand;
 use crate::{retention, Error};
 
 const SURVEY_MS: u64 = 3_600_000;
+/// The newest base is looked for this often, so that a location that was emptied soon stops seeming to work.
+const LOOKUP_MS: u64 = 60_000;
 /// A snapshot is given up if the chunks have not reached it by then, because it takes the place of a backup.
 const OPENED_MS_MAX: u64 = 120_000;
 /// A base is due once the replay since the last one costs this many times as much as loading that.
 const REPLAY_FACTOR: u64 = 4;
+pub(crate) const DAILY: Schedule = Schedule { age_ms: 86_400_000, cost_min: 256 << 20 };
 
 /// When a base is due.
 #[derive(Clone, Copy)]
@@ -50,24 +53,25 @@ enum Stage {
     Sealed(Object, File),
 }
 
-impl Schedule {
-    pub(crate) const DAILY: Schedule = Schedule { age_ms: 86_400_000, cost_min: 256 << 20 };
-}
-
 impl Keeper {
     pub(crate) fn new(archiver: Arc<Archiver>, cluster: Box<dyn Cluster>, schedule: Schedule) -> Keeper {
         Keeper { archiver, cluster, schedule, run: 0, surveyed_ms: None, base: None, stage: Stage::Idle, attempts: 0 }
     }
 
-    /// Does the next piece of work, if any is due. After an error, call it again later.
-    pub(crate) fn step(&mut self) -> Result<(), Error> {
-        let Progress { tip: Some(tip), run, cost, .. } = self.archiver.progress().clone() else { return Ok(()) };
+    /// Does the next piece of work, if any. Returns whether a base is under way. After an error, call it again later.
+    pub(crate) fn step(&mut self) -> Result<bool, Error> {
+        let Progress { tip: Some(tip), run, cost, .. } = self.archiver.progress().clone() else { return Ok(false) };
         if std::mem::replace(&mut self.run, run) != run {
             self.surveyed_ms = None;
             self.base = None;
             self.stage = Stage::Idle;
         }
         let now_ms = self.cluster.now_ms();
+        if now_ms.abs_diff(self.archiver.progress().looked_ms) >= LOOKUP_MS {
+            self.archiver.progress().looked_ms = now_ms;
+            let found = self.base.as_ref().map(|(base, _)| self.archiver.location.get(base));
+            self.surveyed_ms.take_if(|_| matches!(found, Some(Err(Error::Damaged(_)))));
+        }
         let interval_ms = self.archiver.keep_ms.map_or(SURVEY_MS, |keep_ms| SURVEY_MS.min(keep_ms / 4));
         let is_survey_due = self.surveyed_ms.is_none_or(|then_ms| now_ms.abs_diff(then_ms) >= interval_ms);
         // Retention deletes up to a base, so a short one needs them more often.
@@ -84,11 +88,7 @@ impl Keeper {
             Stage::Opened(node, base, since_ms) => self.stage = self.download(node, base, since_ms, &tip)?,
             Stage::Sealed(base, file) => self.store(base, file, cost)?,
         }
-        Ok(())
-    }
-
-    pub(crate) fn is_busy(&self) -> bool {
-        !matches!(self.stage, Stage::Idle)
+        Ok(!matches!(self.stage, Stage::Idle))
     }
 
     /// Finds the newest base of the tip in the listing, and deletes what has expired.
@@ -117,6 +117,7 @@ impl Keeper {
         }
         if self.base.is_none() {
             archiver.progress().run_with_base = 0;
+            known.inspect(|_| (archiver.notes)("the location has lost objects, so it needs a new base"));
         }
         archiver.keep_ms.inspect(|keep_ms| self.prune(&strands, tip, *keep_ms));
         Ok(())

@@ -12,7 +12,7 @@ use notation::Millis;
 use crate::age::{Recipient, RECIPIENTS_MAX};
 use crate::cluster::{Cluster as _, Remote};
 use crate::follower::{Archiver, Follower};
-use crate::keeper::{Keeper, Schedule};
+use crate::keeper::{Keeper, DAILY};
 use crate::location::{self, Location};
 use crate::seal::{self, Recipients};
 use crate::{Error, Notes};
@@ -105,12 +105,12 @@ pub(super) fn run(arguments: &RunArgs, globals: &Globals) -> Result<ExitCode, Er
 fn keep(archiver: Arc<Archiver>, cluster: Remote) {
     let mut retries =
         Retries { notes: archiver.notes.clone(), subject: "a base", pause_max: KEEPER_PAUSE_MAX, failing: None };
-    let mut keeper = Keeper::new(archiver, Box::new(cluster), Schedule::DAILY);
+    let mut keeper = Keeper::new(archiver, Box::new(cluster), DAILY);
     loop {
         std::thread::sleep(match keeper.step() {
             // A base takes several steps, and only the last one shows that the failure is over.
-            Ok(()) if keeper.is_busy() => POLL,
-            result => retries.pause_after(result),
+            Ok(true) => POLL,
+            result => retries.pause_after(result.map(drop)),
         });
     }
 }

@@ -34,6 +34,7 @@ struct Rig {
     archivers: [Option<(Follower, Keeper)>; 2],
     keep_ms: Option<u64>,
     recipients: Recipients,
+    schedule: Schedule,
 }
 
 /// A directory in memory if there is one, because snapshots are synced.
@@ -54,8 +55,14 @@ fn reader_of(bucket: Arc<Bucket>) -> Reader {
 impl Rig {
     fn new(seed: u64, keep_ms: Option<u64>) -> Rig {
         let world = Shared(Rc::new(RefCell::new(World::new(seed))));
-        let mut rig =
-            Rig { world, bucket: Arc::default(), archivers: [None, None], keep_ms, recipients: Recipients::default() };
+        let mut rig = Rig {
+            world,
+            bucket: Arc::default(),
+            archivers: [None, None],
+            keep_ms,
+            recipients: Recipients::default(),
+            schedule: SCHEDULE,
+        };
         rig.start(0);
         rig
     }
@@ -80,7 +87,7 @@ impl Rig {
             progress: Mutex::default(),
         });
         let follower = Follower::new(archiver.clone(), Box::new(self.world.clone()));
-        self.archivers[place] = Some((follower, Keeper::new(archiver, Box::new(self.world.clone()), SCHEDULE)));
+        self.archivers[place] = Some((follower, Keeper::new(archiver, Box::new(self.world.clone()), self.schedule)));
     }
 
     fn follow(&mut self, place: usize) {

@@ -67,11 +67,10 @@ fn a_rollback_begins_a_line_whether_the_log_is_shorter_or_has_grown_again_c191()
 fn a_base_is_stored_only_once_a_stored_chunk_proves_its_history_c195() {
     let mut rig = Rig::new(3, Some(KEEP_MS));
     rig.run(2_000, true);
-    while !rig.archivers[0].as_ref().is_some_and(|(_, keeper)| keeper.is_busy()) {
+    while !rig.archivers[0].as_mut().expect("it runs").1.step().expect("nothing fails") {
         rig.world().pass(EVERY_MS);
         rig.follow(0);
         rig.world().write();
-        rig.keep(0);
     }
     (0..5).for_each(|_| rig.keep(0));
     let archived = rig.strands()[0].last();
@@ -431,4 +430,22 @@ fn an_archiver_reports_a_lag_only_with_a_base_and_with_times_c196() {
     rig.world().lacks_times = false;
     rig.run(3_000, true);
     assert!(rig.world().lag <= Some(2));
+}
+
+#[test]
+fn an_archiver_notices_within_a_minute_that_its_location_was_emptied_c196() {
+    let mut rig = Rig::new(24, None);
+    // No base may be due by the schedule.
+    rig.schedule = crate::keeper::DAILY;
+    rig.start(0);
+    rig.run(3_000, true);
+    for damages_bases in [false, true] {
+        rig.bucket.contents().objects.clear();
+        rig.bucket.contents().damages_bases = damages_bases;
+        rig.world().pass(60_000);
+        rig.run(3_000, true);
+        let is_restorable = rig.world().lag != Some(LogFetch::NOT_RESTORABLE);
+        assert_eq!(is_restorable, !damages_bases);
+        assert!(!rig.strands()[0].bases.is_empty(), "a new base was uploaded");
+    }
 }
