@@ -138,7 +138,7 @@ impl Contents {
 
     /// Excuses the issuers of this node's certificate if only version 0.4.0 accepts them, and returns a warning. They
     /// have made this member, so they gain nothing by standing for the others (C-126). Clients get no such excuse. If
-    /// they have the same CA, the upgrade must therefore stop at its first member.
+    /// their CA is an unfit one of these, the upgrade must therefore stop at its first member.
     fn excuse_issuers(
         &self,
         ca_certs: &mut [TrustedCa],
@@ -160,11 +160,14 @@ impl Contents {
                  name and key, and install it on all members before the next restart"
             ))
         };
-        if of_clients.contains(ca) {
+        let is_shared = |other: &&TrustedCa| **other == *ca || intermediates.contains(&other.certificate);
+        let is_fit = |other: &TrustedCa| go_chain::check_issuer_of_clients(other, now).is_ok();
+        let has_fit_copy = |shared: &TrustedCa| of_clients.iter().any(|copy| copy == shared && is_fit(copy));
+        if !of_clients.iter().filter(is_shared).all(has_fit_copy) {
             return Err(report("the clients of that issuer would now be refused"));
         }
         ca.excused = Some(intermediates.to_vec());
-        Ok(Some(report("no new member can start with it")))
+        Ok(Some(report("no new member can start with it, and any client with the same issuers may be refused")))
     }
 
     /// Gives `identity` its certificate for dialling, unless other nodes would refuse that. Version 0.4.0 has ignored
