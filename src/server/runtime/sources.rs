@@ -20,6 +20,9 @@ use crate::system;
 /// The empty file in a data directory whose node refuses every caller that fails the check. Version 0.4.0 had no check
 /// and no such file, so its clusters may depend on callers that fail it.
 const MARKER: &str = "checks-sources";
+/// The empty file in a data directory that was found to be from version 0.4.0. The node's record shows that too, but
+/// not during a forced recovery, or if it is damaged.
+const INHERITED: &str = "inherited";
 
 /// The address of a caller, and the hosts that its certificate names.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,7 +55,16 @@ type Answer = Vec<(String, IpAddr)>;
 
 /// Makes the node in `dir` refuse every caller that fails the check, from now on.
 pub(super) fn enforce(disk: &Disk, dir: &Path) -> Result<(), Failed> {
-    let path = dir.join(MARKER);
+    mark(disk, dir, MARKER)
+}
+
+/// Keeps [`is_inherited`] true whatever happens to the node's record.
+pub(super) fn keep_inherited(disk: &Disk, dir: &Path) -> Result<(), Failed> {
+    mark(disk, dir, INHERITED)
+}
+
+fn mark(disk: &Disk, dir: &Path, name: &str) -> Result<(), Failed> {
+    let path = dir.join(name);
     if !path.exists() {
         disk.create(&path).map_err(Failed::to("create", &path))?;
     }
@@ -65,7 +77,7 @@ pub(super) fn is_enforced(dir: &Path) -> bool {
 
 /// Returns true if the node in `dir` has got its place in a cluster under version 0.4.0.
 pub fn is_inherited(dir: &Path) -> bool {
-    !is_enforced(dir) && crate::enrol::peek(dir).place.is_some()
+    !is_enforced(dir) && (dir.join(INHERITED).exists() || crate::enrol::peek(dir).place.is_some())
 }
 
 impl Sources {

@@ -60,8 +60,16 @@ fn find_place(config: &mut Config) -> Result<Option<Place>, StartError> {
 /// Opens and recovers the data directory. Files that cannot be trusted are refused with an explanation and exit code 78.
 pub(super) fn open(config: &mut Config) -> Result<Opened, StartError> {
     let refused = |text| StartError { exit_code: exit::REFUSED, text };
-    // A forced recovery keeps the member's settings and certificates, and so must keep what they mean.
+    let was_enrolled = DataDirectory::new(&Disk::real(), &config.data).has_enrolment();
     let is_inherited = sources::is_inherited(&config.data);
+    if let Some(member) = config.etcd.as_ref().filter(|_| is_inherited) {
+        // A forced recovery keeps the member's settings and certificates, and so must keep what they mean. Any other
+        // start keeps the record, and must succeed on a full disk.
+        let kept = sources::keep_inherited(&Disk::real(), &config.data);
+        if member.forces_new_cluster {
+            kept?;
+        }
+    }
     let place = find_place(config)?;
     let dir = &config.data;
     let disk = Disk::anchored(dir, is_log_or_meta)?;
@@ -89,9 +97,10 @@ pub(super) fn open(config: &mut Config) -> Result<Opened, StartError> {
         open().map_err(unopened)
     })?;
     let beginning = storage.beginning.as_ref();
-    // A node that had no cluster cannot depend on a caller that an earlier version has admitted (C-127).
+    // A node that had no cluster, or had raftkv's own settings, cannot depend on what an earlier version has made of
+    // etcd's flags (C-127).
     let is_new = former.is_none() && (storage.recovered.identity.is_none() || beginning.is_some());
-    if place.is_some() && is_new && !is_inherited {
+    if place.is_some() && (is_new || !was_enrolled) && !is_inherited {
         sources::enforce(&disk, dir)?;
     }
     // The restore has named the founders, so the flags need not.

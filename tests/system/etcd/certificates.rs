@@ -153,12 +153,49 @@ fn members_of_an_earlier_version_keep_an_unfit_issuer_of_their_own_and_no_other_
         assert_eq!(!error.is_some_and(|error| error.contains("alert")), is_admitted, "{kind}");
     }
 
-    // The survivor of a forced recovery starts again with the same files.
+    // The survivor of a forced recovery starts again with the same files, even if a crash has left it no record.
     for more in ["--force-new-cluster", ""] {
         deployed.cluster.kill_all();
+        if more.is_empty() {
+            std::fs::remove_file(dir.join("node-0/member/raftkv/members")).expect("a record");
+        }
         deployed.start(0, &format!("{} {PEER_TLS} {more}", deployed.flags(0, ["http", "https"])));
         deployed.wait_until_ready(0);
     }
+}
+
+#[test]
+fn a_directory_that_is_new_to_etcds_flags_is_not_taken_for_an_earlier_versions_c127() {
+    let mut deployed = Deployed::prepare("not-inherited", 1);
+    deployed.start_plain("");
+    deployed.cluster.kill_all();
+    // A node with raftkv's own settings has none of these files.
+    let dir = deployed.path("node-0/member/raftkv");
+    for name in ["checks-sources", "members", "initial"] {
+        std::fs::remove_file(dir.join(name)).expect("a file");
+    }
+    deployed.start_plain("");
+    assert!(!raftkv::runtime::is_inherited(&dir));
+}
+
+#[test]
+fn an_unfit_intermediate_stops_an_upgrade_only_if_it_is_the_clients_ca_c126() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let root = Identity::ca();
+    let unfit = root.issue(pki::ca_params("members"), |params| params.key_usages = vec![DigitalSignature]);
+    unfit.node().install(dir.path(), "peer", &root.pem);
+    let check = |of_clients: &str| {
+        let [cert, key, ca, client_ca] =
+            ["peer.cert", "peer.key", "peer.ca", "clients.ca"].map(|name| dir.path().join(name));
+        std::fs::write(&client_ca, of_clients).expect("a file");
+        let node = Some((KeyPair { cert, key }, ca));
+        let files = Files { node, client_ca: Some(client_ca), are_inherited: true, ..Files::default() };
+        Contents::read(&files).expect("files").check(&NodeRule::Host { own: "127.0.0.1".to_owned() })
+    };
+    let warnings = check(&root.pem).expect("the root can issue client certificates").warnings;
+    assert!(warnings[0].why.contains("any client with the same issuers may be refused"), "{warnings:?}");
+    let refusal = check(&format!("{}{}", root.pem, unfit.pem)).err().expect("it is refused");
+    assert!(refusal.why.contains("the clients of that issuer would now be refused"), "{refusal:?}");
 }
 
 #[test]
