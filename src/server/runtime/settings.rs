@@ -281,6 +281,7 @@ impl Config {
     pub(super) fn differences(&self, new: &Config) -> Vec<&'static str> {
         let is_native = self.etcd.is_none();
         let (own, new_own) = (self.description(), new.description());
+        let learners_max = |config: &Config| config.etcd.as_ref().map(|member| member.learners_max);
         let differs = [
             ("id", is_native && self.id != new.id),
             ("name", self.name != new.name),
@@ -290,6 +291,9 @@ impl Config {
             ("join", is_native && self.join != new.join),
             ("advertise-client-urls", own.client_urls != new_own.client_urls),
             ("initial-advertise-peer-urls", own.peer_urls != new_own.peer_urls),
+            ("max-learners", learners_max(self) != learners_max(new)),
+            ("enable-grpc-gateway", self.etcd_access.is_gateway_off != new.etcd_access.is_gateway_off),
+            ("auth-token-ttl", self.etcd_access.token_ttl_ms != new.etcd_access.token_ttl_ms),
             ("replace-lost-disk", self.replace_lost_after != new.replace_lost_after),
             ("admit-new-nodes", self.admits_new_nodes != new.admits_new_nodes),
             ("dashboard-data", self.shows_data_to_anyone != new.shows_data_to_anyone),

@@ -242,9 +242,14 @@ fn a_reload_does_not_make_the_peers_ca_that_of_the_clients_c121() {
     deployed.start(0, "--config-file=etcd.yml");
     deployed.wait_until_ready(0);
 
+    let stricter = "  trusted-ca-file: own.ca\nmax-learners: 0\nenable-grpc-gateway: false\nauth-token-ttl: 5\n";
+    std::fs::write(dir.join("etcd.yml"), format!("{without_ca}{stricter}")).expect("a file");
+    deployed.cluster.signal(0, libc::SIGHUP);
+    deployed.wait_for_line(0, "needs a restart: max-learners, enable-grpc-gateway, auth-token-ttl");
+
     std::fs::write(dir.join("etcd.yml"), without_ca).expect("a file");
     deployed.cluster.signal(0, libc::SIGHUP);
-    deployed.wait_for_line(0, "SIGHUP: ");
+    deployed.wait_for_line(0, "SIGHUP: no settings were changed");
     assert!(!admits(&deployed, &of_clients, &of_peers.node()));
     assert!(admits(&deployed, &of_clients, &of_clients.node()));
 }
