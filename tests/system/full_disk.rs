@@ -250,12 +250,12 @@ fn damaged_files_yield_to_the_new_copy_c41() {
     }
     cluster.start_all();
     cluster.wait_for_leader();
-    write_large(&cluster, 40).expect("there is space");
+    write_large(&cluster, 30).expect("there is space");
     cluster.wait_caught_up();
     cluster.kill(2);
     // This file stands in for the two snapshots and the spare files of a node under load.
     let _ = fs::remove_file(cluster.data(2).join("reserve-snapshots"));
-    fs::write(cluster.data(2).join("snapshot-0000000000000001.damaged"), vec![0; 7 << 20]).expect("there is space");
+    fs::write(cluster.data(2).join("snapshot-0000000000000001.damaged"), vec![0; 8 << 20]).expect("there is space");
     let log = fs::File::options().write(true).open(cluster.data(2).join("log-0000000000000001")).expect("a log");
     log.write_all_at(b"damage", 20_000).expect("the same space");
     cluster.start_node(2);
@@ -266,12 +266,13 @@ fn damaged_files_yield_to_the_new_copy_c41() {
 /// The cause appears in the reply, in `status` and in a metric, until a snapshot succeeds.
 #[test]
 fn a_snapshot_without_free_space_reports_the_cause_everywhere() {
-    let Some((cluster, mounts)) = start_alone("snapshot-without-room", 80) else { return };
-    // The last 15 % of a file system hold no reserve for the snapshot.
-    let other = fs::File::create(cluster.data(0).join("another")).expect("there is space");
-    fallocate(&other, FallocateFlags::empty(), 0, 58 << 20).expect("there is space");
-    write_large(&cluster, 30).expect("there is space");
+    let Some((mut cluster, mounts)) = start_alone("snapshot-without-room", 40) else { return };
+    write_large(&cluster, 70).expect("there is space");
+    cluster.kill(0);
+    let _ = fs::remove_file(cluster.data(0).join("reserve-snapshots"));
     fill(&cluster, 0);
+    cluster.start_node(0);
+    cluster.wait_caught_up();
     wait_until(LONG, "the node says so", || notes(&cluster, 0).contains("the disk is nearly full"));
     let refused = cluster.cli(&["snapshot", "take"]);
     assert_refused(&refused, 8, "no snapshot could be taken: ");

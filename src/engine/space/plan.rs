@@ -105,6 +105,8 @@ impl Plan {
         // On a tight disk, half of the log's space is left for the writes that arrive during the snapshot.
         let freed = log + newest.saturating_sub(next);
         let is_half_used = freed >= for_log.saturating_sub(log_needs).max(log_needs / 8).max(1);
+        // `next` is an estimate, which is up to twice too high.
+        let may_fit = for_log > 0 || available - volume.log_reserve >= unwritten / 2;
         let is_log_too_large = newest + log >= next + next / 4 * 3 + sizes.snapshot_log + sizes.segment;
 
         // The bounds leave space for the log's reserve and two more segments. An idle node has hardly any `log`.
@@ -142,7 +144,7 @@ impl Plan {
         Plan {
             capacity: with_snapshot.lower(capacity(before, without_snapshot, log_needs)),
             missing: (accepts_all_from(log_needs).div_ceil(4) * 5 + unwritten).saturating_sub(available),
-            is_snapshot_due: is_half_used || is_log_too_large,
+            is_snapshot_due: may_fit && (is_half_used || is_log_too_large),
             is_fallback_too_large: is_above_rest || is_near_peak,
             needs_space: surplus.is_none(),
             is_tight,

@@ -121,13 +121,18 @@ fn the_next_snapshot_fits_when_other_processes_fill_the_disk_c41() {
 fn the_snapshot_reserve_and_spare_files_leave_the_last_15_percent_free_c41() {
     for free in (1..40).map(|percent| percent * GIB) {
         // An earlier version has left a reserve for three snapshots.
-        for (snapshot_reserve, spares) in [(0, 0), (0, 3 * GIB), (12 * GIB, GIB)] {
-            let volume = Volume { total: 100 * GIB, free, log_reserve: DEFAULTS.log_reserve, snapshot_reserve };
-            let plan = Plan::new(&DEFAULTS, &Usage { spares, ..with_state(4 * GIB) }, &volume, Capacity::Enough);
-            let empty = plan.snapshot_reserve + plan.spares_max.min(spares);
-            let left = free + snapshot_reserve + spares - empty;
-            assert!(empty == 0 || left >= 15 * GIB, "{plan:?} for {volume:?}");
-            assert!(empty == 4 * GIB || left <= 15 * GIB + spares, "{plan:?} for {volume:?}");
+        for (mut snapshot_reserve, mut spares) in [(0, 0), (0, 3 * GIB), (12 * GIB, GIB)] {
+            let shared = free + snapshot_reserve + spares;
+            // The second check finds the space of the spare files that the first has removed.
+            for _ in 0..2 {
+                let free = shared - snapshot_reserve - spares;
+                let volume = Volume { total: 100 * GIB, free, log_reserve: DEFAULTS.log_reserve, snapshot_reserve };
+                let plan = Plan::new(&DEFAULTS, &Usage { spares, ..with_state(4 * GIB) }, &volume, Capacity::Enough);
+                snapshot_reserve = plan.snapshot_reserve;
+                spares = plan.spares_max.min(spares);
+            }
+            let expected = shared.saturating_sub(15 * GIB).min(4 * GIB);
+            assert_eq!(snapshot_reserve + spares, expected, "with {shared} bytes for them and for others");
         }
     }
 }
