@@ -285,9 +285,11 @@ impl Formation {
         let has_most = |one: &&ClusterId| 2 * clusters.iter().filter(|it| it == one).count() > self.members.len();
         let is_deliberate = record.intent == Intent::Restored || record.is_forced;
         let other = clusters.iter().find(has_most).filter(|_| !is_deliberate)?;
+        // That cluster may not list this node, and then no claim keeps it from forming another one by its old flags.
         Some(format!(
-            "{MISMATCH_FOR_DEPLOYERS}: most members now belong to cluster {:016x}. To join it, stop this node, and move its \
-             data directory away",
+            "{MISMATCH_FOR_DEPLOYERS}: most members now belong to cluster {:016x}. To join it, stop this node, run \
+             `etcdctl member add` there unless it is listed, give it that cluster's --initial-cluster and \
+             --initial-cluster-state=existing, and only then move its data directory away",
             other.0
         ))
     }

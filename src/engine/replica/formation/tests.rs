@@ -566,7 +566,9 @@ fn a_mismatch_of_cluster_ids_is_logged_only_if_most_members_are_in_one_other_clu
                 enrolled(id, *cluster, Enrolment::default()).admit(&zero.hello()).expect_err("another cluster");
             zero.turned_away(Some(NodeId(id)), refusal.to_string());
         }
-        zero.replaced_cluster().is_some_and(|line| line.starts_with("ignored streaming request; ID mismatch"))
+        let Some(line) = zero.replaced_cluster() else { return false };
+        assert!(line.contains("--initial-cluster-state=existing, and only then move"), "{line}");
+        line.starts_with("ignored streaming request; ID mismatch")
     };
     assert!(is_logged(Enrolment::default(), &[8, 8]));
     assert!(!is_logged(Enrolment::default(), &[8]));
