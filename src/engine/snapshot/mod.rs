@@ -51,7 +51,7 @@ pub use fallback::ReadBack;
 pub use foreign::{ForeignKey, ForeignState};
 pub use inspect::{inspect, verify, verify_stream, Report};
 pub use loader::{in_turn, RunBoth, SnapshotLoader};
-pub use offline::{load, write, write_into, Newest};
+pub use offline::{load, restored_member, write, write_into, Newest};
 pub use past::{Past, Rewound};
 pub use receiver::{Offer, SnapshotReceiver};
 pub(crate) use restore::position_in;

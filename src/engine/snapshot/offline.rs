@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use protocol::format::Member;
 use protocol::ClusterId;
 
 use crate::disk::Disk;
@@ -10,7 +11,7 @@ use crate::kv::{Restored, Store};
 
 use super::blocking_writer::BlockingWriter;
 use super::output::Output;
-use super::{Backup, SnapshotError, SnapshotLoader, Summary, PREFIX};
+use super::{is_restore_point, Backup, SnapshotError, SnapshotLoader, SnapshotReader, Summary, PREFIX};
 
 /// The result of searching a directory for its newest intact snapshot.
 #[derive(Debug, Default)]
@@ -24,12 +25,8 @@ pub struct Newest {
 impl Newest {
     /// Finds and verifies the newest intact snapshot in `dir`, which must belong to `cluster`.
     pub fn find(disk: &Disk, dir: &Path, cluster: ClusterId) -> Result<Newest, SnapshotError> {
-        let names = disk.list(dir).map_err(SnapshotError::io("list", dir))?;
-        let is_whole =
-            |name: &&PathBuf| name.extension().is_none() && name.to_str().is_some_and(|name| name.starts_with(PREFIX));
         let mut newest = Newest::default();
-        // Indexes in names have a fixed width, so the names sort in index order.
-        for path in names.iter().filter(is_whole).rev().map(|name| dir.join(name)) {
+        for path in newest_first(disk, dir)? {
             match Backup::open(disk, &path) {
                 Ok(backup) if backup.position_in(cluster).is_none() => {
                     let theirs = backup.summary().cluster;
@@ -45,6 +42,23 @@ impl Newest {
         }
         Ok(newest)
     }
+}
+
+/// The member for which `dir` was restored, until its cluster has taken a snapshot. Reads only a header.
+pub fn restored_member(disk: &Disk, dir: &Path) -> Option<Member> {
+    let path = newest_first(disk, dir).ok()?.into_iter().next()?;
+    let Header { node, identity, .. } = SnapshotReader::open(disk, path).ok()?.header().ok()?;
+    let is_restored = is_restore_point(&identity);
+    identity.members.into_iter().find(|member| is_restored && member.id == node)
+}
+
+/// The paths of the complete snapshots in `dir`.
+fn newest_first(disk: &Disk, dir: &Path) -> Result<Vec<PathBuf>, SnapshotError> {
+    let names = disk.list(dir).map_err(SnapshotError::io("list", dir))?;
+    let is_whole =
+        |name: &&PathBuf| name.extension().is_none() && name.to_str().is_some_and(|name| name.starts_with(PREFIX));
+    // Indexes in names have a fixed width, so the names sort in index order.
+    Ok(names.iter().filter(is_whole).rev().map(|name| dir.join(name)).collect())
 }
 
 /// Loads a whole snapshot file.

@@ -8,6 +8,7 @@ use super::deployed::Deployed;
 use super::{b64, pairs, Gateway, LONG};
 use crate::harness::wait_until;
 use crate::stalls::{have_strace, pause_disk};
+use crate::tls::pki::{self, Identity};
 
 fn stop(deployed: &mut Deployed, node: usize) {
     deployed.cluster.signal(node, libc::SIGTERM);
@@ -89,6 +90,34 @@ fn an_updated_peer_url_outranks_unchanged_and_absent_flags_but_not_changed_ones_
         wait_until(LONG, flags, || listed(&mut gateway)["peerURLs"] == json!([url]));
         let has_moved = (0..3).any(|node| deployed.log(node).contains("has moved to"));
         assert_eq!(has_moved, *url == given, "{flags}");
+    }
+}
+
+#[test]
+fn a_restored_member_needs_no_initial_flags_c134() {
+    let mut deployed = Deployed::prepare("enrolment-restored", 2);
+    deployed.start_plain("");
+    let backup = deployed.path("b.snap").display().to_string();
+    assert!(deployed.cluster.cli_at(&deployed.cluster.ports.etcd(0), &["snapshot", "save", &backup]).status.success());
+    let ca = Identity::ca();
+    ca.issue(pki::params("peer", &["127.0.0.1"]), |_| {}).install(&deployed.cluster.dir, "peer", &ca.pem);
+    let tls = "--peer-cert-file=peer.cert --peer-key-file=peer.key --peer-trusted-ca-file=peer.ca";
+    for (founders, scheme, more) in [(2, "https", tls), (1, "http", "")] {
+        deployed.cluster.kill_all();
+        deployed.cluster.founders = founders;
+        for node in 0..founders {
+            std::fs::remove_dir_all(deployed.path(&format!("node-{node}"))).expect("it is removed");
+            let restore = format!("snapshot restore b.snap {}", deployed.identity(node, scheme));
+            assert!(deployed.run("etcdutl", &restore).status.success());
+            let flags = deployed.flags(node, ["http", scheme]);
+            let others = Vec::from_iter(flags.split_whitespace().filter(|flag| !flag.starts_with("--initial-")));
+            deployed.start(node, &format!("{} {more}", others.join(" ")));
+        }
+        (0..founders).for_each(|node| deployed.wait_until_ready(node));
+        let list = Gateway::connect(&deployed.cluster, 0).call("cluster/member/list", json!({}));
+        let own = list["members"].as_array().and_then(|members| members.iter().find(|member| member["name"] == "m0"));
+        let url = format!("{scheme}://{}", deployed.cluster.ports.peer(0));
+        assert_eq!(own.expect("it is listed")["peerURLs"], json!([url]));
     }
 }
 

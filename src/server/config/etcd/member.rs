@@ -4,8 +4,10 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Component, Path, PathBuf};
 
 use client::Address;
+use engine::disk::Disk;
 use engine::limits::{DESCRIPTION_BYTES_MAX, MEMBERS_MAX};
 use engine::node::enrolment;
+use engine::snapshot;
 use notation::Peers;
 use protocol::roster;
 
@@ -61,8 +63,11 @@ pub(super) fn read(given: &Given) -> Result<EtcdMember, ConfigError> {
         forces_new_cluster: given.is_on("force-new-cluster")?,
         learners_max: usize::try_from(learners_max).unwrap_or(usize::MAX),
     };
-    let record = layout::node_dir(&member.data_dir, Layout::Member).map(|dir| enrol::peek(&dir)).unwrap_or_default();
-    match record.own_address().filter(|_| record.outranks(member.advertised.as_deref())) {
+    let dir = layout::node_dir(&member.data_dir, Layout::Member).ok();
+    let record = dir.as_deref().map(enrol::peek).unwrap_or_default();
+    let recorded = record.own_address().filter(|_| record.outranks(member.advertised.as_deref()));
+    let restored = dir.and_then(|dir| restored_address(&dir, &member));
+    match recorded.or(restored.as_deref()) {
         Some(address) => {
             member.is_updated = record.advertised.as_deref() != Some(address);
             use_recorded_address(given, &mut member, address)?;
@@ -82,6 +87,15 @@ pub(super) fn read(given: &Given) -> Result<EtcdMember, ConfigError> {
         return refuse(format!("--name and the advertised URLs may have {DESCRIPTION_BYTES_MAX} bytes together"));
     }
     Ok(member)
+}
+
+/// Returns the address that a restore has given the member, if that replaces the default peer URL (C-134). The record
+/// has it only once the cluster has formed.
+fn restored_address(dir: &Path, member: &EtcdMember) -> Option<String> {
+    let default = member.advertised.is_none().then(|| &Url::first(&member.peer_urls).address)?;
+    let restored = snapshot::restored_member(&Disk::real(), dir)?;
+    // A restore with raftkv's own settings records a client address, and a peer port that is not one of these flags.
+    (restored.client_address.is_empty() && restored.peer_address != *default).then_some(restored.peer_address)
 }
 
 /// Replaces what unchanged or absent `--initial-*` flags say about a member that has a cluster (C-134). The scheme is
