@@ -26,6 +26,13 @@ pub struct NamedLeases {
     pub keys: Vec<Box<[u8]>>,
 }
 
+impl NamedLeaseQuery {
+    /// Whether the answer is a list, which may take megabytes.
+    pub fn is_listing(&self) -> bool {
+        !matches!(self, NamedLeaseQuery::Lease { keys_from: None, .. })
+    }
+}
+
 impl Store {
     pub fn named_leases(&self, query: &NamedLeaseQuery, log_time: LogTime) -> NamedLeases {
         let (name, keys_from) = match query {

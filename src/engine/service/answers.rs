@@ -87,7 +87,10 @@ impl Service {
                 self.reads.lease_pages -= 1;
                 (reply_to, Finished::Leases { leases, revision })
             }
-            Completion::NamedLeases { reply_to, found } => (reply_to, Finished::NamedLeases(found)),
+            Completion::NamedLeases { reply_to, found } => {
+                self.end_lease_query(reply_to);
+                (reply_to, Finished::NamedLeases(found))
+            }
             Completion::Changes(changes) => {
                 let due = self.notify_watches(changes);
                 return self.due.extend(due);
@@ -151,8 +154,7 @@ impl Service {
             Due::Read(mut read, index) => {
                 let applied = pinned.applied();
                 assert!(applied >= index, "a read was permitted at {index}, but only {applied} is published");
-                let has_output = !matches!(read.kind, ReadKind::Permit | ReadKind::Login(_));
-                if has_output && !has_capacity || read.is_scan() && !self.may_scan(connection) {
+                if read.kind.has_output() && !has_capacity || read.is_scan() && !self.may_scan(connection) {
                     crate::mark!("service: read postponed");
                     read.timer.enter(if has_capacity { Phase::Scan } else { Phase::Send }, self.now);
                     read.kind.detach_keys();

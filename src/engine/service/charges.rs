@@ -142,6 +142,9 @@ impl Service {
         if read.charged > 0 {
             self.ledger.count(Share::Calls, &mut read.charged, 0);
         }
+        if let ReadKind::NamedLeases(_) = read.kind {
+            self.end_lease_query(self.reply_to(read.connection, read.tag));
+        }
     }
 
     /// Charges the queues of a connection's writes and postponed answers.
@@ -189,7 +192,7 @@ impl Service {
     fn reply_bytes(&self, answer: &Answer, pinned: &Pinned<'_>) -> usize {
         let data_bytes = match &answer.0 {
             Due::Read(read, _) => match &read.kind {
-                ReadKind::Permit | ReadKind::Login(_) => return 0,
+                kind if !kind.has_output() => return 0,
                 ReadKind::Get(key) => Some(pinned.found(key).map_or(0, |found| found.versioned.value.len())),
                 ReadKind::Expiry(_) | ReadKind::History => Some(0),
                 _ => None,

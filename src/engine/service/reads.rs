@@ -115,6 +115,8 @@ pub(super) struct Reads {
     pub(super) views: BTreeMap<u64, Read>,
     /// The number of pages of leases that the replica is preparing.
     pub(super) lease_pages: usize,
+    /// The listing of named leases or of their keys that is in flight. See [`Service::is_listing_leases`].
+    pub(super) lease_listing: Option<ReplyTo>,
     /// A lower bound of the deadlines of all reads that wait for a permit.
     pub(super) next_deadline: Time,
     /// A collected read that wants a receipt, and the time at which it arrived.
@@ -143,6 +145,9 @@ impl Service {
         }
         let mut read = Read { removes_overdue: mode != ReadMode::Local, ..self.begin_read(connection, call, kind) };
         self.charge_read(&mut read);
+        if matches!(query, Query::NamedLeases(query) if query.is_listing()) {
+            self.reads.lease_listing = Some(self.reply_to(connection.id, call.tag));
+        }
         if !needs_permit {
             return Ok(Some(Answer(Due::Read(read, Index(0)))));
         }
@@ -152,6 +157,18 @@ impl Service {
         }
         self.reads.collect(read);
         Ok(None)
+    }
+
+    /// Whether a further listing of named leases or of their keys must wait. The raft thread builds each in one step,
+    /// even if its call has been cancelled and has released the memory for it. So an io thread has only one in flight
+    /// (C-180).
+    pub fn is_listing_leases(&self) -> bool {
+        self.reads.lease_listing.is_some()
+    }
+
+    /// Notes that a query about named leases has ended.
+    pub(super) fn end_lease_query(&mut self, reply_to: ReplyTo) {
+        self.reads.lease_listing.take_if(|listing| *listing == reply_to);
     }
 
     /// Requests a read permit alone, for a front end that looks its keys up itself.
@@ -359,6 +376,7 @@ impl Default for Reads {
             parked_capacity: 0,
             views: BTreeMap::new(),
             lease_pages: 0,
+            lease_listing: None,
             next_deadline: Time::NEVER,
             explained: None,
             explained_token: None,
@@ -384,6 +402,12 @@ impl Read {
 }
 
 impl ReadKind {
+    /// Whether the response is encoded at once, and must therefore wait until the connection can take it.
+    #[inline]
+    pub(super) fn has_output(&self) -> bool {
+        !matches!(self, ReadKind::Permit | ReadKind::Login(_) | ReadKind::NamedLeases(_))
+    }
+
     /// The first keys that the read names.
     pub(super) fn keys(&self) -> Option<Keys<'_>> {
         match self {

@@ -392,7 +392,13 @@ impl<'a> Context<'a> {
         query: &NamedLeaseQuery,
         mode: ReadMode,
     ) -> Result<NamedLeases, Halt> {
-        match operation.result(|| self.read(number, Query::NamedLeases(query), mode))? {
+        let start = || {
+            if query.is_listing() && self.service.is_listing_leases() {
+                return Err(Halt::Paused);
+            }
+            self.read(number, Query::NamedLeases(query), mode)
+        };
+        match operation.result(start)? {
             Operation::Leases(found) => Ok(*found),
             other => Err(other.failure()),
         }

@@ -119,7 +119,10 @@ pub fn time_to_live(context: &mut Context<'_>, request: &[u8], work: &mut Work, 
 }
 
 pub fn list(context: &mut Context<'_>, _: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
-    context.claim_at_most(context.service.published().sessions().leases as usize * LISTED_BYTES)?;
+    // A later claim for more leases could fail, and the call would then wait with its list and without a charge.
+    if matches!(work.operation, Operation::None) {
+        context.claim_at_most(context.service.published().sessions().leases as usize * LISTED_BYTES)?;
+    }
     let query = NamedLeaseQuery::Names(context.user());
     let found = context.leases(&mut work.operation, 0, &query, ReadMode::Linearizable)?;
     let names = found.names.ok_or(Status::PERMISSION_DENIED)?;
