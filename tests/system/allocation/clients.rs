@@ -689,6 +689,27 @@ fn the_descriptions_of_commands_are_bounded_c180() {
     assert!(says(&node.cluster.receive(socket), "at most 1024 commands"));
 }
 
+#[test]
+fn the_kept_buffers_of_busy_connections_make_way_for_the_largest_charge_c180() {
+    let mut node = Node::new();
+    node.cluster.execute(&Command::Update { key: b"small", value: &[7; 7_000] });
+    let mut sockets: Vec<_> = (0..30).map(|_| connect(&mut node.cluster, REDIS)).collect();
+    let asker = connect(&mut node.cluster, Protocol::Etcd);
+    // A page of a lease's keys can take more than the share of this node has.
+    let keys = Message::default().with_number(1, 7).with_number(2, 1);
+    for round in 0..8 {
+        if round == 2 {
+            node.cluster.send(asker, &grpc::call(1, "/etcdserverpb.Lease/LeaseTimeToLive", &keys));
+        }
+        sockets.iter().for_each(|socket| node.cluster.send(*socket, b"GET small\r\n"));
+        node.cluster.pass(Span::millis(50));
+        assert!(sockets.iter().all(|socket| node.cluster.receive(*socket).len() > 7_000));
+    }
+    assert!(node.cluster.receive(asker).ends_with(b"grpc-status\x010"), "the call still waits for memory");
+    sockets.push(asker);
+    node.finish(&sockets);
+}
+
 fn list_leases(stream: u32) -> Vec<u8> {
     grpc::call(stream, "/etcdserverpb.Lease/LeaseLeases", &Message::default())
 }

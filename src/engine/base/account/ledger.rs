@@ -157,12 +157,12 @@ impl Ledger {
         self.balances[share as usize].reserve.cast_unsigned()
     }
 
-    /// Whether half of the share would still be free after `bytes` more. Memory that only saves time is taken only
-    /// then.
+    /// Whether half of the share would still be free after `bytes` more and the charge of the oldest waiter. Memory
+    /// that only saves time is taken and kept only then.
     #[inline]
     pub fn is_ample(&self, share: Share, bytes: usize) -> bool {
         let balance = &self.balances[share as usize];
-        2 * (balance.free - bytes.cast_signed()) >= balance.ceiling - balance.reserve
+        2 * (balance.free - (balance.first.bytes + bytes).cast_signed()) >= balance.ceiling - balance.reserve
     }
 
     /// Whether charges to the share wait or are refused, unless their holders have little.

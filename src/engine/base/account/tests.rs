@@ -57,6 +57,15 @@ fn no_later_charge_delays_the_oldest_waiter_c180() {
 }
 
 #[test]
+fn no_memory_is_ample_while_a_charge_waits_for_it_c180() {
+    let (_, [mut holder, mut waiter]) = clients();
+    assert!(holder.ask(2 * MIB) && holder.ledger.is_ample(Share::Replies, 0));
+    assert!(!waiter.ask(8 * MIB));
+    holder.ledger.end_turn();
+    assert!(!holder.ledger.is_ample(Share::Replies, 0));
+}
+
+#[test]
 fn a_waiter_that_stops_asking_blocks_nobody_c180() {
     let (_, [mut holder, mut gone, mut later]) = clients();
     assert!(holder.ask(5 * MIB) && !gone.ask(6 * MIB) && !later.ask(MIB));
