@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex};
 use engine::disk::{Disk, Failed};
 use engine::limits::tls::{SOURCE_ANSWER_MS, SOURCE_LOOKUPS_MAX};
 use engine::mailbox::Parking;
+use engine::node::enrolment::INITIAL_NAME;
 use engine::time::{Span, Time};
 
 use crate::logging::lock;
@@ -77,7 +78,12 @@ pub(super) fn is_enforced(dir: &Path) -> bool {
 
 /// Returns true if the node in `dir` has got its place in a cluster under version 0.4.0.
 pub fn is_inherited(dir: &Path) -> bool {
-    !is_enforced(dir) && (dir.join(INHERITED).exists() || crate::enrol::peek(dir).place.is_some())
+    let is_shown_by_record = || {
+        let record = crate::enrol::peek(dir);
+        // A forced recovery clears the place, and a damaged record reads as forced. 0.4.0 writes no `initial`.
+        record.place.is_some() || record.is_forced && !dir.join(INITIAL_NAME).exists()
+    };
+    !is_enforced(dir) && (dir.join(INHERITED).exists() || is_shown_by_record())
 }
 
 impl Sources {

@@ -317,6 +317,11 @@ fn a_key_counts_only_at_its_place_unless_the_directory_is_inherited_c120() {
     }
     let in_section = format!("{of_clients}:\n  {data_dir}");
     assert!(read(&in_section).get("data-dir").is_some());
+    // A damaged record has no place, so the file that 0.4.0 lacks decides.
+    std::fs::write(dir.join("members"), "damaged").expect("a file");
+    assert!(read(&in_section).get("data-dir").is_none());
+    std::fs::remove_file(dir.join("initial")).expect("a file");
+    assert!(read(&in_section).get("data-dir").is_some());
     std::fs::write(dir.join("checks-sources"), "").expect("a marker");
     assert!(read(&in_section).get("data-dir").is_none());
 }
