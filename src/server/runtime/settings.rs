@@ -23,7 +23,7 @@ use crate::data_directory::FormerIdentity;
 use crate::enrol::Place;
 use crate::logging;
 use crate::net::listen::{Endpoint, ListenAt};
-use crate::net::tls::{Credentials, Files, Mode, Policy};
+use crate::net::tls::{Credentials, Files, Mode, Policy, DIALLING_FLAGS};
 use crate::system;
 
 /// A validated configuration. The server does not check it again.
@@ -141,6 +141,9 @@ pub const RELOADABLE: &[&str] = &[
     "tls-server-key",
     "tls-client-ca",
     "tls-crl",
+    "client-crl-file",
+    DIALLING_FLAGS[0],
+    DIALLING_FLAGS[1],
 ];
 
 impl Config {
@@ -336,8 +339,9 @@ impl Config {
         ];
         let of_tls = self.tls.iter().zip(&new.tls).flat_map(|(old, new)| old.differences(new));
         let listeners = std::iter::zip(self.listeners(), new.listeners());
-        let of_ports =
-            listeners.map(|((key, old), (_, new))| (key, old.map(ListenAt::name) != new.map(ListenAt::name)));
+        // A URL that moves to `--listen-client-http-urls` keeps its name, but serves another port.
+        let entries = |at: &ListenAt| (at.name(), Vec::from_iter(at.0.iter().map(|endpoint| endpoint.port)));
+        let of_ports = listeners.map(|((key, old), (_, new))| (key, old.map(entries) != new.map(entries)));
         differs.into_iter().chain(of_ports).chain(of_tls).filter(|(_, differs)| *differs).map(|(key, _)| key).collect()
     }
 }

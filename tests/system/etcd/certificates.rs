@@ -231,8 +231,9 @@ fn a_reload_does_not_make_the_peers_ca_that_of_the_clients_c121() {
     of_peers.node().install(&dir, "peer", &of_peers.pem);
     let ports = &deployed.cluster.ports;
     let (client, peer, metrics) = (ports.etcd(0), ports.peer(0), ports.admin(0));
+    let plain = ports.client(0);
     let without_ca = format!(
-        "data-dir: node-0\nlisten-client-urls: https://{client}\nadvertise-client-urls: https://{client}\n\
+        "data-dir: node-0\nlisten-client-urls: https://{client},http://{plain}\nadvertise-client-urls: https://{client}\n\
          listen-metrics-urls: http://{metrics}\n\
          listen-peer-urls: https://{peer}\ninitial-advertise-peer-urls: https://{peer}\n\
          peer-transport-security: {{cert-file: peer.cert, key-file: peer.key, trusted-ca-file: peer.ca}}\n\
@@ -246,6 +247,15 @@ fn a_reload_does_not_make_the_peers_ca_that_of_the_clients_c121() {
     std::fs::write(dir.join("etcd.yml"), format!("{without_ca}{stricter}")).expect("a file");
     deployed.cluster.signal(0, libc::SIGHUP);
     deployed.wait_for_line(0, "needs a restart: max-learners, enable-grpc-gateway, auth-token-ttl");
+
+    std::fs::write(dir.join("list"), of_clients.revoke(&[7])).expect("a file");
+    let changed = without_ca
+        .replace("peer.ca}", "peer.ca, client-cert-file: peer.cert, client-key-file: peer.key}")
+        .replace(",http://", "\nlisten-client-http-urls: http://");
+    let with_list = format!("{changed}  trusted-ca-file: own.ca\n  crl-file: list\n");
+    std::fs::write(dir.join("etcd.yml"), with_list).expect("a file");
+    deployed.cluster.signal(0, libc::SIGHUP);
+    deployed.wait_for_line(0, "etcd.yml:13); needs a restart: listen-etcd\n");
 
     std::fs::write(dir.join("etcd.yml"), without_ca).expect("a file");
     deployed.cluster.signal(0, libc::SIGHUP);
