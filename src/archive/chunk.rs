@@ -40,7 +40,6 @@ pub(crate) struct OpenChunk {
     offset_at_start_ms: Option<i64>,
     /// Every entry of this chunk was acknowledged after this time.
     pub(crate) begun_ms: u64,
-    pub(crate) is_dated: bool,
 }
 
 /// The entries of a stored chunk.
@@ -65,7 +64,6 @@ impl OpenChunk {
             entries: Vec::new(),
             offset_at_start_ms: offset_ms,
             begun_ms: time_ms,
-            is_dated: true,
         }
     }
 
@@ -96,7 +94,7 @@ impl OpenChunk {
         if page.wall_clock_ms <= now_ms + CLOCK_ERROR_MS_MAX {
             self.object.time_ms = asked_ms.min(page.wall_clock_ms);
         } else {
-            self.is_dated = false;
+            self.object.is_undated = true;
         }
     }
 
@@ -105,8 +103,8 @@ impl OpenChunk {
         let mut contents = Vec::with_capacity(HEADER_BYTES + self.entries.len());
         contents.put_slice(MAGIC);
         contents.put_u32_le(VERSION);
-        contents
-            .put_u32_le(self.offset_at_start_ms.map_or(0, |_| HAS_OFFSET) | if self.is_dated { IS_DATED } else { 0 });
+        let dated = if self.object.is_undated { 0 } else { IS_DATED };
+        contents.put_u32_le(self.offset_at_start_ms.map_or(0, |_| HAS_OFFSET) | dated);
         contents.put_i64_le(self.offset_at_start_ms.unwrap_or(0));
         contents.put_slice(&self.entries);
         (Object { bytes: contents.len() as u64, ..self.object }, contents)
@@ -115,7 +113,7 @@ impl OpenChunk {
     fn note_time(&mut self, time_ms: Option<u64>, now_ms: u64) {
         let plausible = self.begun_ms.saturating_sub(CLOCK_ERROR_MS_MAX)..=now_ms + CLOCK_ERROR_MS_MAX;
         let time_ms = time_ms.filter(|time_ms| plausible.contains(time_ms));
-        self.is_dated &= time_ms.is_some();
+        self.object.is_undated |= time_ms.is_none();
         let Object { earliest_ms, latest_ms, .. } = &mut self.object;
         let earliest = time_ms.unwrap_or(self.begun_ms);
         *earliest_ms = if *latest_ms == 0 { earliest } else { earliest.min(*earliest_ms) };

@@ -70,8 +70,8 @@ pub(crate) struct Follower {
     has_read: bool,
     /// The time of the last chunk that was cut, if that had no entries.
     idle_mark_ms: Option<u64>,
-    /// Whether the last writes had times.
-    is_dated: bool,
+    /// Whether the last writes had no times.
+    is_undated: bool,
 }
 
 struct Session {
@@ -124,7 +124,7 @@ impl Follower {
             unsent: VecDeque::new(),
             has_read: false,
             idle_mark_ms: None,
-            is_dated: true,
+            is_undated: false,
         }
     }
 
@@ -255,7 +255,7 @@ impl Follower {
                 Found::Continued(other) if is_own(&strand) => {
                     self.use_node(other.unwrap_or(node));
                     self.begin_run(OpenChunk::after(&strand.tip), Some(Object::clone(&strand.tip)));
-                    self.is_dated = !strand.lacks_times();
+                    self.is_undated = strand.lacks_times();
                     (self.archiver.notes)(&format!("continuing the line {line} after revision {index}"));
                     return Ok(());
                 }
@@ -332,10 +332,10 @@ impl Follower {
     /// Closes the open chunk. One without entries is kept only if it says enough that is new.
     fn cut(&mut self, idle_mark_ms: u64) -> Result<(), Error> {
         let Some(open) = &self.open else { return Ok(()) };
-        let Object { kind, time_ms, from, .. } = open.object;
-        if open.is_dated != self.is_dated && (self.is_dated || open.object.latest_ms > 0) {
-            self.is_dated = open.is_dated;
-            let times = if open.is_dated { "times again".to_owned() } else { format!("no times; {TIMES_HINT}") };
+        let Object { kind, time_ms, from, is_undated, .. } = open.object;
+        if is_undated != self.is_undated && (is_undated || open.object.latest_ms > 0) {
+            self.is_undated = is_undated;
+            let times = if is_undated { format!("no times; {TIMES_HINT}") } else { "times again".to_owned() };
             (self.archiver.notes)(&format!("the writes after revision {} have {times}", from.index));
         }
         // The first idle round is recorded, because it completes the second of the last write.
@@ -373,7 +373,7 @@ impl Follower {
     fn lag(&self) -> u32 {
         let progress = self.archiver.progress();
         // A time after undated writes can be restored once the log has times and a later read is stored.
-        let has_times = |tip: &&Object| self.is_dated || tip.offset_ms.is_some() && !tip.has_entries();
+        let has_times = |tip: &&Object| !self.is_undated || tip.offset_ms.is_some() && !tip.has_entries();
         let tip = progress.tip.as_ref().filter(has_times).filter(|_| progress.run_with_base == progress.run);
         let age = tip.map(|tip| self.cluster.now_ms().saturating_sub(tip.time_ms) / 1_000);
         age.and_then(|age| age.try_into().ok()).unwrap_or(LogFetch::NOT_RESTORABLE)

@@ -6,9 +6,9 @@
 //!
 //! [`Object`] explains the fields. `LINE` is the cluster's id, with `-2` and so on for its later lines. The id, the
 //! chain hashes, `RECIPIENTS` and `CHECKSUM` have 16 hexadecimal digits. The other numbers are decimal, and `FROM` has
-//! 20 digits, so that names sort by it. `KIND` is `base`, `start` or `chunk`, and `OFFSET` may be `none`. `RECIPIENTS`
-//! is the start of the SHA-256 of the sorted public keys. `CHECKSUM` is that of the stored bytes and then the name up
-//! to `RECIPIENTS`.
+//! 20 digits, so that names sort by it. `KIND` is `base`, `start`, `chunk` or `chunk-undated`, and `OFFSET` may be
+//! `none`. `RECIPIENTS` is the start of the SHA-256 of the sorted public keys. `CHECKSUM` is that of the stored bytes
+//! and then the name up to `RECIPIENTS`.
 
 use std::fmt;
 
@@ -19,6 +19,7 @@ use crate::Error;
 /// The version of the names and of the chunks' contents.
 pub(crate) const VERSION: u32 = 1;
 const KINDS: [(Kind, &str); 3] = [(Kind::Base, "base"), (Kind::Start, "start"), (Kind::Chunk, "chunk")];
+const UNDATED: &str = "-undated";
 
 /// One history of one cluster. The number rises when the same id goes on with another log, as after a rollback.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -60,6 +61,8 @@ pub(crate) struct Object {
     /// The bounds of the times of a chunk's commands, or 0 if it has none.
     pub(crate) earliest_ms: u64,
     pub(crate) latest_ms: u64,
+    /// The chunk's commands have no times, so those bounds are only estimates.
+    pub(crate) is_undated: bool,
     /// The leader's wall clock minus log time at `to`, if the log has said so.
     pub(crate) offset_ms: Option<i64>,
     /// The size of the contents before compression.
@@ -127,8 +130,10 @@ impl Object {
     pub(crate) fn stem(&self) -> String {
         let Object { line, from, to, time_ms, log_time_ms, earliest_ms, latest_ms, bytes, recipients, .. } = self;
         let (_, kind) = KINDS.iter().find(|(kind, _)| *kind == self.kind).expect("each kind has a name");
+        let undated = if self.is_undated { UNDATED } else { "" };
         let offset = self.offset_ms.map_or("none".to_owned(), |offset| offset.to_string());
-        let links = format!("{:020}_{}_{kind}_{:016x}_{:016x}", from.index.0, to.index.0, from.chain, to.chain);
+        let links =
+            format!("{:020}_{}_{kind}{undated}_{:016x}_{:016x}", from.index.0, to.index.0, from.chain, to.chain);
         let times = format!("{time_ms}_{log_time_ms}_{earliest_ms}_{latest_ms}_{offset}");
         format!("{line}/v{VERSION}_{links}_{times}_{bytes}_{recipients:016x}")
     }
@@ -142,13 +147,14 @@ impl Object {
         let hex = |text| u64::from_str_radix(text, 16).ok();
         let object = Object {
             line,
-            kind: KINDS.iter().find(|(_, name)| *name == kind)?.0,
+            kind: KINDS.iter().find(|(_, name)| kind.starts_with(*name))?.0,
             from: Link { index: Index(number(from)?), chain: hex(from_chain)? },
             to: Link { index: Index(number(to)?), chain: hex(to_chain)? },
             time_ms: number(time)?,
             log_time_ms: number(log_time)?,
             earliest_ms: number(earliest)?,
             latest_ms: number(latest)?,
+            is_undated: kind.ends_with(UNDATED),
             offset_ms: offset.parse().ok(),
             bytes: number(bytes)?,
             recipients: hex(recipients)?,
@@ -186,6 +192,7 @@ mod tests {
             log_time_ms: 4_000,
             earliest_ms: 4_100,
             latest_ms: 4_900,
+            is_undated: false,
             offset_ms: Some(-12),
             bytes: 320,
             recipients: 0xee,
@@ -193,9 +200,11 @@ mod tests {
             stored_bytes: 99,
         };
         assert_eq!(object, expected);
+        let undated = Object::parse(&STORED.replace("chunk", "chunk-undated"), 99).expect("it is of this version");
+        assert_eq!(undated, Some(Object { is_undated: true, ..expected }));
         assert!(matches!(Object::parse(&STORED.replace("/v1_", "/v2_"), 0), Err(Error::Newer(_))));
         for (part, other) in
-            [(".age", ".age.partial"), (".age", ""), ("_9_", "_6_"), ("_9_", "_7_"), ("chunk", "x"), ("-2", "-1")]
+            [(".age", ".age.partial"), (".age", ""), ("_9_", "_6_"), ("_9_", "_7_"), ("chunk", "chunks"), ("-2", "-1")]
         {
             assert!(matches!(Object::parse(&STORED.replace(part, other), 0), Ok(None)), "{other}");
         }

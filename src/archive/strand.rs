@@ -72,9 +72,10 @@ impl Strand {
         self.seconds().is_some_and(|(first, last)| (first..=last).contains(&second))
     }
 
-    /// Whether it has writes, and the log still records no times.
+    /// Whether its newest writes have no times, and no later time can be restored either.
     pub(crate) fn lacks_times(&self) -> bool {
-        self.tip.offset_ms.is_none() && self.chunks.iter().any(|chunk| chunk.latest_ms > 0)
+        let newest = self.chunks.iter().rfind(|chunk| chunk.latest_ms > 0);
+        newest.is_some_and(|chunk| self.tip.offset_ms.is_none() || chunk.is_undated && self.tip.has_entries())
     }
 
     pub(crate) fn objects(&self) -> impl Iterator<Item = &Arc<Object>> {

@@ -70,9 +70,9 @@ fn describe(name: LineName, objects: &[Arc<Object>], strands: &[Strand]) -> (Str
     }
     // These chunks wait for their base, or have lost it.
     note_gap(&mut text, reached, strands.iter().map(Strand::last).max().unwrap_or_default().next());
-    let undated = objects.iter().filter(|object| object.latest_ms > 0 && object.offset_ms.is_none());
-    let undated = undated.map(|chunk| chunk.to.index.0).max();
-    text.extend(undated.map(|last| format!("  the writes up to revision {last} have no times, so name revisions")));
+    let undated = objects.iter().filter(|object| object.is_undated || object.offset_ms.is_none());
+    let undated = undated.filter(|object| object.latest_ms > 0).map(|chunk| chunk.to.index.0).max();
+    text.extend(undated.map(|last| format!("  some writes up to revision {last} have no times, so name revisions")));
     let span = |Span { revisions: (first, last), seconds }: &Span| {
         let (first_time, last_time) = seconds.map(|(first, last)| (rfc_3339(first), rfc_3339(last))).unzip();
         json!({ "first_revision": first.0, "last_revision": last.0, "first_time": first_time, "last_time": last_time })

@@ -449,3 +449,19 @@ fn an_archiver_notices_within_a_minute_that_its_location_was_emptied_c196() {
         assert!(!rig.strands()[0].bases.is_empty(), "a new base was uploaded");
     }
 }
+
+#[test]
+fn the_names_show_that_writes_lack_times_because_the_clocks_disagree_c196() {
+    let mut rig = Rig::new(25, None);
+    rig.run(3_000, true);
+    for (ahead_ms, restarts) in [(-70_000, false), (-70_000, true), (0, false)] {
+        rig.world().archiver_ahead_ms = ahead_ms;
+        if restarts {
+            rig.start(0);
+        }
+        rig.run(4_000, true);
+        let disagree = ahead_ms != 0;
+        assert_eq!(rig.strands()[0].lacks_times(), disagree, "restarts: {restarts}");
+        assert_eq!(rig.world().lag == Some(LogFetch::NOT_RESTORABLE), disagree, "restarts: {restarts}");
+    }
+}
