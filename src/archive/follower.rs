@@ -289,7 +289,7 @@ impl Follower {
         let chain = chain.ok_or_else(|| Error::Cluster("the node's log is behind its state".to_owned()))?;
         let time_ms = asked_ms.min(page.wall_clock_ms);
         self.use_node(node);
-        self.begin_run(OpenChunk::start(line, Link::new(page.last, chain), &page, time_ms), before);
+        self.begin_run(OpenChunk::start(line, Link { index: page.last, chain: chain.0 }, &page, time_ms), before);
         (self.archiver.notes)(&format!("archiving the line {line} from revision {}", page.last));
         self.cut(0)
     }

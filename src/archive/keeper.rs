@@ -165,7 +165,7 @@ impl Keeper {
             // If one of the two clocks is behind, it would date the base before its last write.
             time_ms: self.cluster.now_ms().max(page.wall_clock_ms),
             log_time_ms: page.log_time.0,
-            ..Object::at(tip.line, Kind::Base, Link::new(index, chain))
+            ..Object::at(tip.line, Kind::Base, Link { index, chain: chain.0 })
         };
         Ok(Stage::Opened(node, base, self.cluster.now_ms()))
     }

@@ -12,6 +12,7 @@ use crate::chunk::{Chunk, OpenChunk, TIMES_HINT};
 use crate::cluster::{probe, Cluster, Relation};
 use crate::follower::PAGE_BYTES;
 use crate::object::{LineName, Link, Object};
+use crate::past::Past as _;
 use crate::replay::{Reader, State, VisitEntry};
 use crate::strand::Strand;
 use crate::Error;
@@ -110,12 +111,6 @@ impl Line {
             (line.reader.notes)(&format!("the revisions after {last}, up to {end}, follow a gap and have no base"));
         }
         Ok(line)
-    }
-
-    /// The first and the last revision that can be restored.
-    pub(crate) fn extent(&self) -> (Index, Index) {
-        let spans = self.strands.iter().filter_map(Strand::revisions);
-        spans.reduce(|one, other| (one.0.min(other.0), one.1.max(other.1))).expect("a line has a base")
     }
 
     /// Finds the last revision up to the end of a second.

@@ -12,7 +12,7 @@
 
 use std::fmt;
 
-use protocol::{Chain, ClusterId, Index, Position};
+use protocol::{ClusterId, Index, Position};
 
 use crate::Error;
 
@@ -94,12 +94,8 @@ impl fmt::Display for LineName {
 }
 
 impl Link {
-    pub(crate) fn new(index: Index, chain: Chain) -> Link {
-        Link { index, chain: chain.0 }
-    }
-
     pub(crate) fn of(position: Position) -> Link {
-        Link::new(position.id.index, position.chain)
+        Link { index: position.id.index, chain: position.chain.0 }
     }
 }
 
@@ -118,8 +114,7 @@ impl Object {
             return Err(Error::Newer(name.escape_debug().to_string()));
         }
         // Each object has one spelling, so the name need not be kept.
-        let object = Object::of_fields(line, file).filter(|object| object.to_string() == name);
-        Ok(object.map(|object| Object { stored_bytes, ..object }))
+        Ok(Object::of_fields(line, file, stored_bytes).filter(|object| object.to_string() == name))
     }
 
     pub(crate) fn has_entries(&self) -> bool {
@@ -130,15 +125,14 @@ impl Object {
     pub(crate) fn stem(&self) -> String {
         let Object { line, from, to, time_ms, log_time_ms, earliest_ms, latest_ms, bytes, recipients, .. } = self;
         let (_, kind) = KINDS.iter().find(|(kind, _)| *kind == self.kind).expect("each kind has a name");
-        let undated = if self.is_undated { UNDATED } else { "" };
+        let kind = [*kind, if self.is_undated { UNDATED } else { "" }].concat();
         let offset = self.offset_ms.map_or("none".to_owned(), |offset| offset.to_string());
-        let links =
-            format!("{:020}_{}_{kind}{undated}_{:016x}_{:016x}", from.index.0, to.index.0, from.chain, to.chain);
+        let links = format!("{:020}_{}_{kind}_{:016x}_{:016x}", from.index.0, to.index.0, from.chain, to.chain);
         let times = format!("{time_ms}_{log_time_ms}_{earliest_ms}_{latest_ms}_{offset}");
         format!("{line}/v{VERSION}_{links}_{times}_{bytes}_{recipients:016x}")
     }
 
-    fn of_fields(line: LineName, file: &str) -> Option<Object> {
+    fn of_fields(line: LineName, file: &str, stored_bytes: u64) -> Option<Object> {
         let fields: [&str; 14] = Vec::from_iter(file.split_once('.')?.0.split('_')).try_into().ok()?;
         let [_, from, to, kind, from_chain, to_chain, time, log_time, earliest, latest, offset, bytes, ..] = fields;
         let [.., recipients, checksum] = fields;
@@ -159,7 +153,7 @@ impl Object {
             bytes: number(bytes)?,
             recipients: hex(recipients)?,
             checksum: hex(checksum)?,
-            stored_bytes: 0,
+            stored_bytes,
         };
         let goes_forward = object.from.index < object.to.index && object.kind != Kind::Start;
         (goes_forward || object.from == object.to).then_some(object)

@@ -13,6 +13,7 @@ use protocol::{Incarnation, Index, NodeId};
 
 use crate::line::Line;
 use crate::object::LineName;
+use crate::past::Past as _;
 use crate::replay::{Reader, State};
 use crate::{location, Error, Notes};
 

@@ -81,12 +81,9 @@ pub(super) fn run(arguments: &RunArgs, globals: &Globals) -> Result<ExitCode, Er
         progress: Default::default(),
     });
     let is_stopped_within = cli::stop_signals();
-    let keeper = {
-        let archiver = archiver.clone();
-        let cluster = cluster.clone();
-        std::thread::spawn(move || keep(archiver, cluster))
-    };
-    let mut follower = Follower::new(archiver.clone(), Box::new(cluster));
+    let mut follower = Follower::new(archiver.clone(), Box::new(cluster.clone()));
+    let shared = archiver.clone();
+    let keeper = std::thread::spawn(move || keep(shared, cluster));
     let mut retries = Retries { notes, subject: "the log", pause_max: FOLLOWER_PAUSE_MAX, failing: None };
     loop {
         let pause = match follower.step() {

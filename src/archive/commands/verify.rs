@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use cli::{ArchiveArgs, Globals};
 use serde_json::json;
 
-use crate::object::{Kind, Object};
+use crate::object::Kind;
 use crate::replay::{Reader, State};
 use crate::strand::Strand;
 use crate::Error;
@@ -96,24 +96,17 @@ impl Verified {
                     digest = Some(replayed.store.digest());
                 }
             }
-            if let Some(base) = base {
-                state = self.load(reader, base, digest)?;
+            let Some(base) = base else { break };
+            self.objects.insert(base.checksum);
+            state = self.note(reader.base(base))?;
+            if let Some((state, digest)) = state.as_ref().zip(digest) {
+                self.compared += 1;
+                if state.store.digest() != digest {
+                    self.problems.insert(format!("the base {base} differs from the replay of the one before it"));
+                }
             }
         }
         Ok(())
-    }
-
-    /// Loads a base, and compares it with the digest of a replay up to it.
-    fn load(&mut self, reader: &Reader, base: &Object, replayed: Option<u64>) -> Result<Option<State>, Error> {
-        self.objects.insert(base.checksum);
-        let state = self.note(reader.base(base))?;
-        if let Some((state, digest)) = state.as_ref().zip(replayed) {
-            self.compared += 1;
-            if state.store.digest() != digest {
-                self.problems.insert(format!("the base {base} differs from the replay of the one before it"));
-            }
-        }
-        Ok(state)
     }
 
     /// Records damage, and passes any other error on.

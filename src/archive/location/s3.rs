@@ -13,7 +13,7 @@ use ureq::tls::{parse_pem, PemItem, RootCerts, TlsConfig};
 use ureq::{Agent, Body, BodyReader};
 
 use super::profile::{variable, Profile};
-use super::signature::{encode, Signable};
+use super::signature::{encode, sign};
 use super::{Storage, PARALLELISM};
 use crate::Error;
 
@@ -148,12 +148,10 @@ impl Bucket {
         headers.extend(header.map(|(name, value)| (name, value.to_owned())));
         // The files are read for each request, because temporary credentials in them get replaced.
         let credentials = Profile::load()?.credentials()?;
-        let time = jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ").to_string();
-        let signable = Signable { method, path: &path, query: &query, headers, body_hash: digest(&SHA256, body) };
         let url = format!("{}://{}{path}{}{query}", self.scheme, self.host, if query.is_empty() { "" } else { "?" });
-        let headers = signable.sign(&credentials, &self.region, &time).into_iter();
-        let request = headers
-            .fold(Request::builder().method(method).uri(url), |request, (name, value)| request.header(name, value));
+        let headers = sign([method, path.as_str(), query.as_str()], headers, body, &credentials, &self.region);
+        let request = Request::builder().method(method).uri(url);
+        let request = headers.into_iter().fold(request, |request, (name, value)| request.header(name, value));
         request.body(body).map_err(|error| self.failed(method, error))
     }
 

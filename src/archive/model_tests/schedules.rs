@@ -10,6 +10,7 @@ use super::world::member;
 use super::*;
 use crate::age::Identity;
 use crate::object::{Kind, Object};
+use crate::past::Past as _;
 use crate::replayed;
 
 impl Rig {

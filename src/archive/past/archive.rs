@@ -13,7 +13,8 @@ use crate::{chunk, Error};
 
 impl Past for Line {
     fn extent(&self) -> (Index, Index) {
-        Line::extent(self)
+        let spans = self.strands.iter().filter_map(Strand::revisions);
+        spans.reduce(|one, other| (one.0.min(other.0), one.1.max(other.1))).expect("a line has a base")
     }
 
     fn first_time(&self) -> Option<u64> {
