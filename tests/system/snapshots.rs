@@ -286,7 +286,6 @@ fn the_files_of_removed_keys_are_freed_and_a_sole_member_regains_its_second_snap
     cluster.succeed("remove --prefix fill/");
     wait_until(LONG, "the files shrink", || bytes_in(&cluster.data(0)) < 1 << 20);
     wait_until(LONG, "there are two snapshots", || {
-        cluster.succeed("update k v");
         snapshots() == 2 && !names(&cluster.data(0)).iter().any(|name| name.ends_with(".taking"))
     });
 }

@@ -131,7 +131,7 @@ impl SpaceKeeper {
 
         let is_alone = newest > Index(0) && (self.verified == newest || usage.fallback == 0);
         let is_short = plan.is_tight || plan.needs_space || plan.capacity != Capacity::Enough;
-        let history_beyond = plan.history_max.filter(|max| usage.history >= max - max / 8);
+        let history_beyond = plan.history_max.filter(|max| usage.history.abs_diff(*max) <= max / 8);
         self.yielded = Yielded { fallback: is_alone && is_short, history_beyond };
     }
 
@@ -177,7 +177,8 @@ impl SpaceKeeper {
         let archived = worker.server.archived().filter(|archived| *archived < newest && !holds_nothing);
         self.awaits_archiver = !holds_nothing && worker.server.expects_archiver_before(now, newest);
         let verified = if self.awaits_archiver { Index(0) } else { self.verified };
-        let regains_fallback = has_yielded && !plan.is_tight && !plan.needs_space;
+        // Snapshots in quick succession would end a hold on the old log, so a new fallback waits until that is gone.
+        let regains_fallback = has_yielded && self.usage.fallback == 0 && !plan.is_tight && !plan.needs_space;
         let is_snapshot_due = plan.is_snapshot_due || regains_fallback || must_yield && !may_yield;
         let limits = SpaceLimits {
             // During a snapshot, the sizes still describe the files that it replaces.
@@ -221,7 +222,7 @@ impl SpaceKeeper {
     }
 
     fn fail(&mut self, index: Index, error: &SnapshotError, shared: &mut Shared) {
-        if error.is_corruption() {
+        if error.is_corruption() || error.is_not_found() {
             crate::mark!("node: snapshot found damaged when read back");
             shared.damaged(index, error.to_string());
         } else {

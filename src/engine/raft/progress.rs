@@ -76,6 +76,8 @@ pub(super) enum State {
         offered: Option<Round>,
         /// The last index of the snapshot that was offered first or is being served. The follower will need the entries after this index.
         needs: Index,
+        /// The follower has fetched a part of a snapshot.
+        is_served: bool,
     },
 }
 
@@ -184,7 +186,7 @@ impl Progress {
     /// Switches to the snapshot state because the next entry has been compacted. The newest snapshot ends at `newest`.
     pub(super) fn need_snapshot(&mut self, now: Time, newest: Index) {
         self.advanced = now;
-        self.state = State::Snapshot { offered: None, needs: newest };
+        self.state = State::Snapshot { offered: None, needs: newest, is_served: false };
         self.fetched.clear();
     }
 

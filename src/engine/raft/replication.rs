@@ -13,7 +13,7 @@ use crate::time::{Span, Time};
 /// The size of an entry excluding its body, in bytes.
 pub(super) const HEADER_BYTES: usize = 64;
 
-/// The sequence number of a leader's first entry if its predecessor has handed over, so that no client was cut off.
+/// The sequence number of a no-op before which no client was cut off, as when a leader's predecessor has handed over.
 pub const AFTER_TRANSFER: Sequence = Sequence(1);
 
 impl Raft {

@@ -42,7 +42,7 @@ pub enum HeldFor {
     /// Those that have made progress lately, even if they are restarting now.
     #[default]
     Progressing,
-    /// Of those, only the ones that answer.
+    /// Of those, only the ones that answer, or that may be restarting to load a snapshot.
     Answering,
     Nobody,
 }
@@ -175,8 +175,9 @@ impl Raft {
     pub fn snapshot_served(&mut self, now: Time, to: NodeId, last: Index) {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress(to) else { return };
-        if let State::Snapshot { needs, .. } = &mut progress.state {
+        if let State::Snapshot { needs, is_served, .. } = &mut progress.state {
             *needs = last;
+            *is_served = true;
             progress.advanced = now;
         }
     }
@@ -259,6 +260,7 @@ impl Raft {
         let timeout = self.settings.tuning.snapshot_timeout;
         let is_held = |peer: &Progress| match self.snapshots.retention.held_for {
             HeldFor::Progressing => true,
+            HeldFor::Answering if matches!(peer.state, State::Snapshot { is_served: true, .. }) => true,
             HeldFor::Answering => now.since(peer.contacted) < self.settings.tuning.election_timeout_min,
             HeldFor::Nobody => false,
         };

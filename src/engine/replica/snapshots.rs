@@ -6,7 +6,7 @@ use std::sync::Arc;
 use protocol::reply::Reason;
 use protocol::request::ViewId;
 use protocol::roster::Membership;
-use protocol::{Entry, Index, LogTime, Position};
+use protocol::{Entry, EntryKind, Index, LogTime, Position};
 
 use super::effects::{
     Completion, Effects, FetchSnapshot, Mark, NotTaken, ReplyTo, SnapshotFile, SpaceLimits, Stop, TakeSnapshot,
@@ -18,7 +18,7 @@ use super::{Phase, Replica, StateSize};
 use crate::exit;
 use crate::kv::{Contents, Restored};
 use crate::limits;
-use crate::raft::{self, Installed, Raft};
+use crate::raft::{self, Installed, Proposal, Raft};
 use crate::time::{Span, Time};
 
 /// The newest snapshot, the snapshot in progress, and the clients that wait for one.
@@ -170,6 +170,11 @@ impl Replica {
         let is_outdated = snapshots.space.outdated == Some(newest) && snapshots.applied.id.index > newest;
         let enough = snapshots.damaged || snapshots.is_forced || is_due || is_outdated;
         if !enough && snapshots.asked.is_empty() {
+            let lacks_fallback =
+                snapshots.space.outdated == Some(newest) && snapshots.space.retention.verified == newest;
+            if lacks_fallback && newest > Index(0) {
+                self.append_for_second_snapshot(now, effects);
+            }
             return;
         }
         // The other nodes may commit entries that are not durable here yet. After a power loss the log would restart after a snapshot of those
@@ -201,6 +206,19 @@ impl Replica {
         let askers = std::mem::take(&mut self.snapshots.asked);
         self.snapshots.taking = Some(ActiveSnapshot { view, replay, measured, askers, is_superseded: false });
         effects.take_snapshot = Some(TakeSnapshot { contents, view });
+    }
+
+    /// A second snapshot needs an entry after the first. A sole member has no other copy, so it does not wait for one.
+    #[cold]
+    fn append_for_second_snapshot(&mut self, now: Time, effects: &mut Effects) {
+        let Phase::Member(raft) = &mut self.phase else { return };
+        let is_sole = raft.is_leader() && raft.configuration().voters.len() == 1;
+        let is_idle = raft.last().index == self.snapshots.applied.id.index;
+        if is_sole && is_idle && !self.capacity.is_disk_short() {
+            // No client was cut off, so this entry must extend no lease.
+            let proposal = Proposal { sequence: raft::AFTER_TRANSFER, ..Proposal::own(EntryKind::Noop, Vec::new()) };
+            effects.more |= raft.propose(now, proposal).is_ok();
+        }
     }
 
     fn is_ahead_of_disk(&self) -> bool {

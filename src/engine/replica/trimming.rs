@@ -1,15 +1,15 @@
 //! Keeps the history within its limits, by proposing compactions (C-82), and turns it on for a node that needs it.
 //!
 //! The leader applies its own `history-bytes-max` and `history-min-age`, within the memory of the smallest member
-//! (C-98). Any node also asks for a compaction when the history takes memory or disk space that it needs. A compaction
-//! is an ordinary entry, so all nodes keep the same history.
+//! (C-98). Any node also asks for a compaction when the history takes memory that it needs. A compaction is an ordinary
+//! entry, so all nodes keep the same history.
 
 use std::collections::VecDeque;
 
 use protocol::command::Command;
 use protocol::forward::Write;
 use protocol::history::{HistoryAction, HISTORY_LEVEL};
-use protocol::message::{Envelope, Message};
+use protocol::message::{Capacity, Envelope, Message};
 use protocol::{EntryId, EntryKind, Index, LogTime, UserId};
 
 use super::feature_level::Raised;
@@ -126,8 +126,7 @@ impl Replica {
         let shed = if self.store.has_shed_history() { bounds.compacted } else { Index(0) };
         let for_size =
             if is_leader { sabotage!(HistoryNotTrimmed, self.compaction_for_size(now), Index(0)) } else { Index(0) };
-        let revision =
-            self.compaction_for_memory(is_leader).max(self.compaction_for_disk(is_leader)).max(for_size).max(shed);
+        let revision = self.compaction_for_memory(is_leader).max(self.compaction_for_disk()).max(for_size).max(shed);
         if revision == Index(0) {
             return;
         }
@@ -161,12 +160,24 @@ impl Replica {
         }
     }
 
-    /// The compaction that keeps the snapshots within the disk, or 0 (C-41).
-    fn compaction_for_disk(&self, is_leader: bool) -> Index {
-        let Some(allowed) = self.snapshots.space.history_bytes_max else { return Index(0) };
+    /// The compaction that keeps the snapshots within the leader's disk, or 0 (C-41). A minority of short disks refuses
+    /// no write, so the history does not yield to it.
+    fn compaction_for_disk(&self) -> Index {
+        let Some(raft) = self.raft().filter(|raft| raft.is_leader()) else { return Index(0) };
+        let own_max = self.snapshots.space.history_bytes_max;
+        let allowed = match (self.memory.binding.is_disk_short, raft.capacity() == Capacity::Enough) {
+            // The followers do not report how much they lack.
+            (true, false) => {
+                let least = self.memory.readings.store.keys / limits::HISTORY_KEPT_SHARE;
+                Some(least.max(limits::LOG_RESERVE_BYTES).min(own_max.unwrap_or(u64::MAX)))
+            }
+            // A leader with more space is about to take over.
+            (_, true) if self.capacity.is_disk_short() => None,
+            _ => own_max,
+        };
+        let Some(allowed) = allowed else { return Index(0) };
         let in_file = self.state_size().history_bytes;
-        // A follower lets the leader go first.
-        if in_file <= allowed + if is_leader { 0 } else { allowed / 16 } {
+        if in_file <= allowed {
             return Index(0);
         }
         crate::mark!("replica: history yielded to the disk");

@@ -91,6 +91,11 @@ impl SnapshotError {
         }
     }
 
+    /// Whether a file is missing, for example because an operator has removed it.
+    pub(crate) fn is_not_found(&self) -> bool {
+        matches!(self, SnapshotError::Disk(failed) if failed.source.kind() == io::ErrorKind::NotFound)
+    }
+
     /// To be used as `.map_err(SnapshotError::io("sync", path))`.
     pub(super) fn io<'a>(operation: &'static str, path: &'a Path) -> impl FnOnce(io::Error) -> SnapshotError + 'a {
         move |source| SnapshotError::Disk(Failed::to(operation, path)(source))

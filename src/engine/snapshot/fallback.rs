@@ -5,7 +5,7 @@ use protocol::Index;
 use crate::kv::snapshot::Piece;
 
 use super::reader::SnapshotReader;
-use super::{Kept, Progress, SnapshotError, Snapshots, Summary};
+use super::{unless_gone, Kept, Progress, SnapshotError, Snapshots, Summary};
 
 /// A snapshot that is being read back, so that it may become the only one.
 #[derive(Debug)]
@@ -61,7 +61,7 @@ impl Snapshots {
     fn keep_only(&mut self, only: Summary) -> Result<(), SnapshotError> {
         while let Some(place) = self.kept.iter().position(|kept| kept.summary != only) {
             let path = &self.kept[place].path;
-            self.disk.unlink(path).map_err(SnapshotError::io("remove", path))?;
+            unless_gone(self.disk.unlink(path).map_err(SnapshotError::io("remove", path)))?;
             self.forget(place);
         }
         self.keep_damaged(0)?;

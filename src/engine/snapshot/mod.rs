@@ -259,9 +259,9 @@ impl Snapshots {
         let path = self.kept[place].path.clone();
         if is_suspect {
             log::warn!("{} was found damaged and is not needed any more: set aside", path.display());
-            self.rename_damaged(&path)?;
+            unless_gone(self.rename_damaged(&path))?;
         } else {
-            self.disk.unlink(&path).map_err(SnapshotError::io("remove", &path))?;
+            unless_gone(self.disk.unlink(&path).map_err(SnapshotError::io("remove", &path)))?;
         }
         self.forget(place);
         Ok(())
@@ -361,6 +361,11 @@ impl Snapshots {
         }
         Ok(())
     }
+}
+
+/// Ignores the failure to remove a file that an operator has removed already.
+fn unless_gone(removed: Result<(), SnapshotError>) -> Result<(), SnapshotError> {
+    removed.or_else(|error| if error.is_not_found() { Ok(()) } else { Err(error) })
 }
 
 const PREFIX: &str = "snapshot-";

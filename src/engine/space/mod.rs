@@ -98,7 +98,8 @@ impl Space {
             free = 0;
         }
         // Growing a reserve may have shown that a quota leaves less than the file system reports.
-        let mut plan = self.plan(sizes, usage, found.total, free);
+        // The history stays, because discarding it frees no inode.
+        let mut plan = Plan { history_max: plan.history_max, ..self.plan(sizes, usage, found.total, free) };
         if lacks_inodes {
             plan.capacity = plan.capacity.lower(Capacity::NoGrowth);
         }

@@ -196,6 +196,24 @@ fn other_snapshots_are_removed_only_for_one_that_was_read_back_c41() {
     assert_eq!(snapshots.held_bytes(), 0);
 }
 
+#[test]
+fn a_snapshot_that_an_operator_has_removed_blocks_no_removal_c41() {
+    for is_suspect in [false, true] {
+        for reads_back in [false, true] {
+            let (rig, [first, second], _) = two();
+            let mut snapshots = rig.open().expect("good");
+            Disk::virtual_(rig.disk.clone()).unlink(&path(&first)).expect("it is there");
+            if is_suspect {
+                snapshots.mark_suspect(first.position.id.index);
+            }
+            let removed =
+                if reads_back { read_back(&mut snapshots, &second).map(drop) } else { snapshots.prune(1).map(drop) };
+            removed.expect("it is gone already");
+            assert_eq!(snapshots.kept().collect::<Vec<_>>(), [second]);
+        }
+    }
+}
+
 /// A suspect snapshot may be intact, and may be the only one.
 #[test]
 fn a_suspect_snapshot_stays_until_there_are_enough_others() {

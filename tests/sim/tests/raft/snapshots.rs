@@ -476,6 +476,18 @@ fn entries_for_a_silent_follower_yield_to_the_disk_c41() {
     }
 }
 
+#[test]
+fn entries_stay_for_a_follower_that_restarts_to_load_a_snapshot_c41() {
+    let mut net = left_behind_for(ET.times(4));
+    let fetched = begin_fetch(&mut net);
+    net.serve(2);
+    net.isolate(2);
+    let verified = snapshot_after_a_write(&mut net);
+    net.run(ET);
+    let retention = Retention { verified, held_for: HeldFor::Answering, archived: None };
+    assert!(base_with(&mut net, retention) <= Index(fetched));
+}
+
 // --- T-87 ---
 
 /// Failed fetches are retried with growing pauses. The other nodes are not delayed, and the last attempt succeeds.
