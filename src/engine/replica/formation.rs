@@ -442,6 +442,11 @@ impl Formation {
         self.refusals.values().chain(&self.callers.reported).cloned().collect()
     }
 
+    /// Shows the text like a refusal, for as long as its cause recurs.
+    pub(super) fn show_in_status(&mut self, now: Time, text: String) {
+        self.callers.reported = Some((now, text));
+    }
+
     /// Whether this node has formed a second cluster by mistake, and therefore serves no clients.
     pub(super) fn is_shadow(&self) -> bool {
         self.callers.stopped.is_some()

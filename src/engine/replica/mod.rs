@@ -530,6 +530,10 @@ impl Replica {
             }
             Sender::Member => {}
         }
+        if raft.configuration().voters.len() == 1 && self.intercept_as_sole_voter(now, &envelope) {
+            return;
+        }
+        let Phase::Member(raft) = &mut self.phase else { return };
         self.vote_replies.received(&envelope);
         match envelope.message {
             Message::Format(_) => {}

@@ -2,16 +2,18 @@
 //! a directory stale because of its start history. `node/links/copy_check.rs` detects copies by address.
 
 use protocol::format::Hello;
+use protocol::message::{Envelope, Message};
 use protocol::reply::Reason;
 use protocol::starts::StartReport;
 use protocol::NodeId;
 
-use super::effects::{Effects, Mark, Seen, Stop};
+use super::effects::{Effects, Mark, Seen, Settings, Stop};
 use super::formation::{advertised, is_known_by_url};
 use super::refusal::PERMANENT_REFUSAL;
 use super::{Phase, Refusal, Replica};
 use crate::exit;
 use crate::raft::Raft;
+use crate::time::Time;
 
 /// The lowest feature level at which nodes exit on [`Refusal::ShortLog`].
 const SHORT_LOG_LEVEL: u32 = 3;
@@ -82,6 +84,45 @@ impl Replica {
             );
             effects.stop = Some(Stop { exit_code: exit::REFUSED, text, mark: Some(Mark::Stale) });
         }
+    }
+
+    /// Keeps other nodes' elections and logs from a node that is the only voter it knows. Returns whether the message
+    /// was taken. Such a node votes for nobody else, so another leader proves that it was rolled back to before its
+    /// cluster grew. It has committed entries alone since then, which that leader's would contradict (C-38).
+    pub(super) fn intercept_as_sole_voter(&mut self, now: Time, envelope: &Envelope) -> bool {
+        let Settings { id, incarnation, .. } = self.settings;
+        let is_sole = |raft: &&Raft| matches!(&raft.configuration().voters[..], [only] if (only.id, only.incarnation) == (id, incarnation));
+        let Some(raft) = self.raft().filter(is_sole) else { return false };
+        let node = envelope.from;
+        match envelope.message {
+            Message::AppendEntries(_) | Message::InstallSnapshot(_) if envelope.term >= raft.term() => {
+                let text = format!(
+                    "node {node} leads this cluster, although this node knows of no other voter: its data directory was \
+                     rolled back. The writes that it has acknowledged since then are not in the cluster"
+                );
+                let may_renew = self.settings.enrolment.is_some() && !self.formation.has_moved();
+                let mark = if may_renew { Mark::Replaced } else { Mark::Stale };
+                self.outbox.stop = Some(Stop { exit_code: exit::REFUSED, text, mark: Some(mark) });
+            }
+            Message::PreVote { .. } | Message::RequestVote { .. } => {
+                // A learner may hold a promotion that this node has lost in a crash, and a former member may not know yet.
+                let known = raft.configuration();
+                let was_member = known.removed.iter().any(|disk| disk.incarnation == envelope.incarnation);
+                if !was_member && !known.names(node, envelope.incarnation) {
+                    let text = format!(
+                        "node {node} asks for votes, and node {id} knows of no other voter, so node {id} may have been \
+                         rolled back. If this lasts, choose: to keep the data of node {id}, stop the other members and \
+                         add them again empty. To keep theirs, stop all members and recover from one of them, which \
+                         loses the writes at node {id} since the rollback"
+                    );
+                    self.formation.show_in_status(now, text.clone());
+                    self.outbox.warnings.push(text);
+                    self.names_changed = true;
+                }
+            }
+            _ => return false,
+        }
+        true
     }
 
     /// Handles a peer's report that a leader has accepted a process start, either the peer's own or another member's.

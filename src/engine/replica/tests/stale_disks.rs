@@ -34,6 +34,50 @@ fn effects_of_leader(rig: &mut Rig) -> Effects {
     effects
 }
 
+/// Node 0 as it was when it was the only voter. It receives a message from node 1, which has joined since.
+fn rolled_back_to_sole_voter(message: Message, terms_ahead: u64) -> Rig {
+    let mut rig = Rig::led(1);
+    let joined = Rig::led(2).replicas[1].hello();
+    let term = Term(rig.replicas[0].hello().life.term.0 + terms_ahead);
+    let Hello { cluster, incarnation, node, .. } = joined;
+    rig.replicas[0].step(rig.now, Input::Connected(joined));
+    let envelope = Envelope { cluster, incarnation, from: node, to: NodeId(0), term, message };
+    rig.replicas[0].step(rig.now, Input::Peer(envelope));
+    rig
+}
+
+#[test]
+fn a_sole_voter_that_meets_another_leader_was_rolled_back_c38() {
+    let origin = protocol::Position::origin(ClusterId(7));
+    let append = AppendEntries {
+        round: Round(1),
+        lease_span_us: 0,
+        heartbeat: false,
+        previous: origin.id,
+        previous_chain: origin.chain,
+        commit: Index(0),
+        digest_index: Index(0),
+        digest: 0,
+        entries: Vec::new(),
+    };
+    for terms_ahead in [0, 1] {
+        let mut rig = rolled_back_to_sole_voter(Message::AppendEntries(append.clone()), terms_ahead);
+        assert_eq!(effects_of_leader(&mut rig).stop.and_then(|stop| stop.mark), Some(Mark::Stale));
+    }
+}
+
+#[test]
+fn a_sole_voter_reports_an_unknown_candidate_and_keeps_leading_c38() {
+    let last = EntryId { term: Term(9), index: Index(99) };
+    for request in [Message::PreVote { last }, Message::RequestVote { last, transfer: true }] {
+        let mut rig = rolled_back_to_sole_voter(request, 9);
+        assert_eq!(envelopes(&effects_of_leader(&mut rig)).count(), 0, "C-38: it must not vote");
+        assert!(rig.leads(0));
+        let notes = rig.replicas[0].published().notes(rig.now);
+        assert!(notes.iter().any(|note| note.contains("node 0 may have been rolled back")), "{notes:?}");
+    }
+}
+
 #[test]
 fn only_a_leader_stops_a_process_that_lacks_an_accepted_start_c38() {
     let rig = cluster();
