@@ -201,8 +201,23 @@ impl Formation {
         } else if missing.is_empty() {
             "all founders are connected".to_owned()
         } else {
-            format!("all {} founders are needed; waiting for {}", self.members.len(), missing.join(", "))
+            let wait = format!("all {} founders are needed; waiting for {}", self.members.len(), missing.join(", "));
+            wait + self.why_flags_are_outranked(&enrolled.flags)
         })
+    }
+
+    /// The addition to a founder's wait if its founders are not those in its flags (C-134).
+    fn why_flags_are_outranked(&self, flags: &InitialFlags) -> &'static str {
+        let is_listed = |member: &Member| member.id == self.id || flags.others.contains(&member.peer_address);
+        if self.members.len() == flags.others.len() + 1 && self.members.iter().all(is_listed) {
+            ""
+        } else if self.is_restored_founder() {
+            ". The restore has named them, and the data directory outranks --initial-cluster. For other founders, restore \
+             again. To go on alone, stop the other founders, and start this node once with --force-new-cluster"
+        } else {
+            ". An earlier start has named them, and the data directory outranks --initial-cluster. To form a new, empty \
+             cluster alone, stop this node, move its data directory away, and start it again"
+        }
     }
 
     /// Keeps the committed members in the record. The members of older entries are skipped, such as those that a node

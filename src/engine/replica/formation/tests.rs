@@ -610,6 +610,17 @@ fn an_empty_node_says_what_it_is_not_ready_for_c177() {
 }
 
 #[test]
+fn a_founder_says_that_its_directory_outranks_another_list_c134() {
+    let mut founder = empty(2, false, None);
+    let wait = |founder: &Formation| founder.wait_by_url().expect("it has no cluster");
+    assert!(!wait(&founder).contains("outranks"), "{}", wait(&founder));
+    founder.enrolled.as_mut().expect("it is enrolled").flags.others.clear();
+    assert!(wait(&founder).contains("outranks --initial-cluster. To form a new, empty"), "{}", wait(&founder));
+    founder.initial_members[0].incarnation = Incarnation(77);
+    assert!(wait(&founder).contains("outranks --initial-cluster. For other founders, restore"), "{}", wait(&founder));
+}
+
+#[test]
 fn an_empty_node_awaits_its_deployer_only_if_no_cluster_expects_it_c177() {
     let member = enrolled(0, 7, Enrolment { token: Some(Token(1)), ..Enrolment::default() });
     let ask = |mut node: Formation| {
