@@ -274,7 +274,8 @@ fn a_snapshot_without_free_space_reports_the_cause_everywhere() {
     cluster.start_node(0);
     cluster.wait_caught_up();
     wait_until(LONG, "the node says so", || notes(&cluster, 0).contains("the disk is nearly full"));
-    let refused = cluster.cli(&["snapshot", "take"]);
+    // The node may have tried by itself, and then pauses before the next attempt.
+    let refused = cluster.cli(&["snapshot", "take", "--timeout", "60s"]);
     assert_refused(&refused, 8, "no snapshot could be taken: ");
     assert_refused(&refused, 8, "no space left");
     assert!(notes(&cluster, 0).contains("no snapshot could be taken: "), "{}", notes(&cluster, 0));
