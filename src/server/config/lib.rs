@@ -184,6 +184,7 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
         id,
         data: node_dir,
         etcd: typed.etcd.as_ref().map(|etcd| EtcdMember { data_dir: data, ..etcd.member.clone() }),
+        fixed: typed.etcd.as_ref().map(|etcd| etcd.fixed.clone()).unwrap_or_default(),
         listen_client: client,
         listen_peer: peer,
         listen_admin: admin,

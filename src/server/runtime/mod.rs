@@ -88,7 +88,7 @@ use peers::Peers;
 use process::Process;
 use raft_loop::RaftLoop;
 use running::Server;
-pub use settings::{AdminListen, CertifiedHosts, Config, RedisConfig, RequestConfig, TlsConfig, RELOADABLE};
+pub use settings::{AdminListen, CertifiedHosts, Config, RedisConfig, RequestConfig, TlsConfig, Written, RELOADABLE};
 pub use sources::is_inherited;
 use threads::Place;
 use wal_loop::WalLoop;

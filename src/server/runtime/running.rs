@@ -46,23 +46,18 @@ impl Server {
         };
         let is_reloadable = |key: &&str| RELOADABLE.contains(key);
         let reloaded: Vec<_> = self.loaded.differences(&new).into_iter().filter(is_reloadable).collect();
-        let restart: Vec<_> = started.differences(&new).into_iter().filter(|key| !is_reloadable(key)).collect();
+        let (keys, restart): (Vec<_>, Vec<_>) = started.awaiting_restart(&new).into_iter().unzip();
         if reloaded.contains(&"log") {
             logging::set_filter(new.logging.filter.clone());
         }
-        self.process.live.set(&new, &restart);
+        self.process.live.set(&new, keys);
         if let Some(certificates) = &self.process.certificates {
             certificates.reload(new.tls.as_ref().map(|tls| &tls.files));
         }
         new.warnings.iter().for_each(|warning| warn!("{warning}"));
-        let list = |keys: &[&'static str]| {
-            let names = keys.iter().map(|&key| new.tls.as_ref().map_or(key, |tls| tls.files.name(key)));
-            if keys.is_empty() {
-                "nothing".to_owned()
-            } else {
-                names.collect::<Vec<_>>().join(", ")
-            }
-        };
+        let name = |key: &'static str| new.tls.as_ref().map_or(key, |tls| tls.files.name(key)).to_owned();
+        let reloaded: Vec<_> = reloaded.into_iter().map(name).collect();
+        let list = |names: &[String]| if names.is_empty() { "nothing".to_owned() } else { names.join(", ") };
         info!("SIGHUP: reloaded: {}; needs a restart: {}", list(&reloaded), list(&restart));
         self.loaded = new;
     }

@@ -1,5 +1,6 @@
 //! The settings of a server. The `config` module builds them from the user's input.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicU8, AtomicUsize, Ordering};
@@ -38,6 +39,8 @@ pub struct Config {
     pub data: PathBuf,
     /// Present if the node was started with etcd's flags. Its data directory then replaces `id`, `members` and `join`.
     pub etcd: Option<EtcdMember>,
+    /// Under etcd's flags, every flag and setting that is given and that SIGHUP does not reload, by its name.
+    pub fixed: BTreeMap<String, Written>,
     /// The initial members, including this node, sorted by id. Their disk ids (`incarnation`) are not known yet and are 0.
     pub members: Vec<Member>,
     /// Addresses of an existing cluster to join. If empty, the node may form a new cluster.
@@ -119,6 +122,14 @@ pub struct Config {
     pub snapshot_bytes_per_second: Option<u64>,
     /// Warnings about valid but unwise settings, to be logged once logging has started.
     pub warnings: Vec<String>,
+}
+
+/// A flag or setting as the user wrote it, before it is parsed.
+#[derive(Clone, Debug)]
+pub struct Written {
+    pub text: String,
+    /// Its name and place: `--name`, `ETCD_NAME` or `name (etcd.yml:3)`.
+    pub source: String,
 }
 
 /// The settings that SIGHUP reloads. If any other setting changes, the server reports that it needs a restart.
@@ -279,24 +290,29 @@ impl Config {
         redis::Settings { id: self.id, leader_wait, may_flush_db0, port_offsets, cpu_time: Some(system::cpu_time) }
     }
 
+    /// Returns what differs in `new` and takes effect only at a restart, each as its key and its name for the log.
+    /// etcd's flags are compared as they were written, because many of them become no setting of their own (C-120).
+    pub(super) fn awaiting_restart(&self, new: &Config) -> Vec<(String, String)> {
+        if self.etcd.is_none() {
+            let keys = self.differences(new).into_iter().filter(|key| !RELOADABLE.contains(key));
+            return keys.map(|key| (key.to_owned(), key.to_owned())).collect();
+        }
+        let changed = new.fixed.iter().filter(|(key, now)| self.fixed.get(*key).is_none_or(|old| old.text != now.text));
+        let removed = self.fixed.iter().filter(|(key, _)| !new.fixed.contains_key(*key));
+        let changed = changed.map(|(key, now)| (key.clone(), now.source.clone()));
+        changed.chain(removed.map(|(key, old)| (key.clone(), format!("the removal of {}", old.source)))).collect()
+    }
+
     /// Returns the keys of the settings that differ in `new`. A setting is omitted if it changed just because its default depends on another
     /// changed setting.
     pub(super) fn differences(&self, new: &Config) -> Vec<&'static str> {
-        let is_native = self.etcd.is_none();
-        let (own, new_own) = (self.description(), new.description());
-        let learners_max = |config: &Config| config.etcd.as_ref().map(|member| member.learners_max);
         let differs = [
-            ("id", is_native && self.id != new.id),
+            ("id", self.id != new.id),
             ("name", self.name != new.name),
             ("cluster-name", self.cluster_name != new.cluster_name),
             ("data", self.data != new.data),
-            ("peers", is_native && self.members != new.members),
-            ("join", is_native && self.join != new.join),
-            ("advertise-client-urls", own.client_urls != new_own.client_urls),
-            ("initial-advertise-peer-urls", own.peer_urls != new_own.peer_urls),
-            ("max-learners", learners_max(self) != learners_max(new)),
-            ("enable-grpc-gateway", self.etcd_access.is_gateway_off != new.etcd_access.is_gateway_off),
-            ("auth-token-ttl", self.etcd_access.token_ttl_ms != new.etcd_access.token_ttl_ms),
+            ("peers", self.members != new.members),
+            ("join", self.join != new.join),
             ("replace-lost-disk", self.replace_lost_after != new.replace_lost_after),
             ("admit-new-nodes", self.admits_new_nodes != new.admits_new_nodes),
             ("dashboard-data", self.shows_data_to_anyone != new.shows_data_to_anyone),
@@ -339,9 +355,8 @@ impl Config {
         ];
         let of_tls = self.tls.iter().zip(&new.tls).flat_map(|(old, new)| old.differences(new));
         let listeners = std::iter::zip(self.listeners(), new.listeners());
-        // A URL that moves to `--listen-client-http-urls` keeps its name, but serves another port.
-        let entries = |at: &ListenAt| (at.name(), Vec::from_iter(at.0.iter().map(|endpoint| endpoint.port)));
-        let of_ports = listeners.map(|((key, old), (_, new))| (key, old.map(entries) != new.map(entries)));
+        let of_ports =
+            listeners.map(|((key, old), (_, new))| (key, old.map(ListenAt::name) != new.map(ListenAt::name)));
         differs.into_iter().chain(of_ports).chain(of_tls).filter(|(_, differs)| *differs).map(|(key, _)| key).collect()
     }
 }
@@ -375,7 +390,6 @@ impl TlsConfig {
             ("tls-user-names", policy.user_names != new_policy.user_names),
             ("tls-client-certs", policy.requires_client_certs != new_policy.requires_client_certs),
             ("tls-version-min", policy.allows_tls12 != new_policy.allows_tls12),
-            ("allowed names or cipher suites", policy.restrictions != new_policy.restrictions),
         ];
         changed.chain(added).chain(of_policy).collect()
     }
@@ -395,7 +409,7 @@ pub(super) struct Live {
     pub(super) logs: Arc<RequestLogs>,
     pub(super) rates: Arc<RateLimits>,
     /// Settings that have changed, and take effect only at a restart.
-    awaiting_restart: Mutex<Vec<&'static str>>,
+    awaiting_restart: Mutex<Vec<String>>,
     /// The reason why the last reload was rejected.
     rejected_reload: Mutex<Option<String>>,
 }
@@ -500,8 +514,8 @@ impl Live {
     }
 
     /// Applies the values of `new`. They take effect with the next request.
-    pub(super) fn set(&self, new: &Config, awaiting_restart: &[&'static str]) {
-        *self.awaiting_restart.lock().unwrap_or_else(PoisonError::into_inner) = awaiting_restart.to_vec();
+    pub(super) fn set(&self, new: &Config, awaiting_restart: Vec<String>) {
+        *self.awaiting_restart.lock().unwrap_or_else(PoisonError::into_inner) = awaiting_restart;
         self.key_bytes_max.store(new.key_bytes_max, Ordering::Relaxed);
         self.value_bytes_max.store(new.value_bytes_max, Ordering::Relaxed);
         self.state_bytes_max.store(new.state_bytes_max, Ordering::Relaxed);

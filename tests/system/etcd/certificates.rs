@@ -246,7 +246,19 @@ fn a_reload_does_not_make_the_peers_ca_that_of_the_clients_c121() {
     let stricter = "  trusted-ca-file: own.ca\nmax-learners: 0\nenable-grpc-gateway: false\nauth-token-ttl: 5\n";
     std::fs::write(dir.join("etcd.yml"), format!("{without_ca}{stricter}")).expect("a file");
     deployed.cluster.signal(0, libc::SIGHUP);
-    deployed.wait_for_line(0, "needs a restart: max-learners, enable-grpc-gateway, auth-token-ttl");
+    deployed.wait_for_line(
+        0,
+        "needs a restart: auth-token-ttl (etcd.yml:14), enable-grpc-gateway (etcd.yml:13), max-learners (etcd.yml:12)\n",
+    );
+
+    let fewer = without_ca.replace("advertise-client-urls: ", "# ");
+    let more = "  trusted-ca-file: own.ca\nforce-new-cluster: true\nlog-level: info\n";
+    std::fs::write(dir.join("etcd.yml"), format!("{fewer}{more}")).expect("a file");
+    deployed.cluster.signal(0, libc::SIGHUP);
+    deployed.wait_for_line(
+        0,
+        "needs a restart: force-new-cluster (etcd.yml:12), the removal of advertise-client-urls (etcd.yml:3)\n",
+    );
 
     std::fs::write(dir.join("list"), of_clients.revoke(&[7])).expect("a file");
     let changed = without_ca
@@ -255,7 +267,10 @@ fn a_reload_does_not_make_the_peers_ca_that_of_the_clients_c121() {
     let with_list = format!("{changed}  trusted-ca-file: own.ca\n  crl-file: list\n");
     std::fs::write(dir.join("etcd.yml"), with_list).expect("a file");
     deployed.cluster.signal(0, libc::SIGHUP);
-    deployed.wait_for_line(0, "etcd.yml:13); needs a restart: listen-etcd\n");
+    deployed.wait_for_line(
+        0,
+        "etcd.yml:13); needs a restart: listen-client-http-urls (etcd.yml:3), listen-client-urls (etcd.yml:2)\n",
+    );
 
     std::fs::write(dir.join("etcd.yml"), without_ca).expect("a file");
     deployed.cluster.signal(0, libc::SIGHUP);

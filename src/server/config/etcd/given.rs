@@ -37,7 +37,7 @@ pub(super) struct Value {
 /// The honoured flags that have a value.
 #[derive(Debug, Default)]
 pub(super) struct Given {
-    values: BTreeMap<String, Value>,
+    pub(super) values: BTreeMap<String, Value>,
     /// The names of everything that has no effect. Their values are dropped at once, because they may be passwords.
     pub(super) ignored: Vec<String>,
     pub(super) warnings: Vec<String>,

@@ -29,10 +29,10 @@ use super::value::{Bounds, Listen, OptionalTimeout};
 use super::{ConfigError, Settings};
 pub(super) use given::is_variable;
 pub use given::EtcdArgs;
-use given::Given;
+use given::{Given, Value};
 pub use member::founder;
 use raftkv::net::tls::{KeyPair, Restrictions};
-use raftkv::runtime::{EtcdMember, Url};
+use raftkv::runtime::{EtcdMember, Url, Written, RELOADABLE};
 pub use table::help;
 
 /// The settings that only etcd's flags set. The shell of an operator may have some of their variables for commands.
@@ -58,6 +58,25 @@ const OWNED: [&str; 19] = [
     "tls-cluster-name",
 ];
 
+/// The flags that only become reloadable settings. A change of any other flag is reported as needing a restart.
+const RELOADED: [&str; 15] = [
+    "log-level",
+    "debug",
+    "quota-backend-bytes",
+    "auto-compaction-mode",
+    "auto-compaction-retention",
+    "cert-file",
+    "key-file",
+    "trusted-ca-file",
+    "client-crl-file",
+    "peer-cert-file",
+    "peer-key-file",
+    "peer-trusted-ca-file",
+    "peer-crl-file",
+    "peer-client-cert-file",
+    "peer-client-key-file",
+];
+
 /// The flag whose listeners serve only HTTP. raftkv has no setting for them.
 pub(super) const HTTP_URLS: &str = "listen-client-http-urls";
 
@@ -75,6 +94,8 @@ pub(super) struct EtcdOnly {
     /// The listeners of [`HTTP_URLS`], in the notation of `listen-etcd`.
     pub(super) http_urls: Option<String>,
     pub(super) access: Access,
+    /// The flags and settings that SIGHUP does not reload.
+    pub(super) fixed: BTreeMap<String, Written>,
 }
 
 struct Translation<'a> {
@@ -92,12 +113,18 @@ struct Translation<'a> {
 /// deployer writes the flags and an operator often cannot change them.
 pub(super) fn merge(mut typed: MergedSettings, args: &EtcdArgs) -> Result<MergedSettings, ConfigError> {
     let given = Given::read(args)?;
-    let Translation { settings, own, sources, warnings, mut ignored, .. } =
+    let Translation { settings, mut own, sources, warnings, mut ignored, .. } =
         translate(&given).map_err(|error| given.explain(error))?;
     for key in OWNED {
         if typed.origin(key) != Origin::Default {
             ignored.push(typed.name(key));
             typed.unset(key);
+        }
+    }
+    for (key, text) in typed.settings.shown() {
+        if let Some(text) = text.filter(|_| !RELOADABLE.contains(&key.as_str())) {
+            let source = typed.name(&key);
+            own.fixed.insert(key, Written { text, source });
         }
     }
     for (key, source) in sources {
@@ -125,6 +152,8 @@ fn translate(given: &Given) -> Result<Translation<'_>, ConfigError> {
         replace_lost_disk: Some(OptionalTimeout::For(REPLACE_LOST_DISK)),
         ..Settings::default()
     };
+    let fixed = given.values.iter().filter(|(flag, _)| !RELOADED.contains(&flag.as_str()));
+    let written = |value: &Value| Written { text: value.text.clone(), source: value.source.clone() };
     let own = EtcdOnly {
         member: member.clone(),
         restrictions: Restrictions::default(),
@@ -132,6 +161,7 @@ fn translate(given: &Given) -> Result<Translation<'_>, ConfigError> {
         dialling: None,
         http_urls: None,
         access: Access::default(),
+        fixed: fixed.map(|(flag, value)| (flag.clone(), written(value))).collect(),
     };
     let warnings = [&given.misplaced[..], &given.warnings[..]].concat();
     let ignored = given.ignored.clone();

@@ -45,7 +45,7 @@ fn in_file(bytes: impl AsRef<[u8]>, more: &str) -> Result<Config, String> {
 }
 
 fn without_warnings(config: Config) -> String {
-    format!("{:?}", Config { warnings: Vec::new(), ..config })
+    format!("{:?}", Config { warnings: Vec::new(), fixed: BTreeMap::new(), ..config })
 }
 
 #[test]
