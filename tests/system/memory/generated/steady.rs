@@ -38,6 +38,25 @@ pub struct Steady {
     pub longest_delay: Duration,
 }
 
+/// The parts of one step that have ended, each with the time since the step's start.
+struct Parts {
+    start: Instant,
+    ends: Vec<(&'static str, Duration)>,
+}
+
+impl Parts {
+    /// Fails if the step has taken too long. This precedes the check of a result, because a delay also ends the lease.
+    fn end(&mut self, part: &'static str) {
+        let delay = self.start.elapsed();
+        self.ends.push((part, delay));
+        assert!(
+            delay <= DELAY_MAX,
+            "the steady clients have waited for {delay:?}; the parts ended after {:?}",
+            self.ends
+        );
+    }
+}
+
 /// Sends a native request. Returns the header of its reply, and the id of the session or lease that it has opened.
 pub fn ask(stream: &mut TcpStream, request: &Request<'_>) -> Option<(ReplyHeader, SessionId)> {
     stream.write_all(&encoded(1, request)).ok()?;
@@ -78,35 +97,37 @@ impl Steady {
 
     /// Writes the next number, and waits until all clients have seen it. Returns its revision.
     pub fn step(&mut self) -> u64 {
-        let start = Instant::now();
+        let mut parts = Parts { start: Instant::now(), ends: Vec::new() };
         self.number += 1;
         // The value keeps its size, so a full store accepts it.
         let value = format!("{:016}", self.number);
-        let revision = self.write(Command::Update { key: KEY.as_bytes(), value: value.as_bytes() }).revision.0;
-        let written = start.elapsed();
+        let update = Command::Update { key: KEY.as_bytes(), value: value.as_bytes() };
+        let revision = self.write(update, "the write", &mut parts).revision.0;
         self.reader.send(&[&format!("GET {KEY}")]).expect("the steady reader stays connected");
-        assert_eq!(self.reader.reply().expect("the steady reader is answered"), value);
-        let read = start.elapsed();
+        let reply = self.reader.reply();
+        parts.end("the read");
+        assert_eq!(reply.expect("the steady reader is answered"), value);
         assert_eq!(self.native_event(), value.as_bytes(), "the native watcher misses nothing");
+        parts.end("the native watch");
         assert_eq!(self.etcd_event(), value.as_bytes(), "the etcd watcher misses nothing");
-        let watched = start.elapsed();
+        parts.end("the etcd watch");
         if self.renewed.elapsed() >= LEASE_TTL / 3 {
             self.renewed = Instant::now();
-            self.write(Command::KeepLeases(Leases::one(&self.lease.0.to_le_bytes())));
+            self.write(Command::KeepLeases(Leases::one(&self.lease.0.to_le_bytes())), "the renewal", &mut parts);
         }
-        self.longest_delay = self.longest_delay.max(start.elapsed());
-        assert!(
-            self.longest_delay <= DELAY_MAX,
-            "the steady clients have waited for {:?}: the write ended after {written:?}, the read after {read:?}, and \
-             the watches after {watched:?}",
-            self.longest_delay
-        );
+        self.longest_delay = self.longest_delay.max(parts.start.elapsed());
         revision
     }
 
-    fn write(&mut self, command: Command<'_>) -> ReplyHeader {
-        let (header, _) = ask(&mut self.writer, &Request::Write(command)).expect("the steady writer is answered");
-        assert!(matches!(header.status, Status::Ok | Status::Created), "{command:?}: {header:?}");
+    fn write(&mut self, command: Command<'_>, part: &'static str, parts: &mut Parts) -> ReplyHeader {
+        let reply = ask(&mut self.writer, &Request::Write(command));
+        parts.end(part);
+        let (header, _) = reply.expect("the steady writer is answered");
+        assert!(
+            matches!(header.status, Status::Ok | Status::Created),
+            "{command:?}: {header:?}, after {:?}",
+            parts.ends
+        );
         header
     }
 
