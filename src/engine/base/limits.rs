@@ -263,6 +263,8 @@ pub const CREDITS: u32 = 16 * 1024;
 pub const CREDITS_MIN: u32 = 16;
 /// The least share of the free credits that a paused connection gets in its turn. Fewer would make tiny batches.
 pub const CREDITS_SHARE_MIN: u32 = 8;
+/// Reads and renewals may overdraw the credits by one for this many writes in flight (C-26).
+pub const WRITES_PER_OVERDRAWN_CREDIT: i64 = 8;
 /// Highest configurable number of credits. Each request in progress may hold a command in memory.
 pub const CREDITS_MAX: u32 = 1024 * 1024;
 /// Memory for client read buffers, shared by all io threads.

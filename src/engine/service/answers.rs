@@ -109,6 +109,7 @@ impl Service {
             }
         };
         self.credits += credits;
+        self.writes_in_flight = self.writes_in_flight.saturating_sub(finished.is_of_write().into());
         self.due.push(Answer(Due::Finished(reply_to, finished)));
     }
 

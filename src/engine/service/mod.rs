@@ -12,7 +12,7 @@
 //! ```
 //!
 //! Every request in flight holds a credit, unless it is postponed (C-26). Before it calls, a front end must check
-//! [`Service::credits`], or for a write [`Service::may_write`] and [`Service::admits_write`].
+//! [`Service::may_read`], or for a write [`Service::may_write`] and [`Service::admits_write`].
 #![forbid(unsafe_code)]
 
 mod access;
@@ -122,8 +122,10 @@ pub struct Service {
     sizes: SizeLimits,
     /// The start of the current iteration of the event loop.
     now: Time,
-    /// Postponed reads take their credits back even if none is free, so this can be negative.
+    /// Negative while overdrawn, or if postponed reads have taken their credits back although none was free.
     credits: i64,
+    /// The submitted writes that have no result yet, also those of closed connections.
+    writes_in_flight: u32,
     postponed_reads: usize,
     window: window::Window,
     batch: Batch,
@@ -177,6 +179,7 @@ impl Service {
             sizes: SizeLimits::LARGEST,
             now: Time(0),
             credits: credits.into(),
+            writes_in_flight: 0,
             postponed_reads: 0,
             window: window::Window::new(budgets.window),
             batch: Batch { bytes_max: budgets.batch, ..Batch::default() },
@@ -252,6 +255,20 @@ impl Service {
         } else {
             self.credits.max(0) as u32
         }
+    }
+
+    /// Whether the connection may begin a request other than a write. Its only request may overdraw the credits.
+    #[inline]
+    pub fn may_read(&self, connection: &Connection) -> bool {
+        !self.buffers.is_exhausted && (self.credits > 0 || connection.in_flight == 0 && self.may_overdraw())
+    }
+
+    /// Whether a short request may take a credit although none is free. Writes can hold theirs for seconds, so a turn
+    /// among thousands of paused writers takes longer than a lease lasts. The overdraft shrinks with the writes in
+    /// flight, so that it cannot keep the credits from them (C-26).
+    #[inline]
+    fn may_overdraw(&self) -> bool {
+        self.credits + i64::from(self.writes_in_flight) / limits::WRITES_PER_OVERDRAWN_CREDIT > 0
     }
 
     /// Whether the batch for the replica must be sent before more is added to it.

@@ -39,13 +39,13 @@ impl Service {
     /// Whether a write may be submitted now. Writes also wait while too much of the log is uncommitted (C-26).
     #[inline]
     pub fn may_write(&self) -> bool {
-        self.may_renew() && !self.published.paused()
+        self.credits > 0 && !self.is_batch_full() && !self.published.paused()
     }
 
     /// Whether a renewal of leases may be submitted now. Renewals do not wait for other writes, because their leases would expire (C-95).
     #[inline]
     pub fn may_renew(&self) -> bool {
-        self.credits > 0 && !self.is_batch_full()
+        self.may_overdraw() && !self.is_batch_full()
     }
 
     /// Checks a command that a client has composed, and submits it as the connection's user. `command` is the decoded `write.body`.
@@ -167,6 +167,7 @@ impl Service {
             }
         });
         self.take_credit(connection);
+        self.writes_in_flight += 1;
         reply_to
     }
 }

@@ -243,6 +243,29 @@ fn a_paused_connection_does_not_wait_for_the_backlogs_of_the_others_c26() {
 }
 
 #[test]
+fn a_single_read_and_a_renewal_pass_the_writes_that_hold_all_credits_c26() {
+    let (mut rig, mut renewal) = (Rig::with(unlimited(16), 1 << 24), Vec::new());
+    let [writer, reader, keeper] = [(); 3].map(|()| rig.client());
+    rig.send(writer, &frames(PUT, 100));
+    let writes = rig.turn();
+    assert_eq!(writes.len(), 16);
+
+    rig.send(reader, &frames(Wire::Get { key: b"key" }, 1));
+    let [Request::Read { token, .. }] = rig.turn()[..] else { panic!("the read asks for its permit") };
+    rig.front.complete(Completion::Read { token, result: Ok(Index(0)) });
+    assert!(rig.turn().is_empty(), "no write gets the overdrawn credit");
+    assert_eq!(rig.reply(reader).status, Status::NotFound);
+
+    Command::encode_keep_leases(&[SessionId(7)], &mut renewal);
+    rig.send(keeper, &frames(Wire::Write(Command::decode(&renewal).unwrap()), 100));
+    assert_eq!(rig.turn().len(), 2, "the overdraft is bounded");
+    end_writes(&mut rig, &writes);
+    let is_of_writer =
+        |request: &Request| matches!(request, Request::Propose { reply_to, .. } if reply_to.connection == writer);
+    assert!(rig.turn().iter().any(is_of_writer), "the writes keep their turn");
+}
+
+#[test]
 fn short_writes_that_copy_large_values_wait_and_light_ones_pass_them_c26() {
     let mut settings = unlimited(limits::CREDITS);
     settings.budgets.window = 250_000;

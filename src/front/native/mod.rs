@@ -238,10 +238,10 @@ fn may_take(service: &Service, connection: &Connection, kind: Option<Kind>, inpu
                 || service.may_renew() && begins_with_renewal(input)
         }
         Some(Get | GetEnd | Watch | SnapshotTake | Lead | MemberChange | Leases | Users | Login) => {
-            service.credits() > 0 && service.may_pipeline(connection)
+            service.may_read(connection) && service.may_pipeline(connection)
         }
         Some(Scan) => {
-            let may_read = service.credits() > 0 && service.may_pipeline(connection);
+            let may_read = service.may_read(connection) && service.may_pipeline(connection);
             may_read && service.may_scan(connection) && !service.is_batch_full()
         }
         Some(CloseView) => !service.is_batch_full(),

@@ -38,7 +38,7 @@ impl Call<'_, '_> {
         match (std::mem::replace(&mut self.client.login, Login::None), name) {
             (Login::Ended(Err(Reason::LoginFailed)), _) | (_, None) => Err(wrong()),
             (Login::Ended(result), _) => result.map_err(errors::not_executed),
-            _ if service.credits() == 0 => Err(Halt::Step(Step::Paused)),
+            _ if !service.may_read(connection) => Err(Halt::Step(Step::Paused)),
             (_, Some(name)) => {
                 service.log_in(connection, RequestId(0), name, password).map_err(|_| wrong())?;
                 self.client.login = Login::Asked;

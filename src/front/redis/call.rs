@@ -170,7 +170,7 @@ impl Call<'_, '_> {
             return Ok(());
         }
         self.check_not_refused()?;
-        if self.turn.service.credits() == 0 {
+        if !self.turn.service.may_read(self.turn.connection) {
             return Err(Halt::Step(Step::Paused));
         }
         let call = self.service_call();
@@ -409,7 +409,7 @@ impl Call<'_, '_> {
         if self.client.has_awaited_removal || overdue.peek().is_none() {
             return Ok(());
         }
-        if service.credits() == 0 {
+        if !service.may_read(connection) {
             return Err(Halt::Step(Step::Paused));
         }
         service.permit_without(connection, call, overdue);

@@ -317,7 +317,7 @@ impl<'a> Context<'a> {
 
     #[inline]
     pub fn check_credit(&self) -> Result<(), Halt> {
-        (self.service.credits() > 0 && !self.service.is_batch_full()).then_some(()).ok_or(Halt::Paused)
+        (self.service.may_read(self.connection) && !self.service.is_batch_full()).then_some(()).ok_or(Halt::Paused)
     }
 
     /// Returns the number of keys or changes that a call may visit now. The caller reports its visits to [`Context::scanned`].
