@@ -105,7 +105,8 @@ impl Space {
         }
         self.capacity = plan.capacity;
         let reserved = self.log.bytes() + self.snapshots.bytes();
-        let for_snapshot = free.saturating_add(self.snapshots.bytes() + usage.fallback + usage.held + usage.spares);
+        let can_yield = usage.fallback + usage.held + usage.spares + plan.log_loan;
+        let for_snapshot = free.saturating_add(self.snapshots.bytes() + can_yield);
         Ok(SpaceReport { plan, free, lacks_inodes, reserved, for_snapshot })
     }
 

@@ -80,6 +80,8 @@ pub struct Plan {
     pub history_max: Option<u64>,
     pub spares_max: u64,
     pub log_reserve: u64,
+    /// The part of the log's reserve that the next snapshot gets once it has begun.
+    pub log_loan: u64,
     pub snapshot_reserve: u64,
 }
 
@@ -125,7 +127,9 @@ impl Plan {
             .min(surplus.unwrap_or(0));
 
         // A snapshot cannot draw on the log's reserve, so that reserve must not hold space that the snapshot needs.
-        let log_reserve = if for_log == 0 { log_needs } else { for_log.min(log_needs) };
+        // It shrinks only once the snapshot has begun, or another process would take the space, check after check.
+        let log_keeps = if for_log == 0 { log_needs } else { for_log.min(log_needs) };
+        let log_reserve = if usage.unfinished.is_some() { log_keeps } else { log_needs };
         let unreserved = (free + volume.log_reserve + volume.snapshot_reserve).saturating_sub(log_reserve);
         let snapshot_reserve_max = match usage.unfinished {
             // These blocks are about to be written, and the log must not get them first.
@@ -151,6 +155,7 @@ impl Plan {
             history_max: Some(history_max).filter(|max| *max < 2 * usage.history + next / 2 + log_needs),
             spares_max,
             log_reserve,
+            log_loan: volume.log_reserve.saturating_sub(log_keeps),
             snapshot_reserve: in_steps(unwritten.saturating_sub(can_yield), log_needs).min(snapshot_reserve_max),
         }
     }

@@ -118,6 +118,24 @@ fn the_next_snapshot_fits_when_other_processes_fill_the_disk_c41() {
 }
 
 #[test]
+fn a_process_that_fills_the_disk_slowly_gets_none_of_the_log_reserve_c41() {
+    let mut rig = Rig::new(8 * MIB);
+    let usage = with_state(MIB);
+    let mut found = rig.check(&usage);
+    for _ in 0..100 {
+        rig.leave(found.free.saturating_sub(100 * KIB));
+        found = rig.check(&usage);
+        assert_eq!(rig.space.log.bytes(), MIB, "{found:?}");
+    }
+    assert_eq!((found.free, found.plan.capacity), (0, Capacity::Removals));
+
+    rig.leave(MIB / 4);
+    assert_eq!(rig.check(&usage).for_snapshot, MIB);
+    let found = rig.check(&Usage { unfinished: Some(0), ..usage });
+    assert_eq!((found.free, rig.space.snapshots.bytes()), (0, MIB), "a snapshot that has begun gets the loan at once");
+}
+
+#[test]
 fn the_snapshot_reserve_and_spare_files_leave_the_last_15_percent_free_c41() {
     for free in (1..40).map(|percent| percent * GIB) {
         // An earlier version has left a reserve for three snapshots.
@@ -218,7 +236,7 @@ fn the_log_stops_before_it_takes_the_space_of_the_next_snapshot_c41() {
     let plan = |free| {
         let volume = Volume { total: 100 * GIB, free, log_reserve: 64 * MIB, snapshot_reserve: 0 };
         let plan = Plan::new(&DEFAULTS, &Usage { log: GIB, ..with_state(2 * GIB) }, &volume, Capacity::Enough);
-        (plan.capacity, plan.is_snapshot_due, plan.log_reserve / MIB)
+        (plan.capacity, plan.is_snapshot_due, (plan.log_reserve - plan.log_loan) / MIB)
     };
     assert_eq!(plan(4 * GIB), (Capacity::Enough, false, 64));
     assert_eq!(plan(3 * GIB), (Capacity::Enough, true, 64));
