@@ -131,7 +131,7 @@ fn no_entry_waits_for_a_cycle_that_is_not_hurried_c96() {
     let mut planner = Planner::default();
     let mut now = Time(0);
     let mut plan_with = |history, is_defragmenting| {
-        now = now + Span::millis(DEFRAGMENT_IDLE_MS);
+        now += Span::millis(DEFRAGMENT_IDLE_MS);
         planner.plan(now, &BUDGETS, &Readings { is_defragmenting, ..fragmented(20, history, 10) })
     };
     plan_with(0, false);
