@@ -111,6 +111,7 @@ pub struct Connection {
     /// The last few leases that the client has opened or renewed.
     leases: Vec<SessionId>,
     share: scans::Share,
+    report_share: scans::Share,
 }
 
 /// The requests in flight of one io thread.
@@ -138,6 +139,7 @@ pub struct Service {
     reads: reads::Reads,
     overdue: overdue::Overdue,
     scans: scans::Scans,
+    reports: scans::Scans,
     counts: RangeCounts,
     watches: watches::Watches,
     watches_charged: usize,
@@ -189,6 +191,7 @@ impl Service {
             reads: reads::Reads::default(),
             overdue: overdue::Overdue::default(),
             scans: scans::Scans::default(),
+            reports: scans::Scans::default(),
             counts: RangeCounts::default(),
             watches: watches::Watches::default(),
             watches_charged: 0,
@@ -294,6 +297,7 @@ impl Service {
     /// Completes the batch for the replica. Call this once per iteration, after all input has been decoded.
     pub fn end_turn(&mut self) {
         self.scans.end_turn();
+        self.reports.end_turn();
         self.check_watch_progress();
         self.remove_overdue();
         self.request_permit();
@@ -417,6 +421,7 @@ impl Connection {
             postponed: VecDeque::new(),
             leases: Vec::new(),
             share: Default::default(),
+            report_share: Default::default(),
         }
     }
 

@@ -2,6 +2,9 @@
 //!
 //! Scans proceed in *rounds*, in each of which a connection has the same share. A round takes as many iterations as the
 //! connections need to use their shares. None can therefore starve another, in whatever order the loop serves them.
+//!
+//! Reports, which are the node's status and its metrics, take as long as a step of a scan. They have a budget of the
+//! same kind for themselves, so that an operator does not wait for a flood of scans.
 
 use super::{Connection, Service};
 use crate::limits::{SCANNED_KEYS_PER_ROUND, SCANNED_KEYS_PER_TURN};
@@ -43,6 +46,10 @@ impl Scans {
     fn allows(&self, share: &Share) -> bool {
         self.visited < SCANNED_KEYS_PER_TURN && (share.round != self.round || share.visited < SCANNED_KEYS_PER_ROUND)
     }
+
+    fn may_have_waiters(&self) -> bool {
+        self.has_waiting || self.visited >= SCANNED_KEYS_PER_TURN
+    }
 }
 
 impl Service {
@@ -66,9 +73,20 @@ impl Service {
         self.scans.charge(&mut connection.share, keys);
     }
 
-    /// Whether some connection may have been kept from scanning in this iteration.
+    /// Whether a report may be built for the connection in this iteration.
+    pub fn may_report(&self, connection: &Connection) -> bool {
+        self.reports.allows(&connection.report_share)
+    }
+
+    /// Charges a report, which takes the connection's whole share of a round.
+    pub fn reported(&mut self, connection: &mut Connection) {
+        self.reports.visited += SCANNED_KEYS_PER_ROUND;
+        self.reports.charge(&mut connection.report_share, SCANNED_KEYS_PER_ROUND);
+    }
+
+    /// Whether some connection may have been kept from a scan or a report in this iteration.
     pub fn are_scans_waiting(&self) -> bool {
-        self.scans.has_waiting || self.scans.visited >= SCANNED_KEYS_PER_TURN
+        self.scans.may_have_waiters() || self.reports.may_have_waiters()
     }
 }
 

@@ -266,6 +266,24 @@ fn a_single_read_and_a_renewal_pass_the_writes_that_hold_all_credits_c26() {
 }
 
 #[test]
+fn an_iteration_builds_only_a_few_reports_and_every_connection_gets_its_turn_c26() {
+    let mut rig = Rig::new();
+    let flood = [(); 20].map(|()| rig.client());
+    for id in flood {
+        rig.send(id, &frames(Wire::Status, 100));
+    }
+    let mut answered = |turns: usize| {
+        (0..turns).for_each(|_| drop(rig.turn()));
+        assert!(rig.front.is_busy(), "the others are served without a further event");
+        flood.iter().filter(|id| !rig.host.socket(**id).output.is_empty()).count()
+    };
+    assert_eq!([answered(1), answered(2)], [8, 20]);
+    for id in flood {
+        assert_eq!(rig.reply(id).status, Status::Ok);
+    }
+}
+
+#[test]
 fn short_writes_that_copy_large_values_wait_and_light_ones_pass_them_c26() {
     let mut settings = unlimited(limits::CREDITS);
     settings.budgets.window = 250_000;

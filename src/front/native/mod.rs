@@ -228,7 +228,8 @@ fn pass_gate(client: &mut Client, turn: &mut Turn<'_>, bytes_max: usize) -> Resu
     Ok(())
 }
 
-/// Whether the service can accept a request of this kind now (C-26). Kinds that are answered at once hold no resources, and are always accepted.
+/// Whether the service can accept a request of this kind now (C-26). Kinds that are cheap and are answered at once
+/// are always accepted.
 #[inline]
 fn may_take(service: &Service, connection: &Connection, kind: Option<Kind>, input: &[u8]) -> bool {
     use Kind::*;
@@ -244,6 +245,7 @@ fn may_take(service: &Service, connection: &Connection, kind: Option<Kind>, inpu
             let may_read = service.may_read(connection) && service.may_pipeline(connection);
             may_read && service.may_scan(connection) && !service.is_batch_full()
         }
+        Some(Status) => service.may_report(connection),
         Some(CloseView) => !service.is_batch_full(),
         _ => true,
     }

@@ -159,6 +159,7 @@ impl Context<'_> {
             }
             Request::Status => {
                 service.check_logged_in(connection)?;
+                service.reported(connection);
                 let status = host.status();
                 replies::body(out, tag, status.applied_index, ReplyBody::Status(Box::new(status)));
             }
