@@ -15,7 +15,7 @@ use super::chain::{verify_by_webpki, verify_issued, TrustedCa, Usage};
 use super::pem::{FileError, PemFile};
 use super::revocations::Revocations;
 use super::verifier::{NodeVerifier, Trust, PROVIDER};
-use super::{errors, go_chain, AllowedNames, Files, KeyPair, NodeRule, DIALLING_FLAGS};
+use super::{ec_key, errors, go_chain, AllowedNames, Files, KeyPair, NodeRule, DIALLING_FLAGS};
 
 /// The contents of all TLS files. Comparing contents detects every kind of change: in place, by rename, or through a symlink.
 #[derive(PartialEq, Eq)]
@@ -277,6 +277,7 @@ fn join(
     key: PrivateKeyDer<'static>,
     rule: &NodeRule,
 ) -> Result<CertifiedKey, Error> {
+    let key = ec_key::completed(key, &chain[0])?;
     let unusual = certificate::parse_if_unusual(&chain[0]).filter(|_| rule.is_etcds());
     let Some(public_key) = unusual.map(|own| own.public_key().raw.to_vec()) else {
         return CertifiedKey::from_der(chain, key, &PROVIDER);

@@ -9,6 +9,7 @@
 mod certificate;
 mod chain;
 mod credentials;
+mod ec_key;
 mod errors;
 mod go_chain;
 mod material;
