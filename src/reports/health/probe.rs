@@ -20,6 +20,8 @@ pub enum Probe {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Question {
     pub probe: Probe,
+    /// The node must serve reads from its own state. `/livez` does not ask for that, because no restart would help.
+    needs_reads: bool,
     needs_space: bool,
     needs_vote: bool,
     /// A learner of etcd fails the probe.
@@ -40,7 +42,8 @@ pub struct Vitals {
     pub cannot_commit: bool,
     /// The node is a learner, or has no cluster.
     pub is_learner: bool,
-    /// Whether the replica knows a leader, has caught up, and has its vote.
+    /// Whether the replica knows a leader, has caught up, and has its vote. [`Kind::Refused`] means that the node has
+    /// stopped as a second cluster, and serves no clients (C-40).
     pub replica: Result<(), Finding>,
 }
 
@@ -50,6 +53,7 @@ impl Question {
         let has = |parameter: &str| query.split('&').any(|own| own == parameter);
         let plain = |probe| Question {
             probe,
+            needs_reads: !path.starts_with("/livez") && path != "/readyz/data_corruption",
             needs_space: false,
             needs_vote: false,
             needs_vote_in_etcd: false,
@@ -85,7 +89,11 @@ impl Question {
 impl Vitals {
     pub fn answer_question(self, question: Question) -> Result<(), Finding> {
         let Vitals { is_full, cannot_commit, is_learner, .. } = self;
+        let refusal = self.replica.as_ref().err().filter(|finding| finding.kind == Kind::Refused).cloned();
         self.answer(question.probe)?;
+        if let Some(finding) = refusal.filter(|_| question.needs_reads) {
+            return Err(finding);
+        }
         if question.needs_space && is_full {
             return Err(Finding::new(Kind::WritesRefused, "writes are refused for lack of memory or disk space"));
         }
@@ -148,6 +156,7 @@ mod tests {
         };
         let full = Vitals { is_full: true, ..well.clone() };
         let learner = Vitals { is_learner: true, ..well.clone() };
+        let stopped = Vitals { replica: Err(Finding::new(Kind::Refused, "")), ..well.clone() };
         let alone = Vitals { replica: Err(Finding::new(Kind::NoLeader, "")), ..well };
         for (path, query, passes) in [
             ("/health", "", [false, true, false]),
@@ -161,6 +170,11 @@ mod tests {
             let question = Question::of(path, query).expect("a probe");
             let answers = [&full, &learner, &alone].map(|vitals| vitals.clone().answer_question(question).is_ok());
             assert_eq!(answers, passes, "{path}?{query}");
+            assert!(stopped.clone().answer_question(question).is_err(), "{path}?{query}");
+        }
+        for (path, passes) in [("/livez", true), ("/readyz/serializable_read", false)] {
+            let question = Question::of(path, "").expect("a probe");
+            assert_eq!(stopped.clone().answer_question(question).is_ok(), passes, "{path}");
         }
         assert_eq!(Question::of("/readyz/other", ""), None);
     }
