@@ -30,6 +30,8 @@ pub struct EtcdArgs {
 #[derive(Clone, Debug)]
 pub(super) struct Value {
     pub(super) text: String,
+    /// The items, if the value is a list in the file. Unlike those in `text`, they may contain commas.
+    pub(super) items: Vec<String>,
     /// The flag as the user wrote it: `--name`, `ETCD_NAME` or `name (etcd.yml:3)`.
     pub(super) source: String,
 }
@@ -82,7 +84,7 @@ impl EtcdArgs {
                 (None, None) => words.next_if(|next| flag_in(next).is_none()).map_or("true", String::as_str),
             };
             let source = format!("--{}", name.escape_debug());
-            flags.insert(name.to_owned(), Value { text: text.trim().to_owned(), source });
+            flags.insert(name.to_owned(), Value { text: text.trim().to_owned(), items: Vec::new(), source });
         }
         Ok(flags)
     }
@@ -99,7 +101,7 @@ impl EtcdArgs {
             }
             let text = unquoted(&text.to_string_lossy()).to_owned();
             if !text.is_empty() {
-                variables.push((name, Value { text, source }));
+                variables.push((name, Value { text, items: Vec::new(), source }));
             }
         }
         Ok(variables)
@@ -168,13 +170,22 @@ impl Given {
         let path = file.parse(|text| existing_or_intended(Path::new(text), is_variable(&file.source)))?;
         let yaml::File { keys, replaced } = yaml::read(&path).map_err(ConfigError::Refused)?;
         self.ignored.extend(replaced);
-        let reads_misplaced = keys.iter().any(|key| key.misplacement.is_some()) && names_inherited_directory(&keys);
-        for Key { flag: name, value, misplacement } in keys {
+        let meant_otherwise = |key: &Key| key.misplacement.is_some() || key.value.has_comma_in_item();
+        let is_read_as_before = keys.iter().any(meant_otherwise) && names_inherited_directory(&keys);
+        for Key { flag: name, mut value, misplacement } in keys {
+            if is_read_as_before && name.contains("-cert-allowed-") && value.has_comma_in_item() {
+                value.items.extend(go::phrases(&value.text));
+                self.warnings.push(format!(
+                    "{} also admits the parts of a name between its commas, but only because the data directory is \
+                     from version 0.4.0. Give each name an item of its own",
+                    value.source
+                ));
+            }
             let source = &value.source;
             match misplacement {
                 None => {}
                 Some(_) if value.text.is_empty() => continue,
-                Some(why) if reads_misplaced => self.warnings.push(format!(
+                Some(why) if is_read_as_before => self.warnings.push(format!(
                     "{source} applies only because the data directory is from version 0.4.0, and will be ignored after \
                      a restore or on a new member: {why}. Move it"
                 )),
@@ -230,6 +241,18 @@ impl Value {
         })
     }
 
+    /// Returns the items of a list in the file, and otherwise the parts of the text between its commas.
+    pub(super) fn phrases(&self) -> Vec<String> {
+        if self.items.is_empty() {
+            return go::phrases(&self.text);
+        }
+        self.items.iter().filter(|item| !item.is_empty()).cloned().collect()
+    }
+
+    pub(super) fn has_comma_in_item(&self) -> bool {
+        self.items.iter().any(|item| item.contains(','))
+    }
+
     fn counts_as_none(&self, name: &str) -> bool {
         self.text.is_empty() && !RESTRICT_IF_EMPTY.contains(&name)
     }
@@ -243,7 +266,7 @@ impl Value {
 }
 
 /// Returns true if version 0.4.0 has made the member whose directory it finds with these keys. That version has read
-/// misplaced keys, so the member's users and its protection may depend on them (C-120).
+/// misplaced keys and split items at commas, so the member's users and its protection may depend on that (C-120).
 fn names_inherited_directory(keys: &[Key]) -> bool {
     let value =
         |flag: &str| keys.iter().find(|key| key.flag == flag && !key.value.text.is_empty()).map(|key| &key.value);

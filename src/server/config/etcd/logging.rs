@@ -37,7 +37,7 @@ impl Translation<'_> {
         let rotation = given.parsed("log-rotation-config-json", parse)?.unwrap_or_default();
         let rotation = given.is_on("enable-log-rotation")?.then_some(rotation);
         let mut sinks: Vec<Sink> = Vec::new();
-        for output in go::phrases(given.get("log-outputs").map_or("default", |outputs| &outputs.text)) {
+        for output in given.get("log-outputs").map_or_else(|| go::phrases("default"), super::given::Value::phrases) {
             let sink = Sink { form: form.unwrap_or_default(), ..sink(&output, rotation.as_ref()) };
             if !sinks.contains(&sink) {
                 sinks.push(sink);

@@ -31,7 +31,16 @@ pub(super) fn name(given: &Given) -> &str {
 /// Returns the directory that `--data-dir` and `--name` stand for.
 pub(super) fn data_dir(dir: Option<&Value>, name: Option<&Value>) -> PathBuf {
     let name = name.map_or(NAME, |name| &name.text);
-    dir.map_or_else(|| format!("{name}.etcd").into(), |dir| PathBuf::from(&dir.text))
+    let Some(dir) = dir else { return format!("{name}.etcd").into() };
+    // The member's record must be in the directory that the node uses, so `~` is expanded by the rule of `data`. That
+    // setting also reports a path that cannot be expanded.
+    let literal = PathBuf::from(&dir.text);
+    if crate::paths::holds_data(&literal) {
+        return literal;
+    }
+    let home = std::env::var_os("HOME");
+    let intended = notation::intended_path(&dir.text, home.as_deref(), super::is_variable(&dir.source));
+    intended.map_or(literal, |intended| intended.path)
 }
 
 /// Validates each flag by itself. Whether `--initial-cluster` fits this member matters only for an empty directory.

@@ -153,7 +153,11 @@ fn translate(given: &Given) -> Result<Translation<'_>, ConfigError> {
         ..Settings::default()
     };
     let fixed = given.values.iter().filter(|(flag, _)| !RELOADED.contains(&flag.as_str()));
-    let written = |value: &Value| Written { text: value.text.clone(), source: value.source.clone() };
+    let written = |value: &Value| {
+        // Joined by commas, two lists whose items differ can have the same text.
+        let text = if value.has_comma_in_item() { value.phrases().join("\n") } else { value.text.clone() };
+        Written { text, source: value.source.clone() }
+    };
     let own = EtcdOnly {
         member: member.clone(),
         restrictions: Restrictions::default(),

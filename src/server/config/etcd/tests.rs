@@ -305,6 +305,10 @@ fn a_key_counts_only_at_its_place_unless_the_directory_is_inherited_c120() {
     let placed = read(&format!("{of_clients}: {{client-cert-auth: true}}\npeer-transport-security: {{crl-file: l}}"));
     assert!(placed.get("client-cert-auth").and(placed.get("peer-crl-file")).is_some() && placed.misplaced.is_empty());
 
+    let with_comma = format!("{data_dir}\n{of_clients}: {{allowed-cn: ['Acme, Inc.', b]}}");
+    let names = |given: &Given| given.get("client-cert-allowed-cn").expect("a list").phrases();
+    assert_eq!(names(&read(&with_comma)), ["Acme, Inc.", "b"]);
+
     let dir = data.path().join("member/raftkv");
     std::fs::create_dir_all(&dir).expect("a directory");
     let place = Some((protocol::ClusterId(7), protocol::NodeId(1)));
@@ -315,6 +319,9 @@ fn a_key_counts_only_at_its_place_unless_the_directory_is_inherited_c120() {
         let given = read(&format!("{data_dir}\n{text}"));
         assert!(given.get(flag).is_some() && given.warnings[0].contains(place), "{text}: {given:?}");
     }
+    let inherited = read(&with_comma);
+    assert_eq!(names(&inherited), ["Acme, Inc.", "b", "Acme", "Inc.", "b"]);
+    assert!(inherited.warnings[0].contains("between its commas"), "{inherited:?}");
     let in_section = format!("{of_clients}:\n  {data_dir}");
     assert!(read(&in_section).get("data-dir").is_some());
     // A damaged record has no place, so the file that 0.4.0 lacks decides.
@@ -507,4 +514,11 @@ fn the_page_of_etcds_flags_is_up_to_date() {
     } else {
         assert_eq!(page, wanted, "RAFTKV_BLESS=1 rewrites the page");
     }
+}
+
+#[test]
+fn the_members_record_is_in_the_expanded_data_directory() {
+    let args = EtcdArgs::without_variables(vec!["--data-dir='/nonexistent/x'".into()]);
+    let given = Given::read(&args).expect("valid");
+    assert_eq!(member::read(&given).expect("valid").data_dir, Path::new("/nonexistent/x"));
 }

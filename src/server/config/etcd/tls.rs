@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use notation::Notation as _;
 use rustls::CipherSuite;
 
-use super::given::Given;
+use super::given::{Given, Value};
 use super::{go, member, Translation};
 use crate::tls::{ClientCerts, TlsUserNames, TlsVersion};
 use crate::{refuse, ConfigError};
@@ -182,13 +182,13 @@ impl Translation<'_> {
 }
 
 fn allowed(given: &Given, common_names: &str, hosts: &str) -> Result<AllowedNames, ConfigError> {
-    let names = |text: &str| match go::phrases(text) {
+    let names = |value: &Value| match value.phrases() {
         names if names.is_empty() => {
             Err("with an empty list, etcd 3.6 refuses every name; name some, or remove it".to_owned())
         }
         names => Ok(names),
     };
-    let list = |flag| given.parsed(flag, names).map(Option::unwrap_or_default);
+    let list = |flag| given.get(flag).map_or(Ok(Vec::new()), |value| value.parse(|_| names(value)));
     Ok(AllowedNames { common_names: list(common_names)?, hosts: list(hosts)? })
 }
 

@@ -26,8 +26,8 @@ type Failure = (usize, String);
 enum Node {
     /// Null, or a list without items. Unlike an empty string, it leaves a setting at its default.
     Nothing,
-    /// A scalar, or the items of a list joined by commas.
-    Text(String),
+    /// A scalar, or the items of a list joined by commas, with those items.
+    Text(String, Vec<String>),
     Map(Vec<Entry>),
 }
 
@@ -106,8 +106,8 @@ fn parse(text: &str, path: &Path) -> Result<File, Failure> {
         }
         match &*reader.node(event, line, 0)? {
             Node::Nothing => {}
-            Node::Text(text) if text.is_empty() => {}
-            Node::Text(_) => return Err((line, "etcd's file has lines such as `name: default`".to_owned())),
+            Node::Text(text, _) if text.is_empty() => {}
+            Node::Text(..) => return Err((line, "etcd's file has lines such as `name: default`".to_owned())),
             Node::Map(_) if !file.keys.is_empty() => return Err((line, "the file has a second document".to_owned())),
             Node::Map(entries) => reader.flatten(entries, "", path, &mut file)?,
         }
@@ -130,7 +130,7 @@ impl<'a> Reader<'a> {
             }
             Event::Scalar(text, style, anchor, _) => {
                 let is_null = style == ScalarStyle::Plain && matches!(&*text, "" | "~" | "null" | "Null" | "NULL");
-                (anchor, if is_null { Node::Nothing } else { Node::Text(text.trim().to_owned()) })
+                (anchor, if is_null { Node::Nothing } else { Node::Text(text.trim().to_owned(), Vec::new()) })
             }
             Event::SequenceStart(anchor, _) => (anchor, self.list(depth)?),
             Event::MappingStart(anchor, _) => (anchor, self.map(depth)?),
@@ -144,7 +144,7 @@ impl<'a> Reader<'a> {
     fn text(&mut self, event: Event<'a>, line: usize, depth: usize) -> Result<String, Failure> {
         match &*self.node(event, line, depth)? {
             Node::Nothing => self.expand("", line),
-            Node::Text(text) => self.expand(text, line),
+            Node::Text(text, _) => self.expand(text, line),
             Node::Map(_) => Err((line, "a section is not allowed here".to_owned())),
         }
     }
@@ -154,7 +154,7 @@ impl<'a> Reader<'a> {
         loop {
             match self.next()? {
                 (Event::SequenceEnd, _) if items.is_empty() => return Ok(Node::Nothing),
-                (Event::SequenceEnd, _) => return Ok(Node::Text(items.join(","))),
+                (Event::SequenceEnd, _) => return Ok(Node::Text(items.join(","), items)),
                 (event, line) => items.push(self.text(event, line, depth + 1)?),
             }
         }
@@ -186,14 +186,14 @@ impl<'a> Reader<'a> {
     fn flatten(&mut self, entries: &[Entry], section: &str, path: &Path, file: &mut File) -> Result<(), Failure> {
         let merged = entries.iter().filter(|entry| entry.key == "<<").flat_map(|entry| match &*entry.value {
             Node::Map(merged) => &merged[..],
-            Node::Nothing | Node::Text(_) => std::slice::from_ref(entry),
+            Node::Nothing | Node::Text(..) => std::slice::from_ref(entry),
         });
         let own: BTreeMap<&str, &Entry> = entries.iter().map(|entry| (entry.key.as_str(), entry)).collect();
         let inherited = merged.filter(|entry| entry.key == "<<" || !own.contains_key(entry.key.as_str()));
         for Entry { key, line, value } in entries.iter().filter(|entry| entry.key != "<<").chain(inherited) {
             let key = self.expand(key, *line)?;
             let flag = flag_of(section, &key);
-            let text = match &**value {
+            let (text, items) = match &**value {
                 Node::Map(inner) if section.is_empty() && SECTIONS.contains(&key.as_str()) => {
                     let start = file.keys.len();
                     self.flatten(inner, &key, path, file)?;
@@ -210,19 +210,20 @@ impl<'a> Reader<'a> {
                     return Err((*line, format!("`{}` is not a section of etcd's file", key.escape_debug())))
                 }
                 // The key is ignored, so its value only has to be present.
-                Node::Map(_) => "{...}",
-                Node::Text(text) => text,
+                Node::Map(_) => ("{...}", &[][..]),
+                Node::Text(text, items) => (text.as_str(), items.as_slice()),
             };
             let source = format!("{} ({}:{line})", key.escape_debug(), path.display());
             let text = self.expand(text, *line)?;
+            let items = items.iter().map(|item| self.expand(item, *line)).collect::<Result<Vec<_>, _>>()?;
             // As in etcd, the last value of a key holds. An empty one removes no restriction, though.
             let last = own.get(key.as_str()).map(|last| &*last.value);
-            if matches!(last, Some(Node::Text(last)) if !last.is_empty() && *last != text) {
+            if matches!(last, Some(Node::Text(last, _)) if !last.is_empty() && *last != text) {
                 file.replaced.push(source);
             } else {
                 let is_misplaced = matters(&flag) && place_of(&flag) != (section, key.as_str());
                 let misplacement = is_misplaced.then(|| describe_place(&flag));
-                file.keys.push(Key { flag, value: Value { text, source }, misplacement });
+                file.keys.push(Key { flag, value: Value { text, items, source }, misplacement });
             }
         }
         Ok(())
