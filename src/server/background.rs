@@ -87,6 +87,11 @@ impl Background {
         state.is_failing.store(true, Ordering::Release);
     }
 
+    /// Updates the reason for a failure that continues, without counting another attempt.
+    pub fn still_fails(&self, task: Task, why: String) {
+        *lock(&self.state(task).why) = why;
+    }
+
     /// Records a successful attempt. Costs one atomic load unless the task was failing.
     pub fn succeeded(&self, task: Task) {
         let state = self.state(task);

@@ -74,7 +74,13 @@ impl SpaceKeeper {
     /// Returns when to call it again, and whether there was a check.
     pub fn turn(&mut self, now: Time, state: StateSize, worker: &mut SnapshotWorker) -> (Time, bool) {
         let was_reading = self.read_back.is_some();
+        let verified_before = self.verified;
         self.read_block(now, &mut worker.shared);
+        if self.verified != verified_before {
+            // The reserve takes the freed space before another process does. The next check reports any error.
+            let usage = self.measure(self.verified, state, worker);
+            let _ = self.space.check(&self.sizes, &usage);
+        }
         // A snapshot must not write its first block before its space is planned.
         let has_begun_or_ended = unfinished(worker).is_some() != self.usage.unfinished.is_some();
         let is_due = now >= self.due || has_begun_or_ended;
@@ -177,8 +183,7 @@ impl SpaceKeeper {
         let archived = worker.server.archived().filter(|archived| *archived < newest && !holds_nothing);
         self.awaits_archiver = !holds_nothing && worker.server.expects_archiver_before(now, newest);
         let verified = if self.awaits_archiver { Index(0) } else { self.verified };
-        // Snapshots in quick succession would end a hold on the old log, so a new fallback waits until that is gone.
-        let regains_fallback = has_yielded && self.usage.fallback == 0 && !plan.is_tight && !plan.needs_space;
+        let regains_fallback = has_yielded && plan.lacks_fallback;
         let is_snapshot_due = plan.is_snapshot_due || regains_fallback || must_yield && !may_yield;
         let limits = SpaceLimits {
             // During a snapshot, the sizes still describe the files that it replaces.

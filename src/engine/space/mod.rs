@@ -33,6 +33,8 @@ pub struct Space {
     log: Reserve,
     snapshots: Reserve,
     capacity: Capacity,
+    /// [`Plan::inherited`] of the last check.
+    inherited: u64,
     /// The error that prevented the reserves from being allocated, although there is free space.
     reserve_error: Option<io::Error>,
 }
@@ -61,6 +63,7 @@ impl Space {
             log: reserve("reserve-log")?,
             snapshots: reserve("reserve-snapshots")?,
             capacity: Capacity::Enough,
+            inherited: 0,
             reserve_error: None,
         })
     }
@@ -104,6 +107,7 @@ impl Space {
             plan.capacity = plan.capacity.lower(Capacity::NoGrowth);
         }
         self.capacity = plan.capacity;
+        self.inherited = plan.inherited;
         let reserved = self.log.bytes() + self.snapshots.bytes();
         let can_yield = usage.fallback + usage.held + usage.spares + plan.log_loan;
         let for_snapshot = free.saturating_add(self.snapshots.bytes() + can_yield);
@@ -116,7 +120,13 @@ impl Space {
     }
 
     fn plan(&self, sizes: &Sizes, usage: &Usage, total: u64, free: u64) -> Plan {
-        let volume = Volume { total, free, log_reserve: self.log.bytes(), snapshot_reserve: self.snapshots.bytes() };
+        let volume = Volume {
+            total,
+            free,
+            log_reserve: self.log.bytes(),
+            snapshot_reserve: self.snapshots.bytes(),
+            inherited: self.inherited,
+        };
         Plan::new(sizes, usage, &volume, self.capacity)
     }
 }

@@ -3,7 +3,8 @@
 //! A node *needs* its newest snapshot, the log after it, and space for the next snapshot. Everything else *yields*:
 //!
 //! - The *fallback* is the older snapshot with the log up to the newest. It replaces a damaged newest snapshot, and it
-//!   is also the reserve for the next one. An empty file reserves only what the fallback does not cover.
+//!   is also the reserve for the next one. An empty file reserves only what the fallback does not cover. It leaves
+//!   the last 15 % of the file system free, except for space that it *inherits* from files that had to yield.
 //! - Spare log files, and whatever is held for followers, archivers and backups.
 //! - The history, which makes every snapshot larger.
 //!
@@ -59,6 +60,8 @@ pub struct Volume {
     pub free: u64,
     pub log_reserve: u64,
     pub snapshot_reserve: u64,
+    /// [`Plan::inherited`] of the previous plan.
+    pub inherited: u64,
 }
 
 /// What a node must do about its files.
@@ -72,6 +75,8 @@ pub struct Plan {
     pub is_snapshot_due: bool,
     /// The fallback is larger than the state justifies.
     pub is_fallback_too_large: bool,
+    /// Nothing is left of the fallback, not even its log, and there is space for a new one.
+    pub lacks_fallback: bool,
     /// The log or the snapshot in progress is about to need the space of everything that can yield.
     pub needs_space: bool,
     /// The disk is too small for the whole cycle, so snapshots come sooner and must be faster.
@@ -83,6 +88,8 @@ pub struct Plan {
     /// The part of the log's reserve that the next snapshot gets once it has begun.
     pub log_loan: u64,
     pub snapshot_reserve: u64,
+    /// The bytes of the files that must yield or have yielded for lack of space. The node goes on occupying them.
+    pub inherited: u64,
 }
 
 impl Plan {
@@ -119,6 +126,9 @@ impl Plan {
         // The log goes on growing while the newest snapshot is read back, so the fallback must yield a little early.
         let to_write = usage.unfinished.map_or(0, |_| unwritten.saturating_sub(volume.snapshot_reserve));
         let surplus = (free + spares).checked_sub(to_write + log_needs + next / 8);
+        // The log never gets the space of the next snapshot, so files within that space yield only to the snapshot.
+        let has_use_for_space = usage.unfinished.is_some() || can_yield > unwritten;
+        let needs_space = surplus.is_none() && has_use_for_space;
         let kept_free = (volume.total / 100 * limits::KEPT_FREE_PERCENT).min(u64::MAX / 32).max(log_needs);
         let at_rest_max = 3 * next + 2 * sizes.snapshot_log + 2 * sizes.segment;
         let spares_max = at_rest_max
@@ -138,6 +148,12 @@ impl Plan {
             _ if free < log_needs => volume.snapshot_reserve.min(unreserved),
             _ => unreserved.saturating_sub(kept_free),
         };
+        // A node that only keeps what it had takes nothing from others. That ends with a snapshot that has space.
+        let has_recovered = usage.unfinished.is_some() && unreserved >= kept_free + unwritten;
+        let inherited = if has_recovered { 0 } else { volume.inherited };
+        let inherited = if needs_space { inherited.max(can_yield) } else { inherited };
+        let freed_for_reserve = inherited.saturating_sub(can_yield).min(unreserved);
+        let snapshot_reserve_max = snapshot_reserve_max.max(freed_for_reserve);
 
         // Two snapshots and half as much log must fit.
         let for_cycle = (available + unfinished + newest + log).saturating_sub(2 * log_needs);
@@ -150,13 +166,16 @@ impl Plan {
             missing: (accepts_all_from(log_needs).div_ceil(4) * 5 + unwritten).saturating_sub(available),
             is_snapshot_due: may_fit && (is_half_used || is_log_too_large),
             is_fallback_too_large: is_above_rest || is_near_peak,
-            needs_space: surplus.is_none(),
+            // Snapshots in quick succession would end a hold on the old log, so a new fallback waits for its end.
+            lacks_fallback: fallback == 0 && !is_tight && surplus.is_some(),
+            needs_space,
             is_tight,
             history_max: Some(history_max).filter(|max| *max < 2 * usage.history + next / 2 + log_needs),
             spares_max,
             log_reserve,
             log_loan: volume.log_reserve.saturating_sub(log_keeps),
             snapshot_reserve: in_steps(unwritten.saturating_sub(can_yield), log_needs).min(snapshot_reserve_max),
+            inherited,
         }
     }
 }

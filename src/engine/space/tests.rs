@@ -136,6 +136,46 @@ fn a_process_that_fills_the_disk_slowly_gets_none_of_the_log_reserve_c41() {
 }
 
 #[test]
+fn the_older_snapshot_yields_to_the_next_one_and_not_to_another_process_c41() {
+    let mut rig = Rig::new(8 * MIB);
+    let usage = Usage { fallback: MIB, ..with_state(MIB) };
+    rig.check(&usage);
+    rig.leave(0);
+    let found = rig.check(&usage);
+    assert!(!found.plan.needs_space && found.for_snapshot >= MIB, "{found:?}");
+    assert!(rig.check(&Usage { unfinished: Some(0), ..usage }).plan.needs_space);
+}
+
+#[test]
+fn the_space_of_a_fallback_that_has_yielded_stays_with_the_next_snapshot_c41() {
+    let mut rig = Rig::new(8 * MIB);
+    let usage = with_state(MIB);
+    let with_fallback = Usage { fallback: 3 * MIB, ..usage };
+    rig.check(&with_fallback);
+    rig.leave(0);
+    assert!(rig.check(&with_fallback).plan.needs_space);
+    rig.leave(with_fallback.fallback);
+    for _ in 0..30 {
+        let found = rig.check(&usage);
+        assert_eq!((rig.space.log.bytes(), rig.space.snapshots.bytes()), (MIB, MIB), "{found:?}");
+        rig.leave(found.free.saturating_sub(100 * KIB));
+    }
+    rig.leave(4 * MIB);
+    let plan = rig.check(&Usage { unfinished: Some(0), ..usage }).plan;
+    assert_eq!(plan.inherited, 0, "the claim ends with a snapshot that has space");
+}
+
+#[test]
+fn a_log_that_is_held_for_others_causes_no_snapshot_c41() {
+    let volume = Volume { total: 100 * GIB, free: 90 * GIB, ..Volume::default() };
+    for held_log in [0, DEFAULTS.segment, 10 * GIB] {
+        let plan = Plan::new(&DEFAULTS, &Usage { fallback: held_log, ..with_state(GIB) }, &volume, Capacity::Enough);
+        assert!(!plan.is_snapshot_due && !plan.needs_space, "{plan:?}");
+        assert_eq!(plan.lacks_fallback, held_log == 0, "with {held_log} bytes held");
+    }
+}
+
+#[test]
 fn the_snapshot_reserve_and_spare_files_leave_the_last_15_percent_free_c41() {
     for free in (1..40).map(|percent| percent * GIB) {
         // An earlier version has left a reserve for three snapshots.
@@ -144,7 +184,13 @@ fn the_snapshot_reserve_and_spare_files_leave_the_last_15_percent_free_c41() {
             // The second check finds the space of the spare files that the first has removed.
             for _ in 0..2 {
                 let free = shared - snapshot_reserve - spares;
-                let volume = Volume { total: 100 * GIB, free, log_reserve: DEFAULTS.log_reserve, snapshot_reserve };
+                let volume = Volume {
+                    total: 100 * GIB,
+                    free,
+                    log_reserve: DEFAULTS.log_reserve,
+                    snapshot_reserve,
+                    inherited: 0,
+                };
                 let plan = Plan::new(&DEFAULTS, &Usage { spares, ..with_state(4 * GIB) }, &volume, Capacity::Enough);
                 snapshot_reserve = plan.snapshot_reserve;
                 spares = plan.spares_max.min(spares);
@@ -175,12 +221,13 @@ impl Model {
     }
 
     fn step(&mut self, total: u64, keys: u64, history_max: u64) {
-        let Plan { log_reserve, snapshot_reserve, capacity, .. } = self.plan;
+        let Plan { log_reserve, snapshot_reserve, capacity, inherited, .. } = self.plan;
         // The reserves give way to writes.
         let snapshot_reserve = snapshot_reserve.saturating_sub(self.used().saturating_sub(total));
         self.plan.snapshot_reserve = snapshot_reserve;
         let free = total.checked_sub(self.used()).unwrap_or_else(|| panic!("the disk is full: {self:?}"));
-        self.plan = Plan::new(&DEFAULTS, &self.usage, &Volume { total, free, log_reserve, snapshot_reserve }, capacity);
+        let volume = Volume { total, free, log_reserve, snapshot_reserve, inherited };
+        self.plan = Plan::new(&DEFAULTS, &self.usage, &volume, capacity);
         let Model { usage, plan, .. } = self;
         usage.log += DEFAULTS.segment;
         usage.history = (usage.history + DEFAULTS.segment).min(history_max).min(plan.history_max.unwrap_or(u64::MAX));
@@ -234,7 +281,7 @@ fn a_volume_of_8_gib_takes_2_gib_of_keys_and_endless_updates_c41() {
 #[test]
 fn the_log_stops_before_it_takes_the_space_of_the_next_snapshot_c41() {
     let plan = |free| {
-        let volume = Volume { total: 100 * GIB, free, log_reserve: 64 * MIB, snapshot_reserve: 0 };
+        let volume = Volume { total: 100 * GIB, free, log_reserve: 64 * MIB, ..Volume::default() };
         let plan = Plan::new(&DEFAULTS, &Usage { log: GIB, ..with_state(2 * GIB) }, &volume, Capacity::Enough);
         (plan.capacity, plan.is_snapshot_due, (plan.log_reserve - plan.log_loan) / MIB)
     };

@@ -60,7 +60,8 @@ impl SpaceMonitor {
             self.may_have_damaged_files = false;
             self.process.directory().give_up_damaged();
         }
-        if found.plan.capacity != self.reported {
+        let has_new_figures = has_checked && found.plan.capacity != Capacity::Enough && self.keeper.failure().is_none();
+        if found.plan.capacity != self.reported || has_new_figures {
             self.report(&found);
         }
         next
@@ -96,7 +97,11 @@ impl SpaceMonitor {
             if self.reported == Capacity::Enough {
                 warn!("{why}");
             }
-            self.process.background.failed(Task::KeepReserve, why);
+            if self.reported == plan.capacity {
+                self.process.background.still_fails(Task::KeepReserve, why);
+            } else {
+                self.process.background.failed(Task::KeepReserve, why);
+            }
         }
         self.reported = plan.capacity;
     }
