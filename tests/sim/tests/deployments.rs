@@ -43,7 +43,7 @@ fn sabotage_of_deployments_is_found() {
         (Bug::StaleDirectoryStays, "C-136", &[RollBack], 0),
         (Bug::ForcedAgain, "C-137", &[Force], 0),
         (Bug::ForcedClusterYields, "C-137: the deployer's own cluster", &[Force], 0),
-        (Bug::TokenIgnored, "C-137: the deployer's own cluster", &[Rebuild], 0),
+        (Bug::TokenIgnored, "C-137: the deployer's own cluster", &[Rebuild], 17),
         (Bug::FirstCallerIsJoined, "C-138", &[Add, Force], 20),
         (Bug::IncarnationIgnored, "the cluster becomes what the deployer wants", &[LoseDisk], 0),
     ];

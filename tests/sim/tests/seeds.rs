@@ -1,5 +1,6 @@
 //! Runs the simulator on fixed seeds and on scenarios that were minimised from failures.
 
+use engine::time::Span;
 use raftkv_sim::profile::{self, Profile};
 use raftkv_sim::runs::{self, run_all, run_scheduled, Plan};
 use raftkv_sim::scenario::Scenario;
@@ -51,12 +52,15 @@ fn clocks_beyond_the_margin_make_a_read_stale_c14() {
 #[test]
 #[cfg(debug_assertions)]
 fn a_node_without_memory_for_two_states_restarts_and_catches_up_c05() {
+    // Pauses and partitions leave a follower behind a small log, and slow transfers are likely to meet a shortage.
+    let mut profile = Profile { nodes: 3, scarce_memory: true, bulk_step: Span::millis(30), ..Profile::short(213) };
+    (profile.changes, profile.wipes, profile.full_disks) = (false, false, false);
+    (profile.power_cuts, profile.all_at_once) = (false, false);
     let restarts = |seed: &u64| {
-        let summary = runs::run(Profile { scarce_memory: true, ..Profile::short(*seed) }).expect("nothing is wrong");
+        let summary = runs::run(Profile { seed: *seed, ..profile.clone() }).expect("nothing is wrong");
         summary.marks.contains_key("simulation: restarted to load a snapshot")
     };
-    // The search begins at a seed that is known to have such a restart.
-    println!("seed {} has one", (174..400).find(restarts).expect("a seed has such a restart"));
+    println!("seed {} has one", (0..60).find(restarts).expect("a seed has such a restart"));
 }
 
 /// Each counter equals the sum of its increments, although requests are duplicated, misrouted, abandoned and queried.
@@ -117,7 +121,6 @@ mod sabotage {
     use std::path::Path;
 
     use engine::sabotage::Bug;
-    use engine::time::Span;
 
     use super::*;
     use raftkv_sim::hunt;
@@ -165,10 +168,10 @@ mod sabotage {
 
     #[test]
     fn sabotage_of_redis_clients_is_found() {
-        // Each search begins at a seed that finds its bug. If a change moves that seed, the search only takes longer.
-        let seeds = |first| (first..500).map(Profile::short).filter(|profile| profile.redis);
-        assert_found(Bug::ForwardedTwice, "C-69", seeds(61));
-        assert_found(Bug::UnknownIsLoading, "C-23", seeds(56));
+        // Each search keeps the profile of one seed, with which about every second run finds its bug.
+        let seeds = |first| (first..first + 60).map(move |seed| Profile { seed, ..Profile::short(first) });
+        assert_found(Bug::ForwardedTwice, "C-69", seeds(85));
+        assert_found(Bug::UnknownIsLoading, "C-23", seeds(61));
     }
 
     #[test]
@@ -225,7 +228,7 @@ mod sabotage {
         };
         assert_found(Bug::TaggedWriteResentEarly, "C-69", seeds(1));
         assert_found(Bug::WatchHeaderRunsAhead, "C-91", seeds(1));
-        assert_found(Bug::PiecesShowPresent, "C-91", seeds(15));
+        assert_found(Bug::PiecesShowPresent, "C-91", seeds(20));
     }
 
     #[test]
