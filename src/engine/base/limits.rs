@@ -501,6 +501,8 @@ pub const SNAPSHOT_VIEW_RETRY_MS: u64 = 100;
 pub const SNAPSHOT_ASKERS_MAX: usize = 64;
 /// Delay before retrying a snapshot that could not be written, in milliseconds.
 pub const SNAPSHOT_RETAKE_MS: u64 = 10_000;
+/// The same delay if disk space has come back since. The log grows at full speed again, so it must be short (C-41).
+pub const SNAPSHOT_RETAKE_WITH_SPACE_MS: u64 = 1_000;
 /// Maximum number of times that [`SNAPSHOT_RETAKE_MS`] doubles for automatic retries. The longest delay is eleven minutes.
 pub const SNAPSHOT_RETAKE_DOUBLED_MAX: u32 = 6;
 /// How long a leader keeps entries for a follower that neither acknowledges new entries nor fetches snapshot bytes, in milliseconds. Long

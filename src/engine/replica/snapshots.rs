@@ -41,6 +41,7 @@ pub(super) struct Snapshots {
     not_before: Option<Time>,
     /// The number of snapshots that failed since the last successful one.
     failures: u32,
+    failed_at: Time,
     /// When to retry a failed snapshot, regardless of how much was logged since.
     retry_at: Option<Time>,
     /// A snapshot is due, regardless of how much was logged.
@@ -85,7 +86,12 @@ impl Snapshots {
 
     /// Retries a failed snapshot without waiting for its retry time, because disk space is available again.
     pub(super) fn space_is_back(&mut self) {
-        self.is_forced |= self.retry_at.take().is_some();
+        if self.retry_at.take().is_some() {
+            self.is_forced = true;
+            // A short pause remains, because the space may be just what the failed snapshot has left behind.
+            let soonest = self.failed_at + Span::millis(limits::SNAPSHOT_RETAKE_WITH_SPACE_MS);
+            self.not_before = self.not_before.map(|not_before| not_before.min(soonest));
+        }
     }
 
     fn askers(&self) -> usize {
@@ -260,6 +266,7 @@ impl Replica {
         snapshots.not_before = Some(now + pause);
         snapshots.retry_at = Some(now + pause.times(1 << snapshots.failures.min(limits::SNAPSHOT_RETAKE_DOUBLED_MAX)));
         snapshots.failures += 1;
+        snapshots.failed_at = now;
         self.answer_askers(askers, Err(reason));
     }
 

@@ -206,6 +206,26 @@ fn snapshot_requests_report_failures_and_timeouts() {
     rig.take_done();
 }
 
+#[test]
+fn a_failed_snapshot_is_retried_soon_after_space_is_back_c41() {
+    use protocol::message::Capacity;
+
+    let mut rig = led_with(1, u64::MAX);
+    rig.write(0, 1, TIMEOUT);
+    rig.settle();
+    rig.ask_snapshot(0, 50);
+    rig.takes.clear();
+    rig.snapshot_taken(0, Err(NotTaken::NoSpace("full".to_owned())));
+    for capacity in [Capacity::NoGrowth, Capacity::Enough] {
+        rig.replicas[0].step(rig.now, Input::Capacity(capacity));
+    }
+    let half = Span::millis(limits::SNAPSHOT_RETAKE_WITH_SPACE_MS / 2);
+    rig.pass(half);
+    assert!(rig.takes.is_empty(), "a snapshot that fills the disk itself is not retried in a loop");
+    rig.pass(half);
+    assert!(!rig.takes.is_empty(), "the log grows again, so it must be compacted");
+}
+
 /// The retry of a failed snapshot becomes due while another snapshot, requested earlier, is being written.
 #[test]
 fn a_retry_is_dropped_when_another_snapshot_replaces_it() {
