@@ -1,10 +1,12 @@
 //! Checks the rule for disk space (C-41) against the files on the simulated disks.
 
-use std::path::Path;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 
+use engine::limits;
 use engine::snapshot::verify_stream;
 use engine::space::Sizes;
-use engine::time::Span;
+use engine::time::{Span, Time};
 use protocol::Index;
 
 use crate::node::{Node, DATA};
@@ -29,6 +31,33 @@ pub struct DiskUse {
     reading_back: Option<Index>,
     /// A snapshot that was damaged before its read-back began.
     damaged: Option<Index>,
+    /// The bytes that the log wrote while each snapshot on the disk was being taken, by the snapshot's final path.
+    written_during: BTreeMap<PathBuf, u64>,
+    /// When the last snapshot failed, by the node's clock, and the pause that follows.
+    failure: Option<(Time, Span)>,
+}
+
+impl DiskUse {
+    pub fn note_failed_snapshot(&mut self, now: Time) {
+        self.failure = Some((now, Span::millis(limits::SNAPSHOT_RETAKE_MS)));
+    }
+
+    pub fn note_space_is_back(&mut self) {
+        if let Some((_, pause)) = &mut self.failure {
+            *pause = Span::millis(limits::SNAPSHOT_RETAKE_WITH_SPACE_MS);
+        }
+    }
+
+    /// Notes the growth of the log since the last check. Returns by how much the log has outrun the snapshots in
+    /// `files`. The bounds assume that a snapshot is written twice as fast as the log, which `Pace` sees to. A simulated
+    /// worker has a fixed rate and may stall, so it can be slower.
+    fn outrun(&mut self, files: &[(PathBuf, u64)], growth: u64, state: u64) -> u64 {
+        self.written_during.retain(|snapshot, _| files.iter().any(|(path, _)| path.with_extension("") == *snapshot));
+        for (path, _) in files.iter().filter(|(path, _)| path.extension().is_some_and(|end| end == "taking")) {
+            *self.written_during.entry(path.with_extension("")).or_default() += growth;
+        }
+        self.written_during.values().map(|bytes| bytes.saturating_sub(state / 2)).sum()
+    }
 }
 
 /// The settings of the rule, in the proportions of the defaults as far as the profile allows.
@@ -53,12 +82,13 @@ impl World {
         let process = node.process.as_mut().expect("it runs");
         let state = process.replica.published().state().snapshot_bytes;
         let seen = &mut process.disk_use;
-        let is_unchanged = std::mem::replace(&mut seen.written, written) == written;
-        seen.checks_at_rest = if is_unchanged { seen.checks_at_rest + 1 } else { 0 };
-        let times = if seen.checks_at_rest > 0 { 3 } else { 4 };
+        let growth = written - std::mem::replace(&mut seen.written, written);
+        let outrun = seen.outrun(&files, growth, state);
+        seen.checks_at_rest = if growth == 0 { seen.checks_at_rest + 1 } else { 0 };
+        let scaled = if seen.checks_at_rest > 0 { 3 * state } else { 4 * state + outrun };
         // With the default settings, this is 256 MiB.
         let fixed = 2 * snapshot_log + 4 * segment + log_reserve;
-        let is_above = used > times * state + fixed + SMALL_FILES_BYTES;
+        let is_above = used > scaled + fixed + SMALL_FILES_BYTES;
         seen.checks_above_bound = if is_above && !is_excused { seen.checks_above_bound + 1 } else { 0 };
         if seen.checks_above_bound > CHECKS_TOLERATED {
             violated("C-41: files stay within their bound", id, format!("{used} bytes for {state}: {files:?}"));
@@ -82,7 +112,9 @@ impl World {
         let is_stuck = is_waiting || applied == snapshot || replica.store().has_shed_history();
         let is_running = |follower: u32| self.profile.deploys || self.nodes[follower as usize].process.is_some();
         let holds_log = raft.followers().any(|(follower, matched)| matched < snapshot && is_running(follower.0));
-        is_disk_faulty || is_stuck || holds_log
+        let failure = node.running().disk_use.failure;
+        let awaits_retry = failure.is_some_and(|(at, pause)| node.local(self.queue.now()) < at + pause);
+        is_disk_faulty || awaits_retry || is_stuck || holds_log
     }
 }
 

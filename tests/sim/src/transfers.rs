@@ -9,10 +9,11 @@ use engine::node::snapshot_fetcher::Wanted;
 use engine::node::snapshot_server;
 use engine::node::snapshot_worker::{SnapshotOptions, SnapshotWorker};
 use engine::node::space_keeper::SpaceKeeper;
-use engine::replica::{Enrolment, FetchSnapshot, Input, StateSize, TakeSnapshot};
+use engine::replica::{Enrolment, FetchSnapshot, Input, NotTaken, StateSize, TakeSnapshot};
 use engine::snapshot::{Snapshots, Taker};
 use engine::time::{Span, Time};
 use protocol::format::{Hello, HelloReply};
+use protocol::message::Capacity;
 use protocol::split;
 
 use crate::connections::FRAME_BYTES_MAX;
@@ -254,7 +255,16 @@ impl World {
                     node.damage.is_covered_once = file.position.id.index == node.damage.only_snapshot;
                 }
                 Input::SpaceLimits(limits) => node.check_verified(limits.retention.verified),
-                Input::Capacity(capacity) => *capacity = capacity.lower(node.capacity),
+                Input::SnapshotTaken(Err(NotTaken::NoSpace(_) | NotTaken::Failed(_))) => {
+                    let now = node.local(self.queue.now());
+                    self.process(id).disk_use.note_failed_snapshot(now);
+                }
+                Input::Capacity(capacity) => {
+                    *capacity = capacity.lower(node.capacity);
+                    if *capacity == Capacity::Enough {
+                        self.process(id).disk_use.note_space_is_back();
+                    }
+                }
                 _ => {}
             }
             self.input(id, input);
