@@ -79,7 +79,11 @@ impl SpaceKeeper {
         if self.verified != verified_before {
             // The reserve takes the freed space before another process does. The next check reports any error.
             let usage = self.measure(self.verified, state, worker);
-            let _ = self.space.check(&self.sizes, &usage);
+            let checked = self.space.check(&self.sizes, &usage);
+            // A removed file that a backup has open frees nothing, and a waiting snapshot is about to write.
+            if checked.is_ok_and(|report| report.plan.needs_space) {
+                worker.server.stop_sending_before(self.verified);
+            }
         }
         // A snapshot must not write its first block before its space is planned.
         let has_begun_or_ended = unfinished(worker).is_some() != self.usage.unfinished.is_some();
