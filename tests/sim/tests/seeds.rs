@@ -213,11 +213,13 @@ mod sabotage {
     fn a_fallback_that_yields_unread_is_found_c41() {
         // Large writes outrun a slow worker, so most snapshots are read back, and rot has time to hit them first.
         let seeds = (0..60).map(|seed| {
-            let mut profile = Profile { nodes: 7, founders: 7, rot: true, early_harm: true, ..Profile::calm(seed) };
+            let mut profile =
+                Profile { seed, nodes: 3, founders: 3, rot: true, early_harm: true, ..Profile::calm(172) };
             (profile.partitions, profile.resets, profile.clock_jumps) = (false, false, false);
-            (profile.fault_every, profile.bulk_step) = (Span::millis(300), Span::millis(100));
+            (profile.users, profile.history, profile.turmoil) = (false, false, Span::secs(3));
+            (profile.fault_every, profile.bulk_step) = (Span::millis(150), Span::millis(100));
             (profile.value_bytes, profile.snapshot_log_bytes, profile.segment_bytes) = (1_000, 2_000, 16 * 1024);
-            Profile { keys: 5, history: false, ..profile }
+            profile
         });
         assert_found(Bug::FallbackYieldsUnread, "C-41: a fallback yields only to an intact snapshot", seeds);
     }
