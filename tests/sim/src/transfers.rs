@@ -173,6 +173,9 @@ impl World {
         if !self.nodes[id as usize].store_record() {
             next = next.min(local + RECORD_RETRY);
         }
+        if sent.has_checked_space {
+            self.prepare_while_idle(id);
+        }
         self.note_written_pages(id);
         for (connection, frames) in sent.frames {
             self.send_transfer(id, connection, frames);
@@ -188,6 +191,18 @@ impl World {
         }
         let next = self.nodes[id as usize].global(next);
         self.wake_bulk(id, next);
+    }
+
+    /// Lets the preparer delete spare files also at a node that syncs nothing. Its failures are simulated after syncs.
+    fn prepare_while_idle(&mut self, id: u32) {
+        const STEPS: u64 = 4;
+        let node = &self.nodes[id as usize];
+        if node.disk_fails || node.damage.harmed || self.queue.now() < node.disk_hangs_until {
+            return;
+        }
+        if let Err(error) = self.process(id).prepare_segment(STEPS) {
+            violated("a healthy disk takes what it is given", id, error);
+        }
     }
 
     pub fn take_transfer_packet(&mut self, id: u32, connection: ConnectionNumber, packet: Packet) {
