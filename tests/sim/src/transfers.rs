@@ -18,6 +18,7 @@ use protocol::split;
 
 use crate::connections::FRAME_BYTES_MAX;
 use crate::network::{ConnectionNumber, Delivery, Packet, Thread};
+use crate::oracle::violated;
 use crate::peers::whole;
 use crate::world::{ProcessEvent, World};
 
