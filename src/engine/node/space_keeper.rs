@@ -115,6 +115,10 @@ impl SpaceKeeper {
     }
 
     fn check(&mut self, now: Time, state: StateSize, worker: &mut SnapshotWorker) {
+        // A newer snapshot that turned out damaged is a new fallback, and only another read-back lets it yield.
+        if worker.shared.snapshots.newest() != worker.shared.snapshots.newest_good() {
+            self.verified = Index(0);
+        }
         let newest = worker.shared.snapshots.newest_good().map_or(Index(0), |newest| newest.position.id.index);
         let usage = self.measure(newest, state, worker);
         if usage.log != self.usage.log {
