@@ -1,5 +1,5 @@
 //! A node whose data is damaged or partly lost rejoins its cluster with a new disk id (C-34). The old files are kept
-//! unchanged in a subdirectory until the node is a voter again.
+//! unchanged in a subdirectory until the node is a voter again, or has a leader and needs their space.
 //!
 //! ```text
 //! DAMAGED, then REJOINS   a line with the former cluster id and disk id in hexadecimal, and a line with the cause
@@ -52,7 +52,7 @@ impl DataDirectory {
         text_file::replace(&self.disk, &self.path, State::Damaged.marker(), &text)?;
         warn!(
             "{why}. This node asks its cluster for a new copy. The old files are kept in {kept_in} until this node \
-             votes again"
+             votes again, or until the new copy needs their space"
         );
         Ok(())
     }
