@@ -667,6 +667,30 @@ fn a_read_that_an_installation_overtakes_is_dropped_c09() {
     assert_eq!((net.node(0).stop.clone(), net.node(0).applied.clone()), (None, theirs.entries));
 }
 
+/// A read for the state machine also returns uncommitted entries, which a new leader may replace.
+#[test]
+fn entries_that_were_replaced_after_a_read_are_not_applied_c09() {
+    let theirs = Image::of_terms(&[&[1, 1][..], &[2; 98]].concat());
+    let mut net = Net::lone_tuned(3, Image::of_terms(&[1, 1, 1, 1]), |settings| {
+        settings.tuning.tail_bytes_max = 1;
+        settings.tuning.read_bytes_max = 1_000;
+    });
+    net.crash(0);
+    net.node_mut(0).tail = 0;
+    net.start(0);
+    net.turn(0);
+    net.node_mut(0).log_reads_held = true;
+    net.deliver(1, 0, 3, theirs.append(3, 2, 1, 2));
+    let wanted = net.node_mut(0).log_reads.pop_front().expect("the committed entries are read");
+    let outdated = net.node(0).durable.read(&wanted);
+    // So many entries wait to be applied that the first new ones leave memory.
+    net.deliver(1, 0, 3, theirs.append(3, 100, 2, 100));
+    net.node_mut(0).log_reads_held = false;
+    net.input(0, Input::LogRead(outdated));
+    net.settle();
+    assert_eq!((net.node(0).stop.clone(), net.node(0).applied.clone()), (None, theirs.entries));
+}
+
 /// If compaction races with a log read, the read can wrongly report the log's first entries as compacted. The node then repeats the read
 /// (C-9).
 #[test]
