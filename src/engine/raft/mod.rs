@@ -665,7 +665,8 @@ impl Raft {
             let next = self.delivered.next();
             let entry = match self.log.entry(next) {
                 Some(entry) => entry.clone(),
-                None if self.fetched.front().is_some_and(|entry| entry.header.id.index == next) => {
+                // A read also returns uncommitted entries, which a leader may have replaced since.
+                None if self.fetched.front().is_some_and(|entry| self.log.id_at(next) == Some(entry.header.id)) => {
                     self.fetched.pop_front().expect("looked at")
                 }
                 None => {
@@ -676,7 +677,6 @@ impl Raft {
                     return;
                 }
             };
-            assert_eq!(self.log.term_at(next), Some(entry.header.id.term), "what is applied is what is in the log");
             bytes += 64 + entry.body.len();
             committed.push(entry);
             self.delivered = next;
@@ -704,6 +704,11 @@ impl Raft {
     }
 
     fn old_entries_to_apply(&mut self, entries: Vec<Entry>) {
+        // The first entry was committed when it was requested. If it differed, it would be requested for ever.
+        if let Some(first) = entries.first().map(|entry| entry.header.id) {
+            let known = self.log.id_at(first.index);
+            assert!(known.is_none_or(|known| known == first), "what is applied is what is in the log");
+        }
         self.fetching = false;
         self.fetched = entries.into();
         while self.fetched.front().is_some_and(|entry| entry.header.id.index <= self.delivered) {
