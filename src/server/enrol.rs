@@ -77,6 +77,11 @@ pub fn peek(dir: &Path) -> Enrolment {
     enrolment::read(&Disk::real(), dir).ok().flatten().unwrap_or_default()
 }
 
+/// Reads the member for which `dir` was restored, before the node starts.
+pub fn peek_restored(dir: &Path) -> Option<Member> {
+    engine::snapshot::restored_member(&Disk::real(), dir)
+}
+
 /// Finishes or makes a forced recovery, and brings the record up to date. `random` supplies system entropy.
 pub fn prepare(
     disk: &Disk,

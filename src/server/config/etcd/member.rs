@@ -4,10 +4,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Component, Path, PathBuf};
 
 use client::Address;
-use engine::disk::Disk;
 use engine::limits::{DESCRIPTION_BYTES_MAX, MEMBERS_MAX};
 use engine::node::enrolment;
-use engine::snapshot;
 use notation::Peers;
 use protocol::roster;
 
@@ -102,7 +100,7 @@ pub(super) fn read(given: &Given) -> Result<EtcdMember, ConfigError> {
 /// has it only once the cluster has formed.
 fn restored_address(dir: &Path, member: &EtcdMember) -> Option<String> {
     let default = member.advertised.is_none().then(|| &Url::first(&member.peer_urls).address)?;
-    let restored = snapshot::restored_member(&Disk::real(), dir)?;
+    let restored = enrol::peek_restored(dir)?;
     // A restore with raftkv's own settings records a client address, and a peer port that is not one of these flags.
     (restored.client_address.is_empty() && restored.peer_address != *default).then_some(restored.peer_address)
 }
