@@ -37,6 +37,11 @@ impl Configurations {
         self.configurations.last().expect("there is one").0
     }
 
+    /// The index of the configuration before the one in force, which a leader has committed (C-29), or 0.
+    pub(super) fn superseded_index(&self) -> Index {
+        self.configurations.iter().rev().nth(1).map_or(Index(0), |(index, _)| *index)
+    }
+
     /// The newest configuration at or below `commit`.
     fn committed(&self, commit: Index) -> &Arc<Membership> {
         let committed = self.configurations.iter().rev().find(|(index, _)| *index <= commit);

@@ -1,10 +1,11 @@
 //! Detection of a log that has lost entries (C-78). The Raft core only collects the evidence, and the replica acts on it.
 
-use protocol::message::AppendReply;
-use protocol::NodeId;
+use protocol::message::{AppendEntries, AppendReply};
+use protocol::{Chain, EntryId, NodeId, Term};
 
 use super::progress::Progress;
 use super::{Raft, Role};
+use crate::time::Time;
 
 impl Progress {
     /// Whether the reply proves that the follower has lost an entry that it acknowledged. The reply must belong to a round that began after the
@@ -29,6 +30,31 @@ impl Raft {
     pub fn outrun_by(&self) -> Option<NodeId> {
         let Role::Leader(leader) = &self.role else { return None };
         leader.outrun_by
+    }
+
+    /// Whether `from` cannot be the rightful leader of `term`: the term has another leader, or the message contradicts
+    /// what this node knows to be committed.
+    pub fn refutes_leader(&self, from: NodeId, term: Term, append: &AppendEntries) -> bool {
+        // After a start, the commit index is only that of the snapshot.
+        let committed = self.commit.max(self.membership.superseded_index());
+        let differs = |id: EntryId, chain: Chain| match self.log.term_at(id.index) {
+            Some(own) if own == id.term => self.log.chain_at(id.index).is_some_and(|own| own != chain),
+            Some(_) => id.index <= committed,
+            None => false,
+        };
+        let headers = append.entries.iter().map(|entry| &entry.header);
+        let mut overlap = headers.take_while(|header| header.id.index <= self.log.last().index);
+        let contradicts = !append.heartbeat && differs(append.previous, append.previous_chain)
+            || overlap.any(|header| differs(header.id, header.chain));
+        let has_other_leader = term == self.term() && self.leader().is_some_and(|leader| leader != from);
+        has_other_leader || term >= self.term() && contradicts
+    }
+
+    /// Stops following `node`, if it is this node's leader.
+    pub fn forget_leader(&mut self, now: Time, node: NodeId) {
+        if self.leader() == Some(node) {
+            self.follow(now, self.hard_state.term, None);
+        }
     }
 
     /// Whether this node is the leader and was elected without the vote of `node`.

@@ -128,6 +128,8 @@ pub struct Replica {
     formation: Formation,
     phase: Phase,
     vote_replies: VoteReplies,
+    /// The term in which the sole founder leads although it was rolled back (C-38).
+    refuted_term: Option<protocol::Term>,
     /// The initial log and snapshot of a restored node whose cluster is not formed yet.
     beginning: Option<(raft::Recovered, SnapshotFile)>,
     store: Store,
@@ -207,6 +209,7 @@ impl Replica {
             formation,
             phase: Phase::Forming,
             vote_replies: VoteReplies::default(),
+            refuted_term: None,
             beginning: None,
             store,
             pending: Pending::new(),
@@ -531,6 +534,9 @@ impl Replica {
             Sender::Member => {}
         }
         if raft.configuration().voters.len() == 1 && self.intercept_as_sole_voter(now, &envelope) {
+            return;
+        }
+        if self.intercept_rolled_back_founder(now, &envelope) {
             return;
         }
         let Phase::Member(raft) = &mut self.phase else { return };

@@ -94,6 +94,12 @@ impl Snapshots {
         }
     }
 
+    /// Makes a snapshot due, unless the newest has all applied entries.
+    pub(super) fn cover_applied(&mut self) {
+        let covered = self.newest.map_or(Index(0), |newest| newest.position.id.index);
+        self.is_forced |= covered < self.applied.id.index;
+    }
+
     fn askers(&self) -> usize {
         self.asked.len() + self.taking.as_ref().map_or(0, |taking| taking.askers.len())
     }

@@ -109,20 +109,56 @@ impl Replica {
                 let known = raft.configuration();
                 let was_member = known.removed.iter().any(|disk| disk.incarnation == envelope.incarnation);
                 if !was_member && !known.names(node, envelope.incarnation) {
-                    let text = format!(
-                        "node {node} asks for votes, and node {id} knows of no other voter, so node {id} may have been \
-                         rolled back. If this lasts, choose: to keep the data of node {id}, stop the other members and \
-                         add them again empty. To keep theirs, stop all members and recover from one of them, which \
-                         loses the writes at node {id} since the rollback"
-                    );
-                    self.formation.show_in_status(now, text.clone());
-                    self.outbox.warnings.push(text);
-                    self.names_changed = true;
+                    let sign = format!("node {node} asks for votes, and node {id} knows of no other voter");
+                    self.report_rollback(now, id, &sign);
                 }
             }
             _ => return false,
         }
         true
+    }
+
+    /// Keeps the log of a sole founder from this node if it cannot be the rightful leader. Returns whether the message
+    /// was taken. A founder that was rolled back to when this node was its learner elects itself, and would replace
+    /// the entries that the voters have committed since (C-38).
+    pub(super) fn intercept_rolled_back_founder(&mut self, now: Time, envelope: &Envelope) -> bool {
+        let Envelope { from, term, .. } = *envelope;
+        let founders = self.formation.identity().map(|identity| identity.members.as_slice());
+        if !matches!(founders, Some([only]) if only.id == from) {
+            return false;
+        }
+        let Phase::Member(raft) = &mut self.phase else { return false };
+        let was_refuted = self.refuted_term == Some(term);
+        let is_refuted = match &envelope.message {
+            Message::AppendEntries(append) => was_refuted || raft.refutes_leader(from, term, append),
+            Message::InstallSnapshot(_) => was_refuted,
+            _ => false,
+        };
+        if !is_refuted {
+            return false;
+        }
+        if !was_refuted {
+            self.refuted_term = Some(term);
+            raft.forget_leader(now, from);
+            // Only a snapshot tells the next process which entries are committed.
+            self.snapshots.cover_applied();
+        }
+        let own = self.settings.id;
+        let sign = format!("node {from} acts as the leader, but contradicts the history that node {own} has");
+        self.report_rollback(now, from, &sign);
+        true
+    }
+
+    /// Logs a sign that `node` leads alone after a rollback, and shows it in the status.
+    fn report_rollback(&mut self, now: Time, node: NodeId, sign: &str) {
+        let text = format!(
+            "{sign}, so node {node} may have been rolled back. If this lasts, choose: to keep the data of node {node}, \
+             stop the other members and add them again empty. To keep theirs, stop all members and recover from one of \
+             them, which loses the writes at node {node} since the rollback"
+        );
+        self.formation.show_in_status(now, text.clone());
+        self.outbox.warnings.push(text);
+        self.names_changed = true;
     }
 
     /// Handles a peer's report that a leader has accepted a process start, either the peer's own or another member's.

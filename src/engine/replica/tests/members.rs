@@ -104,6 +104,45 @@ fn a_new_member_learns_without_a_read_whether_its_cluster_uses_leases_c14() {
 }
 
 #[test]
+fn a_member_keeps_its_log_from_a_founder_that_was_rolled_back_to_before_its_promotion_c38() {
+    // The founder leads the member's term with other entries, or a later term.
+    for terms_ahead in [0, 1] {
+        let mut rig = Rig::led(1);
+        rig.waiting(1, 101);
+        assert_eq!(rig.change(0, MemberChange::Admit { member: member(1, 101), is_to_vote: true }), done(Ok(())));
+        rig.connect(0, 1).expect("it is a member");
+        for _ in 0..40 {
+            rig.pass(Span::millis(50));
+        }
+        assert_eq!(rig.voters(1), [(0, 100), (1, 101)]);
+        rig.cut.insert(0);
+        let last = rig.replicas[1].raft().expect("admitted").last();
+        let term = Term(last.term.0 + terms_ahead);
+        for heartbeat in [false, true] {
+            let append = AppendEntries {
+                round: Round(1),
+                lease_span_us: 0,
+                heartbeat,
+                previous: EntryId { term, index: last.index },
+                previous_chain: protocol::Chain(1),
+                commit: last.index,
+                digest_index: Index(0),
+                digest: 0,
+                entries: Vec::new(),
+            };
+            let envelope = rig.replicas[0].formation.envelope(NodeId(1), Message::AppendEntries(append));
+            rig.replicas[1].step(rig.now, Input::Peer(Envelope { term, ..envelope }));
+            rig.settle();
+            let raft = rig.replicas[1].raft().expect("admitted");
+            assert_eq!((raft.term(), raft.leader(), raft.last()), (last.term, None, last));
+        }
+        assert!(rig.takes.iter().any(|(node, _)| *node == 1), "C-38: a restart must not forget what is committed");
+        let notes = rig.replicas[1].published().notes(rig.now);
+        assert!(notes.iter().any(|note| note.contains("node 0 may have been rolled back")), "{notes:?}");
+    }
+}
+
+#[test]
 fn a_node_waits_is_admitted_catches_up_and_votes_c32() {
     let mut rig = Rig::led(3);
     rig.write(0, 1, TIMEOUT);
