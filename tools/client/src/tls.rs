@@ -4,7 +4,7 @@ use std::fmt;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
 
@@ -56,7 +56,7 @@ impl Tls {
     /// comes first, followed by any intermediates.
     pub fn with_certificate(mut self, chain: &[u8], key: &[u8]) -> Result<Self, TlsError> {
         let chain = certificates(chain).map_err(TlsError::Certificate)?;
-        let key = private_key(key).map_err(TlsError::Key)?;
+        let key = pem::private_key(key).map_err(TlsError::Key)?;
         let certified =
             CertifiedKey::from_der(chain, key, self.config.crypto_provider()).map_err(|error| match error {
                 rustls::Error::InconsistentKeys(_) => TlsError::Key("it does not belong to the certificate".to_owned()),
@@ -104,10 +104,6 @@ fn server_name(host: &str) -> Result<ServerName<'static>, String> {
 
 fn certificates(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     pem::sections(text, "certificate")
-}
-
-fn private_key(text: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
-    pem::sections(text, "private key").map(|mut keys| keys.remove(0))
 }
 
 // These impls are correct because the shared configuration is immutable. The compiler cannot infer them through rustls' trait objects.

@@ -242,7 +242,7 @@ impl Pair {
         if Validity::of(&chain[0]).is_none() {
             return Err(self.cert.error("the certificate is malformed"));
         }
-        let key = self.key.sections::<PrivateKeyDer<'static>>("private key")?.remove(0);
+        let key = self.key.private_key()?;
         join(chain, key, rule).map_err(|error| match error {
             Error::InconsistentKeys(_) => {
                 self.key.error("it is not the key of the first certificate in the certificate file")

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use engine::limits::tls::FILE_BYTES_MAX;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::UnixTime;
+use rustls::pki_types::{PrivateKeyDer, UnixTime};
 
 /// An error in a TLS file. It never quotes the contents, which may be a private key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +40,10 @@ impl PemFile {
     /// Returns all sections of one type, and fails if there is none. `what` names the type in error messages.
     pub fn sections<T: PemObject>(&self, what: &str) -> Result<Vec<T>, FileError> {
         client::pem::sections(&self.bytes, what).map_err(|why| self.error(why))
+    }
+
+    pub fn private_key(&self) -> Result<PrivateKeyDer<'static>, FileError> {
+        client::pem::private_key(&self.bytes).map_err(|why| self.error(why))
     }
 
     /// Returns the contents if they are one object in DER, which begins with a long sequence.
