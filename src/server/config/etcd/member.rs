@@ -86,7 +86,10 @@ pub(super) fn read(given: &Given) -> Result<EtcdMember, ConfigError> {
     }
     member.alias = entry_by_name(&member, name).map(|entry| Url::first(&entry.peer_urls).address.clone());
     member.client_urls = client_urls_for_wildcard(given, &member)?.unwrap_or(member.client_urls);
-    if let Some(wal) = given.get("wal-dir").filter(|wal| !is_inside(Path::new(&wal.text), &member.data_dir)) {
+    // The member's directory may have been expanded, which `wal-dir` has not.
+    let written = given.get("data-dir").map_or(member.data_dir.as_path(), |dir| Path::new(&dir.text));
+    let is_in_data = |wal: &Path| is_inside(wal, written) || is_inside(wal, &member.data_dir);
+    if let Some(wal) = given.get("wal-dir").filter(|wal| !is_in_data(Path::new(&wal.text))) {
         let remedy = "the log is kept in the data directory; put that on the fast disk";
         return refuse(format!("{} cannot be honoured: {remedy}", wal.source));
     }

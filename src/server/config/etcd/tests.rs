@@ -522,3 +522,10 @@ fn the_members_record_is_in_the_expanded_data_directory() {
     let given = Given::read(&args).expect("valid");
     assert_eq!(member::read(&given).expect("valid").data_dir, Path::new("/nonexistent/x"));
 }
+
+#[test]
+fn a_log_directory_may_be_written_like_the_unexpanded_data_directory() {
+    let words = vec!["--data-dir='/nonexistent/x'".into(), "--wal-dir='/nonexistent/x'".into()];
+    let given = Given::read(&EtcdArgs::without_variables(words)).expect("valid");
+    assert_eq!(member::read(&given).expect("valid").data_dir, Path::new("/nonexistent/x"));
+}
