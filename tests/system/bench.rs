@@ -137,6 +137,7 @@ fn the_baseline_is_measured_without_a_server() {
 }
 
 #[test]
+#[ignore = "it measures for many seconds: .ci/long runs it"]
 fn a_comparison_takes_turns_and_writes_a_page() {
     let dir = tempfile::tempdir().expect("a directory");
     let page = dir.path().join("page.html");
@@ -369,6 +370,7 @@ fn sessions_are_kept_alive_at_every_peer() {
 }
 
 #[test]
+#[ignore = "it measures for many seconds: .ci/long runs it"]
 fn a_sweep_ends_when_the_servers_no_longer_keep_up() {
     let cluster = Cluster::start("bench-sweep", 1);
     // No machine sustains the third rate. The first two may or may not be sustained.

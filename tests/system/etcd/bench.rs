@@ -203,6 +203,7 @@ fn a_user_needs_only_the_benchmarks_prefix_and_a_refusal_names_its_cause() {
 }
 
 #[test]
+#[ignore = "it measures for many seconds: .ci/long runs it"]
 fn local_clusters_take_turns_with_and_without_tls() {
     let report = local_report(&format!("{SMALL} --counts 2 --members 1 --peers raftkv,{}:plain", raftkv()));
     for (peer, encryption) in [(&report["peers"][0], ", TLS"), (&report["peers"][1], ", no TLS")] {
