@@ -65,6 +65,7 @@ struct Run {
 struct Stop<'a>(&'a AtomicBool);
 
 #[test]
+#[ignore = "it is a random load of ten seconds: `.ci/long memory` runs it"]
 fn nodes_stay_within_their_memory_under_pressure_c94() {
     run(Plan { value_bytes: &VALUE_BYTES[3..], time: Duration::ZERO, ..Plan::of([64; 3]) });
 }
