@@ -266,7 +266,7 @@ fn damaged_files_yield_to_the_new_copy_c41() {
 /// The cause appears in the reply, in `status` and in a metric, until a snapshot succeeds.
 #[test]
 fn a_snapshot_without_free_space_reports_the_cause_everywhere() {
-    let Some((mut cluster, mounts)) = start_alone("snapshot-without-room", 40) else { return };
+    let Some((mut cluster, mounts)) = start_alone("snapshot-without-space", 40) else { return };
     write_large(&cluster, 70).expect("there is space");
     cluster.kill(0);
     let _ = fs::remove_file(cluster.data(0).join("reserve-snapshots"));

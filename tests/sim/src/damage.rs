@@ -28,8 +28,8 @@ pub struct Damage {
     pub harmed: bool,
     /// Files damaged since the node last started successfully. Damaged snapshots stay listed for as long as they exist.
     files: BTreeSet<String>,
-    /// Only one snapshot holds the state that precedes the log, so there is no fallback. Set when the log is restarted at a snapshot, a
-    /// damaged snapshot is set aside, or the fallback yields. Cleared when the next snapshot is taken.
+    /// Only one snapshot holds the state that precedes the log, so there is no fallback. Set when the log is restarted
+    /// at a snapshot, a damaged snapshot is set aside, or the fallback yields. Cleared when the next snapshot is taken.
     pub is_covered_once: bool,
     /// The last snapshot for which the node has begun to give up all others.
     pub only_snapshot: Index,

@@ -20,7 +20,7 @@ const CHECKS_TOLERATED: u32 = 20;
 /// The meta files, the start history, and the headers of the snapshots.
 const SMALL_FILES_BYTES: u64 = 48 * 1024;
 
-/// What the checks remember about one process.
+/// The state that the checks keep for one process.
 #[derive(Default)]
 pub struct DiskUse {
     checks_above_bound: u32,
@@ -49,8 +49,8 @@ impl DiskUse {
     }
 
     /// Notes the growth of the log since the last check. Returns by how much the log has outrun the snapshots in
-    /// `files`. The bounds assume that a snapshot is written twice as fast as the log, which `Pace` sees to. A simulated
-    /// worker has a fixed rate and may stall, so it can be slower.
+    /// `files`. The bounds assume that a snapshot is written twice as fast as the log, which `Pace` sees to. A
+    /// simulated worker has a fixed rate and may stall, so it can be slower.
     fn outrun(&mut self, files: &[(PathBuf, u64)], growth: u64, state: u64) -> u64 {
         self.written_during.retain(|snapshot, _| files.iter().any(|(path, _)| path.with_extension("") == *snapshot));
         for (path, _) in files.iter().filter(|(path, _)| path.extension().is_some_and(|end| end == "taking")) {
