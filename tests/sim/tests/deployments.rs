@@ -1,6 +1,6 @@
 //! Runs the simulated deployer on fixed seeds, with and without planted bugs.
 
-use raftkv_sim::profile::Profile;
+use raftkv_sim::profile::{Action, Profile};
 use raftkv_sim::runs;
 use support::amount;
 
@@ -8,6 +8,15 @@ use support::amount;
 fn a_deployer_gets_the_cluster_that_it_wants() {
     for seed in 0..amount(6, 100) {
         runs::run(Profile::deployment(seed)).unwrap_or_else(|line| panic!("{line}"));
+    }
+}
+
+#[test]
+#[ignore = "a restarted member follows the copy"]
+fn members_keep_their_history_from_a_rolled_back_sole_voter_c38() {
+    let favoured = Action::set_of(&[Action::Add, Action::Promote, Action::Remove, Action::Revert]);
+    for seed in 0..amount(2, 100) {
+        runs::run(Profile { favoured, ..Profile::deployment(seed) }).unwrap_or_else(|line| panic!("{line}"));
     }
 }
 
@@ -28,7 +37,7 @@ fn member_calls_meet_scarce_memory() {
 #[cfg(debug_assertions)]
 fn sabotage_of_deployments_is_found() {
     use engine::sabotage::Bug;
-    use raftkv_sim::profile::Action::{self, *};
+    use raftkv_sim::profile::Action::*;
     // Each search begins at a seed that finds its bug. If a change moves that seed, the favoured actions keep it short.
     let searches: [(Bug, &str, &[Action], u64); 15] = [
         (Bug::IdReused, "C-130", &[Add, Remove], 0),

@@ -16,10 +16,12 @@ pub enum Action {
     RetryRemoval,
     Rebuild,
     Restore,
+    /// A rollback to a live copy of a sole voter. It occurs only where it is favoured.
+    Revert,
 }
 
 /// Each action with its weight.
-const WEIGHTS: [(Action, usize); 12] = [
+const WEIGHTS: [(Action, usize); 13] = [
     (Action::Add, 5),
     (Action::Promote, 1),
     (Action::Remove, 1),
@@ -32,6 +34,7 @@ const WEIGHTS: [(Action, usize); 12] = [
     (Action::RetryRemoval, 1),
     (Action::Rebuild, 2),
     (Action::Restore, 1),
+    (Action::Revert, 0),
 ];
 
 impl Action {

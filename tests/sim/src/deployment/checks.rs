@@ -106,7 +106,9 @@ impl World {
     pub fn check_deployed(&mut self, host: u32) {
         let Some(cluster) = self.nodes[host as usize].cluster() else { return };
         let raft = self.nodes[host as usize].raft().expect("it has a cluster");
-        let leads = raft.is_leader().then(|| raft.term());
+        // A rolled-back sole voter elects itself in whichever term follows its own.
+        let is_current = self.nodes[host as usize].history.rolled_back.is_none();
+        let leads = (raft.is_leader() && is_current).then(|| raft.term());
         let committed = raft.committed_configuration().clone();
         let observed = &self.observed;
         if observed.cluster != Some(cluster)
@@ -119,6 +121,7 @@ impl World {
             violated("C-138: a node joins only the cluster that its flags name", host, "it is in a retired one");
         }
         self.check_vote(host, &committed);
+        self.check_history_kept(host);
         self.nodes[host as usize].history.has_intent = true;
         let readiness = self.process(host).replica.published().ready();
         let has_given_way = readiness.is_err_and(|finding| finding.text.contains("second cluster"));

@@ -12,6 +12,7 @@ use protocol::{Entry, NodeId, RequestId, UserId};
 use raftkv::data_directory::ASIDE;
 use raftkv::enrol::Flags;
 
+use super::live_copies::LiveCopies;
 use super::startup::dir;
 use super::strangers::Strangers;
 use super::{host_at, peer_address, peer_url, Action, DiskHistory};
@@ -33,10 +34,11 @@ pub struct Deployer {
     step: Option<Step>,
     pub(super) faults_until: Time,
     pub(super) strangers: Strangers,
-    /// The links that hide a host with a new disk from its cluster, whatever other partitions come and go.
+    pub(super) live_copies: LiveCopies,
+    /// The links that hide a host from its cluster, whatever other partitions come and go.
     pub cut: BTreeSet<(u32, u32)>,
     cut_until: Option<Time>,
-    /// The times at which that host is restarted with misleading flags.
+    /// The times at which a hidden host is restarted with misleading flags.
     restarts: BTreeMap<Time, u32>,
     /// The hosts that are to be members, each with whether it is a learner.
     pub(super) wanted: BTreeMap<u32, bool>,
@@ -47,7 +49,7 @@ pub struct Deployer {
     removed: Vec<NodeId>,
     requests: u64,
     /// The writes that the cluster has acknowledged, and the number of those that a forced cluster must keep.
-    acknowledged: Vec<RequestId>,
+    pub(super) acknowledged: Vec<RequestId>,
     pub(super) kept: usize,
     has_written_since_faults: bool,
 }
@@ -100,6 +102,9 @@ impl World {
             self.restart_misled(host);
         }
         self.install_if_due();
+        if self.takes_live_copies() {
+            self.copy_sole_voter();
+        }
         if self.phase == Phase::Safety && !self.are_faults_on() {
             self.heal_all();
         }
@@ -206,6 +211,7 @@ impl World {
         }
         deployer.acknowledged.truncate(deployer.kept);
         deployer.removed.clear();
+        deployer.live_copies = LiveCopies::default();
     }
 
     /// Restarts a running member with misleading flags. Founders are spared, because they would never form a cluster if
@@ -223,6 +229,11 @@ impl World {
     pub fn answer_deployer(&mut self, host: u32, completion: Completion) {
         match completion {
             Completion::Write { reply_to, result: WriteResult::Done(..), .. }
+                if self.nodes[host as usize].history.rolled_back.is_some() =>
+            {
+                self.deployer.live_copies.forked.get_or_insert(reply_to.request);
+            }
+            Completion::Write { reply_to, result: WriteResult::Done(..), .. }
                 if self.nodes[host as usize].cluster() == self.observed.cluster =>
             {
                 self.deployer.acknowledged.push(reply_to.request);
@@ -239,7 +250,9 @@ impl World {
     }
 
     fn begin_step(&mut self) {
-        let seconds = self.random.pick(&[0, 3, 8, 15]);
+        // Faults restart the host of a live copy, whose start history then gives the copy away.
+        let choices = if self.has_live_copy() { [0, 0, 0, 3] } else { [0, 3, 8, 15] };
+        let seconds = self.random.pick(&choices);
         self.deployer.faults_until = self.queue.now() + Span::secs(seconds);
         self.deployer.kept = self.deployer.acknowledged.len();
         self.deployer.has_written_since_faults = false;
@@ -263,9 +276,7 @@ impl World {
         let (member, other) = (self.random.pick(&members), self.random.pick(&free));
         let id = id_of(&membership, member);
         let is_learner = self.deployer.wanted[&member];
-        // A node sets its files aside only once until it votes.
-        let has_aside =
-            self.nodes[member as usize].files().list(&dir().join(ASIDE)).is_ok_and(|names| !names.is_empty());
+        let has_aside = self.nodes[member as usize].has_files_aside();
         let can_lose_data = (is_learner || membership.voters.len() >= 3) && !has_aside;
         let is_pair = membership.voters.len() == 2 && members.len() == 2;
         let can_be_forced = !members.iter().any(|host| self.has_force_flag(*host));
@@ -287,6 +298,7 @@ impl World {
             Action::LoseDisk if can_lose_data => self.lose_disk(member),
             Action::Damage if can_lose_data => self.damage(member),
             Action::RollBack if can_lose_data || is_pair && can_be_forced && !has_aside => self.copy_disk(member),
+            Action::Revert => self.revert_to_live_copy(&membership, can_be_forced)?,
             Action::StartStray if membership.voters.len() >= 3 => self.start_stray(other, &membership)?,
             Action::Force if self.has_all_writes(member) && !self.has_force_flag(member) => self.force(member),
             Action::Abandon => {
@@ -322,7 +334,8 @@ impl World {
     }
 
     fn found(&mut self) -> Step {
-        for _ in 0..self.random.pick(&[1, 2, 4, 4]) {
+        let sizes = if self.takes_live_copies() { [1, 1, 1, 2] } else { [1, 2, 4, 4] };
+        for _ in 0..self.random.pick(&sizes) {
             self.deployer.wanted.insert(self.random.below(self.profile.nodes.into()) as u32, false);
         }
         for host in self.deployer.wanted.clone().into_keys() {
@@ -364,11 +377,15 @@ impl World {
     fn hide(&mut self, host: u32) {
         let now = self.queue.now();
         self.nodes[host as usize].flags.as_mut().expect("it is installed").is_existing |= self.random.chance(300);
-        self.deployer.cut = links_of(host, self.profile.nodes);
-        self.network.partition(&mut self.queue, self.deployer.cut.clone());
-        self.deployer.cut_until = Some(now + Span::secs(8));
+        self.cut_off(host, Span::secs(8));
         self.deployer.restarts = [1, 10, 11, 12].map(|seconds| (now + Span::secs(seconds), host)).into();
         self.deployer.faults_until = now + Span::secs(13);
+    }
+
+    pub(super) fn cut_off(&mut self, host: u32, duration: Span) {
+        self.deployer.cut = links_of(host, self.profile.nodes);
+        self.network.partition(&mut self.queue, self.deployer.cut.clone());
+        self.deployer.cut_until = Some(self.queue.now() + duration);
     }
 
     fn damage(&mut self, host: u32) -> Step {
@@ -457,7 +474,7 @@ impl World {
         self.queue.after(delay, Event::Boot { node: host });
     }
 
-    fn restart(&mut self, host: u32) {
+    pub(super) fn restart(&mut self, host: u32) {
         let back_after = Span::millis(self.random.between(1, 500));
         self.crash(host, false, back_after);
     }
@@ -577,7 +594,8 @@ impl World {
 
     /// The committed members, as a leader of the deployer's cluster knows them.
     fn membership(&self) -> Option<Membership> {
-        let mut rafts = self.nodes.iter().filter(|node| node.cluster() == self.observed.cluster).filter_map(Node::raft);
+        let is_current = |node: &&Node| node.cluster() == self.observed.cluster && node.history.rolled_back.is_none();
+        let mut rafts = self.nodes.iter().filter(is_current).filter_map(Node::raft);
         let leader = rafts.find(|raft| raft.is_leader() && raft.is_configuration_committed())?;
         Some(Membership::clone(leader.configuration()))
     }
@@ -630,7 +648,12 @@ impl World {
 }
 
 impl Node {
-    fn has_applied(&self, writes: &[RequestId]) -> bool {
+    /// A node sets its files aside only once until it votes.
+    pub(super) fn has_files_aside(&self) -> bool {
+        self.files().list(&dir().join(ASIDE)).is_ok_and(|names| !names.is_empty())
+    }
+
+    pub(super) fn has_applied(&self, writes: &[RequestId]) -> bool {
         let store = self.running().replica.store();
         writes.iter().all(|key| store.get(&key.0.to_be_bytes()).is_some())
     }

@@ -6,11 +6,12 @@
 //!
 //! The [`deployer`] takes one step at a time. Faults strike during the first part of each step. After them, the cluster
 //! must reach the state that the deployer wants, with every acknowledged write, whatever the [`strangers`] do.
-//! [`checks`] has the other invariants.
+//! [`live_copies`] has the rollbacks that no start record reveals, and [`checks`] has the other invariants.
 
 mod action;
 mod checks;
 mod deployer;
+mod live_copies;
 mod startup;
 mod strangers;
 

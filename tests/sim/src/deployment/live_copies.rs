@@ -1,0 +1,110 @@
+//! Rollbacks to a copy that was taken while a host ran as the only voter (C-38).
+//!
+//! Such a copy elects itself, and its start history may be complete. It acknowledges writes until it meets the others.
+//! They must keep their own history, and the deployer must get its cluster back.
+
+use std::collections::BTreeMap;
+
+use engine::disk::VirtualDisk;
+use engine::time::Span;
+use protocol::roster::Membership;
+use protocol::{Incarnation, Index, RequestId};
+
+use super::deployer::Step;
+use super::{host_at, Action};
+use crate::node::Node;
+use crate::oracle::violated;
+use crate::world::World;
+
+#[derive(Default)]
+pub(super) struct LiveCopies {
+    /// The latest copy, with its host and disk id.
+    copy: Option<(u32, Incarnation, VirtualDisk)>,
+    /// For each disk at the last rollback: an index that it had stored and applied, and the last write in its state.
+    held: BTreeMap<Incarnation, (Index, RequestId)>,
+    /// The first write that a rolled-back host has acknowledged since the last rollback.
+    pub(super) forked: Option<RequestId>,
+}
+
+impl World {
+    /// Whether this run takes live copies. They are of use only if clusters of one grow often.
+    pub(super) fn takes_live_copies(&self) -> bool {
+        self.profile.favoured & Action::set_of(&[Action::Revert]) != 0
+    }
+
+    pub(super) fn has_live_copy(&self) -> bool {
+        self.deployer.live_copies.copy.is_some()
+    }
+
+    /// Sometimes copies the disk of the only voter.
+    pub(super) fn copy_sole_voter(&mut self) {
+        let is_sole = |node: &&Node| {
+            let is_current = node.cluster() == self.observed.cluster && node.history.rolled_back.is_none();
+            is_current && node.raft().is_some_and(|raft| raft.is_leader() && raft.configuration().voters.len() == 1)
+        };
+        let Some(node) = self.nodes.iter().find(is_sole).filter(|node| !node.has_files_aside()) else { return };
+        if self.random.chance(300) {
+            let disk = node.incarnation().expect("it runs");
+            self.deployer.live_copies.copy = Some((node.id, disk, node.disk.duplicate()));
+        }
+    }
+
+    /// Puts the copy back, if its cluster has grown since. Most other members restart, and so forget their commit index.
+    pub(super) fn revert_to_live_copy(&mut self, membership: &Membership, can_be_forced: bool) -> Option<Step> {
+        let (host, disk, _) = *self.deployer.live_copies.copy.as_ref()?;
+        let others = membership.voters.iter().filter(|voter| voter.incarnation != disk);
+        let others = Vec::from_iter(others.map(|voter| host_at(&voter.peer_address)));
+        let is_voter = others.len() < membership.voters.len();
+        let step = match others[..] {
+            _ if !is_voter => return None,
+            [] => return None,
+            [_] if !can_be_forced => return None,
+            [best] => Step::Stuck { best, rolled_back: host },
+            _ => Step::Settle,
+        };
+        engine::mark!("deployment: a sole voter came back");
+        self.note_held_writes(host);
+        for member in self.deployer.wanted.clone().into_keys() {
+            if member == host || self.random.chance(700) {
+                self.restart(member);
+            }
+        }
+        let node = &mut self.nodes[host as usize];
+        (_, _, node.disk) = self.deployer.live_copies.copy.take()?;
+        node.history.rolled_back = Some(disk);
+        // Alone, the copy gets a longer log, later terms and snapshots.
+        let alone_for = Span::secs(self.random.pick(&[0, 0, 4, 30]));
+        self.cut_off(host, alone_for);
+        self.deployer.faults_until = self.queue.now() + alone_for + Span::secs(self.random.pick(&[0, 3]));
+        Some(step)
+    }
+
+    fn note_held_writes(&mut self, rolled_back: u32) {
+        self.deployer.live_copies.held.clear();
+        self.deployer.live_copies.forked = None;
+        for host in self.deployer.wanted.keys().filter(|host| **host != rolled_back) {
+            let node = &self.nodes[*host as usize];
+            let (Some(raft), Some(disk)) = (node.raft(), node.incarnation()) else { continue };
+            let last_write = self.deployer.acknowledged.iter().rev().find(|write| node.has_applied(&[**write]));
+            let applied = node.running().replica.store().applied();
+            if let Some(write) = last_write.filter(|_| applied <= raft.durable_index()) {
+                self.deployer.live_copies.held.insert(disk, (applied, *write));
+            }
+        }
+    }
+
+    /// Checks that a member has kept its own history, and has taken nothing from the copy's.
+    pub(super) fn check_history_kept(&self, host: u32) {
+        let node = &self.nodes[host as usize];
+        let LiveCopies { held, forked, .. } = &self.deployer.live_copies;
+        let Some((index, write)) = node.incarnation().and_then(|disk| held.get(&disk)) else { return };
+        let has_reapplied = node.running().replica.store().applied() >= *index;
+        let is_truncated = node.raft().is_some_and(|raft| raft.last().index < *index);
+        if is_truncated || has_reapplied && !node.has_applied(&[*write]) {
+            violated("C-38: a member keeps the acknowledged writes that it holds", host, format!("{write:?} is gone"));
+        }
+        if let Some(write) = forked.filter(|write| node.has_applied(&[*write])) {
+            violated("C-38: a member takes no write of a rolled-back node", host, format!("it has {write:?}"));
+        }
+    }
+}
