@@ -520,7 +520,7 @@ pub const SNAPSHOT_RETRY_MS_MAX: u64 = 2_000;
 /// Maximum bytes of commands in one batch from an io thread to the raft thread. Further writes wait in their sockets. Together with the
 /// raft thread's own limit, this bounds the commands that are decoded but not yet in the log to three full batches per io thread.
 pub const IO_BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// The largest write that does not count against its io thread's window, in bytes, with the stored values that it
+/// The largest write that does not wait for its io thread's window, in bytes, with the stored values that it
 /// copies.
 pub const LIGHT_WRITE_BYTES_MAX: usize = 512;
 /// Maximum number of batches in flight from one thread to another. All but two are small ([`PROPOSALS_DEFERRED_BYTES_MAX`]).

@@ -8,6 +8,7 @@ use protocol::transaction::{Action, Step, Transaction, RESULTS_BYTES_MAX};
 use super::answers::Due;
 use super::logs::Submitted;
 use super::reads::{Read, ReadKind};
+use super::window::Weight;
 use super::{Answer, Connection, Service};
 use crate::account::{Holder, Share, LIGHT_BYTES, PREPAID_BYTES};
 use crate::kv::Pinned;
@@ -37,7 +38,7 @@ pub(super) struct Orphans {
     count: usize,
     charged: usize,
     /// Their part of the window.
-    weight: usize,
+    weight: Weight,
 }
 
 impl Service {
@@ -159,8 +160,8 @@ impl Service {
     /// Keeps a closed connection's writes and their results charged until the last of them has ended.
     pub(super) fn charge_orphans(&mut self, connection: &Connection) {
         let bytes = connection.writes.iter().map(|write| write.charged).sum();
-        let weight = connection.writes.iter().map(|write| write.weight).sum();
-        if bytes > 0 || weight > 0 {
+        let weight = connection.writes.iter().map(|write| write.weight).fold(Weight::default(), Weight::plus);
+        if bytes > 0 || weight != Weight::default() {
             let mut orphans = Orphans { count: connection.writes.len(), charged: 0, weight };
             self.ledger.count(Share::Replies, &mut orphans.charged, bytes);
             self.orphans.insert(connection.id, orphans);

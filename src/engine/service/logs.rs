@@ -16,6 +16,7 @@ use protocol::users::Rights;
 
 use super::answers::Finished;
 use super::reads::Read;
+use super::window::Weight;
 use super::{Connection, Identity, Keys, Response, Service, Tag};
 use crate::account::Share;
 use crate::audit::{AuditLog, AuditResult, Audited};
@@ -75,7 +76,7 @@ pub(super) struct Submitted {
     /// The bytes that are charged for the values that the write will return.
     pub(super) charged: usize,
     /// The write's part of the thread's window.
-    pub(super) weight: usize,
+    pub(super) weight: Weight,
 }
 
 /// The facts about a slow read that outlive its execution.
@@ -393,7 +394,7 @@ mod tests {
         let mut connection = Connection::new(Default::default(), Default::default());
         let write = || Submitted {
             charged: 0,
-            weight: 0,
+            weight: Weight::default(),
             tag: Tag::default(),
             operation: "put",
             login: Identity::NONE,

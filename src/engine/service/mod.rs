@@ -101,8 +101,7 @@ pub struct Connection {
     queues_charged: usize,
     /// The most writes that there were since [`Connection::settle`].
     writes_peak: usize,
-    /// The weight of the write that the connection is about to submit, or 0 if that write is light.
-    offered_weight: usize,
+    offer: window::Offer,
     slow_reports: Bucket,
     /// The number of requests without a response.
     in_flight: u32,
@@ -415,7 +414,7 @@ impl Connection {
             writes: VecDeque::new(),
             queues_charged: 0,
             writes_peak: 0,
-            offered_weight: 0,
+            offer: window::Offer::default(),
             slow_reports: Bucket::of_events(SLOW_BURST_PER_CONNECTION, Span::millis(SLOW_INTERVAL_PER_CONNECTION_MS)),
             in_flight: 0,
             postponed: VecDeque::new(),

@@ -1,9 +1,13 @@
-//! Bounds the heavy writes that one io thread has in flight (C-26).
+//! Bounds the writes that one io thread has in flight (C-26).
 //!
 //! The *weight* of a write is its command, the stored values that applying it copies, and the keys that it visits. It
 //! stands for both memory and time: a thousand requests of a few bytes that change the TTLs of large values keep the
-//! raft thread busy for seconds. Heavy writes wait in their sockets while the window is full. Light ones pass them, and
-//! only the credits bound those.
+//! raft thread busy for seconds. Heavy writes wait in their sockets while the window is full, and all writes do while
+//! the batch is full or too much of the log is uncommitted.
+//!
+//! A turn among hundreds of waiting writers takes as long as all their writes, so small writes pass them through the
+//! window's *reserve*. Each may take only a fraction of what is left there. A flood therefore always leaves space for
+//! writes that are smaller than its own, and the reserve is too small to keep the waiting writers from their turn.
 
 use protocol::accesses::AccessKind;
 use protocol::command::Command;
@@ -11,55 +15,107 @@ use protocol::command::Command;
 use super::ranges::upper_bound;
 use super::{Connection, Service};
 use crate::kv::Pinned;
+use crate::limits::forwarding::FORWARD_OVERHEAD_BYTES;
 use crate::limits::{LIGHT_WRITE_BYTES_MAX, VISITED_KEY_BYTES};
 
 /// A range is weighed by visiting this many keys at most. A longer one weighs as much as the whole window.
 const WEIGHED_KEYS_MAX: u64 = 1024;
+/// The reserve is this fraction of the window.
+const RESERVE_PARTS: usize = 8;
+/// A connection's writes may take this fraction of what is left of the reserve.
+const RESERVE_SHARES: usize = 16;
 
 #[derive(Debug)]
 pub(super) struct Window {
-    /// The weight of the heavy writes in flight, also of closed connections. It exceeds `weight_max` by less than one
-    /// write.
-    weight: usize,
+    /// The writes in flight, also of closed connections. They exceed `weight_max` by less than one write.
+    held: Weight,
     pub(super) weight_max: usize,
+}
+
+/// The part of the window that one or more writes hold.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Weight {
+    /// The weight of the heavy writes that have had their turn.
+    in_turn: usize,
+    of_reserve: usize,
+}
+
+/// The write that a connection is about to submit.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Offer {
+    weight: usize,
+    needs_reserve: bool,
+}
+
+impl Weight {
+    #[inline]
+    pub(super) fn plus(self, other: Weight) -> Weight {
+        Weight { in_turn: self.in_turn + other.in_turn, of_reserve: self.of_reserve + other.of_reserve }
+    }
 }
 
 impl Window {
     pub(super) fn new(weight_max: usize) -> Window {
-        Window { weight: 0, weight_max }
+        Window { held: Weight::default(), weight_max }
     }
 
     /// Charges the write that [`Service::admits_write`] has admitted last for the connection, and returns its weight.
     #[inline]
-    pub(super) fn charge(&mut self, connection: &mut Connection) -> usize {
-        let weight = std::mem::take(&mut connection.offered_weight);
-        self.weight += weight;
-        weight
+    pub(super) fn charge(&mut self, connection: &mut Connection) -> Weight {
+        let Offer { weight, needs_reserve } = std::mem::take(&mut connection.offer);
+        let charged = if needs_reserve {
+            Weight { in_turn: 0, of_reserve: weight + FORWARD_OVERHEAD_BYTES }
+        } else if weight > LIGHT_WRITE_BYTES_MAX {
+            Weight { in_turn: weight, of_reserve: 0 }
+        } else {
+            return Weight::default();
+        };
+        self.held = self.held.plus(charged);
+        charged
     }
 
     #[inline]
-    pub(super) fn release(&mut self, weight: usize) {
-        self.weight -= weight;
+    pub(super) fn release(&mut self, weight: Weight) {
+        self.held.in_turn -= weight.in_turn;
+        self.held.of_reserve -= weight.of_reserve;
     }
 
     #[inline]
     fn is_full(&self) -> bool {
-        self.weight >= self.weight_max
+        self.held.in_turn >= self.weight_max - self.weight_max / RESERVE_PARTS
+    }
+
+    /// Whether the connection's next write fits into its share of the reserve. Its earlier writes count as equally
+    /// heavy.
+    #[cold]
+    fn has_reserve_for(&self, connection: &Connection, weight: usize) -> bool {
+        let free = (self.weight_max / RESERVE_PARTS).saturating_sub(self.held.of_reserve);
+        weight + FORWARD_OVERHEAD_BYTES <= free / RESERVE_SHARES / (connection.writes.len() + 1)
     }
 }
 
 impl Service {
-    /// Whether the connection may submit a write of this weight now. A front end asks just before it submits one.
+    /// Whether the connection may submit a write of this weight now. A front end asks just before it submits one. A
+    /// renewal has the weight 0, and is always admitted.
     #[inline]
     pub fn admits_write(&self, connection: &mut Connection, weight: usize) -> bool {
-        connection.offered_weight = if weight > LIGHT_WRITE_BYTES_MAX { weight } else { 0 };
-        self.admits_offered_write(connection)
+        let needs_reserve = weight > 0 && !self.takes_in_turn(weight);
+        connection.offer = Offer { weight, needs_reserve };
+        !needs_reserve || self.window.has_reserve_for(connection, weight)
     }
 
-    /// Repeats the last [`Service::admits_write`], so that a write which has to wait is not decoded again and again.
+    /// Repeats the last [`Service::admits_write`] for a request of `bytes`, so that a write which has to wait is
+    /// neither received early nor decoded again and again.
     #[inline]
-    pub fn admits_offered_write(&self, connection: &Connection) -> bool {
-        connection.offered_weight == 0 || !self.window.is_full()
+    pub fn admits_offered_write(&self, connection: &Connection, bytes: usize) -> bool {
+        let weight = connection.offer.weight.max(bytes);
+        self.takes_in_turn(weight) || self.window.has_reserve_for(connection, weight)
+    }
+
+    #[inline]
+    fn takes_in_turn(&self, weight: usize) -> bool {
+        let fits = weight <= LIGHT_WRITE_BYTES_MAX || !self.window.is_full();
+        fits && !self.is_batch_full() && !self.published.paused()
     }
 
     /// The weight of what `command` copies and visits in the store as it is now.

@@ -36,10 +36,10 @@ pub enum Route {
 }
 
 impl Service {
-    /// Whether a write may be submitted now. Writes also wait while too much of the log is uncommitted (C-26).
+    /// Whether there is a credit for a write. A client's write also needs [`Service::admits_write`] (C-26).
     #[inline]
     pub fn may_write(&self) -> bool {
-        self.credits > 0 && !self.is_batch_full() && !self.published.paused()
+        self.credits > 0
     }
 
     /// Whether a renewal of leases may be submitted now. Renewals do not wait for other writes, because their leases would expire (C-95).

@@ -147,6 +147,11 @@ fn frames(request: Wire<'_>, count: u32) -> Vec<u8> {
     bytes
 }
 
+/// Encodes `count` writes whose values have `bytes`.
+fn puts(bytes: usize, count: u32) -> Vec<u8> {
+    frames(Wire::Write(Command::Put { key: b"key", value: &vec![7; bytes] }), count)
+}
+
 #[test]
 fn frames_that_are_cut_anywhere_arrive_and_the_buffer_goes_back() {
     let mut rig = Rig::new();
@@ -165,9 +170,30 @@ fn renewals_are_taken_while_other_writes_are_paused_c95() {
     let (writer, keeper) = (rig.client(), rig.client());
     Command::encode_keep_leases(&[SessionId(7)], &mut renewal);
     rig.front.service().published().set_paused(true);
-    rig.send(writer, &frames(PUT, 1));
+    rig.send(writer, &puts(500_000, 1));
     rig.send(keeper, &frames(Wire::Write(Command::decode(&renewal).unwrap()), 1));
     assert!(matches!(&rig.turn()[..], [Request::Propose { body, .. }] if *body == renewal));
+}
+
+#[test]
+fn a_small_write_passes_the_floods_that_wait_for_their_turn_c26() {
+    let mut settings = unlimited(limits::CREDITS);
+    settings.budgets.window = 2 << 20;
+    let mut rig = Rig::with(settings, 1 << 26);
+    rig.front.service().published().set_paused(true);
+    let mut passed = Vec::new();
+    for bytes in [20_000, 5_000, 1_000, 0] {
+        let flood = [(); 100].map(|()| rig.client());
+        flood.iter().for_each(|id| rig.send(*id, &puts(bytes, 2)));
+        let requests = rig.turn();
+        assert_eq!(requests.is_empty(), bytes == 20_000, "each flood leaves space for smaller writes");
+        passed.extend(requests);
+    }
+    let bytes_of = |request: &Request| if let Request::Propose { body, .. } = request { body.len() } else { 0 };
+    assert!(passed.iter().map(bytes_of).sum::<usize>() <= 256 << 10, "the reserve is bounded");
+    assert!(rig.turn().is_empty());
+    end_writes(&mut rig, &passed);
+    assert!(!rig.turn().is_empty(), "the reserve comes back");
 }
 
 #[test]

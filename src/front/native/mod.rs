@@ -235,7 +235,8 @@ fn may_take(service: &Service, connection: &Connection, kind: Option<Kind>, inpu
     use Kind::*;
     match kind {
         Some(Write) => {
-            service.may_write() && service.admits_offered_write(connection)
+            let bytes = frame::needed(input, usize::MAX).unwrap_or(0);
+            service.may_write() && service.admits_offered_write(connection, bytes)
                 || service.may_renew() && begins_with_renewal(input)
         }
         Some(Get | GetEnd | Watch | SnapshotTake | Lead | MemberChange | Leases | Users | Login) => {
