@@ -155,15 +155,18 @@ fn both(one: &Path, other: &Path) -> String {
     )
 }
 
+/// The remedy moves only `member`, because `data` may be a mount point, or a link to a disk of its own.
 fn of_etcd(data: &Path) -> String {
     let shown = data.display().to_string();
-    let (dir, aside) = (quoted(&shown), quoted(&format!("{}.etcd", shown.trim_end_matches('/'))));
+    let member = data.join(MEMBER).display().to_string();
+    let aside = format!("{member}.etcd");
+    let [dir, member, aside] = [&shown, &member, &aside].map(|path| quoted(path));
     format!(
         "{shown} holds the data of etcd, which raftkv cannot serve in place, and has left unchanged. All members must \
          move together. member/snap/db alone lacks the latest writes, so start etcd again, stop its clients, and run:\n  \
          etcdctl snapshot save etcd.db\n\
          Then stop etcd everywhere, and run on each machine, with that file and the member's flags:\n  \
-         mv {dir} {aside}\n  \
+         mv {member} {aside}\n  \
          etcdutl snapshot restore etcd.db --data-dir {dir} --name NAME \\\n    \
          --initial-cluster LIST --initial-advertise-peer-urls URL\n\
          That `etcdutl` must be a link to raftkv. With raftkv's own settings, use `raftkv snapshot restore` instead"

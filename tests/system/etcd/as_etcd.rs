@@ -168,6 +168,23 @@ fn a_directory_of_etcd_is_refused_and_left_unchanged_under_both_names_c123() {
 }
 
 #[test]
+fn the_advice_for_a_directory_of_etcd_keeps_the_member_on_its_disk_c123() {
+    let mut deployed = Deployed::prepare("as-etcd-own-disk", 1);
+    fs::create_dir_all(deployed.path("disk/member/wal")).expect("a directory");
+    fs::write(deployed.path("disk/member/wal/0.wal"), "entries").expect("a file");
+    std::os::unix::fs::symlink("disk", deployed.path("node-0")).expect("a link");
+    let flags = deployed.flags(0, ["http"; 2]);
+    let (_, text) = said(deployed.run("etcd", &flags));
+    let advice = text.lines().find(|line| line.starts_with("  mv ")).expect("a command");
+    let moved = Command::new("sh").args(["-c", advice]).current_dir(&deployed.cluster.dir).status();
+    assert!(moved.expect("it runs").success(), "{advice}");
+    deployed.start(0, &flags);
+    deployed.wait_for_line(0, "listens for clients");
+    assert!(deployed.path("disk/member/raftkv").is_dir(), "{advice}");
+    assert!(deployed.path("disk/member.etcd/wal/0.wal").is_file(), "{advice}");
+}
+
+#[test]
 fn every_command_finds_a_members_files_and_etcd_refuses_them_c123() {
     let mut deployed = Deployed::prepare("as-etcd-layout", 1);
     deployed.start_plain("");
