@@ -33,16 +33,12 @@ impl Enrolment {
         (*known != member.peer_address).then_some(known)
     }
 
-    /// Whether the recorded address outranks this one of `--initial-advertise-peer-urls`, because the flag is absent or
-    /// has not changed. A changed flag moves the member (C-37).
-    pub fn outranks(&self, advertised: Option<&str>) -> bool {
-        self.own_address().is_some() && (advertised.is_none() || advertised == self.advertised.as_deref())
-    }
-
-    /// The node's peer address, as last committed.
-    pub fn own_address(&self) -> Option<&str> {
+    /// The node's peer address as last committed, if that outranks this one of `--initial-advertise-peer-urls`, because
+    /// the flag is absent or has not changed. A changed flag moves the member (C-37).
+    pub fn kept_address(&self, advertised: Option<&str>) -> Option<&str> {
         let (_, id) = self.place?;
-        self.members.iter().find(|(member, _)| *member == id).map(|(_, address)| address.as_str())
+        let (_, recorded) = self.members.iter().find(|(member, _)| *member == id)?;
+        (advertised.is_none() || advertised == self.advertised.as_deref()).then_some(recorded.as_str())
     }
 }
 

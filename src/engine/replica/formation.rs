@@ -1,11 +1,14 @@
 //! Cluster formation (C-17): decides which peers belong to the cluster, and ensures that a cluster is formed only once.
 //!
-//! The node with the lowest id creates the cluster identity once all initial members are connected, uninitialised, and agree on the member
-//! list. A node that has the identity resends it to each uninitialised member until that member is seen to have it. A node reports its
-//! cluster in HELLO even before the identity is durable. Otherwise a peer could count it as an initial member of a second cluster.
+//! The node with the lowest id creates the cluster identity once all initial members are connected, uninitialised, and
+//! agree on the member list. A node that has the identity resends it to each uninitialised member until that member is
+//! seen to have it. A node reports its cluster in HELLO even before the identity is durable. Otherwise a peer could
+//! count it as an initial member of a second cluster.
 //!
-//! [`claims`] decides what a node does when another cluster lists it.
+//! Two tables decide about a peer: [`admission`] whether it may connect, and [`claims`] what this node does when the
+//! peer's cluster lists it.
 
+mod admission;
 mod callers;
 mod claims;
 mod enrolled;
@@ -17,12 +20,10 @@ mod waiting;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use health::{peers_difference, Peer};
 use protocol::configuration::MEMBERS_LEVEL;
-use protocol::format::{ClusterIdentity, Hello, Member, Purpose};
+use protocol::format::{ClusterIdentity, Hello, Member};
 use protocol::message::{Envelope, Message};
 use protocol::roster::{Listing, Membership};
-use protocol::starts::START_REPORT_LEVEL;
 use protocol::{ClusterId, Incarnation, NodeId, Term};
 
 use super::effects::Settings;
@@ -34,7 +35,7 @@ use crate::time::{Span, Time};
 use callers::Callers;
 use enrolled::Enrolled;
 pub(crate) use hello::{advertised, is_known_by_url};
-use hello::{is_restored, mark, Caller};
+use hello::{mark, Caller};
 pub use waiting::Waiting;
 
 /// This node's formation state, and its knowledge of its peers' state.
@@ -50,15 +51,15 @@ pub(super) struct Formation {
     /// `None` unless the node runs under etcd's flags.
     enrolled: Option<Enrolled>,
     start_records: StartRecords,
-    stage: FormationStage,
+    /// The cluster identity, from the moment at which it is chosen.
+    identity: Option<ClusterIdentity>,
+    is_identity_durable: bool,
     /// The current configuration, committed or not (C-28). Empty without a cluster.
     configuration: Arc<Membership>,
     /// The newest configuration known to be committed.
     committed: Arc<Membership>,
-    /// The configuration that clients are shown. It is the committed one, except after a start, when that is known only up
-    /// to the snapshot. It is then the newest one in the log, and `lists_committed` is false.
-    listed: Arc<Membership>,
-    lists_committed: bool,
+    /// False after a start, while `committed` is known only up to the snapshot.
+    knows_committed: bool,
     /// The current members sorted by id, or the initial members while there is no cluster.
     members: Vec<Member>,
     links: BTreeMap<NodeId, Connection>,
@@ -77,14 +78,6 @@ pub(super) struct Formation {
     waiting: Vec<Waiting>,
 }
 
-#[derive(Debug)]
-enum FormationStage {
-    Uninitialised,
-    /// The identity is chosen but not durable yet.
-    Storing(ClusterIdentity),
-    Initialised(ClusterIdentity),
-}
-
 /// One open, admitted connection.
 #[derive(Debug)]
 struct Connection {
@@ -93,9 +86,9 @@ struct Connection {
     cluster: ClusterId,
     /// When to send or resend the cluster identity to the peer.
     identity_due: Time,
-    /// Whether this node has reported its own process start on this connection. `is_start_accepted` says whether this node, as leader, has
-    /// recorded the peer's process start (C-38).
+    /// Whether this node has reported its own process start on this connection.
     is_start_reported: bool,
+    /// Whether this node, as leader, has recorded the peer's process start (C-38).
     is_start_accepted: bool,
 }
 
@@ -126,11 +119,11 @@ impl Formation {
             joins,
             enrolled,
             start_records: StartRecords::new(settings.life.clone(), settings.seen.clone()),
-            stage: FormationStage::Uninitialised,
+            identity: None,
+            is_identity_durable: identity.is_some(),
             configuration: Arc::default(),
             committed: Arc::default(),
-            listed: Arc::default(),
-            lists_committed: false,
+            knows_committed: false,
             links: BTreeMap::new(),
             refusals: BTreeMap::new(),
             turned_away: BTreeMap::new(),
@@ -142,29 +135,27 @@ impl Formation {
         };
         formation.callers.stopped = record.and_then(|record| record.second_cluster.clone());
         if let Some(identity) = identity {
-            formation.decide(FormationStage::Initialised(identity));
+            formation.adopt(identity);
         }
         formation
     }
 
-    /// Adopts a cluster identity.
-    fn decide(&mut self, stage: FormationStage) {
-        self.stage = stage;
+    fn adopt(&mut self, identity: ClusterIdentity) {
+        let first = Arc::new(Membership::of(&identity));
+        self.identity = Some(identity);
         self.callers.blocked = None;
-        let first = Arc::new(self.identity().map(Membership::of).unwrap_or_default());
         self.use_configuration(&first, &first);
-        self.listed = first;
     }
 
-    /// Updates the current and the committed configuration. Returns the connected nodes that no longer belong to the cluster.
+    /// Updates the current and the committed configuration. Returns the connected nodes that no longer belong to the
+    /// cluster.
     pub(super) fn set_configuration(
         &mut self,
         configuration: &Arc<Membership>,
         committed: &Arc<Membership>,
     ) -> Vec<NodeId> {
         self.use_configuration(configuration, committed);
-        self.lists_committed |= self.is_settled();
-        self.listed = if self.lists_committed { committed } else { configuration }.clone();
+        self.knows_committed |= self.is_settled();
         self.note_members();
         let must_leave = |Connection { hello, .. }: &&Connection| {
             // A node that must answer at its address is dialled only while it is not connected.
@@ -182,8 +173,7 @@ impl Formation {
         for link in self.links.values_mut() {
             (link.is_start_reported, link.is_start_accepted) = (false, false);
         }
-        self.prune_waiting();
-        self.note_connected_non_members();
+        self.update_waiting();
         self.moved.retain(|moved| self.members.iter().any(|known| is_elsewhere(known, moved)));
         self.refusals.retain(|node, _| self.waiting.iter().any(|waiting| waiting.member.id == *node));
         // Only a connection clears a refusal otherwise, and a former member never connects again.
@@ -215,7 +205,8 @@ impl Formation {
 
     /// Whether this node's own addresses in its settings differ from those in the configuration.
     pub(super) fn has_moved(&self) -> bool {
-        let own = self.own().filter(|_| !self.keeps_address()).map(|own| self.completed(own, self.incarnation));
+        let own = self.own().filter(|_| self.kept_address().is_none());
+        let own = own.map(|own| self.completed(own, self.incarnation));
         own.zip(self.configuration.member(self.id)).is_some_and(|(own, known)| is_elsewhere(known, &own))
     }
 
@@ -241,8 +232,13 @@ impl Formation {
         self.members.iter().cloned().chain(self.configuration.reservations().map(Listing::as_member)).collect()
     }
 
+    /// The configuration that clients are shown: the committed one once that is known, and else the newest one.
     pub(super) fn listed(&self) -> &Arc<Membership> {
-        &self.listed
+        if self.knows_committed {
+            &self.committed
+        } else {
+            &self.configuration
+        }
     }
 
     /// Whether this node was restored from a backup, and has not formed its cluster yet.
@@ -250,9 +246,14 @@ impl Formation {
         self.identity().is_none() && mark(&self.initial_members) != NEW
     }
 
+    /// Whether this node has set its data aside, and waits for a new copy from the same cluster (C-34).
+    fn is_damaged(&self) -> bool {
+        self.start_records.own.former != NEW
+    }
+
     /// Whether this node is a member that has never published its client address.
     pub(super) fn is_unpublished(&self) -> bool {
-        self.listed.member(self.id).is_some_and(|member| member.client_address.is_empty())
+        self.listed().member(self.id).is_some_and(|member| member.client_address.is_empty())
     }
 
     pub(super) fn configuration(&self) -> &Arc<Membership> {
@@ -266,10 +267,7 @@ impl Formation {
 
     /// The cluster identity used for HELLO and refusals. It is durable or being stored.
     pub(super) fn identity(&self) -> Option<&ClusterIdentity> {
-        match &self.stage {
-            FormationStage::Uninitialised => None,
-            FormationStage::Storing(identity) | FormationStage::Initialised(identity) => Some(identity),
-        }
+        self.identity.as_ref()
     }
 
     pub(super) fn cluster(&self) -> ClusterId {
@@ -281,105 +279,6 @@ impl Formation {
         &self.members
     }
 
-    pub(super) fn hello(&self) -> Hello {
-        let token = self.enrolled.as_ref().and_then(|enrolled| enrolled.record.token);
-        Hello {
-            version_min: protocol::VERSION_MIN,
-            version_max: protocol::VERSION_MAX,
-            feature_level: protocol::FEATURE_LEVEL,
-            purpose: Purpose::Peer,
-            cluster: self.cluster(),
-            node: self.id,
-            incarnation: self.incarnation,
-            // A member advertises its own addresses. Older versions ignore them.
-            initial_members: match self.identity() {
-                Some(_) => {
-                    Vec::from_iter(self.announced().map(|own| hello::own_entry(own, token, self.keeps_address())))
-                }
-                None => self.initial_members.clone(),
-            },
-            life: self.start_records.own.clone(),
-        }
-    }
-
-    /// Completes the HELLO with which a member dials `to`.
-    pub(super) fn address(&self, hello: &mut Hello, to: NodeId, leader: Option<NodeId>) {
-        if self.identity().is_some() {
-            hello.initial_members.extend(hello::further_entries(&self.claimed_places(), self.id, to, leader));
-        }
-    }
-
-    pub(super) fn admit(&self, hello: &Hello) -> Result<(), Refusal> {
-        self.admit_by_url(hello)?;
-        if hello.node == self.id {
-            return Err(Refusal::OwnNumber(hello.node));
-        }
-        // The remedies for a stale directory do not work for one that is no longer a member's.
-        let is_removed = self.committed.has_removed(hello.node, hello.incarnation);
-        if !is_removed && self.start_records.missing_start(hello).is_some() {
-            return Err(Refusal::MissingStart(hello.node));
-        }
-        match self.identity() {
-            Some(identity) => self.admit_to_cluster(identity, hello),
-            None => self.admit_without_cluster(hello),
-        }
-    }
-
-    /// Admits a peer of this node's cluster. The peer need not be in this node's configuration, because that may be out of date (C-30).
-    fn admit_to_cluster(&self, identity: &ClusterIdentity, hello: &Hello) -> Result<(), Refusal> {
-        let Hello { node, incarnation, cluster, .. } = *hello;
-        let member = self.configuration.member(node);
-        let is_member = member.is_some_and(|member| member.incarnation == incarnation);
-        let is_removed = sabotage!(RemovedIsHeard, self.committed.has_removed(node, incarnation), false);
-        match cluster {
-            ClusterId(0) => {}
-            theirs if theirs != identity.cluster => {
-                return Err(Refusal::OtherCluster { node, theirs, own: self.id, ours: identity.cluster });
-            }
-            _ if is_removed => {
-                // A retired machine whose node id now belongs to another machine must keep its data and stay out.
-                let is_at_its_address =
-                    |member: &&Member| advertised(hello).is_some_and(|said| said.peer_address == member.peer_address);
-                let successor = member
-                    .filter(is_at_its_address)
-                    .filter(|_| !is_member && hello.feature_level >= START_REPORT_LEVEL);
-                return Err(
-                    successor.map_or(Refusal::Removed(node), |by| Refusal::Replaced { node, by: by.incarnation })
-                );
-            }
-            _ if hello.feature_level < self.configuration.level => return Err(Refusal::OldVersion(node)),
-            _ if hello.feature_level >= MEMBERS_LEVEL => return Ok(()),
-            _ => {}
-        }
-        match member {
-            _ if is_removed => Err(Refusal::Removed(node)),
-            _ if !is_member && hello.feature_level < self.configuration.level => Err(Refusal::OldVersion(node)),
-            _ if sabotage!(IncarnationIgnored, is_member, member.is_some()) => Ok(()),
-            Some(Member { incarnation: expected, .. }) if hello.life.former == *expected => {
-                Err(Refusal::Recovering(node))
-            }
-            _ if is_restored(hello) => Err(Refusal::Restored(node)),
-            Some(Member { incarnation: expected, .. }) => {
-                Err(Refusal::OtherIncarnation { node, theirs: incarnation, expected: *expected })
-            }
-            None if self.configuration.reservation(node).is_some() => Err(Refusal::Reserved(node)),
-            None => Err(Refusal::Waits(node)),
-        }
-    }
-
-    fn admit_without_cluster(&self, hello: &Hello) -> Result<(), Refusal> {
-        let (node, own) = (hello.node, self.id);
-        match hello.cluster {
-            ClusterId(0) if self.joins => Err(Refusal::NoCluster { node, own }),
-            ClusterId(0) if !self.members.iter().any(|member| member.id == node) => Err(Refusal::NotAMember(node)),
-            ClusterId(0) if hello.life.former != NEW => Err(Refusal::HasCluster { node, own }),
-            ClusterId(0) => self.compare_lists(hello),
-            // A restored node knows which cluster it is to belong to.
-            theirs if self.is_restored_for_other_than(theirs) => Err(Refusal::NotRestored { node, theirs, own }),
-            _ => Ok(()),
-        }
-    }
-
     /// Records a new connection, replacing any earlier one from the same peer. The HELLO must be admissible.
     pub(super) fn connected(&mut self, now: Time, hello: &Hello) {
         assert_eq!(self.admit(hello), Ok(()), "a refused peer is not connected");
@@ -387,15 +286,13 @@ impl Formation {
         self.turned_away.remove(&Some(hello.node));
         self.turned_away.remove(&None);
         self.outdated.remove(&hello.incarnation);
-        if self.identity().is_some() && !self.configuration.names(hello.node, hello.incarnation) {
-            // The peer may be a member that this node does not know yet, or its disk may have been replaced while it was down.
-            self.note_waiting(now, hello);
-        }
-        let (cluster, identity_due) = (hello.cluster, now);
+        // The peer may be a member that this node does not know yet, or its disk may have been replaced while it was
+        // down.
+        self.note_waiting(now, hello);
         let link = Connection {
             hello: hello.clone(),
-            cluster,
-            identity_due,
+            cluster: hello.cluster,
+            identity_due: now,
             is_start_reported: false,
             is_start_accepted: false,
         };
@@ -412,21 +309,11 @@ impl Formation {
 
     /// Records a refusal, and whether the node could be admitted. Returns whether the published state has changed.
     pub(super) fn refused(&mut self, now: Time, hello: &Hello, text: String) -> bool {
-        let node = hello.node;
-        let may_join =
-            self.identity().is_some_and(|identity| [ClusterId(0), identity.cluster].contains(&hello.cluster))
-                && node != self.id
-                && hello.feature_level >= MEMBERS_LEVEL.max(self.configuration.level)
-                && !self.committed.has_removed(node, hello.incarnation)
-                && !self.configuration.names(node, hello.incarnation);
-        if may_join && self.note_waiting(now, hello) {
-            self.refusals.insert(node, (now, text));
-            return true; // the node is still waiting
-        }
-        // Refusals of other nodes are not kept, which limits the map to one refusal per member.
-        let Some(member) = self.member_for(hello) else { return false };
-        self.refusals.insert(member.id, (now, text));
-        true
+        let waits = self.note_waiting(now, hello);
+        // Refusals of other nodes are not kept, which limits the map to one refusal per member and waiting node.
+        let node = if waits { Some(hello.node) } else { self.member_for(hello).map(|member| member.id) };
+        self.refusals.extend(node.map(|node| (node, (now, text))));
+        node.is_some()
     }
 
     /// The member that the sender is, or whose place it would take. Under etcd's flags, its id may be only a rank.
@@ -462,11 +349,6 @@ impl Formation {
         self.callers.blocked.take_if(|(until, _)| *until <= now).is_some()
     }
 
-    /// Records the time at which this process received its cluster identity.
-    pub(super) fn note_founded(&mut self, now: Time) {
-        self.callers.founded = Some(now);
-    }
-
     /// Records that a peer refuses this node. Returns whether the refusal is new.
     pub(super) fn turned_away(&mut self, by: Option<NodeId>, text: String) -> bool {
         // The addresses in the settings are not dialled while a peer is connected, so a late answer would stay.
@@ -474,13 +356,8 @@ impl Formation {
         is_known && self.turned_away.insert(by, text.clone()) != Some(text)
     }
 
-    /// The reason why this node cannot become a working member: another cluster, or a peer's refusal.
-    pub(super) fn obstacle(&self) -> Option<&String> {
-        let refused = self.turned_away.values().next().filter(|_| self.identity().is_none());
-        self.blocker().or(refused)
-    }
-
-    /// A node's peer address, from the configuration or, for a node that is not listed there yet, from its HELLO (C-31).
+    /// A node's peer address, from the configuration or, for a node that is not listed there yet, from its HELLO
+    /// (C-31).
     pub(super) fn peer_address(&self, id: NodeId) -> Option<&String> {
         let link = self.links.get(&id);
         let is_its =
@@ -494,11 +371,6 @@ impl Formation {
     pub(super) fn has_member(&self, id: NodeId) -> bool {
         let cluster = self.cluster();
         cluster != ClusterId(0) && self.links.get(&id).is_some_and(|link| link.cluster == cluster)
-    }
-
-    /// Whether the peer is connected and its version supports TIMEOUT_NOW (feature level 1).
-    pub(super) fn supports_transfer(&self, id: NodeId) -> bool {
-        self.supports_level(id, 1)
     }
 
     /// Whether the member is connected with exactly this disk id.
@@ -546,56 +418,54 @@ impl Formation {
         }
     }
 
-    /// Handles a cluster identity received by an uninitialised node. The identity is accepted only over a current connection. The identity
-    /// must also list this node's current disk id, unless this node was admitted after the cluster was formed.
+    /// Handles a cluster identity received by an uninitialised node. The identity is accepted only over a current
+    /// connection. It must also list this node's current disk id, unless this node was admitted after the cluster was
+    /// formed.
     pub(super) fn offered(
         &mut self,
         envelope: &Envelope,
         identity: &ClusterIdentity,
     ) -> Result<ClusterIdentity, &'static str> {
-        if !matches!(self.stage, FormationStage::Uninitialised) {
+        if self.identity.is_some() {
             return Err("this node already has a cluster identity");
         }
-        let is_restored_for_other = self.is_restored_for_other_than(identity.cluster);
-        let link = self.links.get_mut(&envelope.from).ok_or("its sender is not connected")?;
-        if link.hello.incarnation != envelope.incarnation {
+        let hello = &self.links.get(&envelope.from).ok_or("its sender is not connected")?.hello;
+        if hello.incarnation != envelope.incarnation {
             return Err("it was sent from another data directory of its sender");
         }
         if identity.cluster == ClusterId(0) || envelope.cluster != identity.cluster {
             return Err("it does not match its sender's cluster");
         }
-        if is_restored_for_other {
+        if self.is_restored_for_other_than(identity.cluster) {
             return Err("this node was restored for another cluster");
         }
-        if identity.cluster != self.cluster_if_formed && self.start_records.own.former != NEW {
+        if self.is_damaged() && identity.cluster != self.cluster_if_formed {
             return Err("this node's damaged data belongs to another cluster");
         }
-        // The identity lists only the founders. A member sends it to a later node only once that node's admission is committed (C-32).
-        let is_admitted = link.hello.feature_level >= MEMBERS_LEVEL && link.hello.cluster == identity.cluster;
-        let names_both =
-            names(identity, self.id, self.incarnation) && names(identity, envelope.from, envelope.incarnation);
+        // The identity lists only the founders. A member sends it to a later node only once that node's admission is
+        // committed (C-32).
+        let is_admitted = hello.feature_level >= MEMBERS_LEVEL && hello.cluster == identity.cluster;
+        let is_founder = names(identity, self.id, self.incarnation);
+        let names_both = is_founder && names(identity, envelope.from, envelope.incarnation);
         if !names_both && !is_admitted {
             return Err("it does not list both nodes");
         }
-        if !is_sound(identity) {
-            return Err("its member list is unsorted, has a duplicate, or lacks a disk id");
+        // An invalid identity must not be stored, because every restart would trust it.
+        if !Membership::of(identity).is_sound() {
+            return Err("its member list is empty or unsorted, has a duplicate, or lacks a disk id");
         }
-        link.cluster = identity.cluster;
-        self.decide(FormationStage::Storing(identity.clone()));
+        self.links.entry(envelope.from).and_modify(|link| link.cluster = identity.cluster);
+        self.adopt(identity.clone());
         Ok(identity.clone())
     }
 
-    /// Creates the cluster identity if this node has the lowest id and all initial members are connected. `drawn` is the cluster id to use
-    /// for a restored cluster (C-42).
+    /// Creates the cluster identity if this node has the lowest id and all initial members are connected. `drawn` is
+    /// the cluster id to use for a restored cluster (C-42).
     pub(super) fn create(&mut self, drawn: Option<ClusterId>) -> Option<ClusterIdentity> {
-        if self.joins
-            || !matches!(self.stage, FormationStage::Uninitialised)
-            || !self.is_lowest()
-            || !self.all_connected_uninitialised()
-        {
-            return None;
-        }
-        if self.blocker().is_some() || self.enrolled.as_ref().is_some_and(|enrolled| enrolled.is_listening) {
+        let is_lowest = self.initial_members.first().is_some_and(|lowest| lowest.id == self.id);
+        let is_listening = self.enrolled.as_ref().is_some_and(|enrolled| enrolled.is_listening);
+        let may_form = !self.joins && self.identity.is_none() && self.blocker().is_none() && !is_listening;
+        if !may_form || !is_lowest || !self.all_connected_uninitialised() {
             return None;
         }
         let members = self.initial_members.iter().map(|member| {
@@ -606,7 +476,7 @@ impl Formation {
         let cluster = drawn.filter(|_| takes_drawn).unwrap_or(self.cluster_if_formed);
         let identity = ClusterIdentity { cluster, members: members.collect() };
         assert!(names(&identity, self.id, self.incarnation), "the flags name this node");
-        self.decide(FormationStage::Storing(identity.clone()));
+        self.adopt(identity.clone());
         Some(identity)
     }
 
@@ -615,8 +485,10 @@ impl Formation {
         self.links.values().filter_map(|link| Some((link.hello.clone(), self.admit(&link.hello).err()?))).collect()
     }
 
-    /// The messages that announce the cluster identity to all connected peers. They are sent once the identity is durable.
+    /// Records when the cluster identity was chosen. Returns the messages that announce it to all connected peers,
+    /// which are sent once it is durable.
     pub(super) fn announcement(&mut self, now: Time) -> Vec<Envelope> {
+        self.callers.founded = Some(now);
         for link in self.links.values_mut() {
             link.identity_due = now + Span::millis(IDENTITY_RESEND_MS);
         }
@@ -625,17 +497,15 @@ impl Formation {
 
     /// Records that the cluster identity is durable.
     pub(super) fn stored(&mut self) -> &ClusterIdentity {
-        self.stage = match std::mem::replace(&mut self.stage, FormationStage::Uninitialised) {
-            FormationStage::Storing(identity) => FormationStage::Initialised(identity),
-            other => panic!("no Format was being stored: {other:?}"),
-        };
-        self.identity().expect("it was just set")
+        assert!(!self.is_identity_durable, "an identity is stored only once");
+        self.is_identity_durable = true;
+        self.identity().expect("an identity was being stored")
     }
 
-    /// Sends the cluster identity to every connected member that is not known to have it and whose resend time has come.
+    /// Sends the cluster identity to every connected member that is not known to have it and whose resend time has
+    /// come.
     pub(super) fn give(&mut self, now: Time, messages: &mut Vec<impl From<Envelope>>) {
-        let durable = matches!(self.stage, FormationStage::Initialised(_));
-        if !durable {
+        if !self.is_identity_durable {
             return;
         }
         let due = |link: &Connection| self.awaits_identity(link) && link.identity_due <= now;
@@ -647,8 +517,7 @@ impl Formation {
     }
 
     pub(super) fn next_deadline(&self) -> Time {
-        let durable = matches!(self.stage, FormationStage::Initialised(_));
-        if !durable {
+        if !self.is_identity_durable {
             let unblocked = self.callers.blocked.as_ref().map_or(Time::NEVER, |(until, _)| *until);
             return unblocked.min(self.enrolled.as_ref().map_or(Time::NEVER, Enrolled::deadline));
         }
@@ -656,7 +525,8 @@ impl Formation {
         uninitialised.map(|link| link.identity_due).min().unwrap_or(Time::NEVER)
     }
 
-    /// Whether the peer is an uninitialised member whose admission is committed. An uncommitted admission may still be undone (C-32).
+    /// Whether the peer is an uninitialised member whose admission is committed. An uncommitted admission may still be
+    /// undone (C-32).
     fn awaits_identity(&self, link: &Connection) -> bool {
         link.cluster == ClusterId(0) && self.committed.names(link.hello.node, link.hello.incarnation)
     }
@@ -671,34 +541,9 @@ impl Formation {
         Envelope { cluster: self.cluster(), incarnation: self.incarnation, from: self.id, to, term: Term(0), message }
     }
 
-    /// Checks that an uninitialised peer has the same member list and, if restored, the same backup. Nodes that differ may not form a cluster.
-    fn compare_lists(&self, hello: &Hello) -> Result<(), Refusal> {
-        let mut members = hello.initial_members.clone();
-        members.sort();
-        let (node, theirs, ours) = (hello.node, mark(&members), mark(&self.initial_members));
-        match members == self.initial_members {
-            true => Ok(()),
-            false if theirs != ours => Err(Refusal::OtherBackup { node, theirs, own: self.id, ours }),
-            false => {
-                let difference = peers_difference((self.id, &peers(&self.initial_members)), (node, &peers(&members)));
-                Err(Refusal::OtherMembers {
-                    node,
-                    difference: difference.unwrap_or_else(|| "one list has a node twice".to_owned()),
-                })
-            }
-        }
-    }
-
+    /// A restored node knows which cluster it is to belong to.
     fn is_restored_for_other_than(&self, cluster: ClusterId) -> bool {
-        mark(&self.initial_members) != NEW && !provisional::becomes(self.cluster_if_formed, cluster)
-    }
-
-    fn lowest(&self) -> NodeId {
-        self.initial_members.first().map_or(self.id, |member| member.id)
-    }
-
-    fn is_lowest(&self) -> bool {
-        self.initial_members.first().is_some_and(|lowest| lowest.id == self.id)
+        self.is_restored_founder() && !provisional::becomes(self.cluster_if_formed, cluster)
     }
 
     fn all_connected_uninitialised(&self) -> bool {
@@ -713,19 +558,9 @@ impl Formation {
 /// The incarnation in the initial member list of nodes that were not restored from a backup.
 pub(super) const NEW: Incarnation = Incarnation(0);
 
-fn peers(members: &[Member]) -> Vec<Peer<'_>> {
-    members.iter().map(|member| (member.id, &*member.client_address, &*member.peer_address)).collect()
-}
-
 /// Whether both members have the same disk id but different addresses.
 fn is_elsewhere(known: &Member, moved: &Member) -> bool {
     (known.id, known.incarnation) == (moved.id, moved.incarnation) && known != moved
-}
-
-/// Whether the identity is a valid configuration. An invalid identity must not be stored, because every restart would trust it.
-fn is_sound(identity: &ClusterIdentity) -> bool {
-    identity.members.windows(2).all(|pair| pair[0].id < pair[1].id)
-        && identity.members.iter().all(|member| member.incarnation != Incarnation(0))
 }
 
 /// Whether the cluster identity lists this node with this disk id.

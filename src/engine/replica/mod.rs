@@ -633,7 +633,6 @@ impl Replica {
 
     /// Writes the chosen cluster identity to disk. Messages that depend on the identity wait until it is durable (C-10, C-17).
     fn store_identity(&mut self, now: Time, identity: ClusterIdentity) {
-        self.formation.note_founded(now);
         for (hello, refusal) in self.formation.non_members() {
             self.outbox.disconnect.push(hello.node);
             self.refused(now, &hello, refusal.text_for(&hello));

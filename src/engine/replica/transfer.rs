@@ -7,6 +7,9 @@ use super::{Phase, Replica};
 use crate::raft::Raft;
 use crate::time::Time;
 
+/// The feature level from which nodes know TIMEOUT_NOW.
+const TRANSFER_LEVEL: u32 = 1;
+
 /// A leadership transfer that this node has started.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Transfer {
@@ -68,7 +71,7 @@ impl Replica {
             return Err(NotLed::NoMember);
         }
         let fit: Vec<_> = raft.successors(now).filter(|id| member.is_none_or(|member| member == *id)).collect();
-        let Some(&to) = fit.iter().find(|id| self.formation.supports_transfer(**id)) else {
+        let Some(&to) = fit.iter().find(|id| self.formation.supports_level(**id, TRANSFER_LEVEL)) else {
             return Err(match fit.is_empty() {
                 true if raft.awaits_first_replies(now) => NotLed::TooEarly,
                 true => NotLed::Unfit,

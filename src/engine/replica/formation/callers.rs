@@ -81,7 +81,7 @@ impl Formation {
         let record = self.enrolled.as_ref().map(|enrolled| &enrolled.record);
         let has_restored_founders = mark(&self.initial_members) != NEW && founders.len() > 1;
         let is_restored = record.map_or(has_restored_founders, |record| record.intent == Intent::Restored);
-        let is_damaged = self.start_records.own.former != NEW;
+        let is_damaged = self.is_damaged();
         let stage = match self.identity() {
             _ if is_restored && !is_damaged && sabotage!(ForcedClusterYields, true, self.identity().is_none()) => {
                 Stage::Restored

@@ -6,18 +6,16 @@
 //! cluster that has another token, that they do not name, or that matches them worse than another caller. A member
 //! that has not answered at its updated address counts as a reservation.
 //!
-//! The first row that fits decides:
+//! Some calls only *suggest* that this node is set up wrongly. A founder then forms no cluster. A node that joins, or
+//! whose cluster may be a mistake, reports the call. Any other node ignores it. The first row that fits decides:
 //!
 //! | this node | the call | decision |
 //! |---|---|---|
-//! | is a sole founder without a cluster | is a restored founder's | form no cluster |
-//! | joins, or is alone in a cluster that may be a mistake | is a restored founder's | report it |
+//! | has no other founders | is a restored founder's | it suggests a skipped restore |
 //! | | is a founder's | ignore it |
-//! | has etcd's flags, and a cluster that may be a mistake | is for a reservation of its address | report it |
+//! | has etcd's flags and a cluster | is for a reservation of its address | it suggests a late MemberAdd |
 //! | has a cluster, or was restored or forced | is for a reservation | ignore it |
-//! | has flags that object | is misdirected | ignore it |
-//! | is a founder | is misdirected | form no cluster |
-//! | joins, or has a cluster that may be a mistake | is misdirected | report it |
+//! | has no flags that object | is misdirected | it suggests another address |
 //! | | is misdirected | ignore it |
 //! | was restored or forced | | log it |
 //! | has a cluster that may be a mistake | lists most of its founders, and has no other token | stop serving |
@@ -115,19 +113,19 @@ pub(super) fn decide(own: &Own, caller: &Caller, recent: &[&Caller]) -> Decision
         other.cluster != caller.cluster && is_candidate && is_nearer
     };
     let objection = own.objection(caller, recent).or(recent.iter().any(is_better).then_some(Why::WorseMatch));
+    let suggests = |why| match own.stage {
+        Founder => Block(why),
+        Joiner { .. } | Member { may_be_mistake: true } => Report(why),
+        Member { .. } | Restored => Ignore,
+    };
     match (own.stage, objection) {
-        (Founder, _) if lacks_restore => Block(Why::NotRestored),
-        (Joiner { .. } | Member { may_be_mistake: true }, _) if lacks_restore => Report(Why::NotRestored),
+        _ if lacks_restore => suggests(Why::NotRestored),
         _ if caller.cluster == ClusterId(0) => Ignore,
         // A reservation shows only that somebody has typed this address.
-        (Member { may_be_mistake: true }, _) if is_reserved && !is_misdirected && own.flags.is_some() => {
-            Report(Why::AddedTooLate)
-        }
+        (Member { .. }, _) if is_reserved && !is_misdirected && own.flags.is_some() => suggests(Why::AddedTooLate),
         (Member { .. } | Restored, _) if is_reserved => Ignore,
+        (_, None) if is_misdirected => suggests(Why::OtherAddress),
         (_, Some(_)) if is_misdirected => Ignore,
-        (Founder, _) if is_misdirected => Block(Why::OtherAddress),
-        (Joiner { .. } | Member { may_be_mistake: true }, _) if is_misdirected => Report(Why::OtherAddress),
-        _ if is_misdirected => Ignore,
         (Restored, _) => Log,
         (Member { may_be_mistake: true }, _) if own.has_most_in(caller) && !own.has_other_token(caller) => Stop,
         (Member { .. }, _) => Report(Why::OlderCluster),

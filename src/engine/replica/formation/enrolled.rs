@@ -3,7 +3,7 @@
 use protocol::format::{Hello, Member};
 use protocol::{ClusterId, NodeId};
 
-use super::hello::{advertised, is_known_by_url, mark, Caller};
+use super::hello::Caller;
 use super::{Formation, NEW};
 use crate::limits;
 use crate::replica::refusal::NOT_ADDED;
@@ -12,13 +12,6 @@ use crate::time::{Span, Time};
 
 /// etcd's message for a member whose peers have another cluster id. Bitnami's scripts delete the data when they see it.
 const MISMATCH_FOR_DEPLOYERS: &str = "ignored streaming request; ID mismatch";
-
-/// The way out for a node that would never form a cluster, although its operator wants a new one.
-const FOUND_ANEW: &str = "To form a new, empty cluster instead, stop this node, move its data directory away, and \
-                          start it with --initial-cluster-state=new and a new --initial-cluster-token";
-
-/// The addition to [`FOUND_ANEW`] if a cluster without a token calls, which would claim the node again.
-const STOP_CALLERS: &str = ". The cluster that has called matches any token, so all its nodes must be stopped first";
 
 /// The state of a node under etcd's flags.
 #[derive(Debug)]
@@ -73,31 +66,13 @@ impl Formation {
         self.enrolled.as_ref().is_none_or(|enrolled| enrolled.has_id)
     }
 
-    /// Whether the address that the cluster has recorded outranks the one in this node's flags.
-    pub(super) fn keeps_address(&self) -> bool {
-        self.enrolled.as_ref().is_some_and(|it| it.record.outranks(it.flags.advertised.as_deref()))
+    /// The address that the cluster has recorded for this node, if it outranks the one in the flags.
+    pub(super) fn kept_address(&self) -> Option<&str> {
+        let Enrolled { record, flags, .. } = self.enrolled.as_ref()?;
+        record.kept_address(flags.advertised.as_deref())
     }
 
-    /// This member as it describes itself in HELLO. A MemberUpdate counts without a restart, because the flags of the
-    /// next member that is added have the updated address (C-138).
-    pub(super) fn announced(&self) -> Option<Member> {
-        let own = self.own()?;
-        let enrolled = self.enrolled.as_ref().filter(|_| self.keeps_address());
-        let recorded = enrolled.and_then(|enrolled| enrolled.record.own_address());
-        Some(Member { peer_address: recorded.unwrap_or(&own.peer_address).to_owned(), ..own.clone() })
-    }
-
-    /// The members and reservations as this node lists them in a call. An address that has only been typed shows no
-    /// lost disk, so it is listed without one, like a reservation (C-135).
-    pub(super) fn claimed_places(&self) -> Vec<Member> {
-        let mut places = self.places();
-        for place in places.iter_mut().filter(|place| self.former_address(place).is_some()) {
-            place.incarnation = NEW;
-        }
-        places
-    }
-
-    fn former_address(&self, member: &Member) -> Option<&String> {
+    pub(super) fn former_address(&self, member: &Member) -> Option<&String> {
         self.enrolled.as_ref()?.record.former_address(member).filter(|_| member.id != self.id)
     }
 
@@ -174,50 +149,7 @@ impl Formation {
             return None;
         }
         enrolled.report_due = now + Span::millis(limits::FORMATION_REPORT_MS);
-        self.blocker().cloned().or_else(|| self.wait_by_url().map(|why| format!("no cluster yet: {why}")))
-    }
-
-    /// Describes the wait of a node under etcd's flags that has no cluster.
-    pub(super) fn wait_by_url(&self) -> Option<String> {
-        let enrolled = self.enrolled.as_ref().filter(|_| self.identity().is_none())?;
-        let own = &self.own()?.peer_address;
-        let missing = Vec::from_iter(self.unconnected().map(|member| &*member.peer_address));
-        let precondition = if self.callers.include_cluster_without_token() { STOP_CALLERS } else { "" };
-        Some(if !enrolled.has_id && self.callers.is_wanted != Some(true) {
-            format!(
-                "waiting for the call of a leader that has a member at {own}. If there is none, `etcdctl member add` \
-                 adds it. {FOUND_ANEW}{precondition}"
-            )
-        } else if self.joins {
-            format!(
-                "waiting for a leader to admit this node, which takes a majority of the members. If they have none, \
-                 `raftkv status` at one that has data names the way out. {FOUND_ANEW}{precondition}"
-            )
-        } else if enrolled.is_listening {
-            format!(
-                "listening for {} s, in case a cluster has a member at {own}",
-                limits::SOLE_FOUNDER_LISTENS_MS / 1000
-            )
-        } else if missing.is_empty() {
-            "all founders are connected".to_owned()
-        } else {
-            let wait = format!("all {} founders are needed; waiting for {}", self.members.len(), missing.join(", "));
-            wait + self.why_flags_are_outranked(&enrolled.flags)
-        })
-    }
-
-    /// The addition to a founder's wait if its founders are not those in its flags (C-134).
-    fn why_flags_are_outranked(&self, flags: &InitialFlags) -> &'static str {
-        let is_listed = |member: &Member| member.id == self.id || flags.others.contains(&member.peer_address);
-        if self.members.len() == flags.others.len() + 1 && self.members.iter().all(is_listed) {
-            ""
-        } else if self.is_restored_founder() {
-            ". The restore has named them, and the data directory outranks --initial-cluster. For other founders, restore \
-             again. To go on alone, stop the other founders, and start this node once with --force-new-cluster"
-        } else {
-            ". An earlier start has named them, and the data directory outranks --initial-cluster. To form a new, empty \
-             cluster alone, stop this node, move its data directory away, and start it again"
-        }
+        self.blocker().cloned().or_else(|| self.wait().map(|wait| format!("no cluster yet: {wait}")))
     }
 
     /// Keeps the committed members in the record. The members of older entries are skipped, such as those that a node
@@ -225,7 +157,7 @@ impl Formation {
     pub(super) fn note_members(&mut self) {
         let is_newest = self.is_settled() && self.configuration.names(self.id, self.incarnation);
         let place = Some((self.cluster(), self.id));
-        let is_at_recorded_address = self.own().is_some_and(|own| self.has_place(own));
+        let is_at_recorded_address = self.own().is_some_and(|own| self.has_place(own.id, &own.peer_address));
         let with_former = |member: &Member| Some((member.id, self.former_address(member)?.clone()));
         let updated = self.members.iter().filter_map(with_former).collect();
         let Some(enrolled) = self.enrolled.as_mut().filter(|_| sabotage!(MemberListNotKept, is_newest, false)) else {
@@ -236,60 +168,6 @@ impl Formation {
         let advertised = enrolled.flags.advertised.clone().filter(|_| is_at_recorded_address);
         let advertised = advertised.or_else(|| enrolled.record.advertised.clone());
         enrolled.change(|record| *record = Enrolment { place, members, advertised, updated, ..record.clone() });
-    }
-
-    /// The refusals that must precede all comparisons of ids, because one of the two nodes may have only a rank.
-    pub(super) fn admit_by_url(&self, hello: &Hello) -> Result<(), Refusal> {
-        let node = hello.node;
-        let (Some(own), Some(said)) = (self.own(), advertised(hello)) else { return Ok(()) };
-        if !self.has_id() {
-            return Err(Refusal::NoId { node, address: own.peer_address.clone() });
-        }
-        if self.is_drawn_away_by(hello) {
-            return Err(Refusal::NotNamed { node, address: own.peer_address.clone() });
-        }
-        if !is_known_by_url(hello) {
-            return Ok(());
-        }
-        let is_known =
-            self.configuration.names(node, hello.incarnation) || self.committed.has_removed(node, hello.incarnation);
-        let addresses = |first: &Member, all: &[Member]| {
-            let others = all.iter().filter(|member| member.id != first.id);
-            Vec::from_iter([first].into_iter().chain(others).map(|member| member.peer_address.clone()))
-        };
-        let address = said.peer_address.clone();
-        match (self.cluster(), hello.cluster) {
-            // A sole founder dials nobody, so this is a node that joins.
-            (ClusterId(0), ClusterId(0)) if hello.initial_members.len() == 1 => {
-                Err(Refusal::NotFormed { node, address })
-            }
-            (ClusterId(0), ClusterId(0)) => {
-                let theirs = hello.initial_members.iter().map(|member| &member.peer_address);
-                let is_same = theirs.eq(self.initial_members.iter().map(|member| &member.peer_address));
-                if self.joins || self.enrolled.is_none() || is_same {
-                    return Ok(());
-                }
-                let theirs = addresses(said, &hello.initial_members);
-                let ours = addresses(own, &self.initial_members);
-                Err(Refusal::OtherFounders { node, theirs, ours })
-            }
-            (_, ClusterId(0)) if !is_known && !self.has_place(said) => {
-                let is_listed = self.places().iter().any(|place| place.peer_address == address);
-                Err(Refusal::NoPlace { node, address, is_listed })
-            }
-            (ClusterId(0), _) | (_, ClusterId(0)) => Ok(()),
-            (ours, theirs) if ours != theirs => Err(Refusal::OtherCluster { node, theirs, own: self.id, ours }),
-            _ => Ok(()),
-        }
-    }
-
-    /// Whether a member of a cluster in which this node has no place is trying to draw it in (C-138).
-    fn is_drawn_away_by(&self, hello: &Hello) -> bool {
-        let is_new = self.identity().is_none() && mark(&self.initial_members) == NEW;
-        let Some(enrolled) = self.enrolled.as_ref().filter(|_| is_new) else { return false };
-        let has_place = enrolled.record.place.is_some_and(|(cluster, _)| cluster == hello.cluster);
-        let claims = |caller: Caller| !caller.others.is_empty() && !caller.lists_disk(self.id, self.incarnation);
-        hello.cluster != ClusterId(0) && !has_place && Caller::of(hello).is_some_and(claims)
     }
 
     /// The line for the server log if most members have refused this node as members of one other cluster (C-139).

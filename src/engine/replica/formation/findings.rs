@@ -1,37 +1,89 @@
-//! Describes the state of formation to the operator: findings for the status, and warnings about the `peers` setting.
+//! Describes the state of formation to the operator: what a node waits for, the findings for the status, and warnings
+//! about the `peers` setting.
 
 use health::{Finding, Kind};
 use protocol::format::Member;
 use protocol::roster::Listing;
-use protocol::NodeId;
 
-use super::{is_elsewhere, Formation, NEW};
+use super::Formation;
+use crate::limits::SOLE_FOUNDER_LISTENS_MS;
+use crate::replica::InitialFlags;
+
+/// The way out for a node that would never form a cluster, although its operator wants a new one.
+const FOUND_ANEW: &str = "To form a new, empty cluster instead, stop this node, move its data directory away, and \
+                          start it with --initial-cluster-state=new and a new --initial-cluster-token";
+
+/// The addition to [`FOUND_ANEW`] if a cluster without a token calls, which would claim the node again.
+const STOP_CALLERS: &str = ". The cluster that has called matches any token, so all its nodes must be stopped first";
 
 impl Formation {
+    /// What this node waits for, if it has no cluster.
+    pub(super) fn wait(&self) -> Option<String> {
+        let own = &self.own().filter(|_| self.identity().is_none())?.peer_address;
+        let founders = self.members.len();
+        let missing = Vec::from_iter(self.unconnected().map(|member| &*member.peer_address));
+        let precondition = if self.callers.include_cluster_without_token() { STOP_CALLERS } else { "" };
+        Some(match &self.enrolled {
+            Some(_) if !self.has_id() && self.callers.is_wanted != Some(true) => format!(
+                "waiting for the call of a leader that has a member at {own}. If there is none, `etcdctl member add` \
+                 adds it. {FOUND_ANEW}{precondition}"
+            ),
+            Some(_) if self.joins => format!(
+                "waiting for a leader to admit this node, which takes a majority of the members. If they have none, \
+                 `raftkv status` at one that has data names the way out. {FOUND_ANEW}{precondition}"
+            ),
+            Some(enrolled) if enrolled.is_listening => {
+                format!("listening for {} s, in case a cluster has a member at {own}", SOLE_FOUNDER_LISTENS_MS / 1000)
+            }
+            Some(_) if missing.is_empty() => "all founders are connected".to_owned(),
+            Some(enrolled) => {
+                let addition = self.why_flags_are_outranked(&enrolled.flags);
+                format!("all {founders} founders are needed; waiting for {}{addition}", missing.join(", "))
+            }
+            None if self.joins => "waiting for a member of the cluster: no --join address answers".to_owned(),
+            None if missing.is_empty() => {
+                format!("all nodes are connected: waiting for node {} to form the cluster", self.members[0].id)
+            }
+            None => format!("waiting for {} of {founders}: {}", missing.len(), self.unconnected_nodes()),
+        })
+    }
+
+    /// The addition to a founder's wait if its founders are not those in its flags (C-134).
+    fn why_flags_are_outranked(&self, flags: &InitialFlags) -> &'static str {
+        let is_listed = |member: &Member| member.id == self.id || flags.others.contains(&member.peer_address);
+        if self.members.len() == flags.others.len() + 1 && self.members.iter().all(is_listed) {
+            ""
+        } else if self.is_restored_founder() {
+            ". The restore has named them, and the data directory outranks --initial-cluster. For other founders, restore \
+             again. To go on alone, stop the other founders, and start this node once with --force-new-cluster"
+        } else {
+            ". An earlier start has named them, and the data directory outranks --initial-cluster. To form a new, empty \
+             cluster alone, stop this node, move its data directory away, and start it again"
+        }
+    }
+
+    /// The reason why this node is no working member: another cluster, a peer's refusal, or else what it waits for,
+    /// unless that is the nodes in its `peers` setting.
+    pub(in crate::replica) fn why_not_formed(&self) -> Option<String> {
+        let refused = self.turned_away.values().next().filter(|_| self.identity().is_none());
+        let wait = match self.enrolled {
+            Some(_) => self.wait(),
+            None => self.joins.then(|| "waiting to be admitted".to_owned()),
+        };
+        self.blocker().or(refused).cloned().or(wait.map(|wait| format!("no cluster yet: {wait}")))
+    }
+
     /// The findings about formation: missing members, unsafe settings and refusals.
     pub(in crate::replica) fn findings(&self) -> Vec<Finding> {
-        let missing = Vec::from_iter(self.unconnected().map(|member| member.id));
         let mut findings = Vec::new();
         let mut find = |kind, text: &str| findings.push(Finding::new(kind, text));
-        match (self.identity(), missing.is_empty()) {
-            (None, _) if self.enrolled.is_some() && self.blocker().is_none() => {
-                find(Kind::NotFormed, &self.wait_by_url().unwrap_or_default())
-            }
-            // Waiting will not help, and the obstacle is reported below.
-            (None, _) if self.obstacle().is_some() => {}
-            (None, _) if self.joins => {
-                find(Kind::NotFormed, "waiting for a member of the cluster: no --join address answers")
-            }
-            (None, false) => find(
-                Kind::NotFormed,
-                &format!("waiting for {} of {}: {}", missing.len(), self.members().len(), nodes(&missing)),
-            ),
-            (None, true) => find(
-                Kind::NotFormed,
-                &format!("all nodes are connected: waiting for node {} to form the cluster", self.lowest()),
-            ),
-            (Some(_), false) => find(Kind::NotConnected, &format!("not connected: {}", nodes(&missing))),
-            (Some(_), true) => {}
+        // The obstacles are reported below. Under etcd's flags, a node is refused as a matter of course while it waits.
+        let may_waiting_help = self.blocker().is_none() && (self.enrolled.is_some() || self.turned_away.is_empty());
+        if let Some(wait) = self.wait().filter(|_| may_waiting_help) {
+            find(Kind::NotFormed, &wait);
+        }
+        if self.identity().is_some() && self.unconnected().next().is_some() {
+            find(Kind::NotConnected, &format!("not connected: {}", self.unconnected_nodes()));
         }
         for member in self.members.iter().filter(|member| self.unreached.contains(&member.id)) {
             let text = format!(
@@ -43,7 +95,7 @@ impl Formation {
             );
             find(Kind::NotConnected, &text);
         }
-        for reserved in self.listed.reservations().map(Listing::as_member) {
+        for reserved in self.listed().reservations().map(Listing::as_member) {
             let text = format!(
                 "the member at {} was added and has not joined: start it, or run `etcdctl member remove {:x}`",
                 reserved.peer_address,
@@ -60,7 +112,7 @@ impl Formation {
             );
             find(Kind::UnsafeSettings, &text);
         }
-        if self.start_records.own.former != NEW && self.identity().is_none() {
+        if self.is_damaged() && self.identity().is_none() {
             find(
                 Kind::Replacement,
                 "its data was damaged or outdated, and is set aside: the cluster's leader will send it a new copy",
@@ -71,55 +123,38 @@ impl Formation {
         findings
     }
 
-    /// The obstacle, or else what a node without a cluster waits for, unless that is the nodes in its `peers` setting.
-    pub(in crate::replica) fn why_not_formed(&self) -> Option<String> {
-        let wait = || self.wait_by_url().or_else(|| self.joins.then(|| "waiting to be admitted".to_owned()));
-        self.obstacle().cloned().or_else(|| wait().map(|wait| format!("no cluster yet: {wait}")))
-    }
-
     /// Warnings about differences between the `peers` setting and the stored member list, which takes precedence.
     pub(in crate::replica) fn flag_warnings(&self) -> Vec<String> {
-        if self.identity().is_none() || self.joins {
+        if self.identity().is_none() || self.joins || self.initial_members.is_empty() {
             return Vec::new();
         }
+        let addresses = |member: &Member| format!("{}/{}", member.client_address, member.peer_address);
         let mut warnings = Vec::new();
         for flag in &self.initial_members {
-            match self.members.iter().find(|member| member.id == flag.id) {
-                None => {
-                    warnings.push(format!("--peers names node {}, which the cluster does not know: ignored", flag.id))
-                }
-                Some(member)
-                    if member.id == self.id
-                        && is_elsewhere(member, &Member { incarnation: member.incarnation, ..flag.clone() }) =>
-                {
-                    warnings.push(format!(
-                        "this node is at {}/{} now, and the cluster knows it at {}/{}: the cluster records the new addresses once a member has reached them",
-                        flag.client_address, flag.peer_address, member.client_address, member.peer_address
-                    ));
-                }
-                Some(member)
-                    if (&member.client_address, &member.peer_address) != (&flag.client_address, &flag.peer_address) =>
-                {
-                    warnings.push(format!(
-                        "--peers puts node {} at {}/{}, the cluster knows it at {}/{}: the cluster's addresses are used",
-                        flag.id, flag.client_address, flag.peer_address, member.client_address, member.peer_address
-                    ));
-                }
-                Some(_) => {}
-            }
+            let id = flag.id;
+            let given = addresses(flag);
+            warnings.push(match self.configuration.member(id).map(addresses) {
+                None => format!("--peers names node {id}, which the cluster does not know: ignored"),
+                Some(known) if known == given => continue,
+                Some(known) if id == self.id => format!(
+                    "this node is at {given} now, and the cluster knows it at {known}: the cluster records the new \
+                     addresses once a member has reached them"
+                ),
+                Some(known) => format!(
+                    "--peers puts node {id} at {given}, the cluster knows it at {known}: the cluster's addresses are used"
+                ),
+            });
         }
         let unnamed = |member: &&Member| !self.initial_members.iter().any(|flag| flag.id == member.id);
-        if !self.initial_members.is_empty() {
-            for member in self.members.iter().filter(unnamed) {
-                warnings.push(format!("--peers leaves out node {}, which belongs to the cluster", member.id));
-            }
+        for member in self.members.iter().filter(unnamed) {
+            warnings.push(format!("--peers leaves out node {}, which belongs to the cluster", member.id));
         }
         warnings
     }
-}
 
-/// Formats node ids as "node 4" or "nodes 4, 5, 6".
-fn nodes(ids: &[NodeId]) -> String {
-    let list: Vec<String> = ids.iter().map(NodeId::to_string).collect();
-    format!("node{} {}", if ids.len() == 1 { "" } else { "s" }, list.join(", "))
+    /// The members without a connection, as "node 4" or "nodes 4, 5, 6".
+    fn unconnected_nodes(&self) -> String {
+        let ids = Vec::from_iter(self.unconnected().map(|member| member.id.to_string()));
+        format!("node{} {}", if ids.len() == 1 { "" } else { "s" }, ids.join(", "))
+    }
 }

@@ -9,16 +9,62 @@
 //! A reservation is listed without a disk id, and so is a member that has not answered at its updated address.
 //! Earlier versions ignore the `incarnation` of a member's first entry, so it carries a [`Token`] and two flags.
 
-use protocol::format::{Hello, Member};
+use protocol::format::{Hello, Member, Purpose};
 use protocol::{ClusterId, Incarnation, NodeId};
 
-use super::NEW;
+use super::{Formation, NEW};
 use crate::replica::Token;
 
 /// The feature level from which the flags are sent. Before it, a restored member has its mark in their place.
 const FLAGS_LEVEL: u32 = 8;
 const HAS_TOKEN: u64 = 1 << 32;
 const KEEPS_ADDRESS: u64 = 1 << 33;
+
+impl Formation {
+    pub(in crate::replica) fn hello(&self) -> Hello {
+        Hello {
+            version_min: protocol::VERSION_MIN,
+            version_max: protocol::VERSION_MAX,
+            feature_level: protocol::FEATURE_LEVEL,
+            purpose: Purpose::Peer,
+            cluster: self.cluster(),
+            node: self.id,
+            incarnation: self.incarnation,
+            initial_members: match self.identity() {
+                Some(_) => Vec::from_iter(self.own_entry()),
+                None => self.initial_members.clone(),
+            },
+            life: self.start_records.own.clone(),
+        }
+    }
+
+    /// A member's first entry, which advertises its addresses. Older versions ignore them.
+    fn own_entry(&self) -> Option<Member> {
+        let mut entry = self.own()?.clone();
+        let token = self.enrolled.as_ref().and_then(|enrolled| enrolled.record.token);
+        let mut flags = token.map_or(0, |Token(token)| HAS_TOKEN | u64::from(token));
+        // A MemberUpdate counts without a restart, because the flags of the next member that is added have the updated
+        // address (C-138).
+        if let Some(recorded) = self.kept_address() {
+            recorded.clone_into(&mut entry.peer_address);
+            flags |= KEEPS_ADDRESS;
+        }
+        Some(Member { incarnation: Incarnation(flags), ..entry })
+    }
+
+    /// Completes the HELLO with which a member dials `to`.
+    pub(in crate::replica) fn address(&self, hello: &mut Hello, to: NodeId, leader: Option<NodeId>) {
+        let mut places = self.places();
+        // An address that has only been typed shows no lost disk (C-135).
+        for place in places.iter_mut().filter(|place| self.former_address(place).is_some()) {
+            place.incarnation = NEW;
+        }
+        let place = |id| places.iter().find(move |member| member.id == id);
+        let Some(dialled) = place(to).filter(|_| self.identity().is_some()) else { return };
+        let others = places.iter().filter(|member| ![self.id, to].contains(&member.id));
+        hello.initial_members.extend([dialled].into_iter().chain(others).chain(leader.and_then(place)).cloned());
+    }
+}
 
 /// The sender of a HELLO, with its list decoded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -62,28 +108,14 @@ impl Caller {
         self.others.first().filter(|_| self.cluster != ClusterId(0))
     }
 
-    /// The peer addresses of all nodes in the list.
+    /// The peer addresses of all nodes in the list, the sender's first.
     pub(super) fn addresses(&self) -> impl Iterator<Item = &String> {
-        self.others.iter().map(|member| &member.peer_address).chain([&self.address])
+        [&self.address].into_iter().chain(self.others.iter().map(|member| &member.peer_address))
     }
 
     pub(super) fn lists_disk(&self, node: NodeId, incarnation: Incarnation) -> bool {
         self.others.iter().any(|member| (member.id, member.incarnation) == (node, incarnation))
     }
-}
-
-/// A member's first entry.
-pub(super) fn own_entry(own: Member, token: Option<Token>, keeps_address: bool) -> Member {
-    let token = token.map_or(0, |Token(token)| HAS_TOKEN | u64::from(token));
-    Member { incarnation: Incarnation(token | if keeps_address { KEEPS_ADDRESS } else { 0 }), ..own }
-}
-
-/// The entries that follow the first when the member `own` dials `to`.
-pub(super) fn further_entries(places: &[Member], own: NodeId, to: NodeId, leader: Option<NodeId>) -> Vec<Member> {
-    let place = |id| places.iter().find(move |member| member.id == id);
-    let Some(dialled) = place(to) else { return Vec::new() };
-    let others = places.iter().filter(|member| ![own, to].contains(&member.id));
-    [dialled].into_iter().chain(others).chain(leader.and_then(place)).cloned().collect()
 }
 
 /// The entry of a HELLO's sender in its own member list.
@@ -95,11 +127,6 @@ pub(crate) fn advertised(hello: &Hello) -> Option<&Member> {
 /// its client URLs through the log.
 pub(crate) fn is_known_by_url(hello: &Hello) -> bool {
     advertised(hello).is_some_and(|said| said.client_address.is_empty())
-}
-
-/// Whether the sender is a founder that was restored from a backup, and so is meant for a new cluster.
-pub(super) fn is_restored(hello: &Hello) -> bool {
-    Caller::of(hello).is_some_and(|caller| caller.is_restored)
 }
 
 /// The mark that identifies the backup from which these founders were restored, or [`NEW`].

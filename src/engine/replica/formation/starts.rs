@@ -1,4 +1,5 @@
-//! Decides which runs (process starts) of connected peers are recorded in the start history, and which are reported to other nodes (C-38).
+//! Decides which runs (process starts) of connected peers are recorded in the start history, and which are reported to
+//! other nodes (C-38).
 
 use health::NO_CURRENT_MAJORITY;
 use protocol::format::Hello;
@@ -53,7 +54,8 @@ impl Formation {
         self.start_records.take_if_changed()
     }
 
-    /// Once a leader has accepted this node's process start, reports it once on each connection. A leader also records its peers' starts.
+    /// Once a leader has accepted this node's process start, reports it once on each connection. A leader also records
+    /// its peers' starts.
     pub(in crate::replica) fn report_start(&mut self, leads: bool, effects: &mut Effects) {
         let mut uninformed = Vec::new(); // allocates only after a new connection
         for (node, link) in self.links.iter_mut().filter(|(_, link)| link.cluster.0 != 0) {
@@ -85,8 +87,8 @@ impl Formation {
         }
     }
 
-    /// Handles a peer's report that a third member was started. Returns true if that member is connected and its own history lacks the
-    /// reported start. The member is then refused from now on.
+    /// Handles a peer's report that a third member was started. Returns true if that member is connected and its own
+    /// history lacks the reported start. The member is then refused from now on.
     pub(in crate::replica) fn take_evidence(&mut self, seen: Seen) -> bool {
         let hello = self.links.get(&seen.node).map(|link| &link.hello);
         let is_stale =

@@ -134,7 +134,8 @@ fn a_single_node_forms_by_itself() {
 
 #[test]
 fn an_initialised_peer_blocks_formation_c17() {
-    // The counterexample: nodes 0 and 1 are initialised, the identity sent to node 2 was lost, and disk 10 of node 0 is replaced by disk 20.
+    // The counterexample: nodes 0 and 1 are initialised, the identity sent to node 2 was lost, and disk 10 of node 0
+    // is replaced by disk 20.
     let old = format_of_three();
     let mut zero = node(0, 20, 3, None);
     let mut one = node(1, 11, 3, Some(&old));
@@ -232,6 +233,12 @@ fn peers_are_admitted_or_refused_by_their_hello() {
             Err(Refusal::OtherCluster { node: at(0), theirs: ClusterId(7), own: at(1), ours: identity.cluster }),
         ),
         (
+            "its own number in another cluster",
+            &initialised,
+            hello(1, 11, 3, Some(&elsewhere)),
+            Err(Refusal::OtherCluster { node: at(1), theirs: ClusterId(7), own: at(1), ours: identity.cluster }),
+        ),
+        (
             "another disk",
             &initialised,
             hello(2, 99, 3, None),
@@ -306,7 +313,8 @@ fn refusals_are_shown_until_the_peer_connects() {
     assert_eq!((notes(&zero), zero.refusals()), (vec!["waiting for 1 of 3: node 2".to_owned()], Vec::new()));
 }
 
-/// Node `id` of three, restored for `cluster` from the backup that `mark` identifies. With `mark` 0, the node is new instead.
+/// Node `id` of three, restored for `cluster` from the backup that `mark` identifies. With `mark` 0, the node is new
+/// instead.
 fn restored(id: u32, mark: u64, cluster: u64) -> Formation {
     let initial_members = members(3).into_iter().map(|member| Member { incarnation: Incarnation(mark), ..member });
     let settings = Settings {
@@ -581,12 +589,12 @@ fn a_stopped_sole_founder_is_told_how_to_keep_its_data_if_the_claim_is_a_mistake
     let mut sole = enrolled(0, 7, Enrolment { intent: Intent::Founds, ..Enrolment::default() });
     sole.incarnation = Incarnation(99);
     let founder = Member { incarnation: sole.incarnation, ..members(1).remove(0) };
-    sole.decide(FormationStage::Initialised(ClusterIdentity { cluster: ClusterId(7), members: vec![founder] }));
+    sole.adopt(ClusterIdentity { cluster: ClusterId(7), members: vec![founder] });
     let one = enrolled(1, 8, Enrolment::default());
     let mut hello = one.hello();
     one.address(&mut hello, NodeId(0), None);
     sole.called(NOW, &hello, &mut crate::replica::Effects::default());
-    let reason = sole.obstacle().expect("it has stopped");
+    let reason = sole.why_not_formed().expect("it has stopped");
     assert!(reason.contains("has this address by mistake, keep the data"), "{reason}");
 }
 
@@ -612,7 +620,7 @@ fn an_empty_node_says_what_it_is_not_ready_for_c177() {
 #[test]
 fn a_founder_says_that_its_directory_outranks_another_list_c134() {
     let mut founder = empty(2, false, None);
-    let wait = |founder: &Formation| founder.wait_by_url().expect("it has no cluster");
+    let wait = |founder: &Formation| founder.wait().expect("it has no cluster");
     assert!(!wait(&founder).contains("outranks"), "{}", wait(&founder));
     founder.enrolled.as_mut().expect("it is enrolled").flags.others.clear();
     assert!(wait(&founder).contains("outranks --initial-cluster. To form a new, empty"), "{}", wait(&founder));
@@ -653,7 +661,7 @@ fn a_new_token_alone_is_advised_only_if_it_frees_the_node_from_its_caller_c138()
         let mut hello = member.hello();
         member.address(&mut hello, node.id, None);
         node.called(NOW, &hello, &mut crate::replica::Effects::default());
-        let wait = node.wait_by_url().expect("it has no cluster");
+        let wait = node.wait().expect("it has no cluster");
         assert_eq!(wait.contains("must be stopped first"), token.is_none(), "{wait}");
     }
 }

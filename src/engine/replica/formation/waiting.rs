@@ -1,11 +1,13 @@
 //! The list of nodes that are not members with their current data directories, but could be admitted (C-32, C-33,
 //! C-131).
 
+use protocol::configuration::MEMBERS_LEVEL;
 use protocol::format::{Hello, Member};
 use protocol::roster::ROSTER_LEVEL;
-use protocol::{ClusterId, Incarnation};
+use protocol::{ClusterId, Incarnation, NodeId};
 
-use super::{advertised, is_known_by_url, is_restored, Connection, Formation, NEW};
+use super::hello::{advertised, is_known_by_url, Caller};
+use super::{Formation, NEW};
 use crate::limits::{ADDRESS_BYTES_MAX, MEMBERS_MAX, WAITING_KEPT_MS};
 use crate::time::{Span, Time};
 
@@ -16,7 +18,8 @@ pub struct Waiting {
     pub member: Member,
     /// Whether the node's data directory holds a log of this cluster.
     pub has_data: bool,
-    /// Whether the node lists no member but itself, as one that joins does. Otherwise it may be an initial member of another cluster.
+    /// Whether the node lists no member but itself, as one that joins does. Otherwise it may be a founder of another
+    /// cluster.
     pub(in crate::replica) is_joining: bool,
     /// The disk id of the node's former data directory, if the node reports that directory as lost (C-34).
     pub(in crate::replica) former: Incarnation,
@@ -49,43 +52,32 @@ impl Formation {
     /// Lists a node that has answered at the address that is recorded for its id, if only that can get it admitted.
     /// Returns whether it was listed.
     pub(in crate::replica) fn answered(&mut self, now: Time, hello: &Hello) -> bool {
-        let (node, incarnation) = (hello.node, hello.incarnation);
-        let may_join = hello.cluster == ClusterId(0)
-            && hello.feature_level >= ROSTER_LEVEL.max(self.configuration.level)
-            && !self.configuration.names(node, incarnation)
-            && !self.committed.has_removed(node, incarnation);
-        let has_place = self.identity().is_some() && advertised(hello).is_some_and(|said| self.has_place(said));
-        may_join && has_place && self.must_answer(hello) && self.list_as_waiting(now, hello, true)
+        let has_place = advertised(hello).is_some_and(|said| self.has_place(said.id, &said.peer_address));
+        let can_be_bound = has_place && hello.feature_level >= ROSTER_LEVEL;
+        can_be_bound && self.must_answer(hello) && self.list_as_waiting(now, hello, true)
     }
 
-    /// Lists the node as waiting for admission. Returns false if its HELLO alone does not suffice for that.
+    /// Lists a node whose HELLO alone can get it admitted. Returns whether it was listed.
     pub(super) fn note_waiting(&mut self, now: Time, hello: &Hello) -> bool {
         let is_rank_believed = sabotage!(RankTakenForId, false, hello.initial_members.len() > 1);
         (!self.must_answer(hello) || is_rank_believed) && self.list_as_waiting(now, hello, false)
     }
 
-    /// Adds connected nodes to the admission waiting list if their disk id has left the configuration. A HELLO normally does this, but a node
-    /// that is already connected sends none (C-33).
-    pub(super) fn note_connected_non_members(&mut self) {
-        let is_non_member = |link: &&Connection| {
-            let (node, incarnation) = (link.hello.node, link.hello.incarnation);
-            let waits = self.waiting.iter().any(|waiting| waiting.member.incarnation == incarnation);
-            !waits && !self.configuration.names(node, incarnation) && !self.committed.has_removed(node, incarnation)
-        };
-        let non_members: Vec<Hello> =
-            self.links.values().filter(is_non_member).map(|link| link.hello.clone()).collect();
-        for hello in non_members {
-            self.note_waiting(Time(0), &hello);
-        }
-    }
-
-    /// Drops the nodes that have become members, and those whose place has another address by now.
-    pub(super) fn prune_waiting(&mut self) {
+    /// Adapts the list to a new configuration.
+    pub(super) fn update_waiting(&mut self) {
+        // A node may have become a member, or its place may have another address by now.
         let mut waiting = std::mem::take(&mut self.waiting);
         waiting.retain(|Waiting { member, has_answered, .. }| {
-            !self.configuration.names(member.id, member.incarnation) && (!has_answered || self.has_place(member))
+            let has_lost_place = *has_answered && !self.has_place(member.id, &member.peer_address);
+            !self.configuration.names(member.id, member.incarnation) && !has_lost_place
         });
         self.waiting = waiting;
+        // A connected node whose disk has left the configuration sends no new HELLO (C-33).
+        for hello in Vec::from_iter(self.links.values().map(|link| link.hello.clone())) {
+            if self.waiting.iter().all(|waiting| waiting.member.incarnation != hello.incarnation) {
+                self.note_waiting(Time(0), &hello);
+            }
+        }
     }
 
     /// Whether the node's own word is not enough for its id, so that it must be found at its recorded address (C-130).
@@ -95,13 +87,23 @@ impl Formation {
     }
 
     /// Whether a member or a reservation has this id and this peer address.
-    pub(super) fn has_place(&self, node: &Member) -> bool {
-        self.places().iter().any(|place| (place.id, &place.peer_address) == (node.id, &node.peer_address))
+    pub(super) fn has_place(&self, id: NodeId, address: &str) -> bool {
+        self.places().iter().any(|place| place.id == id && place.peer_address == address)
     }
 
-    /// Returns false if the HELLO lacks a valid disk id or addresses, or if its sender is meant for a new cluster (C-42).
+    /// Whether this node's cluster could admit the sender's disk. A restored founder is meant for a new one (C-42).
+    fn could_admit(&self, hello: &Hello) -> bool {
+        self.identity().is_some_and(|identity| [ClusterId(0), identity.cluster].contains(&hello.cluster))
+            && hello.node != self.id
+            && hello.feature_level >= MEMBERS_LEVEL.max(self.configuration.level)
+            && !self.configuration.names(hello.node, hello.incarnation)
+            && !self.committed.has_removed(hello.node, hello.incarnation)
+            && Caller::of(hello).is_some_and(|caller| !caller.is_restored)
+    }
+
+    /// Returns false if the sender could not be admitted, or if its HELLO lacks a valid disk id or addresses.
     fn list_as_waiting(&mut self, now: Time, hello: &Hello, has_answered: bool) -> bool {
-        if is_restored(hello) {
+        if !self.could_admit(hello) {
             return false;
         }
         let fits = |address: &str| address.contains(':') && address.len() <= ADDRESS_BYTES_MAX;

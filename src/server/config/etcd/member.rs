@@ -72,7 +72,7 @@ pub(super) fn read(given: &Given) -> Result<EtcdMember, ConfigError> {
     };
     let dir = layout::node_dir(&member.data_dir, Layout::Member).ok();
     let record = dir.as_deref().map(enrol::peek).unwrap_or_default();
-    let recorded = record.own_address().filter(|_| record.outranks(member.advertised.as_deref()));
+    let recorded = record.kept_address(member.advertised.as_deref());
     let restored = dir.and_then(|dir| restored_address(&dir, &member));
     match recorded.or(restored.as_deref()) {
         Some(address) => {

@@ -1,0 +1,125 @@
+//! Decides whether a peer may connect, by the HELLO of its call or of its answer (C-17, C-30, C-130). The first row
+//! that fits decides. Ids are compared only after the first five rows, because a node may have only a rank.
+//!
+//! | has a cluster | refused if | otherwise |
+//! |---|---|---|
+//! | | this node has no id yet | |
+//! | both | the clusters differ | |
+//! | this node | the peer is known by its URL, and is no member, no former one, and in no member's place | |
+//! | the peer | it claims this node, which has taken no place in its cluster | |
+//! | neither | the peer is known by its URL, and joins or has other founders | |
+//! | | the ids are equal, or the peer lacks one of its own runs | |
+//! | this node, or both | the peer was removed, or its version is too old | |
+//! | this node, or both | the peer is neither a member nor in this cluster | admitted |
+//! | the peer | this node was restored for another cluster | admitted |
+//! | neither | one of them joins, or they differ in their founders or their backup | admitted |
+
+use health::{peers_difference, Peer};
+use protocol::configuration::MEMBERS_LEVEL;
+use protocol::format::{Hello, Member};
+use protocol::starts::START_REPORT_LEVEL;
+use protocol::ClusterId;
+
+use super::hello::{is_known_by_url, mark, Caller};
+use super::{Formation, NEW};
+use crate::replica::Refusal;
+
+impl Formation {
+    pub(in crate::replica) fn admit(&self, hello: &Hello) -> Result<(), Refusal> {
+        let Hello { node, incarnation, cluster: theirs, feature_level, .. } = *hello;
+        let own = self.id;
+        let ours = self.cluster();
+        let peer = Caller::of(hello).unwrap_or_default();
+        let is_by_url = is_known_by_url(hello);
+        let member = self.configuration.member(node);
+        let is_member = self.configuration.names(node, incarnation);
+        let is_removed = sabotage!(RemovedIsHeard, self.committed.has_removed(node, incarnation), false);
+        let is_too_old = feature_level < self.configuration.level;
+        let own_address = || self.own().map(|own| own.peer_address.clone()).unwrap_or_default();
+        Err(match (ours != ClusterId(0), theirs != ClusterId(0)) {
+            _ if !self.has_id() => Refusal::NoId { node, address: own_address() },
+            (true, true) if theirs != ours => Refusal::OtherCluster { node, theirs, own, ours },
+            (true, false) if is_by_url && !is_member && !is_removed && !self.has_place(node, &peer.address) => {
+                let is_listed = self.places().iter().any(|place| place.peer_address == peer.address);
+                Refusal::NoPlace { node, address: peer.address, is_listed }
+            }
+            (false, true) if self.is_drawn_away_by(&peer) => Refusal::NotNamed { node, address: own_address() },
+            // A sole founder dials nobody, so this is a node that joins.
+            (false, false) if is_by_url && peer.others.is_empty() => Refusal::NotFormed { node, address: peer.address },
+            (false, false) if is_by_url && self.has_other_founder_urls(hello) => {
+                let addresses = |founder: Caller| founder.addresses().cloned().collect();
+                let ours = addresses(Caller::of(&self.hello()).unwrap_or_default());
+                Refusal::OtherFounders { node, theirs: addresses(peer), ours }
+            }
+
+            _ if node == own => Refusal::OwnNumber(node),
+            // The remedies for a stale directory do not work for one that is no longer a member's.
+            _ if !is_removed && self.start_records.missing_start(hello).is_some() => Refusal::MissingStart(node),
+
+            (true, has_data) if is_removed => {
+                match member.filter(|_| has_data && feature_level >= START_REPORT_LEVEL) {
+                    // A retired machine whose node id now belongs to another machine must keep its data and stay out.
+                    Some(by) if !is_member && by.peer_address == peer.address => {
+                        Refusal::Replaced { node, by: by.incarnation }
+                    }
+                    _ => Refusal::Removed(node),
+                }
+            }
+            (true, has_data) if is_too_old && (has_data || !is_member) => Refusal::OldVersion(node),
+            // The peer need not be in this node's configuration, because that may be out of date (C-30).
+            (true, true) if feature_level >= MEMBERS_LEVEL => return Ok(()),
+            (true, _) if sabotage!(IncarnationIgnored, is_member, member.is_some()) => return Ok(()),
+            (true, _) => match member.map(|member| member.incarnation) {
+                Some(expected) if hello.life.former == expected => Refusal::Recovering(node),
+                _ if peer.is_restored => Refusal::Restored(node),
+                Some(expected) => Refusal::OtherIncarnation { node, theirs: incarnation, expected },
+                None if self.configuration.reservation(node).is_some() => Refusal::Reserved(node),
+                None => Refusal::Waits(node),
+            },
+
+            (false, true) if self.is_restored_for_other_than(theirs) => Refusal::NotRestored { node, theirs, own },
+            (false, true) => return Ok(()),
+
+            (false, false) if self.joins => Refusal::NoCluster { node, own },
+            (false, false) if self.members.iter().all(|member| member.id != node) => Refusal::NotAMember(node),
+            (false, false) if hello.life.former != NEW => Refusal::HasCluster { node, own },
+            (false, false) => return self.compare_founders(hello),
+        })
+    }
+
+    /// Whether a member of a cluster in which this node has no place is trying to draw it in (C-138).
+    fn is_drawn_away_by(&self, member: &Caller) -> bool {
+        let Some(enrolled) = self.enrolled.as_ref().filter(|_| !self.is_restored_founder()) else { return false };
+        let has_place = enrolled.record.place.is_some_and(|(cluster, _)| cluster == member.cluster);
+        !has_place && member.dialled().is_some() && !member.lists_disk(self.id, self.incarnation)
+    }
+
+    /// Whether this node is a founder under etcd's flags, and the peer lists other addresses than it does.
+    fn has_other_founder_urls(&self, hello: &Hello) -> bool {
+        let theirs = hello.initial_members.iter().map(|member| &member.peer_address);
+        let ours = self.initial_members.iter().map(|member| &member.peer_address);
+        self.enrolled.is_some() && !self.joins && theirs.ne(ours)
+    }
+
+    /// Checks that a founder has the same member list as this one and, if restored, the same backup.
+    fn compare_founders(&self, hello: &Hello) -> Result<(), Refusal> {
+        let mut members = hello.initial_members.clone();
+        members.sort();
+        if members == self.initial_members {
+            return Ok(());
+        }
+        let node = hello.node;
+        let theirs = mark(&members);
+        let ours = mark(&self.initial_members);
+        if theirs != ours {
+            return Err(Refusal::OtherBackup { node, theirs, own: self.id, ours });
+        }
+        let difference = peers_difference((self.id, &peers(&self.initial_members)), (node, &peers(&members)));
+        let difference = difference.unwrap_or_else(|| "one list has a node twice".to_owned());
+        Err(Refusal::OtherMembers { node, difference })
+    }
+}
+
+fn peers(members: &[Member]) -> Vec<Peer<'_>> {
+    members.iter().map(|member| (member.id, &*member.client_address, &*member.peer_address)).collect()
+}
