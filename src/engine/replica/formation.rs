@@ -450,6 +450,10 @@ impl Formation {
         if !names_both && !is_admitted {
             return Err("it does not list both nodes");
         }
+        // The other cluster may not list the founder that has created the identity (C-40).
+        if is_founder && self.blocker().is_some() {
+            return Err("another cluster lists this node");
+        }
         // An invalid identity must not be stored, because every restart would trust it.
         if !Membership::of(identity).is_sound() {
             return Err("its member list is empty or unsorted, has a duplicate, or lacks a disk id");

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | has no cluster | its founders, or only itself if it joins. Each `incarnation` is the [`mark`] of its backup |
 //! | is a member that answers | itself |
-//! | is a member that dials | itself, the node that it dials, the other members and reservations, and its leader again |
+//! | is a member that dials | itself, the dialled node, the other members and reservations, and its leader again |
 //!
 //! A reservation is listed without a disk id, and so is a member that has not answered at its updated address.
 //! Earlier versions ignore the `incarnation` of a member's first entry, so it carries a [`Token`] and two flags.

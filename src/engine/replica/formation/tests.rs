@@ -191,6 +191,37 @@ fn an_identity_needs_a_current_connection_and_must_name_this_disk_c17() {
     }
 }
 
+/// The older cluster has replaced node 0 by node 5, so no call keeps node 0 from creating an identity.
+#[test]
+fn a_founder_takes_no_identity_while_another_cluster_claims_it_c40() {
+    let mut older = format_of_three();
+    older.members.remove(0);
+    older.members.push(Member { incarnation: Incarnation(15), ..members(6).remove(5) });
+    let five = node(5, 15, 6, Some(&older));
+    let mut call = five.hello();
+    five.address(&mut call, NodeId(1), None);
+
+    let [mut zero, mut one, mut two] = [0, 1, 2].map(|id| node(id, 20 + u64::from(id), 3, None));
+    one.called(NOW, &call, &mut crate::replica::Effects::default());
+    connect(&mut zero, &mut one);
+    connect(&mut zero, &mut two);
+    let identity = zero.create(None).expect("all are connected");
+    let offer = envelope(&identity, 0, 20, 1);
+    assert_eq!(one.offered(&offer, &identity), Err("another cluster lists this node"));
+    assert!(one.unblock_if_due(NOW + Span::millis(crate::limits::WAITING_KEPT_MS)));
+    assert_eq!(one.offered(&offer, &identity), Ok(identity), "the calls have ended");
+}
+
+#[test]
+fn an_identity_without_members_is_not_stored_c17() {
+    let identity = format_of_three();
+    let mut three = node(3, 13, 4, None);
+    three.connected(NOW, &node(0, 10, 3, Some(&identity)).hello());
+    let offer = envelope(&identity, 0, 10, 3);
+    assert!(three.offered(&offer, &ClusterIdentity { members: Vec::new(), ..identity.clone() }).is_err());
+    assert!(three.offered(&offer, &identity).is_ok());
+}
+
 #[test]
 fn an_initialised_node_refuses_another_identity() {
     let identity = format_of_three();
