@@ -120,6 +120,14 @@ impl Entry {
 }
 
 impl EntryHeader {
+    /// The sequence number of a configuration that adds a second voter, if the first voter made it durable before sending it.
+    pub const GROWTH: Sequence = Sequence(1);
+
+    /// Whether this entry is a configuration with the mark [`EntryHeader::GROWTH`].
+    pub fn is_growth(&self) -> bool {
+        self.kind == EntryKind::Configuration && self.sequence == Self::GROWTH
+    }
+
     /// Returns the position of a log that ends with this entry.
     pub fn position(&self) -> Position {
         Position { id: self.id, chain: self.chain, log_time: self.log_time }

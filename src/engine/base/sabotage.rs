@@ -92,6 +92,9 @@ mod switch {
         OldDiskAccepted, "old-disk-accepted", "a node that runs on a copied or restored data directory is accepted as the member (C-38)";
         FollowerEndsCopy, "follower-ends-copy", "a follower shuts down a peer that seems to run on an old copy of its data, which only a leader may do (C-38)";
         UnacceptedStartRecorded, "unaccepted-start-recorded", "a follower records a peer's restart before a leader has accepted the restarted process (C-38)";
+        GrowthForgotten, "growth-forgotten", "a restarted member lets a leader replace the entry that added the second voter (C-38)";
+        GrowthSentEarly, "growth-sent-early", "a sole voter sends the entry that adds the second voter before that entry is durable (C-38)";
+        ForkedSnapshotTaken, "forked-snapshot-taken", "a member takes a snapshot whose members cannot have come from its own (C-38)";
         FirstCallerIsOriginal, "first-caller-is-original", "a member is accepted at a new address although it may still run at its old one (C-77)";
         RollbackIgnored, "rollback-ignored", "nobody notices when a node's log is rolled back without a restart of its process (C-78)";
         // replication

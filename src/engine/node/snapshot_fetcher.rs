@@ -2,19 +2,21 @@
 //! connection and passes frames in and out. Failures are reported to the replica. Received bytes are kept, and the next attempt resumes after them.
 
 use std::fmt;
+use std::sync::Arc;
 
 use log::info;
 use protocol::format::{negotiate, Hello, HelloReply, Purpose};
+use protocol::roster::Membership;
 use protocol::snapshot::{self as wire, Chunk, Transfer};
 use protocol::{Frame, NodeId};
 
 use super::snapshot_worker::Shared;
 use crate::kv::Restored;
-use crate::limits;
 use crate::metrics::Counter;
 use crate::replica::{FetchSnapshot, Input};
 use crate::snapshot::{Offer, Progress, SnapshotReceiver};
 use crate::time::{Span, Time};
+use crate::{limits, raft};
 
 /// The maximum number of outstanding chunk requests, which keep the link busy while the receiver writes.
 const CHUNKS_IN_FLIGHT_MAX: u64 = limits::SNAPSHOT_FETCH_BYTES_MAX / limits::SNAPSHOT_CHUNK_BYTES_MAX as u64;
@@ -30,6 +32,8 @@ pub struct Wanted {
     offer: Offer,
     /// The memory limit in bytes. A snapshot that would need more is stored but not loaded.
     memory_max: u64,
+    /// The configuration from which the snapshot's must have come.
+    settled: Arc<Membership>,
 }
 
 /// Fetches one snapshot at a time.
@@ -70,7 +74,13 @@ impl Wanted {
     pub fn new(wanted: &FetchSnapshot, hello: Hello) -> Wanted {
         let FetchSnapshot { from, last, chain, bytes, memory_max, .. } = *wanted;
         let offer = Offer { last, chain, bytes, hash: None };
-        Wanted { from, hello: Hello { purpose: Purpose::Snapshot, ..hello }, offer, memory_max }
+        Wanted {
+            from,
+            hello: Hello { purpose: Purpose::Snapshot, ..hello },
+            offer,
+            memory_max,
+            settled: wanted.settled.clone(),
+        }
     }
 }
 
@@ -233,6 +243,13 @@ impl SnapshotFetcher {
         mut asked: u64,
         shared: &mut Shared,
     ) -> Result<Step, String> {
+        // The check must precede the rename, because a start loads the newest snapshot that it finds.
+        let is_forked = receiving.configuration().is_some_and(|later| !raft::can_follow(&wanted.settled, later));
+        if sabotage!(ForkedSnapshotTaken, is_forked, false) {
+            crate::mark!("node: a snapshot of another history was refused");
+            shared.inputs.push(Input::SnapshotRefuted(wanted.from));
+            return Err("it lacks a membership change that is committed".to_owned());
+        }
         if receiving.is_whole() {
             let (_, restored) = receiving.finish(&mut shared.snapshots).map_err(text)?;
             shared.prune();

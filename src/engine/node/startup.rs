@@ -132,6 +132,7 @@ fn for_replica(
         last: found.last,
         configuration: configuration.unwrap_or_else(of_format),
         changes: found.configurations.into_iter().map(|(index, changed)| (index, Arc::new(changed))).collect(),
+        growth: found.growth,
         tail: found.tail,
     };
     replica::Recovered { identity: found.meta.identity, log, snapshot, user_changes: found.user_changes }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use protocol::roster::Membership;
-use protocol::{Entry, EntryId, EntryKind, Incarnation, Index, NodeId};
+use protocol::{Entry, EntryHeader, EntryId, EntryKind, Incarnation, Index, NodeId, Sequence};
 
 use super::progress::Progress;
 use super::ready::{ChangeRefused, Proposal, ProposeError};
@@ -16,15 +16,22 @@ use crate::time::{Span, Time};
 pub(super) struct Configurations {
     /// Sorted by index and never empty. The first comes from the snapshot, the cluster identity, or a later committed entry.
     configurations: Vec<(Index, Arc<Membership>)>,
+    /// The last entry that is marked as adding a second voter, or 0 (C-38).
+    pub(super) growth: Index,
 }
 
 impl Configurations {
     /// `first` is the configuration in force at `applied`, and `later` holds those of the entries after it.
-    pub(super) fn new(applied: Index, first: Arc<Membership>, later: Vec<(Index, Arc<Membership>)>) -> Self {
+    pub(super) fn new(
+        applied: Index,
+        first: Arc<Membership>,
+        later: Vec<(Index, Arc<Membership>)>,
+        growth: Index,
+    ) -> Self {
         let mut configurations = vec![(applied, first)];
         configurations.extend(later.into_iter().filter(|(index, _)| *index > applied));
         assert!(configurations.is_sorted_by(|a, b| a.0 < b.0), "configurations come in the order of the log");
-        Self { configurations }
+        Self { configurations, growth }
     }
 
     /// The configuration in force.
@@ -37,19 +44,25 @@ impl Configurations {
         self.configurations.last().expect("there is one").0
     }
 
-    /// The index of the configuration before the one in force, which a leader has committed (C-29), or 0.
-    pub(super) fn superseded_index(&self) -> Index {
-        self.configurations.iter().rev().nth(1).map_or(Index(0), |(index, _)| *index)
+    /// The index of the newest configuration that no leader can replace, as far as the log alone shows, or 0. A change
+    /// begins only once the previous one is committed (C-29). The entry that adds a second voter is durable on the first,
+    /// without whose vote nobody is elected.
+    pub(super) fn settled_index(&self) -> Index {
+        let superseded = self.configurations.iter().rev().nth(1).map_or(Index(0), |(index, _)| *index);
+        sabotage!(GrowthForgotten, superseded.max(self.growth), superseded)
     }
 
     /// The newest configuration at or below `commit`.
-    fn committed(&self, commit: Index) -> &Arc<Membership> {
+    pub(super) fn committed(&self, commit: Index) -> &Arc<Membership> {
         let committed = self.configurations.iter().rev().find(|(index, _)| *index <= commit);
         &committed.unwrap_or(&self.configurations[0]).1
     }
 
-    fn push(&mut self, index: Index, configuration: Arc<Membership>) {
+    fn push(&mut self, index: Index, configuration: Arc<Membership>, is_growth: bool) {
         assert!(index > self.index(), "entries are appended in order");
+        if is_growth {
+            self.growth = index;
+        }
         self.configurations.push((index, configuration));
     }
 
@@ -174,12 +187,14 @@ impl Raft {
         assert!(configuration.is_voter(own.0) && configuration.names(own.0, own.1), "a leader does not remove itself");
         let mut body = Vec::with_capacity(configuration.encoded_len());
         configuration.encode(&mut body);
-        let id =
-            self.append_as_leader(now, Proposal::own(EntryKind::Configuration, body)).map_err(|error| match error {
-                ProposeError::Full => ChangeRefused::Busy,
-                ProposeError::NotLeader { leader } => ChangeRefused::NotLeader { leader },
-            })?;
-        self.membership.push(id.index, Arc::new(configuration));
+        let is_growth = current.voters.len() == 1 && configuration.voters.len() == 2;
+        let sequence = if is_growth { EntryHeader::GROWTH } else { Sequence(0) };
+        let proposal = Proposal { sequence, ..Proposal::own(EntryKind::Configuration, body) };
+        let id = self.append_as_leader(now, proposal).map_err(|error| match error {
+            ProposeError::Full => ChangeRefused::Busy,
+            ProposeError::NotLeader { leader } => ChangeRefused::NotLeader { leader },
+        })?;
+        self.membership.push(id.index, Arc::new(configuration), is_growth);
         self.reconfigure(now);
         Ok(id)
     }
@@ -219,7 +234,7 @@ impl Raft {
         let mut has_changed = self.membership.truncate_after(end);
         for entry in entries.iter().filter(|entry| entry.header.kind == EntryKind::Configuration) {
             let configuration = Membership::decode(&entry.body).expect("it was read before");
-            self.membership.push(entry.header.id.index, Arc::new(configuration));
+            self.membership.push(entry.header.id.index, Arc::new(configuration), entry.header.is_growth());
             has_changed = true;
         }
         if has_changed {

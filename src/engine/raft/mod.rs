@@ -61,6 +61,7 @@ pub use ready::{
     ProposeError, ReadLog, ReadPurpose, ReadRefused, ReadState, Ready, Recovered, Settings, Stop, TermRun, Tuning,
 };
 pub use replication::AFTER_TRANSFER;
+pub use rollbacks::{can_follow, REFUTED};
 pub use snapshot::{HeldFor, Retention};
 
 /// A message that would raise the term by more than this is dropped, so that no peer can exhaust the term numbers.
@@ -102,6 +103,8 @@ pub struct Raft {
     /// Queue time and sync time of the last append that stored anything, in microseconds.
     disk_us: (u32, u32),
     campaigns: u64,
+    /// The last leader that lacked settled entries, and its term (C-38).
+    refuted: Option<(NodeId, Term)>,
 
     outbox: Vec<Envelope>,
     waiting: Vec<Envelope>,
@@ -264,10 +267,11 @@ impl Raft {
         let (context, applied, durable_hard_state) = (random.next(), recovered.applied, recovered.hard_state);
         let hard_state = raised(durable_hard_state, recovered.last.id.term, settings.id);
         let (configuration, changes) = (recovered.configuration.clone(), recovered.changes.clone());
+        let growth = recovered.growth;
         let log = Log::new(recovered);
         assert_eq!(log.term_at(applied.id.index), Some(applied.id.term), "the state machine is at a place in the log");
         let applied = applied.id.index;
-        let membership = Configurations::new(applied, configuration, changes);
+        let membership = Configurations::new(applied, configuration, changes, growth);
         // The previous process may have made a read lease promise just before it stopped (C-14).
         let promised_until = now + Span::micros(1).times(hard_state.lease_span_us);
         let mut raft = Self {
@@ -295,6 +299,7 @@ impl Raft {
             context,
             disk_us: (0, 0),
             campaigns: 0,
+            refuted: None,
             outbox: Vec::new(),
             waiting: Vec::new(),
             spare: Vec::new(),

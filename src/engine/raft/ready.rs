@@ -97,6 +97,8 @@ pub struct Recovered {
     pub configuration: Arc<Membership>,
     /// The configurations in the entries after `applied`, in log order (C-28).
     pub changes: Vec<(Index, Arc<Membership>)>,
+    /// The last entry that is marked as adding a second voter, or 0 (C-38).
+    pub growth: Index,
 }
 
 impl Recovered {
@@ -112,6 +114,7 @@ impl Recovered {
             tail: Vec::new(),
             configuration: Arc::new(Membership::of(identity)),
             changes: Vec::new(),
+            growth: Index(0),
         }
     }
 }

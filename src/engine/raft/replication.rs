@@ -93,7 +93,7 @@ impl Raft {
         }
         let round_due = progress.sent_round < round;
         let is_heartbeat_due = progress.sent_round < heartbeat_round;
-        let is_paused = progress.is_paused(self.capacities.majority);
+        let is_paused = progress.is_paused(self.capacities.majority) || self.withholds_entries();
         let notice_due = progress.commit_notice_due(now, self.commit, self.settings.tuning.commit_notice);
         let message = match &progress.state {
             State::Probe { outstanding, .. } => {
@@ -350,7 +350,8 @@ impl Raft {
     pub fn waits_for_followers(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let last = self.log.last().index;
-        last > self.commit && quorum::committed_with(last, leader.voters().map(|peer| peer.matched)) <= self.commit
+        let on_majority = quorum::committed_with(last, leader.voters().map(|peer| peer.matched));
+        last > self.commit && on_majority <= self.commit && !self.withholds_entries()
     }
 
     /// Leader: sends the commit index to `node` without the usual delay, because a client there waits for it. Returns whether a message is due.

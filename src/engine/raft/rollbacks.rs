@@ -1,11 +1,38 @@
-//! Detection of a log that has lost entries (C-78). The Raft core only collects the evidence, and the replica acts on it.
+//! Detection of a log that has lost entries (C-38, C-78). The Raft core only collects the evidence, and the replica acts on it.
+//!
+//! Elections guarantee that a leader has all committed entries only while no voter forgets any. A node that was rolled
+//! back to when it was the only voter needs no other vote, so followers check the guarantee themselves, against the
+//! part of their log that is settled. The commit index is not stored, but the log shows enough: a sole voter's copy
+//! lacks at least the entry that added the second voter, and that entry is settled wherever it is found.
 
-use protocol::message::{AppendEntries, AppendReply};
-use protocol::{Chain, EntryId, NodeId, Term};
+use std::sync::Arc;
+
+use protocol::message::{AppendReply, Envelope, Message};
+use protocol::roster::Membership;
+use protocol::{Chain, EntryId, Index, NodeId, Round, Term};
 
 use super::progress::Progress;
 use super::{Raft, Role};
+use crate::limits;
 use crate::time::Time;
+
+/// The round of the reply to a leader that lacks settled entries. Earlier versions ignore a round that they never began.
+pub const REFUTED: Round = Round(u64::MAX);
+
+/// Whether the configuration `later` can have come from `settled` by membership changes. Entries cannot be compared with
+/// a snapshot, but its members can: a voter loses its vote only by a removal, and a final removal stays on record.
+pub fn can_follow(settled: &Membership, later: &Membership) -> bool {
+    let was_known = |disk| settled.removed.iter().any(|known| known.incarnation == disk);
+    let mut removed_since = later.removed.iter().filter(|disk| !was_known(disk.incarnation)).peekable();
+    if later.removed.len() >= limits::REMOVED_DISKS_KEPT && removed_since.peek().is_some() {
+        // The record of a removal may have been dropped.
+        return true;
+    }
+    let is_accounted_for = |id| later.is_voter(id) || removed_since.clone().any(|disk| disk.node == id);
+    let keeps_voters = settled.voters.iter().all(|voter| is_accounted_for(voter.id));
+    let keeps_removals = settled.removed.iter().all(|disk| !disk.is_final || later.removed.contains(disk));
+    keeps_voters && keeps_removals
+}
 
 impl Progress {
     /// Whether the reply proves that the follower has lost an entry that it acknowledged. The reply must belong to a round that began after the
@@ -32,29 +59,49 @@ impl Raft {
         leader.outrun_by
     }
 
-    /// Whether `from` cannot be the rightful leader of `term`: the term has another leader, or the message contradicts
-    /// what this node knows to be committed.
-    pub fn refutes_leader(&self, from: NodeId, term: Term, append: &AppendEntries) -> bool {
-        // After a start, the commit index is only that of the snapshot.
-        let committed = self.commit.max(self.membership.superseded_index());
-        let differs = |id: EntryId, chain: Chain| match self.log.term_at(id.index) {
-            Some(own) if own == id.term => self.log.chain_at(id.index).is_some_and(|own| own != chain),
-            Some(_) => id.index <= committed,
-            None => false,
-        };
-        let headers = append.entries.iter().map(|entry| &entry.header);
-        let mut overlap = headers.take_while(|header| header.id.index <= self.log.last().index);
-        let contradicts = !append.heartbeat && differs(append.previous, append.previous_chain)
-            || overlap.any(|header| differs(header.id, header.chain));
-        let has_other_leader = term == self.term() && self.leader().is_some_and(|leader| leader != from);
-        has_other_leader || term >= self.term() && contradicts
+    /// The index up to which this node's log is *settled*: every leader of this or a later term has those entries.
+    pub fn settled_index(&self) -> Index {
+        self.commit.max(self.membership.settled_index())
     }
 
-    /// Stops following `node`, if it is this node's leader.
-    pub fn forget_leader(&mut self, now: Time, node: NodeId) {
-        if self.leader() == Some(node) {
+    /// The configuration at the settled index.
+    pub fn settled_configuration(&self) -> &Arc<Membership> {
+        self.membership.committed(self.settled_index())
+    }
+
+    /// Whether the message comes from a leader that has shown, now or earlier in its term, that it lacks settled entries.
+    pub fn refutes(&self, Envelope { from, term, message, .. }: &Envelope) -> bool {
+        let differs = |id: EntryId, chain: Chain| match self.log.term_at(id.index) {
+            Some(own) if own == id.term => self.log.chain_at(id.index).is_some_and(|own| own != chain),
+            Some(_) => id.index <= self.settled_index(),
+            None => false,
+        };
+        let contradicts = match message {
+            Message::AppendEntries(append) => {
+                let headers = append.entries.iter().map(|entry| &entry.header);
+                let mut overlap = headers.take_while(|header| header.id.index <= self.log.last().index);
+                !append.heartbeat && differs(append.previous, append.previous_chain)
+                    || overlap.any(|header| differs(header.id, header.chain))
+            }
+            Message::InstallSnapshot(offer) => differs(offer.last, offer.chain),
+            _ => return false,
+        };
+        self.refuted == Some((*from, *term)) || contradicts && *term >= self.term()
+    }
+
+    /// Stops following the leader of `term`, and reports to it that it lacks settled entries.
+    pub fn refute(&mut self, now: Time, leader: NodeId, term: Term) {
+        self.refuted = Some((leader, term));
+        if self.leader() == Some(leader) {
             self.follow(now, self.hard_state.term, None);
         }
+        self.send(leader, Message::AppendReply(AppendReply { round: REFUTED, ..AppendReply::default() }));
+    }
+
+    /// Leader: whether the entry that adds the second voter is not durable yet. No entries are sent until it is, so that
+    /// a node which holds that entry knows that no crash can take it back.
+    pub(super) fn withholds_entries(&self) -> bool {
+        sabotage!(GrowthSentEarly, self.membership.growth > self.log.durable(), false)
     }
 
     /// Whether this node is the leader and was elected without the vote of `node`.

@@ -317,6 +317,8 @@ pub enum Input {
     SnapshotFetched(Result<(Box<Restored>, u64), String>),
     /// The snapshot of [`Effects::fetch_snapshot`] is durable on this node, but does not fit into memory beside the current state.
     SnapshotStored,
+    /// The snapshot that this node offered cannot have come from [`FetchSnapshot::settled`]. The fetch fails too.
+    SnapshotRefuted(NodeId),
     /// This node's snapshot file could not be read, or failed the check that runs when a member fetches it repeatedly. The replica stops
     /// offering the snapshot and takes a new one. Ignored for any snapshot but the newest.
     SnapshotDamaged {
@@ -378,6 +380,8 @@ pub struct FetchSnapshot {
     pub bytes: u64,
     /// The bytes of memory that the fetched state may use beside the current one. A larger snapshot is only stored ([`Input::SnapshotStored`]).
     pub memory_max: u64,
+    /// A configuration that precedes the snapshot in every rightful leader's history (C-38).
+    pub settled: Arc<Membership>,
 }
 
 /// The work that results from the inputs so far. The caller takes it with [`Effects::deliver`]. The vectors are reused

@@ -128,8 +128,6 @@ pub struct Replica {
     formation: Formation,
     phase: Phase,
     vote_replies: VoteReplies,
-    /// The term in which the sole founder leads although it was rolled back (C-38).
-    refuted_term: Option<protocol::Term>,
     /// The initial log and snapshot of a restored node whose cluster is not formed yet.
     beginning: Option<(raft::Recovered, SnapshotFile)>,
     store: Store,
@@ -209,7 +207,6 @@ impl Replica {
             formation,
             phase: Phase::Forming,
             vote_replies: VoteReplies::default(),
-            refuted_term: None,
             beginning: None,
             store,
             pending: Pending::new(),
@@ -372,6 +369,7 @@ impl Replica {
             Input::SnapshotTaken(result) => self.snapshot_taken(now, result),
             Input::SnapshotFetched(result) => self.snapshot_fetched(now, result),
             Input::SnapshotStored => self.snapshot_stored(),
+            Input::SnapshotRefuted(from) => self.snapshot_refuted(now, from),
             Input::SnapshotDamaged { last, why } => self.snapshot_damaged(last, &why),
             Input::Capacity(capacity) => self.set_disk_capacity(capacity),
             Input::SpaceLimits(limits) => self.set_space_limits(limits),
@@ -533,10 +531,7 @@ impl Replica {
             }
             Sender::Member => {}
         }
-        if raft.configuration().voters.len() == 1 && self.intercept_as_sole_voter(now, &envelope) {
-            return;
-        }
-        if self.intercept_rolled_back_founder(now, &envelope) {
+        if self.intercept_other_history(now, &envelope) {
             return;
         }
         let Phase::Member(raft) = &mut self.phase else { return };

@@ -94,12 +94,6 @@ impl Snapshots {
         }
     }
 
-    /// Makes a snapshot due, unless the newest has all applied entries.
-    pub(super) fn cover_applied(&mut self) {
-        let covered = self.newest.map_or(Index(0), |newest| newest.position.id.index);
-        self.is_forced |= covered < self.applied.id.index;
-    }
-
     fn askers(&self) -> usize {
         self.asked.len() + self.taking.as_ref().map_or(0, |taking| taking.askers.len())
     }
@@ -299,14 +293,15 @@ impl Replica {
     pub(super) fn fetch_snapshot(&mut self, now: Time, wanted: raft::FetchSnapshot, effects: &mut Effects) {
         let raft::FetchSnapshot { from, offer } = wanted;
         let memory_max = self.memory.plan.for_another_state;
-        match (self.formation.peer_address(from).cloned(), &mut self.phase) {
-            (Some(address), _) => {
-                let protocol::message::SnapshotOffer { last, chain, bytes } = offer;
-                effects.fetch_snapshot = Some(FetchSnapshot { from, address, last, chain, bytes, memory_max });
-            }
-            (None, Phase::Member(raft)) => raft.fetch_failed(now),
-            (None, Phase::Forming) => {}
-        }
+        let Phase::Member(raft) = &mut self.phase else { return };
+        let protocol::message::SnapshotOffer { last, chain, bytes } = offer;
+        // Entries that have arrived since the offer may have made the snapshot useless.
+        let is_ahead = last.index > raft.settled_index();
+        let Some(address) = self.formation.peer_address(from).filter(|_| is_ahead).cloned() else {
+            return raft.fetch_failed(now);
+        };
+        let settled = raft.settled_configuration().clone();
+        effects.fetch_snapshot = Some(FetchSnapshot { from, address, last, chain, bytes, memory_max, settled });
     }
 
     /// Handles the result of a fetch, and installs the snapshot if the fetch succeeded.

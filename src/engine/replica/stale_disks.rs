@@ -4,16 +4,17 @@
 use protocol::format::Hello;
 use protocol::message::{Envelope, Message};
 use protocol::reply::Reason;
+use protocol::roster::Membership;
 use protocol::starts::StartReport;
 use protocol::NodeId;
 
-use super::effects::{Effects, Mark, Seen, Settings, Stop};
+use super::effects::{Effects, Mark, Seen, Stop};
 use super::formation::{advertised, is_known_by_url};
 use super::refusal::PERMANENT_REFUSAL;
 use super::{Phase, Refusal, Replica};
-use crate::exit;
-use crate::raft::Raft;
+use crate::raft::{self, Raft};
 use crate::time::Time;
+use crate::{exit, limits};
 
 /// The lowest feature level at which nodes exit on [`Refusal::ShortLog`].
 const SHORT_LOG_LEVEL: u32 = 3;
@@ -86,31 +87,41 @@ impl Replica {
         }
     }
 
-    /// Keeps other nodes' elections and logs from a node that is the only voter it knows. Returns whether the message
-    /// was taken. Such a node votes for nobody else, so another leader proves that it was rolled back to before its
-    /// cluster grew. It has committed entries alone since then, which that leader's would contradict (C-38).
-    pub(super) fn intercept_as_sole_voter(&mut self, now: Time, envelope: &Envelope) -> bool {
-        let Settings { id, incarnation, .. } = self.settings;
-        let is_sole = |raft: &&Raft| matches!(&raft.configuration().voters[..], [only] if (only.id, only.incarnation) == (id, incarnation));
-        let Some(raft) = self.raft().filter(is_sole) else { return false };
-        let node = envelope.from;
-        match envelope.message {
-            Message::AppendEntries(_) | Message::InstallSnapshot(_) if envelope.term >= raft.term() => {
-                let text = format!(
-                    "node {node} leads this cluster, although this node knows of no other voter: its data directory was \
-                     rolled back. The writes that it has acknowledged since then are not in the cluster"
-                );
-                let may_renew = self.settings.enrolment.is_some() && !self.formation.has_moved();
-                let mark = if may_renew { Mark::Replaced } else { Mark::Stale };
-                self.outbox.stop = Some(Stop { exit_code: exit::REFUSED, text, mark: Some(mark) });
+    /// Keeps a message from Raft if its sender and this node cannot have the same history (C-38). Returns whether the
+    /// message was taken.
+    pub(super) fn intercept_other_history(&mut self, now: Time, envelope: &Envelope) -> bool {
+        let Phase::Member(raft) = &mut self.phase else { return false };
+        let Envelope { from, term, incarnation, .. } = *envelope;
+        let own = (self.settings.id, self.settings.incarnation);
+        let is_alone =
+            |members: &Membership| matches!(&members.voters[..], [only] if (only.id, only.incarnation) == own);
+        let leads = matches!(envelope.message, Message::AppendEntries(_) | Message::InstallSnapshot(_));
+        match &envelope.message {
+            // A sole voter votes for nobody else, so no other node can lead.
+            _ if leads && is_alone(raft.configuration()) && term >= raft.term() => {
+                self.stop_as_rolled_back(&format!("node {from} leads this cluster"));
             }
-            Message::PreVote { .. } | Message::RequestVote { .. } => {
-                // A learner may hold a promotion that this node has lost in a crash, and a former member may not know yet.
+            _ if leads && raft.refutes(envelope) => {
+                raft.refute(now, from, term);
+                self.report_other_history(now, from);
+            }
+            // Either of the two may be the rightful leader. The other one is refuted once it sends entries.
+            _ if leads && term == raft.term() && raft.leader().is_some_and(|leader| leader != from) => {
+                self.report_other_history(now, from);
+            }
+            // A leader that a majority of several has elected trusts them more than one follower.
+            Message::AppendReply(reply) if reply.round == raft::REFUTED => {
+                if is_alone(raft.committed_configuration()) {
+                    self.stop_as_rolled_back(&format!("node {from} holds committed entries that this node lacks"));
+                }
+            }
+            // A learner may hold a promotion that an earlier version lost in a crash, and a former member may not know yet.
+            Message::PreVote { .. } | Message::RequestVote { .. } if is_alone(raft.configuration()) => {
                 let known = raft.configuration();
-                let was_member = known.removed.iter().any(|disk| disk.incarnation == envelope.incarnation);
-                if !was_member && !known.names(node, envelope.incarnation) {
-                    let sign = format!("node {node} asks for votes, and node {id} knows of no other voter");
-                    self.report_rollback(now, id, &sign);
+                let may_be_former = known.removed.len() >= limits::REMOVED_DISKS_KEPT
+                    || known.removed.iter().any(|disk| disk.incarnation == incarnation);
+                if !may_be_former && !known.names(from, incarnation) {
+                    self.stop_as_rolled_back(&format!("node {from} is a voter of this cluster"));
                 }
             }
             _ => return false,
@@ -118,43 +129,33 @@ impl Replica {
         true
     }
 
-    /// Keeps the log of a sole founder from this node if it cannot be the rightful leader. Returns whether the message
-    /// was taken. A founder that was rolled back to when this node was its learner elects itself, and would replace
-    /// the entries that the voters have committed since (C-38).
-    pub(super) fn intercept_rolled_back_founder(&mut self, now: Time, envelope: &Envelope) -> bool {
-        let Envelope { from, term, .. } = *envelope;
-        let founders = self.formation.identity().map(|identity| identity.members.as_slice());
-        if !matches!(founders, Some([only]) if only.id == from) {
-            return false;
+    /// Handles the finding that the snapshot which `from` has offered belongs to another history.
+    pub(super) fn snapshot_refuted(&mut self, now: Time, from: NodeId) {
+        let Phase::Member(raft) = &mut self.phase else { return };
+        if raft.leader() == Some(from) {
+            raft.refute(now, from, raft.term());
+            self.report_other_history(now, from);
         }
-        let Phase::Member(raft) = &mut self.phase else { return false };
-        let was_refuted = self.refuted_term == Some(term);
-        let is_refuted = match &envelope.message {
-            Message::AppendEntries(append) => was_refuted || raft.refutes_leader(from, term, append),
-            Message::InstallSnapshot(_) => was_refuted,
-            _ => false,
-        };
-        if !is_refuted {
-            return false;
-        }
-        if !was_refuted {
-            self.refuted_term = Some(term);
-            raft.forget_leader(now, from);
-            // Only a snapshot tells the next process which entries are committed.
-            self.snapshots.cover_applied();
-        }
-        let own = self.settings.id;
-        let sign = format!("node {from} acts as the leader, but contradicts the history that node {own} has");
-        self.report_rollback(now, from, &sign);
-        true
     }
 
-    /// Logs a sign that `node` leads alone after a rollback, and shows it in the status.
-    fn report_rollback(&mut self, now: Time, node: NodeId, sign: &str) {
+    fn stop_as_rolled_back(&mut self, proof: &str) {
         let text = format!(
-            "{sign}, so node {node} may have been rolled back. If this lasts, choose: to keep the data of node {node}, \
-             stop the other members and add them again empty. To keep theirs, stop all members and recover from one of \
-             them, which loses the writes at node {node} since the rollback"
+            "{proof}, although this node knows of no other voter: its data directory was rolled back. The writes that it \
+             has acknowledged since then are not in the cluster"
+        );
+        let may_renew = self.settings.enrolment.is_some() && !self.formation.has_moved();
+        let mark = if may_renew { Mark::Replaced } else { Mark::Stale };
+        self.outbox.stop = Some(Stop { exit_code: exit::REFUSED, text, mark: Some(mark) });
+    }
+
+    /// Logs that this node does not follow `node`, and shows it in the status.
+    fn report_other_history(&mut self, now: Time, node: NodeId) {
+        let own = self.settings.id;
+        let text = format!(
+            "node {node} acts as the leader, but contradicts the history that node {own} has, so node {node} may have been \
+             rolled back. If this lasts, choose: to keep the data of node {node}, stop the members that report this and \
+             add them again empty. To keep theirs, stop all members and recover from one of them, which loses the writes \
+             at node {node} since the rollback"
         );
         self.formation.show_in_status(now, text.clone());
         self.outbox.warnings.push(text);

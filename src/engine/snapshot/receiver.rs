@@ -3,6 +3,7 @@
 use std::mem;
 use std::path::{Path, PathBuf};
 
+use protocol::roster::Membership;
 use protocol::{Chain, ClusterId, EntryId};
 
 use crate::disk::{Disk, File};
@@ -124,6 +125,11 @@ impl SnapshotReceiver {
     /// The offset of the next byte to request. Valid once [`SnapshotReceiver::step`] is done.
     pub fn wants(&self) -> u64 {
         self.received
+    }
+
+    /// The snapshot's members, once its header has arrived, unless they are still the initial ones.
+    pub fn configuration(&self) -> Option<&Membership> {
+        self.verifier.header()?.configuration.as_deref()
     }
 
     /// Whether the whole file has arrived.

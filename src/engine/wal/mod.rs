@@ -108,6 +108,8 @@ pub struct Recovered {
     pub tail: Vec<Entry>,
     /// The configurations in the log, in log order.
     pub configurations: Vec<(Index, Membership)>,
+    /// The last entry that is marked as adding a second voter, or 0 (C-38).
+    pub growth: Index,
     /// The entries that change users, in log order (C-59).
     pub user_changes: Vec<Entry>,
     /// A torn write was discarded from the end of the log (C-3).
@@ -447,6 +449,7 @@ impl Wal {
             last: replayed.tip.last,
             tail: replayed.tail,
             configurations: replayed.configurations,
+            growth: replayed.growth,
             is_torn: replayed.is_torn,
         };
         // Prepared but unused segments are prepared again. The next one is replaced, and any later ones are deleted here.
@@ -590,6 +593,7 @@ impl Recovered {
             last: base,
             tail: Vec::new(),
             configurations: Vec::new(),
+            growth: Index(0),
             user_changes: Vec::new(),
             is_torn: false,
         }

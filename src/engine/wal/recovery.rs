@@ -36,6 +36,8 @@ pub(super) struct Replayed {
     pub(super) tail: Vec<Entry>,
     /// All configurations in the log, in log order.
     pub(super) configurations: Vec<(Index, Membership)>,
+    /// The last entry that is marked as adding a second voter, or 0 (C-38).
+    pub(super) growth: Index,
     /// The entries that change users, in log order.
     pub(super) user_changes: Vec<Entry>,
     /// The log conflicts with the snapshot or ends before it, and therefore restarts at the snapshot (C-5).
@@ -187,6 +189,7 @@ fn replay(
         batch_number: first.number - 1,
         tail: Tail::new(tail_bytes),
         configurations: Vec::new(),
+        growth: Index(0),
         user_changes: Vec::new(),
         snapshot,
         may_begin_lower: oldest.header.sequence > 1,
@@ -228,6 +231,7 @@ struct Replay<'a> {
     batch_number: u64,
     tail: Tail,
     configurations: Vec<(Index, Membership)>,
+    growth: Index,
     user_changes: Vec<Entry>,
     snapshot: Option<Position>,
     /// Older segments have been deleted, so an entry may overwrite an index below the oldest segment's base.
@@ -345,6 +349,9 @@ impl Replay<'_> {
             let configuration = Membership::decode(body).map_err(|error| segment.damaged(offset, error.to_string()))?;
             self.configurations.push((index, configuration));
         }
+        if header.is_growth() {
+            self.growth = index;
+        }
         if self.snapshot.is_some_and(|snapshot| snapshot.id.index >= index) {
             self.at_snapshot = Some(header);
         }
@@ -379,6 +386,7 @@ impl Replay<'_> {
             batch_number: self.batch_number,
             tail,
             configurations,
+            growth: self.growth,
             user_changes: self.user_changes,
             restart,
             is_torn: self.is_torn,

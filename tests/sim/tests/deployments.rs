@@ -12,7 +12,6 @@ fn a_deployer_gets_the_cluster_that_it_wants() {
 }
 
 #[test]
-#[ignore = "a restarted member follows the copy"]
 fn members_keep_their_history_from_a_rolled_back_sole_voter_c38() {
     let favoured = Action::set_of(&[Action::Add, Action::Promote, Action::Remove, Action::Revert]);
     for seed in 0..amount(2, 100) {
@@ -39,7 +38,7 @@ fn sabotage_of_deployments_is_found() {
     use engine::sabotage::Bug;
     use raftkv_sim::profile::Action::*;
     // Each search begins at a seed that finds its bug. If a change moves that seed, the favoured actions keep it short.
-    let searches: [(Bug, &str, &[Action], u64); 15] = [
+    let searches: [(Bug, &str, &[Action], u64); 17] = [
         (Bug::IdReused, "C-130", &[Add, Remove], 0),
         (Bug::RankTakenForId, "C-130: a member is the node at its peer URL", &[StartStray], 2),
         (Bug::LearnerGetsVote, "C-131", &[Add, Damage], 1),
@@ -49,6 +48,8 @@ fn sabotage_of_deployments_is_found() {
         (Bug::FindingForgotten, "C-135: a second cluster serves no more", &[LoseDisk], 9),
         (Bug::RestoredFoundersIgnored, "C-135: a sole founder leaves restored ones", &[Restore], 1),
         (Bug::GrownClusterYields, "C-137: the deployer's own cluster", &[Add, Rebuild], 37),
+        (Bug::GrowthForgotten, "C-38: a member", &[Add, Promote, Remove, Revert], 0),
+        (Bug::ForkedSnapshotTaken, "C-38: a member", &[Add, Promote, Remove, Revert], 0),
         (Bug::StaleDirectoryStays, "C-136", &[RollBack], 0),
         (Bug::ForcedAgain, "C-137", &[Force], 0),
         (Bug::ForcedClusterYields, "C-137: the deployer's own cluster", &[Force], 0),

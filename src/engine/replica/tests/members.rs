@@ -136,7 +136,6 @@ fn a_member_keeps_its_log_from_a_founder_that_was_rolled_back_to_before_its_prom
             let raft = rig.replicas[1].raft().expect("admitted");
             assert_eq!((raft.term(), raft.leader(), raft.last()), (last.term, None, last));
         }
-        assert!(rig.takes.iter().any(|(node, _)| *node == 1), "C-38: a restart must not forget what is committed");
         let notes = rig.replicas[1].published().notes(rig.now);
         assert!(notes.iter().any(|note| note.contains("node 0 may have been rolled back")), "{notes:?}");
     }

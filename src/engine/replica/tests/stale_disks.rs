@@ -67,15 +67,26 @@ fn a_sole_voter_that_meets_another_leader_was_rolled_back_c38() {
 }
 
 #[test]
-fn a_sole_voter_reports_an_unknown_candidate_and_keeps_leading_c38() {
+fn a_sole_voter_that_meets_an_unknown_candidate_was_rolled_back_c38() {
     let last = EntryId { term: Term(9), index: Index(99) };
     for request in [Message::PreVote { last }, Message::RequestVote { last, transfer: true }] {
-        let mut rig = rolled_back_to_sole_voter(request, 9);
-        assert_eq!(envelopes(&effects_of_leader(&mut rig)).count(), 0, "C-38: it must not vote");
-        assert!(rig.leads(0));
-        let notes = rig.replicas[0].published().notes(rig.now);
-        assert!(notes.iter().any(|note| note.contains("node 0 may have been rolled back")), "{notes:?}");
+        let effects = effects_of_leader(&mut rolled_back_to_sole_voter(request, 9));
+        assert_eq!(envelopes(&effects).count(), 0, "C-38: it must not vote");
+        assert_eq!(effects.stop.and_then(|stop| stop.mark), Some(Mark::Stale));
     }
+}
+
+#[test]
+fn only_a_sole_voter_stops_when_a_follower_refutes_it_c38() {
+    let refutation = || Message::AppendReply(AppendReply { round: crate::raft::REFUTED, ..AppendReply::default() });
+    let mut alone = rolled_back_to_sole_voter(refutation(), 0);
+    assert_eq!(effects_of_leader(&mut alone).stop.and_then(|stop| stop.mark), Some(Mark::Stale));
+
+    let mut rig = cluster();
+    let input = sent_by(&rig, 1, 0, refutation());
+    rig.replicas[0].step(rig.now, input);
+    assert_eq!(effects_of_leader(&mut rig).stop, None);
+    assert!(rig.leads(0));
 }
 
 #[test]

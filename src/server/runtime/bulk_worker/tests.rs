@@ -2,6 +2,7 @@
 
 use std::net::TcpListener;
 use std::path::Path;
+use std::sync::Arc;
 
 use client::{FetchError, SnapshotFetch};
 use engine::disk::{Disk, VirtualDisk};
@@ -127,7 +128,15 @@ impl Rig {
     fn offer(&self) -> FetchSnapshot {
         let newest = self.newest();
         let (last, chain) = (newest.position.id, newest.position.chain);
-        FetchSnapshot { from: FROM, address: String::new(), last, chain, bytes: newest.bytes, memory_max: u64::MAX }
+        FetchSnapshot {
+            from: FROM,
+            address: String::new(),
+            last,
+            chain,
+            bytes: newest.bytes,
+            memory_max: u64::MAX,
+            settled: Arc::default(),
+        }
     }
 
     /// Returns the sender's newest snapshot.

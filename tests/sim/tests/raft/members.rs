@@ -53,6 +53,47 @@ fn a_start_finds_the_members_in_its_log_c28() {
     }
 }
 
+/// Adds a second voter while the first one's disk hangs, and returns the voters that the second one then knows.
+fn grow_on_a_held_disk() -> (Net, Vec<u32>) {
+    let mut net = Net::led_with_others(1, 2);
+    change(&mut net, 0, &[0], &[1]).expect("it leads");
+    net.run(HB.times(2));
+    net.node_mut(0).disk_held = true;
+    change(&mut net, 0, &[0, 1], &[]).expect("the last one is committed");
+    net.run(HB.times(2));
+    let known = voters(&net, 1);
+    (net, known)
+}
+
+#[test]
+fn the_entry_that_adds_a_second_voter_is_settled_wherever_it_is_found_c38() {
+    let (mut net, known) = grow_on_a_held_disk();
+    assert_eq!(known, [0], "C-38: a crash of node 0 could still take the entry back");
+    net.release_disk(0);
+    net.run(HB);
+    let growth = net.last_index(0);
+    net.node_mut(1).crash(usize::MAX, None);
+    net.start(1);
+    assert_eq!((net.commit(1), net.raft(1).settled_index()), (0, growth));
+}
+
+#[test]
+#[cfg(debug_assertions)]
+fn sabotage_of_the_second_voters_entry_is_found_c38() {
+    let known = raftkv_sim::hunt::with(engine::sabotage::Bug::GrowthSentEarly, || grow_on_a_held_disk().1);
+    assert_eq!(known, [0, 1]);
+}
+
+/// An earlier version sends the entry before its sync, and does not mark it.
+#[test]
+fn an_unmarked_entry_that_adds_a_second_voter_is_not_settled_c38() {
+    let mut net = Net::led_with_others(1, 2);
+    net.node_mut(1).crash(usize::MAX, None);
+    net.node_mut(1).durable.append_members(1, &members([0, 1]));
+    net.start(1);
+    assert_eq!((voters(&net, 1), net.raft(1).settled_index().0), (vec![0, 1], 0));
+}
+
 /// Raft's 2015 membership bug: with four voters, leader A appends a removal and fails. Leader B appends another removal before it has
 /// committed anything, and the two configurations have disjoint majorities.
 ///

@@ -166,6 +166,11 @@ impl Image {
             tail: self.entries[self.entries.len().saturating_sub(tail)..].to_vec(),
             configuration: members.clone(),
             changes: configurations(&self.entries),
+            growth: self
+                .entries
+                .iter()
+                .rfind(|entry| entry.header.is_growth())
+                .map_or(Index(0), |entry| entry.header.id.index),
         }
     }
 
