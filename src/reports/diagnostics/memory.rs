@@ -56,15 +56,12 @@ fn available_below(root: &Path) -> Option<u64> {
 
 /// Returns RLIMIT_DATA minus an allowance for thread stacks, which count against it even when untouched.
 fn data_limit(root: &Path) -> Option<u64> {
-    let text = fs::read_to_string(root.join("proc/self/limits")).ok()?;
-    let soft = text.lines().find_map(|line| line.strip_prefix("Max data size"))?.split_whitespace().next()?;
-    Some(soft.parse::<u64>().ok()?.saturating_sub(STACK_BYTES))
+    let soft = number_after("Max data size", &root.join("proc/self/limits"))?;
+    Some(soft.saturating_sub(STACK_BYTES))
 }
 
 fn machine(root: &Path) -> Option<u64> {
-    let text = fs::read_to_string(root.join("proc/meminfo")).ok()?;
-    let total = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
-    let kib: u64 = total.trim().strip_suffix("kB")?.trim().parse().ok()?;
+    let kib = number_after("MemTotal:", &root.join("proc/meminfo"))?;
     kib.checked_mul(1024)
 }
 
@@ -73,27 +70,26 @@ fn machine(root: &Path) -> Option<u64> {
 fn bounds_of(root: &Path, line: &str) -> Vec<u64> {
     let mut fields = line.splitn(3, ':').skip(1);
     let (Some(controllers), Some(group)) = (fields.next(), fields.next()) else { return Vec::new() };
-    let (mount, files): (_, &[&str]) = match controllers {
-        "" => ("sys/fs/cgroup", &["memory.max", "memory.high"]),
+    let (mount, sources) = match controllers {
+        "" => ("sys/fs/cgroup", [("memory.max", ""), ("memory.high", "")]),
+        // Version 1 also states the limit of the ancestors that a container cannot see.
         _ if controllers.split(',').any(|controller| controller == "memory") => {
-            ("sys/fs/cgroup/memory", &["memory.limit_in_bytes"])
+            ("sys/fs/cgroup/memory", [("memory.limit_in_bytes", ""), ("memory.stat", "hierarchical_memory_limit ")])
         }
         _ => return Vec::new(),
     };
     let names = Path::new(group).components().filter(|part| matches!(part, Component::Normal(_)));
     let group: PathBuf = names.collect();
-    let read = |directory: &Path, file: &str| {
-        let text = fs::read_to_string(root.join(mount).join(directory).join(file)).ok()?;
-        text.trim().parse().ok() // "max" means unlimited
-    };
-    // Version 1 also states the limit of the ancestors that a container cannot see.
-    let inherited = |directory: &Path| {
-        let text = fs::read_to_string(root.join(mount).join(directory).join("memory.stat")).ok()?;
-        text.lines().find_map(|line| line.strip_prefix("hierarchical_memory_limit ")?.trim().parse().ok())
-    };
-    let own = group.ancestors().flat_map(|directory| files.iter().filter_map(move |file| read(directory, file)));
-    let is_version_1 = !controllers.is_empty();
-    own.chain(group.ancestors().filter(|_| is_version_1).filter_map(inherited)).collect()
+    let directories = group.ancestors().map(|directory| root.join(mount).join(directory));
+    let read = |directory: PathBuf| sources.map(|(file, label)| number_after(label, &directory.join(file)));
+    directories.flat_map(read).flatten().collect()
+}
+
+/// Returns the number in the first line that begins with `label`. A word such as "max" or "unlimited" gives `None`.
+fn number_after(label: &str, file: &Path) -> Option<u64> {
+    let text = fs::read_to_string(file).ok()?;
+    let rest = text.lines().find_map(|line| line.strip_prefix(label))?;
+    rest.split_whitespace().next()?.parse().ok()
 }
 
 #[cfg(test)]
