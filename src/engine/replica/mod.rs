@@ -82,7 +82,7 @@ pub use effects::{
 pub use enrolment::{Enrolment, InitialFlags, Intent, Token};
 pub use formation::Waiting as WaitingNode;
 pub use members::changed;
-pub use memory::{Ledger, MemoryCounts, ProcessMemory};
+pub use memory::{MemoryCounts, ProcessMemory};
 pub use messages::{Control, PeerMessage};
 pub use published::{Published, Standing, StateSize};
 pub use read_lease::{ReadLease, ReadsBy};

@@ -299,10 +299,7 @@ pub(super) const TABLE: &[Row] = &[
         Value::Number(process.live.state_bytes_max())
     }),
     gauge("memory_bytes", "The memory of the process, by what it is used for.", |process, _| {
-        Value::By(
-            "part",
-            process.published.memory.ledger().parts().map(|(part, bytes)| (part.to_owned(), bytes)).into(),
-        )
+        Value::By("part", process.published.memory.parts().map(|(part, bytes)| (part.to_owned(), bytes)).into())
     }),
     gauge(
         "memory_limit_bytes",

@@ -156,7 +156,7 @@ impl Process {
         // The index and its digest share one counter, so `raftkv verify` cannot pair a digest with the wrong index.
         counters
             .extend(published.digests.own().map(|(index, digest)| (format!("state_digest_at_{}", index.0), digest)));
-        counters.extend(published.memory.ledger().parts().map(|(part, bytes)| (format!("memory_{part}_bytes"), bytes)));
+        counters.extend(published.memory.parts().map(|(part, bytes)| (format!("memory_{part}_bytes"), bytes)));
         counters.extend(self.live.counters(&self.config));
         let is_open = self.config.admits_any_host() && !published.users.known().users.is_restricted();
         counters.extend(is_open.then(|| (health::OPEN_COUNTER.to_owned(), 1)));

@@ -11,7 +11,7 @@ use protocol::Index;
 
 use self::admission::Writes;
 use self::members::Reports;
-pub use self::published::{Ledger, MemoryCounts, PublishedMemory};
+pub use self::published::{MemoryCounts, PublishedMemory};
 use super::{Effects, Phase, Replica, Stop};
 use crate::exit;
 use crate::kv::UNCOUNTED_BYTES;

@@ -7,24 +7,6 @@ use crate::kv::StoreMemory;
 use crate::replica::published::Words;
 use crate::replica::Replica;
 
-/// The uses of a node's memory, in bytes. Without `reserve`, the parts add up to the anonymous memory of the process.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Ledger {
-    /// The existing keys, the leases and the sessions. `state-bytes-max` limits this.
-    pub keys: u64,
-    /// The bytes that compacting the whole history would free.
-    pub history: u64,
-    /// Old versions that snapshots and readers hold or that are about to be freed, and a state that is being received
-    /// or freed.
-    pub held: u64,
-    /// Not in use, but set aside for the removal of the keys that expire.
-    pub reserve: u64,
-    /// Mapped for the store, but in no block.
-    pub unused: u64,
-    /// Everything else: requests, replies, the log's tail, search indexes and threads.
-    pub buffers: u64,
-}
-
 /// Events since the process started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MemoryCounts {
@@ -39,6 +21,7 @@ pub struct MemoryCounts {
 /// Two of these numbers may be from different moments.
 #[derive(Debug, Default)]
 pub struct PublishedMemory {
+    /// The fields of [`StoreMemory`].
     ledger: Words<6>,
     counts: Words<3>,
     /// The memory of this node, the limit of its keys, the id and the memory of a larger member or 0, and the memory
@@ -46,29 +29,30 @@ pub struct PublishedMemory {
     limits: Words<5>,
     /// The sizes of the accounts, in the order of [`Budgets::accounts`](crate::limits::memory::Budgets::accounts).
     accounts: Words<3>,
-    /// The measured memory outside *State*, the charges to *State*, and what a password's hash may take of it.
-    uses: Words<3>,
+    /// The measured memory outside *State*, and what a password's hash may take of *State*.
+    uses: Words<2>,
 }
 
-impl Ledger {
-    /// The parts with their names.
+impl PublishedMemory {
+    /// The charges to *State*. A state that is being received or freed counts as held.
+    pub fn ledger(&self) -> StoreMemory {
+        let [keys, overhead, history, held, reserve, unused] = self.ledger.get();
+        StoreMemory { keys, overhead, history, held, reserve, unused }
+    }
+
+    /// The uses of the node's memory, with their names. Without `reserve`, they add up to the anonymous memory of the
+    /// process, so `buffers` is everything else: requests, replies, the log's tail, search indexes and threads.
     pub fn parts(&self) -> [(&'static str, u64); 6] {
-        let Ledger { keys, history, held, reserve, unused, buffers } = *self;
+        let StoreMemory { keys, overhead, history, held, reserve, unused } = self.ledger();
+        let [measured, _] = self.uses.get();
         [
             ("keys", keys),
             ("history", history),
             ("held", held),
             ("reserve", reserve),
             ("unused", unused),
-            ("buffers", buffers),
+            ("buffers", measured + overhead),
         ]
-    }
-}
-
-impl PublishedMemory {
-    pub fn ledger(&self) -> Ledger {
-        let [keys, history, held, reserve, unused, buffers] = self.ledger.get();
-        Ledger { keys, history, held, reserve, unused, buffers }
     }
 
     pub fn counts(&self) -> MemoryCounts {
@@ -76,7 +60,7 @@ impl PublishedMemory {
         MemoryCounts { delayed_writes, defragmentations, sheds }
     }
 
-    /// The size of [`Ledger::keys`] at which this node is full: `state-bytes-max`, or less if memory binds.
+    /// The size of [`StoreMemory::keys`] at which this node is full: `state-bytes-max`, or less if memory binds.
     pub fn keys_max(&self) -> u64 {
         self.limits.get()[1]
     }
@@ -90,11 +74,11 @@ impl PublishedMemory {
     /// what a measurement of the process leaves beside the other two.
     pub fn accounts(&self, for_clients: u64) -> [(&'static str, u64, u64); 3] {
         let [fixed, clients, state] = self.accounts.get();
-        let [measured, for_state, _] = self.uses.get();
+        let [measured, _] = self.uses.get();
         [
             ("fixed", fixed, measured.saturating_sub(for_clients)),
             ("clients", clients, for_clients),
-            ("state", state, for_state),
+            ("state", state, self.ledger().pages()),
         ]
     }
 
@@ -105,7 +89,7 @@ impl PublishedMemory {
 
     /// The memory that a password's hash may take now.
     pub fn spare(&self) -> u64 {
-        self.uses.at(2)
+        self.uses.at(1)
     }
 
     /// Reports a lowered limit that has made the store full, and another member that has more memory.
@@ -132,10 +116,8 @@ impl Replica {
         let budgets = &self.settings.budgets;
         let StoreMemory { keys, overhead, history, held, reserve, unused } = memory.readings.store;
         let other_states = memory.readings.other_states;
-        let in_states = memory.readings.store.pages() + other_states;
         let process = memory.process.states.saturating_add_signed(memory.process.outside_states);
-        let measured = process.saturating_sub(in_states);
-        let ledger = Ledger { keys, history, held: held + other_states, reserve, unused, buffers: measured + overhead };
+        let measured = process.saturating_sub(memory.readings.store.pages() + other_states);
         let keys_max = memory.binding.keys.saturating_sub(overhead + reserve).min(self.capacity.state_bytes_max());
         let larger = memory.reports.larger_member(self.formation.members(), budgets.memory);
         let (node, most) = larger.unwrap_or((NodeId(0), 0));
@@ -144,10 +126,10 @@ impl Replica {
         let lowered_from = if is_full && memory.highest_limit > budgets.memory { memory.highest_limit } else { 0 };
 
         let published = &self.published.memory;
-        published.ledger.set(ledger.parts().map(|(_, bytes)| bytes));
+        published.ledger.set([keys, overhead, history, held + other_states, reserve, unused]);
         published.counts.set([memory.counts.delayed_writes, memory.counts.defragmentations, memory.counts.sheds]);
         published.limits.set([budgets.memory, keys_max, node.0.into(), most, lowered_from]);
         published.accounts.set(budgets.accounts().map(|(_, bytes)| bytes));
-        published.uses.set([measured, in_states, memory.plan.spare]);
+        published.uses.set([measured, memory.plan.spare]);
     }
 }

@@ -136,7 +136,7 @@ fn a_lease_that_fills_the_store_expires_within_its_memory_c95() {
     rig.run_for(25_000);
     assert!(rig.replicas[0].store.keys() == 0 && rig.peaks[&0] <= 2 * MIB, "C-95: {keys} keys took {}", rig.peaks[&0]);
     assert!(
-        ledger.keys + ledger.reserve + ledger.buffers > 3 * MIB / 2 && ledger.keys < 3 * MIB / 2,
+        ledger.keys + ledger.reserve + ledger.overhead > 3 * MIB / 2 && ledger.keys < 3 * MIB / 2,
         "memory is full first: {ledger:?}"
     );
 }
@@ -641,7 +641,8 @@ fn another_state_delays_writes_and_measurements_decide_nothing_c94() {
     rig.replicas[0].set_process_memory(ProcessMemory { states: mapped + 12 * MIB, ..process });
     rig.run_for(10);
     let ledger = rig.replicas[0].published.memory.ledger();
-    assert_eq!(ledger.parts().iter().map(|(_, bytes)| bytes).sum::<u64>(), mapped + 42 * MIB, "{ledger:?}");
+    let parts = rig.replicas[0].published.memory.parts();
+    assert_eq!(parts.iter().map(|(_, bytes)| bytes).sum::<u64>(), mapped + 42 * MIB, "{parts:?}");
     rig.send(2, &Command::Update { key: b"second", value: b"" });
     rig.run_for(100);
     assert!(ledger.held >= 12 * MIB && rig.replicas[0].store.get(b"second").is_none());

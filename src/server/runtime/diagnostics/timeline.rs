@@ -106,7 +106,7 @@ impl Sampler {
             stages_us: quorum.mean().map(stages),
             state_bytes: process.published.state().bytes,
             history_bytes: process.published.history(self.at).bytes,
-            memory: process.published.memory.ledger().parts().map(|(part, bytes)| (part.to_owned(), bytes)).into(),
+            memory: process.published.memory.parts().map(|(part, bytes)| (part.to_owned(), bytes)).into(),
         }
     }
 }
