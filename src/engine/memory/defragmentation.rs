@@ -1,10 +1,10 @@
 //! Decides when the store is defragmented (C-96): in the background once over an eighth of it has been unused for a
 //! while, and at once when memory is short.
 //!
-//! A span is freed only when all its blocks have been moved, so a cycle must not run out of memory halfway. It gets the
-//! part of the margin that entries never take, or half of the free memory if that is more. Entries wait for that memory
-//! until the cycle ends, so the cycle is hurried as they come near it. A cycle may free nothing yet, but repeated cycles
-//! end once entries and views stop (C-186).
+//! A span is freed only when all its blocks have been moved, so a cycle must not run out of memory halfway. It gets
+//! the part of the margin that entries never take, or half of the free memory if that is more. Entries wait for that
+//! memory until the cycle ends, so the cycle is hurried as they come near it. A cycle may free nothing yet, but
+//! repeated cycles end once entries and views stop (C-186).
 
 use super::Readings;
 use crate::limits::memory::Budgets;

@@ -11,7 +11,7 @@ use protocol::program::Op;
 use protocol::transaction::{Expiry, Ttl};
 use protocol::SessionId;
 
-use super::{Effects, Phase, Replica};
+use super::{ConditionChange, Effects, Phase, Replica};
 use crate::kv::Store;
 use crate::limits::thresholds::RESULTS_SHARE;
 use crate::raft::Proposal;
@@ -34,33 +34,20 @@ enum Fullness {
 }
 
 /// This node's own capacity for writes.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct OwnCapacity {
     /// The capacity according to free disk space.
     disk: Capacity,
-    /// The size limit of the state, in bytes.
-    state_bytes_max: u64,
+    /// The size limit of the state, in bytes, once it is set.
+    state_bytes_max: Option<u64>,
     of_state: Fullness,
     /// The same if all members have this limit, which then binds any leader.
     of_shared_limit: Fullness,
     of_own_memory: Fullness,
     /// On a leader, the fullness of the smallest member's memory. On other nodes, that of their own.
     of_memory: Fullness,
-    refused: u64,
-}
-
-impl Default for OwnCapacity {
-    fn default() -> Self {
-        Self {
-            disk: Capacity::Enough,
-            state_bytes_max: u64::MAX,
-            of_state: Fullness::Below,
-            of_shared_limit: Fullness::Below,
-            of_own_memory: Fullness::Below,
-            of_memory: Fullness::Below,
-            refused: 0,
-        }
-    }
+    /// The number of writes that were refused for lack of capacity.
+    pub(super) refused: u64,
 }
 
 impl Fullness {
@@ -95,20 +82,12 @@ impl Fullness {
 
 impl OwnCapacity {
     pub(super) fn state_bytes_max(&self) -> u64 {
-        self.state_bytes_max
+        self.state_bytes_max.unwrap_or(u64::MAX)
     }
 
-    /// Whether the state has reached its size limit.
-    pub(super) fn is_state_full(&self) -> bool {
-        self.of_state > Fullness::Below
-    }
-
-    pub(super) fn is_memory_full(&self) -> bool {
-        self.of_memory > Fullness::Below
-    }
-
-    pub(super) fn refused(&self) -> u64 {
-        self.refused
+    /// Whether the keys have reached their size limit, or fill the memory.
+    pub(super) fn is_full(&self) -> bool {
+        self.of_state.max(self.of_memory) > Fullness::Below
     }
 
     /// Whether the disk restricts writes.
@@ -134,23 +113,23 @@ impl Replica {
 
     /// Sets the size limit of the state. Beyond it, writes that enlarge the state are refused.
     pub fn set_state_bytes_max(&mut self, bytes: u64) {
-        self.capacity.state_bytes_max = bytes;
+        self.capacity.state_bytes_max = Some(bytes);
     }
 
     /// Whether the keys have reached a `state-bytes-max` that was set by hand. Its default only follows the memory.
     pub(super) fn is_setting_reached(&self) -> bool {
-        self.capacity.is_state_full() && self.capacity.state_bytes_max != self.settings.budgets.state
+        self.capacity.of_state > Fullness::Below && self.capacity.state_bytes_max() != self.settings.budgets.state
     }
 
     /// Recomputes the capacity and passes it to Raft. Called once per batch of inputs.
     pub(super) fn update_capacity(&mut self, effects: &mut Effects) {
         let used = self.memory.readings.store;
         let own = &mut self.capacity;
-        let was_full = own.is_state_full() || own.is_memory_full();
-        own.of_state = own.of_state.at(used.keys, own.state_bytes_max).min(Fullness::Beyond);
+        let was_full = own.is_full();
+        own.of_state = own.of_state.at(used.keys, own.state_bytes_max()).min(Fullness::Beyond);
         own.of_own_memory = own.of_own_memory.within(used.fixed(), &self.memory.plan.own);
         own.of_memory = own.of_memory.within(used.fixed(), &self.memory.binding);
-        let is_limit_shared = own.is_state_full() && self.is_state_limit_shared();
+        let is_limit_shared = own.of_state > Fullness::Below && self.is_state_limit_shared();
         let own = &mut self.capacity;
         own.of_shared_limit = if is_limit_shared { own.of_state } else { Fullness::Below };
         if let Phase::Member(raft) = &mut self.phase {
@@ -162,33 +141,29 @@ impl Replica {
                 raft.limit_capacity_for_all(own.of_own_memory.max(own.of_shared_limit).capacity());
             }
         }
-        let is_full = own.is_state_full() || own.is_memory_full();
-        if is_full != was_full {
-            self.log_fullness(effects);
+        if own.is_full() != was_full {
+            effects.conditions.push(self.describe_fullness());
         }
     }
 
     #[cold]
-    fn log_fullness(&self, effects: &mut Effects) {
+    fn describe_fullness(&self) -> ConditionChange {
         let mib = |bytes: u64| format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20));
         let used = self.memory.readings.store;
-        let own = &self.capacity;
-        let limit = match (self.is_setting_reached(), own.is_state_full() || own.is_memory_full()) {
-            (true, _) => format!("state-bytes-max is {}", mib(own.state_bytes_max)),
-            (false, true) => format!(
-                "{} more are needed for their expiry and their search, in a member with {} of memory",
-                mib(used.reserve + used.overhead),
-                mib(self.memory.binding.memory)
-            ),
-            (false, false) => {
-                let text = format!("the store is no longer full: the keys take {}", mib(used.keys));
-                return effects.conditions.push(super::ConditionChange::Ended(text));
-            }
+        let keys = mib(used.keys);
+        if !self.capacity.is_full() {
+            return ConditionChange::Ended(format!("the store is no longer full: the keys take {keys}"));
+        }
+        let limit = if self.is_setting_reached() {
+            format!("state-bytes-max is {}", mib(self.capacity.state_bytes_max()))
+        } else {
+            let more = mib(used.reserve + used.overhead);
+            let memory = mib(self.memory.binding.memory);
+            format!("{more} more are needed for their expiry and their search, in a member with {memory} of memory")
         };
-        effects.conditions.push(super::ConditionChange::Begun(format!(
-            "the store is full: the keys take {}, and {limit}. Writes that enlarge it are refused until keys are removed",
-            mib(used.keys)
-        )));
+        ConditionChange::Begun(format!(
+            "the store is full: the keys take {keys}, and {limit}. Writes that enlarge it are refused until keys are removed"
+        ))
     }
 
     /// Whether there is capacity for this command. Costs two comparisons while writes are unrestricted.

@@ -717,8 +717,8 @@ impl Replica {
                 state: self.state_size(),
                 capacity: self.capacity.for_writes(raft.capacity()),
                 is_state_full: self.is_setting_reached(),
-                is_memory_full: self.capacity.is_state_full() || self.capacity.is_memory_full(),
-                writes_refused: self.capacity.refused(),
+                is_memory_full: self.capacity.is_full(),
+                writes_refused: self.capacity.refused,
                 paused: self.waiting.is_blocked()
                     || self.relay.is_full()
                     || self.memory.writes.delayed.bytes() >= self.settings.budgets.uncommitted,

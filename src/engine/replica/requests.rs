@@ -212,7 +212,7 @@ impl Replica {
         }
     }
 
-    fn leading(&self) -> Option<&Raft> {
+    pub(super) fn leading(&self) -> Option<&Raft> {
         self.raft().filter(|raft| raft.is_leader())
     }
 

@@ -43,7 +43,7 @@ pub struct Memory {
 
 /// Returns the budgets of a node in this run.
 pub fn budgets(profile: &Profile) -> Budgets {
-    let mut budgets = Budgets::default();
+    let mut budgets = Budgets::UNLIMITED;
     if profile.history {
         // A small buffer of recent changes makes watches use the history.
         budgets.recent_changes = 1_000;

@@ -267,7 +267,7 @@ fn replica_settings(id: u32, size: u32) -> replica::Settings {
         boot: (u64::from(id) + 1) << 40,
         seed: u64::from(id),
         tuning: Tuning::default(),
-        budgets: Default::default(),
+        budgets: engine::limits::memory::Budgets::UNLIMITED,
         snapshot_log_bytes_min: u64::MAX,
         snapshot_state_percent: 0,
     }

@@ -213,12 +213,6 @@ impl Budgets {
     }
 }
 
-impl Default for Budgets {
-    fn default() -> Budgets {
-        Budgets::UNLIMITED
-    }
-}
-
 const BATCH_BYTES_MIN: usize = 256 * 1024;
 /// A request in flight has a record in each queue that it passes, and the queues keep their capacity.
 const CREDIT_BYTES: u64 = 1024;

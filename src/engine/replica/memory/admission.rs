@@ -14,7 +14,6 @@ use crate::kv::{upper_bound, Cost, RemovalCount, REMOVAL_BYTES};
 use crate::limits::thresholds::history_min;
 use crate::limits::{COPIED_COMMAND_BYTES_MAX, SLICE_KEYS};
 use crate::memory::{Admission, Fit, Need};
-use crate::raft::Raft;
 use crate::replica::waiting::{Waiting, WaitingWrites};
 use crate::replica::ReplyTo;
 use crate::time::Time;
@@ -34,8 +33,6 @@ pub(in crate::replica) struct Writes {
     pub(in crate::replica) admission: Admission,
     /// The estimate for the first delayed write, which may take several batches.
     pub(super) first: Option<Estimate>,
-    /// The memory that the history must give up for that write. A write that may yet be refused gets none.
-    pub(super) planned: Option<u64>,
 }
 
 /// The memory that a write needs, as far as that is known.
@@ -51,6 +48,8 @@ pub(super) struct Estimate {
     visited: u64,
     /// The last entry that was in flight when the estimate began. It is made again once that entry is applied.
     again_after: Option<Index>,
+    /// The memory that the history must give up for the write. A write that may yet be refused gets none.
+    pub(super) planned: Option<u64>,
 }
 
 impl Replica {
@@ -71,7 +70,7 @@ impl Replica {
     /// Whether the write has to wait until memory is freed, or for a write that does.
     #[inline]
     pub(in crate::replica) fn must_delay(&self, write: &Waiting) -> bool {
-        let is_closed = self.memory.plan.delays_writes && self.raft().is_some_and(Raft::is_leader);
+        let is_closed = self.memory.plan.delays_writes && self.leading().is_some();
         (is_closed || !self.memory.writes.delayed.is_empty()) && !self.may_pass(write)
     }
 
@@ -132,7 +131,7 @@ impl Replica {
 
     /// Makes or continues the estimate of a write that may not fit, and judges it.
     fn judge(&mut self, write: &Waiting, cost: Cost) -> Result<u64, Fit> {
-        let Some(last) = self.raft().filter(|raft| raft.is_leader()).map(|raft| raft.last().index) else {
+        let Some(last) = self.leading().map(|raft| raft.last().index) else {
             return Ok(0);
         };
         let writes = &mut self.memory.writes;
@@ -162,7 +161,7 @@ impl Replica {
         if fit == Fit::Fits {
             return Ok(estimate.need.bytes);
         } else if is_first && fit != Fit::Refused {
-            self.memory.writes.planned = (fit == Fit::AwaitsTrim).then_some(estimate.need.bytes);
+            estimate.planned = (fit == Fit::AwaitsTrim).then_some(estimate.need.bytes);
             self.memory.writes.first = Some(estimate);
         }
         Err(fit)
@@ -188,6 +187,7 @@ impl Estimate {
             ranges: ranges.collect(),
             visited: 0,
             again_after: in_flight.map(|_| last),
+            planned: None,
         }
     }
 

@@ -103,11 +103,11 @@ impl Replica {
     /// Takes a new split of the memory, whose limit has changed. The bounds of the log and of the forwarded writes rise
     /// only at a restart.
     pub fn set_budgets(&mut self, budgets: Budgets) {
-        self.settings.tuning.tail_bytes_max = self.settings.tuning.tail_bytes_max.min(budgets.tail);
-        self.settings.tuning.uncommitted_bytes_max =
-            self.settings.tuning.uncommitted_bytes_max.min(budgets.uncommitted);
+        let tuning = &mut self.settings.tuning;
+        tuning.tail_bytes_max = tuning.tail_bytes_max.min(budgets.tail);
+        tuning.uncommitted_bytes_max = tuning.uncommitted_bytes_max.min(budgets.uncommitted);
         if let Phase::Member(raft) = &mut self.phase {
-            raft.limit_log(self.settings.tuning.tail_bytes_max, self.settings.tuning.uncommitted_bytes_max);
+            raft.limit_log(tuning.tail_bytes_max, tuning.uncommitted_bytes_max);
         }
         self.memory.highest_limit = self.memory.highest_limit.max(budgets.memory);
         self.relay.limit(budgets.relayed);
@@ -154,8 +154,7 @@ impl Replica {
         plan.own.state = self.capacity.state_bytes_max();
         plan.own.is_disk_short = self.capacity.is_disk_short();
         self.carry_out(plan, effects);
-        let is_leader = self.raft().is_some_and(Raft::is_leader);
-        self.memory.binding = if is_leader { self.smallest_member() } else { plan.own };
+        self.memory.binding = if self.leading().is_some() { self.smallest_member() } else { plan.own };
         // A report does not depend on the node's load.
         self.exchange_reports(MemoryReport { store: usable(self.settings.budgets.store), ..plan.own }, effects);
         self.update_admission();
@@ -181,7 +180,7 @@ impl Replica {
             undelivered: self.memory.readings.undelivered,
             lendable: self.published.clients.lendable(),
             step: self.memory.blocked.map_or(0, |(_, bytes)| bytes),
-            planned_write: self.memory.writes.planned.filter(|_| self.memory.writes.first.is_some()),
+            planned_write: self.memory.writes.first.as_ref().and_then(|estimate| estimate.planned),
             can_free: self.store.can_free(),
             is_defragmenting: self.store.is_defragmenting(),
             cannot_shed: false,

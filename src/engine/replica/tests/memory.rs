@@ -436,7 +436,7 @@ fn a_follower_leaves_it_to_the_leader_to_keep_within_its_memory_c98() {
     rig.fill(2_500);
     rig.run_for(100);
     let follower = &rig.replicas[1];
-    assert!(follower.capacity.is_memory_full() && follower.published.capacity() != Capacity::Enough);
+    assert!(follower.capacity.is_full() && follower.published.capacity() != Capacity::Enough);
     assert_eq!(follower.raft().map(|raft| raft.capacity()), Some(Capacity::Enough), "C-98");
 }
 
