@@ -3,7 +3,7 @@
 
 use std::io::{self, Write as _};
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use diagnostics::MemoryMeter;
@@ -15,15 +15,15 @@ use engine::time::{Span, Time};
 use engine::{exit, pool};
 
 use super::process::Process;
+use crate::logging::throttle::EventThrottle;
 use crate::{logging, system};
 
 /// The time between two measurements, and between two readings of the limit.
 const MEASURE_INTERVAL: Duration = Duration::from_millis(100);
-const LIMIT_INTERVAL: Duration = Duration::from_secs(2);
+const LIMIT_INTERVAL: Span = Span::secs(2);
 /// The shortest time between two attempts to return the allocator's free memory to the system. Each can stall other
-/// threads briefly. An excess that outlasts one is reported, at most once in `WARNING_INTERVAL`.
-const TRIM_INTERVAL: Duration = Duration::from_secs(1);
-const WARNING_INTERVAL: Duration = Duration::from_secs(600);
+/// threads briefly. An excess that outlasts one is reported.
+const TRIM_INTERVAL: Span = Span::secs(1);
 /// The largest block that the allocator keeps for reuse: in a small node, and as a fraction of a larger one's memory.
 const SMALL_BLOCK_BYTES: u64 = 64 << 10;
 const BLOCK_SHARE: u64 = 512;
@@ -34,8 +34,6 @@ const HASH_POLL: Duration = Duration::from_millis(5);
 const HASH_KEPT: Span = Span::secs(10);
 /// Memory that clients have lent to a hash goes back much sooner, because they are refused without it.
 const LOAN_KEPT: Span = Span::millis(100);
-/// Any client can cause a hash, so refusals are reported at most this often.
-const HASH_WARNING_INTERVAL: Span = Span::secs(60);
 
 /// The last reading of the limit, and the fields of [`ProcessMemory`] that other threads set.
 static LIMIT: AtomicU64 = AtomicU64::new(0);
@@ -43,20 +41,21 @@ static OUTSIDE_STATES: AtomicI64 = AtomicI64::new(0);
 static HASH_WANTED: AtomicU64 = AtomicU64::new(0);
 static HASH_WANTED_UNTIL: AtomicU64 = AtomicU64::new(0);
 static HASH_RUNNING: AtomicU64 = AtomicU64::new(0);
-/// The time before which no further hash is reported as refused.
-static NEXT_HASH_WARNING: AtomicU64 = AtomicU64::new(0);
+/// Any client can cause a hash, so not every refusal is reported.
+static HASH_REFUSALS: LazyLock<Mutex<EventThrottle>> = LazyLock::new(Mutex::default);
 /// The replica's published state, and the means to wake its thread. It is set once the state is loaded.
 static REPLICA: OnceLock<(Arc<Published>, Arc<Parking>)> = OnceLock::new();
 
 /// The state of the memory thread.
+#[derive(Default)]
 struct Watcher {
     meter: Option<MemoryMeter>,
-    /// The last reading of the limit, and its time.
-    reading: (Option<u64>, Instant),
+    /// The last reading of the limit, and the time of the next.
+    reading: (Option<u64>, Time),
     /// The allocator was trimmed, and the process has exceeded its accounts by more than the slack ever since.
     is_trimmed: bool,
-    next_trim: Instant,
-    next_warning: Instant,
+    next_trim: Time,
+    warnings: EventThrottle,
 }
 
 /// Starts the thread, which is never joined. Call this before loading a snapshot, which allocates much memory.
@@ -65,8 +64,7 @@ pub(super) fn spawn(budgets: Budgets) -> io::Result<()> {
     LIMIT.store(budgets.memory, Ordering::Relaxed);
     let meter = MemoryMeter::open();
     limit_allocator(budgets.memory, meter.as_ref());
-    let now = Instant::now();
-    let mut watcher = Watcher { meter, reading: (None, now), is_trimmed: false, next_trim: now, next_warning: now };
+    let mut watcher = Watcher { meter, ..Watcher::default() };
     let run = move || loop {
         watcher.measure();
         if let Some((published, raft)) = REPLICA.get() {
@@ -166,11 +164,9 @@ pub(super) fn borrow<T>(bytes: u64, work: impl FnOnce() -> T) -> Option<T> {
 /// helps if the keys have taken the memory, as under a lowered limit.
 #[cold]
 fn warn_of_refused_hash(bytes: u64, spare: u64) {
-    let now = system::now();
-    if now.0 < NEXT_HASH_WARNING.load(Ordering::Relaxed) {
+    if !HASH_REFUSALS.lock().is_ok_and(|mut refusals| refusals.record(system::now(), 1).is_some()) {
         return;
     }
-    NEXT_HASH_WARNING.store((now + HASH_WARNING_INTERVAL).0, Ordering::Relaxed);
     let [needed_mib, spare_mib] = [bytes, spare].map(|bytes| bytes >> 20);
     log::warn!(
         "a login was refused as overload, because checking its password takes {needed_mib} MiB of memory and only \
@@ -189,9 +185,10 @@ impl Watcher {
     }
 
     fn read_limit(&mut self, published: &Published, raft: &Parking) {
-        if self.reading.1.elapsed() >= LIMIT_INTERVAL {
+        let now = system::now();
+        if now >= self.reading.1 {
             let limit = diagnostics::memory_limit();
-            let (previous, _) = std::mem::replace(&mut self.reading, (limit, Instant::now()));
+            let (previous, _) = std::mem::replace(&mut self.reading, (limit, now + LIMIT_INTERVAL));
             // A file that cannot be read for a moment looks like a higher limit, so that needs a second reading.
             if let Some(limit) = limit.filter(|bytes| *bytes < LIMIT.load(Ordering::Relaxed) || limit == previous) {
                 if LIMIT.swap(limit, Ordering::Relaxed) != limit {
@@ -207,14 +204,13 @@ impl Watcher {
 
     /// Returns the allocator's free memory if the process exceeds its accounts, and warns if that does not help.
     fn check_excess(&mut self, published: &Published) {
-        let now = Instant::now();
+        let now = system::now();
         let excess = published.memory.excess(published.clients.used());
         self.is_trimmed &= excess > slack(published.memory.limit());
         if excess == 0 || now < self.next_trim {
             return;
         }
-        if self.is_trimmed && now >= self.next_warning {
-            self.next_warning = now + WARNING_INTERVAL;
+        if self.is_trimmed && self.warnings.record(now, 1).is_some() {
             log::warn!(
                 "the process uses {} MiB more memory than its accounts cover, and may be killed when its store is full: give it \
                  more memory, or lower state-bytes-max",

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use engine::kv::Store;
+use engine::limits::memory::Budgets;
 use engine::metrics::Metrics;
 use engine::node::download::BackupPart;
 use engine::pool::Pool;
@@ -267,7 +268,7 @@ fn replica_settings(id: u32, size: u32) -> replica::Settings {
         boot: (u64::from(id) + 1) << 40,
         seed: u64::from(id),
         tuning: Tuning::default(),
-        budgets: engine::limits::memory::Budgets::UNLIMITED,
+        budgets: Budgets::UNLIMITED,
         snapshot_log_bytes_min: u64::MAX,
         snapshot_state_percent: 0,
     }
