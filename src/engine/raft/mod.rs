@@ -61,7 +61,7 @@ pub use ready::{
     ProposeError, ReadLog, ReadPurpose, ReadRefused, ReadState, Ready, Recovered, Settings, Stop, TermRun, Tuning,
 };
 pub use replication::AFTER_TRANSFER;
-pub use rollbacks::{can_follow, REFUTED};
+pub use rollbacks::{can_follow, may_lack_removals, REFUTED};
 pub use snapshot::{HeldFor, Retention};
 
 /// A message that would raise the term by more than this is dropped, so that no peer can exhaust the term numbers.

@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 
+use protocol::configuration::RemovedDisk;
 use protocol::message::{AppendReply, Envelope, Message};
 use protocol::roster::Membership;
 use protocol::{Chain, EntryId, Index, NodeId, Round, Term};
@@ -22,16 +23,19 @@ pub const REFUTED: Round = Round(u64::MAX);
 /// Whether the configuration `later` can have come from `settled` by membership changes. Entries cannot be compared with
 /// a snapshot, but its members can: a voter loses its vote only by a removal, and a final removal stays on record.
 pub fn can_follow(settled: &Membership, later: &Membership) -> bool {
-    let was_known = |disk| settled.removed.iter().any(|known| known.incarnation == disk);
-    let mut removed_since = later.removed.iter().filter(|disk| !was_known(disk.incarnation)).peekable();
-    if later.removed.len() >= limits::REMOVED_DISKS_KEPT && removed_since.peek().is_some() {
-        // The record of a removal may have been dropped.
-        return true;
-    }
-    let is_accounted_for = |id| later.is_voter(id) || removed_since.clone().any(|disk| disk.node == id);
-    let keeps_voters = settled.voters.iter().all(|voter| is_accounted_for(voter.id));
+    let was_known = |disk: &RemovedDisk| {
+        settled.removed.iter().any(|known| (known.node, known.incarnation) == (disk.node, disk.incarnation))
+    };
+    let is_partial = may_lack_removals(later);
+    let may_have_left = |id| later.removed.iter().any(|disk| !was_known(disk) && (disk.node == id || is_partial));
+    let keeps_voters = settled.voters.iter().all(|voter| later.is_voter(voter.id) || may_have_left(voter.id));
     let keeps_removals = settled.removed.iter().all(|disk| !disk.is_final || later.removed.contains(disk));
-    keeps_voters && keeps_removals
+    keeps_voters && (keeps_removals || is_partial)
+}
+
+/// Whether old removals may have been dropped from the configuration. A disk that returns leaves a full list one short.
+pub fn may_lack_removals(members: &Membership) -> bool {
+    members.removed.len() + 1 >= limits::REMOVED_DISKS_KEPT
 }
 
 impl Progress {

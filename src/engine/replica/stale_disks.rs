@@ -12,9 +12,9 @@ use super::effects::{Effects, Mark, Seen, Stop};
 use super::formation::{advertised, is_known_by_url};
 use super::refusal::PERMANENT_REFUSAL;
 use super::{Phase, Refusal, Replica};
+use crate::exit;
 use crate::raft::{self, Raft};
 use crate::time::Time;
-use crate::{exit, limits};
 
 /// The lowest feature level at which nodes exit on [`Refusal::ShortLog`].
 const SHORT_LOG_LEVEL: u32 = 3;
@@ -115,11 +115,11 @@ impl Replica {
                     self.stop_as_rolled_back(&format!("node {from} holds committed entries that this node lacks"));
                 }
             }
-            // A learner may hold a promotion that an earlier version lost in a crash, and a former member may not know yet.
+            // A learner may hold a promotion that an older version lost, and a former member may not know yet.
             Message::PreVote { .. } | Message::RequestVote { .. } if is_alone(raft.configuration()) => {
                 let known = raft.configuration();
-                let may_be_former = known.removed.len() >= limits::REMOVED_DISKS_KEPT
-                    || known.removed.iter().any(|disk| disk.incarnation == incarnation);
+                let may_be_former =
+                    raft::may_lack_removals(known) || known.removed.iter().any(|disk| disk.incarnation == incarnation);
                 if !may_be_former && !known.names(from, incarnation) {
                     self.stop_as_rolled_back(&format!("node {from} is a voter of this cluster"));
                 }

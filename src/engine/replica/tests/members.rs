@@ -141,6 +141,36 @@ fn a_member_keeps_its_log_from_a_founder_that_was_rolled_back_to_before_its_prom
     }
 }
 
+/// Random changes, with few removals and with more than the configuration keeps.
+#[test]
+fn every_configuration_can_follow_all_earlier_ones_c38() {
+    let mut random = 1_u64;
+    let mut below = |bound: usize| {
+        random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        usize::try_from(random >> 40).expect("it is small") % bound
+    };
+    let mut history = vec![Membership::clone(Rig::led(1).replicas[0].raft().expect("formed").configuration())];
+    for disk in 200..700 {
+        let current = history.last().expect("there is one");
+        let id = u32::try_from(below(3)).expect("it is small");
+        let node = NodeId(id);
+        let incarnation = current.member(node).map_or(Incarnation(0), |member| member.incarnation);
+        let former = current.removed.iter().rfind(|disk| disk.node == node).map_or(disk, |disk| disk.incarnation.0);
+        let change = match below(5) {
+            0 => MemberChange::Admit { member: member(id, disk), is_to_vote: true },
+            1 => MemberChange::Admit { member: member(id, former), is_to_vote: true },
+            2 => MemberChange::Remove { node, incarnation },
+            _ => MemberChange::Promote { node, incarnation },
+        };
+        let Ok(Some(next)) = crate::replica::members::changed(current, &change) else { continue };
+        assert!(history.iter().all(|earlier| crate::raft::can_follow(earlier, &next)), "{change:?} gives {next:?}");
+        let is_promotion = next.voters.len() > current.voters.len();
+        assert!(!is_promotion || !crate::raft::can_follow(&next, current), "C-38: {change:?} must not be undone");
+        history.push(next);
+    }
+    assert!(history.last().is_some_and(crate::raft::may_lack_removals));
+}
+
 #[test]
 fn a_node_waits_is_admitted_catches_up_and_votes_c32() {
     let mut rig = Rig::led(3);

@@ -88,10 +88,13 @@ fn sabotage_of_the_second_voters_entry_is_found_c38() {
 #[test]
 fn an_unmarked_entry_that_adds_a_second_voter_is_not_settled_c38() {
     let mut net = Net::led_with_others(1, 2);
+    change(&mut net, 0, &[0], &[1]).expect("it leads");
+    net.run(HB.times(2));
+    let admission = net.last_index(1);
     net.node_mut(1).crash(usize::MAX, None);
     net.node_mut(1).durable.append_members(1, &members([0, 1]));
     net.start(1);
-    assert_eq!((voters(&net, 1), net.raft(1).settled_index().0), (vec![0, 1], 0));
+    assert_eq!((voters(&net, 1), net.raft(1).settled_index()), (vec![0, 1], admission));
 }
 
 /// Raft's 2015 membership bug: with four voters, leader A appends a removal and fails. Leader B appends another removal before it has
