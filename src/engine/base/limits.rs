@@ -568,6 +568,12 @@ pub const RESERVE_STEP_BYTES: u64 = 256 << 20;
 pub const SPACE_POLL_MS: u64 = 500;
 /// The same while the log grows by whole segments, or a snapshot is being written.
 pub const SPACE_BUSY_POLL_MS: u64 = 100;
+/// During a snapshot, the log is slowed down to the rate at which its remaining space would last this many seconds.
+pub const LOG_SPACE_LASTS_S: u64 = 4;
+/// The log is never slowed down below this rate, in bytes per second.
+pub const LOG_BYTES_PER_SECOND_MIN: u64 = 1 << 20;
+/// The longest pause after a group commit of a log that is slowed down, in milliseconds.
+pub const LOG_PAUSE_MS_MAX: u64 = 200;
 /// The share of a file system that the snapshot reserve and spare files leave free. A kubelet evicts pods below it.
 pub const KEPT_FREE_PERCENT: u64 = 15;
 /// A short disk limits the history to no less than the size of the keys divided by this number, so that watches work.
@@ -742,6 +748,10 @@ pub const SNAPSHOT_BLOCK_BYTES: usize = 256 * 1024;
 pub const SNAPSHOT_IDENTITY_BYTES_MAX: usize = 16 * 1024;
 /// Bytes written to a snapshot file between two syncs of the file. Each such sync delays log syncs by a few milliseconds.
 pub const SNAPSHOT_SYNC_BYTES: u64 = 1024 * 1024;
+/// The same if the file is written directly.
+pub const SNAPSHOT_DIRECT_SYNC_BYTES: u64 = 16 * 1024 * 1024;
+/// The least size of a direct write to a snapshot file, in bytes. Each such write waits for the disk.
+pub const SNAPSHOT_DIRECT_BYTES: usize = 384 * 1024;
 /// Number of complete snapshots to keep while they fit (C-41). The older one and its log can replace the newest.
 pub const SNAPSHOTS_KEPT: usize = 2;
 /// Number of damaged snapshots that are kept for inspection. Older ones are deleted, because each may be as large as the state.

@@ -4,6 +4,7 @@
 //! were before the work began, and halves when they are slower. It never falls so low that the log outruns the snapshot.
 
 use crate::limits;
+use crate::space::Plan;
 use crate::time::{Span, Time};
 
 const WINDOW: Span = Span::millis(50);
@@ -45,6 +46,8 @@ pub struct Pace {
     /// The bytes that the log has appended since the current work began.
     log_growth: u64,
     is_disk_tight: bool,
+    /// The rate to which the log is slowed down until the snapshot in progress is complete (C-41).
+    log_bytes_per_second: Option<u64>,
 }
 
 impl Pace {
@@ -59,11 +62,13 @@ impl Pace {
             quiet_commit_us: 0,
             log_growth: 0,
             is_disk_tight: false,
+            log_bytes_per_second: None,
         }
     }
 
-    pub(super) fn set_disk_tight(&mut self, is_tight: bool) {
-        self.is_disk_tight = is_tight;
+    pub(super) fn follow(&mut self, plan: &Plan) {
+        self.is_disk_tight = plan.is_tight;
+        self.log_bytes_per_second = plan.log_bytes_per_second;
     }
 
     /// Adapts the rate if the current window has ended. Call this before each step of snapshot work, and regularly while there is none.
@@ -84,7 +89,9 @@ impl Pace {
         }
         let per_second = |bytes: u64| bytes.saturating_mul(1_000_000) / now.since(began).as_micros();
         let rate = self.bytes_per_second;
+        let delays_log = self.log_bytes_per_second.is_some_and(|max| per_second(appended) >= max / 2);
         let wanted = match commit_us {
+            _ if delays_log => 2 * rate,
             None if before.is_committing => rate / 2, // one commit has lasted the whole window
             None => 2 * rate,
             Some(us) if us * 100 <= self.quiet_commit_us * (100 + TOLERANCE_PERCENT) => rate + rate / 4,
@@ -199,6 +206,14 @@ mod tests {
         assert_eq!(rig.second(true, 80 * MIB, |_| 5_000), 160);
         rig.second(false, 80 * MIB, |_| 200);
         assert_eq!(rig.pace.bytes_per_second, 16 * MIB, "the next snapshot starts slowly again");
+    }
+
+    #[test]
+    fn a_snapshot_that_slows_the_log_down_runs_at_the_speed_of_the_disk_c41() {
+        let mut rig = Rig::new(None);
+        rig.pace.follow(&Plan { log_bytes_per_second: Some(MIB), ..Plan::default() });
+        rig.second(true, MIB, |_| 5_000);
+        assert_eq!(rig.second(true, MIB, |_| 5_000), 1_000);
     }
 
     #[test]

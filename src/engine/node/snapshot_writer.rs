@@ -40,6 +40,11 @@ impl SnapshotWriter {
         self.active.as_ref().map(IncrementalWriter::bytes)
     }
 
+    /// [`IncrementalWriter::bytes_ahead`], or 0.
+    pub(super) fn bytes_ahead(&self) -> u64 {
+        self.active.as_ref().map_or(0, IncrementalWriter::bytes_ahead)
+    }
+
     /// Writes one block. Returns when the next one is due.
     pub(super) fn step(&mut self, now: Time, shared: &mut Shared) -> Time {
         let Some(taking) = &mut self.active else { return Time::NEVER };

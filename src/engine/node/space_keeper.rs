@@ -34,6 +34,8 @@ pub struct SpaceKeeper {
     read_back: Option<ReadBack>,
     /// The last index of the snapshot whose fallback has yielded, or 0.
     verified: Index,
+    /// Why the other snapshots could not be removed after the read-back. Each check tries again.
+    removal_failure: Option<String>,
     /// The log of the fallback stays for an archiver that may be restarting.
     awaits_archiver: bool,
     yielded: Yielded,
@@ -41,7 +43,7 @@ pub struct SpaceKeeper {
     failure: Option<String>,
 }
 
-/// What a node has given up because its disk is short of space.
+/// The files and the history that a node has given up because its disk is short of space.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Yielded {
     /// The node has a single snapshot.
@@ -64,6 +66,7 @@ impl SpaceKeeper {
             limits: SpaceLimits::default(),
             read_back: None,
             verified: Index(0),
+            removal_failure: None,
             awaits_archiver: false,
             yielded: Yielded::default(),
             failure: None,
@@ -78,11 +81,13 @@ impl SpaceKeeper {
         self.read_block(now, &mut worker.shared);
         if self.verified != verified_before {
             // The reserve takes the freed space before another process does. The next check reports any error.
-            let usage = self.measure(self.verified, state, worker);
-            let checked = self.space.check(&self.sizes, &usage);
-            // A removed file that a backup has open frees nothing, and a waiting snapshot is about to write.
-            if checked.is_ok_and(|report| report.plan.needs_space) {
-                worker.server.stop_sending_before(self.verified);
+            let usage = self.measure(now, self.verified, state, worker);
+            if let Ok(SpaceReport { plan, .. }) = self.space.check(&self.sizes, &usage) {
+                self.preparer.limit_spares(plan.spares_max);
+                // A removed file that a backup has open frees nothing, and a waiting snapshot is about to write.
+                if plan.needs_all_space {
+                    worker.server.stop_sending_before(self.verified);
+                }
             }
         }
         // A snapshot must not write its first block before its space is planned.
@@ -111,7 +116,10 @@ impl SpaceKeeper {
 
     /// Why the last check could not keep the reserves or free the fallback, unless the disk is merely full.
     pub fn failure(&self) -> Option<String> {
-        self.failure.clone().or_else(|| self.space.reserve_error().map(ToString::to_string))
+        self.failure
+            .clone()
+            .or_else(|| self.removal_failure.clone())
+            .or_else(|| self.space.reserve_error().map(ToString::to_string))
     }
 
     fn check(&mut self, now: Time, state: StateSize, worker: &mut SnapshotWorker) {
@@ -120,7 +128,10 @@ impl SpaceKeeper {
             self.verified = Index(0);
         }
         let newest = worker.shared.snapshots.newest_good().map_or(Index(0), |newest| newest.position.id.index);
-        let usage = self.measure(newest, state, worker);
+        if self.removal_failure.take().is_some() && self.verified == newest {
+            self.remove_fallback(&mut worker.shared);
+        }
+        let usage = self.measure(now, newest, state, worker);
         if usage.log != self.usage.log {
             self.busy_until = now + POLL;
         }
@@ -140,7 +151,7 @@ impl SpaceKeeper {
             self.preparer.try_again();
         }
         self.preparer.limit_spares(plan.spares_max);
-        worker.shared.pace.set_disk_tight(plan.is_tight);
+        worker.shared.pace.follow(&plan);
         self.give_way(now, &plan, newest, state, worker);
 
         let is_alone = newest > Index(0) && (self.verified == newest || usage.fallback == 0);
@@ -149,23 +160,33 @@ impl SpaceKeeper {
         self.yielded = Yielded { fallback: is_alone && is_short, history_beyond };
     }
 
-    fn measure(&self, newest: Index, state: StateSize, worker: &SnapshotWorker) -> Usage {
+    fn measure(&self, now: Time, newest: Index, state: StateSize, worker: &SnapshotWorker) -> Usage {
         let snapshots = &worker.shared.snapshots;
         let (log_before, log) = self.log.bytes_around(newest);
         let newest = snapshots.newest_good().map(|newest| newest.bytes);
         let offered = worker.fetcher.progress().map_or(0, |(_, total)| total);
         // The size of the state is unknown until the replica has published it.
         let own = if state.snapshot_bytes > 0 { state.snapshot_bytes } else { newest.unwrap_or(0) };
+        // Without a good snapshot, no file may go.
+        let older = newest.map(|newest| snapshots.bytes() - newest);
+        // A fetch resumes a partial file or removes it, so that file holds space for the snapshot in either case.
+        let parts = snapshots.part_bytes();
+        let (unverified, leftover) = match worker.fetcher.progress() {
+            Some((received, _)) => (parts.saturating_sub(received), 0),
+            None => (0, parts),
+        };
         Usage {
             next: own.max(offered),
             history: state.history_bytes,
-            unfinished: unfinished(worker),
+            unfinished: unfinished(worker).map(|bytes| bytes + unverified),
+            ahead: worker.writer.bytes_ahead(),
             newest: newest.unwrap_or(0),
             log,
-            // Without a good snapshot, no file may go.
-            fallback: newest.map_or(0, |newest| snapshots.bytes() - newest + log_before),
-            held: snapshots.held_bytes(),
+            fallback: older.map_or(0, |older| older + log_before),
+            older: older.unwrap_or(0),
+            held: snapshots.held_bytes() + leftover,
             spares: self.preparer.spare_bytes(),
+            is_busy: now < self.busy_until || log != self.usage.log,
         }
     }
 
@@ -181,13 +202,16 @@ impl SpaceKeeper {
                 Err(error) => self.fail(newest, &error, &mut worker.shared),
             }
         }
-        let held_for = match plan.needs_space {
+        let held_for = match plan.needs_all_space {
             true if has_yielded || self.usage.fallback == 0 => HeldFor::Nobody,
             _ if has_yielded || must_yield => HeldFor::Answering,
             _ => HeldFor::Progressing,
         };
         let holds_nothing = held_for == HeldFor::Nobody;
         worker.server.stop_sending_before(if holds_nothing { newest } else { Index(0) });
+        if holds_nothing && worker.fetcher.progress().is_none() {
+            self.remove_parts(&worker.shared);
+        }
         let archived = worker.server.archived().filter(|archived| *archived < newest && !holds_nothing);
         self.awaits_archiver = !holds_nothing && worker.server.expects_archiver_before(now, newest);
         let verified = if self.awaits_archiver { Index(0) } else { self.verified };
@@ -215,13 +239,14 @@ impl SpaceKeeper {
     fn read_block(&mut self, now: Time, shared: &mut Shared) {
         let Some(read_back) = &mut self.read_back else { return };
         let index = read_back.index();
-        match read_back.step(&mut shared.snapshots) {
+        match read_back.step(&shared.snapshots) {
             Ok(Progress::More) => return,
             Ok(Progress::Abandoned) => {}
             Ok(Progress::Done(())) => {
                 crate::mark!("node: fallback yielded");
-                debug!("the snapshot at index {index} was read back, and all other snapshots were removed");
+                debug!("the snapshot at index {index} was read back, and all other snapshots are removed");
                 self.verified = index;
+                self.remove_fallback(shared);
                 if !self.awaits_archiver {
                     self.limits.retention.verified = index;
                     shared.inputs.push(Input::SpaceLimits(self.limits));
@@ -232,6 +257,19 @@ impl SpaceKeeper {
         self.read_back = None;
         // The log is compacted on other threads. A check before that would take it for held.
         self.due = now + BUSY_POLL;
+    }
+
+    fn remove_fallback(&mut self, shared: &mut Shared) {
+        self.removal_failure = shared.snapshots.keep_only(self.verified).err().map(|error| error.to_string());
+    }
+
+    fn remove_parts(&mut self, shared: &Shared) {
+        if shared.snapshots.part_bytes() == 0 {
+            return;
+        }
+        if let Err(error) = shared.snapshots.remove_parts() {
+            self.failure = Some(error.to_string());
+        }
     }
 
     fn fail(&mut self, index: Index, error: &SnapshotError, shared: &mut Shared) {
@@ -249,3 +287,6 @@ fn unfinished(worker: &SnapshotWorker) -> Option<u64> {
     let received = worker.fetcher.progress().map(|(received, _)| received);
     worker.writer.bytes().into_iter().chain(received).reduce(u64::saturating_add)
 }
+
+#[cfg(test)]
+mod tests;

@@ -39,10 +39,10 @@ pub struct Retention {
 /// The lagging followers for which a leader keeps entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum HeldFor {
-    /// Those that have made progress lately, even if they are restarting now.
+    /// Entries are kept for the followers that have made progress lately, even if they are restarting now.
     #[default]
     Progressing,
-    /// Of those, only the ones that answer, or that may be restarting to load a snapshot.
+    /// Such a follower must also answer, unless it may be restarting to load a snapshot.
     Answering,
     Nobody,
 }

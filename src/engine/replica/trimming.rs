@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use protocol::command::Command;
 use protocol::forward::Write;
 use protocol::history::{HistoryAction, HISTORY_LEVEL};
-use protocol::message::{Capacity, Envelope, Message};
+use protocol::message::{Envelope, Message};
 use protocol::{EntryId, EntryKind, Index, LogTime, UserId};
 
 use super::feature_level::Raised;
@@ -17,7 +17,7 @@ use super::{Effects, Phase, Replica};
 use crate::kv::HistoryLimit;
 use crate::limits;
 use crate::memory::{allowed_history, free_for_history};
-use crate::raft::Proposal;
+use crate::raft::{Proposal, Raft};
 use crate::time::{Span, Time};
 
 /// The number of a forwarded compaction. No queued write has it, so the leader's reply is ignored.
@@ -163,17 +163,19 @@ impl Replica {
     /// The compaction that keeps the snapshots within the leader's disk, or 0 (C-41). A minority of short disks refuses
     /// no write, so the history does not yield to it.
     fn compaction_for_disk(&self) -> Index {
-        let Some(raft) = self.raft().filter(|raft| raft.is_leader()) else { return Index(0) };
+        if !self.raft().is_some_and(Raft::is_leader) {
+            return Index(0);
+        }
         let own_max = self.snapshots.space.history_bytes_max;
-        let allowed = match (self.memory.binding.is_disk_short, raft.capacity() == Capacity::Enough) {
+        let allowed = match self.is_majority_short_of_disk() {
             // The followers do not report how much they lack.
-            (true, false) => {
+            true => {
                 let least = self.memory.readings.store.keys / limits::HISTORY_KEPT_SHARE;
-                Some(least.max(limits::LOG_RESERVE_BYTES).min(own_max.unwrap_or(u64::MAX)))
+                Some(least.max(limits::LOG_RESERVE_BYTES / 2).min(own_max.unwrap_or(u64::MAX)))
             }
             // A leader with more space is about to take over.
-            (_, true) if self.capacity.is_disk_short() => None,
-            _ => own_max,
+            false if self.capacity.is_disk_short() => None,
+            false => own_max,
         };
         let Some(allowed) = allowed else { return Index(0) };
         let in_file = self.state_size().history_bytes;

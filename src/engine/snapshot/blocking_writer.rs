@@ -70,8 +70,7 @@ impl<'a> BlockingWriter<'a> {
     /// Writes the footer. The contents are durable when this returns, but the caller must sync the directory.
     pub(super) fn finish(mut self) -> Result<Summary, SnapshotError> {
         let footer = self.encoder.finish(&mut self.output.next);
-        self.output.write()?;
-        self.output.sync()?;
+        self.output.finish()?;
         Ok(Summary::new(self.header, &footer))
     }
 }

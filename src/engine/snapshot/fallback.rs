@@ -1,7 +1,10 @@
 //! Measures the snapshot files, and gives up all but one after that one has been read back (C-41).
 
+use std::sync::Arc;
+
 use protocol::Index;
 
+use crate::disk::Disk;
 use crate::kv::snapshot::Piece;
 
 use super::reader::SnapshotReader;
@@ -28,17 +31,13 @@ impl ReadBack {
         self.summary.position.id.index
     }
 
-    /// Verifies one block. After the last one, removes all other snapshot files. The result is
-    /// [`Progress::Abandoned`] if the snapshot is no longer the newest good one.
-    pub fn step(&mut self, snapshots: &mut Snapshots) -> Result<Progress<()>, SnapshotError> {
+    /// Verifies one block. The result is [`Progress::Abandoned`] if the snapshot is no longer the newest good one.
+    pub fn step(&mut self, snapshots: &Snapshots) -> Result<Progress<()>, SnapshotError> {
         if snapshots.newest_good() != Some(self.summary) {
             return Ok(Progress::Abandoned);
         }
         let is_whole = sabotage!(FallbackYieldsUnread, matches!(self.reader.next()?, Piece::End(_)), true);
-        if !is_whole {
-            return Ok(Progress::More);
-        }
-        snapshots.keep_only(self.summary).map(Progress::Done)
+        Ok(if is_whole { Progress::Done(()) } else { Progress::More })
     }
 }
 
@@ -58,10 +57,26 @@ impl Snapshots {
         self.removed.iter().filter(|(senders, _)| senders.strong_count() > 0).map(|(_, bytes)| bytes).sum()
     }
 
-    fn keep_only(&mut self, only: Summary) -> Result<(), SnapshotError> {
+    /// The bytes of the partly received snapshots.
+    pub fn part_bytes(&self) -> u64 {
+        self.parts().unwrap_or_default().iter().map(|(_, path)| self.size_of(path)).sum()
+    }
+
+    /// Removes the partly received snapshots. No transfer may be in progress.
+    pub fn remove_parts(&self) -> Result<(), SnapshotError> {
+        self.remove_parts_up_to(Index(u64::MAX))?;
+        self.sync_dir()
+    }
+
+    /// Removes all snapshots but the one at `verified`, which must have been read back. The next snapshot is written
+    /// over the largest of them, unless that is damaged or being read.
+    pub fn keep_only(&mut self, verified: Index) -> Result<(), SnapshotError> {
+        let only = self.find(verified)?.summary;
         while let Some(place) = self.kept.iter().position(|kept| kept.summary != only) {
-            let path = &self.kept[place].path;
-            unless_gone(self.disk.unlink(path).map_err(SnapshotError::io("remove", path)))?;
+            let Kept { path, is_suspect, senders, .. } = &self.kept[place];
+            let is_reusable = !is_suspect && Arc::strong_count(senders) == 1;
+            let remove = if is_reusable { Disk::recycle } else { Disk::unlink };
+            unless_gone(remove(&self.disk, path).map_err(SnapshotError::io("remove", path)))?;
             self.forget(place);
         }
         self.keep_damaged(0)?;

@@ -108,7 +108,7 @@ struct Kept {
     path: PathBuf,
     /// The snapshot was found damaged or unreadable. The node still tries to load it after a restart.
     is_suspect: bool,
-    /// Each [`SnapshotSender`] of the file has a clone.
+    /// Each [`SnapshotSender`] of the file has a clone, and so has a recheck. Until they end, it is not written over.
     senders: Arc<()>,
 }
 
@@ -141,7 +141,7 @@ impl Snapshots {
                     Err(error) if error.is_corruption() => snapshots.set_aside_file(&path, &error)?,
                     Err(error) => return Err(error),
                 },
-                Some((_, TAKING)) => disk.unlink(&path).map_err(SnapshotError::io("remove", &path))?,
+                Some((_, TAKING)) => disk.recycle(&path).map_err(SnapshotError::io("remove", &path))?,
                 Some(_) => {}
             }
         }
@@ -304,9 +304,13 @@ impl Snapshots {
             let path = self.dir.join(name);
             self.disk.unlink(&path).map_err(SnapshotError::io("remove", &path))?;
         }
-        let size = |name: &String| self.disk.open_to_read(&self.dir.join(name)).and_then(|file| file.size()).ok();
-        self.damaged_bytes = damaged.iter().rev().take(count).filter_map(size).sum();
+        self.damaged_bytes = damaged.iter().rev().take(count).map(|name| self.size_of(&self.dir.join(name))).sum();
         Ok(())
+    }
+
+    /// The size of a file, or 0 if it cannot be opened.
+    fn size_of(&self, path: &Path) -> u64 {
+        self.disk.open_to_read(path).and_then(|file| file.size()).unwrap_or(0)
     }
 
     /// Gives a finished file its final name and adds it to the snapshots. On an error the file is removed.
@@ -355,8 +359,11 @@ impl Snapshots {
     }
 
     fn remove_parts_up_to_newest(&self) -> Result<(), SnapshotError> {
-        let Some(newest) = self.newest() else { return Ok(()) };
-        for (_, path) in self.parts()?.into_iter().filter(|(index, _)| *index <= newest.position.id.index) {
+        self.newest().map_or(Ok(()), |newest| self.remove_parts_up_to(newest.position.id.index))
+    }
+
+    fn remove_parts_up_to(&self, last: Index) -> Result<(), SnapshotError> {
+        for (_, path) in self.parts()?.into_iter().filter(|(index, _)| *index <= last) {
             self.disk.unlink(&path).map_err(SnapshotError::io("remove", &path))?;
         }
         Ok(())

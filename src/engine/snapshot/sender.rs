@@ -28,6 +28,7 @@ struct Checking {
     member: NodeId,
     last: Index,
     reader: SnapshotReader,
+    _held: Arc<()>,
 }
 
 /// The result of verifying a suspect snapshot.
@@ -51,7 +52,7 @@ impl Rechecks {
         // A snapshot that has been removed meanwhile needs no check.
         let Ok(kept) = snapshots.find(last) else { return };
         if let Ok(reader) = SnapshotReader::open(&snapshots.disk, kept.path.clone()) {
-            self.checking = Some(Checking { member, last, reader });
+            self.checking = Some(Checking { member, last, reader, _held: kept.senders.clone() });
         }
     }
 
@@ -77,7 +78,7 @@ impl Rechecks {
 
     /// Verifies one more piece of the file. Returns the number of bytes read, and the result if the check has finished.
     pub fn step(&mut self) -> (u64, Option<Checked>) {
-        let Some(Checking { member, last, reader }) = &mut self.checking else { return (0, None) };
+        let Some(Checking { member, last, reader, .. }) = &mut self.checking else { return (0, None) };
         let (member, last, before) = (*member, *last, reader.offset());
         let result = match reader.next() {
             Ok(Piece::End(_)) => Ok(()),

@@ -1,5 +1,8 @@
 //! Writes a snapshot from a point-in-time view of the store, while writes to the store continue.
 
+use std::io;
+use std::path::Path;
+
 use protocol::request::ViewId;
 use protocol::{Incarnation, Index, NodeId};
 
@@ -27,6 +30,8 @@ pub struct IncrementalWriter {
     contents: Contents,
     view: ViewId,
     stage: Next,
+    /// The first step has been made.
+    has_begun: bool,
     encoder: Encoder,
 }
 
@@ -75,22 +80,25 @@ impl IncrementalWriter {
             Some(_) => Next::Stamps(std::mem::take(&mut contents.stamps).into_records()),
             None => Next::after_stamps(&header),
         };
-        Ok(Self { disk, output, header, contents, view, stage, encoder })
+        Ok(Self { disk, output, header, contents, view, stage, has_begun: false, encoder })
     }
 
     /// Writes one block, or finishes the file. After an error or [`Progress::Abandoned`] the file is removed, and no more steps are needed. The
     /// view may be closed as soon as the result is not [`Progress::More`].
     pub fn step(&mut self, snapshots: &mut Snapshots, reader: &mut Reader) -> Result<Progress<Summary>, SnapshotError> {
         let result = self.advance(snapshots, reader);
-        if !matches!(result, Ok(Progress::More | Progress::Done(_))) {
-            self.give_up();
+        match &result {
+            Ok(Progress::More | Progress::Done(_)) => {}
+            // The blocks may be bad.
+            Err(error) if !error.is_no_space() => self.give_up(Disk::unlink),
+            _ => self.give_up(Disk::recycle),
         }
         result
     }
 
     /// Abandons the snapshot and removes the partial file.
     pub fn abandon(mut self) {
-        self.give_up();
+        self.give_up(Disk::recycle);
     }
 
     /// The view that the snapshot is read from.
@@ -100,10 +108,23 @@ impl IncrementalWriter {
 
     /// Bytes written so far.
     pub fn bytes(&self) -> u64 {
-        self.output.written()
+        if self.has_begun {
+            self.output.bytes()
+        } else {
+            0
+        }
+    }
+
+    /// The bytes that the file has taken from the reserve and not yet written over.
+    pub fn bytes_ahead(&self) -> u64 {
+        self.output.bytes_ahead()
     }
 
     fn advance(&mut self, snapshots: &mut Snapshots, reader: &mut Reader) -> Result<Progress<Summary>, SnapshotError> {
+        // The older snapshot may have become the reserve since the file was created (C-41).
+        if !std::mem::replace(&mut self.has_begun, true) {
+            self.output.write_over_reserve(&self.disk)?;
+        }
         match &mut self.stage {
             Next::Stamps(records) => {
                 if self.encoder.stamps(records, &mut self.output.next) == 0 {
@@ -150,18 +171,17 @@ impl IncrementalWriter {
 
     fn finish(&mut self, snapshots: &mut Snapshots) -> Result<Summary, SnapshotError> {
         let footer = self.encoder.finish(&mut self.output.next);
-        self.output.write()?;
-        self.output.sync()?;
+        self.output.finish()?;
         let summary = Summary::new(&self.header, &footer);
         snapshots.adopt(&self.output.path, summary)?;
         self.stage = Next::Ended;
         Ok(summary)
     }
 
-    fn give_up(&mut self) {
+    fn give_up(&mut self, remove: fn(&Disk, &Path) -> io::Result<()>) {
         if !matches!(self.stage, Next::Ended) {
             self.stage = Next::Ended;
-            if let Err(error) = self.disk.unlink(&self.output.path) {
+            if let Err(error) = remove(&self.disk, &self.output.path) {
                 log::warn!("{} is left over until the next start: {error}", self.output.path.display());
             }
         }

@@ -7,7 +7,8 @@
 //! ```
 //!
 //! When the disk is full, writes draw on these reserves ([`Disk::with_reserve`]). The reserves are refilled once there
-//! is free space again.
+//! is free space again. The older snapshot becomes `reserve-snapshots` when it yields, and the next snapshot is written
+//! over that file, so another process cannot take those blocks.
 #![forbid(unsafe_code)]
 
 mod plan;
@@ -86,7 +87,8 @@ impl Space {
         let plan = self.plan(sizes, usage, found.total, free);
         self.reserve_error = None;
         // A reserve that shrinks comes first, because the other one may need its space.
-        let mut reserves = [(&self.log, plan.log_reserve), (&self.snapshots, plan.snapshot_reserve)];
+        let snapshot_reserve = plan.snapshot_reserve.saturating_sub(usage.ahead);
+        let mut reserves = [(&self.log, plan.log_reserve), (&self.snapshots, snapshot_reserve)];
         reserves.sort_by_key(|(reserve, wanted)| reserve.bytes() <= *wanted);
         for (reserve, wanted) in reserves {
             match adjust(reserve, wanted, free) {
@@ -108,7 +110,7 @@ impl Space {
         }
         self.capacity = plan.capacity;
         self.inherited = plan.inherited;
-        let reserved = self.log.bytes() + self.snapshots.bytes();
+        let reserved = self.log.bytes() + self.snapshots.bytes() + usage.ahead;
         let can_yield = usage.fallback + usage.held + usage.spares + plan.log_loan;
         let for_snapshot = free.saturating_add(self.snapshots.bytes() + can_yield);
         Ok(SpaceReport { plan, free, lacks_inodes, reserved, for_snapshot })
@@ -124,7 +126,7 @@ impl Space {
             total,
             free,
             log_reserve: self.log.bytes(),
-            snapshot_reserve: self.snapshots.bytes(),
+            snapshot_reserve: self.snapshots.bytes() + usage.ahead,
             inherited: self.inherited,
         };
         Plan::new(sizes, usage, &volume, self.capacity)

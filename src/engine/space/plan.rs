@@ -14,9 +14,12 @@
 //!                             older   its log   newest   its log   next     sum
 //! a snapshot is complete        S      3/4 S      S        0              2 3/4 S
 //! the next is due               S      3/4 S      S      3/4 S            3 1/2 S
-//! the fallback yields                             S      3/4 S    1/8 S   1 7/8 S
+//! the fallback yields                             S      3/4 S      S     2 3/4 S
 //! the next is complete                            S      5/4 S      S     3 1/4 S
 //! ```
+//!
+//! The log cannot be compacted before the next snapshot is complete, however long that takes. Meanwhile it is slowed
+//! down as its space runs out, so that writes are delayed instead of refused.
 
 use protocol::message::Capacity;
 
@@ -41,22 +44,28 @@ pub struct Usage {
     pub history: u64,
     /// The part of the next snapshot that is on disk, if it is being written.
     pub unfinished: Option<u64>,
+    /// The blocks that its file has taken from the reserve and not yet written over. They still count as reserved.
+    pub ahead: u64,
     /// The newest snapshot that is not known to be damaged.
     pub newest: u64,
     /// The segments with entries after that snapshot, except the one being written.
     pub log: u64,
     /// The other snapshots, and the segments before those of `log`.
     pub fallback: u64,
-    /// Removed snapshots that are still being sent.
+    /// The part of `fallback` that is snapshots.
+    pub older: u64,
+    /// Removed snapshots that are still being sent, and what an interrupted fetch has left.
     pub held: u64,
     pub spares: u64,
+    /// The log is growing fast, so the bound for a node at rest does not apply.
+    pub is_busy: bool,
 }
 
 /// The bytes of a file system and of the node's reserves in it.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Volume {
     pub total: u64,
-    /// Available to any process.
+    /// The bytes that any process can still get.
     pub free: u64,
     pub log_reserve: u64,
     pub snapshot_reserve: u64,
@@ -77,8 +86,12 @@ pub struct Plan {
     pub is_fallback_too_large: bool,
     /// Nothing is left of the fallback, not even its log, and there is space for a new one.
     pub lacks_fallback: bool,
-    /// The log or the snapshot in progress is about to need the space of everything that can yield.
+    /// The log or the snapshot in progress will soon need the space of the fallback.
     pub needs_space: bool,
+    /// They need that space now, and also the space of what is held for others.
+    pub needs_all_space: bool,
+    /// The limit on the log's rate, while a snapshot is in progress.
+    pub log_bytes_per_second: Option<u64>,
     /// The disk is too small for the whole cycle, so snapshots come sooner and must be faster.
     pub is_tight: bool,
     /// The limit on [`Usage::history`], if the history is anywhere near it.
@@ -95,7 +108,7 @@ pub struct Plan {
 impl Plan {
     /// Applies the rule. `before` is the capacity of the previous plan.
     pub fn new(sizes: &Sizes, usage: &Usage, volume: &Volume, before: Capacity) -> Plan {
-        let Usage { next, newest, log, fallback, held, spares, .. } = *usage;
+        let Usage { next, newest, log, fallback, older, held, spares, .. } = *usage;
         let unfinished = usage.unfinished.unwrap_or(0);
         let unwritten = next.saturating_sub(unfinished);
         let log_needs = sizes.log_reserve.min(volume.total / limits::LOG_RESERVE_SHARE);
@@ -118,10 +131,16 @@ impl Plan {
         let may_fit = for_log > 0 || available - volume.log_reserve >= unwritten / 2;
         let is_log_too_large = newest + log >= next + next / 4 * 3 + sizes.snapshot_log + sizes.segment;
 
+        // The log takes its space a segment at a time.
+        let log_left = for_log.saturating_sub(accepts_all_from(log_needs) + sizes.segment);
+        let log_bytes_per_second = (log_left / limits::LOG_SPACE_LASTS_S).max(limits::LOG_BYTES_PER_SECOND_MIN);
+
         // The bounds leave space for the log's reserve and two more segments. An idle node has hardly any `log`.
-        let snapshots = fallback + newest + unfinished;
+        // A snapshot counts in full from its start, so that it can be written over a fallback that must yield anyway.
+        let snapshots = fallback + newest + usage.unfinished.map_or(0, |written| written.max(next));
+        let peak_max = 4 * next - next / 4 + 2 * sizes.snapshot_log + sizes.segment;
         let is_above_rest = snapshots > 3 * next - next / 8 + sizes.snapshot_log + 2 * sizes.segment;
-        let is_near_peak = snapshots + log > 4 * next - next / 4 + 2 * sizes.snapshot_log + sizes.segment;
+        let is_near_peak = snapshots + log > peak_max;
 
         // The log goes on growing while the newest snapshot is read back, so the fallback must yield a little early.
         let to_write = usage.unfinished.map_or(0, |_| unwritten.saturating_sub(volume.snapshot_reserve));
@@ -129,9 +148,15 @@ impl Plan {
         // The log never gets the space of the next snapshot, so files within that space yield only to the snapshot.
         let has_use_for_space = usage.unfinished.is_some() || can_yield > unwritten;
         let needs_space = surplus.is_none() && has_use_for_space;
+        // Transfers end at once, so they can go on until the log is about to draw on its reserve.
+        let needs_all_space = needs_space && free + spares < to_write + log_needs / 2;
         let kept_free = (volume.total / 100 * limits::KEPT_FREE_PERCENT).min(u64::MAX / 32).max(log_needs);
         let at_rest_max = 3 * next + 2 * sizes.snapshot_log + 2 * sizes.segment;
-        let spares_max = at_rest_max
+        // A busy log would soon have to fill new segments with zeroes. The log of a fallback that has yielded is about
+        // to become spare files, so it must not count against them.
+        let becomes_spare = if older == 0 { fallback } else { 0 };
+        let files_max = if usage.is_busy { peak_max + becomes_spare } else { at_rest_max };
+        let spares_max = files_max
             .saturating_sub(snapshots + log + held)
             .min((free + spares).saturating_sub(kept_free))
             .min(surplus.unwrap_or(0));
@@ -154,12 +179,15 @@ impl Plan {
         let inherited = if needs_space { inherited.max(can_yield) } else { inherited };
         let freed_for_reserve = inherited.saturating_sub(can_yield).min(unreserved);
         let snapshot_reserve_max = snapshot_reserve_max.max(freed_for_reserve);
+        // No snapshot can be written over a log file, so the reserve does not shrink in favour of the fallback's log.
+        let stays_reserved = volume.snapshot_reserve.min(unwritten.saturating_sub(older + held + spares));
+        let snapshot_reserve = in_steps(unwritten.saturating_sub(can_yield), log_needs).max(stays_reserved);
 
         // Two snapshots and half as much log must fit.
         let for_cycle = (available + unfinished + newest + log).saturating_sub(2 * log_needs);
         let next_max = (for_cycle / 5 * 2).min((available + unfinished).saturating_sub(log_needs / 2));
         let keys = next.saturating_sub(usage.history);
-        let history_max = next_max.saturating_sub(keys).max(keys / limits::HISTORY_KEPT_SHARE).max(log_needs);
+        let history_max = next_max.saturating_sub(keys).max(keys / limits::HISTORY_KEPT_SHARE).max(log_needs / 2);
 
         Plan {
             capacity: with_snapshot.lower(capacity(before, without_snapshot, log_needs)),
@@ -167,14 +195,17 @@ impl Plan {
             is_snapshot_due: may_fit && (is_half_used || is_log_too_large),
             is_fallback_too_large: is_above_rest || is_near_peak,
             // Snapshots in quick succession would end a hold on the old log, so a new fallback waits for its end.
-            lacks_fallback: fallback == 0 && !is_tight && surplus.is_some(),
+            // A busy node gets one with its next snapshot.
+            lacks_fallback: fallback == 0 && !is_tight && !usage.is_busy && surplus.is_some(),
             needs_space,
+            needs_all_space,
+            log_bytes_per_second: usage.unfinished.map(|_| log_bytes_per_second),
             is_tight,
             history_max: Some(history_max).filter(|max| *max < 2 * usage.history + next / 2 + log_needs),
             spares_max,
             log_reserve,
             log_loan: volume.log_reserve.saturating_sub(log_keeps),
-            snapshot_reserve: in_steps(unwritten.saturating_sub(can_yield), log_needs).min(snapshot_reserve_max),
+            snapshot_reserve: snapshot_reserve.min(snapshot_reserve_max),
             inherited,
         }
     }

@@ -235,7 +235,9 @@ impl Model {
         let speed = if plan.is_tight { 8 } else { 2 } * DEFAULTS.segment;
         if usage.fallback > 0 && (plan.needs_space || plan.is_fallback_too_large) || self.unread.is_some() {
             self.unread = self.unread.unwrap_or(usage.newest).checked_sub(16 * DEFAULTS.segment);
-            usage.fallback = if self.unread.is_some() { usage.fallback } else { 0 };
+            if self.unread.is_none() {
+                (usage.fallback, usage.older) = (0, 0);
+            }
             return;
         }
         match usage.unfinished {
@@ -243,6 +245,7 @@ impl Model {
             None => {}
             Some(written) if written + speed < usage.next => usage.unfinished = Some(written + speed),
             Some(_) => {
+                usage.older = usage.newest;
                 usage.fallback = usage.newest + self.covered;
                 (usage.newest, usage.log, usage.unfinished) = (usage.next, usage.log - self.covered, None);
             }
@@ -290,4 +293,51 @@ fn the_log_stops_before_it_takes_the_space_of_the_next_snapshot_c41() {
     assert_eq!(plan(2 * GIB), (Capacity::NoGrowth, true, 64));
     assert_eq!(plan(2 * GIB - 40 * MIB), (Capacity::Removals, true, 24), "the snapshot still fits");
     assert_eq!(plan(GIB), (Capacity::Removals, true, 64), "removals can make it fit");
+}
+
+/// A volume of 1 GiB has 905 MiB for files. The clients write faster than the disk takes the snapshot.
+#[test]
+fn a_log_that_would_outrun_its_snapshot_is_slowed_down_instead_of_refused_c41() {
+    const CHECKS_PER_SECOND: u64 = 10;
+    let next = 300 * MIB;
+    let (mut log, mut written, mut capacity) = (0, None, Capacity::Enough);
+    while written < Some(next) {
+        let segments = (log / DEFAULTS.segment + 3) * DEFAULTS.segment;
+        let free = 905 * MIB - DEFAULTS.log_reserve - next - written.unwrap_or(0) - segments;
+        let volume = Volume { total: 974 * MIB, free, log_reserve: DEFAULTS.log_reserve, ..Volume::default() };
+        let usage = Usage { log: segments - 2 * DEFAULTS.segment, unfinished: written, ..with_state(next) };
+        let plan = Plan::new(&DEFAULTS, &usage, &volume, capacity);
+        capacity = plan.capacity;
+        assert_eq!(capacity, Capacity::Enough, "{usage:?}");
+        log += plan.log_bytes_per_second.unwrap_or(u64::MAX).min(100 * MIB) / CHECKS_PER_SECOND;
+        written = written.map(|bytes| bytes + 30 * MIB / CHECKS_PER_SECOND).or(plan.is_snapshot_due.then_some(0));
+    }
+}
+
+#[test]
+fn a_transfer_goes_on_until_its_space_is_really_needed_c41() {
+    let plan = |free| {
+        let volume = Volume { total: 8 * GIB, free, log_reserve: 64 * MIB, ..Volume::default() };
+        let usage = Usage { held: 3 * GIB, fallback: GIB, ..with_state(3 * GIB) };
+        let plan = Plan::new(&DEFAULTS, &usage, &volume, Capacity::Enough);
+        (plan.needs_space, plan.needs_all_space, plan.capacity)
+    };
+    assert_eq!(plan(40 * MIB), (true, false, Capacity::Enough));
+    assert_eq!(plan(30 * MIB), (true, true, Capacity::Enough));
+}
+
+#[test]
+fn a_busy_node_reuses_the_files_of_a_fallback_that_yields_c41() {
+    let plan = |usage: Usage, snapshot_reserve| {
+        let volume = Volume { total: 100 * GIB, free: 50 * GIB, snapshot_reserve, ..Volume::default() };
+        Plan::new(&DEFAULTS, &usage, &volume, Capacity::Enough)
+    };
+    let begun = Usage { log: 3 * GIB, unfinished: Some(0), is_busy: true, ..with_state(4 * GIB) };
+    let before = plan(Usage { fallback: 7 * GIB, older: 4 * GIB, ..begun }, 0);
+    assert!(before.is_fallback_too_large, "it yields before the first write");
+    let after = plan(Usage { fallback: 3 * GIB, ..begun }, 4 * GIB);
+    assert!(after.snapshot_reserve == 4 * GIB && after.spares_max >= 3 * GIB, "{after:?}");
+
+    let alone = Usage { log: GIB, ..with_state(4 * GIB) };
+    assert!(plan(alone, 0).lacks_fallback && !plan(Usage { is_busy: true, ..alone }, 0).lacks_fallback);
 }

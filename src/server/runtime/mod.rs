@@ -36,6 +36,7 @@ mod events;
 mod gauges;
 mod handshakes;
 mod io_loop;
+mod log_rate;
 mod memory;
 mod metrics_table;
 mod names;

@@ -20,6 +20,7 @@ use super::certificates::Certificates;
 use super::diagnostics::Diagnostics;
 use super::events::Events;
 use super::gauges::Gauges;
+use super::log_rate::LogRate;
 use super::metrics_table;
 use super::passwords::Passwords;
 use super::settings::{Config, Live};
@@ -52,6 +53,7 @@ pub(super) struct Process {
     pub(super) diagnostics: Diagnostics,
     pub(super) background: Background,
     pub(super) slow_disk: Arc<SlowDisk>,
+    pub(super) log_rate: Arc<LogRate>,
     /// The exit code and the message, once the node has learnt that it was removed from its cluster.
     pub(super) removal: OnceLock<Stop>,
     /// The pool of client read buffers.
@@ -104,6 +106,7 @@ impl Process {
             started_ms: crate::system::wall_clock_ms(),
             background: logging::background(),
             slow_disk: Arc::default(),
+            log_rate: Arc::default(),
             removal: OnceLock::new(),
             pool: Pool::new(config.pool_bytes),
             certificates: config.tls.as_ref().map(Certificates::new).map(Arc::new),

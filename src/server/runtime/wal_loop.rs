@@ -17,6 +17,7 @@ use log::{info, warn};
 use protocol::message::Envelope;
 use protocol::Entry;
 
+use super::log_rate::LogRate;
 use super::process::Process;
 use super::slow_disk::SlowDisk;
 use super::threads::{spawn, Place, Running};
@@ -54,6 +55,7 @@ pub(super) struct WalLoop {
     recorder: Recorder,
     background: Background,
     slow_disk: Arc<SlowDisk>,
+    log_rate: Arc<LogRate>,
     /// How long the last group commit took.
     last_sync: Span,
 }
@@ -87,6 +89,7 @@ impl WalLoop {
             recorder,
             background,
             slow_disk,
+            log_rate: process.log_rate.clone(),
             last_sync: Span::ZERO,
         }
     }
@@ -113,7 +116,7 @@ impl WalLoop {
                 self.rest(last_commit, &mut written);
                 continue;
             }
-            let Some(committed) = self.commit(&mut group) else {
+            let Some((committed, bytes)) = self.commit(&mut group) else {
                 if self.place.stop.is_asked() {
                     return; // nothing in the group has been acknowledged
                 }
@@ -123,6 +126,17 @@ impl WalLoop {
             last_commit = committed;
             self.wake_preparer(&preparer);
             written.check(&mut self.recorder, &self.writer, last_commit, false);
+            self.keep_rate(bytes);
+        }
+    }
+
+    /// Pauses after a commit of `bytes` if the log's rate is limited.
+    #[allow(clippy::disallowed_methods, reason = "the pause waits for no condition, and no append may end it")]
+    fn keep_rate(&mut self, bytes: u64) {
+        let pause = self.log_rate.pause_after(bytes, self.last_sync);
+        if pause > Span::ZERO {
+            self.persisted.flush();
+            std::thread::sleep(pause.into());
         }
     }
 
@@ -153,9 +167,9 @@ impl WalLoop {
         }
     }
 
-    /// Commits the group, returns its appends to the raft thread, and returns the completion time. If the disk is full, returns `None`
-    /// and leaves the group unchanged.
-    fn commit(&mut self, group: &mut Vec<InGroup>) -> Option<Time> {
+    /// Commits the group, returns its appends to the raft thread, and returns the completion time and the bytes appended.
+    /// If the disk is full, returns `None` and leaves the group unchanged.
+    fn commit(&mut self, group: &mut Vec<InGroup>) -> Option<(Time, u64)> {
         let start = system::now();
         let synced = match self.writer.commit() {
             Ok(synced) => synced,
@@ -181,7 +195,7 @@ impl WalLoop {
         self.persisted
             .flush_deferrable(|batch| batch.iter().all(|persisted| persisted.waiting.is_empty()).then_some(0));
         self.writer.shorten().unwrap_or_else(|error| fail(&error));
-        Some(end)
+        Some((end, synced.bytes))
     }
 
     /// Records a full disk, which the node treats like a stalled disk (C-41). Any other error exits the process.
@@ -328,6 +342,7 @@ mod tests {
         place.stop.ask(); // exits once the queue is empty
         WalLoop {
             slow_disk: Arc::default(),
+            log_rate: Arc::default(),
             last_sync: Span::ZERO,
             writer: LogWriter::new(wal),
             appends: appends_in,

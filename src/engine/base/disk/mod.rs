@@ -231,7 +231,7 @@ impl Disk {
         let mut file = self.open(path)?;
         file.uncache();
         file.is_direct = match &file.inner {
-            FileInner::Real(file) => file.metadata()?.nlink() == 1 && direct::begin(file),
+            FileInner::Real(real) => !file.has_second_name()? && direct::begin(real),
             FileInner::Virtual(_) => true,
         };
         Ok((file.is_direct && file.size()? == bytes).then_some(file))
@@ -278,6 +278,20 @@ impl Disk {
             Inner::Real(files) => files.unlink(path, AtFlags::empty()),
             Inner::Virtual(disk) => disk.unlink(path),
         }
+    }
+
+    /// Removes a file that nobody reads. If it is larger than this handle's reserve, it becomes that reserve.
+    pub fn recycle(&self, path: &Path) -> io::Result<()> {
+        match &self.reserve {
+            Some(reserve) if reserve.replace_with(path)? => Ok(()),
+            _ => self.unlink(path),
+        }
+    }
+
+    /// Replaces the file at `path` by this handle's reserve, if that has any blocks. The contents are arbitrary.
+    pub fn take_reserve(&self, path: &Path) -> io::Result<Option<File>> {
+        let Some(reserve) = &self.reserve else { return Ok(None) };
+        Ok(reserve.move_to(path)?.map(|file| self.file(file.inner)))
     }
 
     /// Makes the names in a directory durable.
@@ -336,6 +350,28 @@ impl File {
             FileInner::Real(file) => Ok(file.metadata()?.len()),
             FileInner::Virtual(handle) => handle.size(),
         }
+    }
+
+    /// Whether the file has another hard link, such as one in a backup.
+    fn has_second_name(&self) -> io::Result<bool> {
+        match &self.inner {
+            FileInner::Real(file) => Ok(file.metadata()?.nlink() > 1),
+            FileInner::Virtual(_) => Ok(false),
+        }
+    }
+
+    /// Extends the file by the blocks of its reserve, and returns its new length. Unlike a write that draws on the
+    /// reserve, this leaves no released block for another process.
+    pub fn extend_from_reserve(&self) -> io::Result<u64> {
+        let size = self.size()?;
+        let Some(reserve) = &self.reserve else { return Ok(size) };
+        let bytes = reserve.bytes();
+        if bytes == 0 || !reserve.release(bytes) {
+            return Ok(size);
+        }
+        // If this fails, the writes get what they can.
+        let _ = self.allocate_unwritten(size, size + bytes);
+        self.size()
     }
 
     /// Writes all of `bytes` at `offset`, extending the file if necessary. The data is not durable until [`File::sync`].

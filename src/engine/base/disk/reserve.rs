@@ -3,9 +3,12 @@
 //! [`Disk::with_reserve`](super::Disk::with_reserve) returns a handle that releases reserved space when creating, renaming or writing a
 //! file fails for lack of space. The blocks are really allocated (`posix_fallocate`), so no other process can use them. On copy-on-write
 //! file systems they also provide the space for overwrites.
+//!
+//! Another process can take blocks as soon as they are released. So a whole file can also become the reserve
+//! ([`Disk::recycle`]), and the reserve can become a file ([`Disk::take_reserve`]). That releases no block.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -92,6 +95,39 @@ impl Reserve {
         true
     }
 
+    /// Replaces the reserve's file by the larger file at `path`. Returns false if that file stays as it is.
+    pub(super) fn replace_with(&self, path: &Path) -> io::Result<bool> {
+        let Shared { disk, path: own, .. } = &*self.shared;
+        let mut file = self.lock();
+        let Ok(other) = disk.open(path) else { return Ok(false) };
+        let bytes = other.size()?;
+        if bytes <= self.bytes() || other.has_second_name()? || disk.rename(path, own).is_err() {
+            return Ok(false);
+        }
+        *file = Some(other);
+        self.note(bytes);
+        self.sync_name().map(|()| true)
+    }
+
+    /// Renames the reserve's file to `path` and returns it, which leaves the reserve empty. Returns `None` if nothing
+    /// has changed.
+    pub(super) fn move_to(&self, path: &Path) -> io::Result<Option<File>> {
+        let Shared { disk, path: own, .. } = &*self.shared;
+        let mut file = self.lock();
+        let Some(open) = file.as_ref().filter(|_| self.bytes() > 0) else { return Ok(None) };
+        if open.has_second_name()? || disk.rename(own, path).is_err() {
+            return Ok(None);
+        }
+        self.note(0);
+        let moved = file.take();
+        self.sync_name().map(|()| moved)
+    }
+
+    /// Makes a rename durable before the file is changed. After a power cut, it must not have its former name.
+    fn sync_name(&self) -> io::Result<()> {
+        self.shared.disk.sync_dir(self.shared.path.parent().expect("a file is in a directory"))
+    }
+
     fn note(&self, bytes: u64) {
         self.shared.bytes.store(bytes, Ordering::Relaxed);
     }
@@ -114,8 +150,6 @@ pub fn is_unreadable(error: &io::Error) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
     use super::super::VirtualDisk;
     use super::*;
 
@@ -167,6 +201,25 @@ mod tests {
         space.set_read_only(false);
         assert_eq!(reserve.bytes(), PIECE_BYTES);
         reserve.resize(2 * PIECE_BYTES).expect("it is still there");
+    }
+
+    /// A backup that consists of hard links must keep its contents.
+    #[test]
+    fn a_file_with_a_second_name_is_never_written_over() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = |name| directory.path().join(name);
+        let reserve = Reserve::open(&Disk::real(), path("reserve")).expect("none yet");
+        let disk = Disk::real().with_reserve(&reserve);
+        for name in ["linked", "single"] {
+            std::fs::write(path(name), name).expect("there is space");
+        }
+        std::fs::hard_link(path("linked"), path("backup")).expect("a link");
+        disk.recycle(&path("linked")).expect("it is removed");
+        assert_eq!((reserve.bytes(), path("linked").exists()), (0, false));
+        disk.recycle(&path("single")).expect("it is renamed");
+        assert_eq!((reserve.bytes(), path("single").exists()), (6, false));
+        std::fs::hard_link(path("reserve"), path("second backup")).expect("a link");
+        assert!(disk.take_reserve(&path("next")).expect("a good disk").is_none());
     }
 
     #[test]

@@ -525,6 +525,18 @@ fn young_history_stays_while_memory_is_free_c98() {
 }
 
 #[test]
+fn the_history_of_a_full_store_yields_only_to_a_majority_of_short_disks_c41() {
+    let mut rig = cluster(&[MIB; 3]);
+    rig.fill(10_000);
+    for (follower, is_majority) in [(2, false), (1, true)] {
+        rig.replicas[follower].step(rig.now, Input::Capacity(Capacity::NoGrowth));
+        rig.run_for(50);
+        assert!(rig.replicas[0].memory.binding.is_disk_short);
+        assert_eq!(rig.replicas[0].is_majority_short_of_disk(), is_majority);
+    }
+}
+
+#[test]
 fn the_leader_keeps_within_a_small_member_that_is_down_c98() {
     let mut rig = with_young_history(cluster(&[8 * MIB, 8 * MIB, MIB / 2]), |rig| {
         rig.cut.insert(2);

@@ -173,7 +173,8 @@ fn read_back(snapshots: &mut Snapshots, summary: &Summary) -> Result<Progress<()
     loop {
         match read_back.step(snapshots)? {
             Progress::More => {}
-            end => return Ok(end),
+            Progress::Done(()) => return snapshots.keep_only(read_back.index()).map(Progress::Done),
+            Progress::Abandoned => return Ok(Progress::Abandoned),
         }
     }
 }

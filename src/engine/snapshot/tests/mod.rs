@@ -3,6 +3,7 @@
 mod crash;
 mod damage;
 mod past;
+mod reuse;
 mod transfer;
 
 use std::collections::BTreeMap;

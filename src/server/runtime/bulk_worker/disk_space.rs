@@ -52,6 +52,7 @@ impl SpaceMonitor {
             background.succeeded(Task::KeepReserve);
         }
         if has_checked {
+            self.process.log_rate.limit(found.plan.log_bytes_per_second);
             self.process.gauges.set_space(found.free, found.reserved);
             self.process.gauges.set_yielded(describe(self.keeper.yielded()));
         }

@@ -1,0 +1,98 @@
+use std::path::Path;
+
+use protocol::command::Command;
+use protocol::format::{ClusterIdentity, Member};
+use protocol::{ClusterId, EntryId, Incarnation, NodeId, Position, Term};
+
+use super::*;
+use crate::disk::{Disk, VirtualDisk};
+use crate::kv::snapshot::Header;
+use crate::kv::Store;
+use crate::metrics::Metrics;
+use crate::node::snapshot_worker::SnapshotOptions;
+use crate::snapshot::{self, Snapshots, Taker};
+use crate::wal::Options;
+
+const DIR: &str = "/data";
+const SIZES: Sizes = Sizes { segment: 4_096, snapshot_log: 4_096, log_reserve: 4_096 };
+const PART: &str = "/data/snapshot-0000000000000009-fffff-1.receiving";
+
+/// An idle node that has a snapshot of each given size.
+struct Rig {
+    disk: VirtualDisk,
+    keeper: SpaceKeeper,
+    worker: SnapshotWorker,
+    now: Time,
+}
+
+impl Rig {
+    fn new(value_bytes: &[usize]) -> Rig {
+        let disk = VirtualDisk::new();
+        let files = Disk::virtual_(disk.clone());
+        let dir = Path::new(DIR);
+        let (wal, _) = Wal::open(&files, dir, Options::new(NodeId(0), 7)).expect("a new directory");
+        let taker = Taker { node: NodeId(0), incarnation: Incarnation(1) };
+        let mut store = Store::new();
+        for (index, bytes) in (1..).map(Index).zip(value_bytes) {
+            store.apply(index, &Command::Update { key: b"key", value: &vec![7; *bytes] });
+            store.publish(index);
+            let path = dir.join(format!("snapshot-{:016x}", index.0));
+            snapshot::write(&files, &path, &header(taker, &store), &store).expect("there is space");
+        }
+        let space = Space::open(&files, dir).expect("a good disk");
+        let snapshots = Snapshots::open(&space.for_snapshots(), dir).expect("a good disk");
+        let options = SnapshotOptions { taker, bytes_per_second: None, chunk_bytes: 4_096 };
+        let worker = SnapshotWorker::new(snapshots, store.reader(), options, Metrics::default().recorder());
+        Rig { disk, keeper: SpaceKeeper::new(space, SIZES, &wal), worker, now: Time(0) }
+    }
+
+    /// Runs the keeper for a while. Returns the number of read-backs that it has begun.
+    fn run(&mut self) -> usize {
+        let mut begun = 0;
+        for _ in 0..100 {
+            let was_reading = self.keeper.reading_back().is_some();
+            self.now = self.keeper.turn(self.now, StateSize::default(), &mut self.worker).0;
+            begun += usize::from(!was_reading && self.keeper.reading_back().is_some());
+        }
+        begun
+    }
+}
+
+fn header(Taker { node, incarnation }: Taker, store: &Store) -> Header {
+    let member = Member { id: node, incarnation, client_address: "a:7400".into(), peer_address: "a:7401".into() };
+    Header {
+        node,
+        incarnation,
+        boot: 7,
+        position: Position { id: EntryId { term: Term(1), index: store.applied() }, ..Position::default() },
+        identity: ClusterIdentity { cluster: ClusterId(1), members: vec![member] },
+        configuration: None,
+        features: store.features(),
+        users: store.users().clone(),
+    }
+}
+
+#[test]
+fn a_failed_removal_is_repeated_without_another_read_back_c41() {
+    let mut rig = Rig::new(&[100_000, 10]);
+    rig.disk.set_read_only(true);
+    assert_eq!(rig.run(), 1);
+    assert!(rig.keeper.failure().is_some_and(|why| why.contains("snapshot-0000000000000001")));
+    rig.disk.set_read_only(false);
+    assert_eq!(rig.run(), 0);
+    assert_eq!((rig.keeper.failure(), rig.worker.shared.snapshots.kept().count()), (None, 1));
+}
+
+#[test]
+fn the_file_of_an_interrupted_fetch_counts_as_space_and_yields_c41() {
+    let mut rig = Rig::new(&[20_000]);
+    let part = Disk::virtual_(rig.disk.clone()).create(Path::new(PART));
+    part.and_then(|file| file.allocate(100_000)).expect("there is space");
+    rig.run();
+    assert_eq!(rig.keeper.report().reserved, SIZES.log_reserve, "the next snapshot needs no reserve");
+    assert!(rig.disk.contents(Path::new(PART)).is_some(), "a later fetch may resume it");
+    rig.disk.set_free_space(Some(0));
+    rig.run();
+    assert!(rig.disk.contents(Path::new(PART)).is_none());
+    assert_eq!(rig.keeper.report().plan.capacity, Capacity::Enough);
+}
