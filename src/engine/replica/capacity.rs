@@ -1,5 +1,5 @@
-//! Decides which writes are accepted while disk space or memory is low (C-41). Only the leader checks: an entry in the log is
-//! applied regardless of its effect on the state size.
+//! Decides which writes are accepted while disk space or memory is low (C-41). Only the leader checks: an entry in the
+//! log is applied regardless of its effect on the state size.
 
 use std::collections::BTreeSet;
 
@@ -235,7 +235,8 @@ fn frees_what_it_adds(command: &Command<'_>, store: &Store) -> bool {
     true
 }
 
-/// The bytes of keys and values that `access` adds to the state, excluding overhead, or `None` if the amount is not known in advance.
+/// The bytes of keys and values that `access` adds to the state, excluding overhead, or `None` if the amount is
+/// not known in advance.
 fn growth(access: &Access<'_>, store: &Store) -> Option<i64> {
     let bytes = |bytes: &[u8]| i64::try_from(bytes.len()).expect("a key and a value fit memory");
     let (key, value) = (bytes(access.key), bytes(access.value));

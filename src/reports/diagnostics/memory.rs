@@ -65,8 +65,8 @@ fn machine(root: &Path) -> Option<u64> {
     kib.checked_mul(1024)
 }
 
-/// Returns the memory limits of the group in one line of `/proc/self/cgroup`, and of all its ancestors. Inside a container, the
-/// container's own group is mounted as the root, regardless of the path in the line.
+/// Returns the memory limits of the group in one line of `/proc/self/cgroup`, and of all its ancestors. Inside a
+/// container, the container's own group is mounted as the root, regardless of the path in the line.
 fn bounds_of(root: &Path, line: &str) -> Vec<u64> {
     let mut fields = line.splitn(3, ':').skip(1);
     let (Some(controllers), Some(group)) = (fields.next(), fields.next()) else { return Vec::new() };

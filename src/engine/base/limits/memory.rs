@@ -143,7 +143,8 @@ impl Budgets {
         }
     }
 
-    /// The most bytes of changes that are recorded for watches at one revision. Recording takes up to four times as much.
+    /// The most bytes of changes that are recorded for watches at one revision. Recording takes up to four times as
+    /// much.
     pub fn recorded_revision(&self) -> usize {
         (self.recent_changes / 2).clamp(VALUE_BYTES_MAX, RECORDED_REVISION_BYTES_MAX)
     }
