@@ -26,6 +26,8 @@ use crate::time::{Span, Time};
 pub struct Readings {
     pub store: StoreMemory,
     pub applied: Index,
+    /// The node is applying what was committed before its start.
+    pub is_replaying: bool,
     /// The old versions that snapshots hold, and those that the views of clients hold.
     pub for_snapshot: u64,
     pub for_views: u64,
@@ -174,6 +176,10 @@ impl Planner {
 
     /// Gives readers the memory that neither the keys, nor the history, nor a snapshot needs (C-97).
     fn limit_readers(&mut self, now: Time, own: &MemoryReport, budgets: &Budgets, readings: &Readings) -> ReaderLimits {
+        // The compactions in a replay are older than every reader, so no reader needs time to see their changes.
+        if readings.is_replaying {
+            self.next_unseen = (readings.applied.next(), now);
+        }
         if now >= self.next_unseen.1 {
             self.unseen = self.next_unseen.0;
             self.next_unseen = (readings.applied.next(), now + Span::millis(DELIVERY_MS));

@@ -6,7 +6,7 @@ use protocol::Index;
 use super::*;
 use crate::kv::StoreMemory;
 use crate::limits::memory::Budgets;
-use crate::limits::thresholds::{BACKGROUND_PACE, DEFRAGMENT_IDLE_MS, LOAN_TIMEOUT_MS, URGENT_PACE};
+use crate::limits::thresholds::{BACKGROUND_PACE, DEFRAGMENT_IDLE_MS, DELIVERY_MS, LOAN_TIMEOUT_MS, URGENT_PACE};
 use crate::time::{Span, Time};
 
 const MIB: u64 = 1 << 20;
@@ -225,6 +225,18 @@ fn only_measured_reports_are_corrected_c98() {
         let members = std::iter::once(Reported { report, is_measured, is_connected });
         assert_eq!(smallest(own, members, &store(20, 0, 0).store).keys / MIB, expected, "{counterexample}");
     }
+}
+
+/// Otherwise one connected client would let a full node replay only its free memory in each `DELIVERY_MS`.
+#[test]
+fn a_replay_does_not_wait_for_the_io_threads_c97() {
+    let mut planner = Planner::default();
+    let mut unseen_at = |millis, applied, is_replaying| {
+        let readings = Readings { applied: Index(applied), is_replaying, ..store(70, 2, 0) };
+        planner.plan(Time(0) + Span::millis(millis), &BUDGETS, &readings).readers.unseen
+    };
+    assert_eq!([unseen_at(0, 10, true), unseen_at(1, 20, true)], [Index(11), Index(21)], "C-97");
+    assert_eq!([unseen_at(2, 30, false), unseen_at(1 + DELIVERY_MS, 40, false)], [Index(21); 2], "later changes wait");
 }
 
 #[test]

@@ -170,6 +170,7 @@ impl Replica {
         self.memory.readings = Readings {
             store: self.store.memory(),
             applied: self.store.applied(),
+            is_replaying: self.published.replayed_at().is_none(),
             for_snapshot: self.store.snapshot_held_bytes(),
             shares_sessions,
             for_views: self.store.client_held_bytes(),
