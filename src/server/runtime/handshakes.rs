@@ -72,6 +72,8 @@ struct Pending {
     stream: Stream,
     stage: Stage,
     deadline: Time,
+    /// The time of the socket's last event.
+    heard: Time,
     /// The TCP connection is established.
     is_connected: bool,
     seat: TransitGuard,
@@ -138,6 +140,7 @@ impl HandshakeLoop {
         let mut events = Events::with_capacity(4 * bounds::ACCEPTS_PER_TURN);
         loop {
             self.sleep(&mut events);
+            let polled = system::now();
             for event in &events {
                 if let Some(ready) = self.pending.ready(event) {
                     self.advance(ready);
@@ -146,6 +149,10 @@ impl HandshakeLoop {
             let now = system::now();
             if self.sources.receive(now) {
                 self.check_sources_again();
+            }
+            // Otherwise a client that seems silent may be waiting for this thread.
+            if events.iter().count() < events.capacity() {
+                self.make_way(polled);
             }
             self.expire_late(now);
             self.dial(now);
@@ -243,6 +250,7 @@ impl HandshakeLoop {
                 stream,
                 stage: Stage::Silent,
                 deadline,
+                heard: now,
                 is_connected: true,
                 seat: self.seats.take(),
             });
@@ -256,7 +264,8 @@ impl HandshakeLoop {
             match self.certificates.dial(address) {
                 Ok(stream) => {
                     let stage = Stage::Dialling(target);
-                    self.insert(Pending { stream, stage, deadline, is_connected: false, seat: self.seats.take() });
+                    let seat = self.seats.take();
+                    self.insert(Pending { stream, stage, deadline, heard: now, is_connected: false, seat });
                 }
                 Err(error) => self.called.batch().push((target, Err(error))),
             }
@@ -276,11 +285,12 @@ impl HandshakeLoop {
     }
 
     fn advance(&mut self, Ready { key, ends, .. }: Ready) {
-        let Pending { stream, stage, deadline, is_connected, .. } = &mut self.pending[key];
+        let Pending { stream, stage, deadline, heard, is_connected, .. } = &mut self.pending[key];
+        *heard = system::now();
         if !*is_connected {
             // The first event of a dialled socket ends the TCP handshake. The TLS handshake takes another round trip.
             *is_connected = true;
-            *deadline = system::now() + Span::millis(limits::PEER_GREETING_MS);
+            *deadline = *heard + Span::millis(limits::PEER_GREETING_MS);
         }
         match stage {
             Stage::Silent => match is_tls(stream) {
@@ -417,6 +427,22 @@ impl HandshakeLoop {
         // The second read detects an end of file that arrived with the input.
         if (0..2).any(|_| matches!(read_once(socket, &mut input), Ok(Received::End) | Err(_))) {
             self.close(key);
+        }
+    }
+
+    /// Lets the handshakes of silent clients time out early, if others wait for their memory or their files. There may
+    /// be space for only a few handshakes, and as many clients that hang would keep all new ones out (C-181).
+    fn make_way(&mut self, now: Time) {
+        let is_short = self.port == Port::Clients && self.share() < bounds::CLIENT_HANDSHAKES_MAX;
+        if !is_short || self.capacity() > 0 || self.pending.listeners.due() > now {
+            return;
+        }
+        let is_slow = |(_, pending): &(Key, &Pending)| {
+            let awaits_client = matches!(pending.stage, Stage::Silent | Stage::Accepting);
+            awaits_client && pending.heard + Span::millis(limits::CLIENT_SLOW_AFTER_MS) <= now
+        };
+        for key in self.pending.iter().filter(is_slow).map(|(key, _)| key).collect::<Vec<_>>() {
+            self.pending[key].deadline = now;
         }
     }
 

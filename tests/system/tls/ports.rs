@@ -4,8 +4,9 @@ use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::net::UnixStream;
+use std::time::Instant;
 
-use engine::limits::tls::{CLIENT_HANDSHAKES_MAX, PEER_HANDSHAKES_MAX};
+use engine::limits::tls::{CLIENT_HANDSHAKES_MAX, HANDSHAKE_MS, PEER_HANDSHAKES_MAX};
 use protocol::reply::Reason;
 use protocol::request::Request;
 
@@ -145,6 +146,17 @@ fn stalled_handshakes_are_bounded_time_out_and_do_not_block_peers_c56() {
     let late = metrics.lines().find_map(|line| line.strip_prefix(name)).expect("a sample");
     assert_ne!(late, "0", "it was let in before another had run out of time");
     clients.iter_mut().for_each(|socket| assert_eq!(socket.read(&mut [0]).expect("an end"), 0));
+}
+
+#[test]
+fn stalled_handshakes_make_way_when_memory_is_short_c181() {
+    let ca = Identity::ca();
+    let cluster = start(prepare("tls-make-way", 1, &ca, &["--client-bytes=8MiB"]));
+    let (own, began) = (ca.node(), Instant::now());
+    let mut stalled: Vec<_> = (0..40).map(|_| plain(&cluster.ports.client(0))).collect();
+    stalled.iter_mut().step_by(2).for_each(|socket| socket.write_all(&[0x16, 3, 1]).expect("a write"));
+    greet(secure(&cluster.ports.client(0), &ca, Some(&own))).expect("a client gets in");
+    assert!(began.elapsed().as_millis() < u128::from(HANDSHAKE_MS), "it has waited for a timeout");
 }
 
 #[test]
