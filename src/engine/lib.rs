@@ -18,7 +18,9 @@ pub mod snapshot;
 pub mod space;
 pub mod wal;
 
-pub use base::{account, bucket, disk, exit, limits, mailbox, marks, metrics, pool, random, sabotage, seccomp, time};
+pub use base::{
+    account, bucket, compact, disk, exit, limits, mailbox, marks, metrics, pool, random, sabotage, seccomp, time,
+};
 
 /// The amount of work for a test: `small` by default, `full` with `RAFTKV_AMOUNT=full`, as `.ci/long` sets it.
 #[cfg(test)]

@@ -14,6 +14,7 @@ const MODULES: &[(&str, &[&str])] = &[
     ("time", &[]),
     ("exit", &[]),
     ("sabotage", &[]),
+    ("compact", &[]),
     ("background", &[]),
     ("account", &[]),
     ("bucket", &["time"]),
@@ -342,7 +343,8 @@ fn no_module_imports_upward_or_sideways() {
         for (number, line) in shipped_lines(&text) {
             for named in named_modules(line, may_name_engine) {
                 arrows += 1;
-                if named != module && named != "sabotage" && !allowed.contains(&named.as_str()) {
+                let is_for_all = ["sabotage", "compact"].contains(&named.as_str());
+                if named != module && !is_for_all && !allowed.contains(&named.as_str()) {
                     wrong.push(format!("{}:{number}: `{module}` may not import `{named}`", file.display()));
                 }
             }

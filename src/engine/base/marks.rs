@@ -1,7 +1,9 @@
 //! Coverage marks: named rare code paths that the simulator counts. `mark!("name")` compiles to nothing without debug assertions, and so
 //! costs nothing in shipped builds.
 
-use std::{cell::RefCell, collections::BTreeMap};
+use std::cell::RefCell;
+
+use crate::compact::SmallMap;
 
 /// Whether this build counts marks. If not, every count is 0.
 pub const ARE_COUNTED: bool = cfg!(debug_assertions);
@@ -16,7 +18,7 @@ macro_rules! mark {
 }
 
 thread_local! {
-    static HITS: RefCell<BTreeMap<&'static str, u64>> = const { RefCell::new(BTreeMap::new()) };
+    static HITS: RefCell<SmallMap<&'static str, u64>> = const { RefCell::new(SmallMap::new()) };
 }
 
 /// Increments this thread's count for a mark.
@@ -30,6 +32,6 @@ pub fn hits(name: &str) -> u64 {
 }
 
 /// Returns this thread's counts and resets them.
-pub fn take() -> BTreeMap<&'static str, u64> {
+pub fn take() -> SmallMap<&'static str, u64> {
     HITS.take()
 }

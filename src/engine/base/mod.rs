@@ -5,6 +5,7 @@ pub mod sabotage;
 
 pub mod account;
 pub mod bucket;
+pub mod compact;
 pub mod disk;
 pub mod exit;
 pub mod limits;

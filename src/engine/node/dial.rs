@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 
+use crate::compact;
 use crate::limits;
 use crate::random::SplitMix64;
 use crate::time::{Span, Time};
@@ -101,7 +102,7 @@ impl Dial {
         self.due = now;
         // The peer's addresses may have changed during the lookup.
         if address == self.address() {
-            found.sort_by_key(|found| Some(found) != self.preferred.as_ref());
+            compact::sort_by_key(&mut found, |found| Some(found) != self.preferred.as_ref());
             self.resolved = found.into();
         }
     }

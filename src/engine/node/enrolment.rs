@@ -30,6 +30,7 @@ use protocol::format::Member;
 use protocol::{ClusterId, NodeId};
 
 use super::text_file;
+use crate::compact;
 use crate::disk::{Disk, Failed};
 use crate::replica::{Enrolment, Intent, Token};
 
@@ -43,7 +44,7 @@ const INTENTS: [(Intent, &str); 3] =
 /// Ranks the founders with these peer addresses. Every founder gets the same list, because it has no client addresses
 /// and does not depend on the order of the flags (C-130).
 pub fn founders(mut peer_addresses: Vec<String>) -> Vec<Member> {
-    peer_addresses.sort();
+    compact::sort(&mut peer_addresses);
     let ranked = (0..).map(NodeId).zip(peer_addresses);
     ranked.map(|(id, peer_address)| Member { id, peer_address, ..Member::default() }).collect()
 }

@@ -13,7 +13,6 @@
 mod address_check;
 mod copy_check;
 
-use std::collections::BTreeMap;
 use std::fmt;
 
 use protocol::format::{Hello, HelloReply, Member, Purpose, Refusal};
@@ -22,6 +21,7 @@ use protocol::NodeId;
 
 use super::dial::{Attempt, Dial};
 use super::greeting::{check_answer, greet_node, refused_as};
+use crate::compact::{self, SmallMap};
 use crate::limits;
 use crate::replica::{self, advertised, is_known_by_url, Input, Replica};
 use crate::time::{Span, Time};
@@ -33,7 +33,7 @@ use copy_check::{CopyCheck, Pass, Probed};
 pub struct Links<K> {
     own: NodeId,
     seed: u64,
-    connections: BTreeMap<K, Connection>,
+    connections: SmallMap<K, Connection>,
     /// The routes to the other members, sorted by id, followed by those to the `--join` addresses.
     routes: Vec<Route<K>>,
     /// The other members, as listed in the cluster's configuration.
@@ -155,7 +155,7 @@ impl<K: Copy + Ord> Links<K> {
         let mut links = Self {
             own,
             seed,
-            connections: BTreeMap::new(),
+            connections: SmallMap::new(),
             routes: Vec::new(),
             members: Vec::new(),
             configured,
@@ -593,7 +593,7 @@ impl<K: Copy + Ord> Links<K> {
             called: now,
             pass: Pass::default(),
         });
-        self.routes.sort_by_key(|route| route.target);
+        compact::sort_by_key(&mut self.routes, |route| route.target);
     }
 
     fn route(&mut self, target: Target) -> Option<&mut Route<K>> {

@@ -5,6 +5,7 @@ use protocol::message::{Envelope, Message};
 use protocol::receipt::{MemberTimes, Receipt, Stage};
 use protocol::{EntryId, NodeId};
 
+use crate::compact;
 use crate::limits;
 use crate::raft::{Append, AppendSequence};
 use crate::replica::{Completion, ReplyTo};
@@ -225,7 +226,7 @@ impl TracedRequest {
 
     fn member_times(&self, mut members: Vec<NodeId>, handed: Time) -> Vec<MemberTimes> {
         members.retain(|node| self.acks.iter().all(|ack| ack.node != *node));
-        members.sort();
+        compact::sort(&mut members);
         let silent = members.into_iter().map(|node| MemberTimes { node, ..MemberTimes::default() });
         let acknowledged = self.acks.iter().map(|ack| MemberTimes {
             node: ack.node,

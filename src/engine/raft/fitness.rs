@@ -24,6 +24,7 @@ use protocol::{Index, NodeId};
 
 use super::progress::Progress;
 use super::{quorum, Raft, Role};
+use crate::compact;
 use crate::limits;
 use crate::time::{Span, Time};
 
@@ -126,7 +127,7 @@ impl Raft {
         fit.retain(|peer| !self.is_sidelined(now, peer.id) && peer.has_capacity_of(self.capacities.own));
         // A leader answers no request before it has applied the entries of earlier terms.
         fit.retain(|peer| !self.report_of(peer.id).is_some_and(|report| report.awaits_memory));
-        fit.sort_by_key(|peer| {
+        compact::sort_by_key(&mut fit, |peer| {
             let disk = self.fitness(now, peer.id).map(|fitness| fitness.disk);
             (disk, Reverse(peer.matched), peer.id)
         });

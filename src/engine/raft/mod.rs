@@ -33,12 +33,13 @@ mod snapshot;
 mod stalls;
 mod transfer;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 use protocol::format::HardState;
 use protocol::message::{Envelope, Message};
 use protocol::{Entry, EntryId, Index, LogTime, NodeId, Position, Round, Term};
 
+use crate::compact::SmallSet;
 use crate::limits;
 use crate::time::{Span, Time};
 use capacity::Capacities;
@@ -74,7 +75,7 @@ pub struct Raft {
     settings: Settings,
     membership: Configurations,
     /// Peers with an open connection.
-    links: BTreeSet<NodeId>,
+    links: SmallSet<NodeId>,
     role: Role,
     timers: Timers,
     random: Random,
@@ -276,7 +277,7 @@ impl Raft {
         let promised_until = now + Span::micros(1).times(hard_state.lease_span_us);
         let mut raft = Self {
             membership,
-            links: BTreeSet::new(),
+            links: SmallSet::new(),
             role: Role::Follower(Follower::of(None, now)),
             timers: Timers { election: now, booting: true, promised_until, ..Timers::default() },
             random,

@@ -10,7 +10,14 @@ pub fn majority(voters: usize) -> usize {
 /// Sorts `marks` in place. Panics if `marks` is empty.
 pub fn committed<T: Copy + Ord>(marks: &mut [T]) -> T {
     assert!(!marks.is_empty(), "a cluster has at least one voter");
-    marks.sort_unstable();
+    // An insertion sort. The standard one does the same for so few values, but brings 10 kB of code for each `T`.
+    for next in 1..marks.len() {
+        let mut position = next;
+        while position > 0 && marks[position] < marks[position - 1] {
+            marks.swap(position, position - 1);
+            position -= 1;
+        }
+    }
     marks[marks.len() - majority(marks.len())]
 }
 

@@ -17,7 +17,6 @@ mod hello;
 mod starts;
 mod waiting;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use protocol::configuration::MEMBERS_LEVEL;
@@ -29,6 +28,7 @@ use protocol::{ClusterId, Incarnation, NodeId, Term};
 use super::effects::Settings;
 use super::refusal::Refusal;
 use super::start_records::StartRecords;
+use crate::compact::{self, SmallMap, SmallSet};
 use crate::kv::provisional;
 use crate::limits::IDENTITY_RESEND_MS;
 use crate::time::{Span, Time};
@@ -62,14 +62,14 @@ pub(super) struct Formation {
     knows_committed: bool,
     /// The current members sorted by id, or the initial members while there is no cluster.
     members: Vec<Member>,
-    links: BTreeMap<NodeId, Connection>,
+    links: SmallMap<NodeId, Connection>,
     /// The newest refusal of each node that has no connection now.
-    refusals: BTreeMap<NodeId, (Time, String)>,
+    refusals: SmallMap<NodeId, (Time, String)>,
     /// The refusal message from each peer that refuses this node.
-    turned_away: BTreeMap<Option<NodeId>, String>,
+    turned_away: SmallMap<Option<NodeId>, String>,
     callers: Callers,
     /// The voters' disks that were found rolled back, set aside or lost, and have not connected since.
-    outdated: BTreeSet<Incarnation>,
+    outdated: SmallSet<Incarnation>,
     /// Members that were reached at addresses other than those in the configuration.
     moved: Vec<Member>,
     /// Connected members that do not answer at their recorded addresses.
@@ -105,7 +105,7 @@ pub(super) enum Sender {
 impl Formation {
     pub(super) fn new(now: Time, settings: &Settings, identity: Option<ClusterIdentity>) -> Self {
         let mut initial_members = settings.initial_members.clone();
-        initial_members.sort();
+        compact::sort(&mut initial_members);
         let joins = settings.joins || settings.life.former != NEW;
         let record = settings.enrolment.as_ref();
         let flags = settings.initial_flags.clone();
@@ -124,11 +124,11 @@ impl Formation {
             configuration: Arc::default(),
             committed: Arc::default(),
             knows_committed: false,
-            links: BTreeMap::new(),
-            refusals: BTreeMap::new(),
-            turned_away: BTreeMap::new(),
+            links: SmallMap::new(),
+            refusals: SmallMap::new(),
+            turned_away: SmallMap::new(),
             callers: Callers::default(),
-            outdated: BTreeSet::new(),
+            outdated: SmallSet::new(),
             moved: Vec::new(),
             unreached: Vec::new(),
             waiting: Vec::new(),
@@ -168,7 +168,7 @@ impl Formation {
     fn use_configuration(&mut self, configuration: &Arc<Membership>, committed: &Arc<Membership>) {
         (self.configuration, self.committed) = (configuration.clone(), committed.clone());
         self.members = configuration.members().cloned().collect();
-        self.members.sort();
+        compact::sort(&mut self.members);
         // A disk's start is recorded only once it is a member.
         for link in self.links.values_mut() {
             (link.is_start_reported, link.is_start_accepted) = (false, false);

@@ -10,6 +10,7 @@ use super::effects::{Change, Completion, Effects, MemberChange, NotChanged, Repl
 use super::formation::Waiting;
 use super::messages::PeerMessage;
 use super::{roster, Phase, Replica};
+use crate::compact;
 use crate::limits;
 use crate::raft::{ChangeRefused, Raft};
 use crate::time::{Span, Time};
@@ -402,7 +403,7 @@ pub fn changed(current: &Membership, change: &MemberChange) -> Result<Option<Mem
             remove_member(&mut next, member.id, false);
             next.removed.retain(|disk| (disk.node, disk.incarnation) != (member.id, member.incarnation));
             next.learners.push(Learner { member: member.clone(), is_to_vote: *is_to_vote });
-            next.learners.sort_by_key(|learner| learner.member.id);
+            compact::sort_by_key(&mut next.learners, |learner| learner.member.id);
             roster::drop_outdated_urls(&mut next, member.id);
         }
         MemberChange::Remove { node, incarnation } => match current.member(*node) {
@@ -425,7 +426,7 @@ pub fn changed(current: &Membership, change: &MemberChange) -> Result<Option<Mem
             settle(&mut next, *node);
             let learner = next.learners.remove(position);
             next.voters.push(learner.member);
-            next.voters.sort_by_key(|voter| voter.id);
+            compact::sort_by_key(&mut next.voters, |voter| voter.id);
         }
         MemberChange::Move { member } => {
             match roster::member_mut(&mut next, member.id) {

@@ -1,11 +1,11 @@
 //! The index up to which an archiver may read, and the lag of each archive (C-190, C-196).
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use protocol::Index;
 
+use crate::compact::SmallMap;
 use crate::limits::{ARCHIVES_MAX, ARCHIVE_NAME_BYTES_MAX};
 use crate::time::Time;
 
@@ -13,7 +13,7 @@ use crate::time::Time;
 pub struct PublishedArchive {
     settled: AtomicU64,
     /// The last lag of each archive in seconds, and when it was reported.
-    reports: Mutex<BTreeMap<String, (u32, Time)>>,
+    reports: Mutex<SmallMap<String, (u32, Time)>>,
     /// Whether there are reports. The raft thread asks that for each batch.
     is_expected: AtomicBool,
 }
@@ -50,7 +50,7 @@ impl PublishedArchive {
     }
 
     /// The lag of each archive in seconds, as far as this node knows. It grows while no report comes.
-    pub fn lags(&self, now: Time) -> BTreeMap<String, u32> {
+    pub fn lags(&self, now: Time) -> SmallMap<String, u32> {
         let age = |then| u32::try_from(now.since(then).as_millis() / 1_000).unwrap_or(u32::MAX);
         let reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
         reports.iter().map(|(name, &(lag, then))| (name.clone(), lag.saturating_add(age(then)))).collect()
@@ -72,7 +72,7 @@ mod tests {
         archive.report(Time(0), "silent", u32::MAX);
         archive.report(later, "a\"\\\n\u{1b}é", 2);
         let expected = [("a_____", 2), ("dead", 10), ("silent", u32::MAX)].map(|(name, lag)| (name.to_owned(), lag));
-        assert_eq!(archive.lags(later), expected.into());
+        assert_eq!(archive.lags(later), SmallMap::from_iter(expected));
 
         (0..99).for_each(|number| archive.report(later, &format!("{number:999}"), 0));
         archive.report(later, "dead", 3);

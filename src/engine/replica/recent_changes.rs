@@ -4,7 +4,7 @@
 //! first watch of events, a node records values too, and asks the other nodes to do so. All nodes also record once the cluster has a
 //! lease or an expiring key. Locks need this: a client that waits for a lock starts its watch at a revision that is already in the past.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use protocol::message::{Message, WATCHED_LEVEL};
@@ -12,6 +12,7 @@ use protocol::{Index, NodeId};
 
 use super::effects::{Completion, Effects};
 use super::Replica;
+use crate::compact::SmallSet;
 use crate::kv::Changes;
 use crate::limits;
 
@@ -90,7 +91,7 @@ pub(super) struct WatchState {
     /// This node has had a watch of events.
     has_had_events: bool,
     /// Connected nodes that were asked to record changes.
-    pub(super) notified: BTreeSet<NodeId>,
+    pub(super) notified: SmallSet<NodeId>,
 }
 
 impl Replica {

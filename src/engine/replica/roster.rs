@@ -2,7 +2,6 @@
 //! connections are here.
 
 use core::net::IpAddr;
-use std::collections::BTreeSet;
 
 use protocol::configuration::Configuration;
 use protocol::member_calls::{CallError, MemberCall};
@@ -10,6 +9,7 @@ use protocol::roster::{address, peer_address, Description, Listing, Membership, 
 use protocol::NodeId;
 
 use super::effects::MemberChange;
+use crate::compact;
 use crate::limits;
 
 /// The leader's action for a call.
@@ -74,8 +74,10 @@ pub fn is_listed_as_learner(membership: &Membership, node: NodeId) -> bool {
 
 /// The addresses of a member's peer URLs, sorted. The first is its recorded address.
 pub fn peer_addresses(urls: &[String]) -> Vec<String> {
-    let addresses: BTreeSet<String> = urls.iter().filter_map(|url| address(url)).collect();
-    addresses.into_iter().collect()
+    let mut addresses: Vec<String> = urls.iter().filter_map(|url| address(url)).collect();
+    compact::sort(&mut addresses);
+    addresses.dedup();
+    addresses
 }
 
 /// Removes the listing of a member that leaves, and keeps its id from being used again.

@@ -4,13 +4,14 @@
 //! timeouts, the node is *hung* until a later sync is faster. Only the node itself can know that in an idle cluster or
 //! without a leader, so it judges itself and reports each change to its peers. `raft/fitness.rs` draws the conclusions.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use protocol::disk::{DiskReport, DISK_REPORT_LEVEL};
 use protocol::format::Member;
 use protocol::{Index, NodeId};
 
 use super::{ConditionChange, Control, Effects, Phase, Replica};
+use crate::compact::SmallMap;
 use crate::limits;
 use crate::raft::{Append, AppendSequence, Raft};
 use crate::time::{Span, Time};
@@ -37,7 +38,7 @@ pub(super) struct Stalls {
     /// the wait, so a node that gets memory for one entry at a time does not seem to have recovered.
     memory_wait: Option<(Time, Index)>,
     /// The reports of the connected nodes.
-    received: BTreeMap<NodeId, DiskReport>,
+    received: SmallMap<NodeId, DiskReport>,
     next_review: Time,
     pub(super) condition: Condition,
 }
@@ -59,7 +60,7 @@ pub(crate) struct Condition {
 impl Stalls {
     pub(super) fn new(now: Time) -> Stalls {
         let without_sync = VecDeque::new();
-        let received = BTreeMap::new();
+        let received = SmallMap::new();
         Stalls {
             completed: now,
             overdue_in_a_row: 0,

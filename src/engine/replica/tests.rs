@@ -1,7 +1,5 @@
 //! Tests with in-memory clusters of replicas. Messages and appends are delivered at once unless a test holds them.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use protocol::command::Command;
 use protocol::format::Member;
 use protocol::message::AppendEntries;
@@ -9,6 +7,7 @@ use protocol::reply::Reason;
 use protocol::{Entry, EntryHeader, EntryId, EntryKind, Index, NodeId, RequestId, Round, Sequence, SessionId, Term};
 
 use super::*;
+use crate::compact::{SmallMap, SmallSet};
 use crate::kv::{Outcome, Retired};
 use crate::limits::memory::Budgets;
 use crate::limits::{VIEWS_MAX, VIEW_IDLE_MS};
@@ -33,9 +32,9 @@ struct Rig {
     now: Time,
     replicas: Vec<Replica>,
     /// Nodes that are cut off: nothing reaches or leaves them.
-    cut: BTreeSet<usize>,
+    cut: SmallSet<usize>,
     /// Nodes whose disk is stalled, so that their appends are held instead of written.
-    disk_held: BTreeSet<usize>,
+    disk_held: SmallSet<usize>,
     unwritten: Vec<(usize, raft::Append)>,
     done: Vec<Completion>,
     /// All entries that any replica has appended.
@@ -49,7 +48,7 @@ struct Rig {
     warnings: Vec<String>,
     notices: Vec<String>,
     /// The most memory that each node's store has had after any batch.
-    peaks: BTreeMap<usize, u64>,
+    peaks: SmallMap<usize, u64>,
     /// The user of the proposed writes.
     user: protocol::UserId,
 }
@@ -94,12 +93,12 @@ impl Rig {
             };
             Replica::new(Time(0), settings, empty, Store::new())
         };
-        let (replicas, cut) = ((0..n).map(replica).collect(), BTreeSet::new());
+        let (replicas, cut) = ((0..n).map(replica).collect(), SmallSet::new());
         let mut rig = Self {
             now: Time(0),
             replicas,
             cut,
-            disk_held: BTreeSet::new(),
+            disk_held: SmallSet::new(),
             unwritten: Vec::new(),
             done: Vec::new(),
             handed: Vec::new(),
@@ -109,7 +108,7 @@ impl Rig {
             discarded: 0,
             warnings: Vec::new(),
             notices: Vec::new(),
-            peaks: BTreeMap::new(),
+            peaks: SmallMap::new(),
             user: protocol::UserId::ANONYMOUS,
         };
         for from in 0..n as usize {

@@ -37,6 +37,7 @@ use std::sync::{Arc, Weak};
 
 use protocol::{ClusterId, Index, Position};
 
+use crate::compact;
 use crate::disk::Disk;
 use crate::kv::snapshot::Header;
 use crate::kv::{provisional, Restored};
@@ -145,7 +146,7 @@ impl Snapshots {
                 Some(_) => {}
             }
         }
-        snapshots.kept.sort_by_key(|kept| kept.summary.position.id.index);
+        compact::sort_by_key(&mut snapshots.kept, |kept| kept.summary.position.id.index);
         snapshots.remove_parts_up_to_newest()?;
         snapshots.keep_damaged(limits::SNAPSHOTS_DAMAGED_KEPT)?;
         // A process that was killed may have renamed a file and not synced the directory.
@@ -299,7 +300,7 @@ impl Snapshots {
     fn keep_damaged(&mut self, count: usize) -> Result<(), SnapshotError> {
         let mut damaged = self.names()?;
         damaged.retain(|name| name.rsplit_once('.').is_some_and(|(_, ending)| ending == DAMAGED));
-        damaged.sort();
+        compact::sort(&mut damaged);
         for name in damaged.iter().rev().skip(count) {
             let path = self.dir.join(name);
             self.disk.unlink(&path).map_err(SnapshotError::io("remove", &path))?;

@@ -11,6 +11,7 @@ use protocol::format::{ClusterIdentity, Member};
 use protocol::roster::Membership;
 use protocol::{Chain, ClusterId, Entry, EntryId, Incarnation, Index, Position, Term};
 
+use crate::compact;
 use crate::disk::Disk;
 use crate::kv::snapshot::{fold, Damaged, Header, Piece, Reason};
 use crate::kv::{provisional, Restored, Store};
@@ -176,7 +177,7 @@ impl Backup {
         let mark = Incarnation(hash.max(1));
         let mut members: Vec<Member> =
             members.iter().map(|member| Member { incarnation: mark, ..member.clone() }).collect();
-        members.sort();
+        compact::sort(&mut members);
         let cluster = match jump {
             Jump::Growing => cluster_of(&members),
             Jump::Fixed(_) => provisional::with_fixed_jump(cluster_of(&members)),

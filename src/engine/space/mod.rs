@@ -20,6 +20,7 @@ use std::path::{Path, PathBuf};
 
 use protocol::message::Capacity;
 
+use crate::compact;
 use crate::disk::{self, Disk, Reserve};
 use crate::limits;
 
@@ -89,7 +90,7 @@ impl Space {
         // A reserve that shrinks comes first, because the other one may need its space.
         let snapshot_reserve = plan.snapshot_reserve.saturating_sub(usage.ahead);
         let mut reserves = [(&self.log, plan.log_reserve), (&self.snapshots, snapshot_reserve)];
-        reserves.sort_by_key(|(reserve, wanted)| reserve.bytes() <= *wanted);
+        compact::sort_by_key(&mut reserves, |(reserve, wanted)| reserve.bytes() <= *wanted);
         for (reserve, wanted) in reserves {
             match adjust(reserve, wanted, free) {
                 Ok(left) => free = left,

@@ -14,6 +14,7 @@ use protocol::command::Command;
 use protocol::roster::Membership;
 use protocol::{Entry, EntryHeader, EntryKind, Index, Position};
 
+use crate::compact;
 use crate::disk::Disk;
 
 use super::reader::View;
@@ -70,7 +71,7 @@ pub(super) fn open_segments(disk: &Disk, dir: &std::path::Path) -> Result<Segmen
             Err(error) => return Err(error),
         }
     }
-    segments.readable.sort_by_key(|segment| segment.header.sequence);
+    compact::sort_by_key(&mut segments.readable, |segment| segment.header.sequence);
     // A file with an unreadable header can only be ordered by its name.
     let newest = segments.readable.last().map(|segment| segment.path.clone());
     if let Some(why) = segments.why.take_if(|_| segments.lost.iter().any(|lost| Some(lost) > newest.as_ref())) {

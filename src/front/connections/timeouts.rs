@@ -1,5 +1,6 @@
 //! Closes connections that are too slow, or that must log in and have not done so in time (C-62).
 
+use engine::compact;
 use engine::limits;
 use engine::metrics::Counter;
 use engine::slow::Ending;
@@ -46,7 +47,7 @@ impl Connections {
                 client.unauthenticated_since = None;
             }
         }
-        unauthenticated.sort_by_key(|(since, _)| *since);
+        compact::sort_by_key(&mut unauthenticated, |(since, _)| *since);
         let overdue = unauthenticated.partition_point(|(since, _)| *since + self.settings.login_timeout <= now);
         let surplus = unauthenticated.len().saturating_sub(limits::UNAUTHENTICATED_CONNECTIONS_MAX);
         late.extend(unauthenticated.iter().take(overdue.max(surplus)).map(|(_, id)| (*id, NO_LOGIN)));

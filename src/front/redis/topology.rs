@@ -8,6 +8,7 @@ use super::compiler::{take, Keyword};
 use super::errors::{self, Done, Halt};
 use super::{Mode, Settings};
 use crate::resp::{slot, Arguments, Writer, SLOTS};
+use engine::compact;
 use engine::replica::Published;
 
 /// The name under which Sentinel clients ask for the leader.
@@ -83,7 +84,7 @@ impl Call<'_, '_> {
     fn known_topology(&self) -> Option<Topology> {
         let (published, settings) = (self.turn.service.published(), &self.shared.settings);
         let (leader, mut nodes) = (published.leader()?, nodes(published, settings, self.client.mode));
-        nodes.sort_by_key(|node| node.id != leader);
+        compact::sort_by_key(&mut nodes, |node| node.id != leader);
         nodes.first().filter(|first| first.id == leader && first.is_connected)?;
         Some(Topology {
             nodes,

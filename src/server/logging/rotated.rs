@@ -6,6 +6,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use engine::compact;
 use engine::limits;
 
 /// The rotated files of one log.
@@ -52,7 +53,7 @@ impl Rotated {
                 files.push(RotatedFile { path: entry.path(), is_compressed, suffix: suffix.to_owned() });
             }
         }
-        files.sort_by(|a, b| order(&a.suffix).cmp(&order(&b.suffix)));
+        compact::sort_by(&mut files, |a, b| order(&a.suffix).cmp(&order(&b.suffix)));
         Ok(files)
     }
 

@@ -1,7 +1,6 @@
 //! Rate limiting for recurring messages. The first occurrence is logged at once; later ones are logged with a count, at growing intervals.
 
-use std::collections::BTreeMap;
-
+use engine::compact::SmallMap;
 use engine::limits;
 use engine::time::{Span, Time};
 use log::{log, Level};
@@ -18,7 +17,7 @@ pub struct EventThrottle {
 /// The rate limiters of one thread, keyed by message text.
 #[derive(Debug, Default)]
 pub struct LogThrottle {
-    logged: BTreeMap<String, EventThrottle>,
+    logged: SmallMap<String, EventThrottle>,
 }
 
 impl EventThrottle {

@@ -4,11 +4,12 @@
 //! A certificate without hosts may be presented from anywhere. One with hosts must have the address, or a DNS name that
 //! belongs to it. The system resolver blocks, so each lookup runs on a thread of its own, where it delays no other.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::{IpAddr, ToSocketAddrs as _};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
+use engine::compact::SmallSet;
 use engine::disk::{Disk, Failed};
 use engine::limits::tls::{SOURCE_ANSWER_MS, SOURCE_LOOKUPS_MAX};
 use engine::mailbox::Parking;
@@ -35,7 +36,7 @@ pub(super) struct Source {
 
 /// The lookups of one handshake thread.
 pub(super) struct Sources {
-    running: BTreeSet<Question>,
+    running: SmallSet<Question>,
     /// The recent answers, each with the time at which it expires.
     answers: BTreeMap<Question, (Answer, Time)>,
     /// The answers that the lookups' threads have left.
@@ -88,7 +89,7 @@ pub fn is_inherited(dir: &Path) -> bool {
 
 impl Sources {
     pub(super) fn new(parking: Arc<Parking>) -> Sources {
-        Sources { running: BTreeSet::new(), answers: BTreeMap::new(), arrived: Arc::default(), parking, resolve }
+        Sources { running: SmallSet::new(), answers: BTreeMap::new(), arrived: Arc::default(), parking, resolve }
     }
 
     /// Returns whether the certificate covers the address, or `None` if that depends on a lookup. Call it again after

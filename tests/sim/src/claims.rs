@@ -4,8 +4,6 @@
 //! count is N, the run stops N random voters, and writes must go on. The count is taken from the nodes' published state
 //! by the code that `status`, the dashboard and the metrics use.
 
-use std::collections::BTreeSet;
-
 use engine::time::Span;
 use health::Voters;
 use protocol::NodeId;
@@ -133,7 +131,7 @@ impl Run {
             Down => world.crash(id, false, FOR_GOOD),
             BrokenLink => {
                 let other = (id + 1) % world.profile.nodes;
-                let blocked = world.network.blocked() | &BTreeSet::from([(id, other), (other, id)]);
+                let blocked = world.network.blocked().iter().copied().chain([(id, other), (other, id)]).collect();
                 world.network.close_between(&mut world.queue, id, other);
                 world.network.partition(&mut world.queue, blocked);
             }

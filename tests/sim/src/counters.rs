@@ -1,6 +1,6 @@
 //! The clients' accounting of counters, used to check that each increment is applied exactly once, however often it was sent.
 
-use std::collections::BTreeMap;
+use engine::compact::SmallMap;
 
 use crate::linearizability::history::{Action, Key};
 use crate::oracle::violated;
@@ -10,7 +10,7 @@ use crate::world::World;
 /// The increments of one client, or of all clients together.
 #[derive(Clone, Debug, Default)]
 pub struct Counters {
-    of: BTreeMap<Key, Counter>,
+    of: SmallMap<Key, Counter>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -4,8 +4,7 @@
 //! drill stops within five seconds, or when the original's process stops. After that, the other nodes could mistake the copy for the
 //! original at a new address.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use engine::compact::{SmallMap, SmallSet};
 use engine::replica::{Effect, Effects, Input};
 use engine::time::{Span, Time};
 
@@ -26,9 +25,9 @@ pub struct Drills {
     /// The number of drills so far, used to number the copies' processes.
     count: u32,
     /// The running copy's connections, each with the node and process generation that it dialled.
-    connections: BTreeMap<ConnectionNumber, (u32, u32)>,
+    connections: SmallMap<ConnectionNumber, (u32, u32)>,
     /// The connections of copies that have stopped.
-    ended: BTreeSet<ConnectionNumber>,
+    ended: SmallSet<ConnectionNumber>,
 }
 
 impl Drills {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use engine::compact::{self, SmallMap};
 use engine::kv::{Executed, Fate, Outcome, Refusal, Reply};
 use engine::limits;
 use protocol::command::{Command, Operation, SINGLE_WRITE_LEVEL};
@@ -55,11 +56,11 @@ struct Session {
     last_use: u64,
     /// The TTL, if this is a lease.
     lease_ms: Option<u64>,
-    results: BTreeMap<u64, Executed>,
+    results: SmallMap<u64, Executed>,
 }
 
 /// The changes that the operations of one entry have made so far.
-type Written = BTreeMap<Vec<u8>, Option<Stored>>;
+type Written = SmallMap<Vec<u8>, Option<Stored>>;
 
 impl Model {
     /// Returns the reply to the entry at `index`, or `None` if the entry is not a command.
@@ -147,12 +148,12 @@ impl Model {
                 Outcome::SessionsFull
             }
             Command::OpenSession => {
-                self.sessions.insert(revision.0, Session { last_use: now, lease_ms: None, results: BTreeMap::new() });
+                self.sessions.insert(revision.0, Session { last_use: now, lease_ms: None, results: SmallMap::new() });
                 Outcome::SessionOpened
             }
             Command::OpenLease { ttl_ms } => {
                 let lease_ms = Some(*ttl_ms);
-                self.sessions.insert(revision.0, Session { last_use: now, lease_ms, results: BTreeMap::new() });
+                self.sessions.insert(revision.0, Session { last_use: now, lease_ms, results: SmallMap::new() });
                 Outcome::LeaseOpened { ttl_ms: *ttl_ms }
             }
             Command::KeepLeases(leases) => {
@@ -320,7 +321,7 @@ impl Model {
     }
 
     fn remove(&mut self, revision: u64, key: Vec<u8>) {
-        self.write(revision, BTreeMap::from([(key, None)]));
+        self.write(revision, SmallMap::from_iter([(key, None)]));
     }
 
     fn expire_if_due(&mut self, revision: u64, now: u64, key: &[u8]) {
@@ -348,13 +349,13 @@ impl Model {
             _ => None,
         };
         let mut due: Vec<(u64, Vec<u8>)> = self.ends.iter().filter_map(due_at).collect();
-        due.sort();
+        compact::sort(&mut due);
         due.truncate(limits::KEYS_EXPIRED_PER_ENTRY);
         let mut left = limits::KEYS_EXPIRED_PER_ENTRY - due.len();
         due.into_iter().for_each(|(_, key)| self.remove(revision, key));
         let leases = self.sessions.iter().filter(|(_, session)| session.is_overdue(now));
         let mut leases: Vec<(u64, u64)> = leases.map(|(id, session)| (session.expiry(), *id)).collect();
-        leases.sort_unstable();
+        compact::sort(&mut leases);
         for (_, id) in leases {
             let count = self.owned_by(id).len().max(1);
             if count > left {

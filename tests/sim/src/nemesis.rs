@@ -1,7 +1,8 @@
 //! The nemesis, which decides which faults are injected and when.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
+use engine::compact::SmallSet;
 use engine::time::Span;
 
 use crate::profile::{Profile, KEEP_ALIVE_WAIT};
@@ -173,7 +174,7 @@ impl Nemesis {
                 return vec![(node, FaultAction::CloseAll), (node, FaultAction::Block(links_of(node, nodes)))];
             }
             Fault::CutOff => FaultAction::CloseAll,
-            Fault::Heal => FaultAction::Block(BTreeSet::new()),
+            Fault::Heal => FaultAction::Block(SmallSet::new()),
             Fault::Chase => {
                 self.chased = self.random.pick(&[1, 3, 10]);
                 return Vec::new();
@@ -282,13 +283,13 @@ impl Nemesis {
     }
 
     /// Draws the directed links that a partition blocks. Most shapes also have a one-way variant.
-    fn blocked(&mut self, victim: u32) -> BTreeSet<(u32, u32)> {
+    fn blocked(&mut self, victim: u32) -> SmallSet<(u32, u32)> {
         let nodes = self.profile.nodes;
         let shape = self.random.below(7);
         let one_way = self.random.chance(300);
         let halves = self.random.next();
         let directed = self.random.next();
-        let mut blocked = BTreeSet::new();
+        let mut blocked = SmallSet::new();
         for from in 0..nodes {
             for to in (0..nodes).filter(|to| *to != from) {
                 let apart = |a: u32, b: u32| halves >> a & 1 != halves >> b & 1;
@@ -327,7 +328,7 @@ fn crash(power: bool, back_after: Span) -> FaultAction {
 }
 
 /// The directed links between one of `nodes` and all others.
-pub fn links_of(node: u32, nodes: u32) -> BTreeSet<(u32, u32)> {
+pub fn links_of(node: u32, nodes: u32) -> SmallSet<(u32, u32)> {
     let others = (0..nodes).filter(|other| *other != node);
     others.flat_map(|other| [(other, node), (node, other)]).collect()
 }

@@ -2,8 +2,7 @@
 //! without loss: a partition holds bytes back until it heals or the connection times out. A profile can also enable
 //! loss, duplication, reordering, and bytes from an old connection that arrive after a new connection is up.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use engine::compact::{SmallMap, SmallSet};
 use engine::time::{Span, Time};
 
 use crate::profile::Profile;
@@ -68,14 +67,14 @@ pub struct Network {
     profile: Profile,
     random: Random,
     opened: ConnectionNumber,
-    connections: BTreeMap<ConnectionNumber, Connection>,
+    connections: SmallMap<ConnectionNumber, Connection>,
     /// The blocked links, as (from, to).
-    blocked: BTreeSet<(NodeNumber, NodeNumber)>,
+    blocked: SmallSet<(NodeNumber, NodeNumber)>,
     /// For each link, the last time at which a partition or a straggler held it up.
-    held_up: BTreeMap<(NodeNumber, NodeNumber), Time>,
-    slow: BTreeMap<NodeNumber, SlowLink>,
+    held_up: SmallMap<(NodeNumber, NodeNumber), Time>,
+    slow: SmallMap<NodeNumber, SlowLink>,
     /// Healed nodes. Messages between two of them suffer no more faults.
-    pub healed: BTreeSet<NodeNumber>,
+    pub healed: SmallSet<NodeNumber>,
 }
 
 struct Connection {
@@ -105,11 +104,11 @@ impl Network {
             profile: profile.clone(),
             random: Random::of(profile.seed, "network"),
             opened: 0,
-            connections: BTreeMap::new(),
-            blocked: BTreeSet::new(),
-            held_up: BTreeMap::new(),
-            slow: BTreeMap::new(),
-            healed: BTreeSet::new(),
+            connections: SmallMap::new(),
+            blocked: SmallSet::new(),
+            held_up: SmallMap::new(),
+            slow: SmallMap::new(),
+            healed: SmallSet::new(),
         }
     }
 
@@ -211,8 +210,8 @@ impl Network {
     }
 
     /// Blocks exactly the given directed links and heals all others.
-    pub fn partition(&mut self, queue: &mut Queue<Event>, blocked: BTreeSet<(NodeNumber, NodeNumber)>) {
-        for link in std::mem::replace(&mut self.blocked, blocked) {
+    pub fn partition(&mut self, queue: &mut Queue<Event>, blocked: SmallSet<(NodeNumber, NodeNumber)>) {
+        for &link in std::mem::replace(&mut self.blocked, blocked).iter() {
             self.note_held_up(link, queue.now());
         }
         let mut released = Vec::new();
@@ -249,7 +248,7 @@ impl Network {
         of_raft.flat_map(|open| open.last_arrival).max().map_or(Span::ZERO, |last| last.max(now).since(now))
     }
 
-    pub fn blocked(&self) -> &BTreeSet<(NodeNumber, NodeNumber)> {
+    pub fn blocked(&self) -> &SmallSet<(NodeNumber, NodeNumber)> {
         &self.blocked
     }
 

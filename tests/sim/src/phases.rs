@@ -1,8 +1,7 @@
 //! The three phases of a run: faults are injected, then a quorum is healed while the other nodes stay broken, then all nodes are healed.
 //! A deployment alternates between the first and the last phase, once in each of its steps.
 
-use std::collections::BTreeSet;
-
+use engine::compact::SmallSet;
 use engine::marks;
 use engine::time::{Span, Time};
 use protocol::NodeId;
@@ -117,11 +116,11 @@ impl World {
     pub fn heal_all(&mut self) {
         self.phase = Phase::Equal { since: self.queue.now(), executed_before: self.executed() };
         let ids: Vec<u32> = (0..self.profile.nodes).collect();
-        self.heal(&ids, BTreeSet::new());
+        self.heal(&ids, SmallSet::new());
     }
 
-    fn heal(&mut self, ids: &[u32], blocked: BTreeSet<(u32, u32)>) {
-        self.network.healed.extend(ids);
+    fn heal(&mut self, ids: &[u32], blocked: SmallSet<(u32, u32)>) {
+        self.network.healed.extend(ids.iter().copied());
         self.network.partition(&mut self.queue, blocked);
         for id in ids {
             let node = &mut self.nodes[*id as usize];

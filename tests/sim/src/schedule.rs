@@ -1,10 +1,10 @@
 //! The sequence of faults injected in a run. It is always recorded, can be replayed, and has a text format.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
+use engine::compact::SmallSet;
 use engine::time::Span;
 
 use crate::world::{Event, World};
@@ -38,7 +38,7 @@ pub enum FaultAction {
     /// Closes the connections to all other nodes.
     CloseAll,
     /// Blocks exactly these directed links from now on, whichever nodes they connect.
-    Block(BTreeSet<(u32, u32)>),
+    Block(SmallSet<(u32, u32)>),
     Pause(Span),
     ResetClients,
     /// Makes the `nth` sync from now fail.
@@ -122,7 +122,10 @@ impl ScheduledFault {
             FaultAction::PowerCutInSync { back_after } => node.power_goes_in_sync = Some(back_after),
             FaultAction::Close { peer } => world.network.close_between(&mut world.queue, id, peer),
             FaultAction::CloseAll => world.network.close_all_of(&mut world.queue, id, false),
-            FaultAction::Block(ref blocked) => world.network.partition(&mut world.queue, blocked | &world.deployer.cut),
+            FaultAction::Block(ref blocked) => {
+                let links = blocked.iter().chain(world.deployer.cut.iter()).copied().collect();
+                world.network.partition(&mut world.queue, links);
+            }
             FaultAction::Pause(span) => node.paused_until = now + span,
             FaultAction::ResetClients => world.reset_clients_of(id, Span::ZERO),
             FaultAction::FailSync { .. } if node.process.is_none() => {}

@@ -4,6 +4,7 @@
 //! The *need* of a write is one sync of the fastest majority, plus a round trip that carries the largest group of
 //! writes. No commit may take longer than a fixed multiple of it, and the number of terms is bounded.
 
+use engine::compact;
 use engine::limits::PEER_BACKLOG_BYTES;
 use engine::time::{Span, Time};
 
@@ -213,7 +214,7 @@ impl World {
         let now = self.queue.now();
         let running = self.nodes.iter().filter(|node| node.process.is_some());
         let mut syncs: Vec<Span> = running.map(Node::current_slowness).collect();
-        syncs.sort_unstable();
+        compact::sort(&mut syncs);
         self.slowness.majority_sync = self.slowness.majority_sync.max(syncs[self.nodes.len() / 2]);
 
         let commit = self.oracle.commit_index();

@@ -1,8 +1,7 @@
 //! Checks the rules for stale disks: which node may record a peer's restart or make a peer exit, and that a rollback is detected
 //! (C-38, C-78).
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use engine::compact::{SmallMap, SmallSet};
 use engine::raft::Raft;
 use engine::replica::Seen;
 use protocol::format::HelloReply;
@@ -21,9 +20,9 @@ const REJECTIONS_MAX: u32 = 100;
 #[derive(Default)]
 pub struct StaleDisks {
     /// The random numbers of the restarts that a leader has accepted.
-    accepted: BTreeSet<u64>,
+    accepted: SmallSet<u64>,
     /// For each follower and term, the number of rejections of entries that the follower had acknowledged before it was rolled back.
-    rejections: BTreeMap<(u32, u64), u32>,
+    rejections: SmallMap<(u32, u64), u32>,
 }
 
 impl World {

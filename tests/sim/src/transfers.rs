@@ -1,7 +1,8 @@
 //! Simulated bulk workers, which write and transfer snapshots. They run the production code, driven by events instead of threads and sockets.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
+use engine::compact::SmallMap;
 use engine::kv::{Reader, Retired};
 use engine::metrics::Metrics;
 use engine::node::greeting::greet_node;
@@ -36,7 +37,7 @@ pub struct Bulk {
     /// The connection over which this node fetches a snapshot, and the frames received on it.
     fetching: Option<(ConnectionNumber, VecDeque<Vec<u8>>)>,
     /// The connections over which other nodes fetch snapshots from this node.
-    serving: BTreeMap<ConnectionNumber, Serving>,
+    serving: SmallMap<ConnectionNumber, Serving>,
     /// The time of the worker's next iteration. Events for any other time are stale.
     next_turn: Time,
     /// The record of a node under etcd's flags that the next iteration writes.
@@ -63,7 +64,7 @@ impl Bulk {
             worker: SnapshotWorker::new(snapshots, reader, options, Metrics::default().recorder()),
             keeper,
             fetching: None,
-            serving: BTreeMap::new(),
+            serving: SmallMap::new(),
             next_turn: Time::NEVER,
             unstored: None,
         }

@@ -1,7 +1,5 @@
 //! Generates client operations: a random mix of reads and writes on a few keys, or mostly increments.
 
-use std::collections::BTreeMap;
-
 use crate::ends::{expiring_key, EXPIRING_PREFIX};
 use crate::linearizability::history::{Action, Key, Value};
 use crate::operation::PAGE;
@@ -22,7 +20,7 @@ pub struct Workload {
     value_bytes: usize,
     verbs: &'static [Verb],
     /// The revision that each key was last seen at.
-    revisions: BTreeMap<Key, u64>,
+    revisions: SmallMap<Key, u64>,
     drawn: u64,
 }
 
@@ -40,6 +38,7 @@ enum Verb {
     Scan,
 }
 
+use engine::compact::SmallMap;
 use Verb::{Batch, CompareAndSet, CountTwice, Get, GetCounter, Increment, Put, Remove, Scan, Update};
 
 const PLAIN: &[Verb] = &[Put, Update, Update, Remove, Get, Get, Scan];
@@ -84,7 +83,7 @@ impl Workload {
                 (false, true) => MIXED,
                 (false, false) => PLAIN,
             },
-            revisions: BTreeMap::new(),
+            revisions: SmallMap::new(),
             drawn: 0,
         }
     }

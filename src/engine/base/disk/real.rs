@@ -16,6 +16,7 @@ use rustix::io::Errno;
 
 use super::anchor::Anchor;
 use super::{Failed, FreeSpace, LockError};
+use crate::compact;
 
 /// The file that a running server holds locked.
 const LOCK_FILE: &str = "LOCK";
@@ -153,7 +154,7 @@ impl Files {
                 names.push(PathBuf::from(OsStr::from_bytes(entry.file_name().to_bytes())));
             }
         }
-        names.sort();
+        compact::sort(&mut names);
         Ok(names)
     }
 

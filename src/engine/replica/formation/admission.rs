@@ -22,6 +22,7 @@ use protocol::ClusterId;
 
 use super::hello::{is_known_by_url, mark, Caller};
 use super::{Formation, NEW};
+use crate::compact;
 use crate::replica::Refusal;
 
 impl Formation {
@@ -104,7 +105,7 @@ impl Formation {
     /// Checks that a founder has the same member list as this one and, if restored, the same backup.
     fn compare_founders(&self, hello: &Hello) -> Result<(), Refusal> {
         let mut members = hello.initial_members.clone();
-        members.sort();
+        compact::sort(&mut members);
         if members == self.initial_members {
             return Ok(());
         }

@@ -1,12 +1,11 @@
 //! The members' reports of their memory (C-98). Every node reports to every other, so a new leader knows them all.
 
-use std::collections::BTreeMap;
-
 use protocol::format::Member;
 use protocol::memory::{MemoryReport, MEMORY_REPORT_LEVEL};
 use protocol::NodeId;
 
 use super::{Effects, Replica};
+use crate::compact::SmallMap;
 use crate::limits::thresholds::REPORT_GRACE_MS;
 use crate::memory::{self, is_clearly_less, Reported};
 use crate::raft::quorum;
@@ -19,7 +18,7 @@ const ACCOUNTS_LEVEL: u32 = 8;
 #[derive(Debug)]
 pub(super) struct Reports {
     /// The last report of each other node.
-    received: BTreeMap<NodeId, Reported>,
+    received: SmallMap<NodeId, Reported>,
     /// This node's current last report.
     sent: MemoryReport,
     grace_until: Time,
@@ -28,7 +27,7 @@ pub(super) struct Reports {
 impl Reports {
     pub(super) fn new(now: Time) -> Reports {
         let grace_until = now + Span::millis(REPORT_GRACE_MS);
-        Reports { received: BTreeMap::new(), sent: MemoryReport::default(), grace_until }
+        Reports { received: SmallMap::new(), sent: MemoryReport::default(), grace_until }
     }
 
     /// The member with the most memory, and that memory, if it is clearly more than `memory`.

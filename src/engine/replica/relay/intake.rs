@@ -5,12 +5,13 @@
 //! each peer a share of its own memory for results. A write that may exceed the share waits here, and the peer's later
 //! writes wait after it. A peer that does not read therefore delays only its own writes.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use protocol::transaction::RESULTS_BYTES_MAX;
 use protocol::{NodeId, RequestId};
 
 use crate::account::LIGHT_BYTES;
+use crate::compact::SmallMap;
 use crate::replica::waiting::Waiting;
 use crate::replica::ReplyTo;
 use crate::time::Time;
@@ -18,7 +19,7 @@ use crate::time::Time;
 #[derive(Debug, Default)]
 pub(super) struct Intake {
     /// The peers that have writes here, or values on their way.
-    peers: BTreeMap<NodeId, Peer>,
+    peers: SmallMap<NodeId, Peer>,
     /// The total size of the waiting commands.
     bytes: usize,
 }

@@ -1,6 +1,5 @@
 //! Random sequences of membership changes, compared with a small model.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use protocol::configuration::Configuration;
@@ -8,6 +7,7 @@ use protocol::format::Member;
 use protocol::roster::Membership;
 use protocol::{Incarnation, NodeId};
 
+use crate::compact::SmallMap;
 use crate::limits;
 use crate::random::SplitMix64;
 use crate::replica::members::changed;
@@ -28,8 +28,8 @@ struct Known {
 /// The members by node id, and the removed disk ids, each with whether its removal is final.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Model {
-    members: BTreeMap<u32, Known>,
-    left: BTreeMap<(u32, u64), bool>,
+    members: SmallMap<u32, Known>,
+    left: SmallMap<(u32, u64), bool>,
 }
 
 impl Model {

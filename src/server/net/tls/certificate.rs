@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use engine::compact;
 use engine::limits::tls::EXPIRY_WARNING_S;
 use jiff::Timestamp;
 use rustls::pki_types::CertificateDer;
@@ -151,7 +152,7 @@ pub fn names(der: &[u8]) -> Vec<String> {
         _ => None,
     });
     let mut names: Vec<(u8, &str)> = common.chain(alternative).collect();
-    names.sort_by_key(|(rank, _)| *rank);
+    compact::sort_by_key(&mut names, |(rank, _)| *rank);
     names.into_iter().map(|(_, name)| name.to_owned()).collect()
 }
 

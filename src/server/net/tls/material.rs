@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::slice;
 use std::sync::Arc;
 
+use engine::compact;
 use engine::limits::tls::{CA_CERTIFICATES_MAX, CHAIN_BYTES_MAX};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, UnixTime};
 use rustls::sign::CertifiedKey;
@@ -325,7 +326,7 @@ fn needed<'a>(
     now: UnixTime,
 ) -> Vec<CertificateDer<'a>> {
     let mut path = intermediates.to_vec();
-    path.sort_by_key(|der| Reverse(Validity::of(der).map(|validity| validity.not_after)));
+    compact::sort_by_key(&mut path, |der| Reverse(Validity::of(der).map(|validity| validity.not_after)));
     for position in (0..path.len()).rev() {
         let spare = path.remove(position);
         if verify_issued(issuers, Usage::Server, own, &path, now).is_err() {

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::PoisonError;
 
 use diagnostics::{Activity, BusyClient, ClientGroup, ClientId, Clients, HotKey, NodeDetails, Query, ToJson};
+use engine::compact;
 use engine::limits::diagnostics::{CLIENT_GROUPS_MAX, HOLDERS_MAX, SAMPLING_PERIOD_MS};
 use engine::service::Refusal;
 use engine::time::Span;
@@ -48,7 +49,7 @@ fn details(process: &Process, seconds: u64) -> NodeDetails {
         samples: process.diagnostics.timeline.since(since_ms),
         events: process.events.since(since_ms),
         outages: process.events.outages(),
-        archive_lags: process.published.archive.lags(system::now()),
+        archive_lags: process.published.archive.lags(system::now()).into_iter().collect(),
         last_backup_ms: Some(process.gauges.last_backup() * 1_000).filter(|at_ms| *at_ms > 0),
     }
 }
@@ -61,7 +62,7 @@ fn of_io_threads<R: Send + 'static>(process: &Process, errand: fn(&mut IoLoop) -
 /// Returns the open connections, oldest first, each with whether it uses TLS.
 fn connections(process: &Process) -> Result<Vec<(ClientInfo, bool)>, Refusal> {
     let mut connections: Vec<_> = of_io_threads(process, IoLoop::clients)?.into_iter().flatten().collect();
-    connections.sort_by_key(|(client, _)| client.opened);
+    compact::sort_by_key(&mut connections, |(client, _)| client.opened);
     Ok(connections)
 }
 

@@ -3,7 +3,6 @@
 //! A connection begins like a snapshot transfer, so the same nodes are admitted. It is recognised by a request that is sent with the HELLO. Each
 //! connection has a thread at either end, so a node that hangs delays nobody's answer about the others.
 
-use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::Arc;
@@ -12,6 +11,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{bounded, Receiver, RecvTimeoutError, Sender, TryRecvError};
 use diagnostics::Query;
 use engine::account::Charge;
+use engine::compact::{self, SmallMap};
 use engine::limits::diagnostics::{
     NODE_REPORT_BYTES_MAX, PEER_IDLE_MS, PEER_TIMEOUT_MS, PEER_WAIT_MS, REPORT_EXPANSION, THREAD_STACK_BYTES,
 };
@@ -56,7 +56,7 @@ pub(super) type Answered = Result<Answer, NoAnswer>;
 
 /// The threads that ask the other members, by node id and peer addresses.
 #[derive(Default)]
-pub(super) struct PeerThreads(BTreeMap<(NodeId, Vec<String>), PeerThread>);
+pub(super) struct PeerThreads(SmallMap<(NodeId, Vec<String>), PeerThread>);
 
 struct PeerThread {
     queries: Sender<(Query, Sender<Answered>)>,
@@ -94,7 +94,7 @@ impl PeerThreads {
                 received.unwrap_or_else(|| Err(NoAnswer::Silent("it did not answer in time".to_owned()))),
             ));
         }
-        answers.sort_by_key(|(node, _)| *node);
+        compact::sort_by_key(&mut answers, |(node, _)| *node);
         answers
     }
 }

@@ -1,7 +1,8 @@
 //! The deployer, its client, and the disks that it loses, damages and rolls back.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
+use engine::compact::{SmallMap, SmallSet};
 use engine::disk::VirtualDisk;
 use engine::replica::{awaits_promotion, Called, Completion, Input, ReplyTo, Request, WriteResult};
 use engine::time::{Span, Time};
@@ -36,12 +37,12 @@ pub struct Deployer {
     pub(super) strangers: Strangers,
     pub(super) live_copies: LiveCopies,
     /// The links that hide a host from its cluster, whatever other partitions come and go.
-    pub cut: BTreeSet<(u32, u32)>,
+    pub cut: SmallSet<(u32, u32)>,
     cut_until: Option<Time>,
     /// The times at which a hidden host is restarted with misleading flags.
     restarts: BTreeMap<Time, u32>,
     /// The hosts that are to be members, each with whether it is a learner.
-    pub(super) wanted: BTreeMap<u32, bool>,
+    pub(super) wanted: SmallMap<u32, bool>,
     /// The call that is repeated until it has an answer, and its request while that is open.
     call: Option<MemberCall>,
     asked: Option<(RequestId, u32, u32)>,
@@ -95,7 +96,7 @@ impl World {
         let now = self.queue.now();
         if self.deployer.cut_until.take_if(|until| *until <= now).is_some() {
             self.deployer.cut.clear();
-            self.network.partition(&mut self.queue, BTreeSet::new());
+            self.network.partition(&mut self.queue, SmallSet::new());
         }
         if let Some(due) = self.deployer.restarts.first_entry().filter(|first| *first.key() <= now) {
             let host = due.remove();

@@ -3,8 +3,7 @@
 //! Such a copy elects itself, and its start history may be complete. It acknowledges writes until it meets the others.
 //! They must keep their own history, and the deployer must get its cluster back.
 
-use std::collections::BTreeMap;
-
+use engine::compact::SmallMap;
 use engine::disk::VirtualDisk;
 use engine::time::Span;
 use protocol::roster::Membership;
@@ -21,7 +20,7 @@ pub(super) struct LiveCopies {
     /// The latest copy, with its host and disk id.
     copy: Option<(u32, Incarnation, VirtualDisk)>,
     /// For each disk at the last rollback: an index that it had stored and applied, and the last write in its state.
-    held: BTreeMap<Incarnation, (Index, RequestId)>,
+    held: SmallMap<Incarnation, (Index, RequestId)>,
     /// The first write that a rolled-back host has acknowledged since the last rollback.
     pub(super) forked: Option<RequestId>,
 }

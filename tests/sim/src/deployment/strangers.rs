@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use engine::compact::{self, SmallMap};
 use engine::node::enrolment;
 use engine::time::{Span, Time};
 use protocol::roster::Membership;
@@ -29,7 +30,7 @@ const FIRST_MINUTE: Span = Span::secs(70);
 #[derive(Default)]
 pub(super) struct Strangers {
     /// The flags of each stranger, and the token of its cluster.
-    hosts: BTreeMap<u32, (Flags, u32)>,
+    hosts: SmallMap<u32, (Flags, u32)>,
     /// The token of the deployer's cluster.
     pub(super) token: u32,
     /// The voters that founded the deployer's cluster, unless it was restored or has had other voters since.
@@ -113,7 +114,7 @@ impl World {
     /// the old cluster runs on the others.
     pub(super) fn rebuild(&mut self, members: &[u32]) -> Step {
         let mut founders = Vec::from_iter((0..self.random.pick(&[1, 3, 8])).map(|_| self.random.pick(members)));
-        founders.sort_unstable();
+        compact::sort(&mut founders);
         founders.dedup();
         self.retire_members(&founders);
         self.observed.retire_cluster();

@@ -12,6 +12,8 @@
 
 use std::collections::BTreeMap;
 
+use engine::compact;
+
 use super::history::{
     Action, Answer, Condition, Found, History, Key, Lease, Moment, Operation, Outcome, Step, Ttl, Value,
 };
@@ -126,7 +128,7 @@ fn real_time(history: &History, owners: &BTreeMap<u64, usize>) -> Result<(), Str
     for (number, operation) in history.operations.iter().enumerate() {
         ends.extend(operation.ended().zip(positions[number]).map(|(at, position)| (at, position, number)));
     }
-    ends.sort_unstable();
+    compact::sort(&mut ends);
     let mut ends = ends.into_iter().peekable();
     let mut floor: Option<(Position, usize)> = None;
     for (number, operation) in history.by_begin() {

@@ -5,6 +5,8 @@ use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 
+use engine::compact;
+
 pub type Key = Text;
 pub type Value = Text;
 
@@ -213,7 +215,7 @@ impl History {
     /// The operations with their numbers, in the order in which they began.
     pub fn by_begin(&self) -> Vec<(usize, &Operation)> {
         let mut operations: Vec<_> = self.operations.iter().enumerate().collect();
-        operations.sort_by_key(|(_, operation)| operation.begin);
+        compact::sort_by_key(&mut operations, |(_, operation)| operation.begin);
         operations
     }
 

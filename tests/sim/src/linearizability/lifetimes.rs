@@ -7,7 +7,9 @@
 //! Log indexes decide which order is tried first, but exclude no order. If the indexes are correct and all operations were answered,
 //! the search never backtracks. With operations whose outcome is unknown, the search can take exponential time.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+
+use engine::compact::{self, SmallMap, SmallSet};
 
 use super::history::{Action, Answer, Condition, Key, Lease, Moment, Operation, Outcome, Step, Ttl};
 use super::wgl::{self, SearchResult, State};
@@ -18,7 +20,7 @@ const REFUSALS: [Answer; 3] = [Answer::Exists, Answer::NotFound, Answer::Mismatc
 /// Searches one independent part of a history, depth first. Trying one operation on one keyspace counts as a step.
 pub fn search(part: &[&Operation], steps_max: usize) -> SearchResult {
     let mut part = part.to_vec();
-    part.sort_by_key(|operation| {
+    compact::sort_by_key(&mut part, |operation| {
         (reply_of(operation).0.unwrap_or(u64::MAX), !operation.action.writes(), operation.begin)
     });
     // The search stack. Each element is a search state and the first operation not yet tried from that state.
@@ -73,8 +75,8 @@ struct Place {
 pub struct Keyspace {
     keys: State,
     /// For each key with a TTL or a lease, the expiry that removes it.
-    ends: BTreeMap<Key, Expiry>,
-    leases: BTreeSet<Lease>,
+    ends: SmallMap<Key, Expiry>,
+    leases: SmallSet<Lease>,
 }
 
 /// The expiry of a key or a lease. It happens without a client request.
@@ -86,7 +88,7 @@ pub enum Expiry {
 
 impl Keyspace {
     /// Returns the expiries that can happen next.
-    pub fn expiries(&self) -> BTreeSet<Expiry> {
+    pub fn expiries(&self) -> SmallSet<Expiry> {
         self.ends.values().cloned().chain(self.leases.iter().copied().map(Expiry::Lease)).collect()
     }
 
@@ -151,15 +153,17 @@ impl Keyspace {
         let of_leases = named.into_iter().filter(|lease| self.leases.contains(lease)).map(Expiry::Lease);
         let of_keys = action.keys().into_iter().filter_map(|key| self.ends.get(key).cloned());
         let mut keyspaces = vec![self.clone()];
-        for expiry in of_keys.chain(of_leases).collect::<BTreeSet<_>>() {
-            keyspaces.extend(keyspaces.clone().into_iter().map(|keyspace| keyspace.ended(&expiry)));
+        for expiry in of_keys.chain(of_leases).collect::<SmallSet<_>>().iter() {
+            keyspaces.extend(keyspaces.clone().into_iter().map(|keyspace| keyspace.ended(expiry)));
         }
         keyspaces
     }
 
     /// Whether expiries alone can turn this keyspace into `other`.
     fn can_become(&self, other: &Keyspace) -> bool {
-        self.expiries().difference(&other.expiries()).fold(self.clone(), Keyspace::ended) == *other
+        let remaining = other.expiries();
+        self.expiries().iter().filter(|expiry| !remaining.contains(expiry)).fold(self.clone(), Keyspace::ended)
+            == *other
     }
 
     /// Whether a condition may evaluate to `truth`. A revision that no client has seen may have any value except 0.
