@@ -105,7 +105,7 @@ fn after_a_power_cut_no_snapshot_shares_its_blocks_with_the_reserve_c41() {
             reserve.resize(0).expect("a good disk");
             assert!(found.kept().any(|kept| kept == newest) && found.damaged_bytes == 0, "{:?}", names(&disk));
             for kept in &found.kept {
-                verify(&files, &kept.path).expect("a file with a final name is whole");
+                load(&files, &kept.path).expect("a file with a final name is whole");
             }
         }
         if result.is_ok() {
