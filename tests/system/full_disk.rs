@@ -4,9 +4,12 @@
 //! The tests need root, `mount` and `mkfs`. Without them, they report what was skipped.
 
 use std::fs;
+use std::io::Write as _;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
+use std::sync::mpsc;
+use std::time::Duration;
 
 use protocol::reply::{Effect, Reason};
 use rustix::fs::{fallocate, FallocateFlags};
@@ -237,6 +240,33 @@ fn the_second_snapshot_and_the_history_yield_before_any_write_is_refused_c41() {
         seen += &notes(&cluster, 0);
         written >= 250 && seen.contains("given up its second snapshot") && seen.contains("the history beyond")
     });
+}
+
+/// The older snapshot has been sent as a backup, so the node still has it open in case the client resumes.
+#[test]
+fn snapshots_go_on_while_another_process_takes_every_free_block_c41() {
+    let Some((cluster, _mounts)) = start_alone("greedy-neighbour", 32) else { return };
+    let directory = tempfile::tempdir().expect("a directory");
+    for (name, count) in [("first", 30), ("second", 1)] {
+        write_large(&cluster, count).expect("there is space");
+        cluster.succeed(&format!("snapshot save {}", directory.path().join(name).display()));
+    }
+    let mut other = fs::File::create(filler(&cluster, 0)).expect("there is space yet");
+    let mut take_all = move || while other.write_all(&[0; 64 << 10]).is_ok() {};
+    take_all();
+    let (running, ended) = mpsc::channel::<()>();
+    let neighbour = std::thread::spawn(move || {
+        while ended.recv_timeout(Duration::from_millis(5)) == Err(mpsc::RecvTimeoutError::Timeout) {
+            take_all();
+        }
+    });
+    let mut client = cluster.client_at(0, LONG);
+    for key in ["k1", "k2", "k3"] {
+        client.remove(key.as_bytes()).expect("removals are accepted");
+        cluster.succeed("snapshot take");
+    }
+    drop(running);
+    neighbour.join().expect("it only writes");
 }
 
 /// The files that the follower sets aside leave no space for a second copy of the data.

@@ -208,7 +208,9 @@ impl SpaceKeeper {
             _ => HeldFor::Progressing,
         };
         let holds_nothing = held_for == HeldFor::Nobody;
-        worker.server.stop_sending_before(if holds_nothing { newest } else { Index(0) });
+        // The next snapshot can be written over the older one only if nobody has that open after the read-back.
+        let needs_older_file = plan.needs_all_space && self.read_back.is_some();
+        worker.server.stop_sending_before(if holds_nothing || needs_older_file { newest } else { Index(0) });
         if holds_nothing && worker.fetcher.progress().is_none() {
             self.remove_parts(&worker.shared);
         }

@@ -140,7 +140,9 @@ fn adjust(reserve: &Reserve, wanted: u64, free: u64) -> io::Result<u64> {
     let has = reserve.bytes();
     if has > wanted {
         reserve.resize(wanted)?;
-        return Ok(free.saturating_add(has - wanted));
+        // Only whole blocks become free, and an allocation of one byte too many would get none of them.
+        let freed = (has - wanted) / disk::PAGE_BYTES * disk::PAGE_BYTES;
+        return Ok(free.saturating_add(freed));
     }
     let more = (wanted - has).min(free).min(limits::RESERVE_STEP_BYTES);
     match reserve.resize(has + more) {

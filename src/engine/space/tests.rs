@@ -166,6 +166,13 @@ fn the_space_of_a_fallback_that_has_yielded_stays_with_the_next_snapshot_c41() {
 }
 
 #[test]
+fn a_reserve_that_shrinks_frees_only_whole_blocks_c41() {
+    let rig = Rig::new(8 * MIB);
+    rig.space.log.resize(MIB + 10).expect("there is space");
+    assert_eq!(adjust(&rig.space.log, MIB / 2 + 5, 0).expect("a good disk"), MIB / 2);
+}
+
+#[test]
 fn a_log_that_is_held_for_others_causes_no_snapshot_c41() {
     let volume = Volume { total: 100 * GIB, free: 90 * GIB, ..Volume::default() };
     for held_log in [0, DEFAULTS.segment, 10 * GIB] {

@@ -283,7 +283,7 @@ impl Disk {
     /// Removes a file that nobody reads. If it is larger than this handle's reserve, it becomes that reserve.
     pub fn recycle(&self, path: &Path) -> io::Result<()> {
         match &self.reserve {
-            Some(reserve) if reserve.replace_with(path)? => Ok(()),
+            Some(reserve) if reserve.absorb(path)? => Ok(()),
             _ => self.unlink(path),
         }
     }

@@ -95,8 +95,8 @@ impl Reserve {
         true
     }
 
-    /// Replaces the reserve's file by the larger file at `path`. Returns false if that file stays as it is.
-    pub(super) fn replace_with(&self, path: &Path) -> io::Result<bool> {
+    /// Adds the file at `path` to the reserve, if it is the larger of the two. Returns false if it stays as it is.
+    pub(super) fn absorb(&self, path: &Path) -> io::Result<bool> {
         let Shared { disk, path: own, .. } = &*self.shared;
         let mut file = self.lock();
         let Ok(other) = disk.open(path) else { return Ok(false) };
@@ -104,9 +104,18 @@ impl Reserve {
         if bytes <= self.bytes() || other.has_second_name()? || disk.rename(path, own).is_err() {
             return Ok(false);
         }
-        *file = Some(other);
+        let before = self.bytes();
+        // The former file keeps its blocks while it is open, so they are free only for a moment.
+        let former = file.take();
+        let open = file.insert(other);
         self.note(bytes);
-        self.sync_name().map(|()| true)
+        self.sync_name()?;
+        if former.is_some_and(|former| before > 0 && former.truncate(0).is_ok()) {
+            // If this fails, the reserve has what it got.
+            let _ = open.allocate_unwritten(bytes, bytes + before);
+            self.note(open.size()?);
+        }
+        Ok(true)
     }
 
     /// Renames the reserve's file to `path` and returns it, which leaves the reserve empty. Returns `None` if nothing
@@ -201,6 +210,16 @@ mod tests {
         space.set_read_only(false);
         assert_eq!(reserve.bytes(), PIECE_BYTES);
         reserve.resize(2 * PIECE_BYTES).expect("it is still there");
+    }
+
+    #[test]
+    fn a_reserve_that_absorbs_a_file_keeps_its_own_blocks_too() {
+        let (space, disk, reserve) = reserve(100);
+        let path = Path::new("/data/file");
+        disk.create(path).and_then(|file| file.allocate(1_000)).expect("there is space");
+        space.set_free_space(Some(0));
+        disk.with_reserve(&reserve).recycle(path).expect("a good disk");
+        assert_eq!((reserve.bytes(), disk.free_space(path).expect("a good disk").bytes), (1_100, 0));
     }
 
     /// A backup that consists of hard links must keep its contents.
