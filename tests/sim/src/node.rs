@@ -5,6 +5,7 @@ use std::path::Path;
 
 use engine::disk::{Disk, VirtualDisk};
 use engine::exit::{self, StartError};
+use engine::limits::memory::Budgets;
 use engine::node::links::Links;
 use engine::node::log_writer::LogWriter;
 use engine::node::space_keeper::SpaceKeeper;
@@ -419,13 +420,13 @@ impl Node {
 /// Opens and recovers the storage, as a starting node does.
 pub fn open_with_reserves(space: &Space, options: Options) -> Result<Storage, StorageError> {
     let (log, snapshots) = (space.for_log(), space.for_snapshots());
-    startup::open(&log, &snapshots, Path::new(DATA), options, Default::default(), engine::snapshot::in_turn)
+    startup::open(&log, &snapshots, Path::new(DATA), options, Budgets::UNLIMITED, engine::snapshot::in_turn)
 }
 
 /// Opens and recovers the storage on a copy of a disk.
 pub fn open(disk: VirtualDisk, options: Options) -> Result<Storage, StorageError> {
     let disk = Disk::virtual_(disk);
-    startup::open(&disk, &disk, Path::new(DATA), options, Default::default(), engine::snapshot::in_turn)
+    startup::open(&disk, &disk, Path::new(DATA), options, Budgets::UNLIMITED, engine::snapshot::in_turn)
 }
 
 pub fn unopened(error: StorageError) -> StartError {
