@@ -79,12 +79,19 @@ impl Replica {
             .extend(raft.rolled_back().filter(|node| self.formation.supports_level(*node, SHORT_LOG_LEVEL)));
         if let Some(follower) = raft.outrun_by() {
             let text = format!(
-                "node {follower} holds entries that this node wrote as the leader of term {} and does not have any more: its data \
+                "node {follower} holds entries that this node, the leader of term {}, does not have any more: its data \
                  directory, or its whole machine, was rolled back. This node exits",
                 raft.term()
             );
-            effects.stop = Some(Stop { exit_code: exit::REFUSED, text, mark: Some(Mark::Stale) });
+            effects.stop = Some(self.stale_stop(text));
         }
+    }
+
+    /// The exit of a node that has found out itself that it is stale. Under etcd's flags, it fetches the data anew (C-136).
+    fn stale_stop(&self, text: String) -> Stop {
+        let may_renew = self.settings.enrolment.is_some() && !self.formation.has_moved();
+        let mark = if may_renew { Mark::Replaced } else { Mark::Stale };
+        Stop { exit_code: exit::REFUSED, text, mark: Some(mark) }
     }
 
     /// Keeps a message from Raft if its sender and this node cannot have the same history (C-38). Returns whether the
@@ -143,9 +150,7 @@ impl Replica {
             "{proof}, although this node knows of no other voter: its data directory was rolled back. The writes that it \
              has acknowledged since then are not in the cluster"
         );
-        let may_renew = self.settings.enrolment.is_some() && !self.formation.has_moved();
-        let mark = if may_renew { Mark::Replaced } else { Mark::Stale };
-        self.outbox.stop = Some(Stop { exit_code: exit::REFUSED, text, mark: Some(mark) });
+        self.outbox.stop = Some(self.stale_stop(text));
     }
 
     /// Logs that this node does not follow `node`, and shows it in the status.

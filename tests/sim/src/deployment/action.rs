@@ -47,7 +47,9 @@ impl Action {
     pub(super) fn draw(random: &mut Random, favoured: u32) -> Action {
         let weighted = WEIGHTS.into_iter().flat_map(|(action, weight)| {
             let is_favoured = favoured & Action::set_of(&[action]) != 0;
-            vec![action; if is_favoured { 50 } else { weight }]
+            // A revert is seldom possible.
+            let favour = if action == Action::Revert { 150 } else { 50 };
+            vec![action; if is_favoured { favour } else { weight }]
         });
         random.pick(&Vec::from_iter(weighted))
     }

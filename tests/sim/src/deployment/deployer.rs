@@ -252,7 +252,7 @@ impl World {
 
     fn begin_step(&mut self) {
         // Faults restart the host of a live copy, whose start history then gives the copy away.
-        let choices = if self.has_live_copy() { [0, 0, 0, 3] } else { [0, 3, 8, 15] };
+        let choices = if self.takes_live_copies() { [0, 0, 0, 3] } else { [0, 3, 8, 15] };
         let seconds = self.random.pick(&choices);
         self.deployer.faults_until = self.queue.now() + Span::secs(seconds);
         self.deployer.kept = self.deployer.acknowledged.len();
@@ -299,7 +299,12 @@ impl World {
             Action::LoseDisk if can_lose_data => self.lose_disk(member),
             Action::Damage if can_lose_data => self.damage(member),
             Action::RollBack if can_lose_data || is_pair && can_be_forced && !has_aside => self.copy_disk(member),
-            Action::Revert => self.revert_to_live_copy(&membership, can_be_forced)?,
+            Action::Revert => {
+                let step = self.revert_to_live_copy(&membership, can_be_forced)?;
+                // One more step shows that the cluster works again.
+                self.deployer.steps = self.deployer.steps.max(STEPS - 2);
+                step
+            }
             Action::StartStray if membership.voters.len() >= 3 => self.start_stray(other, &membership)?,
             Action::Force if self.has_all_writes(member) && !self.has_force_flag(member) => self.force(member),
             Action::Abandon => {

@@ -31,10 +31,6 @@ impl World {
         self.profile.favoured & Action::set_of(&[Action::Revert]) != 0
     }
 
-    pub(super) fn has_live_copy(&self) -> bool {
-        self.deployer.live_copies.copy.is_some()
-    }
-
     /// Sometimes copies the disk of the only voter.
     pub(super) fn copy_sole_voter(&mut self) {
         let is_sole = |node: &&Node| {
@@ -42,7 +38,7 @@ impl World {
             is_current && node.raft().is_some_and(|raft| raft.is_leader() && raft.configuration().voters.len() == 1)
         };
         let Some(node) = self.nodes.iter().find(is_sole).filter(|node| !node.has_files_aside()) else { return };
-        if self.random.chance(300) {
+        if self.random.chance(500) {
             let disk = node.incarnation().expect("it runs");
             self.deployer.live_copies.copy = Some((node.id, disk, node.disk.duplicate()));
         }
@@ -72,9 +68,10 @@ impl World {
         (_, _, node.disk) = self.deployer.live_copies.copy.take()?;
         node.history.rolled_back = Some(disk);
         // Alone, the copy gets a longer log, later terms and snapshots.
-        let alone_for = Span::secs(self.random.pick(&[0, 0, 4, 30]));
+        let alone_for = Span::secs(self.random.pick(&[0, 4, 25]));
         self.cut_off(host, alone_for);
-        self.deployer.faults_until = self.queue.now() + alone_for + Span::secs(self.random.pick(&[0, 3]));
+        let faults_for = self.random.pick(&[Span::ZERO, Span::secs(3), alone_for + Span::secs(3)]);
+        self.deployer.faults_until = self.queue.now() + faults_for;
         Some(step)
     }
 
