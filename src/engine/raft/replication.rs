@@ -290,10 +290,13 @@ impl Raft {
         let (base, span) = (log.base().id.index, self.lease_span());
         let Role::Leader(leader) = &mut self.role else { return };
         let (round, promised_until) = (leader.round, leader.read_lease.reliable_until(&reply, span));
+        let is_sole_voter = leader.voters().next().is_none();
         let Some(progress) = leader.progress(from) else { return };
         if reply.round > round || reply.matched > last.index {
             // The reply acknowledges a round or an entry that this process never sent.
-            if sabotage!(RollbackIgnored, reply.matched > last.index, false) {
+            // A learner may have followed a rolled-back node, so a leader of several voters believes only those (C-38).
+            let is_believed = progress.votes || is_sole_voter;
+            if sabotage!(RollbackIgnored, reply.matched > last.index && is_believed, false) {
                 leader.outrun_by = Some(from);
             }
             return;

@@ -84,6 +84,18 @@ fn sabotage_of_the_second_voters_entry_is_found_c38() {
     assert_eq!(known, [0, 1]);
 }
 
+#[test]
+fn a_learner_cannot_outrun_the_leader_of_several_voters_c38() {
+    let mut net = Net::led_with_others(2, 3);
+    change(&mut net, 0, &[0, 1], &[2]).expect("it leads");
+    net.run(HB);
+    for (from, is_believed) in [(2, false), (1, true)] {
+        let input = message_input(from, 0, net.term(0), reply(0, 1_000));
+        net.input(0, input);
+        assert_eq!(net.raft(0).outrun_by().is_some(), is_believed, "node {from}");
+    }
+}
+
 /// An earlier version sends the entry before its sync, and does not mark it.
 #[test]
 fn an_unmarked_entry_that_adds_a_second_voter_is_not_settled_c38() {
