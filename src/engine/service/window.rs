@@ -112,6 +112,13 @@ impl Service {
         self.takes_in_turn(weight) || self.window.has_reserve_for(connection, weight)
     }
 
+    /// Whether the write that the connection has offered last had to wait, and still has to.
+    #[inline]
+    pub fn holds_back_write(&self, connection: &mut Connection) -> bool {
+        let Offer { weight, needs_reserve } = connection.offer;
+        needs_reserve && !self.admits_write(connection, weight)
+    }
+
     #[inline]
     fn takes_in_turn(&self, weight: usize) -> bool {
         let fits = weight <= LIGHT_WRITE_BYTES_MAX || !self.window.is_full();

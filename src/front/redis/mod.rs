@@ -294,6 +294,10 @@ impl FrontEnd {
             client.timer_since(turn.connection.received).enter(Phase::Send, turn.service.now());
             return Step::Paused;
         }
+        // Hundreds of waiting writes would otherwise be compiled, with copies of their values, in every iteration.
+        if turn.service.holds_back_write(turn.connection) {
+            return Step::Paused;
+        }
         let (mut bytes, pinned) = (turn.input.untaken(), &turn.reader.pin());
         if client.permit == Permit::Granted && client.choices.database == 0 {
             let mut rest = bytes;

@@ -175,7 +175,8 @@ pub fn run(
     build: impl FnOnce(&mut Context<'_>, &mut TransactionBuilder) -> Result<Option<ReadMode>, Status>,
 ) -> Result<Executed, Halt> {
     let start = || {
-        context.check_credit()?;
+        // A small write may pass a full batch.
+        context.service.may_read(context.connection).then_some(()).ok_or(Halt::Paused)?;
         let mut builder = std::mem::take(&mut context.scratch.transaction);
         builder.clear();
         context.scratch.stored_weight = 0;
