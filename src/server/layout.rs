@@ -10,6 +10,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use engine::disk::{Disk, Failed};
@@ -51,6 +52,9 @@ pub fn node_dir(data: &Path, if_new: Layout) -> Result<PathBuf, String> {
     // Whoever opens a directory that cannot be listed reports that.
     let is_flat = list(data).unwrap_or_default().iter().any(|name| is_sign_of_node(name));
     let (member, nested) = (data.join(MEMBER), Layout::Member.node_dir(data));
+    if !is_flat && member.is_symlink() && matches!(member.try_exists(), Ok(false)) {
+        return Err(format!("{} is a broken link: mount its disk, or create its target", member.display()));
+    }
     if !member.is_dir() || is_flat && !nested.is_dir() {
         return Ok(if is_flat { Layout::Flat } else { if_new }.node_dir(data));
     }
@@ -68,25 +72,41 @@ pub fn node_dir(data: &Path, if_new: Layout) -> Result<PathBuf, String> {
 }
 
 /// Creates `member` in `data` by one rename. `fill` first writes the node's files into the directory that it is given.
+///
+/// A `member` that exists may be a link or a mount point, so it is filled instead. The node's files then come last.
 pub fn create<T, E: From<Failed>>(data: &Path, fill: impl FnOnce(&Path) -> Result<T, E>) -> Result<T, E> {
     let disk = Disk::real();
     disk.create_dir(data)?;
     // The lock leaves no file behind: some deployers take any file for a sign that the member exists.
     let locked = File::open(data).map_err(Failed::to("open", data))?;
     flock(&locked, FlockOperation::LockExclusive).map_err(|error| Failed::to("lock", data)(error.into()))?;
-    let (unfinished, member) = (data.join(UNFINISHED), data.join(MEMBER));
+    let member = data.join(MEMBER);
+    let is_filled = member.is_dir();
+    let parent = if is_filled { member.as_path() } else { data };
+    let unfinished = parent.join(UNFINISHED);
+    let finish = |from: &Path, to: &Path| {
+        fs::rename(from, to).map_err(Failed::to("create", to))?;
+        disk.sync_dir(parent).map_err(Failed::to("sync", parent))
+    };
     if unfinished.exists() {
         fs::remove_dir_all(&unfinished).map_err(Failed::to("remove", &unfinished))?;
     }
     let build = || {
         prepare(&disk, &unfinished)?;
         let made = fill(&unfinished.join(NODE))?;
-        remove_remains(&member);
-        fs::rename(&unfinished, &member).map_err(Failed::to("create", &member))?;
-        disk.sync_dir(data).map_err(Failed::to("sync", data))?;
+        if is_filled {
+            remove_remains(&member);
+            for name in ["wal", "snap", NODE] {
+                finish(&unfinished.join(name), &member.join(name))?;
+            }
+        } else {
+            finish(&unfinished, &member)?;
+        }
         Ok(made)
     };
-    build().inspect_err(|_| drop(fs::remove_dir_all(&unfinished)))
+    let made = build();
+    let _ = fs::remove_dir_all(&unfinished);
+    made
 }
 
 /// Restores `file` as a member in `data`. `node.data` is the result of [`node_dir`].
@@ -105,7 +125,7 @@ pub fn restore(
     if node.data.exists() {
         return restore::restore(source, &node, args, None, random);
     }
-    let place = owner::first_existing(data);
+    let place = owner::first_existing(&data.join(MEMBER));
     create(data, |dir| {
         // This comes first, because `data` outlasts a restore that fails. The node's files get the owner of `dir`.
         for dir in [NODE, "wal", "snap"].map(|name| dir.with_file_name(name)) {
@@ -155,18 +175,26 @@ fn both(one: &Path, other: &Path) -> String {
     )
 }
 
-/// The remedy moves only `member`, because `data` may be a mount point, or a link to a disk of its own.
+/// The remedy leaves `data` in place, because it may be a mount point, or a link to a disk of its own. If `member` is
+/// one of these, it stays too.
 fn of_etcd(data: &Path) -> String {
     let shown = data.display().to_string();
-    let member = data.join(MEMBER).display().to_string();
-    let aside = format!("{member}.etcd");
-    let [dir, member, aside] = [&shown, &member, &aside].map(|path| quoted(path));
+    let dir = quoted(&shown);
+    let member = data.join(MEMBER);
+    let device = |path: &Path| fs::metadata(path).map(|found| found.dev()).ok();
+    let stays = member.is_symlink() || device(&member) != device(data);
+    let moved = if stays { vec![member.join("snap"), member.join("wal")] } else { vec![member] };
+    let command = |path: &PathBuf| {
+        let path = path.display().to_string();
+        format!("mv {} {}", quoted(&path), quoted(&format!("{path}.etcd")))
+    };
+    let moves = moved.iter().filter(|path| path.exists()).map(command).collect::<Vec<_>>().join(" && ");
     format!(
         "{shown} holds the data of etcd, which raftkv cannot serve in place, and has left unchanged. All members must \
          move together. member/snap/db alone lacks the latest writes, so start etcd again, stop its clients, and run:\n  \
          etcdctl snapshot save etcd.db\n\
          Then stop etcd everywhere, and run on each machine, with that file and the member's flags:\n  \
-         mv {member} {aside}\n  \
+         {moves}\n  \
          etcdutl snapshot restore etcd.db --data-dir {dir} --name NAME \\\n    \
          --initial-cluster LIST --initial-advertise-peer-urls URL\n\
          That `etcdutl` must be a link to raftkv. With raftkv's own settings, use `raftkv snapshot restore` instead"
@@ -201,6 +229,27 @@ mod tests {
             for of_etcd in ["member/wal/0.wal", "member/snap/db"] {
                 assert!(found(&[of_etcd], if_new).is_err_and(|why| why.contains("etcdctl snapshot save")));
             }
+        }
+    }
+
+    #[test]
+    fn a_link_as_member_outlasts_the_advice_and_is_filled_c123() {
+        let root = tempfile::tempdir().expect("a directory");
+        let data = root.path();
+        let target = data.join("disk");
+        std::os::unix::fs::symlink(&target, data.join(MEMBER)).expect("a link");
+        assert!(node_dir(data, Layout::Member).is_err_and(|why| why.contains("mount its disk")));
+        for file in ["wal/0.wal", "snap/db", "lost+found/x"].map(|name| target.join(name)) {
+            fs::create_dir_all(file.parent().expect("a parent")).and_then(|()| fs::write(&file, "x")).expect("a file");
+        }
+        let refusal = node_dir(data, Layout::Member).expect_err("etcd's");
+        let advice = refusal.lines().find(|line| line.starts_with("  mv ")).expect("a command");
+        assert!(std::process::Command::new("sh").args(["-c", advice]).status().expect("it runs").success());
+        create(data, |dir| fs::write(dir.join("meta-a"), "x").map_err(Failed::to("write", dir))).expect("created");
+        assert_eq!(node_dir(data, Layout::Flat), Ok(Layout::Member.node_dir(data)));
+        assert!(is_placeholder(&target) && !target.join(UNFINISHED).exists());
+        for name in ["raftkv/meta-a", "wal", "wal.etcd/0.wal", "snap.etcd/db"] {
+            assert!(target.join(name).exists(), "{name}");
         }
     }
 
