@@ -6,7 +6,7 @@ use std::path::Path;
 
 use notation::{existing_or_intended, unquoted};
 
-use super::table::{nearest, Rule, Takes, RESTRICT_IF_EMPTY};
+use super::table::{nearest, Rule, Takes, OBSOLETE, RESTRICT_IF_EMPTY};
 use super::yaml::{self, Key};
 use super::{go, member};
 use crate::{refuse, ConfigError};
@@ -75,15 +75,19 @@ impl EtcdArgs {
         let mut flags = BTreeMap::new();
         while let Some(word) = words.next() {
             let (name, attached) = flag_in(word).ok_or_else(|| usage(not_a_flag(word)))?;
-            let rule = Rule::of(name).ok_or_else(|| usage(unknown(&format!("--{}", name.escape_debug()), name)))?;
-            let text = match (attached, rule.takes()) {
+            let source = format!("--{}", name.escape_debug());
+            let takes = match Rule::of(name) {
+                Some(rule) => rule.takes(),
+                None if OBSOLETE.split(' ').any(|obsolete| obsolete == name) => Some(Takes::Switch),
+                None => return Err(usage(unknown(&source, name))),
+            };
+            let text = match (attached, takes) {
                 (Some(text), _) => text,
                 (None, Some(Takes::Switch)) => "true",
                 (None, Some(Takes::Value)) => words.next().ok_or_else(|| usage(format!("--{name} needs a value")))?,
                 // etcd takes no other arguments, so a word that is no flag can only be this flag's value.
                 (None, None) => words.next_if(|next| flag_in(next).is_none()).map_or("true", String::as_str),
             };
-            let source = format!("--{}", name.escape_debug());
             flags.insert(name.to_owned(), Value { text: text.trim().to_owned(), items: Vec::new(), source });
         }
         Ok(flags)

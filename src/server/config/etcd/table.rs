@@ -142,6 +142,12 @@ pub(super) const TABLE: &[Row] = &[
     row("experimental-*", Ignored("features")),
 ];
 
+/// The flags that etcd itself only ignores. They are switches there, so `--config FILE` is refused, and does not start
+/// a member without the settings of that file. No help or suggestion names them.
+pub(super) const OBSOLETE: &str = "cluster-active-size cluster-remove-delay cluster-sync-interval config force \
+    max-result-buffer max-retry-attempts peer-heartbeat-interval peer-election-timeout retry-interval snapshot v vv \
+    test.coverprofile test.outputdir";
+
 /// The values that are refused although their flags are honoured, with the remedies.
 const REFUSED_VALUES: &[(&str, &str)] = &[
     ("a `unix` URL", "use `http` or `https`"),

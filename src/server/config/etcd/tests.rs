@@ -186,6 +186,12 @@ fn periodic_compaction_sets_the_age_of_the_history_c120() {
 }
 
 #[test]
+fn obsolete_flags_are_ignored_switches_as_in_etcd_c120() {
+    assert_eq!(loaded("-vv --peer-election-timeout=5").warnings, ["raftkv ignores --peer-election-timeout, --vv"]);
+    assert!(refused("--config etcd.yml").contains("`etcd.yml` is not a flag"));
+}
+
+#[test]
 fn what_cannot_be_honoured_is_refused_by_name_with_a_remedy_c120() {
     let https = "--listen-client-urls=https://localhost:1 --advertise-client-urls=https://localhost:1";
     let with_key = format!("{https} --cert-file=c --key-file=k");
