@@ -63,7 +63,11 @@ impl Tls {
                 rustls::Error::InvalidCertificate(_) => {
                     TlsError::Certificate("it is damaged, or not of X.509 version 3".to_owned())
                 }
-                _ => TlsError::Key("it is none of P-256, P-384, Ed25519 and RSA of 2048 to 4096 bits".to_owned()),
+                _ => TlsError::Key(
+                    "it is none of P-256, P-384, Ed25519 and RSA of 2048, 3072 or 4096 bits with an exponent of at \
+                     least 65537"
+                        .to_owned(),
+                ),
             })?;
         Arc::make_mut(&mut self.config).client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(certified));
         Ok(self)

@@ -43,10 +43,7 @@ pub(super) const TABLE: &[Row] = &[
         "initial-advertise-peer-urls advertise-client-urls initial-cluster initial-cluster-state max-learners",
         Honoured(Value, "as in etcd; all peer URLs must have the same scheme"),
     ),
-    row(
-        "initial-cluster-token",
-        Honoured(Value, "with the state `new`, a node joins no cluster that has another token"),
-    ),
+    row("initial-cluster-token", Honoured(Value, "with the state `new`, a node joins no cluster with another token")),
     row("force-new-cluster", Honoured(Switch, "a recovery in place, as a cluster of one")),
     row("listen-client-urls", Honoured(Value, "`listen-etcd`")),
     row(
@@ -59,10 +56,7 @@ pub(super) const TABLE: &[Row] = &[
     row("host-whitelist", Honoured(Value, "as in etcd")),
     row("auth-token auth-token-ttl", Honoured(Value, "the lifetime of raftkv's tokens, which is otherwise an hour")),
     row("heartbeat-interval election-timeout", Honoured(Value, "`heartbeat`, `election-timeout`")),
-    row(
-        "quota-backend-bytes",
-        Honoured(Value, "`state-bytes-max`, at most what the memory allows, which is also the default"),
-    ),
+    row("quota-backend-bytes", Honoured(Value, "`state-bytes-max`, by default and at most what the memory allows")),
     row(
         "auto-compaction-mode auto-compaction-retention",
         Honoured(
@@ -80,11 +74,8 @@ pub(super) const TABLE: &[Row] = &[
     ),
     row("cert-file key-file trusted-ca-file", Honoured(Value, "`tls-server-cert`, `tls-server-key`, `tls-client-ca`")),
     row("peer-cert-file peer-key-file peer-trusted-ca-file", Honoured(Value, "`tls-cert`, `tls-key`, `tls-ca`")),
-    row(
-        "peer-client-cert-file peer-client-key-file",
-        Honoured(Value, "used towards the members that have these flags too"),
-    ),
-    row("auto-tls peer-auto-tls", Honoured(Switch, "without effect beside certificate files, as in etcd")),
+    row("peer-client-cert-file peer-client-key-file", Honoured(Value, "used towards members that have them too")),
+    row("auto-tls peer-auto-tls", Honoured(Switch, "without effect beside certificate files")),
     row("wal-dir", Honoured(Value, "without effect inside the data directory")),
     row(
         "client-cert-auth peer-client-cert-auth",
@@ -131,7 +122,7 @@ pub(super) const TABLE: &[Row] = &[
         "grpc-keepalive-* max-concurrent-streams raft-read-timeout raft-write-timeout socket-reuse-*",
         Ignored("connections"),
     ),
-    row("enable-v2", Ignored("the v2 API, which raftkv lacks")),
+    row("enable-v2", Ignored("the missing v2 API")),
     row("cors", Ignored("web pages, which are always refused")),
     row("client-cert-file client-key-file self-signed-cert-validity", Ignored("certificates")),
     row(
@@ -152,17 +143,15 @@ pub(super) const OBSOLETE: &str = "cluster-active-size cluster-remove-delay clus
 const REFUSED_VALUES: &[(&str, &str)] = &[
     ("a `unix` URL", "use `http` or `https`"),
     ("`http` and `https` at one address", "give each its own port"),
-    ("`ClientTLSInfo` and other Go fields in the file", "use the keys that are named after the flags"),
+    ("`ClientTLSInfo` and other Go fields in the file", "use the keys named after the flags"),
     ("a second document in the file", "remove it; etcd reads only the first"),
     ("`wal-dir` outside the data directory", "put the data directory on the fast disk"),
-    (
-        "`auto-tls`, `peer-auto-tls` without certificate files",
-        "create certificates, for example with `raftkv certificate`",
-    ),
+    ("`auto-tls`, `peer-auto-tls` without certificate files", "create them with `raftkv certificate`"),
     ("`client-cert-auth` or peer TLS without a CA file", "name the CA; the system's CAs are never trusted"),
     ("`cipher-suites` with only CBC, RC4 or RSA key exchange", "add a suite with ECDHE and AES-GCM or ChaCha20"),
+    ("a chain above 10 KiB, or more than 32 CAs in a file", "keep only the certificates that are needed"),
     ("an empty list of allowed names", "name some, or remove the flag"),
-    ("`auth-token` that is empty, or `jwt` without `priv-key`", "raftkv accepts only the tokens that it has issued"),
+    ("`auth-token` that is empty, or `jwt` without `priv-key`", "raftkv accepts only its own tokens"),
 ];
 
 /// The flags with which etcd admits fewer clients if they are empty than if they are absent. For any other flag, an

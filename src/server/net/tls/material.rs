@@ -251,7 +251,10 @@ impl Pair {
             Error::InvalidCertificate(error) => {
                 self.cert.error(format!("the certificate {}", errors::describe_certificate_error(&error)))
             }
-            _ => self.key.error("the key must be RSA of 2048 to 4096 bits, P-256, P-384 or Ed25519"),
+            _ => self.key.error(
+                "the key must be P-256, P-384, Ed25519, or RSA of 2048, 3072 or 4096 bits with an exponent of at \
+                 least 65537",
+            ),
         })
     }
 }
