@@ -36,7 +36,7 @@ const fn row(names: &'static str, rule: Rule) -> Row {
 
 /// The first row that matches a name holds.
 pub(super) const TABLE: &[Row] = &[
-    row("config-file", Honoured(Value, "a YAML file that replaces all other flags and `ETCD_*` variables")),
+    row("config-file", Honoured(Value, "a YAML file that replaces other flags and `ETCD_*` variables")),
     row("name", Honoured(Value, "`name`")),
     row("data-dir", Honoured(Value, "`data`, which is `member/raftkv` in a new directory")),
     row(
@@ -44,7 +44,7 @@ pub(super) const TABLE: &[Row] = &[
         Honoured(Value, "as in etcd; all peer URLs must have the same scheme"),
     ),
     row("initial-cluster-token", Honoured(Value, "with the state `new`, a node joins no cluster with another token")),
-    row("force-new-cluster", Honoured(Switch, "a recovery in place, as a cluster of one")),
+    row("force-new-cluster", Honoured(Switch, "recovery in place, as a cluster of one")),
     row("listen-client-urls", Honoured(Value, "`listen-etcd`")),
     row(
         "listen-client-http-urls",
@@ -54,7 +54,7 @@ pub(super) const TABLE: &[Row] = &[
     row("listen-metrics-urls", Honoured(Value, "`listen-metrics`")),
     row("enable-grpc-gateway", Honoured(Switch, "as in etcd")),
     row("host-whitelist", Honoured(Value, "as in etcd")),
-    row("auth-token auth-token-ttl", Honoured(Value, "the lifetime of raftkv's tokens, which is otherwise an hour")),
+    row("auth-token auth-token-ttl", Honoured(Value, "the lifetime of raftkv's tokens, by default an hour")),
     row("heartbeat-interval election-timeout", Honoured(Value, "`heartbeat`, `election-timeout`")),
     row("quota-backend-bytes", Honoured(Value, "`state-bytes-max`, by default and at most what the memory allows")),
     row(
@@ -149,7 +149,7 @@ const REFUSED_VALUES: &[(&str, &str)] = &[
     ("`auto-tls`, `peer-auto-tls` without certificate files", "create them with `raftkv certificate`"),
     ("`client-cert-auth` or peer TLS without a CA file", "name the CA; the system's CAs are never trusted"),
     ("`cipher-suites` with only CBC, RC4 or RSA key exchange", "add a suite with ECDHE and AES-GCM or ChaCha20"),
-    ("a chain above 10 KiB, or more than 32 CAs in a file", "keep only the certificates that are needed"),
+    ("a chain above 10 KiB, or more than 32 CAs in a file", "remove unused certificates"),
     ("an empty list of allowed names", "name some, or remove the flag"),
     ("`auth-token` that is empty, or `jwt` without `priv-key`", "raftkv accepts only its own tokens"),
 ];
