@@ -59,7 +59,7 @@ fn a_value_from_the_future_is_impossible() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 100, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: crate::amount(25, 100), failure_persistence: None, ..ProptestConfig::default() })]
 
     /// A restored store behaves like a written one in look-ups, ranges and later writes.
     #[test]

@@ -2,6 +2,7 @@
 //! bounded by counts and use no clocks or sleeps.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::LazyLock;
 use std::thread;
 
 use super::*;
@@ -10,9 +11,9 @@ use protocol::history::HistoryAction;
 
 const READERS: usize = 3;
 const KEYS: u64 = 16;
-const ENTRIES: u64 = 60_000;
+static ENTRIES: LazyLock<u64> = LazyLock::new(|| crate::amount(15_000, 60_000));
 /// The number of entries between snapshot installations. Each snapshot is slightly newer than the list.
-const ENTRIES_PER_LIST: u64 = ENTRIES / 60;
+static ENTRIES_PER_LIST: LazyLock<u64> = LazyLock::new(|| *ENTRIES / 60);
 /// Number of times that every reader must have pinned the store before the writer stops.
 const PINS: u64 = 2_000;
 
@@ -168,9 +169,9 @@ fn readers_beside_the_writer() {
         let busy = |counts: &[AtomicU64], least| counts.iter().any(|count| count.load(Ordering::Relaxed) < least);
         let mut view: Option<ViewId> = None;
         let mut revision = 0;
-        while revision < ENTRIES || busy(&pins, PINS) || busy(&at_views, 1) {
+        while revision < *ENTRIES || busy(&pins, PINS) || busy(&at_views, 1) {
             revision += 1;
-            if revision.is_multiple_of(ENTRIES_PER_LIST) {
+            if revision.is_multiple_of(*ENTRIES_PER_LIST) {
                 revision += revision % 90;
                 retire.send(store.replace(restored(revision))).expect("it is waiting for them");
                 view = None; // the view was closed when its list was replaced
@@ -251,7 +252,7 @@ fn readers_of_the_history_beside_moves_and_compactions_c96() {
         let read = |reader| scope.spawn(|| read_history(reader, &pins, &stop));
         let readers: Vec<_> = (0..READERS).map(|_| read(store.reader())).collect();
         let mut revision = 1;
-        while (revision < ENTRIES / 2 || pins.load(Ordering::Relaxed) < PINS)
+        while (revision < *ENTRIES / 2 || pins.load(Ordering::Relaxed) < PINS)
             && !readers.iter().any(|reader| reader.is_finished())
         {
             revision += 1;

@@ -74,7 +74,7 @@ mod tests {
     /// The appends get larger, so that the buffer reallocates. One append in eight fails and is replaced, and one in 32 starts a new file.
     #[test]
     fn whole_pages_hold_what_the_file_holds() {
-        for seed in 0..50 {
+        for seed in 0..crate::amount(10, 50) {
             let (mut random, mut pages, mut file) = (SplitMix64::new(seed), Pages::default(), Vec::new());
             for turn in 1..200 {
                 let to_page_end = PAGE - file.len() % PAGE;

@@ -78,7 +78,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(128))]
+    #![proptest_config(ProptestConfig::with_cases(crate::amount(32, 128)))]
 
     #[test]
     fn blocks_never_overlap_and_every_byte_is_counted_where_it_lies(steps in steps()) {

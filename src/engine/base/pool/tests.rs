@@ -102,7 +102,7 @@ fn mixed_sizes_scatter_within_bounds() {
     let pool = Pool::new(64 << 20);
     let mut buffers = pool.buffers();
     let (mut held, mut random, mut most) = (Vec::new(), SplitMix64::new(7), 0);
-    for _ in 0..100_000 {
+    for _ in 0..crate::amount(25_000, 100_000) {
         let class = [0, 0, 0, 0, 1, 1, 2, 3][random.below(8) as usize];
         match buffers.take(POOL_CLASS_BYTES[class]) {
             Some(buffer) => held.push(buffer),
@@ -148,7 +148,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(crate::amount(64, 256)))]
+    #![proptest_config(ProptestConfig::with_cases(crate::amount(24, 256)))]
 
     /// For any sequence of allocations and frees, contents are preserved, the budget holds and nothing leaks.
     #[test]

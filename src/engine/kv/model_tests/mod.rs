@@ -313,7 +313,7 @@ impl Run {
 #[test]
 fn the_store_equals_a_map_of_all_revisions_c80() {
     let mut outcomes = BTreeSet::new();
-    for seed in 0..crate::amount(12, 600) {
+    for seed in 0..crate::amount(5, 600) {
         println!("seed {seed}");
         let mut run = Run::new(seed);
         while run.model.revision() < 500 {

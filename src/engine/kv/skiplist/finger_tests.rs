@@ -120,7 +120,7 @@ fn every_tall_node_has_a_finger_after_inserts_and_removals() {
 fn changes_find_their_keys_whatever_was_warmed() {
     let mut random = SplitMix64::new(11);
     let mut rig = Rig::new();
-    let rounds = 20_000;
+    let rounds = crate::amount(4_000, 20_000);
     for round in 0..rounds {
         let range = if round % 2 == 0 { 40 } else { 4_000 };
         let count = random.below(LANES as u64 + 4);

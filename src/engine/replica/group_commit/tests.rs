@@ -136,7 +136,7 @@ fn writes_at_their_own_pace_are_hardly_ever_delayed() {
 #[test]
 fn no_mix_of_near_distant_and_occasional_writers_loses_much() {
     let mut losers = Vec::new();
-    let mut is_tried = (0..).map(|mix| mix % crate::amount(13, 1) == 0);
+    let mut is_tried = (0..).map(|mix| mix % crate::amount(23, 1) == 0);
     for clients in [1, 2, 8, 32, 200] {
         for round_trip_us in [50, 400, 700, 900, 1_500, 5_000] {
             for per_second in [0, 30, 300, 3_000].into_iter().filter(|_| is_tried.next() == Some(true)) {

@@ -15,7 +15,6 @@ use crate::replica::{MemberChange, NotChanged};
 
 /// The length of a sequence of changes, short enough that no removed disk id is forgotten.
 const LENGTH: usize = limits::REMOVED_DISKS_KEPT;
-const SEQUENCES: u64 = 4_000;
 
 /// A member in the model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,7 +117,8 @@ fn port(member: &Member) -> u64 {
 #[test]
 fn random_changes_are_those_of_a_small_model_c29() {
     let (mut random, mut made, mut refused) = (SplitMix64::new(29), 0, 0);
-    for _ in 0..SEQUENCES {
+    let (sequences, each_min) = crate::amount((800, 6_000), (4_000, 30_000));
+    for _ in 0..sequences {
         let founders = (0..1 + random.below(5) as u32).map(|id| member(id, 1, 7400));
         let founders = Configuration { voters: founders.collect(), ..Configuration::default() };
         let mut current = Arc::new(Membership::from(founders));
@@ -149,5 +149,5 @@ fn random_changes_are_those_of_a_small_model_c29() {
             made += 1;
         }
     }
-    assert!(made > 30_000 && refused > 30_000, "{made} made, {refused} refused or as it was");
+    assert!(made > each_min && refused > each_min, "{made} made, {refused} refused or as it was");
 }

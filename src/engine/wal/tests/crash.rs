@@ -125,7 +125,7 @@ fn a_crash_at_each_operation_loses_nothing_acknowledged() {
     for operation in 1..=operations {
         let (scenario, whole) = Scenario::run(Some(operation));
         assert!(!whole);
-        for seed in 0..6 {
+        for seed in 0..crate::amount(2, 6) {
             let rig = scenario.rig.copy();
             rig.disk.power_cut(operation * 1000 + seed);
             check_start(&scenario, rig, seed);

@@ -552,7 +552,7 @@ fn a_read_during_a_log_restart_never_mismatches_c9() {
         |read| !matches!(read, ReadResult::Mismatch),
         |aim| {
             let mut base = rig.position(1);
-            for _ in 0..20_000 {
+            for _ in 0..crate::amount(4_000, 20_000) {
                 let next = Entry::after(&base, Term(1), EntryKind::Command, b"covered".to_vec());
                 let at = next.header;
                 rig.wal().push(None, None, &[next]).unwrap();

@@ -146,7 +146,7 @@ fn direct_and_cached_writes_make_the_same_files_c1() {
 #[test]
 fn a_reader_at_the_end_of_the_log_sees_every_direct_write_c9() {
     let dir = tempfile::tempdir().unwrap();
-    let entries = entries_of_all_sizes(crate::amount(500, 3_000));
+    let entries = entries_of_all_sizes(crate::amount(200, 3_000));
     let mut wal = formed(dir.path(), Options { segment_bytes: 256 << 10, ..options(1) });
     let reader = wal.reader();
     std::thread::scope(|scope| {

@@ -67,7 +67,8 @@ fn a_crash_at_each_operation_of_recycling_loses_nothing_c2() {
         crashed.disk.crash_at(operation);
         assert!((0..2).try_for_each(|_| crashed.cycle(&mut acknowledged)).is_err());
         crashed.wal = None;
-        for seed in 0..4 {
+        // The small amount takes the seeds in turns.
+        for seed in (0..4).filter(|seed| crate::amount(operation % 4 == *seed, true)) {
             let context = format!("operation {operation}, seed {seed}");
             let mut rig = crashed.copy();
             // Seed 0 is a kill -9, which keeps the page cache.

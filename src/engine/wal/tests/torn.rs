@@ -61,7 +61,7 @@ impl Torn {
 fn torn_tail_at_each_byte_t95() {
     let torn = Torn::new([40, 16, 24]);
     let mut seen = [0; 4];
-    for at in (torn.start as usize..torn.end as usize).step_by(crate::amount(5, 1)) {
+    for at in (torn.start as usize..torn.end as usize).step_by(crate::amount(13, 1)) {
         let mut cut = torn.after.clone();
         cut[at..].copy_from_slice(&torn.before[at..]);
         seen[torn.start_with(&cut)] += 1;
@@ -114,7 +114,7 @@ fn damage_below_the_watermark_is_refused_t95() {
     let end = rig.end();
     rig.wal = None;
     let idle_batch = end.offset - record::BATCH_BYTES;
-    let (mut refused, step) = (0, crate::amount(13, 1));
+    let (mut refused, step) = (0, crate::amount(53, 1));
     for sequence in 1..=end.segment {
         let path = Rig::segment_path(sequence);
         let last = if sequence == end.segment { idle_batch } else { SEGMENT };

@@ -125,6 +125,8 @@ fn a_copy_of_a_transaction_gets_the_first_results_and_their_bytes_are_bounded_c5
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(crate::amount(64, 256)))]
+
     /// Retries, outcome queries, pauses and snapshots in any order.
     #[test]
     fn no_write_is_executed_twice_c53(steps in proptest::collection::vec((0..5_u8, any::<usize>()), 1..200)) {

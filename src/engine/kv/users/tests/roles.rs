@@ -181,6 +181,8 @@ fn bound() -> impl Strategy<Value = Vec<u8>> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(crate::amount(64, 256)))]
+
     #[test]
     fn a_range_is_permitted_exactly_if_each_of_its_keys_is_c110(
         prefixes in proptest::collection::vec(bound(), 0..3),
