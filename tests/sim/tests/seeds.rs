@@ -14,7 +14,7 @@ fn number(name: &str) -> Option<u64> {
 #[test]
 fn seeds() {
     let first = number("RAFTKV_SEED");
-    let count = number("RAFTKV_SEEDS").unwrap_or(if first.is_some() { 1 } else { amount(20, 60) });
+    let count = number("RAFTKV_SEEDS").unwrap_or(if first.is_some() { 1 } else { amount(8, 72) });
     let first = first.unwrap_or(0);
     let totals =
         run_all(Plan { first, seeds: Some(count), end: None, increments: None, jobs: 2, profile: Profile::short });
@@ -26,7 +26,7 @@ fn seeds() {
 
 #[test]
 fn no_answer_is_wrong_beyond_the_tolerated_faults() {
-    let count = number("RAFTKV_SEEDS").unwrap_or(amount(6, 20));
+    let count = number("RAFTKV_SEEDS").unwrap_or(amount(3, 24));
     let first = number("RAFTKV_SEED").unwrap_or(0);
     let profile = Profile::short_beyond;
     let totals = run_all(Plan { first, seeds: Some(count), end: None, increments: None, jobs: 2, profile });

@@ -65,7 +65,7 @@ fn without_pacing_rounds_wait_for_a_whole_window_c12() {
 #[test]
 fn writes_go_on_during_any_slowness_c16() {
     let plan =
-        Plan { first: 0, seeds: Some(amount(6, 200)), end: None, increments: None, jobs: 2, profile: Profile::slow };
+        Plan { first: 0, seeds: Some(amount(3, 200)), end: None, increments: None, jobs: 2, profile: Profile::slow };
     let totals = run_all(plan);
     println!("{totals}");
     assert!(totals.failures.is_empty(), "the first: {}", totals.failures[0]);

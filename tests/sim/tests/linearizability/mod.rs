@@ -102,7 +102,8 @@ fn both_accept_what_was_executed_in_order() {
 #[test]
 fn mutated_histories_are_rejected() {
     let (mut swapped, mut dropped, mut missed) = (0, 0, Vec::new());
-    for seed in 0..60 {
+    let (seeds, each_min) = support::amount((15, 50), (60, 200));
+    for seed in 0..seeds {
         let Generated { history, log } = generate::generate(seed, &Shape::unique_values());
         for (mutated, kind) in mutations::provably_illegal(seed, &history) {
             match kind {
@@ -116,12 +117,12 @@ fn mutated_histories_are_rejected() {
         }
     }
     println!("{swapped} pairs of reads swapped, {dropped} writes dropped; missed: {missed:?}");
-    assert!(swapped >= 200 && dropped >= 200, "swapped {swapped}, dropped {dropped}");
+    assert!(swapped >= each_min && dropped >= each_min, "swapped {swapped}, dropped {dropped}");
     assert!(missed.len() * 100 <= swapped + dropped, "{missed:?}");
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: support::amount(1_000, 4_000), failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: support::amount(400, 4_000), failure_persistence: None, ..ProptestConfig::default() })]
 
     /// The search agrees with brute force on tiny histories, both valid and invalid.
     #[test]
