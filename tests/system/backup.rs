@@ -15,7 +15,7 @@ use protocol::request::ReadMode;
 use serde_json::Value;
 use support::wait_for;
 
-use crate::harness::load::Load;
+use crate::harness::load::{Load, PACE};
 use crate::harness::{assert_refused, flip, raftkv, succeeded, text, wait_until, Cluster, Setup, LONG};
 
 const KEYS: u64 = 400;
@@ -31,22 +31,26 @@ type Write = (u64, Vec<u8>, Option<Vec<u8>>);
 struct Writers {
     stop: Arc<AtomicBool>,
     done: Arc<AtomicU64>,
+    /// The clients run at full speed until they have done this many writes, and pause after each further one.
+    wanted: Arc<AtomicU64>,
     threads: Vec<JoinHandle<Vec<Write>>>,
 }
 
 impl Writers {
     fn start(cluster: &Cluster) -> Writers {
         let (stop, done) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+        let wanted = Arc::new(AtomicU64::new(support::amount(0, u64::MAX)));
         let thread = |number: u64| {
-            let (client, stop, done) = (cluster.client(LONG), stop.clone(), done.clone());
-            std::thread::spawn(move || write(client, number, &stop, &done))
+            let (client, stop, done, wanted) = (cluster.client(LONG), stop.clone(), done.clone(), wanted.clone());
+            std::thread::spawn(move || write(client, number, &stop, &done, &wanted))
         };
         let threads = (0..4).map(thread).collect();
-        Writers { stop, done, threads }
+        Writers { stop, done, wanted, threads }
     }
 
     fn wait_for_more(&self, writes: u64) {
         let until = self.done.load(Ordering::Relaxed) + writes;
+        self.wanted.fetch_max(until, Ordering::Relaxed);
         wait_until(LONG, "writes go on", || self.done.load(Ordering::Relaxed) >= until);
     }
 
@@ -60,7 +64,7 @@ impl Writers {
     }
 }
 
-fn write(mut client: Client, number: u64, stop: &AtomicBool, done: &AtomicU64) -> Vec<Write> {
+fn write(mut client: Client, number: u64, stop: &AtomicBool, done: &AtomicU64, wanted: &AtomicU64) -> Vec<Write> {
     let (mut written, mut round) = (Vec::new(), 0);
     while !stop.load(Ordering::Relaxed) {
         round += 1;
@@ -75,7 +79,9 @@ fn write(mut client: Client, number: u64, stop: &AtomicBool, done: &AtomicU64) -
             let updated = client.update(&key, &value).expect("it is acknowledged");
             written.push((updated.revision.0, key, Some(value)));
         }
-        done.fetch_add(1, Ordering::Relaxed);
+        if done.fetch_add(1, Ordering::Relaxed) >= wanted.load(Ordering::Relaxed) {
+            std::thread::park_timeout(PACE);
+        }
     }
     written
 }

@@ -40,8 +40,10 @@ fn every_load_is_answered_and_measured() {
         "mix --ycsb e",
         "mix --ycsb f -c 2",
     ];
-    for load in loads {
-        let report = report(&cluster, &format!("{load} --duration 1"));
+    for (number, load) in loads.into_iter().enumerate() {
+        // At the small amount, only the first load runs at full speed.
+        let rate = if number == 0 { "" } else { support::amount(" --rate 100", "") };
+        let report = report(&cluster, &format!("{load}{rate} --duration 1"));
         assert!(report["completed"].as_u64() > Some(0), "{load}: {report}");
         assert_eq!((&report["ok"], &report["failed"]), (&true.into(), &0.into()), "{load}: {report}");
         let latency = |name: &str| report["latency_us"][name].as_f64().expect("a latency");

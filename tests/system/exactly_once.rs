@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::net::TcpStream;
+use std::sync::Arc;
 use std::time::Duration;
 
 use client::{Client, Number, Settings};
@@ -226,7 +227,7 @@ fn sum_of(cluster: &Cluster, key: &str) -> String {
 #[test]
 fn increments_through_copies_and_kills_make_the_exact_sum_t92() {
     const CLIENTS: u64 = 4;
-    let each: u64 = support::amount(1_500, 12_500);
+    let each: u64 = support::amount(600, 12_500);
     let mut cluster = Cluster::start("increments", 3);
     let clients: Vec<_> = (1..=CLIENTS)
         .map(|seed| {
@@ -419,24 +420,29 @@ fn cas_increment_and_batch_work_and_explain_refusals() {
 fn the_librarys_increments_through_kills_are_exact_and_none_is_unknown_c24() {
     let mut cluster = Cluster::start("library", 3);
     let endpoints = addresses(&cluster);
+    let killer = Arc::new(());
     let threads: Vec<_> = (0..4)
         .map(|seed| {
             let settings = Settings { timeout: LONG, seed, ..Settings::new(endpoints.clone()) };
+            // The clients go on until after the last kill, or until the test has failed.
+            let killer = Arc::downgrade(&killer);
             std::thread::spawn(move || {
                 let mut client = Client::new(settings).expect("a client");
-                for _ in 0..500 {
+                let mut increments = 0_u64;
+                while killer.strong_count() > 0 {
                     client.increment(b"library", 1).expect("it is executed, once");
+                    increments += 1;
                 }
+                increments
             })
         })
         .collect();
-    for _ in 0..4 {
+    for _ in 0..support::amount(2, 8) {
         let before = cluster.applied();
-        wait_until(LONG, "some increments, or the end", || {
-            cluster.applied() >= before + 200 || threads.iter().all(|thread| thread.is_finished())
-        });
+        wait_until(LONG, "some increments", || cluster.applied() >= before + support::amount(50, 200));
         cluster.restart(cluster.wait_for_leader());
     }
-    threads.into_iter().for_each(|thread| thread.join().expect("every increment is answered"));
-    assert_eq!(sum_of(&cluster, "library"), "2000");
+    drop(killer);
+    let sum: u64 = threads.into_iter().map(|thread| thread.join().expect("every increment is answered")).sum();
+    assert_eq!(sum_of(&cluster, "library"), sum.to_string());
 }

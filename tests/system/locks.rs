@@ -295,9 +295,16 @@ fn every_node_lists_the_leases() {
         table.starts_with("lease") && table.contains("1 h 0 m") && table.ends_with(" 1  default  -     k"),
         "{table}"
     );
-    let mut client = client::Client::new(client::Settings::new(vec![cluster.ports.client(0)])).expect("a client");
-    let pages = (0..engine::limits::LEASES_PER_PAGE).map(|_| client.open_lease(60 * LONG).expect("a session").id.0);
-    let opened: BTreeSet<u64> = pages.collect();
+    // Leases that are opened at the same time share their syncs.
+    let clients = 16;
+    let open_share = |_| {
+        let mut client = cluster.client(LONG);
+        let share = 0..engine::limits::LEASES_PER_PAGE / clients;
+        std::thread::spawn(move || Vec::from_iter(share.map(|_| client.open_lease(60 * LONG).expect("a session").id.0)))
+    };
+    let threads = Vec::from_iter((0..clients).map(open_share));
+    let opened: BTreeSet<u64> = threads.into_iter().flat_map(|thread| thread.join().expect("it ends")).collect();
+    assert_eq!(opened.len(), engine::limits::LEASES_PER_PAGE, "with the first lease, the list has a second page");
     for node in 0..3 {
         let said = cluster.cli_at(&cluster.ports.client(node), &["session", "list", "-o", "json"]);
         let list: serde_json::Value = serde_json::from_slice(&said.stdout).expect("one object");

@@ -60,12 +60,13 @@ fn a_node_with_the_settings_of_the_founders_joins_and_is_admitted_c32() {
 fn a_cluster_grows_loses_a_disk_and_shrinks_while_it_is_written_to() {
     let mut cluster = Cluster::start_founders("members", 3, 5);
     let load = Load::paced(&cluster, "k", 16);
-    load.wait_for_more(500, LONG);
+    let writes = support::amount(100, 500);
+    load.wait_for_more(writes, LONG);
     for node in [3, 4] {
         start_waiting(&mut cluster, node);
         let said = member(&cluster, &["add", &node.to_string()]);
         assert!(said.contains("is a member with a vote"), "{said}");
-        load.wait_for_more(500, LONG);
+        load.wait_for_more(writes, LONG);
     }
     assert_eq!(list(&cluster)["failures_tolerated"], 2);
     let check =
@@ -80,7 +81,7 @@ fn a_cluster_grows_loses_a_disk_and_shrinks_while_it_is_written_to() {
     let lost = (cluster.wait_for_leader() + 1) % 3;
     cluster.kill(lost);
     std::fs::remove_dir_all(cluster.data(lost)).expect("it is there");
-    load.wait_for_more(500, LONG);
+    load.wait_for_more(writes, LONG);
     start_waiting(&mut cluster, lost);
     let refused = cluster.cli(&["member", "add", &lost.to_string()]);
     assert_eq!(refused.status.code(), Some(4), "it is a member, with another disk");
@@ -99,7 +100,7 @@ fn a_cluster_grows_loses_a_disk_and_shrinks_while_it_is_written_to() {
         assert_eq!(cluster.wait_exit(node, LONG), Some(78), "a removed node ends");
         cluster.start_node(node);
         assert_eq!(cluster.wait_exit(node, LONG), Some(78), "and does not come back with its old data");
-        load.wait_for_more(500, LONG);
+        load.wait_for_more(writes, LONG);
     }
     let ledger = load.finish();
     ledger.assert_none_failed();

@@ -15,15 +15,20 @@ pub fn restart_again_and_again(name: &str, programs: [&str; 3], restarts: usize)
         command.args(cluster.command(node).get_args()).args(["--snapshot-log-bytes", "1MiB"]);
         cluster.start_as(node, command);
     };
-    let commit = |cluster: &Cluster| cluster.status().iter().filter_map(|node| node["commit_index"].as_u64()).max();
     (0..3).for_each(|node| start(&mut cluster, node));
     for round in 0..restarts {
         let key = format!("round-{round}");
         cluster.retry(LONG, &["update", &key, "1"]);
-        let before = commit(&cluster);
-        let mut load = cluster.client_command(&["bench", "update", "--rate=1000", "--duration=60", "--keys=100"]);
+        let before = cluster.applied();
+        let mut load = cluster.client_command(&[
+            "bench",
+            "update",
+            amount("--rate=200", "--rate=1000"),
+            "--duration=60",
+            "--keys=100",
+        ]);
         let mut load = load.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it runs");
-        wait_until(LONG, "the load", || commit(&cluster) > before.map(|index| index + 20));
+        wait_until(LONG, "the load", || cluster.applied() > before + 20);
 
         let (one, kind) = (round % 3, round % 5);
         let nodes = if kind < 3 { one..one + 1 } else { 0..3 };

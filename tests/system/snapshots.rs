@@ -80,7 +80,7 @@ pub fn cut_off(cluster: &Cluster, nodes: &[usize]) {
 
 /// Starts a load that updates a few keys, so that the log grows but the state does not. It runs until it is dropped.
 fn updates(cluster: &Cluster) -> Killed {
-    let mut command = cluster.client_command(&["bench", "update", "-d", "16", "--keys", "200", "--value-bytes", "500"]);
+    let mut command = cluster.client_command(&["bench", "update", "-d", "16", "--keys", "50", "--value-bytes", "2000"]);
     command.args(["--duration", "600"]).stdout(Stdio::null()).stderr(Stdio::null());
     Killed(command.spawn().expect("the load starts"))
 }

@@ -112,7 +112,7 @@ fn mask_times(text: String) -> String {
         let is_like = |(own, other): (&u8, &u8)| own == other || own.is_ascii_digit() && other.is_ascii_digit();
         for end in example.len()..=bytes.len() {
             let window = &mut bytes[end - example.len()..end];
-            if window.iter().zip(example).all(is_like) {
+            if window[0].is_ascii_digit() && window.iter().zip(example).all(is_like) {
                 window.copy_from_slice(example);
             }
         }

@@ -45,7 +45,8 @@ fn the_largest_values_survive_export_and_import() {
     std::fs::write(target.dir.join("keys.jsonl"), &exported).expect("a file");
     said(&target, "import keys.jsonl");
     assert!(said(&target, "export") == exported);
-    assert_eq!(command(&target, "import keys.jsonl --create").output().expect("it runs").status.code(), Some(4));
+    std::fs::write(target.dir.join("large.jsonl"), exported.lines().next().expect("a record")).expect("a file");
+    assert_eq!(command(&target, "import large.jsonl --create").output().expect("it runs").status.code(), Some(4));
 
     std::fs::write(target.dir.join("value"), said(&source, "get large")).expect("a file");
     assert_eq!(command(&target, "update k @value").output().expect("it runs").status.code(), Some(8));

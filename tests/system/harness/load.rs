@@ -54,7 +54,8 @@ struct Shared {
     wanted: AtomicU64,
 }
 
-const PACE: Duration = Duration::from_millis(50);
+/// The pause of a throttled writer.
+pub const PACE: Duration = Duration::from_millis(50);
 
 impl Load {
     /// Starts writing `PREFIX/NUMBER` at full speed with `depth` requests in flight, until it is stopped or `count` were acknowledged.
@@ -178,7 +179,7 @@ impl Ledger {
         for node in 1..cluster.size {
             let other = cluster.local_export(node);
             // The remaining TTLs depend on when each node was exported.
-            if parse_export(&other) != state {
+            if other != first && parse_export(&other) != state {
                 std::fs::write(cluster.dir.join("export-0"), &first).expect("a file");
                 std::fs::write(cluster.dir.join(format!("export-{node}")), &other).expect("a file");
                 panic!("nodes 0 and {node} differ; see export-* in {}", cluster.dir.display());

@@ -48,7 +48,7 @@ fn histories_are_linearizable_across_kills_and_transfers_c69() {
 
 impl Run {
     fn progress(&self) {
-        let goal = self.answered.load(Relaxed) + 500;
+        let goal = self.answered.load(Relaxed) + support::amount(200, 500);
         wait_until(TIMEOUT, "clients get on", || self.answered.load(Relaxed) >= goal);
     }
 
