@@ -29,7 +29,7 @@ pub struct Model {
     /// level allows single writes.
     singles_from: Option<u64>,
     /// The expiry of each existing key that has a TTL or a lease.
-    ends: BTreeMap<Vec<u8>, Expiry>,
+    ends: SmallMap<Vec<u8>, Expiry>,
     /// The encoded step results of each transaction, by revision.
     results: BTreeMap<u64, Vec<u8>>,
     replies: Vec<Option<Reply>>,
@@ -413,7 +413,7 @@ impl Model {
         revision: u64,
         now: u64,
         written: &mut Written,
-        ends: &mut BTreeMap<Vec<u8>, Expiry>,
+        ends: &mut SmallMap<Vec<u8>, Expiry>,
         step: &Step<'_>,
     ) -> Result<Vec<u8>, Refusal> {
         let key = step.key().to_vec();

@@ -12,7 +12,7 @@
 
 use std::collections::BTreeMap;
 
-use engine::compact;
+use engine::compact::{self, SmallMap};
 
 use super::history::{
     Action, Answer, Condition, Found, History, Key, Lease, Moment, Operation, Outcome, Step, Ttl, Value,
@@ -195,8 +195,8 @@ fn is_same(found: &Found, expected: &Found) -> bool {
 pub struct Model {
     keys: BTreeMap<Key, Vec<(u64, Option<Found>)>>,
     /// The expiry of each existing key that has a TTL or a lease.
-    ends: BTreeMap<Key, Expiry>,
-    leases: BTreeMap<Lease, Open>,
+    ends: SmallMap<Key, Expiry>,
+    leases: SmallMap<Lease, Open>,
     /// The answers to lease renewals, by index and lease.
     renewals: BTreeMap<(u64, Lease), Answer>,
     /// The log time of the entry being executed.

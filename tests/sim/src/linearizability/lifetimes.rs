@@ -250,7 +250,7 @@ impl Keyspace {
 }
 
 /// Returns the keyspaces that cannot be derived from another keyspace in the set by expiries alone.
-fn least_expired(keyspaces: &BTreeSet<Keyspace>) -> Vec<Keyspace> {
+fn least_expired(keyspaces: &SmallSet<Keyspace>) -> Vec<Keyspace> {
     let is_least =
         |keyspace: &&Keyspace| !keyspaces.iter().any(|other| other != *keyspace && other.can_become(keyspace));
     keyspaces.iter().filter(is_least).cloned().collect()
