@@ -361,7 +361,11 @@ impl Metrics {
         let shards = self.shards();
         let mut counts = vec![0; BUCKETS];
         for shard in shards.iter().filter(|shard| shard.is_of(peer)) {
-            for (count, more) in counts.iter_mut().zip(&shard.histograms[measure as usize].buckets) {
+            let Histogram { buckets, sum } = &shard.histograms[measure as usize];
+            // A thread takes only a few of the measures, so most histograms are empty. A sum of 0 means that all
+            // values are 0.
+            let used = if sum.load(Ordering::Relaxed) == 0 { 1 } else { BUCKETS };
+            for (count, more) in counts[..used].iter_mut().zip(buckets) {
                 *count += more.load(Ordering::Relaxed);
             }
         }
