@@ -278,7 +278,7 @@ fn all_nodes_move_while_the_cluster_is_written_to() {
     let mut cluster = Cluster::start_founders("moved", 3, 6);
     let load = Load::paced(&cluster, "k", 4);
     for node in 0..3 {
-        load.wait_for_more(200, LONG);
+        load.wait_for_more(support::amount(40, 200), LONG);
         cluster.stop(node, LONG);
         start_moved(&mut cluster, node, node + 1);
         wait_until_moved(&cluster, node);
