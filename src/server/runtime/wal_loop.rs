@@ -167,8 +167,8 @@ impl WalLoop {
         }
     }
 
-    /// Commits the group, returns its appends to the raft thread, and returns the completion time and the bytes appended.
-    /// If the disk is full, returns `None` and leaves the group unchanged.
+    /// Commits the group, returns its appends to the raft thread, and returns the completion time and the bytes
+    /// appended. If the disk is full, returns `None` and leaves the group unchanged.
     fn commit(&mut self, group: &mut Vec<InGroup>) -> Option<(Time, u64)> {
         let start = system::now();
         let synced = match self.writer.commit() {
