@@ -40,9 +40,9 @@ fn every_load_is_answered_and_measured() {
         "mix --ycsb e",
         "mix --ycsb f -c 2",
     ];
-    for (number, load) in loads.into_iter().enumerate() {
-        // At the small amount, only the first load runs at full speed.
-        let rate = if number == 0 { "" } else { support::amount(" --rate 100", "") };
+    for load in loads {
+        // At the small amount, only the loads with a depth, which excludes a rate, run at full speed.
+        let rate = if load.contains(" -d ") { "" } else { support::amount(" --rate 100", "") };
         let report = report(&cluster, &format!("{load}{rate} --duration 1"));
         assert!(report["completed"].as_u64() > Some(0), "{load}: {report}");
         assert_eq!((&report["ok"], &report["failed"]), (&true.into(), &0.into()), "{load}: {report}");

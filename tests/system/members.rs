@@ -135,10 +135,11 @@ fn a_damaged_disk_heals_by_itself_c34() {
     wait_until(LONG, "its data is set aside", || aside.join("log-0000000000000001").exists());
     wait_until(LONG, "it votes again, and nothing of its old data is left", || !aside.exists());
     assert!(has_vote(&cluster, node));
-    load.wait_for_more(500, LONG);
+    let writes = support::amount(100, 500);
+    load.wait_for_more(writes, LONG);
     // After another restart the node uses the new copy.
     cluster.restart(node);
-    load.wait_for_more(500, LONG);
+    load.wait_for_more(writes, LONG);
     let ledger = load.finish();
     ledger.assert_none_failed();
     ledger.check(&cluster);
