@@ -31,7 +31,7 @@ pub fn page(
     wall_clock_ms: u64,
 ) -> Result<LogPage, WalError> {
     published.archive.report(now, fetch.archive, fetch.lag);
-    let last = published.archive.settled();
+    let last = published.archive.readable();
     let after = if fetch.after == LogFetch::END { last } else { fetch.after };
     let previous = if after <= last { reader.position(after)? } else { None };
     let mut encoded = Vec::new();

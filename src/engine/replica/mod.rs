@@ -729,7 +729,7 @@ impl Replica {
             self.published.history.set(&self.store, self.trimming.bytes_max);
             self.published.set_log_time(now, raft.log_time(now), self.snapshots.log_time());
             self.published.set_clock_offset(self.clock.applied);
-            self.published.archive.set_settled(numbers.applied.min(numbers.durable));
+            self.published.archive.set_readable(numbers.applied.min(numbers.durable));
             self.publish_digest(raft);
         } else {
             self.published.set_paused(self.relay.is_full());

@@ -11,7 +11,7 @@ use crate::time::Time;
 
 #[derive(Debug, Default)]
 pub struct PublishedArchive {
-    settled: AtomicU64,
+    readable: AtomicU64,
     /// The last lag of each archive in seconds, and when it was reported.
     reports: Mutex<SmallMap<String, (u32, Time)>>,
     /// Whether there are reports. The raft thread asks that for each batch.
@@ -22,12 +22,13 @@ impl PublishedArchive {
     /// The last entry that is both applied and durable here. Up to it, the log's files have the committed entries for
     /// good. It is one number, because an applied and a durable index from two moments prove nothing: the files may
     /// still have the entries of an earlier leader.
-    pub fn settled(&self) -> Index {
-        Index(self.settled.load(Ordering::Acquire)) // pairs with `set_settled`, which follows the log's own publication
+    pub fn readable(&self) -> Index {
+        // This pairs with `set_readable`, which follows the log's own publication.
+        Index(self.readable.load(Ordering::Acquire))
     }
 
-    pub(super) fn set_settled(&self, index: Index) {
-        self.settled.store(index.0, Ordering::Release);
+    pub(super) fn set_readable(&self, index: Index) {
+        self.readable.store(index.0, Ordering::Release);
     }
 
     /// Records the lag of an archive. An empty name is no report.
