@@ -45,8 +45,8 @@ impl Configurations {
     }
 
     /// The index of the newest configuration that no leader can replace, as far as the log alone shows, or 0. A change
-    /// begins only once the previous one is committed (C-29). The entry that adds a second voter is durable on the first,
-    /// without whose vote nobody is elected.
+    /// begins only once the previous one is committed (C-29). The entry that adds a second voter is durable on the
+    /// first, without whose vote nobody is elected.
     pub(super) fn settled_index(&self) -> Index {
         let superseded = self.configurations.iter().rev().nth(1).map_or(Index(0), |(index, _)| *index);
         sabotage!(GrowthForgotten, superseded.max(self.growth), superseded)

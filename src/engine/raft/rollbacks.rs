@@ -1,4 +1,5 @@
-//! Detection of a log that has lost entries (C-38, C-78). The Raft core only collects the evidence, and the replica acts on it.
+//! Detection of a log that has lost entries (C-38, C-78). The Raft core only collects the evidence, and the replica
+//! acts on it.
 //!
 //! Elections guarantee that a leader has all committed entries only while no voter forgets any. A node that was rolled
 //! back to when it was the only voter needs no other vote, so followers check the guarantee themselves, against the
@@ -17,11 +18,12 @@ use super::{Raft, Role};
 use crate::limits;
 use crate::time::Time;
 
-/// The round of the reply to a leader that lacks settled entries. Earlier versions ignore a round that they never began.
+/// The round of the reply to a leader that lacks settled entries. Earlier versions ignore a round that they never
+/// began.
 pub const REFUTED: Round = Round(u64::MAX);
 
-/// Whether the configuration `later` can have come from `settled` by membership changes. Entries cannot be compared with
-/// a snapshot, but its members can: a voter loses its vote only by a removal, and a final removal stays on record.
+/// Whether the configuration `later` can have come from `settled` by membership changes. Entries cannot be compared
+/// with a snapshot, but its members can: a voter loses its vote only by a removal, and a final removal stays on record.
 pub fn can_follow(settled: &Membership, later: &Membership) -> bool {
     let was_known = |disk: &RemovedDisk| {
         settled.removed.iter().any(|known| (known.node, known.incarnation) == (disk.node, disk.incarnation))
@@ -73,7 +75,8 @@ impl Raft {
         self.membership.committed(self.settled_index())
     }
 
-    /// Whether the message comes from a leader that has shown, now or earlier in its term, that it lacks settled entries.
+    /// Whether the message comes from a leader that has shown, now or earlier in its term, that it lacks settled
+    /// entries.
     pub fn refutes(&self, Envelope { from, term, message, .. }: &Envelope) -> bool {
         let differs = |id: EntryId, chain: Chain| match self.log.term_at(id.index) {
             Some(own) if own == id.term => self.log.chain_at(id.index).is_some_and(|own| own != chain),
@@ -102,8 +105,8 @@ impl Raft {
         self.send(leader, Message::AppendReply(AppendReply { round: REFUTED, ..AppendReply::default() }));
     }
 
-    /// Leader: whether the entry that adds the second voter is not durable yet. No entries are sent until it is, so that
-    /// a node which holds that entry knows that no crash can take it back.
+    /// Leader: whether the entry that adds the second voter is not durable yet. No entries are sent until it is, so
+    /// that a node which holds that entry knows that no crash can take it back.
     pub(super) fn withholds_entries(&self) -> bool {
         sabotage!(GrowthSentEarly, self.membership.growth > self.log.durable(), false)
     }

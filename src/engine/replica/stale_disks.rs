@@ -87,7 +87,8 @@ impl Replica {
         }
     }
 
-    /// The exit of a node that has found out itself that it is stale. Under etcd's flags, it fetches the data anew (C-136).
+    /// The exit of a node that has found out itself that it is stale. Under etcd's flags, it fetches the data anew
+    /// (C-136).
     fn stale_stop(&self, text: String) -> Stop {
         let may_renew = self.settings.enrolment.is_some() && !self.formation.has_moved();
         let mark = if may_renew { Mark::Replaced } else { Mark::Stale };

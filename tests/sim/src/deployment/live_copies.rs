@@ -44,7 +44,8 @@ impl World {
         }
     }
 
-    /// Puts the copy back, if its cluster has grown since. Most other members restart, and so forget their commit index.
+    /// Puts the copy back, if its cluster has grown since. Most other members restart, and so forget their commit
+    /// index.
     pub(super) fn revert_to_live_copy(&mut self, membership: &Membership, can_be_forced: bool) -> Option<Step> {
         let (host, disk, _) = *self.deployer.live_copies.copy.as_ref()?;
         let others = membership.voters.iter().filter(|voter| voter.incarnation != disk);
