@@ -7,7 +7,6 @@
 use std::fmt;
 use std::io;
 use std::ops::Range;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::Arc;
@@ -231,7 +230,7 @@ impl Disk {
         let mut file = self.open(path)?;
         file.uncache();
         file.is_direct = match &file.inner {
-            FileInner::Real(real) => !file.has_second_name()? && direct::begin(real),
+            FileInner::Real(real) => self.is_only_name(path, &file) && direct::begin(real),
             FileInner::Virtual(_) => true,
         };
         Ok((file.is_direct && file.size()? == bytes).then_some(file))
@@ -319,6 +318,15 @@ impl Disk {
         }
     }
 
+    /// Whether renaming `path` would move `file`, and leave it no other name. That rules out a hard link in a backup, a
+    /// symbolic link, and a name that has been given to another file since `file` was opened.
+    fn is_only_name(&self, path: &Path, file: &File) -> bool {
+        match (&self.inner, &file.inner) {
+            (Inner::Real(files), FileInner::Real(file)) => files.is_only_name(path, file),
+            _ => true,
+        }
+    }
+
     fn file(&self, inner: FileInner) -> File {
         File { inner, is_direct: false, counts: self.counts.clone(), reserve: self.reserve.clone() }
     }
@@ -349,14 +357,6 @@ impl File {
         match &self.inner {
             FileInner::Real(file) => Ok(file.metadata()?.len()),
             FileInner::Virtual(handle) => handle.size(),
-        }
-    }
-
-    /// Whether the file has another hard link, such as one in a backup.
-    fn has_second_name(&self) -> io::Result<bool> {
-        match &self.inner {
-            FileInner::Real(file) => Ok(file.metadata()?.nlink() > 1),
-            FileInner::Virtual(_) => Ok(false),
         }
     }
 

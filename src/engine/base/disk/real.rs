@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Arc;
 
-use rustix::fs::{flock, fstatvfs, mkdirat, openat, renameat, statat, unlinkat};
+use rustix::fs::{flock, fstat, fstatvfs, mkdirat, openat, renameat, statat, unlinkat};
 use rustix::fs::{AtFlags, Dir, FileType, FlockOperation, Mode, OFlags, CWD};
 use rustix::io::Errno;
 
@@ -136,6 +136,12 @@ impl Files {
         self.forget(path);
         let (dir, name) = self.resolve(path);
         Ok(unlinkat(dir, name, flags)?)
+    }
+
+    pub(super) fn is_only_name(&self, path: &Path, file: &fs::File) -> bool {
+        let (dir, name) = self.resolve(path);
+        let (Ok(named), Ok(open)) = (statat(dir, name, AtFlags::SYMLINK_NOFOLLOW), fstat(file)) else { return false };
+        (named.st_dev, named.st_ino, named.st_nlink) == (open.st_dev, open.st_ino, 1)
     }
 
     pub(super) fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>> {

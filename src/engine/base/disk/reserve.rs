@@ -101,7 +101,7 @@ impl Reserve {
         let mut file = self.lock();
         let Ok(other) = disk.open(path) else { return Ok(false) };
         let bytes = other.size()?;
-        if bytes <= self.bytes() || other.has_second_name()? || disk.rename(path, own).is_err() {
+        if bytes <= self.bytes() || !disk.is_only_name(path, &other) || disk.rename(path, own).is_err() {
             return Ok(false);
         }
         let before = self.bytes();
@@ -124,7 +124,7 @@ impl Reserve {
         let Shared { disk, path: own, .. } = &*self.shared;
         let mut file = self.lock();
         let Some(open) = file.as_ref().filter(|_| self.bytes() > 0) else { return Ok(None) };
-        if open.has_second_name()? || disk.rename(own, path).is_err() {
+        if !disk.is_only_name(own, open) || disk.rename(own, path).is_err() {
             return Ok(None);
         }
         self.note(0);
@@ -238,6 +238,21 @@ mod tests {
         disk.recycle(&path("single")).expect("it is renamed");
         assert_eq!((reserve.bytes(), path("single").exists()), (6, false));
         std::fs::hard_link(path("reserve"), path("second backup")).expect("a link");
+        assert!(disk.take_reserve(&path("next")).expect("a good disk").is_none());
+    }
+
+    /// Otherwise the snapshot would be written to one file, and another would get its name.
+    #[test]
+    fn a_reserve_that_is_a_link_or_was_replaced_becomes_no_snapshot() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = |name| directory.path().join(name);
+        std::fs::write(path("elsewhere"), "blocks").expect("there is space");
+        std::os::unix::fs::symlink(path("elsewhere"), path("reserve")).expect("a link");
+        let reserve = Reserve::open(&Disk::real(), path("reserve")).expect("a good disk");
+        let disk = Disk::real().with_reserve(&reserve);
+        assert!(disk.take_reserve(&path("next")).expect("a good disk").is_none());
+        std::fs::remove_file(path("reserve")).expect("it is there");
+        std::fs::write(path("reserve"), "").expect("there is space");
         assert!(disk.take_reserve(&path("next")).expect("a good disk").is_none());
     }
 
