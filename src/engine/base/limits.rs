@@ -574,6 +574,8 @@ pub const LOG_SPACE_LASTS_S: u64 = 4;
 pub const LOG_BYTES_PER_SECOND_MIN: u64 = 1 << 20;
 /// The longest pause after a group commit of a log that is slowed down, in milliseconds.
 pub const LOG_PAUSE_MS_MAX: u64 = 200;
+/// At least this many such pauses fit into the election timeout.
+pub const LOG_PAUSES_PER_ELECTION_TIMEOUT: u64 = 5;
 /// The share of a file system that the snapshot reserve and spare files leave free. A kubelet evicts pods below it.
 pub const KEPT_FREE_PERCENT: u64 = 15;
 /// A short disk limits the history to no less than the size of the keys divided by this number, so that watches work.

@@ -106,7 +106,7 @@ impl Process {
             started_ms: crate::system::wall_clock_ms(),
             background: logging::background(),
             slow_disk: Arc::default(),
-            log_rate: Arc::default(),
+            log_rate: Arc::new(LogRate::new(config.election_timeout_min)),
             removal: OnceLock::new(),
             pool: Pool::new(config.pool_bytes),
             certificates: config.tls.as_ref().map(Certificates::new).map(Arc::new),

@@ -342,7 +342,7 @@ mod tests {
         place.stop.ask(); // exits once the queue is empty
         WalLoop {
             slow_disk: Arc::default(),
-            log_rate: Arc::default(),
+            log_rate: Arc::new(LogRate::new(Span::millis(limits::ELECTION_TIMEOUT_MIN_MS))),
             last_sync: Span::ZERO,
             writer: LogWriter::new(wal),
             appends: appends_in,
