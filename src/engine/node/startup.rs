@@ -63,8 +63,9 @@ pub fn open(
     run_both: RunBoth,
 ) -> Result<Storage, StorageError> {
     let mut directory = Directory::open(log, dir, &options).map_err(StorageError::Wal)?;
-    let mut snapshots =
-        Snapshots::open(snapshots, dir).map_err(StorageError::Snapshot)?.within(budgets).loading_with(run_both);
+    let snapshots = Snapshots::open(snapshots, dir).map_err(StorageError::Snapshot)?;
+    let is_direct = options.writes == wal::Writes::Direct;
+    let mut snapshots = snapshots.within(budgets).loading_with(run_both).with_direct_io(is_direct);
     let is_restored = directory.meta().is_restored();
     let (mut loaded, mut segments) = (None, None);
     run_both(&mut || loaded = Some(load(&directory, &mut snapshots, dir)), &mut || {

@@ -101,6 +101,8 @@ pub struct Snapshots {
     /// The memory into which [`Snapshots::load_newest`] loads.
     budgets: Budgets,
     run_both: RunBoth,
+    /// New snapshots are written with direct I/O if the file system is suitable.
+    prefers_direct: bool,
 }
 
 #[derive(Debug)]
@@ -133,6 +135,7 @@ impl Snapshots {
             damaged_bytes: 0,
             budgets: Budgets::UNLIMITED,
             run_both: in_turn,
+            prefers_direct: true,
         };
         for name in snapshots.names()? {
             let path = dir.join(&name);
@@ -190,6 +193,11 @@ impl Snapshots {
     /// Makes [`Snapshots::load_newest`] read the file and build the state as two tasks of `run_both`.
     pub fn loading_with(self, run_both: RunBoth) -> Snapshots {
         Snapshots { run_both, ..self }
+    }
+
+    /// Sets whether [`IncrementalWriter`] may bypass the page cache.
+    pub fn with_direct_io(self, prefers_direct: bool) -> Snapshots {
+        Snapshots { prefers_direct, ..self }
     }
 
     /// Loads a snapshot with its whole history, or else with as little as possible (C-99).

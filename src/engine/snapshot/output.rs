@@ -34,15 +34,19 @@ impl Output {
         Output { path, file, next: Vec::new(), pages: Pages::default(), written: 0, unsynced: 0, allocated: 0 }
     }
 
-    /// Makes the output go into the blocks of the reserve, and past the page cache. Call this before the first write.
+    /// Makes the output go into the blocks of the reserve. Call this before the first write.
     pub(super) fn write_over_reserve(&mut self, disk: &Disk) -> Result<(), SnapshotError> {
         assert_eq!(self.written, 0, "the file is replaced");
         if let Some(file) = disk.take_reserve(&self.path).map_err(SnapshotError::io("create", &self.path))? {
             self.allocated = file.size().map_err(SnapshotError::io("create", &self.path))?;
             self.file = file;
         }
-        self.file.prefer_direct();
         Ok(())
+    }
+
+    /// Makes the output bypass the page cache where that is possible. Call this before the first write.
+    pub(super) fn prefer_direct(&mut self) {
+        self.file.prefer_direct();
     }
 
     /// The bytes of output so far.

@@ -124,6 +124,9 @@ impl IncrementalWriter {
         // The older snapshot may have become the reserve since the file was created (C-41).
         if !std::mem::replace(&mut self.has_begun, true) {
             self.output.write_over_reserve(&self.disk)?;
+            if snapshots.prefers_direct {
+                self.output.prefer_direct();
+            }
         }
         match &mut self.stage {
             Next::Stamps(records) => {

@@ -227,7 +227,7 @@ settings! {
     /// Size of one segment file of the Raft log; it must hold the largest key and value plus 64KiB [default: 16MiB]
     #[arg(long, env = "RAFTKV_SEGMENT_BYTES", value_parser = reader::<Size>("segment-bytes"), value_name = "SIZE")]
     segment_bytes: Size,
-    /// Bypass the page cache (O_DIRECT) when writing the Raft log on ext4 and XFS [default: true]
+    /// Bypass the page cache (O_DIRECT) for the log and snapshots on ext4 and XFS [default: true]
     #[arg(long, env = "RAFTKV_DIRECT_IO", value_parser = reader::<bool>("direct-io"), num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     direct_io: bool,
     /// Maximum size of a new key; existing longer keys remain usable [default: 4KiB]

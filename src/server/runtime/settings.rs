@@ -87,7 +87,7 @@ pub struct Config {
     pub logging: logging::Options,
     /// The size of a log segment.
     pub segment_bytes: u64,
-    /// Segments are written with direct I/O if the file system supports it.
+    /// Segments and snapshots are written with direct I/O if the file system supports it.
     pub is_direct_io: bool,
     /// Longest key that can be created.
     pub key_bytes_max: usize,

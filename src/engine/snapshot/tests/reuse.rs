@@ -61,6 +61,19 @@ fn snapshots_are_written_over_older_ones_on_this_machine_c41() {
     }
 }
 
+/// A direct write would have waited for more bytes, and would have filled its last page.
+#[test]
+fn without_direct_io_a_snapshot_is_written_through_the_cache() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut rig = Rig::new();
+    let mut snapshots = open(&Disk::real(), directory.path()).0.with_direct_io(false);
+    rig.fill(3, 100);
+    let mut taking = rig.begin(&snapshots).expect("a name");
+    taking.step(&mut snapshots, &mut rig.reader).expect("there is space");
+    let name = snapshots.names().expect("a good disk").remove(0);
+    assert_eq!(snapshots.size_of(&directory.path().join(name)), taking.bytes());
+}
+
 #[test]
 fn a_snapshot_that_is_being_sent_is_not_written_over_c41() {
     let mut rig = Rig::new();
