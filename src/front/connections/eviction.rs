@@ -16,6 +16,7 @@ use engine::time::{Span, Time};
 use super::{Client, Connections};
 use crate::http::StreamId;
 use crate::pace::Pace;
+use crate::protocols::State;
 use crate::Host;
 
 /// The shares of which a slow client can hold more than a healthy one.
@@ -44,6 +45,12 @@ struct SlowHolder {
 }
 
 impl Connections {
+    /// Returns the reason for which a connection or a call was ended, if one was since the last call.
+    #[inline]
+    pub fn take_eviction(&mut self) -> Option<&'static str> {
+        self.eviction.take()
+    }
+
     /// The time of the next inspection before the next sweep, which makes one too.
     #[inline]
     pub(super) fn next_inspection(&self) -> Time {
@@ -179,9 +186,10 @@ impl Connections {
         }
     }
 
-    fn evict(&mut self, id: ConnectionId, stream: Option<StreamId>, why: &str, host: &mut dyn Host) {
+    fn evict(&mut self, id: ConnectionId, stream: Option<StreamId>, why: &'static str, host: &mut dyn Host) {
         let Some(client) = self.clients.get_mut(id) else { return };
         self.inspections.has_evicted = true;
+        self.eviction = Some(why);
         self.recorder.count(Counter::ClientsEvicted);
         log::debug!("ending connection {} or a call of it: {why}", client.connection.number);
         match stream {
@@ -189,7 +197,13 @@ impl Connections {
                 client.state.evict(stream);
                 client.note_readable(&mut self.readable);
             }
-            None => self.dismiss(id, why, host),
+            None => {
+                let has_request = client.holds_input() && !client.is_closing;
+                if let State::Redis(redis) = &client.state {
+                    redis.fail_next_command(why, has_request, client.output.out());
+                }
+                self.dismiss(id, why, host);
+            }
         }
     }
 }

@@ -19,6 +19,18 @@ pub(super) struct Hold {
     not_before: Time,
 }
 
+impl Hold {
+    /// The time at which to look for the next compaction, if the last look has found one. A compaction wakes no io
+    /// thread, and a nearly full follower applies nothing while an idle thread holds its memory.
+    pub(super) fn next_look(&self, now: Time) -> Time {
+        if now < self.not_before {
+            self.not_before
+        } else {
+            Time::NEVER
+        }
+    }
+}
+
 impl Connections {
     /// Holds all of the history for a first client, whose requests come before the next
     /// [`Connections::release_history`].

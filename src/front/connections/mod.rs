@@ -114,6 +114,8 @@ pub struct Connections {
     unsent: Unsent,
     unmeasured: Unmeasured,
     inspections: Inspections,
+    /// The reason for the last eviction, until the host has taken it.
+    eviction: Option<&'static str>,
     backlog: Backlog,
     /// A scratch list of the answers being encoded. The list is empty between calls, and is kept to reuse its allocation.
     due: Vec<Answer>,
@@ -138,6 +140,7 @@ impl Connections {
             unsent: Unsent::default(),
             unmeasured: Unmeasured::default(),
             inspections: Inspections::default(),
+            eviction: None,
             sampler: Sampler::new(settings.seed),
             settings,
             reader,
@@ -296,7 +299,8 @@ impl Connections {
         // uncommitted.
         let must_poll = !self.paused.is_empty() || self.service.ledger.has_waiter();
         let interval = Span::millis(if must_poll { limits::PAUSED_POLL_MS } else { limits::SWEEP_MS });
-        let inspection = if self.clients.is_empty() { Time::NEVER } else { self.next_inspection() };
+        let look = self.hold.next_look(self.service.now());
+        let inspection = if self.clients.is_empty() { Time::NEVER } else { self.next_inspection().min(look) };
         match self.service.next_deadline().min(self.limiter.next_deadline()).min(inspection) {
             Time::NEVER => (must_poll || !self.clients.is_empty()).then_some(interval),
             deadline => Some(deadline.since(clock()).min(interval)),

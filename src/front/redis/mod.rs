@@ -423,6 +423,19 @@ impl Client {
         Protocol::Redis(self.mode)
     }
 
+    /// Answers the oldest unanswered command of a connection that is closed for memory. Without one, nothing is sent,
+    /// because the client would take it for the reply to a later command.
+    pub(crate) fn fail_next_command(&self, why: &str, has_request: bool, out: &mut Vec<u8>) {
+        let text = if !self.writes.is_empty() {
+            format!("ERR outcome unknown: {why}; the connection is closed, and its commands may have taken effect")
+        } else if has_request && self.walk.is_none() {
+            format!("OOM {why}; not executed, connect again")
+        } else {
+            return;
+        };
+        Writer::new(out, self.choices.version).error(&text);
+    }
+
     /// Frees the queue of writes if it is empty. Call this about once a second.
     pub(crate) fn settle(&mut self, service: &mut Service, connection: &mut Connection) {
         if self.charged > 0 && self.writes.is_empty() {

@@ -24,6 +24,7 @@ use super::memory;
 use super::process::Process;
 use super::raft_loop::{Completions, Requests};
 use super::threads::Place;
+use crate::logging::throttle::LogThrottle;
 use crate::net::accept::Listeners;
 use crate::net::port::Port;
 use crate::net::refusals::Cause;
@@ -125,6 +126,7 @@ impl IoLoop {
 
     fn run(mut self) {
         let mut events = Events::with_capacity(1024);
+        let mut evictions = LogThrottle::default();
         while !self.place.stop.is_asked() {
             let timeout = self.prepare_to_sleep();
             self.poll(&mut events, timeout);
@@ -134,6 +136,9 @@ impl IoLoop {
             self.take_completions();
             self.read(now);
             self.connections.write(now, &mut self.host);
+            if let Some(why) = self.connections.take_eviction() {
+                evictions.warn(now, format!("ended connections or calls of clients: {why}"));
+            }
             self.host.process.gauges.set_credits(self.host.number, self.connections.service().credits());
             self.host.process.gauges.set_watches(self.host.number, self.connections.service().open_watches());
             self.errands.take().into_iter().for_each(|errand| errand(&mut self));

@@ -12,6 +12,7 @@ use front::redis::Mode;
 use front::{Protocol, Queued};
 use protocol::command::{Command, Operation};
 use protocol::format::Hello;
+use protocol::history::HistoryAction;
 use protocol::request::{ReadMode, Request, RequestHeader};
 use protocol::transaction::{Step, TransactionBuilder};
 use protocol::watch::Watch;
@@ -373,6 +374,37 @@ fn what_a_socket_holds_is_charged_and_an_overdraft_closes_the_largest_c181() {
     assert!(node.account.used_of(Share::Unasked) > 2 << 20);
     node.check_steady();
     node.finish(&sockets);
+}
+
+#[test]
+fn a_redis_client_that_is_closed_for_memory_learns_the_setting_and_its_outcome_c181() {
+    let cases = [("SET a 1\r\nSET b", "-ERR outcome unknown: the node"), ("SET b", "-OOM the node"), ("", "")];
+    for (request, error) in cases {
+        let mut node = Node::new();
+        node.cluster.nodes[0].is_disk_stalled = true;
+        let socket = node.ask(REDIS, format!("PING\r\n{request}").as_bytes(), false);
+        node.cluster.socket(socket).queued = Queued { input: 9 << 20, output: 0 };
+        node.cluster.pass(Span::secs(1));
+        assert!(node.cluster.socket(socket).is_closed);
+        let reply = String::from_utf8(node.cluster.receive(socket)).expect("text");
+        assert!(reply.starts_with(&format!("+PONG\r\n{error}")), "{reply}");
+        assert_eq!(reply.contains("client-bytes"), !request.is_empty(), "{reply}");
+        assert!(node.cluster.nodes[0].front.take_eviction().is_some_and(|why| why.contains("client-bytes")));
+    }
+}
+
+#[test]
+fn a_thread_with_idle_clients_wakes_for_the_next_compaction_c97() {
+    let mut node = Node::new();
+    node.cluster.pass(Span::millis(200));
+    let revision = node.cluster.nodes[0].replica.published().history(node.cluster.nodes[0].host.now).revision;
+    node.cluster.execute(&Command::History(HistoryAction::Compact(revision)));
+    let mut sleeps_long_after = |span| {
+        node.cluster.pass(span);
+        let server = &node.cluster.nodes[0];
+        server.front.sleep_max(|| server.host.now).expect("it has clients") > Span::millis(100)
+    };
+    assert_eq!([sleeps_long_after(TICK), sleeps_long_after(Span::millis(200))], [false, true]);
 }
 
 #[test]
