@@ -107,8 +107,7 @@ impl World {
         let Some(cluster) = self.nodes[host as usize].cluster() else { return };
         let raft = self.nodes[host as usize].raft().expect("it has a cluster");
         // A rolled-back sole voter elects itself in whichever term follows its own.
-        let is_current = self.nodes[host as usize].history.rolled_back.is_none();
-        let leads = (raft.is_leader() && is_current).then(|| raft.term());
+        let leads = (raft.is_leader() && !self.runs_on_live_copy(host)).then(|| raft.term());
         let committed = raft.committed_configuration().clone();
         let observed = &self.observed;
         if observed.cluster != Some(cluster)

@@ -19,6 +19,8 @@ use crate::world::World;
 pub(super) struct LiveCopies {
     /// The latest copy, with its host and disk id.
     copy: Option<(u32, Incarnation, VirtualDisk)>,
+    /// The disks whose copies were put back.
+    reverted: Vec<Incarnation>,
     /// For each disk at the last rollback: an index that it had stored and applied, and the last write in its state.
     held: SmallMap<Incarnation, (Index, RequestId)>,
     /// The first write that a rolled-back host has acknowledged since the last rollback.
@@ -68,12 +70,19 @@ impl World {
         let node = &mut self.nodes[host as usize];
         (_, _, node.disk) = self.deployer.live_copies.copy.take()?;
         node.history.rolled_back = Some(disk);
+        self.deployer.live_copies.reverted.push(disk);
         // Alone, the copy gets a longer log, later terms and snapshots.
         let alone_for = Span::secs(self.random.pick(&[0, 4, 25]));
         self.cut_off(host, alone_for);
         let faults_for = self.random.pick(&[Span::ZERO, Span::secs(3), alone_for + Span::secs(3)]);
         self.deployer.faults_until = self.queue.now() + faults_for;
         Some(step)
+    }
+
+    /// Whether the host was rolled back to a live copy, and has not replaced that disk yet.
+    pub(super) fn runs_on_live_copy(&self, host: u32) -> bool {
+        let rolled_back = self.nodes[host as usize].history.rolled_back;
+        rolled_back.is_some_and(|disk| self.deployer.live_copies.reverted.contains(&disk))
     }
 
     fn note_held_writes(&mut self, rolled_back: u32) {
