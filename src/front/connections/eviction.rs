@@ -199,8 +199,10 @@ impl Connections {
             }
             None => {
                 let has_request = client.holds_input() && !client.is_closing;
-                if let State::Redis(redis) = &client.state {
-                    redis.fail_next_command(why, has_request, client.output.out());
+                match &client.state {
+                    State::Native(native) => native.fail_connection(why, client.output.out()),
+                    State::Redis(redis) => redis.fail_next_command(why, has_request, client.output.out()),
+                    State::Etcd(_) | State::EtcdOrNative => {}
                 }
                 self.dismiss(id, why, host);
             }

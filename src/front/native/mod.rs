@@ -13,7 +13,7 @@ use engine::service::{Connection, Refusal, Response, Service, Tag, SHORT_READ_BY
 use protocol::command::{Command, LEASES_KEPT_MAX};
 use protocol::frame::{self, FrameError};
 use protocol::repeated::RepeatedEvents;
-use protocol::reply::Reason;
+use protocol::reply::{Reason, Status};
 use protocol::request::Request;
 use protocol::{Kind, NodeId, RequestId};
 
@@ -61,6 +61,15 @@ enum Stage {
 impl Client {
     pub(crate) fn is_greeting(&self) -> bool {
         self.stage == Stage::Greeting
+    }
+
+    /// Sends the connection error of a client that is closed for memory. The status is 503 even if writes are in flight,
+    /// because released clients take a 504 for the end of a watch, or for a wrong password.
+    pub(crate) fn fail_connection(&self, why: &str, out: &mut Vec<u8>) {
+        if self.stage == Stage::Open {
+            let text = format!("{why}; the connection is closed, and its unanswered writes may have taken effect");
+            replies::plain(out, RequestId(0), Status::NotExecuted, Reason::Overload, &text);
+        }
     }
 
     /// Returns the part of `sent` bytes that were not events.

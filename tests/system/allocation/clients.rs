@@ -13,6 +13,7 @@ use front::{Protocol, Queued};
 use protocol::command::{Command, Operation};
 use protocol::format::Hello;
 use protocol::history::HistoryAction;
+use protocol::reply::{Reason, Reply, ReplyBody, Status};
 use protocol::request::{ReadMode, Request, RequestHeader};
 use protocol::transaction::{Step, TransactionBuilder};
 use protocol::watch::Watch;
@@ -391,6 +392,23 @@ fn a_redis_client_that_is_closed_for_memory_learns_the_setting_and_its_outcome_c
         assert_eq!(reply.contains("client-bytes"), !request.is_empty(), "{reply}");
         assert!(node.cluster.nodes[0].front.take_eviction().is_some_and(|why| why.contains("client-bytes")));
     }
+}
+
+#[test]
+fn a_native_client_that_is_closed_for_memory_gets_a_connection_error_c181() {
+    let mut node = Node::new();
+    node.cluster.nodes[0].is_disk_stalled = true;
+    let write = native(Request::Write(Command::Update { key: b"a", value: b"1" }), 1);
+    let socket = node.ask(Protocol::Native, &write, false);
+    node.cluster.socket(socket).queued = Queued { input: 9 << 20, output: 0 };
+    node.cluster.pass(Span::secs(1));
+    assert!(node.cluster.socket(socket).is_closed);
+    let output = node.cluster.receive(socket);
+    let (frame, _) = protocol::frame::split(&output, output.len()).expect("a frame").expect("it is whole");
+    let Reply { header, body, .. } = Reply::decode(&frame).expect("a reply");
+    assert_eq!((header.request, header.status, header.reason), (RequestId(0), Status::NotExecuted, Reason::Overload));
+    let ReplyBody::Message(text) = body else { panic!("{body:?}") };
+    assert!(text.contains("client-bytes") && text.contains("may have taken effect"), "{text}");
 }
 
 #[test]
