@@ -6,8 +6,9 @@ use std::os::unix::net::UnixDatagram;
 use serde_json::json;
 use support::wait_for;
 
-use super::deployed::{plain, Deployed};
+use super::deployed::{plain, request, Deployed};
 use super::{int, Gateway, LONG};
+use crate::harness::wait_until;
 
 /// The preface and the empty settings with which a gRPC client begins.
 const GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
@@ -72,4 +73,27 @@ fn a_node_whose_caller_has_failed_does_not_report_that_its_start_is_complete_c17
     }
     assert!(String::from_utf8_lossy(&message).contains("a call at the peer port has failed"));
     deployed.wait_for_line(0, "cannot share a cluster with raftkv");
+}
+
+#[test]
+fn a_learner_fails_readyz_at_every_port_c177() {
+    let mut deployed = Deployed::prepare("as-etcd-learner-probes", 3);
+    let ports = deployed.cluster.ports.clone();
+    deployed.cluster.founders = 2;
+    deployed.start_plain("");
+    let learner = json!({ "peerURLs": [format!("http://{}", ports.peer(2))], "isLearner": true });
+    Gateway::connect(&deployed.cluster, 0).call("cluster/member/add", learner);
+    deployed.cluster.founders = 3;
+    // Under etcd's flags, nothing else listens at the native client port.
+    let probes = ports.client(2);
+    let flags = deployed.flags(2, ["http"; 2]);
+    deployed.start(2, &format!("{flags} --initial-cluster-state=existing RAFTKV_LISTEN_PROBES={probes}"));
+
+    for address in [ports.etcd(2), ports.admin(2), probes] {
+        let get = |path: &str| plain(&address).and_then(|socket| request(socket, &format!("GET {path}"), ""));
+        let is_healthy = || get("/health").is_ok_and(|page| page.starts_with("HTTP/1.1 200"));
+        wait_until(LONG, "the learner has caught up", is_healthy);
+        let page = get("/readyz").expect("a page");
+        assert!(page.starts_with("HTTP/1.1 503") && page.contains("is a learner"), "{address}: {page}");
+    }
 }

@@ -37,6 +37,7 @@ impl Pages {
             return Some(refusal);
         }
         if let Some(question) = Question::of(path, &request.query) {
+            let question = if self.process.config.etcd.is_some() { question.under_etcd_flags() } else { question };
             let result = self.process.vitals(now).answer_question(question);
             return Some(if question.is_json { health_answer(result) } else { probe_answer(result) });
         }
