@@ -23,6 +23,7 @@ use super::slow_disk::SlowDisk;
 use super::threads::{spawn, Place, Running};
 use crate::background::{Background, Task};
 use crate::logging;
+use crate::logging::throttle::EventThrottle;
 use crate::system;
 
 /// An append queued for the wal thread.
@@ -56,6 +57,8 @@ pub(super) struct WalLoop {
     background: Background,
     slow_disk: Arc<SlowDisk>,
     log_rate: Arc<LogRate>,
+    /// Throttles the warning about the pauses that `log_rate` causes.
+    pauses: EventThrottle,
     /// How long the last group commit took.
     last_sync: Span,
 }
@@ -90,6 +93,7 @@ impl WalLoop {
             background,
             slow_disk,
             log_rate: process.log_rate.clone(),
+            pauses: EventThrottle::default(),
             last_sync: Span::ZERO,
         }
     }
@@ -136,6 +140,12 @@ impl WalLoop {
         let pause = self.log_rate.pause_after(bytes, self.last_sync);
         if pause > Span::ZERO {
             self.persisted.flush();
+            if self.pauses.record(system::now(), 1).is_some() {
+                warn!(
+                    "disk space is short, so writes are slowed down until the snapshot in progress is complete; slow \
+                     requests show this as stage=sync: give the data directory more space"
+                );
+            }
             std::thread::sleep(pause.into());
         }
     }
@@ -343,6 +353,7 @@ mod tests {
         WalLoop {
             slow_disk: Arc::default(),
             log_rate: Arc::new(LogRate::new(Span::millis(limits::ELECTION_TIMEOUT_MIN_MS))),
+            pauses: EventThrottle::default(),
             last_sync: Span::ZERO,
             writer: LogWriter::new(wal),
             appends: appends_in,
