@@ -52,6 +52,8 @@ pub struct Shared {
     pub inputs: Vec<Input>,
     /// The newest snapshot is being read back, and the snapshot in progress waits for the space that this frees.
     pub(super) is_reading_back: bool,
+    /// The snapshot would fail without that space, so it waits even if it is urgent.
+    pub(super) needs_all_space: bool,
 }
 
 impl SnapshotWorker {
@@ -65,6 +67,7 @@ impl SnapshotWorker {
                 pace: Pace::new(options.bytes_per_second),
                 inputs: Vec::new(),
                 is_reading_back: false,
+                needs_all_space: false,
             },
             writer: SnapshotWriter::new(reader),
             server: SnapshotServer::default(),

@@ -48,10 +48,12 @@ impl SnapshotWriter {
     /// Writes one block. Returns when the next one is due.
     pub(super) fn step(&mut self, now: Time, shared: &mut Shared) -> Time {
         let Some(taking) = &mut self.active else { return Time::NEVER };
-        if self.reader.is_snapshot_urgent() {
-            self.throttle = Throttle::default();
-        } else if shared.is_reading_back {
+        let is_urgent = self.reader.is_snapshot_urgent();
+        if shared.is_reading_back && (shared.needs_all_space || !is_urgent) {
             return now + URGENCY_CHECK;
+        }
+        if is_urgent {
+            self.throttle = Throttle::default();
         } else if now < self.throttle.due() {
             return self.throttle.due().min(now + URGENCY_CHECK);
         }

@@ -80,15 +80,11 @@ impl SpaceKeeper {
         let verified_before = self.verified;
         self.read_block(now, &mut worker.shared);
         if self.verified != verified_before {
-            // The reserve takes the freed space before another process does. The next check reports any error.
-            let usage = self.measure(now, self.verified, state, worker);
-            if let Ok(SpaceReport { plan, .. }) = self.space.check(&self.sizes, &usage) {
-                self.preparer.limit_spares(plan.spares_max);
-                // A removed file that a backup has open frees nothing, and a waiting snapshot is about to write.
-                if plan.needs_all_space {
-                    worker.server.stop_sending_before(self.verified);
-                }
-            }
+            // Only a file that nobody has open becomes the reserve, and the disk may have filled since the last check.
+            self.settle(now, state, worker);
+            self.remove_fallback(&mut worker.shared);
+            // The reserve takes the freed space before another process does.
+            self.settle(now, state, worker);
         }
         // A snapshot must not write its first block before its space is planned.
         let has_begun_or_ended = unfinished(worker).is_some() != self.usage.unfinished.is_some();
@@ -97,7 +93,16 @@ impl SpaceKeeper {
             self.check(now, state, worker);
         }
         worker.shared.is_reading_back = self.read_back.is_some();
+        worker.shared.needs_all_space = self.report.plan.needs_all_space;
         (if was_reading || self.read_back.is_some() { now } else { self.due }, is_due)
+    }
+
+    /// The bytes that a snapshot can get if it begins now. This makes a check, because the last one may be from the
+    /// middle of the previous snapshot, when there was neither a reserve nor an older snapshot. It also lets the next
+    /// turn tell the two snapshots apart, and plan the space of the new one.
+    pub fn space_for_snapshot(&mut self, now: Time, state: StateSize, worker: &mut SnapshotWorker) -> u64 {
+        self.check(now, state, worker);
+        self.report.for_snapshot
     }
 
     /// The result of the last check.
@@ -158,6 +163,17 @@ impl SpaceKeeper {
         let is_short = plan.is_tight || plan.needs_space || plan.capacity != Capacity::Enough;
         let history_beyond = plan.history_max.filter(|max| usage.history.abs_diff(*max) <= max / 8);
         self.yielded = Yielded { fallback: is_alone && is_short, history_beyond };
+    }
+
+    /// Fits the reserves, the spare files and the transfers to the disk as it is now, while the fallback yields. The
+    /// next check reports any error.
+    fn settle(&mut self, now: Time, state: StateSize, worker: &mut SnapshotWorker) {
+        let usage = self.measure(now, self.verified, state, worker);
+        let Ok(SpaceReport { plan, .. }) = self.space.check(&self.sizes, &usage) else { return };
+        self.preparer.limit_spares(plan.spares_max);
+        if plan.needs_all_space {
+            worker.server.stop_sending_before(self.verified);
+        }
     }
 
     fn measure(&self, now: Time, newest: Index, state: StateSize, worker: &SnapshotWorker) -> Usage {
@@ -248,7 +264,6 @@ impl SpaceKeeper {
                 crate::mark!("node: fallback yielded");
                 debug!("the snapshot at index {index} was read back, and all other snapshots are removed");
                 self.verified = index;
-                self.remove_fallback(shared);
                 if !self.awaits_archiver {
                     self.limits.retention.verified = index;
                     shared.inputs.push(Input::SpaceLimits(self.limits));

@@ -166,11 +166,12 @@ impl Plan {
         let log_keeps = if for_log == 0 { log_needs } else { for_log.min(log_needs) };
         let log_reserve = if usage.unfinished.is_some() { log_keeps } else { log_needs };
         let unreserved = (free + volume.log_reserve + volume.snapshot_reserve).saturating_sub(log_reserve);
+        let is_full = free < log_needs;
         let snapshot_reserve_max = match usage.unfinished {
             // These blocks are about to be written, and the log must not get them first.
             Some(_) if is_tight => unreserved,
             // Another process has filled the disk, which is what the reserve is for.
-            _ if free < log_needs => volume.snapshot_reserve.min(unreserved),
+            _ if is_full => volume.snapshot_reserve.min(unreserved),
             _ => unreserved.saturating_sub(kept_free),
         };
         // A node that only keeps what it had takes nothing from others. That ends with a snapshot that has space.
@@ -180,7 +181,9 @@ impl Plan {
         let freed_for_reserve = inherited.saturating_sub(can_yield).min(unreserved);
         let snapshot_reserve_max = snapshot_reserve_max.max(freed_for_reserve);
         // No snapshot can be written over a log file, so the reserve does not shrink in favour of the fallback's log.
-        let stays_reserved = volume.snapshot_reserve.min(unwritten.saturating_sub(older + held + spares));
+        // On a full disk, another process would also get the blocks of any other file that has to be deleted first.
+        let stands_in = if is_full { older } else { older + held + spares };
+        let stays_reserved = volume.snapshot_reserve.min(unwritten.saturating_sub(stands_in));
         let snapshot_reserve = in_steps(unwritten.saturating_sub(can_yield), log_needs).max(stays_reserved);
 
         // Two snapshots and half as much log must fit.

@@ -165,6 +165,21 @@ fn the_space_of_a_fallback_that_has_yielded_stays_with_the_next_snapshot_c41() {
     assert_eq!(plan.inherited, 0, "the claim ends with a snapshot that has space");
 }
 
+/// The log of a fallback that has yielded counts as spare files until it is deleted.
+#[test]
+fn on_a_full_disk_the_reserve_does_not_shrink_for_files_that_must_be_deleted_c41() {
+    let usage = with_state(MIB);
+    for with_files in [Usage { spares: MIB, ..usage }, Usage { held: MIB, ..usage }] {
+        for unfinished in [None, Some(0)] {
+            let mut rig = Rig::new(8 * MIB);
+            rig.check(&usage);
+            rig.leave(0);
+            let found = rig.check(&Usage { unfinished, ..with_files });
+            assert_eq!((found.free, rig.space.snapshots.bytes()), (0, MIB), "{with_files:?}, {unfinished:?}");
+        }
+    }
+}
+
 #[test]
 fn a_reserve_that_shrinks_frees_only_whole_blocks_c41() {
     let rig = Rig::new(8 * MIB);

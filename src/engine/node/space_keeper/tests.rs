@@ -2,14 +2,16 @@ use std::path::Path;
 
 use protocol::command::Command;
 use protocol::format::{ClusterIdentity, Member};
-use protocol::{ClusterId, EntryId, Incarnation, NodeId, Position, Term};
+use protocol::snapshot::{Fetch, Transfer};
+use protocol::{Chain, ClusterId, EntryId, Incarnation, NodeId, Position, Term};
 
 use super::*;
 use crate::disk::{Disk, VirtualDisk};
 use crate::kv::snapshot::Header;
-use crate::kv::Store;
+use crate::kv::{Contents, Store};
 use crate::metrics::Metrics;
 use crate::node::snapshot_worker::SnapshotOptions;
+use crate::replica::TakeSnapshot;
 use crate::snapshot::{self, Snapshots, Taker};
 use crate::wal::Options;
 
@@ -22,6 +24,7 @@ struct Rig {
     disk: VirtualDisk,
     keeper: SpaceKeeper,
     worker: SnapshotWorker,
+    store: Store,
     now: Time,
 }
 
@@ -43,7 +46,7 @@ impl Rig {
         let snapshots = Snapshots::open(&space.for_snapshots(), dir).expect("a good disk");
         let options = SnapshotOptions { taker, bytes_per_second: None, chunk_bytes: 4_096 };
         let worker = SnapshotWorker::new(snapshots, store.reader(), options, Metrics::default().recorder());
-        Rig { disk, keeper: SpaceKeeper::new(space, SIZES, &wal), worker, now: Time(0) }
+        Rig { disk, keeper: SpaceKeeper::new(space, SIZES, &wal), worker, store, now: Time(0) }
     }
 
     /// Runs the keeper for a while. Returns the number of read-backs that it has begun.
@@ -55,6 +58,28 @@ impl Rig {
             begun += usize::from(!was_reading && self.keeper.reading_back().is_some());
         }
         begun
+    }
+
+    /// Replaces the value, and takes a snapshot while another process takes every free block. Each step has a check.
+    fn take_on_full_disk(&mut self, value_bytes: usize) {
+        let index = Index(self.store.applied().0 + 1);
+        self.store.apply(index, &Command::Update { key: b"key", value: &vec![7; value_bytes] });
+        self.store.publish(index);
+        let Header { position, identity, configuration, features, users, .. } =
+            header(self.worker.shared.taker, &self.store);
+        let view = self.store.open_snapshot_view(7).expect("there is a place");
+        let (sessions, stamps) = (self.store.capture_sessions(), self.store.capture_stamps());
+        let contents = Contents { position, identity, configuration, sessions, users, features, stamps };
+        self.worker.writer.begin(TakeSnapshot { contents, view }, &mut self.worker.shared);
+        while self.worker.writer.bytes().is_some() {
+            self.now += BUSY_POLL;
+            self.keeper.turn(self.now, StateSize::default(), &mut self.worker);
+            self.disk.set_free_space(Some(0));
+            self.worker.step(self.now);
+            self.disk.set_free_space(Some(0));
+        }
+        assert!(matches!(self.worker.shared.inputs.last(), Some(Input::SnapshotTaken(Ok(_)))));
+        assert!(self.store.close_view(view));
     }
 }
 
@@ -95,4 +120,39 @@ fn the_file_of_an_interrupted_fetch_counts_as_space_and_yields_c41() {
     rig.run();
     assert!(rig.disk.contents(Path::new(PART)).is_none());
     assert_eq!(rig.keeper.report().plan.capacity, Capacity::Enough);
+}
+
+/// The keeper has no turn between the end of one snapshot and the request for the next.
+#[test]
+fn a_snapshot_right_after_another_gets_the_space_of_the_older_one_c41() {
+    let mut rig = Rig::new(&[20_000, 20_000]);
+    rig.run();
+    rig.disk.set_free_space(Some(0));
+    for value_bytes in [19_000, 18_000, 17_000] {
+        let space = rig.keeper.space_for_snapshot(rig.now, StateSize::default(), &mut rig.worker);
+        assert!(space >= value_bytes as u64, "{space} bytes for a value of {value_bytes}");
+        rig.take_on_full_disk(value_bytes);
+    }
+}
+
+#[test]
+fn a_backup_that_may_resume_gives_up_its_file_if_the_disk_fills_during_the_read_back_c41() {
+    let mut rig = Rig::new(&[100_000, 10]);
+    let (mut request, mut output) = (Vec::new(), Vec::new());
+    let last = EntryId { term: Term(1), index: Index(1) };
+    Transfer::Fetch(Fetch { last, chain: Chain(0), offset: 0, bytes_max: 100 }).encode(&mut request);
+    let (frame, _) = protocol::split(&request, request.len()).expect("it is intact").expect("it is whole");
+    let SnapshotWorker { server, shared, .. } = &mut rig.worker;
+    let mut connection = server.open(rig.now, None, &mut output);
+    server.answer(rig.now, &mut connection, &frame, shared, &mut output).expect("a fetch");
+    server.close(connection);
+
+    rig.keeper.turn(rig.now, StateSize::default(), &mut rig.worker);
+    assert!(rig.keeper.reading_back().is_some());
+    rig.disk.set_free_space(Some(0));
+    while rig.keeper.reading_back().is_some() {
+        rig.keeper.turn(rig.now, StateSize::default(), &mut rig.worker);
+    }
+    let reserve = rig.disk.contents(Path::new("/data/reserve-snapshots")).expect("the older snapshot has become it");
+    assert!(!reserve.is_empty());
 }

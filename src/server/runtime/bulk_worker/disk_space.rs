@@ -69,9 +69,10 @@ impl SpaceMonitor {
     }
 
     /// Checks that a snapshot is likely to fit on the disk. The error is a message for the operator.
-    pub(super) fn check_snapshot(&self) -> Result<(), String> {
-        let left = self.keeper.report().for_snapshot;
-        let needed = self.process.published.state().snapshot_bytes;
+    pub(super) fn check_snapshot(&mut self, now: Time, snapshots: &mut SnapshotWorker) -> Result<(), String> {
+        let state = self.process.published.state();
+        let left = self.keeper.space_for_snapshot(now, state, snapshots);
+        let needed = state.snapshot_bytes;
         // The size is estimated from the memory, where small keys take up to twice as much.
         if left >= needed / 2 {
             return Ok(());
