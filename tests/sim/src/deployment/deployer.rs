@@ -271,7 +271,11 @@ impl World {
 
     /// Begins a random step, if the cluster is in a state for it.
     fn try_step(&mut self) -> Option<Step> {
-        let Some(membership) = self.membership() else { return Some(self.found()) };
+        if self.deployer.steps == 0 {
+            return Some(self.found());
+        }
+        // A fault that was armed during the last step may have struck the leader since that step ended.
+        let Some(membership) = self.membership() else { return Some(Step::Settle) };
         let members = Vec::from_iter(self.deployer.wanted.keys().copied());
         let free = Vec::from_iter((0..self.profile.nodes).filter(|host| !members.contains(host)));
         let (member, other) = (self.random.pick(&members), self.random.pick(&free));
