@@ -24,6 +24,8 @@ const SMALL_FILES_BYTES: u64 = 48 * 1024;
 #[derive(Default)]
 pub struct DiskUse {
     checks_above_bound: u32,
+    /// The end of the log when the files last exceeded their bound with an excuse.
+    excused_through: Option<Index>,
     /// The bytes that the log had written at the last check.
     written: u64,
     checks_at_rest: u32,
@@ -48,16 +50,36 @@ impl DiskUse {
         }
     }
 
+    /// Whether the node is at work on an excess that arose with an excuse. Freeing it takes a snapshot past those
+    /// entries and a read-back, for which a slow worker needs any number of checks. This ends with the last snapshot
+    /// that is not past them, so it does not cover the cycles that follow.
+    fn is_clearing_backlog(&self, files: &[(PathBuf, u64)]) -> bool {
+        let Some(excused_through) = self.excused_through else { return false };
+        let first_and_last = snapshot_path(Index(0))..=snapshot_path(excused_through);
+        let has_backlog = files.iter().any(|(path, _)| first_and_last.contains(path));
+        let is_at_work = self.reading_back.is_some() || files.iter().any(|(path, _)| is_being_taken(path));
+        has_backlog && is_at_work
+    }
+
     /// Notes the growth of the log since the last check. Returns by how much the log has outrun the snapshots in
     /// `files`. The bounds assume that a snapshot is written twice as fast as the log, which `Pace` sees to. A
     /// simulated worker has a fixed rate and may stall, so it can be slower.
     fn outrun(&mut self, files: &[(PathBuf, u64)], growth: u64, state: u64) -> u64 {
         self.written_during.retain(|snapshot, _| files.iter().any(|(path, _)| path.with_extension("") == *snapshot));
-        for (path, _) in files.iter().filter(|(path, _)| path.extension().is_some_and(|end| end == "taking")) {
+        for (path, _) in files.iter().filter(|(path, _)| is_being_taken(path)) {
             *self.written_during.entry(path.with_extension("")).or_default() += growth;
         }
         self.written_during.values().map(|bytes| bytes.saturating_sub(state / 2)).sum()
     }
+}
+
+/// These paths sort as their indexes do.
+fn snapshot_path(last: Index) -> PathBuf {
+    Path::new(DATA).join(format!("snapshot-{:016x}", last.0))
+}
+
+fn is_being_taken(path: &Path) -> bool {
+    path.extension().is_some_and(|end| end == "taking")
 }
 
 /// The settings of the rule, in the proportions of the defaults as far as the profile allows.
@@ -79,6 +101,7 @@ impl World {
         let own = files.iter().filter(|(path, _)| path.parent() == Some(Path::new(DATA)));
         let used: u64 = own.map(|(_, bytes)| bytes).sum();
         let written = node.written();
+        let last = node.raft().map(|raft| raft.last().index);
         let process = node.process.as_mut().expect("it runs");
         let state = process.replica.published().state().snapshot_bytes;
         let seen = &mut process.disk_use;
@@ -89,7 +112,14 @@ impl World {
         // With the default settings, this is 256 MiB.
         let fixed = 2 * snapshot_log + 4 * segment + log_reserve;
         let is_above = used > scaled + fixed + SMALL_FILES_BYTES;
-        seen.checks_above_bound = if is_above && !is_excused { seen.checks_above_bound + 1 } else { 0 };
+        if is_above && is_excused {
+            seen.excused_through = last;
+        }
+        if !is_above || is_excused {
+            seen.checks_above_bound = 0;
+        } else if !seen.is_clearing_backlog(&files) {
+            seen.checks_above_bound += 1;
+        }
         if seen.checks_above_bound > CHECKS_TOLERATED {
             violated("C-41: files stay within their bound", id, format!("{used} bytes for {state}: {files:?}"));
         }
@@ -143,7 +173,7 @@ impl Node {
     fn is_intact(&self, snapshot: Index) -> bool {
         let disk = self.disk.duplicate();
         disk.power_cut(0);
-        let path = Path::new(DATA).join(format!("snapshot-{:016x}", snapshot.0));
+        let path = snapshot_path(snapshot);
         disk.contents(&path).is_some_and(|bytes| verify_stream(&bytes[..], &path).is_ok())
     }
 }
