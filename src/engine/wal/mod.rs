@@ -452,20 +452,23 @@ impl Wal {
             growth: replayed.growth,
             is_torn: replayed.is_torn,
         };
+        // A segment without entries is replaced, or a crash loop would fill the disk. The writer then repeats its Batch.
+        let replaced = segments.replaceable(replayed.end);
+        let (end, batch_number) = match replaced {
+            Some(batch) => {
+                self.view.remove_newest();
+                (batch.synced_to, batch.number - 1)
+            }
+            None => (replayed.end, replayed.batch_number),
+        };
         // Prepared but unused segments are prepared again. The next one is replaced, and any later ones are deleted here.
-        let next = replayed.end.segment + 1;
+        let next = end.segment + 1;
         for unused in segments.readable.iter().rev().filter(|segment| segment.header.sequence > next) {
             self.remove_file(&unused.path)?;
         }
         drop(segments);
-        self.preparer.start(owner, next);
-        let start = Start {
-            tip: replayed.tip,
-            before: replayed.before,
-            end: replayed.end,
-            batch_number: replayed.batch_number,
-            restart: replayed.restart,
-        };
+        self.preparer.start(owner, next, replaced);
+        let start = Start { tip: replayed.tip, before: replayed.before, end, batch_number, restart: replayed.restart };
         self.writer = Some(Writer::start(start, self.view.clone(), self.preparer.clone())?);
         Ok(recovered)
     }
@@ -543,7 +546,7 @@ impl Wal {
 
     /// Creates the first segment of a cluster that is being formed.
     fn begin_log(&mut self, owner: Owner) -> Result<(), WalError> {
-        self.preparer.start(owner, 1);
+        self.preparer.start(owner, 1, None);
         let base = self.beginning.unwrap_or_else(|| Position::origin(owner.cluster));
         let start = Start {
             tip: tip::Tip::at(base),

@@ -13,7 +13,7 @@ use crate::disk::{Disk, File, PAGE_BYTES};
 use crate::limits;
 use crate::random::SplitMix64;
 
-use super::record::{Owner, SegmentHeader, BATCH_BYTES, RECORDS_AT};
+use super::record::{Batch, Owner, SegmentHeader, BATCH_BYTES, RECORDS_AT};
 use super::recycle::Recycler;
 use super::segment::{Active, Unfinished, SYNC_NEW};
 use super::{Options, WalError, Writes};
@@ -47,6 +47,8 @@ struct Next {
     /// `None` until the cluster is formed.
     owner: Option<Owner>,
     sequence: u64,
+    /// The only record of the segment that this process replaces at its start (C-4).
+    replaced: Option<Batch>,
     /// Seeded once per process, so no two segments created by one process have the same salt.
     salts: SplitMix64,
     unfinished: Option<Unfinished>,
@@ -70,14 +72,14 @@ fn keep_if_usable(next: &mut Next, unfinished: Unfinished, error: &WalError) {
 
 impl Preparer {
     pub(super) fn new(disk: &Disk, dir: PathBuf, options: &Options, salts: SplitMix64) -> Preparer {
-        let next = Mutex::new(Next { owner: None, sequence: 0, salts, unfinished: None, ready: None, full: None });
+        let next = Next { owner: None, sequence: 0, replaced: None, salts, unfinished: None, ready: None, full: None };
         let shared = Shared {
             recycler: Recycler::new(disk, &dir, options.segment_bytes),
             disk: disk.clone(),
             dir,
             segment_bytes: options.segment_bytes,
             writes: options.writes,
-            next,
+            next: Mutex::new(next),
             wanted: AtomicU64::new(0),
             filled: AtomicU64::new(0),
             group_bytes: AtomicU64::new(0),
@@ -193,10 +195,11 @@ impl Preparer {
         wanted.store(steps.max(1), Ordering::Relaxed);
     }
 
-    /// Starts preparing segments for `owner`, beginning with `sequence`.
-    pub(super) fn start(&self, owner: Owner, sequence: u64) {
+    /// Starts preparing segments for `owner`, beginning with `sequence`. If the log already has that segment,
+    /// `replaced` is its only record.
+    pub(super) fn start(&self, owner: Owner, sequence: u64, replaced: Option<Batch>) {
         let mut next = self.lock();
-        (next.owner, next.sequence) = (Some(owner), sequence);
+        (next.owner, next.sequence, next.replaced) = (Some(owner), sequence, replaced);
         (next.unfinished, next.ready) = (None, None);
     }
 
@@ -259,7 +262,8 @@ impl Preparer {
 
     /// Completes and opens the segment. If the disk is full, the next attempt resumes where this one stopped.
     fn finish(&self, next: &mut Next, mut unfinished: Unfinished) -> Result<Active, WalError> {
-        match unfinished.complete(&self.shared.disk, &self.shared.dir) {
+        let first_batch = next.replaced.filter(|batch| batch.segment == next.sequence);
+        match unfinished.complete(&self.shared.disk, &self.shared.dir, first_batch) {
             Ok(()) => unfinished.open().inspect(|active| {
                 self.shared.recycler.set_reusable(self.shared.writes == Writes::Direct && active.file.can_be_reused());
             }),

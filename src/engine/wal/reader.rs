@@ -67,6 +67,11 @@ impl View {
         self.segments.write().expect("no panic holds it").pop_front()
     }
 
+    /// Removes the newest segment from the view, so that recovery can replace it.
+    pub(super) fn remove_newest(&self) {
+        self.segments.write().expect("no panic holds it").pop_back();
+    }
+
     /// The first mark in any segment after the oldest.
     pub(super) fn mark_after_oldest(&self) -> Option<Mark> {
         self.segments.read().expect("no panic holds it").iter().skip(1).find_map(|segment| segment.marks.first())

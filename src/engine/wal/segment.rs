@@ -8,7 +8,7 @@ use crate::disk::{self, Disk, Dropped, File, Map, Pages};
 use crate::limits;
 
 use super::index::Marks;
-use super::record::{self, FilePosition, SegmentHeader};
+use super::record::{self, Batch, FilePosition, SegmentHeader};
 use super::{WalError, Writes};
 
 /// The file name of a segment that is being prepared. A file with this name is never part of the log.
@@ -138,8 +138,8 @@ impl Unfinished {
     }
 
     /// Fills the rest of the file, writes its header and gives it its final name. All of that is durable when this returns. May be retried if
-    /// the disk is full.
-    pub(super) fn complete(&mut self, disk: &Disk, dir: &Path) -> Result<(), WalError> {
+    /// the disk is full. `first_batch` is durable before the file gets its name.
+    pub(super) fn complete(&mut self, disk: &Disk, dir: &Path, first_batch: Option<Batch>) -> Result<(), WalError> {
         while !self.is_filled() {
             self.fill(FILL_SYNC_BYTES)?;
         }
@@ -151,6 +151,11 @@ impl Unfinished {
         let (header, mut page) = (self.header.encode(), Pages::default());
         page.begin(0, header.len()).extend_from_slice(&header);
         self.file.append(&mut page).map_err(WalError::io("write", &self.path))?;
+        if let Some(batch) = first_batch {
+            let buffer = page.begin(record::RECORDS_AT, record::BATCH_BYTES as usize);
+            record::write_batch(buffer, self.header.salt, record::RECORDS_AT, &batch);
+            self.file.append(&mut page).map_err(WalError::io("write", &self.path))?;
+        }
         self.sync()?;
         disk.rename(&self.path, &path).map_err(WalError::io("rename to", &path))?;
         self.path = path;
@@ -269,7 +274,7 @@ impl Segment {
     }
 
     /// The first Batch, if it is valid. A segment without a valid first Batch is not part of the log.
-    pub(super) fn first_batch(&self) -> Option<record::Batch> {
+    pub(super) fn first_batch(&self) -> Option<Batch> {
         match record::read(self.bytes(), self.salt(), record::RECORDS_AT) {
             Ok((record::Record::Batch(batch), _)) if batch.segment == self.header.sequence => Some(batch),
             _ => None,

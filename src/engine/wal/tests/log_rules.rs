@@ -49,7 +49,50 @@ fn recovery_continues_in_a_new_segment_c4() {
     assert_eq!(segment.first_batch().unwrap().synced_to, cut);
     rig.disk.power_cut(4);
     rig.reopen();
-    assert_eq!(rig.end(), FilePosition { segment: cut.segment + 2, offset: RECORDS_AT + BATCH_BYTES });
+    assert_eq!(rig.end(), FilePosition { segment: cut.segment + 1, offset: RECORDS_AT + BATCH_BYTES });
+    assert_ne!(rig.wal().view.newest().unwrap().salt(), segment.salt());
+}
+
+/// Counterexample: a node without a majority is in a crash loop, and no snapshot can free the segments of its starts.
+#[test]
+fn starts_without_writes_take_no_more_space_c4() {
+    let mut rig = Rig::new();
+    rig.append(1, b"x");
+    rig.reopen();
+    let files = rig.disk.files();
+    for _ in 0..3 {
+        rig.wal().preparer().prepare().unwrap();
+        rig.reopen();
+        assert_eq!((rig.disk.files(), rig.wal().view.segment_count()), (files.clone(), 2));
+    }
+    rig.append(1, b"y");
+    rig.reopen();
+}
+
+/// Only the Batch of the replaced segment proves that the entry was synced, so that its damage is no torn tail (C-3).
+#[test]
+fn a_power_cut_while_a_segment_is_replaced_keeps_its_batch_c4() {
+    let mut original = Rig::new();
+    original.append(1, b"x");
+    let cut = original.end();
+    original.reopen();
+    for operation in 1.. {
+        let mut rig = original.copy();
+        rig.disk.crash_at(rig.disk.operations() + operation);
+        let has_started = rig.open().is_ok();
+        rig.wal = None;
+        rig.disk.power_cut(operation);
+
+        let mut damaged = rig.copy();
+        damaged.disk.flip_bits(&Rig::segment_path(cut.segment), cut.offset - 8, 1);
+        assert!(matches!(damaged.open(), Err(WalError::Damaged { .. })), "operation {operation}");
+        rig.reopen();
+        rig.append(1, b"y");
+        rig.reopen();
+        if has_started {
+            break;
+        }
+    }
 }
 
 /// T-100: if a prepared segment reuses an old file, recovery ignores the valid records that are left in that file.
@@ -233,13 +276,15 @@ fn a_log_that_conflicts_or_ends_earlier_is_dropped_and_one_that_begins_later_is_
     }
 }
 
-/// Restarts without writes in between leave empty segments. These must not prevent later segments from being deleted.
+/// The restarts of older versions leave empty segments. These must not prevent later segments from being deleted.
 #[test]
 fn empty_segments_are_deleted_with_earlier_ones_c5() {
     let mut rig = Rig::new();
     rig.write_group(0..120, 1);
     for _ in 0..3 {
         rig.reopen();
+        // A second Batch keeps the next start from replacing the segment.
+        rig.wal().writer.as_mut().unwrap().write(&mut Vec::new()).unwrap();
     }
     let after_empty_starts = rig.end().segment;
     for index in 120..240 {
