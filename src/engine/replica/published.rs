@@ -294,11 +294,16 @@ impl Published {
             ClusterId(0) => Some(Kind::NotFormed),
             _ => None,
         };
+        let lacks_entries = self.leader_commit().is_some_and(|commit| commit > self.last_index());
+        let awaits_space = lacks_entries && self.capacity() == Capacity::None;
         readiness::judge(Facts {
             outside: outside.map(|kind| Finding::new(kind, self.why_not_formed())),
             is_sidelined: names.condition.is_unready && names.condition.own.is_stalled,
             has_leader: self.leader().is_some(),
-            lag: self.lag().or(names.condition.is_unready.then_some(Lag::Memory)),
+            lag: self
+                .lag()
+                .or(awaits_space.then_some(Lag::Space))
+                .or(names.condition.is_unready.then_some(Lag::Memory)),
             awaits_vote: self.awaits_vote(),
             is_unpublished: names.is_unpublished,
             lacks_history: self.lacks_history(),

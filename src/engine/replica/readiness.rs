@@ -50,6 +50,8 @@ pub enum Lag {
     Replays,
     /// Entries wait for memory, and a majority is better off (C-175).
     Memory,
+    /// The leader sends no entries, because the disk is full (C-41). No linearizable read can complete.
+    Space,
 }
 
 /// Finds the first moment since the start at which the state has all that was committed before the start.
@@ -97,6 +99,7 @@ pub fn judge(facts: Facts) -> Result<(), Finding> {
         Facts { lag: Some(Lag::Entries(count)), .. } => catching_up(&format!("{count} entries behind the leader")),
         Facts { lag: Some(Lag::Replays), .. } => catching_up("this node has not applied the log since its start"),
         Facts { lag: Some(Lag::Memory), .. } => catching_up(AWAITS_MEMORY),
+        Facts { lag: Some(Lag::Space), .. } => catching_up("committed entries wait for disk space on this node"),
         Facts { awaits_vote: true, .. } => catching_up("this node's vote is not committed yet"),
         Facts { is_unpublished: true, .. } => catching_up("this node's name and client URLs are not committed yet"),
         Facts { lacks_history: true, .. } => catching_up("history is not on yet"),

@@ -268,6 +268,18 @@ fn nothing_relies_on_a_voter_that_cannot_carry_writes_c175() {
     }
 }
 
+#[test]
+fn a_follower_is_ready_only_while_its_disk_takes_entries_c177() {
+    let mut rig = Rig::led(3);
+    for (capacity, is_ready) in [(Capacity::Removals, true), (Capacity::None, false), (Capacity::Enough, true)] {
+        rig.replicas[1].step(rig.now, Input::Capacity(capacity));
+        rig.pass_ms(400);
+        rig.write(0, 1, Span::secs(60));
+        rig.pass_ms(400);
+        assert_eq!(rig.stalled_and_ready(), [WELL, (false, is_ready), WELL], "{capacity:?}");
+    }
+}
+
 /// Whatever ails both followers, the operator can remove the worse one, and cannot remove the better one.
 #[test]
 fn of_two_impaired_voters_only_the_worse_can_be_removed_c175() {
