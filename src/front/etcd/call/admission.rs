@@ -156,11 +156,15 @@ impl Call {
     }
 
     /// Whether the node's start is over, as far as this call is concerned (C-177). This needs no leader.
+    ///
+    /// A node that has stopped as a second cluster gets no read permit, so it refuses serializable reads too (C-135).
+    /// An operator can still log in there, to ask for its status or a backup.
     #[inline]
     fn is_served_at_once(&self, context: &Context<'_>) -> bool {
-        let awaits_vote = context.service.published().awaits_vote();
-        let may_serve = !awaits_vote || self.method.is_some_and(Method::serves_learners);
-        may_serve && context.has_replayed() && context.history.is_some()
+        let published = context.service.published();
+        let may_serve = !published.awaits_vote() || self.method.is_some_and(Method::serves_learners);
+        let is_stopped = published.is_second_cluster() && !self.method.is_some_and(Method::ignores_token);
+        may_serve && !is_stopped && context.has_replayed() && context.history.is_some()
     }
 
     /// Waits until a node that has just started has history and gets a read permit, which shows that it has applied its

@@ -4,6 +4,7 @@ use engine::limits::{DISK_PROBE_MS, SYNC_HUNG_MS};
 use engine::service::Caller;
 use engine::time::Span;
 use front::Protocol;
+use protocol::{ClusterId, Incarnation, NodeId};
 use support::cluster::MemoryCluster;
 
 use super::servers::{Raftkv, Server};
@@ -70,6 +71,29 @@ fn a_survivor_serves_a_serializable_read_as_its_first_call_c177() {
     cluster.pass(Span::secs(3));
     let response = post(&mut cluster, 2, "kv/range", r#"{"key":"YQ==","serializable":true}"#);
     assert!(response.contains(r#""value":"Yg==""#), "{response}");
+}
+
+/// Node 0 of a cluster of three has lost its disk, and has formed a cluster alone, which lacks all keys.
+#[test]
+fn a_stopped_second_cluster_serves_no_serializable_read_c135() {
+    let mut claim = MemoryCluster::new(3).nodes[1].replica.hello_to(NodeId(0));
+    claim.cluster = ClusterId(8);
+    for lost in claim.initial_members.iter_mut().filter(|member| member.id == NodeId(0)) {
+        lost.incarnation = Incarnation(555);
+    }
+    let mut second = MemoryCluster::new(1);
+    second.nodes[0].replica.called(second.now, &claim);
+    second.pass(Span::secs(3));
+
+    let status = post(&mut second, 0, "maintenance/status", "{}");
+    assert!(status.contains("serves no clients"), "{status}");
+    for (call, request) in [
+        ("kv/range", r#"{"key":"YQ==","serializable":true}"#),
+        ("kv/txn", r#"{"success":[{"request_range":{"key":"YQ==","serializable":true}}]}"#),
+    ] {
+        let response = post(&mut second, 0, call, request);
+        assert!(response.contains("no leader"), "{call}: {response}");
+    }
 }
 
 /// `etcdctl endpoint health` reads a key, and counts "permission denied" as healthy.
