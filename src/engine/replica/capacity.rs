@@ -41,7 +41,7 @@ pub(super) struct OwnCapacity {
     /// The size limit of the state, in bytes, once it is set.
     state_bytes_max: Option<u64>,
     of_state: Fullness,
-    /// The same if all members have this limit, which then binds any leader.
+    /// The same if the limit binds any leader: all members have it, or it only follows this node's memory.
     of_shared_limit: Fullness,
     of_own_memory: Fullness,
     /// On a leader, the fullness of the smallest member's memory. On other nodes, that of their own.
@@ -129,7 +129,9 @@ impl Replica {
         own.of_state = own.of_state.at(used.keys, own.state_bytes_max()).min(Fullness::Beyond);
         own.of_own_memory = own.of_own_memory.within(used.fixed(), &self.memory.plan.own);
         own.of_memory = own.of_memory.within(used.fixed(), &self.memory.binding);
-        let is_limit_shared = own.of_state > Fullness::Below && self.is_state_limit_shared();
+        // The default follows this node's memory, within which any other leader would have to stay too (C-98).
+        let is_limit_shared =
+            own.of_state > Fullness::Below && (!self.is_setting_reached() || self.is_state_limit_shared());
         let own = &mut self.capacity;
         own.of_shared_limit = if is_limit_shared { own.of_state } else { Fullness::Below };
         if let Phase::Member(raft) = &mut self.phase {

@@ -415,12 +415,15 @@ fn a_change_is_held_until_the_io_threads_have_had_time_to_pass_it_on_c97() {
 
 #[test]
 fn a_leader_whose_memory_is_full_keeps_leading_c98() {
-    let mut rig = cluster(&[MIB, 64 * MIB, 64 * MIB]);
-    rig.replicas[0].set_state_bytes_max(u64::MAX);
-    let term = rig.replicas[0].published.term();
-    rig.fill(2_500);
-    rig.run_for(10_000);
-    assert_eq!((rig.replicas[0].published.term(), rig.put(u32::MAX, 2_500)), (term, NO_SPACE));
+    let default = MIB / 4 * 3;
+    for state_bytes_max in [default, u64::MAX] {
+        let mut rig = cluster(&[MIB, 64 * MIB, 64 * MIB]);
+        rig.replicas[0].set_state_bytes_max(state_bytes_max);
+        let term = rig.replicas[0].published.term();
+        rig.fill(2_500);
+        rig.run_for(10_000);
+        assert_eq!((rig.replicas[0].published.term(), rig.put(u32::MAX, 2_500)), (term, NO_SPACE), "{state_bytes_max}");
+    }
 }
 
 #[test]
