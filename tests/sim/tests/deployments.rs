@@ -40,21 +40,21 @@ fn sabotage_of_deployments_is_found() {
     // Each search begins at a seed that finds its bug. If a change moves that seed, the favoured actions keep it short.
     let searches: [(Bug, &str, &[Action], u64); 17] = [
         (Bug::IdReused, "C-130", &[Add, Remove], 0),
-        (Bug::RankTakenForId, "C-130: a member is the node at its peer URL", &[StartStray], 2),
+        (Bug::RankTakenForId, "C-130: a member is the node at its peer URL", &[StartStray], 11),
         (Bug::LearnerGetsVote, "C-131", &[Add, Damage], 1),
-        (Bug::FlagsOutrankDirectory, "C-134: the data directory outranks the flags", &[LoseDisk], 11),
-        (Bug::MemberListNotKept, "C-134: a node starts", &[Damage], 7),
+        (Bug::FlagsOutrankDirectory, "C-134: the data directory outranks the flags", &[LoseDisk], 15),
+        (Bug::MemberListNotKept, "C-134: a node starts", &[Damage], 12),
         (Bug::SoleFounderFormsAtOnce, "C-135: a sole founder listens", &[LoseDisk], 0),
-        (Bug::FindingForgotten, "C-135: a second cluster serves no more", &[LoseDisk], 9),
+        (Bug::FindingForgotten, "C-135: a second cluster serves no more", &[LoseDisk], 15),
         (Bug::RestoredFoundersIgnored, "C-135: a sole founder leaves restored ones", &[Restore], 1),
-        (Bug::GrownClusterYields, "C-137: the deployer's own cluster", &[Add, Rebuild], 37),
+        (Bug::GrownClusterYields, "C-137: the deployer's own cluster", &[Add, Rebuild], 54),
         (Bug::GrowthForgotten, "C-38: a member", &[Add, Promote, Remove, Revert], 11),
         (Bug::ForkedSnapshotTaken, "C-38: a member", &[Add, Promote, Remove, Revert], 5),
         (Bug::StaleDirectoryStays, "C-136", &[RollBack], 0),
         (Bug::ForcedAgain, "C-137", &[Force], 0),
         (Bug::ForcedClusterYields, "C-137: the deployer's own cluster", &[Force], 0),
-        (Bug::TokenIgnored, "C-137: the deployer's own cluster", &[Rebuild], 17),
-        (Bug::FirstCallerIsJoined, "C-138", &[Add, Force], 20),
+        (Bug::TokenIgnored, "C-137: the deployer's own cluster", &[Rebuild], 315),
+        (Bug::FirstCallerIsJoined, "C-138", &[Add, Force], 21),
         (Bug::IncarnationIgnored, "the cluster becomes what the deployer wants", &[LoseDisk], 0),
     ];
     for (bug, invariant, actions, first_seed) in searches {
