@@ -217,10 +217,11 @@ impl FrontEnd {
         }
         let (now, calls) = (service.now(), &mut client.calls);
         let has_given_up_on_leader = self.shared.gives_up_on_leader_at(service.published()).is_some_and(|at| at <= now);
-        if now < calls.next_sweep && !has_given_up_on_leader {
+        let is_second_cluster = service.published().is_second_cluster();
+        if now < calls.next_sweep && !has_given_up_on_leader && !is_second_cluster {
             return After::Nothing;
         }
-        calls.sweep(Sweep { now, has_given_up_on_leader });
+        calls.sweep(Sweep { now, has_given_up_on_leader, is_second_cluster });
         if calls.ready.is_empty() {
             return After::Nothing;
         }

@@ -22,6 +22,7 @@ use crate::http::INITIAL_WINDOW;
 pub struct Sweep {
     pub now: Time,
     pub has_given_up_on_leader: bool,
+    pub is_second_cluster: bool,
 }
 
 impl Call {
@@ -68,7 +69,11 @@ impl Call {
         if self.is_late(sweep.now) {
             return Some(Status::DEADLINE_EXCEEDED);
         }
-        if needs_leader && sweep.has_given_up_on_leader && !self.is_answered {
+        let lacks_leader = needs_leader && sweep.has_given_up_on_leader;
+        // A stopped node never serves again, so its watches and the waiters for its locks would hear nothing (C-135).
+        let is_stranded =
+            sweep.is_second_cluster && self.is_open_ended() && self.method.is_some_and(Method::needs_state);
+        if (lacks_leader || is_stranded) && !self.is_answered {
             return Some(Status::NO_LEADER);
         }
         // Replies that wait for their conversion to JSON can together leave too little for the first of them (C-180).

@@ -5,7 +5,7 @@ use engine::service::Caller;
 use engine::time::Span;
 use front::Protocol;
 use protocol::{ClusterId, Incarnation, NodeId};
-use support::cluster::MemoryCluster;
+use support::cluster::{MemoryCluster, Socket};
 
 use super::servers::{Raftkv, Server};
 
@@ -34,12 +34,18 @@ fn a_node_is_live_unless_it_hangs_and_ready_only_with_a_leader_c63() {
     assert_eq!(probes(&mut cluster, 2), [200, 503, 503]);
 }
 
-/// Returns the response of a node to a call at the gateway.
-fn post(cluster: &mut MemoryCluster, node: usize, path: &str, body: &str) -> String {
+/// Begins a call at the gateway of a node.
+fn open(cluster: &mut MemoryCluster, node: usize, path: &str, body: &str) -> Socket {
     let socket = cluster.connect(node, Protocol::Etcd);
     let request = format!("POST /v3/{path} HTTP/1.1\r\nContent-Length: {}\r\n\r\n{body}", body.len());
     cluster.send(socket, request.as_bytes());
     cluster.pass(Span::millis(200));
+    socket
+}
+
+/// Returns the response of a node to a call at the gateway.
+fn post(cluster: &mut MemoryCluster, node: usize, path: &str, body: &str) -> String {
+    let socket = open(cluster, node, path, body);
     String::from_utf8(cluster.receive(socket)).expect("text")
 }
 
@@ -75,15 +81,21 @@ fn a_survivor_serves_a_serializable_read_as_its_first_call_c177() {
 
 /// Node 0 of a cluster of three has lost its disk, and has formed a cluster alone, which lacks all keys.
 #[test]
-fn a_stopped_second_cluster_serves_no_serializable_read_c135() {
+fn a_stopped_second_cluster_serves_no_serializable_read_and_no_watch_c135() {
     let mut claim = MemoryCluster::new(3).nodes[1].replica.hello_to(NodeId(0));
     claim.cluster = ClusterId(8);
     for lost in claim.initial_members.iter_mut().filter(|member| member.id == NodeId(0)) {
         lost.incarnation = Incarnation(555);
     }
     let mut second = MemoryCluster::new(1);
+    let watch = open(&mut second, 0, "watch", r#"{"create_request":{"key":"YQ=="}}"#);
+    let created = String::from_utf8(second.receive(watch)).expect("text");
+    assert!(created.contains(r#""created":true"#), "{created}");
     second.nodes[0].replica.called(second.now, &claim);
     second.pass(Span::secs(3));
+
+    let end = String::from_utf8(second.receive(watch)).expect("text");
+    assert!(end.contains("no leader"), "{end}");
 
     let status = post(&mut second, 0, "maintenance/status", "{}");
     assert!(status.contains("serves no clients"), "{status}");
