@@ -43,8 +43,10 @@ pub fn members(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply
     if MemberListRequest::decode(request)?.linearizable {
         work.confirm(context)?;
     }
-    // A member that still receives its data knows only an old list, to which clients would switch their endpoints.
-    if context.shared.settings.is_under_etcd_flags && context.service.published().is_outsider() {
+    // Clients switch their endpoints to this list. That of a member that still receives its data is old, and that of a
+    // stopped second cluster is not the real cluster's.
+    let published = context.service.published();
+    if published.is_second_cluster() || context.shared.settings.is_under_etcd_flags && published.is_outsider() {
         return Err(Status::NO_LEADER.into());
     }
     let mut membership = context.service.published().listed();

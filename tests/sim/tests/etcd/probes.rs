@@ -102,6 +102,7 @@ fn a_stopped_second_cluster_serves_no_serializable_read_and_no_watch_c135() {
     for (call, request) in [
         ("kv/range", r#"{"key":"YQ==","serializable":true}"#),
         ("kv/txn", r#"{"success":[{"request_range":{"key":"YQ==","serializable":true}}]}"#),
+        ("cluster/member/list", "{}"),
     ] {
         let response = post(&mut second, 0, call, request);
         assert!(response.contains("no leader"), "{call}: {response}");
