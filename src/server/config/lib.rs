@@ -166,6 +166,11 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
     }
     let state_bytes_max = Some(quota(typed, budgets.state, &mut warnings));
     let state_bytes_max = size(typed, "state-bytes-max", state_bytes_max, limits::STATE_BYTES)?;
+    let state_bytes_range = match settings.state_bytes_max {
+        None => 0..=u64::MAX,
+        Some(Size(quota)) if typed.is_etcds("state-bytes-max") => 0..=quota,
+        Some(_) => state_bytes_max..=state_bytes_max,
+    };
     let history_bytes_max =
         settings.history_bytes_max.or(Some(Size((state_bytes_max / 4).min(limits::HISTORY_BYTES.default))));
     let history_bytes_max = size(typed, "history-bytes-max", history_bytes_max, limits::HISTORY_BYTES)?;
@@ -217,7 +222,7 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
         budgets,
         pool_bytes: settings.pool_bytes.map_or(budgets.pool, |_| pool_bytes) as usize,
         state_bytes_max,
-        is_state_limit_default: settings.state_bytes_max.is_none(),
+        state_bytes_range,
         history_bytes_max,
         history_min_age: Span::millis(bounded(typed, "history-min-age", history_min_age, history_min_age.0)?.0),
         archives: settings.archives.clone().map_or_else(Vec::new, |names| names.0),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicU8, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -106,10 +107,10 @@ pub struct Config {
     pub budgets: Budgets,
     /// Memory for read buffers of clients.
     pub pool_bytes: usize,
-    /// The maximum size of the state, in bytes.
+    /// The maximum size of the state with these budgets, in bytes.
     pub state_bytes_max: u64,
-    /// That size is the default, which follows the memory limit.
-    pub is_state_limit_default: bool,
+    /// The bounds within which that size follows the memory limit. They are equal if `state-bytes-max` is set.
+    pub state_bytes_range: RangeInclusive<u64>,
     /// The maximum size of the history, in bytes.
     pub history_bytes_max: u64,
     /// Younger changes may exceed that size while memory is free.
@@ -346,7 +347,7 @@ impl Config {
             ("core-dumps", self.may_dump_core != new.may_dump_core),
             ("client-bytes", self.budgets.shape.client_bytes != new.budgets.shape.client_bytes),
             ("pool-bytes", self.pool_bytes != new.pool_bytes),
-            ("state-bytes-max", self.state_bytes_max != new.state_bytes_max),
+            ("state-bytes-max", self.state_bytes_range != new.state_bytes_range),
             ("history-bytes-max", self.history_bytes_max != new.history_bytes_max),
             ("history-min-age", self.history_min_age != new.history_min_age),
             ("archives", self.archives != new.archives),
@@ -400,8 +401,10 @@ impl TlsConfig {
 pub(super) struct Live {
     key_bytes_max: AtomicUsize,
     value_bytes_max: AtomicUsize,
-    state_bytes_max: AtomicU64,
-    is_state_limit_default: AtomicBool,
+    /// The size of the state that the running node's budgets allow. A reload changes only the bounds around it.
+    state_bytes_default: AtomicU64,
+    state_bytes_least: AtomicU64,
+    state_bytes_most: AtomicU64,
     history_bytes_max: AtomicU64,
     history_min_age: AtomicU64,
     is_level_held: AtomicBool,
@@ -422,8 +425,9 @@ impl Live {
             rates: Arc::default(),
             key_bytes_max: AtomicUsize::new(key),
             value_bytes_max: AtomicUsize::new(value),
-            state_bytes_max: AtomicU64::new(config.state_bytes_max),
-            is_state_limit_default: AtomicBool::new(config.is_state_limit_default),
+            state_bytes_default: AtomicU64::new(config.budgets.state),
+            state_bytes_least: AtomicU64::new(*config.state_bytes_range.start()),
+            state_bytes_most: AtomicU64::new(*config.state_bytes_range.end()),
             history_bytes_max: AtomicU64::new(config.history_bytes_max),
             history_min_age: AtomicU64::new(config.history_min_age.0),
             is_level_held: AtomicBool::new(config.is_level_held),
@@ -453,14 +457,15 @@ impl Live {
 
     /// The maximum size of the state, in bytes.
     pub(super) fn state_bytes_max(&self) -> u64 {
-        self.state_bytes_max.load(Ordering::Relaxed)
+        let least = self.state_bytes_least.load(Ordering::Relaxed);
+        let most = self.state_bytes_most.load(Ordering::Relaxed);
+        // The bounds may cross for a moment during a reload, which `clamp` does not allow.
+        self.state_bytes_default.load(Ordering::Relaxed).min(most).max(least)
     }
 
     /// Takes the default of `state-bytes-max` for a new memory limit.
     pub(super) fn follow_memory(&self, default: u64) {
-        if self.is_state_limit_default.load(Ordering::Relaxed) {
-            self.state_bytes_max.store(default, Ordering::Relaxed);
-        }
+        self.state_bytes_default.store(default, Ordering::Relaxed);
     }
 
     pub(super) fn history_bytes_max(&self) -> u64 {
@@ -518,8 +523,8 @@ impl Live {
         *self.awaiting_restart.lock().unwrap_or_else(PoisonError::into_inner) = awaiting_restart;
         self.key_bytes_max.store(new.key_bytes_max, Ordering::Relaxed);
         self.value_bytes_max.store(new.value_bytes_max, Ordering::Relaxed);
-        self.state_bytes_max.store(new.state_bytes_max, Ordering::Relaxed);
-        self.is_state_limit_default.store(new.is_state_limit_default, Ordering::Relaxed);
+        self.state_bytes_least.store(*new.state_bytes_range.start(), Ordering::Relaxed);
+        self.state_bytes_most.store(*new.state_bytes_range.end(), Ordering::Relaxed);
         self.history_bytes_max.store(new.history_bytes_max, Ordering::Relaxed);
         self.history_min_age.store(new.history_min_age.0, Ordering::Relaxed);
         self.is_level_held.store(new.is_level_held, Ordering::Relaxed);

@@ -186,7 +186,9 @@ fn a_node_says_why_it_refuses_a_login_whose_hash_does_not_fit_c94() {
 #[test]
 fn a_node_follows_a_limit_that_changes_while_it_runs_c94() {
     let mut cluster = Cluster::prepare("resized", 1, Setup::default());
-    start_within(&mut cluster, 0, raftkv(), 1024);
+    let file = cluster.dir.join("raftkv.toml");
+    fs::write(&file, "").expect("there is space");
+    start_with_flags_within(&mut cluster, 0, (raftkv(), &["--config", file.to_str().expect("UTF-8")]), 1024);
     cluster.wait_for_leader();
     let keys_limit_mib = || {
         let counters = client(&cluster).status_of(&cluster.ports.client(0)).expect("the node answers").counters;
@@ -201,6 +203,13 @@ fn a_node_follows_a_limit_that_changes_while_it_runs_c94() {
         wait_until(Duration::from_secs(60), "the node splits its memory anew", || keys_limit_mib() == keys_mib);
     }
     assert!(cluster.log(0).contains("the memory limit has changed from 1024 MiB to 256 MiB"));
+
+    // A share for clients that awaits a restart takes nothing from the keys yet.
+    fs::write(&file, "client-bytes = \"200MiB\"\n").expect("there is space");
+    cluster.signal(0, libc::SIGHUP);
+    cluster.wait_for_log(0, Duration::from_secs(60), "SIGHUP: reloaded: ");
+    succeeded(&cluster.cli(&["put", "key", "value"]));
+    assert_eq!(keys_limit_mib(), 339);
 }
 
 #[test]

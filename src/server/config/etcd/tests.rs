@@ -434,10 +434,12 @@ fn tokens_get_the_lifetime_of_their_type_c125() {
 fn limits_hold_as_far_as_formats_and_memory_allow() {
     let config = loaded("--max-txn-ops 1000 --max-request-bytes 4096 --quota-backend-bytes 2097152");
     let limits = (config.etcd_operations_max, config.etcd_request_bytes_max, config.state_bytes_max);
+    assert_eq!(config.state_bytes_range, 0..=2 << 20, "below the quota, the limit follows the memory");
     assert_eq!((limits, config.warnings), ((1000, 4096, 2 << 20), Vec::new()));
     let config = loaded("--max-txn-ops 10000 --max-request-bytes 10485760 --quota-backend-bytes 0x4000000000000");
     assert_eq!((config.etcd_operations_max, config.etcd_request_bytes_max), (4096, 1536 << 10));
     assert_eq!(config.state_bytes_max, loaded("--quota-backend-bytes 0").state_bytes_max);
+    assert_eq!(config.state_bytes_range, 0..=engine::limits::STATE_BYTES.max);
     for (warning, flag) in config.warnings.iter().zip(["--max-txn-ops is", "--max-request-bytes is", "--quota"]) {
         assert!(warning.starts_with(flag), "{warning}");
     }
