@@ -172,7 +172,8 @@ impl Replica {
     #[inline]
     pub(super) fn has_capacity_for(&mut self, proposal: &Proposal) -> bool {
         let Phase::Member(raft) = &self.phase else { return true };
-        let capacity = self.capacity.for_writes(raft.capacity());
+        let of_raft = raft.capacity();
+        let capacity = self.capacity.for_writes(of_raft);
         if capacity == Capacity::Enough || !raft.is_leader() {
             return true;
         }
@@ -182,7 +183,7 @@ impl Replica {
         let fits = Command::decode(&proposal.body).is_ok_and(|command| {
             let opens_session = matches!(command, Command::OpenSession | Command::OfferSession);
             let adds_result = opens_session || proposal.session != SessionId(0) && command.accesses().next().is_some();
-            !(has_many_results && adds_result) && fits(capacity, self.fullness(), &command, &self.store)
+            !(has_many_results && adds_result) && fits(capacity, self.fullness(of_raft), &command, &self.store)
         });
         self.capacity.refused += u64::from(!fits);
         fits
@@ -190,8 +191,12 @@ impl Replica {
 
     /// How full the store is, on a leader that restricts writes. A short disk counts as not full, because it leaves no
     /// margin.
-    fn fullness(&self) -> Fullness {
-        let of_state = Fullness::Full.at(self.memory.readings.store.keys, self.memory.binding.state);
+    fn fullness(&self, of_raft: Capacity) -> Fullness {
+        // Another member's size limit counts only if a majority restricts writes. The keys may be far above it.
+        let of_state = match of_raft {
+            Capacity::Enough => self.capacity.of_state,
+            _ => Fullness::Full.at(self.memory.readings.store.keys, self.memory.binding.state),
+        };
         match of_state.max(self.capacity.of_memory) {
             Fullness::Full if self.memory.binding.is_disk_short => Fullness::Below,
             fullness => fullness,

@@ -435,6 +435,17 @@ fn a_larger_leader_keeps_the_keys_within_a_small_member_c98() {
     assert!((3 * MIB..keys_max + 20_000).contains(&keys), "C-98: {keys}");
 }
 
+#[test]
+fn heartbeats_go_on_when_the_memory_of_a_smaller_follower_is_full_c41() {
+    let default = 3 * MIB;
+    for state_bytes_max in [default, 2 * MIB] {
+        let mut rig = cluster(&[64 * MIB, 64 * MIB, 4 * MIB]);
+        rig.replicas[2].set_state_bytes_max(state_bytes_max);
+        rig.fill(5_000);
+        assert_eq!([6_100, 6_000].map(|bytes| is_done(rig.put(0, bytes))), [false, true], "{state_bytes_max}");
+    }
+}
+
 /// Otherwise a follower that passes through a full state while it catches up would make its leader refuse writes.
 #[test]
 fn a_follower_leaves_it_to_the_leader_to_keep_within_its_memory_c98() {
