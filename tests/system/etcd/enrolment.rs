@@ -94,6 +94,32 @@ fn an_updated_peer_url_outranks_unchanged_and_absent_flags_but_not_changed_ones_
 }
 
 #[test]
+fn a_stopped_second_cluster_says_no_leader_after_a_restart_too_c135() {
+    let mut deployed = Deployed::prepare("enrolment-second", 2);
+    deployed.start_plain("");
+    let flags = [0, 1].map(|node| deployed.flags(node, ["http"; 2]));
+    let alone = format!("{} --initial-cluster=m0=http://{}", flags[0], deployed.cluster.ports.peer(0));
+    let wait_until_stopped = |deployed: &Deployed| {
+        wait_until(LONG, "the node has stopped serving", || {
+            let gateway = Gateway::try_connect(&deployed.cluster, 0);
+            gateway.is_some_and(|mut gateway| gateway.raw("GET /readyz", "", "").1.contains("second cluster"))
+        });
+    };
+    (0..2).for_each(|node| stop(&mut deployed, node));
+    std::fs::remove_dir_all(deployed.path("node-0")).expect("it is removed");
+    deployed.start(0, &alone);
+    deployed.wait_until_ready(0);
+    deployed.start(1, &flags[1]);
+    wait_until_stopped(&deployed);
+
+    (0..2).for_each(|node| stop(&mut deployed, node));
+    deployed.start(0, &alone);
+    wait_until_stopped(&deployed);
+    let read = Gateway::connect(&deployed.cluster, 0).try_call("kv/range", json!({ "key": b64("k") }));
+    assert_eq!(read, Err("etcdserver: no leader".to_owned()));
+}
+
+#[test]
 fn a_restored_member_needs_no_initial_flags_c134() {
     let mut deployed = Deployed::prepare("enrolment-restored", 2);
     deployed.start_plain("");

@@ -176,6 +176,10 @@ impl Call {
     /// log and has the vote that the member list promises. A watch would otherwise begin at an old revision.
     #[cold]
     fn wait_for_start(&mut self, context: &mut Context<'_>) -> Result<(), Halt> {
+        // A stopped node that has restarted never replays its log, so it would wait for history in vain (C-135).
+        if context.service.published().is_second_cluster() {
+            return Err(Status::NO_LEADER.into());
+        }
         let now = context.service.now();
         if context.history.is_none() && now.since(*self.stalled_since.get_or_insert(now)) < context.timeout {
             return Err(Halt::Paused);
