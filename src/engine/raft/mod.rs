@@ -692,10 +692,14 @@ impl Raft {
         }
     }
 
-    /// Changes the bounds of the entries in memory, and of the uncommitted ones among them.
-    pub fn limit_log(&mut self, tail_bytes_max: usize, uncommitted_bytes_max: usize) {
-        self.settings.tuning.tail_bytes_max = tail_bytes_max;
-        self.settings.tuning.uncommitted_bytes_max = uncommitted_bytes_max;
+    /// Takes the bounds of the entries in memory from `tuning`. What already exceeds them stays until it is used.
+    pub fn limit_log(&mut self, tuning: &Tuning) {
+        let own = &mut self.settings.tuning;
+        own.tail_bytes_max = tuning.tail_bytes_max;
+        own.uncommitted_bytes_max = tuning.uncommitted_bytes_max;
+        own.inflight_bytes_max = tuning.inflight_bytes_max;
+        own.append_bytes_max = tuning.append_bytes_max;
+        own.read_bytes_max = tuning.read_bytes_max;
     }
 
     /// Evicts entries from memory. Entries that a follower still lacks are kept up to a size limit. Only a few other entries are kept (D-45).

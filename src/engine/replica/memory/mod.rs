@@ -106,8 +106,11 @@ impl Replica {
         let tuning = &mut self.settings.tuning;
         tuning.tail_bytes_max = tuning.tail_bytes_max.min(budgets.tail);
         tuning.uncommitted_bytes_max = tuning.uncommitted_bytes_max.min(budgets.uncommitted);
+        tuning.inflight_bytes_max = tuning.inflight_bytes_max.min(budgets.uncommitted);
+        tuning.append_bytes_max = tuning.append_bytes_max.min(budgets.entries);
+        tuning.read_bytes_max = tuning.read_bytes_max.min(budgets.entries);
         if let Phase::Member(raft) = &mut self.phase {
-            raft.limit_log(tuning.tail_bytes_max, tuning.uncommitted_bytes_max);
+            raft.limit_log(tuning);
         }
         self.memory.highest_limit = self.memory.highest_limit.max(budgets.memory);
         self.relay.limit(budgets.relayed);

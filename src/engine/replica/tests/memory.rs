@@ -446,6 +446,20 @@ fn heartbeats_go_on_when_the_memory_of_a_smaller_follower_is_full_c41() {
     }
 }
 
+/// A window beyond its line of *Fixed* is charged to *Clients*, which has shrunk too.
+#[test]
+fn the_window_of_a_slow_follower_shrinks_with_the_memory_limit_c94() {
+    let mut rig = cluster(&[64 * MIB; 3]);
+    let before = *rig.replicas[0].budgets();
+    rig.replicas[0].set_budgets(Budgets { uncommitted: 30_000, ..before });
+    rig.disk_held.insert(2);
+    for number in 0..12 {
+        assert!(is_done(rig.put(number, 10_000)));
+    }
+    let window = rig.replicas[0].raft().expect("it leads").memory_usage().window_bytes;
+    assert!((30_000..45_000).contains(&window), "{window}");
+}
+
 /// Otherwise a follower that passes through a full state while it catches up would make its leader refuse writes.
 #[test]
 fn a_follower_leaves_it_to_the_leader_to_keep_within_its_memory_c98() {
