@@ -97,7 +97,7 @@ pub fn run(words: &[OsString]) -> ExitCode {
             cli::print(&format!("etcdutl version: {ETCD_VERSION}\nAPI version: {api}\nraftkv version: {own}"))
         }
         Command::Snapshot(Verb::Status { file }) => {
-            inspect::totals(&file).map_or_else(|error| fail(&error), |totals| cli::print(&status(totals, write_out)))
+            inspect::totals(&file).map_or_else(|error| fail(&error), |totals| describe(totals, write_out))
         }
         Command::Snapshot(Verb::Restore(flags)) => restore(&flags),
     }
@@ -150,7 +150,17 @@ fn fail(error: &RestoreError) -> ExitCode {
     refuse(exit.into(), name, &format!("{error}; {}", error.hint()), false)
 }
 
-fn status(Totals { hash, revision, keys, bytes }: Totals, format: Format) -> String {
+fn describe(totals: Totals, format: Format) -> ExitCode {
+    if totals.log_entries > 0 {
+        eprintln!(
+            "warning: this backup is from a node without a majority. The number of keys leaves out the writes in its \
+             log, which a restore applies too"
+        );
+    }
+    cli::print(&status(totals, format))
+}
+
+fn status(Totals { hash, revision, keys, bytes, .. }: Totals, format: Format) -> String {
     let cells =
         [format!("{hash:x}"), revision.to_string(), keys.to_string(), decimal_size(bytes), ETCD_VERSION.to_owned()];
     match format {

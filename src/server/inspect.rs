@@ -54,8 +54,11 @@ pub fn run(file: &Path, reads_all: bool, args: ReadArgs, as_json: bool) -> u8 {
 pub struct Totals {
     /// The start of the SHA-256 of the whole file. It is not the number that etcd's tools compute.
     pub hash: u32,
+    /// The revision up to which a restore has the writes. Operators choose among the survivors' backups by it.
     pub revision: u64,
     pub keys: u64,
+    /// The number of log entries that follow the snapshot. `keys` lacks their changes.
+    pub log_entries: u64,
     pub bytes: u64,
 }
 
@@ -66,9 +69,14 @@ pub fn totals(path: &Path) -> Result<Totals, RestoreError> {
         Err(RestoreError::EtcdWithoutHash(_)) => etcd::read(&disk, path, ReadArgs { skip_hash_check: true }),
         read => read,
     };
-    let (revision, keys) = match of_etcd? {
-        Some(state) => (state.revision.0, state.keys.len() as u64),
-        None => snapshot::verify(path).map(|report| (report.summary().position.id.index.0, report.summary().keys))?,
+    let (revision, keys, log_entries) = match of_etcd? {
+        Some(state) => (state.revision.0, state.keys.len() as u64, 0),
+        None => {
+            let report = snapshot::verify(path)?;
+            let summary = report.summary();
+            let last = report.log().map_or(summary.position, |log| log.last);
+            (last.id.index.0, summary.keys, report.log().map_or(0, |log| log.entries))
+        }
     };
     let hash = || {
         let file = disk.open_to_read(path)?;
@@ -79,7 +87,7 @@ pub fn totals(path: &Path) -> Result<Totals, RestoreError> {
             digest.update(&buffer);
         }
         let start = *digest.finish().as_ref().first_chunk().expect("a digest has 32 bytes");
-        Ok(Totals { hash: u32::from_be_bytes(start), revision, keys, bytes })
+        Ok(Totals { hash: u32::from_be_bytes(start), revision, keys, log_entries, bytes })
     };
     hash().map_err(|error| RestoreError::Disk(Failed::to("read", path)(error)))
 }

@@ -71,6 +71,11 @@ impl Report {
         &self.summary
     }
 
+    /// The entries that follow the snapshot, if the backup is from a node without a majority.
+    pub fn log(&self) -> Option<LogTail> {
+        self.log
+    }
+
     /// The log time of the backup's last entry.
     pub fn log_time(&self) -> LogTime {
         self.log.map_or(self.summary.position, |log| log.last).log_time

@@ -77,6 +77,7 @@ fn a_node_that_is_still_forming_its_cluster_gives_an_error_that_clients_retry() 
 fn a_restarted_survivor_without_a_snapshot_sends_the_writes_that_it_has_not_applied_c42() {
     let mut cluster = start("etcd-survivor-restarted", 3, Setup::default());
     Gateway::connect(&cluster, 0).put("k", "acknowledged");
+    let written = int(&all_keys(&cluster, 0)[0]["mod_revision"]) as u64;
     cluster.wait_caught_up();
     cluster.kill_all();
     std::fs::remove_dir_all(cluster.data(1)).expect("a directory");
@@ -86,6 +87,11 @@ fn a_restarted_survivor_without_a_snapshot_sends_the_writes_that_it_has_not_appl
     let why = wait_for(LONG, "the node gives up", || Some(refusal()).filter(|why| !why.contains("no leader")));
     assert!(why.contains("belongs to no cluster yet"), "{why}");
     let file = save(&cluster, 0).expect("a file");
+    // `etcdutl snapshot status` counts the log, or the best backup could seem to be the oldest.
+    let path = cluster.dir.join("survivor.db");
+    std::fs::write(&path, &file).expect("a file");
+    let totals = raftkv::inspect::totals(&path).expect("an intact file");
+    assert!(totals.revision >= written && totals.log_entries > 0, "{totals:?}");
     let mut cluster = restored("etcd-survivor-restarted-new", &file);
     assert_eq!(pairs(&all_keys(&cluster, 2)), "k=acknowledged");
 
