@@ -159,6 +159,11 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
     let shape = limits::memory::Shape { io_threads, client_bytes: settings.client_bytes.map(|_| client_bytes) };
     let budgets = memory.map_or(Budgets { shape, ..Budgets::UNLIMITED }, |memory| Budgets::within(memory, shape));
     let credits = settings.credits.unwrap_or(budgets.credits);
+    let sized_by_memory = [
+        settings.io_threads.is_none().then_some("io-threads"),
+        settings.credits.is_none().then_some("credits"),
+        settings.pool_bytes.is_none().then_some("pool-bytes"),
+    ];
     if memory.is_some() && shape.client_bytes.is_some_and(|bytes| bytes > budgets.clients) {
         let name = typed.name("client-bytes");
         let mib = budgets.clients >> 20;
@@ -221,6 +226,7 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
         memory,
         budgets,
         pool_bytes: settings.pool_bytes.map_or(budgets.pool, |_| pool_bytes) as usize,
+        sized_by_memory: sized_by_memory.into_iter().flatten().collect(),
         state_bytes_max,
         state_bytes_range,
         history_bytes_max,

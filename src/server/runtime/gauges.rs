@@ -22,6 +22,8 @@ pub(super) struct Gauges {
     peers: [PeerCells; limits::MEMBERS_MAX],
     /// For each io thread, the number of further requests that it may have in flight.
     credits: Box<[AtomicU64]>,
+    /// The most requests that an io thread may have in flight. The default falls with the memory limit.
+    pub(super) credits_limit: AtomicU64,
     /// Open watches, by io thread.
     watches: Box<[AtomicUsize]>,
     /// Open client connections, by io thread. Thread io-0 uses these counts to assign new connections.
@@ -66,6 +68,7 @@ impl Gauges {
             raft_turned: AtomicU64::new(now.0),
             peers: std::array::from_fn(cells),
             credits: (0..io_threads).map(|_| AtomicU64::new(credits.into())).collect(),
+            credits_limit: AtomicU64::new(credits.into()),
             watches: (0..io_threads).map(|_| AtomicUsize::new(0)).collect(),
             clients: (0..io_threads).map(|_| AtomicUsize::new(0)).collect(),
             counts: (0..io_threads).map(|_| RequestCounts::default()).collect(),

@@ -157,8 +157,9 @@ impl IoLoop {
             let config = &self.host.process.config;
             let [before, budgets] = [self.memory, limit].map(|memory| Budgets::within(memory, config.budgets.shape));
             self.memory = limit;
-            if config.credits == config.budgets.credits {
+            if config.sized_by_memory.contains(&"credits") {
                 self.connections.service_mut().withdraw_credits(before.credits - budgets.credits);
+                self.host.process.gauges.credits_limit.fetch_min(budgets.credits.into(), Ordering::Relaxed);
             }
             self.connections.service_mut().set_budgets(&budgets);
         }

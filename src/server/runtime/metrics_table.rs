@@ -1,6 +1,8 @@
 //! The table of metrics that are computed on demand, for both `/metrics` and the status. Metrics that threads record themselves are in
 //! [`Counter`] and [`engine::metrics::Measure`].
 
+use std::sync::atomic::Ordering;
+
 use engine::metrics::Counter;
 use engine::time::Time;
 use health::Voters;
@@ -180,7 +182,7 @@ pub(super) const TABLE: &[Row] = &[
         Value::By("thread", free.map(|(number, free)| (format!("io-{number}"), free)).collect())
     }),
     gauge("credits_limit", "Maximum number of requests in progress per io thread.", |process, _| {
-        Value::Number(process.config.credits.into())
+        Value::Number(process.gauges.credits_limit.load(Ordering::Relaxed))
     }),
     gauge("pool_used_bytes", "Bytes of read buffers in use.", |process, _| Value::Number(process.pool.used() as u64)),
     gauge("pool_allocated_bytes", "Bytes of allocated read buffers, in use or idle.", |process, _| {

@@ -107,6 +107,8 @@ pub struct Config {
     pub budgets: Budgets,
     /// Memory for read buffers of clients.
     pub pool_bytes: usize,
+    /// The keys of the settings that are not set, and whose defaults depend on the memory limit.
+    pub sized_by_memory: Vec<&'static str>,
     /// The maximum size of the state with these budgets, in bytes.
     pub state_bytes_max: u64,
     /// The bounds within which that size follows the memory limit. They are equal if `state-bytes-max` is set.
@@ -305,7 +307,7 @@ impl Config {
     }
 
     /// Returns the keys of the settings that differ in `new`. A setting is omitted if it changed just because its default depends on another
-    /// changed setting.
+    /// changed setting, or on the memory limit.
     pub(super) fn differences(&self, new: &Config) -> Vec<&'static str> {
         let differs = [
             ("id", self.id != new.id),
@@ -358,7 +360,9 @@ impl Config {
         let listeners = std::iter::zip(self.listeners(), new.listeners());
         let of_ports =
             listeners.map(|((key, old), (_, new))| (key, old.map(ListenAt::name) != new.map(ListenAt::name)));
-        differs.into_iter().chain(of_ports).chain(of_tls).filter(|(_, differs)| *differs).map(|(key, _)| key).collect()
+        let all = differs.into_iter().chain(of_ports).chain(of_tls);
+        let changed = all.filter_map(|(key, differs)| differs.then_some(key));
+        changed.filter(|key| !(self.sized_by_memory.contains(key) && new.sized_by_memory.contains(key))).collect()
     }
 }
 

@@ -13,6 +13,7 @@ use std::time::Duration;
 use client::{HistoryAction, Ttl};
 use support::wait_for;
 
+use self::generated::Metrics;
 use self::keys::{client, ledger, Group};
 use crate::harness::{raftkv, succeeded, wait_until, Cluster, Killed, Setup};
 
@@ -195,6 +196,9 @@ fn a_node_follows_a_limit_that_changes_while_it_runs_c94() {
         counters.iter().find(|(name, _)| name == "keys_limit_bytes").expect("it is reported").1 >> 20
     };
     assert_eq!(keys_limit_mib(), 700);
+    let metrics = || Metrics::read(&cluster.ports.admin(0)).expect("the node answers");
+    let credits = || metrics().get("credits_limit").expect("it is reported");
+    let credits_at_start = credits();
     for (mib, keys_mib) in [(256, 153), (512, 339)] {
         let limit = format!("--data={}:", (mib + STACKS_MIB) << 20);
         succeeded(
@@ -203,11 +207,12 @@ fn a_node_follows_a_limit_that_changes_while_it_runs_c94() {
         wait_until(Duration::from_secs(60), "the node splits its memory anew", || keys_limit_mib() == keys_mib);
     }
     assert!(cluster.log(0).contains("the memory limit has changed from 1024 MiB to 256 MiB"));
+    wait_until(Duration::from_secs(60), "the limit of the credits falls", || credits() < credits_at_start);
 
-    // A share for clients that awaits a restart takes nothing from the keys yet.
+    // A share for clients that awaits a restart takes nothing from the keys yet. No default awaits one.
     fs::write(&file, "client-bytes = \"200MiB\"\n").expect("there is space");
     cluster.signal(0, libc::SIGHUP);
-    cluster.wait_for_log(0, Duration::from_secs(60), "SIGHUP: reloaded: ");
+    cluster.wait_for_log(0, Duration::from_secs(60), "; needs a restart: client-bytes\n");
     succeeded(&cluster.cli(&["put", "key", "value"]));
     assert_eq!(keys_limit_mib(), 339);
 }

@@ -33,7 +33,8 @@ use rustls::ClientConfig;
 use support::Ports;
 
 pub use self::audit::anonymous_bytes;
-use self::audit::{Audit, Metrics};
+use self::audit::Audit;
+pub(super) use self::audit::Metrics;
 use self::burst::{Burst, Plan};
 use self::cgroup::Cgroup;
 use self::draw::{pick, Known, CLASS_VALUE_BYTES};
