@@ -1,5 +1,7 @@
 //! Generates client operations: a random mix of reads and writes on a few keys, or mostly increments.
 
+use engine::compact::SmallMap;
+
 use crate::ends::{expiring_key, EXPIRING_PREFIX};
 use crate::linearizability::history::{Action, Key, Value};
 use crate::operation::PAGE;
@@ -38,7 +40,6 @@ enum Verb {
     Scan,
 }
 
-use engine::compact::SmallMap;
 use Verb::{Batch, CompareAndSet, CountTwice, Get, GetCounter, Increment, Put, Remove, Scan, Update};
 
 const PLAIN: &[Verb] = &[Put, Update, Update, Remove, Get, Get, Scan];
