@@ -120,7 +120,8 @@ impl Entry {
 }
 
 impl EntryHeader {
-    /// The sequence number of a configuration that adds a second voter, if the first voter made it durable before sending it.
+    /// The sequence number of a configuration that adds a second voter, if the first voter made it durable before
+    /// sending it.
     pub const GROWTH: Sequence = Sequence(1);
 
     /// Whether this entry is a configuration with the mark [`EntryHeader::GROWTH`].

@@ -41,7 +41,10 @@ impl Writers {
         let (stop, done) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
         let wanted = Arc::new(AtomicU64::new(support::amount(0, u64::MAX)));
         let thread = |number: u64| {
-            let (client, stop, done, wanted) = (cluster.client(LONG), stop.clone(), done.clone(), wanted.clone());
+            let client = cluster.client(LONG);
+            let stop = stop.clone();
+            let done = done.clone();
+            let wanted = wanted.clone();
             std::thread::spawn(move || write(client, number, &stop, &done, &wanted))
         };
         let threads = (0..4).map(thread).collect();

@@ -93,7 +93,8 @@ impl Rig {
             };
             Replica::new(Time(0), settings, empty, Store::new())
         };
-        let (replicas, cut) = ((0..n).map(replica).collect(), SmallSet::new());
+        let replicas = (0..n).map(replica).collect();
+        let cut = SmallSet::new();
         let mut rig = Self {
             now: Time(0),
             replicas,

@@ -322,7 +322,9 @@ fn the_log_stops_before_it_takes_the_space_of_the_next_snapshot_c41() {
 fn a_log_that_would_outrun_its_snapshot_is_slowed_down_instead_of_refused_c41() {
     const CHECKS_PER_SECOND: u64 = 10;
     let next = 300 * MIB;
-    let (mut log, mut written, mut capacity) = (0, None, Capacity::Enough);
+    let mut log = 0;
+    let mut written = None;
+    let mut capacity = Capacity::Enough;
     while written < Some(next) {
         let segments = (log / DEFAULTS.segment + 3) * DEFAULTS.segment;
         let free = 905 * MIB - DEFAULTS.log_reserve - next - written.unwrap_or(0) - segments;

@@ -452,7 +452,8 @@ impl Wal {
             growth: replayed.growth,
             is_torn: replayed.is_torn,
         };
-        // A segment without entries is replaced, or a crash loop would fill the disk. The writer then repeats its Batch.
+        // A segment without entries is replaced, or a crash loop would fill the disk. The writer then repeats its
+        // Batch.
         let replaced = segments.replaceable(replayed.end);
         let (end, batch_number) = match replaced {
             Some(batch) => {

@@ -63,8 +63,8 @@ impl Client {
         self.stage == Stage::Greeting
     }
 
-    /// Sends the connection error of a client that is closed for memory. The status is 503 even if writes are in flight,
-    /// because released clients take a 504 for the end of a watch, or for a wrong password.
+    /// Sends the connection error of a client that is closed for memory. The status is 503 even if writes are in
+    /// flight, because released clients take a 504 for the end of a watch, or for a wrong password.
     pub(crate) fn fail_connection(&self, why: &str, out: &mut Vec<u8>) {
         if self.stage == Stage::Open {
             let text = format!("{why}; the connection is closed, and its unanswered writes may have taken effect");

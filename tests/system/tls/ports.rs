@@ -152,7 +152,8 @@ fn stalled_handshakes_are_bounded_time_out_and_do_not_block_peers_c56() {
 fn stalled_handshakes_make_way_when_memory_is_short_c181() {
     let ca = Identity::ca();
     let cluster = start(prepare("tls-make-way", 1, &ca, &["--client-bytes=8MiB"]));
-    let (own, began) = (ca.node(), Instant::now());
+    let own = ca.node();
+    let began = Instant::now();
     let mut stalled: Vec<_> = (0..40).map(|_| plain(&cluster.ports.client(0))).collect();
     stalled.iter_mut().step_by(2).for_each(|socket| socket.write_all(&[0x16, 3, 1]).expect("a write"));
     greet(secure(&cluster.ports.client(0), &ca, Some(&own))).expect("a client gets in");

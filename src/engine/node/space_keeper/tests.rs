@@ -68,7 +68,8 @@ impl Rig {
         let Header { position, identity, configuration, features, users, .. } =
             header(self.worker.shared.taker, &self.store);
         let view = self.store.open_snapshot_view(7).expect("there is a place");
-        let (sessions, stamps) = (self.store.capture_sessions(), self.store.capture_stamps());
+        let sessions = self.store.capture_sessions();
+        let stamps = self.store.capture_stamps();
         let contents = Contents { position, identity, configuration, sessions, users, features, stamps };
         self.worker.writer.begin(TakeSnapshot { contents, view }, &mut self.worker.shared);
         while self.worker.writer.bytes().is_some() {
@@ -138,7 +139,8 @@ fn a_snapshot_right_after_another_gets_the_space_of_the_older_one_c41() {
 #[test]
 fn a_backup_that_may_resume_gives_up_its_file_if_the_disk_fills_during_the_read_back_c41() {
     let mut rig = Rig::new(&[100_000, 10]);
-    let (mut request, mut output) = (Vec::new(), Vec::new());
+    let mut request = Vec::new();
+    let mut output = Vec::new();
     let last = EntryId { term: Term(1), index: Index(1) };
     Transfer::Fetch(Fetch { last, chain: Chain(0), offset: 0, bytes_max: 100 }).encode(&mut request);
     let (frame, _) = protocol::split(&request, request.len()).expect("it is intact").expect("it is whole");

@@ -17,7 +17,7 @@ const FOUND_ANEW: &str = "To form a new, empty cluster instead, stop this node, 
 const STOP_CALLERS: &str = ". The cluster that has called matches any token, so all its nodes must be stopped first";
 
 impl Formation {
-    /// What this node waits for, if it has no cluster.
+    /// The message that explains why this node has no cluster yet, and how the wait can end.
     pub(super) fn wait(&self) -> Option<String> {
         let own = &self.own().filter(|_| self.identity().is_none())?.peer_address;
         let founders = self.members.len();

@@ -114,7 +114,8 @@ fn damage_below_the_watermark_is_refused_t95() {
     let end = rig.end();
     rig.wal = None;
     let idle_batch = end.offset - record::BATCH_BYTES;
-    let (mut refused, step) = (0, crate::amount(53, 1));
+    let mut refused = 0;
+    let step = crate::amount(53, 1);
     for sequence in 1..=end.segment {
         let path = Rig::segment_path(sequence);
         let last = if sequence == end.segment { idle_batch } else { SEGMENT };
