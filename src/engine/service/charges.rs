@@ -39,6 +39,8 @@ pub(super) struct Orphans {
     charged: usize,
     /// Their part of the window.
     weight: Weight,
+    /// The commands whose uses of keys the window counts.
+    counted: Vec<Bytes>,
 }
 
 impl Service {
@@ -161,8 +163,10 @@ impl Service {
     pub(super) fn charge_orphans(&mut self, connection: &Connection) {
         let bytes = connection.writes.iter().map(|write| write.charged).sum();
         let weight = connection.writes.iter().map(|write| write.weight).fold(Weight::default(), Weight::plus);
-        if bytes > 0 || weight != Weight::default() {
-            let mut orphans = Orphans { count: connection.writes.len(), charged: 0, weight };
+        let counted = connection.writes.iter().filter(|write| write.has_counted_uses);
+        let counted: Vec<_> = counted.map(|write| write.body.clone()).collect();
+        if bytes > 0 || weight != Weight::default() || !counted.is_empty() {
+            let mut orphans = Orphans { count: connection.writes.len(), charged: 0, weight, counted };
             self.ledger.count(Share::Replies, &mut orphans.charged, bytes);
             self.orphans.insert(connection.id, orphans);
         }
@@ -174,6 +178,7 @@ impl Service {
         if orphans.count == 0 {
             self.ledger.count(Share::Replies, &mut orphans.charged, 0);
             self.window.release(orphans.weight);
+            orphans.counted.iter().for_each(|body| self.window.forget_uses(body));
             self.orphans.remove(&connection);
         }
     }

@@ -22,6 +22,7 @@ mod buffers;
 mod caller;
 mod charges;
 mod checks;
+mod dependents;
 mod history;
 mod logs;
 mod overdue;

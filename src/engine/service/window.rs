@@ -8,10 +8,14 @@
 //! A turn among hundreds of waiting writers takes as long as all their writes, so small writes pass them through the
 //! window's *reserve*. Each may take only a fraction of what is left there. A flood therefore always leaves space for
 //! writes that are smaller than its own, and the reserve is too small to keep the waiting writers from their turn.
+//!
+//! Writes in flight anywhere in the cluster can make a stored value larger than it looks here. So a repeated use of one
+//! key (`dependents.rs`) has a least weight, and the window admits only a few of them however small the value is.
 
-use protocol::accesses::AccessKind;
+use protocol::accesses::{Access, AccessKind};
 use protocol::command::Command;
 
+use super::dependents::{is_dependent, Dependents};
 use super::ranges::upper_bound;
 use super::{Connection, Service};
 use crate::kv::Pinned;
@@ -24,12 +28,18 @@ const WEIGHED_KEYS_MAX: u64 = 1024;
 const RESERVE_PARTS: usize = 8;
 /// A connection's writes may take this fraction of what is left of the reserve.
 const RESERVE_SHARES: usize = 16;
+/// A repeated use of a key weighs at least this fraction of the window, which is too much for the reserve.
+const REPEATS_PER_WINDOW: usize = 64;
+const _: () = assert!(REPEATS_PER_WINDOW < RESERVE_PARTS * RESERVE_SHARES);
 
 #[derive(Debug)]
 pub(super) struct Window {
     /// The writes in flight, also of closed connections. They exceed `weight_max` by less than one write.
     held: Weight,
     pub(super) weight_max: usize,
+    dependents: Dependents,
+    /// The write that was weighed last has dependent accesses. Other writes are not decoded again.
+    is_offer_dependent: bool,
 }
 
 /// The part of the window that one or more writes hold.
@@ -56,7 +66,7 @@ impl Weight {
 
 impl Window {
     pub(super) fn new(weight_max: usize) -> Window {
-        Window { held: Weight::default(), weight_max }
+        Window { held: Weight::default(), weight_max, dependents: Dependents::new(), is_offer_dependent: false }
     }
 
     /// Charges the write that [`Service::admits_write`] has admitted last for the connection, and returns its weight.
@@ -78,6 +88,50 @@ impl Window {
     pub(super) fn release(&mut self, weight: Weight) {
         self.held.in_turn -= weight.in_turn;
         self.held.of_reserve -= weight.of_reserve;
+    }
+
+    /// Counts the dependent accesses of the write that is being submitted. If it returns true, [`Window::forget_uses`]
+    /// must follow at the write's end.
+    #[inline]
+    pub(super) fn count_uses(&mut self, body: &[u8]) -> bool {
+        std::mem::take(&mut self.is_offer_dependent)
+            && Command::decode(body).map(|command| self.dependents.add(&command)).is_ok()
+    }
+
+    pub(super) fn forget_uses(&mut self, body: &[u8]) {
+        self.dependents.remove(&Command::decode(body).expect("it was decoded when its uses were counted"));
+    }
+
+    /// Adds the weights of the dependent accesses of `command` to `weight`, until that fills the window.
+    fn weigh_dependents(&mut self, command: &Command<'_>, pinned: &Pinned<'_>, mut weight: usize) -> usize {
+        // One command can repeat a key too.
+        self.dependents.add(command);
+        for access in command.accesses().filter(|access| is_dependent(command, access)) {
+            let is_repeated = self.dependents.is_repeated(access.key);
+            let least = if is_repeated { self.weight_max / REPEATS_PER_WINDOW } else { 0 };
+            weight += self.weight_in_store(&access, pinned).max(least);
+            if weight >= self.weight_max {
+                break;
+            }
+        }
+        self.dependents.remove(command);
+        weight
+    }
+
+    /// The weight of what a dependent access copies or visits in the store as it is now.
+    fn weight_in_store(&self, access: &Access<'_>, pinned: &Pinned<'_>) -> usize {
+        match access.to {
+            // The write will wait in any case.
+            Some(_) if self.is_full() => self.weight_max,
+            Some(to) => {
+                let mut range = pinned.range(access.key, upper_bound(to)).at_most(WEIGHED_KEYS_MAX);
+                range.by_ref().for_each(drop);
+                range.rest().map_or(range.looked() as usize * VISITED_KEY_BYTES, |_| self.weight_max)
+            }
+            // A value that is returned waits for the memory of its reply instead.
+            None if access.kind == AccessKind::Read => 0,
+            None => pinned.get(access.key).map_or(0, |found| found.value.len()),
+        }
     }
 
     #[inline]
@@ -125,28 +179,14 @@ impl Service {
         fits && !self.is_batch_full() && !self.published.paused()
     }
 
-    /// The weight of what `command` copies and visits in the store as it is now.
-    pub fn stored_weight(&self, command: &Command<'_>, pinned: &Pinned<'_>) -> usize {
-        let whole = self.window.weight_max;
-        let mut weight = pinned.users().weight_of(command);
-        for access in command.accesses() {
-            weight += match (access.kind, access.to) {
-                // The write will wait in any case.
-                (_, Some(_)) if self.window.is_full() => whole,
-                (_, Some(to)) => {
-                    let mut range = pinned.range(access.key, upper_bound(to)).at_most(WEIGHED_KEYS_MAX);
-                    range.by_ref().for_each(drop);
-                    range.rest().map_or(range.looked() as usize * VISITED_KEY_BYTES, |_| whole)
-                }
-                (AccessKind::Copy | AccessKind::SetTtl, None) => {
-                    pinned.get(access.key).map_or(0, |found| found.value.len())
-                }
-                (_, None) => 0,
-            };
-            if weight >= whole {
-                break;
-            }
+    /// The weight of what `command` copies and visits in the store. A front end asks just before it submits the command.
+    pub fn stored_weight(&mut self, command: &Command<'_>, pinned: &Pinned<'_>) -> usize {
+        let of_users = pinned.users().weight_of(command);
+        self.window.is_offer_dependent = command.accesses().any(|access| is_dependent(command, &access));
+        if self.window.is_offer_dependent {
+            self.window.weigh_dependents(command, pinned, of_users)
+        } else {
+            of_users
         }
-        weight
     }
 }

@@ -150,6 +150,7 @@ impl Service {
             is_reported: false,
             charged: 0,
             weight,
+            has_counted_uses: self.window.count_uses(&body),
         });
         let reply_to = self.audited_reply_to(connection, call.tag, audited);
         self.batch.bytes += body.len();

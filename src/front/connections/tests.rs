@@ -8,6 +8,7 @@ use engine::pool::Pool;
 use engine::replica::{RecentChanges, WriteResult};
 use protocol::command::Command;
 use protocol::format::Hello;
+use protocol::program::{Instruction, Op, ProgramBuilder, When};
 use protocol::reply::{Effect, Reason, Reply, ReplyHeader, Status};
 use protocol::request::{ReadMode, Request as Wire, RequestHeader};
 use protocol::transaction::{Action, Step as TransactionStep, TransactionBuilder, Ttl};
@@ -331,6 +332,60 @@ fn short_writes_that_copy_large_values_wait_and_light_ones_pass_them_c26() {
     assert!(rig.turn().is_empty(), "the writes of a closed connection still count");
     end_writes(&mut rig, &in_flight);
     assert_eq!(rig.turn().len(), 3);
+}
+
+/// The store is empty, as it is while a large value is on its way from any connection or node.
+#[test]
+fn repeated_uses_of_a_key_fill_the_window_whatever_the_store_holds_c26() {
+    let transaction = |action: Action<'_>, count: usize| {
+        let mut builder = TransactionBuilder::default();
+        assert!((0..count).all(|_| builder.then(TransactionStep::new(action))));
+        frames(Wire::Write(Command::Transaction(builder.transaction())), 1)
+    };
+    let program = |key: &[u8], op: Op<'_>| {
+        let mut builder = ProgramBuilder::default();
+        builder.push(Instruction { key, op, when: When::Always, reports: true });
+        frames(Wire::Write(Command::Program(builder.program().unwrap())), 1)
+    };
+    // Four uses of a key are free, and 56 repeated ones fill the window up to its reserve.
+    let table: [(&str, &dyn Fn(u8) -> Vec<u8>, usize); 9] = [
+        ("a TTL", &|_| program(b"k", Op::Expire(1)), 60),
+        ("an append", &|_| program(b"k", Op::Append(b"1", 9)), 60),
+        ("a kept value", &|_| transaction(Action::Keep { key: b"k" }, 1), 60),
+        ("a returned value", &|_| transaction(Action::Get { key: b"k" }, 1), 60),
+        ("a range", &|_| transaction(Action::RemoveRange { from: b"k", to: b"l" }, 1), 60),
+        ("a chain of renames", &|number| program(&[number], Op::Rename(&[number + 1])), 57),
+        ("repeats within a write", &|number| transaction(Action::Keep { key: &[number] }, 30), 2),
+        ("TTLs of different keys", &|number| program(&[number], Op::Expire(1)), 100),
+        ("renames of different keys", &|number| program(&[number], Op::Rename(&[number + 100])), 100),
+    ];
+    let mut settings = unlimited(limits::CREDITS);
+    settings.budgets.window = 8 << 20;
+    let mut rig = Rig::with(settings, 1 << 24);
+    // The rows share the window, so each must leave it as it was, also if its connections close early.
+    for (name, write, expected) in table {
+        for closes_early in [true, false] {
+            let flood = [(); 2].map(|()| rig.client());
+            let mut in_flight = Vec::new();
+            for (id, numbers) in flood.into_iter().zip([0..50, 50..100]) {
+                rig.send(id, &numbers.flat_map(write).collect::<Vec<_>>());
+                in_flight.extend(rig.turn());
+                if closes_early {
+                    rig.front.dismiss(id, "it reconnects", &mut rig.host);
+                }
+            }
+            assert_eq!(in_flight.len(), expected, "{name}");
+            let light = rig.client();
+            rig.send(light, &frames(PUT, 1));
+            in_flight.extend(rig.turn());
+            let mut count = 0;
+            while !in_flight.is_empty() {
+                count += end_writes(&mut rig, &in_flight).len();
+                in_flight = rig.turn();
+            }
+            assert_eq!(count, if closes_early { expected + 1 } else { 101 }, "{name}");
+        }
+    }
 }
 
 #[test]

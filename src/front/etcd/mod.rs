@@ -153,6 +153,7 @@ impl FrontEnd {
             transaction: Default::default(),
             command: Vec::new(),
             stored_weight: 0,
+            keeps_value: false,
             random: SplitMix64::new(seed),
         };
         FrontEnd { pool: Pool::new(shared.metrics.add_thread()), shared, scratch, counts, is_stopping: false }

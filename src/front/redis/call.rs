@@ -238,14 +238,6 @@ impl Call<'_, '_> {
         service::Service::returned_bytes(self.turn.connection, &Command::Program(program), value_len)
     }
 
-    /// The size of the stored values that the compiled write copies.
-    fn copied_bytes(&self) -> usize {
-        let copies =
-            |one: &Instruction<'_>| matches!(one.op, Op::Append(..) | Op::Rename(_) | Op::Expire(_) | Op::Extend(_));
-        let value_len = |one: Instruction<'_>| self.turn.pinned.get(one.key).map_or(0, |found| found.value.len());
-        self.scratch.program.instructions().filter(copies).map(value_len).sum()
-    }
-
     /// Like [`Call::propose_program`], but ignores the limit on value-returning writes in flight. Suspends the write
     /// until there is memory for its shape, its reply, and `value_bytes` of values.
     pub(super) fn propose_now(&mut self, shape: &mut Shape, numbered: Numbered, value_bytes: usize) -> Done {
@@ -254,14 +246,16 @@ impl Call<'_, '_> {
         if !self.turn.service.admits_result(self.turn.connection, result_bytes) {
             return Err(Halt::Step(Step::Paused));
         }
-        // Only writes that set or remove keys have this shape. They are the most common, and are not decoded again.
-        let copied_bytes = if matches!(shape, Shape::Ok) { 0 } else { self.copied_bytes() };
         let Scratch { program, bytes, .. } = self.scratch;
         let command = if program.is_dated() { Command::DatedProgram } else { Command::Program };
+        let command = command(program.program().expect("a command names a key"));
+        // Only writes that set or remove keys have this shape. They are the most common, and are not decoded again.
+        let is_plain = matches!(shape, Shape::Ok);
+        let stored_weight = if is_plain { 0 } else { self.turn.service.stored_weight(&command, self.turn.pinned) };
         bytes.clear();
-        command(program.program().expect("a command names a key")).encode(bytes);
+        command.encode(bytes);
         self.client.has_large_write |= bytes.len() > redis::SERIES_BYTES_MAX;
-        self.propose_copying(copied_bytes, shape, numbered)?;
+        self.propose_copying(stored_weight, shape, numbered)?;
         self.turn.service.charge_result(self.turn.connection, result_bytes);
         Ok(())
     }
@@ -271,10 +265,10 @@ impl Call<'_, '_> {
         self.propose_copying(0, shape, numbered)
     }
 
-    fn propose_copying(&mut self, copied_bytes: usize, shape: &mut Shape, numbered: Numbered) -> Done {
+    fn propose_copying(&mut self, stored_weight: usize, shape: &mut Shape, numbered: Numbered) -> Done {
         self.check_not_refused()?;
         let user = self.writer()?;
-        let weight = self.scratch.bytes.len() + copied_bytes;
+        let weight = self.scratch.bytes.len() + stored_weight;
         if !self.turn.service.may_write() || !self.turn.service.admits_write(self.turn.connection, weight) {
             return Err(Halt::Step(Step::Paused));
         }

@@ -80,6 +80,8 @@ pub struct Scratch {
     pub command: Vec<u8>,
     /// The [`Service::stored_weight`] of the command.
     pub stored_weight: usize,
+    /// The transaction has a put that keeps the stored value.
+    pub keeps_value: bool,
     pub random: SplitMix64,
 }
 

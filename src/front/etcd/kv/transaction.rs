@@ -180,12 +180,14 @@ pub fn run(
         let mut builder = std::mem::take(&mut context.scratch.transaction);
         builder.clear();
         context.scratch.stored_weight = 0;
+        context.scratch.keeps_value = false;
         let started = match build(context, &mut builder)? {
             Some(mode) => context.read(0, Query::Transaction(builder.transaction()), mode),
             None => {
                 let command = Command::Transaction(builder.transaction());
-                // Only such a transaction can have ranges.
-                if matches!(command, Command::Transaction(transaction) if transaction.is_extended()) {
+                // Only an extended transaction can have ranges.
+                let is_extended = matches!(command, Command::Transaction(transaction) if transaction.is_extended());
+                if is_extended || context.scratch.keeps_value {
                     context.scratch.stored_weight = context.service.stored_weight(&command, context.pinned);
                 }
                 context.encode(&command);
@@ -325,10 +327,7 @@ impl Compiler<'_, '_> {
             Request::Put(put @ Put { key, value, lease, wants_previous }) => {
                 self.write(KeyRange::single(key), wants_previous)?;
                 check_sizes(self.context, key, value.unwrap_or_default())?;
-                if value.is_none() {
-                    let kept = self.context.pinned.get(key);
-                    self.context.scratch.stored_weight += kept.map_or(0, |found| found.value.len());
-                }
+                self.context.scratch.keeps_value |= value.is_none();
                 let has_guard = put.has_guard()
                     && nested.condition(Condition::missing(key))
                     && nested.then(Step::new(Action::Keep { key }));

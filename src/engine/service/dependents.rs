@@ -1,0 +1,76 @@
+//! Counts the uses of stored data by the writes that one io thread has in flight (C-26).
+//!
+//! An access is *dependent* if its cost follows from the stored data: it copies a value, returns one, or visits a range.
+//! The store shows only a lower bound for that cost. An earlier write may be about to enlarge the data, and this node
+//! cannot know of it if it is on its way from another node.
+//!
+//! That earlier write has taken its size from a window, so a few uses of its data cost no more than a few windows. Only
+//! *repeated* uses multiply the cost. They are recognised here by their keys, whatever the store holds.
+
+use protocol::accesses::{Access, AccessKind};
+use protocol::command::Command;
+use protocol::Entry;
+
+/// Further uses of one key are repeated ones.
+const USES_MAX: u16 = 4;
+/// Keys that share a counter only wait sooner. That is rare with twice as many counters as a thread has credits.
+const COUNTERS: usize = 8 * 1024;
+
+/// The number of uses, by a hash of the key. A range counts under its start.
+#[derive(Debug)]
+pub(super) struct Dependents {
+    uses: Box<[u16]>,
+}
+
+impl Dependents {
+    pub(super) fn new() -> Dependents {
+        Dependents { uses: vec![0; COUNTERS].into() }
+    }
+
+    pub(super) fn add(&mut self, command: &Command<'_>) {
+        self.count(command, u16::wrapping_add);
+    }
+
+    /// Undoes [`Dependents::add`] exactly, also after a counter has overflowed.
+    pub(super) fn remove(&mut self, command: &Command<'_>) {
+        self.count(command, u16::wrapping_sub);
+    }
+
+    pub(super) fn is_repeated(&self, key: &[u8]) -> bool {
+        self.uses[counter_of(key)] > USES_MAX
+    }
+
+    fn count(&mut self, command: &Command<'_>, change: fn(u16, u16) -> u16) {
+        let mut count = |key: &[u8], uses: u16| {
+            let counter = &mut self.uses[counter_of(key)];
+            *counter = change(*counter, uses);
+        };
+        let mut is_new_name = false;
+        for access in command.accesses() {
+            // A renamed value must not get new uses with each name, or a chain of renames would never be repeated.
+            if is_new_name {
+                count(access.key, USES_MAX);
+            }
+            if is_dependent(command, &access) {
+                count(access.key, 1);
+            }
+            is_new_name = access.kind == AccessKind::Copy && access.value.is_empty();
+        }
+    }
+}
+
+/// Whether the cost of the access follows from the stored data. The reads of programs come from Redis clients, and are
+/// bounded at their worst when they are forwarded.
+#[inline]
+pub(super) fn is_dependent(command: &Command<'_>, access: &Access<'_>) -> bool {
+    match access.kind {
+        AccessKind::Copy | AccessKind::SetTtl => true,
+        AccessKind::Read => matches!(command, Command::Transaction(_)),
+        _ => access.to.is_some(),
+    }
+}
+
+fn counter_of(key: &[u8]) -> usize {
+    // A CRC is linear, so its low bits alone would put numbered keys into few counters.
+    (Entry::checksum(key).wrapping_mul(0x9e37_79b1) >> (u32::BITS - COUNTERS.ilog2())) as usize
+}
