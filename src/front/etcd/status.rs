@@ -96,7 +96,7 @@ statuses! {
 
     UNKNOWN_COMPARISON = InvalidArgument, "raftkv: a comparison has an unknown result or target; the request was not executed";
     NO_MESSAGE = Internal, "raftkv: the request ended without a complete message, and was not executed";
-    REQUEST_STALLED = Unavailable, "raftkv: the request took 30 s to arrive, or was too slow while others waited for memory; it was not executed";
+    REQUEST_STALLED = Unavailable, "raftkv: the request took 30 s to arrive, or was too slow while others waited for memory; it was not executed: send faster, or raise client-bytes";
     COMPRESSED = Unimplemented, "raftkv: compressed requests are not supported: turn compression off in the client";
     KEY_TOO_LONG = InvalidArgument, "raftkv: a key is longer than 4 KiB or key-bytes-max; the request was not executed";
     TOO_DEEP = InvalidArgument, "raftkv: a transaction may have 15 levels and 4,096 operations; the request was not executed";
@@ -117,9 +117,9 @@ statuses! {
     REPLY_ABOVE_MEMORY = ResourceExhausted, "raftkv: the transaction reads too many ranges for one reply, but any write was executed: split it, or raise client-bytes";
     TOO_MANY_LEASE_KEYS = ResourceExhausted, "raftkv: the lease has too many keys to list: ask without its keys, or raise client-bytes";
     REPLY_ABOVE_2_GIB = ResourceExhausted, "raftkv: the reply is larger than gRPC allows, but any write was executed: give a limit";
-    REPLY_COMPACTED = Unavailable, "raftkv: the revision was compacted before the reply was read, but any write was executed";
+    REPLY_COMPACTED = Unavailable, "raftkv: the reply waited for slow readers until its revision was compacted and the node needed that memory, but any write was executed: read again, with a limit; if this recurs, raise client-bytes and the node's memory";
     REPLY_NOT_HELD = ResourceExhausted, "raftkv: the node holds too many unread replies, but any write was executed: make fewer large calls at once, or raise client-bytes";
-    REPLY_STALLED = Unavailable, "raftkv: the reply was read too slowly while others waited for memory, but any write was executed";
+    REPLY_STALLED = Unavailable, "raftkv: the reply was read too slowly while others waited for memory, but any write was executed: read faster, or raise client-bytes";
     REQUEST_ABOVE_MEMORY = ResourceExhausted, "raftkv: the request needs more memory than this node has for one, and was not executed: send less, or raise client-bytes";
 }
 
@@ -230,5 +230,21 @@ impl From<Refusal> for Status {
 impl From<kv::Refusal> for Status {
     fn from(refusal: kv::Refusal) -> Status {
         Status::of(refusal.status().map_or(Reason::None, |(_, reason)| reason))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// etcd's clients repeat a read after `Unavailable`, and never a write. Its error for a compacted revision would tell
+    /// them that a write was not executed.
+    #[test]
+    fn a_call_that_is_ended_for_memory_names_the_setting_and_may_be_repeated_c181() {
+        for status in [Status::REPLY_COMPACTED, Status::REPLY_STALLED, Status::REQUEST_STALLED] {
+            assert_eq!(status.code, Code::Unavailable, "{status:?}");
+            assert!(status.text.contains("memory") && status.text.contains("raise client-bytes"), "{status:?}");
+            assert!(status.text.starts_with("raftkv: ") && status.text.contains(" executed: "), "{status:?}");
+        }
     }
 }
