@@ -17,6 +17,8 @@ pub(super) struct Capacities {
     pub(super) own_alone: Capacity,
     /// The capacity of a majority, as of the last `ready`.
     pub(super) majority: Capacity,
+    /// The same, with `own_alone` for this node.
+    majority_alone: Capacity,
     /// Since when a majority of the voters has had more capacity than this node, or `None` if that is not the case.
     others_have_more: Option<Time>,
     /// No majority has answered for an election timeout with disks that work, so nothing is known about its capacity.
@@ -28,6 +30,7 @@ impl Capacities {
         own: Capacity::Enough,
         own_alone: Capacity::Enough,
         majority: Capacity::Enough,
+        majority_alone: Capacity::Enough,
         others_have_more: None,
         is_cut_off: false,
     };
@@ -59,6 +62,12 @@ impl Raft {
         }
     }
 
+    /// Leader: whether a majority restricts writes for its disks or its settings. A limit that would bind every leader
+    /// does not count.
+    pub fn is_restricted_by_majority(&self) -> bool {
+        self.capacities.majority_alone != Capacity::Enough && !self.capacities.is_cut_off
+    }
+
     /// Leader: a follower's capacity without the limits that bind all members, which older versions include in it.
     pub(super) fn capacity_alone(&self, peer: &Progress) -> Capacity {
         let Capacities { own, own_alone, .. } = self.capacities;
@@ -78,15 +87,18 @@ impl Raft {
             false => Capacity::None,
         };
         // A quorum finds the greatest value that a majority has reached, and the greatest `Capacity` allows the least.
-        let capacities = leader.voters().map(|peer| Reverse(capacity_of(peer)));
-        let majority = quorum::committed_with(Reverse(own), capacities).0;
+        let majority_with = |own: Capacity| {
+            quorum::committed_with(Reverse(own), leader.voters().map(|peer| Reverse(capacity_of(peer)))).0
+        };
+        let majority = majority_with(own);
         let own_alone = self.capacities.own_alone;
+        let majority_alone = if own_alone == own { majority } else { majority_with(own_alone) };
         let has_more = |peer: &&Progress| peer.capacity.is_some() && capacity_of(peer).exceeds(own_alone);
         let more = leader.voters().filter(has_more).count();
         let others_have_more = (more >= self.majority()).then(|| self.capacities.others_have_more.unwrap_or(now));
         let storing = leader.voters().filter(|peer| is_storing(peer)).count();
         let is_cut_off = storing + 1 < self.majority();
-        self.capacities = Capacities { own, own_alone, majority, others_have_more, is_cut_off };
+        self.capacities = Capacities { own, own_alone, majority, majority_alone, others_have_more, is_cut_off };
     }
 
     /// Leader: whether to step down because a majority of the voters has had more capacity than this node for two election timeouts. Those

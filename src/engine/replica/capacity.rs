@@ -14,7 +14,7 @@ use protocol::SessionId;
 use super::{ConditionChange, Effects, Phase, Replica};
 use crate::kv::Store;
 use crate::limits::thresholds::RESULTS_SHARE;
-use crate::raft::Proposal;
+use crate::raft::{Proposal, Raft};
 
 /// A store that has just become full still accepts updates that enlarge a value by this many bytes, such as the
 /// heartbeats of Kubernetes.
@@ -172,8 +172,7 @@ impl Replica {
     #[inline]
     pub(super) fn has_capacity_for(&mut self, proposal: &Proposal) -> bool {
         let Phase::Member(raft) = &self.phase else { return true };
-        let of_raft = raft.capacity();
-        let capacity = self.capacity.for_writes(of_raft);
+        let capacity = self.capacity.for_writes(raft.capacity());
         if capacity == Capacity::Enough || !raft.is_leader() {
             return true;
         }
@@ -183,7 +182,7 @@ impl Replica {
         let fits = Command::decode(&proposal.body).is_ok_and(|command| {
             let opens_session = matches!(command, Command::OpenSession | Command::OfferSession);
             let adds_result = opens_session || proposal.session != SessionId(0) && command.accesses().next().is_some();
-            !(has_many_results && adds_result) && fits(capacity, self.fullness(of_raft), &command, &self.store)
+            !(has_many_results && adds_result) && fits(capacity, self.fullness(raft), &command, &self.store)
         });
         self.capacity.refused += u64::from(!fits);
         fits
@@ -191,11 +190,12 @@ impl Replica {
 
     /// How full the store is, on a leader that restricts writes. A short disk counts as not full, because it leaves no
     /// margin.
-    fn fullness(&self, of_raft: Capacity) -> Fullness {
+    fn fullness(&self, raft: &Raft) -> Fullness {
         // Another member's size limit counts only if a majority restricts writes. The keys may be far above it.
-        let of_state = match of_raft {
-            Capacity::Enough => self.capacity.of_state,
-            _ => Fullness::Full.at(self.memory.readings.store.keys, self.memory.binding.state),
+        let of_state = if raft.is_restricted_by_majority() {
+            Fullness::Full.at(self.memory.readings.store.keys, self.memory.binding.state)
+        } else {
+            self.capacity.of_state
         };
         match of_state.max(self.capacity.of_memory) {
             Fullness::Full if self.memory.binding.is_disk_short => Fullness::Below,

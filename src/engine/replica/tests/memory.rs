@@ -460,6 +460,14 @@ fn the_window_of_a_slow_follower_shrinks_with_the_memory_limit_c94() {
     assert!((30_000..45_000).contains(&window), "{window}");
 }
 
+#[test]
+fn heartbeats_go_on_when_the_leader_is_full_and_a_minority_has_a_lower_limit_c41() {
+    let mut rig = cluster(&[4 * MIB, 64 * MIB, 64 * MIB]);
+    rig.replicas[2].set_state_bytes_max(2 * MIB);
+    rig.fill(5_000);
+    assert_eq!([6_100, 6_000].map(|bytes| is_done(rig.put(0, bytes))), [false, true]);
+}
+
 /// Otherwise a follower that passes through a full state while it catches up would make its leader refuse writes.
 #[test]
 fn a_follower_leaves_it_to_the_leader_to_keep_within_its_memory_c98() {
