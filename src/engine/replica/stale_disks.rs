@@ -117,9 +117,10 @@ impl Replica {
             _ if leads && term == raft.term() && raft.leader().is_some_and(|leader| leader != from) => {
                 self.report_other_history(now, from);
             }
-            // A leader that a majority of several has elected trusts them more than one follower.
+            // A leader of several voters trusts their majority more than one follower. The configuration in force
+            // decides, because the committed one is the founder's own again after a restart.
             Message::AppendReply(reply) if reply.round == raft::REFUTED => {
-                if is_alone(raft.committed_configuration()) {
+                if is_alone(raft.configuration()) {
                     self.stop_as_rolled_back(&format!("node {from} holds committed entries that this node lacks"));
                 }
             }

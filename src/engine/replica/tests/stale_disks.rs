@@ -76,9 +76,12 @@ fn a_sole_voter_that_meets_an_unknown_candidate_was_rolled_back_c38() {
     }
 }
 
+fn refutation() -> Message {
+    Message::AppendReply(AppendReply { round: raft::REFUTED, ..AppendReply::default() })
+}
+
 #[test]
 fn only_a_sole_voter_stops_when_a_follower_refutes_it_c38() {
-    let refutation = || Message::AppendReply(AppendReply { round: crate::raft::REFUTED, ..AppendReply::default() });
     let mut alone = rolled_back_to_sole_voter(refutation(), 0);
     assert_eq!(effects_of_leader(&mut alone).stop.and_then(|stop| stop.mark), Some(Mark::Stale));
 
@@ -87,6 +90,56 @@ fn only_a_sole_voter_stops_when_a_follower_refutes_it_c38() {
     rig.replicas[0].step(rig.now, input);
     assert_eq!(effects_of_leader(&mut rig).stop, None);
     assert!(rig.leads(0));
+}
+
+/// Node 0, which has founded its cluster alone and has restarted. The only entry of its log makes node 1 a voter.
+fn restarted_founder(is_growth_marked: bool) -> Rig {
+    let mut rig = Rig::formed(1);
+    let identity = rig.replicas[0].formation.identity().expect("formed").clone();
+    let grown = Rig::formed(2).replicas[0].raft().expect("formed").configuration().clone();
+    let mut body = Vec::new();
+    grown.encode(&mut body);
+    let empty = raft::Recovered::empty(&identity);
+    let entry = Entry::after(&empty.base, Term(1), EntryKind::Configuration, body);
+    let log = raft::Recovered {
+        runs: vec![raft::TermRun { term: Term(1), first: Index(1) }],
+        last: entry.header.position(),
+        tail: vec![entry],
+        changes: vec![(Index(1), grown)],
+        growth: Index(is_growth_marked.into()),
+        ..empty
+    };
+    let recovered = Recovered { identity: Some(identity), log, snapshot: None, user_changes: Vec::new() };
+    let settings = Settings { incarnation: Incarnation(100), ..Settings::for_tests() };
+    rig.replicas[0] = Replica::new(rig.now, settings, recovered, Store::new());
+    rig.cut.insert(0);
+    rig
+}
+
+#[test]
+fn a_refutation_does_not_stop_a_founder_that_has_forgotten_its_commit_index_c38() {
+    // Earlier versions did not mark the entry that adds the second voter.
+    for is_growth_marked in [true, false] {
+        let mut rig = restarted_founder(is_growth_marked);
+        let term = Term(2);
+        let receive = |rig: &mut Rig, message| {
+            let incarnation = Incarnation(101);
+            let envelope =
+                Envelope { cluster: ClusterId(7), incarnation, from: NodeId(1), to: NodeId(0), term, message };
+            rig.replicas[0].step(rig.now, Input::Peer(envelope));
+        };
+        rig.pass(Span::secs(1));
+        for vote in [Message::PreVoteReply { granted: true }, Message::RequestVoteReply { granted: true }] {
+            receive(&mut rig, vote);
+            rig.settle();
+        }
+        assert!(rig.leads(0));
+        assert_eq!(rig.replicas[0].raft().expect("formed").committed_configuration().voters.len(), 1);
+
+        receive(&mut rig, refutation());
+        assert_eq!(effects_of_leader(&mut rig).stop, None);
+        assert!(rig.leads(0));
+    }
 }
 
 #[test]
