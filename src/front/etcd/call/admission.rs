@@ -48,7 +48,13 @@ impl Call {
         }
         // A call that has asked for a permit must take it, even if the node has caught up since.
         let may_begin = self.is_served_at_once(context) && matches!(self.work.operation, Operation::None);
-        if !may_begin && self.method.is_some_and(Method::needs_state) {
+        let needs_state = self.method.is_some_and(Method::needs_state);
+        // A stopped second cluster serves no data. An operator can still log in, for its status or a backup (C-135).
+        let may_log_in = || may_begin && self.method.is_some_and(Method::ignores_token);
+        if needs_state && context.service.published().is_second_cluster() && !may_log_in() {
+            return Err(Status::NO_LEADER.into());
+        }
+        if needs_state && !may_begin {
             self.wait_for_start(context)?;
         }
         if !self.headers.is_grpc && self.method.is_some_and(|method| !method.is_probe()) {
@@ -161,25 +167,17 @@ impl Call {
     }
 
     /// Whether the node's start is over, as far as this call is concerned (C-177). This needs no leader.
-    ///
-    /// A node that has stopped as a second cluster gets no read permit, so it refuses serializable reads too (C-135).
-    /// An operator can still log in there, to ask for its status or a backup.
     #[inline]
     fn is_served_at_once(&self, context: &Context<'_>) -> bool {
         let published = context.service.published();
         let may_serve = !published.awaits_vote() || self.method.is_some_and(Method::serves_learners);
-        let is_stopped = published.is_second_cluster() && !self.method.is_some_and(Method::ignores_token);
-        may_serve && !is_stopped && context.has_replayed() && context.history.is_some()
+        may_serve && context.has_replayed() && context.history.is_some()
     }
 
     /// Waits until a node that has just started has history and gets a read permit, which shows that it has applied its
     /// log and has the vote that the member list promises. A watch would otherwise begin at an old revision.
     #[cold]
     fn wait_for_start(&mut self, context: &mut Context<'_>) -> Result<(), Halt> {
-        // A stopped node that has restarted never replays its log, so it would wait for history in vain (C-135).
-        if context.service.published().is_second_cluster() {
-            return Err(Status::NO_LEADER.into());
-        }
         let now = context.service.now();
         if context.history.is_none() && now.since(*self.stalled_since.get_or_insert(now)) < context.timeout {
             return Err(Halt::Paused);
