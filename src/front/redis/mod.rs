@@ -296,6 +296,7 @@ impl FrontEnd {
         }
         // Hundreds of waiting writes would otherwise be compiled, with copies of their values, in every iteration.
         if turn.service.holds_back_write(turn.connection) {
+            client.note_halt(Step::Paused, turn.connection.received, turn.service.now());
             return Step::Paused;
         }
         let (mut bytes, pinned) = (turn.input.untaken(), &turn.reader.pin());
