@@ -315,11 +315,12 @@ mod tests {
     use engine::disk::{Disk, VirtualDisk};
     use engine::metrics::Metrics;
     use engine::wal::Options;
-    use protocol::format::HardState;
+    use protocol::format::{ClusterIdentity, HardState, Member};
     use protocol::message::Message;
-    use protocol::{ClusterId, Incarnation, NodeId, Term};
+    use protocol::{ClusterId, EntryKind, Incarnation, NodeId, Position, Term};
 
     use super::*;
+    use crate::runtime::threads;
 
     fn vote(term: u64) -> Queued {
         let envelope = Envelope {
@@ -336,6 +337,27 @@ mod tests {
         Queued { append, at: system::now() }
     }
 
+    fn wal_loop(
+        place: Place<Arc<ThreadPark>>,
+        wal: Wal,
+        (appends, persisted): (Receiver<Vec<Queued>>, Sender<Vec<Persisted>>),
+        metrics: &Metrics,
+    ) -> WalLoop {
+        WalLoop {
+            slow_disk: Arc::default(),
+            log_rate: Arc::new(LogRate::new(Span::millis(limits::ELECTION_TIMEOUT_MIN_MS))),
+            pauses: EventThrottle::default(),
+            last_sync: Span::ZERO,
+            writer: LogWriter::new(wal),
+            appends,
+            persisted,
+            place,
+            bulk_worker: Place::in_park().parking,
+            recorder: metrics.recorder(),
+            background: Background::default(),
+        }
+    }
+
     #[test]
     fn queued_appends_form_one_group_and_return_in_order_with_their_messages_c10() {
         let disk = Disk::virtual_(VirtualDisk::new());
@@ -350,20 +372,7 @@ mod tests {
         appends.flush();
         let metrics = Metrics::default();
         place.stop.ask(); // exits once the queue is empty
-        WalLoop {
-            slow_disk: Arc::default(),
-            log_rate: Arc::new(LogRate::new(Span::millis(limits::ELECTION_TIMEOUT_MIN_MS))),
-            pauses: EventThrottle::default(),
-            last_sync: Span::ZERO,
-            writer: LogWriter::new(wal),
-            appends: appends_in,
-            persisted,
-            place,
-            bulk_worker: Place::in_park().parking,
-            recorder: metrics.recorder(),
-            background: Background::default(),
-        }
-        .run();
+        wal_loop(place, wal, (appends_in, persisted), &metrics).run();
 
         let batch = persisted_in.take().expect("all came back");
         let came_back: Vec<(u64, Term)> =
@@ -373,5 +382,55 @@ mod tests {
         drop(batch);
         let (_, recovered) = Wal::open(&disk, dir, Options::new(NodeId(0), 8)).expect("the directory again");
         assert_eq!(recovered.meta.hard_state.term, Term(3));
+    }
+
+    /// The second append wakes the thread, which must not end the pause. A slow machine only lengthens the time.
+    #[test]
+    fn a_limited_rate_delays_the_next_commit_until_the_pause_is_over_c41() {
+        let disk = Disk::virtual_(VirtualDisk::new());
+        let options = Options { segment_bytes: 64 * 1024, ..Options::new(NodeId(0), 7) };
+        let (mut wal, _) = Wal::open(&disk, Path::new("/data"), options).expect("a new directory");
+        let member = Member {
+            id: NodeId(0),
+            incarnation: Incarnation(1),
+            client_address: "node:7400".to_owned(),
+            peer_address: "node:7401".to_owned(),
+        };
+        let identity = ClusterIdentity { cluster: ClusterId(1), members: vec![member] };
+        wal.push(None, Some(&identity), &[]).expect("the first identity");
+        wal.commit().expect("the disk works");
+        let place = Place::in_park();
+        let raft = Place::in_park();
+        let (mut appends, appends_in) = raft.link_to::<Vec<Queued>, _>(&place);
+        let (persisted, mut persisted_in) = place.link_to::<Vec<Persisted>, _>(&raft);
+        let metrics = Metrics::default();
+        let wal_loop = wal_loop(place, wal, (appends_in, persisted), &metrics);
+        // At this rate, every commit is followed by the longest pause.
+        wal_loop.log_rate.limit(Some(1));
+        let pause = wal_loop.log_rate.pause_after(1, Span::ZERO);
+        assert!(pause > Span::ZERO);
+        let running = wal_loop.spawn().expect("a thread");
+
+        let start = system::now();
+        let mut last = Position::origin(identity.cluster);
+        for term in 1..=2 {
+            let entry = Entry::after(&last, Term(term), EntryKind::Command, vec![7; 100]);
+            let mut queued = vote(term);
+            last = entry.header.position();
+            queued.append.entries.push(entry);
+            appends.batch().push(queued);
+            appends.flush();
+            while persisted_in.is_empty() {
+                assert!(system::now() < start + Span::secs(30), "append {term} has not come back");
+                if raft.parking.may_sleep(|| persisted_in.is_empty()) {
+                    raft.wait.sleep(Some(Duration::from_secs(1)));
+                }
+                raft.parking.awake();
+            }
+            assert_eq!(persisted_in.take().expect("it has come back")[0].sequence, AppendSequence(term));
+        }
+        let elapsed = system::now() - start;
+        threads::end(vec![running]);
+        assert!(elapsed >= pause, "two commits took {elapsed:?}, and the pause between them is {pause:?}");
     }
 }
