@@ -3,6 +3,10 @@
 //! The standard library compiles a whole B-tree for each pair of key and value types, and a whole sort for each
 //! comparison: 10 to 50 kB every time. Most of our maps have one entry per member, thread or file, and most of our
 //! sorts run rarely, so that code would cost build time and gain nothing.
+//!
+//! The crates for sorted vectors do not fit: `litemap` has no set and compiles a sort for each map type that is
+//! collected or extended, `sorted_vector_map` makes us build `itertools` and `quickcheck`, and `vecset` is at version
+//! 0.0. `vecmap-rs` and `indexmap` iterate in the order of insertion.
 
 mod map;
 mod set;
