@@ -23,6 +23,10 @@ use support::grpc::{self, Message};
 
 use super::counting::live_bytes;
 
+mod eviction;
+mod leases;
+mod ranges;
+
 const REDIS: Protocol = Protocol::Redis(Mode::Plain);
 const GATEWAY: Protocol = Protocol::EtcdHttp;
 const VALUE_BYTES: usize = 300_000;
@@ -260,31 +264,6 @@ fn large_reads() -> Vec<(&'static str, Protocol, Vec<u8>, usize)> {
 }
 
 #[test]
-fn hung_readers_make_way_for_a_client_that_reads_c181() {
-    for (what, protocol, request, reply_bytes) in large_reads() {
-        let mut node = Node::new();
-        let hung = if what == "KEYS" { 24 } else { 12 };
-        let mut sockets: Vec<Socket> = (0..hung).map(|_| node.ask(protocol, &request, true)).collect();
-        let reader = node.ask(protocol, &request, false);
-        let mut received = 0;
-        node.cluster.settle();
-        assert!(sockets.iter().all(|socket| !node.cluster.socket(*socket).is_closed), "{what}: none is slow yet");
-        for step in 0.. {
-            assert!(step < 100, "{what}: the reader has only {received} bytes after 20 s");
-            node.check_steady();
-            node.check_charged(what, THREAD_BYTES as isize);
-            node.cluster.pass(Span::millis(190));
-            received += node.cluster.receive(reader).len();
-            if received >= reply_bytes {
-                break;
-            }
-        }
-        sockets.push(reader);
-        node.finish(&sockets);
-    }
-}
-
-#[test]
 fn large_replies_wait_for_each_other_and_none_fails_c180() {
     for (what, protocol, request, reply_bytes) in large_reads() {
         let mut node = Node::new();
@@ -299,118 +278,6 @@ fn large_replies_wait_for_each_other_and_none_fails_c180() {
     }
 }
 
-/// A large write through each port that can send it without waiting for a window.
-fn large_writes() -> [(Protocol, Vec<u8>); 3] {
-    let value = "dmFs".repeat(VALUE_BYTES / 4);
-    [
-        (Protocol::Native, native(Request::Write(Command::Update { key: b"w", value: value.as_bytes() }), 1)),
-        (REDIS, format!("*3\r\n$3\r\nSET\r\n$1\r\nw\r\n${}\r\n{value}\r\n", value.len()).into_bytes()),
-        (GATEWAY, post("/v3/kv/put", &format!(r#"{{"key":"dw==","value":"{value}"}}"#))),
-    ]
-}
-
-#[test]
-fn hung_senders_make_way_for_a_client_that_sends_c181() {
-    for (protocol, request) in large_writes() {
-        let mut node = Node::new();
-        let mut sockets: Vec<Socket> =
-            (0..6).map(|_| node.ask(protocol, &request[..request.len() - 9], false)).collect();
-        let sender = node.ask(protocol, &request, false);
-        node.cluster.pass(Span::millis(CLIENT_SLOW_AFTER_MS / 2));
-        assert!(node.cluster.receive(sender).is_empty(), "{protocol:?}: the request waits");
-        node.check_steady();
-        node.check_charged(protocol.name(), 0);
-        node.cluster.pass(Span::secs(8));
-        let reply = node.cluster.receive(sender);
-        assert!(!reply.is_empty() && !says(&reply, "executed"), "{protocol:?}: {}", reply.escape_ascii());
-        sockets.push(sender);
-        node.finish(&sockets);
-    }
-}
-
-#[test]
-fn a_write_behind_a_slow_sync_is_never_ended_c181() {
-    for (protocol, request) in large_writes() {
-        let mut node = Node::new();
-        node.cluster.nodes[0].is_disk_stalled = true;
-        let sockets: Vec<Socket> = (0..6).map(|_| node.ask(protocol, &request, false)).collect();
-        node.cluster.pass(Span::millis(CLIENT_SLOW_AFTER_MS + 400));
-        node.cluster.nodes[0].is_disk_stalled = false;
-        node.cluster.pass(Span::secs(1));
-        for socket in &sockets {
-            let reply = node.cluster.receive(*socket);
-            assert!(!reply.is_empty() && !says(&reply, "executed"), "{protocol:?}: {}", reply.escape_ascii());
-        }
-        node.finish(&sockets);
-    }
-}
-
-#[test]
-fn a_stream_without_a_window_is_ended_and_its_connection_stays_c181() {
-    let mut node = Node::new();
-    let socket = node.cluster.connect_as(0, Protocol::Etcd, remote());
-    let calls = (0..12).flat_map(|call| grpc::call(2 * call + 1, "/etcdserverpb.KV/Range", &range("v")));
-    node.cluster.send(socket, &grpc::greeting(1_000).into_iter().chain(calls).collect::<Vec<u8>>());
-    let reader = node.ask(REDIS, b"MGET v/1 v/2 v/3\r\n", false);
-    node.cluster.pass(Span::secs(5));
-    assert!(node.cluster.receive(reader).len() > 3 * VALUE_BYTES);
-    let output = node.cluster.receive(socket);
-    let mut output = &output[..];
-    let resets = std::iter::from_fn(|| grpc::Frame::read(&mut output)).filter(|frame| frame.kind == grpc::RST_STREAM);
-    assert!((1..12).contains(&resets.count()), "only as many are ended as the memory needs");
-    assert!(!node.cluster.socket(socket).is_closed);
-    node.finish(&[socket, reader]);
-}
-
-#[test]
-fn what_a_socket_holds_is_charged_and_an_overdraft_closes_the_largest_c181() {
-    let mut node = Node::new();
-    let sockets = [3 << 20, 6 << 20].map(|bytes| {
-        let socket = node.ask(REDIS, b"PING\r\n", false);
-        node.cluster.socket(socket).queued = Queued { input: bytes, output: 0 };
-        node.cluster.pass(Span::secs(1));
-        socket
-    });
-    assert_eq!(sockets.map(|socket| node.cluster.socket(socket).is_closed), [false, true]);
-    assert!(node.account.used_of(Share::Unasked) > 2 << 20);
-    node.check_steady();
-    node.finish(&sockets);
-}
-
-#[test]
-fn a_redis_client_that_is_closed_for_memory_learns_the_setting_and_its_outcome_c181() {
-    let cases = [("SET a 1\r\nSET b", "-ERR outcome unknown: the node"), ("SET b", "-OOM the node"), ("", "")];
-    for (request, error) in cases {
-        let mut node = Node::new();
-        node.cluster.nodes[0].is_disk_stalled = true;
-        let socket = node.ask(REDIS, format!("PING\r\n{request}").as_bytes(), false);
-        node.cluster.socket(socket).queued = Queued { input: 9 << 20, output: 0 };
-        node.cluster.pass(Span::secs(1));
-        assert!(node.cluster.socket(socket).is_closed);
-        let reply = String::from_utf8(node.cluster.receive(socket)).expect("text");
-        assert!(reply.starts_with(&format!("+PONG\r\n{error}")), "{reply}");
-        assert_eq!(reply.contains("client-bytes"), !request.is_empty(), "{reply}");
-        assert!(node.cluster.nodes[0].front.take_eviction().is_some_and(|why| why.contains("client-bytes")));
-    }
-}
-
-#[test]
-fn a_native_client_that_is_closed_for_memory_gets_a_connection_error_c181() {
-    let mut node = Node::new();
-    node.cluster.nodes[0].is_disk_stalled = true;
-    let write = native(Request::Write(Command::Update { key: b"a", value: b"1" }), 1);
-    let socket = node.ask(Protocol::Native, &write, false);
-    node.cluster.socket(socket).queued = Queued { input: 9 << 20, output: 0 };
-    node.cluster.pass(Span::secs(1));
-    assert!(node.cluster.socket(socket).is_closed);
-    let output = node.cluster.receive(socket);
-    let (frame, _) = protocol::frame::split(&output, output.len()).expect("a frame").expect("it is whole");
-    let Reply { header, body, .. } = Reply::decode(&frame).expect("a reply");
-    assert_eq!((header.request, header.status, header.reason), (RequestId(0), Status::NotExecuted, Reason::Overload));
-    let ReplyBody::Message(text) = body else { panic!("{body:?}") };
-    assert!(text.contains("client-bytes") && text.contains("may have taken effect"), "{text}");
-}
-
 #[test]
 fn a_thread_with_idle_clients_wakes_for_the_next_compaction_c97() {
     let mut node = Node::new();
@@ -423,20 +290,6 @@ fn a_thread_with_idle_clients_wakes_for_the_next_compaction_c97() {
         server.front.sleep_max(|| server.host.now).expect("it has clients") > Span::millis(100)
     };
     assert_eq!([sleeps_long_after(TICK), sleeps_long_after(Span::millis(200))], [false, true]);
-}
-
-#[test]
-fn an_overdraft_closes_nobody_while_the_process_has_the_memory_c181() {
-    let mut node = Node::new();
-    node.account.set_tolerance(2 << 20);
-    let socket = node.ask(REDIS, b"PING\r\n", false);
-    node.cluster.socket(socket).queued = Queued { input: 9 << 20, output: 0 };
-    node.cluster.pass(Span::secs(2));
-    assert!(!node.cluster.socket(socket).is_closed);
-    node.account.set_tolerance(0);
-    node.cluster.pass(Span::millis(100));
-    assert!(node.cluster.socket(socket).is_closed);
-    node.finish(&[socket]);
 }
 
 #[test]
@@ -563,126 +416,6 @@ fn a_result_stays_charged_after_its_connection_has_closed_c180() {
     node.finish(&[]);
 }
 
-/// A transaction with `lists` nested lists of 32 ranges each.
-fn nested_ranges(lists: usize) -> Message {
-    let repeated =
-        |operation: Message, times| (0..times).fold(Message::default(), |txn, _| txn.with_bytes(2, &operation));
-    let nested = |transaction: Message| Message::default().with_bytes(4, transaction);
-    let list = repeated(Message::default().with_bytes(1, Message::default().with_bytes(1, "none")), 32);
-    repeated(nested(repeated(nested(list), 8)), lists / 8)
-}
-
-#[test]
-fn the_tree_of_a_reply_is_measured_before_it_is_built_c180() {
-    let mut node = Node::new();
-    let mut ask = |lists| {
-        let socket = connect(&mut node.cluster, Protocol::Etcd);
-        for frame in long_call("/etcdserverpb.KV/Txn", &nested_ranges(lists)) {
-            node.cluster.send(socket, &frame);
-            node.cluster.settle();
-        }
-        socket
-    };
-    let sockets = [ask(32), ask(400)];
-    node.cluster.pass(Span::millis(100));
-    assert!(node.cluster.receive(sockets[0]).ends_with(b"grpc-status\x010"));
-    assert!(says(&node.cluster.receive(sockets[1]), "too many ranges for one reply"));
-    node.finish(&sockets);
-}
-
-#[test]
-fn the_small_sorts_of_a_transaction_have_one_bound_c180() {
-    let mut node = Node::new();
-    node.cluster.execute(&Command::Update { key: b"s/1", value: &[7; 15_000] });
-    let keys_by_value = range("s").with_number(5, 1).with_number(6, 4).with_number(8, 1);
-    let sort = Message::default().with_bytes(1, keys_by_value);
-    for (sorts, expected) in [(50, "grpc-status\x010"), (100, "too many keys to sort")] {
-        let transaction = (0..sorts).fold(Message::default(), |txn, _| txn.with_bytes(2, &sort));
-        let socket = node.ask(Protocol::Etcd, &grpc::call(1, "/etcdserverpb.KV/Txn", &transaction), false);
-        node.cluster.pass(Span::millis(100));
-        assert!(says(&node.cluster.receive(socket), expected), "{sorts} sorts");
-    }
-}
-
-#[test]
-fn a_range_waits_for_memory_without_its_keys_c180() {
-    const WAITING: usize = 20;
-    let mut node = Node::new();
-    // The sort of these 115 keys is too small for a claim, and the first of them has a large value.
-    let sort = Message::default().with_bytes(1, "k/1/9").with_bytes(2, "w").with_number(5, 2).with_number(6, 0);
-    let transaction = Message::default().with_bytes(2, Message::default().with_bytes(1, &sort));
-    let transaction = grpc::call(1, "/etcdserverpb.KV/Txn", &transaction);
-    let sort = grpc::call(1, "/etcdserverpb.KV/Range", &sort);
-    let sort_as_json = post("/v3/kv/range", r#"{"key":"ay8xLzk=","range_end":"dw==","sort_order":"DESCEND"}"#);
-    let hung: Vec<_> = (0..30).map(|_| node.ask(Protocol::Etcd, &sort, true)).collect();
-    node.cluster.pass(TICK);
-    let before = node.account.used_of(Share::Replies);
-
-    let kinds = [(Protocol::Etcd, &sort), (GATEWAY, &sort_as_json), (Protocol::Etcd, &transaction)];
-    let requests = kinds.into_iter().cycle().take(WAITING);
-    let waiting: Vec<_> = requests.map(|(protocol, request)| node.ask(protocol, request, false)).collect();
-    node.cluster.pass(TICK);
-    let held = node.account.used_of(Share::Replies) - before;
-    assert!(held <= WAITING * PREPAID_BYTES, "the waiting calls hold {held} bytes");
-
-    // A call that has dropped its keys is answered once the others have gone.
-    for socket in waiting[1..].iter().chain(&hung) {
-        node.cluster.socket(*socket).is_shut_down = true;
-        node.cluster.notify(*socket, true);
-    }
-    node.cluster.pass(Span::secs(3));
-    let reply = node.cluster.receive(waiting[0]);
-    assert!(reply.len() > 3 * VALUE_BYTES && reply.ends_with(b"grpc-status\x010"), "{} bytes", reply.len());
-}
-
-/// Stores `keys` values of 10 kB. Returns a transaction that reads `lists` lists of 32 ranges, counts for several
-/// turns, and then sorts those values.
-fn late_sort(node: &mut Node, lists: usize, keys: usize) -> Message {
-    for number in 0..keys {
-        node.cluster.execute(&Command::Update { key: format!("s/{number}").as_bytes(), value: &[7; 10_000] });
-    }
-    let count = Message::default().with_bytes(1, range("k").with_number(9, 1));
-    let keys_by_value = range("s").with_number(5, 1).with_number(6, 4).with_number(8, 1);
-    let counting = (0..3).fold(nested_ranges(lists), |txn, _| txn.with_bytes(2, &count));
-    counting.with_bytes(2, Message::default().with_bytes(1, keys_by_value))
-}
-
-/// The number of values of 10 kB whose sort takes nearly the largest claim.
-fn most_sorted_keys() -> usize {
-    Capacity::of(BYTES_MIN).reply_bytes as usize / 10_100 - 4
-}
-
-#[test]
-fn a_sort_does_not_wait_for_the_tree_of_its_own_reply_c180() {
-    let mut node = Node::new();
-    let transaction = late_sort(&mut node, 32, most_sorted_keys());
-    let socket = node.ask(Protocol::Etcd, &grpc::call(1, "/etcdserverpb.KV/Txn", &transaction), false);
-    node.cluster.pass(Span::millis(500));
-    assert!(says(&node.cluster.receive(socket), "too many keys to sort"));
-    node.finish(&[socket]);
-}
-
-#[test]
-fn transactions_wait_for_their_sorts_without_their_trees_c180() {
-    let mut node = Node::new();
-    let put = Message::default().with_bytes(1, "once").with_bytes(2, "1");
-    let transaction = late_sort(&mut node, 8, most_sorted_keys() - 24);
-    let transaction = transaction.with_bytes(2, Message::default().with_bytes(2, put));
-    let sockets = [(); 8].map(|()| connect(&mut node.cluster, Protocol::Etcd));
-    for socket in sockets {
-        node.cluster.send(socket, &grpc::call(1, "/etcdserverpb.KV/Txn", &transaction));
-    }
-    node.cluster.pass(Span::secs(1));
-    for socket in sockets {
-        let reply = node.cluster.receive(socket);
-        assert!(reply.ends_with(b"grpc-status\x010"), "{}", reply[reply.len().saturating_sub(200)..].escape_ascii());
-    }
-    let reader = node.ask(GATEWAY, &post("/v3/kv/range", r#"{"key":"b25jZQ=="}"#), false);
-    node.cluster.pass(TICK);
-    assert!(says(&node.cluster.receive(reader), r#""version":"8""#), "each transaction is executed once");
-    node.finish(&[&sockets[..], &[reader]].concat());
-}
-
 #[test]
 fn the_names_and_subscriptions_of_redis_are_charged_c180() {
     let mut node = Node::new();
@@ -757,88 +490,5 @@ fn the_kept_buffers_of_busy_connections_make_way_for_the_largest_charge_c180() {
     }
     assert!(node.cluster.receive(asker).ends_with(b"grpc-status\x010"), "the call still waits for memory");
     sockets.push(asker);
-    node.finish(&sockets);
-}
-
-fn list_leases(stream: u32) -> Vec<u8> {
-    grpc::call(stream, "/etcdserverpb.Lease/LeaseLeases", &Message::default())
-}
-
-#[test]
-fn a_listing_of_leases_keeps_its_charge_while_further_leases_are_granted_c180() {
-    let mut node = Node::new();
-    let granter = connect(&mut node.cluster, Protocol::Etcd);
-    let lease = Message::default().with_number(1, 3_600);
-    let mut grants = (1..).step_by(2).map(|stream| grpc::call(stream, "/etcdserverpb.Lease/LeaseGrant", &lease));
-    for _ in 0..30 {
-        let batch: Vec<u8> = grants.by_ref().take(100).flatten().collect();
-        node.cluster.send(granter, &batch);
-        node.cluster.pass(TICK);
-        node.cluster.receive(granter);
-    }
-    assert_eq!(node.cluster.nodes[0].replica.published().sessions().leases, 3_000);
-
-    let mut sockets: Vec<_> = (0..60).map(|_| connect(&mut node.cluster, Protocol::Etcd)).collect();
-    for (iteration, grant) in grants.take(20).enumerate() {
-        node.cluster.send(granter, &grant);
-        if iteration == 5 {
-            sockets.iter().for_each(|socket| node.cluster.send(*socket, &list_leases(1)));
-        }
-        node.cluster.run_once();
-    }
-    let first = node.cluster.receive(sockets[0]);
-    assert!(first.ends_with(b"grpc-status\x010"), "the first call waits again, with its list");
-    sockets.push(granter);
-    node.finish(&sockets);
-}
-
-#[test]
-fn cancelled_listings_of_leases_do_not_pile_up_c180() {
-    let mut cluster = MemoryCluster::new(3);
-    let [impatient, patient] = [(); 2].map(|()| cluster.connect(1, Protocol::Etcd));
-    for socket in [impatient, patient] {
-        cluster.send(socket, &grpc::greeting(1 << 22));
-    }
-    cluster.settle();
-    let credits = cluster.nodes[1].front.service().credits();
-    cluster.nodes[1].is_cut_off = true;
-    let keys = Message::default().with_number(1, 7).with_number(2, 1);
-    for stream in (1..80).step_by(4) {
-        let calls = [list_leases(stream), grpc::call(stream + 2, "/etcdserverpb.Lease/LeaseTimeToLive", &keys)];
-        for frames in [calls, [stream, stream + 2].map(grpc::cancel)] {
-            cluster.send(impatient, &frames.concat());
-            cluster.run_once();
-        }
-    }
-    assert_eq!(credits - cluster.nodes[1].front.service().credits(), 1, "one listing is in flight");
-
-    // The next listing begins although the one before it has lost its connection.
-    cluster.send(patient, &list_leases(1));
-    cluster.socket(impatient).is_shut_down = true;
-    cluster.notify(impatient, true);
-    cluster.run_once();
-    cluster.nodes[1].is_cut_off = false;
-    cluster.pass(Span::secs(2));
-    assert!(cluster.receive(patient).ends_with(b"grpc-status\x010"));
-}
-
-#[test]
-fn renewals_wait_in_their_stream_while_its_queue_does_not_fit_c180() {
-    let mut node = Node::new();
-    let sockets: Vec<Socket> =
-        (0..40).map(|_| node.ask(Protocol::Etcd, &open_stream("/etcdserverpb.Lease/LeaseKeepAlive"), false)).collect();
-    node.cluster.settle();
-    let renewals = grpc::frame(grpc::DATA, 0, 1, &[0, 0, 0, 0, 2, 8, 1].repeat(1_000));
-    sockets.iter().for_each(|socket| node.cluster.send(*socket, &renewals));
-    while node.cluster.run_once() {
-        assert!(node.account.used_of(Share::Connections) as u64 <= BYTES_MIN / 4, "the share holds");
-    }
-    node.cluster.pass(Span::millis(100));
-    for socket in &sockets {
-        let output = node.cluster.receive(*socket);
-        let mut output = &output[..];
-        let replies = std::iter::from_fn(|| grpc::Frame::read(&mut output)).filter(|frame| frame.kind == grpc::DATA);
-        assert_eq!(replies.count(), 1_000);
-    }
     node.finish(&sockets);
 }
