@@ -73,7 +73,7 @@ struct Pending {
     stage: Stage,
     deadline: Time,
     /// The time of the socket's last event.
-    heard: Time,
+    last_event: Time,
     /// The TCP connection is established.
     is_connected: bool,
     seat: TransitGuard,
@@ -250,7 +250,7 @@ impl HandshakeLoop {
                 stream,
                 stage: Stage::Silent,
                 deadline,
-                heard: now,
+                last_event: now,
                 is_connected: true,
                 seat: self.seats.take(),
             });
@@ -265,7 +265,7 @@ impl HandshakeLoop {
                 Ok(stream) => {
                     let stage = Stage::Dialling(target);
                     let seat = self.seats.take();
-                    self.insert(Pending { stream, stage, deadline, heard: now, is_connected: false, seat });
+                    self.insert(Pending { stream, stage, deadline, last_event: now, is_connected: false, seat });
                 }
                 Err(error) => self.called.batch().push((target, Err(error))),
             }
@@ -285,12 +285,12 @@ impl HandshakeLoop {
     }
 
     fn advance(&mut self, Ready { key, ends, .. }: Ready) {
-        let Pending { stream, stage, deadline, heard, is_connected, .. } = &mut self.pending[key];
-        *heard = system::now();
+        let Pending { stream, stage, deadline, last_event, is_connected, .. } = &mut self.pending[key];
+        *last_event = system::now();
         if !*is_connected {
             // The first event of a dialled socket ends the TCP handshake. The TLS handshake takes another round trip.
             *is_connected = true;
-            *deadline = *heard + Span::millis(limits::PEER_GREETING_MS);
+            *deadline = *last_event + Span::millis(limits::PEER_GREETING_MS);
         }
         match stage {
             Stage::Silent => match is_tls(stream) {
@@ -439,7 +439,7 @@ impl HandshakeLoop {
         }
         let is_slow = |(_, pending): &(Key, &Pending)| {
             let awaits_client = matches!(pending.stage, Stage::Silent | Stage::Accepting);
-            awaits_client && pending.heard + Span::millis(limits::CLIENT_SLOW_AFTER_MS) <= now
+            awaits_client && pending.last_event + Span::millis(limits::CLIENT_SLOW_AFTER_MS) <= now
         };
         for key in self.pending.iter().filter(is_slow).map(|(key, _)| key).collect::<Vec<_>>() {
             self.pending[key].deadline = now;

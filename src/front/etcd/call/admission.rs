@@ -76,7 +76,7 @@ impl Call {
             return Some(Status::DEADLINE_EXCEEDED);
         }
         let lacks_leader = needs_leader && sweep.has_given_up_on_leader;
-        // A stopped node never serves again, so its watches and the waiters for its locks would hear nothing (C-135).
+        // A stopped node never serves again, so its watches and lock waiters would never receive a reply (C-135).
         let is_stranded =
             sweep.is_second_cluster && self.is_open_ended() && self.method.is_some_and(Method::needs_state);
         if (lacks_leader || is_stranded) && !self.is_answered {
