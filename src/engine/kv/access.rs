@@ -6,7 +6,7 @@ use std::sync::Arc;
 use protocol::command::Command;
 use protocol::configuration::RECORDED_LEVEL;
 use protocol::users::Rights;
-use protocol::{Entry, Index, SessionId, UserId};
+use protocol::{Index, SessionId, UserId};
 
 use super::operations::Applying;
 use super::sessions::Origin;
@@ -16,11 +16,6 @@ impl Store {
     /// The user table after the last executed entry, whether or not that entry is published.
     pub fn users(&self) -> &Arc<Users> {
         &self.users
-    }
-
-    /// Predicts the user table after these log entries are applied. Returns `None` if they do not change it.
-    pub fn predict_users(&self, entries: &[Entry]) -> Option<Users> {
-        self.users.predict(entries.iter().filter(|entry| entry.header.id.index > self.applied()))
     }
 
     /// Handles a command that its user may not run, or that changes users. Returns `None` if the command should be executed normally.

@@ -4,6 +4,7 @@
 mod changes;
 mod needs;
 mod permissions;
+mod prediction;
 mod recent;
 mod roles;
 #[cfg(all(test, not(loom)))]
@@ -23,6 +24,7 @@ use crate::limits;
 use changes::Draft;
 pub use changes::UsersRefusal;
 use permissions::Permissions;
+pub use prediction::Prediction;
 pub(super) use recent::RecentUsers;
 pub use tokens::Tokens;
 

@@ -6,13 +6,12 @@
 
 use std::sync::Arc;
 
-use protocol::command::Command;
 use protocol::format::ClusterIdentity;
-use protocol::{ClusterId, Entry, EntryKind, Index, Position};
+use protocol::{ClusterId, Entry, Index, Position};
 
 use super::snapshot_worker::Shared;
 use crate::kv::snapshot::{Encoder, Header};
-use crate::kv::Users;
+use crate::kv::{Prediction, Users};
 use crate::limits::SNAPSHOT_CHUNK_BYTES_MAX;
 use crate::snapshot::{position_in, prelude, SnapshotError, SnapshotSender, StreamVerifier, Taker, Trailer};
 use crate::wal::{LogReader, ReadResult};
@@ -66,7 +65,7 @@ struct Log {
     last: Index,
     measured: Position,
     bytes: u64,
-    user_changes: Vec<Entry>,
+    prediction: Prediction,
     sent: Position,
 }
 
@@ -93,7 +92,7 @@ impl Download {
             last: reader.last(),
             measured: start,
             bytes: 0,
-            user_changes: Vec::new(),
+            prediction: Prediction::new(header.users.clone()),
             sent: start,
             header: Some(header),
         };
@@ -163,9 +162,7 @@ impl Download {
         for entry in entries_after(log.measured, log.last, reader)? {
             log.measured = entry.header.position();
             log.bytes += entry.encoded_len() as u64;
-            if entry.header.kind == EntryKind::Command && Command::changes_users(&entry.body) {
-                log.user_changes.push(entry);
-            }
+            log.prediction.add(&entry);
         }
         let Some(header) = log.header.take_if(|_| log.measured.id.index >= log.last) else { return Ok(None) };
         self.start = prelude(log.cluster, log.bytes);
@@ -174,8 +171,7 @@ impl Download {
         }
         self.unsent_bytes += self.start.len() as u64 + log.bytes;
         self.trailer_bytes = Trailer::size_after(self.unsent_bytes);
-        let predicted = header.users.predict(std::mem::take(&mut log.user_changes).iter());
-        Ok(Some(predicted.map_or(header.users, Arc::new)))
+        Ok(Some(log.prediction.users().clone()))
     }
 }
 
@@ -195,7 +191,7 @@ impl Log {
 }
 
 /// Reads some entries after `position` and up to `last`.
-fn entries_after(position: Position, last: Index, reader: &LogReader) -> Result<Vec<Entry>, String> {
+pub(super) fn entries_after(position: Position, last: Index, reader: &LogReader) -> Result<Vec<Entry>, String> {
     if position.id.index >= last {
         return Ok(Vec::new());
     }

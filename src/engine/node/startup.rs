@@ -8,17 +8,18 @@ use std::sync::Arc;
 use log::info;
 use protocol::format::ClusterIdentity;
 use protocol::roster::Membership;
-use protocol::{Incarnation, Position};
+use protocol::{Incarnation, Index, Position};
 
 use crate::disk::Disk;
 use crate::exit;
-use crate::kv::{Restored, Store};
+use crate::kv::{Prediction, Restored, Store, Users};
 use crate::limits::memory::Budgets;
 use crate::raft;
 use crate::replica::{self, SnapshotFile};
 use crate::snapshot::{self, RunBoth, SnapshotError, Snapshots, Summary};
-use crate::wal::{self, Directory, Wal, WalError};
+use crate::wal::{self, Directory, LogReader, Wal, WalError};
 
+use super::download::entries_after;
 use super::start_history::Starts;
 
 /// A node's storage after recovery.
@@ -89,7 +90,9 @@ pub fn open(
         .map_err(|error| classify_log_error(error, log, dir))?;
     let starts = Starts::open(log, dir);
     let (incarnation, is_torn) = (found.meta.incarnation, found.is_torn);
-    let recovered = for_replica(found, applied, file, configuration);
+    let predicted_users = predict_users(&store, &wal.reader(), applied.unwrap_or(found.base), found.last_user_change)
+        .map_err(|reason| StorageError::Wal(WalError::Refused { reason }))?;
+    let recovered = replica::Recovered { predicted_users, ..for_replica(found, applied, file, configuration) };
     Ok(Storage { wal, snapshots, store, recovered, incarnation, starts, beginning, is_torn })
 }
 
@@ -116,6 +119,25 @@ fn load(
     Ok(loaded)
 }
 
+/// Reads the entries after `position` and up to `last` again. Returns the users after them, if they differ from the
+/// store's (C-59).
+fn predict_users(
+    store: &Store,
+    reader: &LogReader,
+    mut position: Position,
+    last: Index,
+) -> Result<Option<Arc<Users>>, String> {
+    let mut prediction = Prediction::new(store.users().clone());
+    while position.id.index < last {
+        for entry in entries_after(position, last, reader)? {
+            prediction.add(&entry);
+            position = entry.header.position();
+        }
+    }
+    let has_changed = !Arc::ptr_eq(prediction.users(), store.users());
+    Ok(has_changed.then(|| prediction.users().clone()))
+}
+
 /// Converts the log's recovered state to the replica's types, so that neither module depends on the other.
 /// `configuration` is the snapshot's configuration, if the membership had changed.
 fn for_replica(
@@ -136,7 +158,7 @@ fn for_replica(
         growth: found.growth,
         tail: found.tail,
     };
-    replica::Recovered { identity: found.meta.identity, log, snapshot, user_changes: found.user_changes }
+    replica::Recovered { identity: found.meta.identity, log, snapshot, predicted_users: None }
 }
 
 /// Classifies a log error. If the log begins after the loaded snapshot and snapshots were set aside as damaged, that damage is the cause.
@@ -198,8 +220,6 @@ impl std::error::Error for StorageError {}
 
 #[cfg(test)]
 mod tests {
-    use protocol::Index;
-
     use super::*;
     use crate::disk::VirtualDisk;
 

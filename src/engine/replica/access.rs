@@ -55,9 +55,9 @@ impl PublishedUsers {
 impl Replica {
     /// Publishes the user table at startup, including changes that are logged but not applied yet. The state machine holds only the last
     /// snapshot until a leader reports the commit index. In that snapshot, the user `default` may have permissions that were since revoked.
-    pub(super) fn predict_users(&mut self, logged: &[protocol::Entry]) {
-        if let Some(users) = self.store.predict_users(logged) {
-            self.known_users = self.published.users.set(Arc::new(users), true);
+    pub(super) fn predict_users(&mut self, predicted: Option<Arc<Users>>) {
+        if let Some(users) = predicted {
+            self.known_users = self.published.users.set(users, true);
         }
         self.publish_users();
     }
@@ -144,7 +144,7 @@ mod tests {
     use protocol::{ClusterId, Entry, EntryKind, Position, Term};
 
     use super::*;
-    use crate::kv::Store;
+    use crate::kv::{Prediction, Store};
     use crate::raft::{self, TermRun};
     use crate::replica::{Recovered, Settings};
     use crate::time::Time;
@@ -157,7 +157,10 @@ mod tests {
         let entry = Entry::after(&Position::origin(identity.cluster), Term(1), EntryKind::Command, body);
         (log.last, log.hard_state.term) = (entry.header.position(), Term(1));
         log.runs.push(TermRun { term: Term(1), first: Index(1) });
-        let recovered = Recovered { identity: Some(identity), log, snapshot: None, user_changes: vec![entry] };
+        let mut prediction = Prediction::new(Arc::default());
+        prediction.add(&entry);
+        let predicted_users = Some(prediction.users().clone());
+        let recovered = Recovered { identity: Some(identity), log, snapshot: None, predicted_users };
         let replica = Replica::new(Time(0), Settings::for_tests(), recovered, Store::new());
         let known = replica.published.users.known();
         assert!(

@@ -16,7 +16,7 @@ use protocol::{
     Chain, ClusterId, EntryId, Incarnation, Index, NodeId, Position, RequestId, Sequence, SessionId, UserId,
 };
 
-use crate::kv::{Changes, Contents, Fate, NamedLeaseQuery, NamedLeases, Outcome, Restored, Retired};
+use crate::kv::{Changes, Contents, Fate, NamedLeaseQuery, NamedLeases, Outcome, Restored, Retired, Users};
 use crate::limits::memory::Budgets;
 use crate::raft::{self, Tuning};
 use crate::replica::enrolment::{Enrolment, InitialFlags};
@@ -88,8 +88,8 @@ pub struct Recovered {
     /// A node that was restored from a backup passes the backup's snapshot here, at a provisional position, but only until its new cluster
     /// has chosen an id.
     pub snapshot: Option<SnapshotFile>,
-    /// The entries of the log that change users.
-    pub user_changes: Vec<protocol::Entry>,
+    /// The users after the whole log, if the entries after the snapshot change them (C-59).
+    pub predicted_users: Option<Arc<Users>>,
 }
 
 /// A durable snapshot of this node.

@@ -257,7 +257,7 @@ impl Replica {
             }
             None => replica.beginning = recovered.snapshot.map(|file| (recovered.log, file)),
         }
-        replica.predict_users(&recovered.user_changes);
+        replica.predict_users(recovered.predicted_users);
         replica.outbox.members = Some(replica.formation.places());
         // Clients may ask before the first batch, and must not find a node without a cluster and a log then (C-177).
         replica.publish(now);

@@ -89,7 +89,7 @@ impl Rig {
                 identity: None,
                 log: raft::Recovered::empty(&ClusterIdentity { cluster: ClusterId(0), members: Vec::new() }),
                 snapshot: None,
-                user_changes: Vec::new(),
+                predicted_users: None,
             };
             Replica::new(Time(0), settings, empty, Store::new())
         };
@@ -618,7 +618,7 @@ fn a_non_founder_waits_for_its_admission_in_the_log_c32() {
         log: raft::Recovered::empty(&identity),
         identity: Some(identity),
         snapshot: None,
-        user_changes: Vec::new(),
+        predicted_users: None,
     };
     let mut replica = Replica::new(Time(0), settings, recovered, Store::new());
     let (mut now, mut effects) = (Time(0), Effects::default());

@@ -110,8 +110,8 @@ pub struct Recovered {
     pub configurations: Vec<(Index, Membership)>,
     /// The last entry that is marked as adding a second voter, or 0 (C-38).
     pub growth: Index,
-    /// The entries that change users, in log order (C-59).
-    pub user_changes: Vec<Entry>,
+    /// No later entry changes users (C-59).
+    pub last_user_change: Index,
     /// A torn write was discarded from the end of the log (C-3).
     pub is_torn: bool,
 }
@@ -442,7 +442,7 @@ impl Wal {
             self.remove_file(lost)?;
         }
         let recovered = Recovered {
-            user_changes: replayed.user_changes,
+            last_user_change: replayed.last_user_change,
             meta,
             base: replayed.tip.base,
             runs: replayed.tip.runs.clone(),
@@ -598,7 +598,7 @@ impl Recovered {
             tail: Vec::new(),
             configurations: Vec::new(),
             growth: Index(0),
-            user_changes: Vec::new(),
+            last_user_change: Index(0),
             is_torn: false,
         }
     }

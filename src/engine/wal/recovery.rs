@@ -39,8 +39,8 @@ pub(super) struct Replayed {
     pub(super) configurations: Vec<(Index, Membership)>,
     /// The last entry that is marked as adding a second voter, or 0 (C-38).
     pub(super) growth: Index,
-    /// The entries that change users, in log order.
-    pub(super) user_changes: Vec<Entry>,
+    /// No later entry changes users.
+    pub(super) last_user_change: Index,
     /// The log conflicts with the snapshot or ends before it, and therefore restarts at the snapshot (C-5).
     pub(super) restart: bool,
     /// A torn write was found after the cut.
@@ -201,7 +201,7 @@ fn replay(
         tail: Tail::new(tail_bytes),
         configurations: Vec::new(),
         growth: Index(0),
-        user_changes: Vec::new(),
+        last_user_change: Index(0),
         snapshot,
         may_begin_lower: oldest.header.sequence > 1,
         at_snapshot: None,
@@ -243,7 +243,7 @@ struct Replay<'a> {
     tail: Tail,
     configurations: Vec<(Index, Membership)>,
     growth: Index,
-    user_changes: Vec<Entry>,
+    last_user_change: Index,
     snapshot: Option<Position>,
     /// Older segments have been deleted, so an entry may overwrite an index below the oldest segment's base.
     may_begin_lower: bool,
@@ -313,7 +313,6 @@ impl Replay<'_> {
                 self.tip = Tip::at(base);
                 self.tail.clear();
                 self.configurations.clear();
-                self.user_changes.clear();
                 (self.at_snapshot, self.first, self.may_begin_lower) = (None, None, false);
                 Ok(())
             }
@@ -352,9 +351,8 @@ impl Replay<'_> {
         self.tip.append(&header);
         self.tail.append(index, segment, offset, body.len());
         self.configurations.truncate(self.configurations.partition_point(|(at, _)| *at < index));
-        self.user_changes.truncate(self.user_changes.partition_point(|entry| entry.header.id.index < index));
         if header.kind == EntryKind::Command && Command::changes_users(body) {
-            self.user_changes.push(Entry { header, body: body.to_vec().into() });
+            self.last_user_change = index;
         }
         if header.kind == EntryKind::Configuration {
             let configuration = Membership::decode(body).map_err(|error| segment.damaged(offset, error.to_string()))?;
@@ -385,10 +383,11 @@ impl Replay<'_> {
         if restart {
             self.tail.clear();
             self.configurations.clear();
-            self.user_changes.clear();
             self.tip = Tip::at(self.snapshot.expect("only a snapshot makes the log restart"));
         }
         self.view.publish(self.tip.last.id.index, Some(self.tip.base));
+        // The change may have been overwritten, or dropped with the whole log.
+        let last_user_change = self.last_user_change.min(self.tip.last.id.index);
         let (tail, configurations) = (self.tail.into_entries()?, self.configurations);
         Ok(Replayed {
             tip: self.tip,
@@ -398,7 +397,7 @@ impl Replay<'_> {
             tail,
             configurations,
             growth: self.growth,
-            user_changes: self.user_changes,
+            last_user_change,
             restart,
             is_torn: self.is_torn,
         })

@@ -10,7 +10,8 @@ use std::num::NonZeroU64;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use client::{HistoryAction, Ttl};
+use client::{HistoryAction, Request, Submission, Token, Ttl};
+use protocol::roles::AuthChange;
 use support::wait_for;
 
 use self::generated::Metrics;
@@ -168,6 +169,28 @@ fn logins_do_not_take_a_node_over_its_memory_c94() {
             assert!(cluster.is_running(0) && login.status.code() == Some(DENIED), "{login:?}");
         }
     }
+}
+
+/// Every login is such a change too, but these fill the log faster.
+#[test]
+fn a_node_starts_with_more_changes_of_users_in_its_log_than_its_memory_holds_c59() {
+    const KEY: &[u8] = &[b'k'; 4_000];
+    let mut cluster = Cluster::prepare("user-changes", 1, Setup::default());
+    start_within(&mut cluster, 0, raftkv(), 32);
+    let mut client = client(&cluster);
+    let change = client::Command::ChangeAuth(AuthChange::RevokePermission { role: "app", key: KEY, end: KEY });
+    let pipeline = client.pipeline();
+    for _ in 0..70 {
+        for token in 0..100 {
+            pipeline.submit(Submission::new(Token(token), Request::Write(change)));
+        }
+        while pipeline.pending() > 0 {
+            pipeline.poll(Duration::from_secs(1), &mut |_| {}).expect("the client can poll");
+        }
+    }
+    cluster.kill(0);
+    assert!(segments(&cluster, 0).len() > 4, "the log has the changes");
+    assert_eq!(missing_mib(&mut cluster, 32), None);
 }
 
 #[test]

@@ -1,12 +1,10 @@
 //! Changes to the user table. Each change produces a new table or is refused as a whole.
 
-use std::collections::BTreeSet;
-
 use protocol::command::Command;
 use protocol::password::PasswordHash;
 use protocol::roles::{AuthChange, Role};
 use protocol::users::{Account, Grant, Rights, User, UserAction, UserChange, UserTable};
-use protocol::{Entry, EntryHeader, Index, LogTime, SessionId, UserId};
+use protocol::{Index, LogTime, UserId};
 
 use super::{Tokens, Users};
 use crate::kv::Outcome;
@@ -101,22 +99,6 @@ impl Users {
             return Err(UsersRefusal::LastAdministrator.into());
         }
         Ok((users, outcome))
-    }
-
-    /// Predicts the table after these entries are applied, or returns `None` if they do not change it. The prediction ignores the session
-    /// table, so it may include a change that will be refused, for example because its session has expired.
-    pub fn predict<'e>(&self, entries: impl Iterator<Item = &'e Entry>) -> Option<Users> {
-        let (mut predicted, mut numbers) = (None, BTreeSet::new());
-        for Entry { header: EntryHeader { id, session, sequence, user, log_time, .. }, body } in entries {
-            let Some(command) = Command::decode(body).ok().filter(Users::are_changed_by) else { continue };
-            let users = predicted.as_ref().unwrap_or(self);
-            let is_first = *session == SessionId(0) || numbers.insert((user, session, sequence));
-            if is_first && users.is_admin(*user) {
-                let changed = users.changed((id.index, *log_time), *user, &command);
-                predicted = changed.ok().map(|(users, _)| users).or(predicted);
-            }
-        }
-        predicted
     }
 
     /// Whether this table has an administrator who is known to be able to log in. Normally that requires a password,

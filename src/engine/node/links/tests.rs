@@ -39,7 +39,7 @@ impl Rig {
         let replica = Replica::new(
             Time(0),
             settings,
-            Recovered { identity: Some(identity), log, snapshot: None, user_changes: Vec::new() },
+            Recovered { identity: Some(identity), log, snapshot: None, predicted_users: None },
             Store::new(),
         );
         let mut links = Links::new(NodeId(1), Vec::new(), &["seed:2".to_owned()], 1);

@@ -48,7 +48,7 @@ impl Rig {
         let replica = Replica::new(
             self.now,
             settings,
-            Recovered { identity: None, log: empty, snapshot: None, user_changes: Vec::new() },
+            Recovered { identity: None, log: empty, snapshot: None, predicted_users: None },
             Store::new(),
         );
         match self.replicas.get_mut(id as usize) {
@@ -396,7 +396,7 @@ fn a_learner_that_is_short_of_space_gets_no_vote_and_holds_up_no_other_c175() {
 fn a_restarted_member_publishes_its_cluster_before_its_first_batch_c177() {
     let identity = ClusterIdentity { cluster: ClusterId(7), members: vec![member(0, 100), member(1, 101)] };
     let log = raft::Recovered::empty(&identity);
-    let recovered = Recovered { identity: Some(identity), log, snapshot: None, user_changes: Vec::new() };
+    let recovered = Recovered { identity: Some(identity), log, snapshot: None, predicted_users: None };
     let settings = Settings { id: NodeId(0), incarnation: Incarnation(100), ..Settings::for_tests() };
     let published = Replica::new(Time(0), settings, recovered, Store::new()).published();
     assert_eq!((published.cluster(), published.replayed_at()), (ClusterId(7), None));

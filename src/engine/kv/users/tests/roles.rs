@@ -172,7 +172,11 @@ fn a_restart_foresees_the_changes_to_roles_in_its_log_c59() {
         assert!(Command::changes_users(&body));
         Entry::after(&Position::default(), Term(1), EntryKind::Command, body)
     });
-    assert!(log.0.users().predict(entries.iter()).is_some_and(|users| users.is_restricted()));
+    let mut prediction = crate::kv::Prediction::new(log.0.users().clone());
+    for entry in &entries {
+        prediction.add(entry);
+    }
+    assert!(prediction.users().is_restricted());
 }
 
 /// Short keys of few bytes, so that ranges often touch, overlap and reach the ends.
