@@ -25,13 +25,13 @@ impl<'a> BlockingWriter<'a> {
     }
 
     pub(super) fn over(mut output: Output, header: &'a Header) -> Self {
-        let encoder = Encoder::begin(header, &mut output.next);
+        let encoder = Encoder::begin(header, output.buffer());
         Self { output, header, encoder }
     }
 
     /// Writes times and authors. Must be called before any changes are written.
     pub(super) fn stamps(&mut self, mut records: impl Iterator<Item = StampRecord>) -> Result<(), SnapshotError> {
-        while self.encoder.stamps(&mut records, &mut self.output.next) > 0 {
+        while self.encoder.stamps(&mut records, self.output.buffer()) > 0 {
             self.output.write()?;
         }
         Ok(())
@@ -42,7 +42,7 @@ impl<'a> BlockingWriter<'a> {
         &mut self,
         mut changes: impl Iterator<Item = KeyChange<'c>>,
     ) -> Result<(), SnapshotError> {
-        while self.encoder.changes(&mut changes, &mut self.output.next) > 0 {
+        while self.encoder.changes(&mut changes, self.output.buffer()) > 0 {
             self.output.write()?;
         }
         Ok(())
@@ -53,7 +53,7 @@ impl<'a> BlockingWriter<'a> {
         &mut self,
         mut items: impl Iterator<Item = (Item<'i>, Expiry)>,
     ) -> Result<(), SnapshotError> {
-        while self.encoder.items(&mut items, &mut self.output.next) > 0 {
+        while self.encoder.items(&mut items, self.output.buffer()) > 0 {
             self.output.write()?;
         }
         Ok(())
@@ -61,7 +61,7 @@ impl<'a> BlockingWriter<'a> {
 
     /// Writes sessions. Must be called after all items have been written.
     pub(super) fn sessions(&mut self, mut sessions: impl Iterator<Item: Borrow<Session>>) -> Result<(), SnapshotError> {
-        while self.encoder.sessions(&mut sessions, &mut self.output.next) > 0 {
+        while self.encoder.sessions(&mut sessions, self.output.buffer()) > 0 {
             self.output.write()?;
         }
         Ok(())
@@ -69,7 +69,7 @@ impl<'a> BlockingWriter<'a> {
 
     /// Writes the footer. The contents are durable when this returns, but the caller must sync the directory.
     pub(super) fn finish(mut self) -> Result<Summary, SnapshotError> {
-        let footer = self.encoder.finish(&mut self.output.next);
+        let footer = self.encoder.finish(self.output.buffer());
         self.output.finish()?;
         Ok(Summary::new(self.header, &footer))
     }

@@ -75,7 +75,7 @@ impl IncrementalWriter {
         let disk = snapshots.disk.clone();
         let _ = disk.unlink(&path); // left by a `IncrementalWriter` that was dropped
         let mut output = Output::create(&disk, &path)?;
-        let encoder = Encoder::begin(&header, &mut output.next);
+        let encoder = Encoder::begin(&header, output.buffer());
         let stage = match contents.stamps.offset() {
             Some(_) => Next::Stamps(std::mem::take(&mut contents.stamps).into_records()),
             None => Next::after_stamps(&header),
@@ -130,14 +130,14 @@ impl IncrementalWriter {
         }
         match &mut self.stage {
             Next::Stamps(records) => {
-                if self.encoder.stamps(records, &mut self.output.next) == 0 {
+                if self.encoder.stamps(records, self.output.buffer()) == 0 {
                     self.stage = Next::after_stamps(&self.header);
                 }
             }
             Next::Changes(first) => {
                 let pinned = reader.pin();
                 let Some(at_view) = pinned.at_view(self.view) else { return Ok(Progress::Abandoned) };
-                let (encoder, out) = (&mut self.encoder, &mut self.output.next);
+                let (encoder, out) = (&mut self.encoder, self.output.buffer());
                 let level = self.header.features.level;
                 if at_view.take_changes(*first, |changes| encoder.changes(&mut changes.stored(level), out)) == 0 {
                     self.stage = Next::Items(Vec::new());
@@ -150,7 +150,7 @@ impl IncrementalWriter {
                 let mut last = None;
                 let range = sabotage!(SnapshotShowsNewest, at_view.range(from, None), pinned.range(from, None));
                 let mut items = range.with_expiry().inspect(|(item, _)| last = Some(item.key));
-                if self.encoder.items(&mut items, &mut self.output.next) == 0 {
+                if self.encoder.items(&mut items, self.output.buffer()) == 0 {
                     self.stage = Next::Sessions(Number::default());
                 } else if let Some(last) = last {
                     from.clear();
@@ -161,7 +161,7 @@ impl IncrementalWriter {
             Next::Sessions(last) => {
                 let rest = self.contents.sessions.after(*last);
                 let note = |session: &&Session| *last = session.number();
-                if self.encoder.sessions(&mut rest.inspect(note), &mut self.output.next) == 0 {
+                if self.encoder.sessions(&mut rest.inspect(note), self.output.buffer()) == 0 {
                     self.stage = Next::Footer;
                 }
             }
@@ -173,7 +173,7 @@ impl IncrementalWriter {
     }
 
     fn finish(&mut self, snapshots: &mut Snapshots) -> Result<Summary, SnapshotError> {
-        let footer = self.encoder.finish(&mut self.output.next);
+        let footer = self.encoder.finish(self.output.buffer());
         self.output.finish()?;
         let summary = Summary::new(&self.header, &footer);
         snapshots.adopt(&self.output.path, summary)?;
