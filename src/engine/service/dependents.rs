@@ -13,7 +13,7 @@ use protocol::Entry;
 
 /// Further uses of one key are repeated ones.
 const USES_MAX: u16 = 4;
-/// Keys that share a counter only wait sooner. That is rare with twice as many counters as a thread has credits.
+/// Keys that share a counter only wait sooner. That matters only with thousands of such writes in flight.
 const COUNTERS: usize = 8 * 1024;
 
 /// The number of uses, by a hash of the key. A range counts under its start.
@@ -71,6 +71,45 @@ pub(super) fn is_dependent(command: &Command<'_>, access: &Access<'_>) -> bool {
 }
 
 fn counter_of(key: &[u8]) -> usize {
-    // A CRC is linear, so its low bits alone would put numbered keys into few counters.
+    // A CRC is linear, so its low bits alone can put numbered keys into few counters.
     (Entry::checksum(key).wrapping_mul(0x9e37_79b1) >> (u32::BITS - COUNTERS.ilog2())) as usize
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::program::{Instruction, Op, ProgramBuilder, Property, When};
+
+    use super::*;
+
+    /// Counts a hundred programs of one instruction. Returns how many were repeated uses.
+    fn repeats<'a>(instruction: impl Fn(usize) -> (&'a [u8], Op<'a>)) -> usize {
+        let mut dependents = Dependents::new();
+        let mut builders = Vec::new();
+        let mut repeats = 0;
+        for (key, op) in (0..100).map(instruction) {
+            let mut builder = ProgramBuilder::default();
+            builder.push(Instruction { key, op, when: When::Always, reports: true });
+            dependents.add(&Command::Program(builder.program().unwrap()));
+            repeats += usize::from(dependents.is_repeated(key));
+            builders.push(builder);
+        }
+        builders.iter().for_each(|builder| dependents.remove(&Command::Program(builder.program().unwrap())));
+        assert!(dependents.uses.iter().all(|uses| *uses == 0), "a use stays counted");
+        repeats
+    }
+
+    #[test]
+    fn copies_of_one_value_are_repeated_also_under_new_names_c26() {
+        let keys: Vec<_> = (0..200).map(|number| format!("key:{number}").into_bytes()).collect();
+        for op in [Op::Expire(1), Op::Extend(1), Op::Append(b"1", 9)] {
+            assert_eq!(repeats(|_| (&keys[0], op)), 96, "{op:?}");
+            assert_eq!(repeats(|number| (&keys[number], op)), 0, "{op:?}");
+        }
+        for op in [Op::Add(1), Op::Set(b"1", 0), Op::Get(Property::Value), Op::Remove] {
+            assert_eq!(repeats(|_| (&keys[0], op)), 0, "{op:?}");
+        }
+        assert_eq!(repeats(|number| (&keys[number], Op::Rename(&keys[number + 1]))), 99);
+        // Two of these keys may share a counter.
+        assert!(repeats(|number| (&keys[number], Op::Rename(&keys[number + 100]))) <= 3);
+    }
 }

@@ -8,7 +8,6 @@ use engine::pool::Pool;
 use engine::replica::{RecentChanges, WriteResult};
 use protocol::command::Command;
 use protocol::format::Hello;
-use protocol::program::{Instruction, Op, ProgramBuilder, When};
 use protocol::reply::{Effect, Reason, Reply, ReplyHeader, Status};
 use protocol::request::{ReadMode, Request as Wire, RequestHeader};
 use protocol::transaction::{Action, Step as TransactionStep, TransactionBuilder, Ttl};
@@ -342,22 +341,13 @@ fn repeated_uses_of_a_key_fill_the_window_whatever_the_store_holds_c26() {
         assert!((0..count).all(|_| builder.then(TransactionStep::new(action))));
         frames(Wire::Write(Command::Transaction(builder.transaction())), 1)
     };
-    let program = |key: &[u8], op: Op<'_>| {
-        let mut builder = ProgramBuilder::default();
-        builder.push(Instruction { key, op, when: When::Always, reports: true });
-        frames(Wire::Write(Command::Program(builder.program().unwrap())), 1)
-    };
     // Four uses of a key are free, and 56 repeated ones fill the window up to its reserve.
-    let table: [(&str, &dyn Fn(u8) -> Vec<u8>, usize); 9] = [
-        ("a TTL", &|_| program(b"k", Op::Expire(1)), 60),
-        ("an append", &|_| program(b"k", Op::Append(b"1", 9)), 60),
+    let table: [(&str, &dyn Fn(u8) -> Vec<u8>, usize); 5] = [
         ("a kept value", &|_| transaction(Action::Keep { key: b"k" }, 1), 60),
         ("a returned value", &|_| transaction(Action::Get { key: b"k" }, 1), 60),
         ("a range", &|_| transaction(Action::RemoveRange { from: b"k", to: b"l" }, 1), 60),
-        ("a chain of renames", &|number| program(&[number], Op::Rename(&[number + 1])), 57),
         ("repeats within a write", &|number| transaction(Action::Keep { key: &[number] }, 30), 2),
-        ("TTLs of different keys", &|number| program(&[number], Op::Expire(1)), 100),
-        ("renames of different keys", &|number| program(&[number], Op::Rename(&[number + 100])), 100),
+        ("different keys", &|number| transaction(Action::Keep { key: &[number] }, 1), 100),
     ];
     let mut settings = unlimited(limits::CREDITS);
     settings.budgets.window = 8 << 20;
