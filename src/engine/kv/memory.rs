@@ -152,6 +152,13 @@ impl Store {
             + StoreMemory::beyond_blocks(self.table_heap.mapped(), all.charged + held, || self.table_heap.untouched())
     }
 
+    /// The part of [`StoreMemory::overhead`] that takes no memory, because the tables' nodes are fuller than their
+    /// charge assumes (C-185).
+    pub fn unmapped(&self) -> u64 {
+        let tables = self.expiries.memory() + self.sessions.memory() + self.sessions.memory_of_singles();
+        tables.unmapped(&self.table_heap) as u64
+    }
+
     /// The most bytes by which [`StoreMemory::held`] grows if an entry renews, uses, closes or expires this many
     /// sessions or leases, apart from the result that it stores. This is 0 unless a snapshot has captured the sessions.
     pub fn copy_bytes_max(&self, sessions: u64) -> u64 {

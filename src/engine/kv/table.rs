@@ -443,6 +443,14 @@ impl<N> From<N> for Key<'_, N> {
     }
 }
 
+impl TableMemory {
+    /// The part of the charge for which `heap` has mapped nothing. These must be all tables of that heap.
+    pub(super) fn unmapped(self, heap: &CountedHeap) -> usize {
+        let gaps = heap.mapped().saturating_sub(heap.bytes());
+        self.charged.saturating_sub(self.allocated + gaps)
+    }
+}
+
 impl Add for TableMemory {
     type Output = Self;
 

@@ -26,8 +26,9 @@ impl Tables {
         self.sessions.load(session);
     }
 
-    /// The bytes that a store with these tables is charged for them.
-    pub(super) fn charged(&self) -> u64 {
-        (self.expiries.memory() + self.sessions.memory() + self.sessions.memory_of_singles()).charged as u64
+    /// The bytes that a store with these tables is charged for them, as far as they are mapped.
+    pub(super) fn bytes(&self) -> u64 {
+        let all = self.expiries.memory() + self.sessions.memory() + self.sessions.memory_of_singles();
+        (all.charged - all.unmapped(&self.heap)) as u64
     }
 }

@@ -25,6 +25,9 @@ use crate::time::{Span, Time};
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Readings {
     pub store: StoreMemory,
+    /// The part of the store's pages that its tables are charged but do not use. It lowers the limits of the keys and
+    /// the history, but no step waits for it.
+    pub unmapped: u64,
     pub applied: Index,
     /// The node is applying what was committed before its start.
     pub is_replaying: bool,
@@ -112,6 +115,7 @@ impl Planner {
         let Budgets { memory, store, margin, state, .. } = *budgets;
         let Readings { store: used, other_states, step, .. } = *readings;
         let pages = used.pages();
+        let mapped = pages - readings.unmapped;
         let borrowable = readings.lendable.min(budgets.lendable_max()) + budgets.idle_fixed();
         let for_hash = readings.hash_wanted.saturating_sub(entry_margin(margin));
         // Keys beyond the account, as after an upgrade or under a lowered limit, extend it for as long as they exist.
@@ -125,7 +129,7 @@ impl Planner {
         let ceiling = (store + extension + entry_margin(margin)).saturating_sub(other_states + readings.hash_running);
         let utmost = ceiling + (borrowable - extension);
 
-        let is_blocked = step > 0 && pages + step > ceiling;
+        let is_blocked = step > 0 && mapped + step > ceiling;
         let is_short = is_blocked || pages + used.reserve > limit;
         let moves = self.defragmentation.plan(now, budgets, readings, limit.saturating_sub(pages), is_short);
         let is_moving = self.defragmentation.cycle.is_some() || self.defragmentation.awaits_views;
@@ -136,7 +140,7 @@ impl Planner {
         // The history makes way for the step, and leaves a little more so that the next step fits too.
         let beside_step = used.history.saturating_sub((pages + step).saturating_sub(limit));
         let history_kept = beside_step.min(allowed - allowed / 16).max(history_min(margin));
-        let free = ceiling.saturating_sub(pages + self.defragmentation.set_aside(used.unused));
+        let free = ceiling.saturating_sub(mapped + self.defragmentation.set_aside(used.unused));
         let entries = if readings.undelivered > budgets.undelivered_max() {
             Entries::Wait
         } else if step <= free {
@@ -145,9 +149,9 @@ impl Planner {
             Entries::Wait
         } else if used.history > history_kept && !readings.cannot_shed {
             Entries::Shed(history_kept)
-        } else if pages + step <= utmost {
-            Entries::Apply(step.max(entry_margin(margin)).min(utmost - pages))
-        } else if for_snapshot > 0 || self.may_await_loan(now, budgets, pages + step) {
+        } else if mapped + step <= utmost {
+            Entries::Apply(step.max(entry_margin(margin)).min(utmost - mapped))
+        } else if for_snapshot > 0 || self.may_await_loan(now, budgets, mapped + step) {
             Entries::Wait
         } else {
             Entries::Exit
@@ -160,12 +164,12 @@ impl Planner {
         readers.is_snapshot_urgent |= ends_views || is_blocked;
         // Clients lend only what is about to be used. Keys that stay take from *Fixed* first, so that clients still
         // fit.
-        let with_entries = pages + entries.granted().unwrap_or(0).min(step.max(entry_margin(margin)));
+        let with_entries = mapped + entries.granted().unwrap_or(0).min(step.max(entry_margin(margin)));
         // A hash gets nothing above the ceiling, so a loan for that part would not help it.
         let with_hash = (with_entries + readings.hash_wanted).min(ceiling + readings.hash_running);
         let in_use = with_entries.max(with_hash);
         let loan = in_use.saturating_sub(for_keys.clamp(store, store + budgets.idle_fixed()) + entry_margin(margin));
-        let spare = ceiling.saturating_sub(pages);
+        let spare = ceiling.saturating_sub(mapped);
         let for_another_state = lasting.saturating_sub(pages);
         let delays_writes = is_short && (has_relief || used.history > allowed);
         let is_urgent = entries.granted().is_none() || is_short && has_relief;

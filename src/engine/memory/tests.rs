@@ -46,7 +46,7 @@ fn is_shed(plan: &Plan) -> bool {
 #[test]
 fn each_counterexample_gets_its_remedy_c95() {
     type Expected = fn(&Plan) -> bool;
-    let table: [(&str, Readings, Expected); 20] = [
+    let table: [(&str, Readings, Expected); 21] = [
         ("a burst of appends gets only what is free", store(60, 10, 0), |plan| {
             plan.entries == Entries::Apply(12 * MIB)
         }),
@@ -83,6 +83,9 @@ fn each_counterexample_gets_its_remedy_c95() {
         ("the keys do not fit", blocked(105, 2, 0), |plan| plan.entries == Entries::Exit),
         ("an earlier version has admitted more keys", store(90, 2, 0), |plan| {
             matches!(plan.entries, Entries::Apply(bytes) if bytes >= 2 * MIB) && !plan.is_short && plan.loan == 0
+        }),
+        ("leases fill their tables' nodes", Readings { unmapped: 36 * MIB, ..blocked(112, 0, 0) }, |plan| {
+            plan.entries.granted().is_some() && plan.loan == 0
         }),
         ("another state is no reason to shed", Readings { other_states: 30 * MIB, ..blocked(40, 20, 0) }, |plan| {
             plan.entries == Entries::Wait && plan.own.store > 75 * MIB

@@ -164,6 +164,22 @@ fn a_snapshot_that_is_being_loaded_is_counted_like_its_store_c185() {
 }
 
 #[test]
+fn the_charge_for_full_nodes_keeps_no_snapshot_from_loading_c185() {
+    let mut store = Store::new();
+    store.reach_level(Index(1), RECORDED_LEVEL);
+    for name in 1..=30_000 {
+        execute_as(&mut store, Origin::default(), &Command::OpenNamedLease { name, ttl_ms: SESSION_TTL_MS });
+    }
+    let pages = store.memory().pages();
+    assert!(store.unmapped() > pages / 8, "C-185: {} of {pages} bytes", store.unmapped());
+    assert!(store.mapped() <= pages - store.unmapped() + UNCOUNTED_BYTES);
+
+    let mut builder = Builder::new();
+    store.capture_sessions().iter().for_each(|session| builder.push_session(session.clone()));
+    assert!((store.bytes()..pages - pages / 8).contains(&builder.memory()), "C-99: {} bytes", builder.memory());
+}
+
+#[test]
 fn what_a_snapshot_keeps_of_the_sessions_is_counted_as_held_c185() {
     let mut filled = Filled::new(Kind::LeaseWithKey);
     (0..ITEMS / 5).for_each(|number| _ = filled.add(number));

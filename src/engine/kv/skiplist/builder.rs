@@ -202,7 +202,7 @@ impl Builder {
     /// Returns the memory that the builder takes so far, as a store would count it, and that of its own index.
     pub fn memory(&self) -> u64 {
         let indexes = self.log.record_bytes() + self.fingers.bytes() + self.changed.memory();
-        self.bytes() + indexes as u64 + self.tables.charged()
+        self.bytes() + indexes as u64 + self.tables.bytes()
     }
 
     /// Finishes the list as the state at revision `applied`. Panics if a value has a higher revision, so validate data from files first.

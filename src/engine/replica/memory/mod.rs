@@ -172,6 +172,7 @@ impl Replica {
         self.memory.blocked.take_if(|(index, _)| has_changed || *index != self.store.applied().next());
         self.memory.readings = Readings {
             store: self.store.memory(),
+            unmapped: self.store.unmapped(),
             applied: self.store.applied(),
             is_replaying: self.published.replayed_at().is_none(),
             for_snapshot: self.store.snapshot_held_bytes(),
