@@ -12,7 +12,7 @@ use protocol::command::Command;
 use protocol::Entry;
 
 /// Further uses of one key are repeated ones.
-const USES_MAX: u16 = 4;
+pub(super) const USES_MAX: u16 = 4;
 /// Keys that share a counter only wait sooner. That matters only with thousands of such writes in flight.
 const COUNTERS: usize = 8 * 1024;
 
@@ -59,8 +59,8 @@ impl Dependents {
     }
 }
 
-/// Whether the cost of the access follows from the stored data. The reads of programs come from Redis clients, and are
-/// bounded at their worst when they are forwarded.
+/// Whether the cost of the access follows from the stored data. The reads of programs are too common to be counted by
+/// key, so the window counts whole programs instead.
 #[inline]
 pub(super) fn is_dependent(command: &Command<'_>, access: &Access<'_>) -> bool {
     match access.kind {

@@ -11,11 +11,14 @@
 //!
 //! Writes in flight anywhere in the cluster can make a stored value larger than it looks here. So a repeated use of one
 //! key (`dependents.rs`) has a least weight, and the window admits only a few of them however small the value is.
+//! Programs that return values all count as uses of one key. That costs no throughput, because forwarding sends even
+//! fewer of them at once, and any other forwarded write would wait after the rest.
 
 use protocol::accesses::{Access, AccessKind};
 use protocol::command::Command;
+use protocol::program::{Op, Property};
 
-use super::dependents::{is_dependent, Dependents};
+use super::dependents::{is_dependent, Dependents, USES_MAX};
 use super::ranges::upper_bound;
 use super::{Connection, Service};
 use crate::kv::Pinned;
@@ -40,6 +43,8 @@ pub(super) struct Window {
     dependents: Dependents,
     /// The write that was weighed last has dependent accesses. Other writes are not decoded again.
     is_offer_dependent: bool,
+    /// That write is a program that returns values.
+    is_offer_returning: bool,
 }
 
 /// The part of the window that one or more writes hold.
@@ -48,6 +53,8 @@ pub(super) struct Weight {
     /// The weight of the heavy writes that have had their turn.
     in_turn: usize,
     of_reserve: usize,
+    /// The number of programs that return values.
+    returning: usize,
 }
 
 /// The write that a connection is about to submit.
@@ -60,26 +67,36 @@ pub(super) struct Offer {
 impl Weight {
     #[inline]
     pub(super) fn plus(self, other: Weight) -> Weight {
-        Weight { in_turn: self.in_turn + other.in_turn, of_reserve: self.of_reserve + other.of_reserve }
+        Weight {
+            in_turn: self.in_turn + other.in_turn,
+            of_reserve: self.of_reserve + other.of_reserve,
+            returning: self.returning + other.returning,
+        }
     }
 }
 
 impl Window {
     pub(super) fn new(weight_max: usize) -> Window {
-        Window { held: Weight::default(), weight_max, dependents: Dependents::new(), is_offer_dependent: false }
+        Window {
+            held: Weight::default(),
+            weight_max,
+            dependents: Dependents::new(),
+            is_offer_dependent: false,
+            is_offer_returning: false,
+        }
     }
 
     /// Charges the write that [`Service::admits_write`] has admitted last for the connection, and returns its weight.
     #[inline]
     pub(super) fn charge(&mut self, connection: &mut Connection) -> Weight {
         let Offer { weight, needs_reserve } = std::mem::take(&mut connection.offer);
-        let charged = if needs_reserve {
-            Weight { in_turn: 0, of_reserve: weight + FORWARD_OVERHEAD_BYTES }
+        let mut charged =
+            Weight { returning: std::mem::take(&mut self.is_offer_returning).into(), ..Weight::default() };
+        if needs_reserve {
+            charged.of_reserve = weight + FORWARD_OVERHEAD_BYTES;
         } else if weight > LIGHT_WRITE_BYTES_MAX {
-            Weight { in_turn: weight, of_reserve: 0 }
-        } else {
-            return Weight::default();
-        };
+            charged.in_turn = weight;
+        }
         self.held = self.held.plus(charged);
         charged
     }
@@ -88,6 +105,7 @@ impl Window {
     pub(super) fn release(&mut self, weight: Weight) {
         self.held.in_turn -= weight.in_turn;
         self.held.of_reserve -= weight.of_reserve;
+        self.held.returning -= weight.returning;
     }
 
     /// Counts the dependent accesses of the write that is being submitted. If it returns true, [`Window::forget_uses`]
@@ -181,12 +199,22 @@ impl Service {
 
     /// The weight of what `command` copies and visits in the store. A front end asks just before it submits the command.
     pub fn stored_weight(&mut self, command: &Command<'_>, pinned: &Pinned<'_>) -> usize {
-        let of_users = pinned.users().weight_of(command);
-        self.window.is_offer_dependent = command.accesses().any(|access| is_dependent(command, &access));
-        if self.window.is_offer_dependent {
-            self.window.weigh_dependents(command, pinned, of_users)
-        } else {
-            of_users
+        let window = &mut self.window;
+        let mut weight = pinned.users().weight_of(command);
+        window.is_offer_returning = is_returning_program(command);
+        if window.is_offer_returning && window.held.returning >= usize::from(USES_MAX) {
+            weight += window.weight_max / REPEATS_PER_WINDOW;
         }
+        window.is_offer_dependent = command.accesses().any(|access| is_dependent(command, &access));
+        if window.is_offer_dependent {
+            weight = window.weigh_dependents(command, pinned, weight);
+        }
+        weight
     }
+}
+
+#[inline]
+fn is_returning_program(command: &Command<'_>) -> bool {
+    let (Command::Program(program) | Command::DatedProgram(program)) = command else { return false };
+    program.instructions().any(|instruction| instruction.op == Op::Get(Property::Value))
 }
