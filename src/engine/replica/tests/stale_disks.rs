@@ -1,6 +1,6 @@
 //! Copies and rollbacks of data directories (C-38, C-78).
 
-use protocol::format::Life;
+use protocol::format::{HardState, Life};
 use protocol::message::{AppendReply, RejectHint};
 use protocol::starts::StartReport;
 
@@ -102,6 +102,7 @@ fn restarted_founder(is_growth_marked: bool) -> Rig {
     let empty = raft::Recovered::empty(&identity);
     let entry = Entry::after(&empty.base, Term(1), EntryKind::Configuration, body);
     let log = raft::Recovered {
+        hard_state: HardState { term: Term(1), vote: Some(NodeId(0)), lease_span_us: 0 },
         runs: vec![raft::TermRun { term: Term(1), first: Index(1) }],
         last: entry.header.position(),
         tail: vec![entry],
@@ -128,7 +129,7 @@ fn a_refutation_does_not_stop_a_founder_that_has_forgotten_its_commit_index_c38(
                 Envelope { cluster: ClusterId(7), incarnation, from: NodeId(1), to: NodeId(0), term, message };
             rig.replicas[0].step(rig.now, Input::Peer(envelope));
         };
-        rig.pass(Span::secs(1));
+        (0..20).for_each(|_| rig.pass(Span::millis(50)));
         for vote in [Message::PreVoteReply { granted: true }, Message::RequestVoteReply { granted: true }] {
             receive(&mut rig, vote);
             rig.settle();
