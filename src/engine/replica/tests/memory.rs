@@ -11,6 +11,9 @@ use protocol::transaction::{Action, Step, TransactionBuilder, Ttl};
 use super::*;
 use crate::kv::Hold;
 
+mod large_entries;
+mod reclaiming;
+
 const MIB: u64 = 1 << 20;
 const MILLISECOND: Span = Span::millis(1);
 const NO_SPACE: WriteResult = WriteResult::NotExecuted { reason: Reason::NoSpace, leader: None };
@@ -128,104 +131,6 @@ impl Rig {
 }
 
 #[test]
-fn a_lease_that_fills_the_store_expires_within_its_memory_c95() {
-    let mut rig = cluster(&[2 * MIB]);
-    rig.execute(&Command::OpenNamedLease { name: 1, ttl_ms: 10_000 });
-    let keys = rig.fill_with_tiny_keys(Ttl::Named(1));
-    let ledger = rig.replicas[0].published.memory.ledger();
-    rig.run_for(25_000);
-    assert!(rig.replicas[0].store.keys() == 0 && rig.peaks[&0] <= 2 * MIB, "C-95: {keys} keys took {}", rig.peaks[&0]);
-    assert!(
-        ledger.keys + ledger.reserve + ledger.overhead > 3 * MIB / 2 && ledger.keys < 3 * MIB / 2,
-        "memory is full first: {ledger:?}"
-    );
-}
-
-#[test]
-fn a_range_that_is_too_large_is_refused_and_can_be_removed_in_parts_c95() {
-    let mut rig = cluster(&[4 * MIB]);
-    rig.replicas[0].set_state_bytes_max(5 * MIB / 2);
-    let keys = rig.fill_with_tiny_keys(Ttl::AsBefore);
-    let too_large = WriteResult::NotExecuted { reason: Reason::RemovalTooLarge, leader: None };
-    assert_eq!(rig.remove_range(0, keys), too_large, "C-95");
-    assert_eq!(rig.replicas[0].store.keys(), u64::from(keys));
-    // The first part fits only once the history has made way.
-    let compacted = rig.compacted(0);
-    for to in [5_000, 15_000, 25_000, keys] {
-        assert!(is_done(rig.remove_range(0, to)) && rig.compacted(0) > compacted, "up to {to}");
-    }
-    assert!(rig.replicas[0].store.keys() == 0 && rig.peaks[&0] <= 4 * MIB, "{}", rig.peaks[&0]);
-}
-
-#[test]
-fn a_write_whose_ranges_would_stop_applying_for_minutes_is_refused_c95() {
-    let mut rig = cluster(&[64 * MIB]);
-    let keys: Vec<_> = (0..2_000).map(key).collect();
-    let mut updates = transaction(keys.iter().map(|key| Step::change(Operation::Update { key, value: b"" })));
-    assert!(is_done(rig.execute(&Command::Transaction(updates.transaction()))));
-    assert!(is_done(rig.remove_range(0, 2_000)), "the history keeps them in the list");
-    let too_large = WriteResult::NotExecuted { reason: Reason::RemovalTooLarge, leader: None };
-    for (ranges, is_refused) in [(20, false), (4_000, true)] {
-        let mut removals = transaction((0..ranges).map(|_| Step::new(Action::RemoveRange { from: &[0], to: &[1] })));
-        rig.send(1, &Command::Transaction(removals.transaction()));
-        rig.run_for(2_000);
-        let (_, result) = rig.results().pop().expect("a result");
-        assert!(if is_refused { result == too_large } else { is_done(result) }, "{ranges}: {result:?}");
-    }
-}
-
-#[test]
-fn a_view_of_tiny_keys_that_are_removed_ends_before_memory_does_c97() {
-    let store = 32 * MIB;
-    let mut rig = cluster(&[store]);
-    let keys = rig.fill_with_tiny_keys(Ttl::AsBefore);
-    for from in (0..keys).step_by(200) {
-        // A client begins its listing again whenever the node has ended it.
-        if rig.replicas[0].store.views().open == 0 {
-            rig.replicas[0].store.open_view(1).expect("a slot is free");
-        }
-        assert!(is_done(rig.remove_range(from, from + 200)));
-    }
-    let peak = rig.peaks[&0];
-    assert!(rig.replicas[0].store.keys() == 0 && peak <= store + store / 16, "C-97: {peak}");
-}
-
-/// The removal is counted a second time once the write before it is applied, and is refused only then.
-#[test]
-fn a_refused_removal_leaves_the_history_alone_c95() {
-    let mut rig = cluster(&[4 * MIB; 3]);
-    let keys = rig.fill_with_tiny_keys(Ttl::AsBefore);
-    rig.run_for(100);
-    let history = rig.replicas[0].store.history_size().memory;
-    rig.cut.extend([1, 2]);
-    let (from, to) = (key(0), key(keys));
-    let mut removal = transaction([Step::new(Action::RemoveRange { from: &from, to: &to })]);
-    rig.send(1, &Command::Remove { key: &from });
-    rig.send(2, &Command::Transaction(removal.transaction()));
-    rig.run_for(50);
-    rig.cut.clear();
-    rig.run_for(1_000);
-    let too_large = WriteResult::NotExecuted { reason: Reason::RemovalTooLarge, leader: None };
-    assert_eq!(rig.results().pop(), Some((2, too_large)));
-    assert!(rig.replicas[0].store.history_size().memory > history / 2, "C-95: the history is lost");
-}
-
-/// Small commands can create much more than their own size, so the limit on uncommitted bytes does not bound them.
-#[test]
-fn writes_in_flight_do_not_take_a_store_over_its_memory_c95() {
-    let mut rig = cluster(&[2 * MIB]);
-    for first in (0..60_000).step_by(100) {
-        let keys: Vec<_> = (first..first + 100).map(key).collect();
-        let steps = keys.iter().map(|key| Step::change(Operation::Update { key, value: b"" }));
-        rig.send(first, &Command::Transaction(transaction(steps).transaction()));
-    }
-    rig.run_for(1_000);
-    let results = rig.results();
-    assert!(results.len() == 600 && results.iter().all(|(_, result)| is_done(*result) || *result == NO_SPACE));
-    assert!(rig.peaks[&0] <= 2 * MIB + MIB / 8, "{}", rig.peaks[&0]);
-}
-
-#[test]
 fn writes_wait_for_a_snapshot_while_removals_and_renewals_go_on_c21() {
     let mut rig = cluster(&[MIB, 64 * MIB, 64 * MIB]);
     let WriteResult::Done(_, Index(lease)) = rig.execute(&Command::OpenLease { ttl_ms: 60_000 }) else {
@@ -290,127 +195,6 @@ fn a_follower_applies_nothing_while_its_snapshot_holds_too_much_c21() {
     rig.replicas[1].step(rig.now, Input::SnapshotTaken(Ok(file)));
     rig.run_for(500);
     assert_eq!(applied(&rig)[1], applied(&rig)[0]);
-}
-
-#[test]
-#[cfg_attr(feature = "global-memory", ignore = "needs many spans")]
-fn scattered_removals_cause_no_refusal_and_their_space_is_returned_c96() {
-    let mut rig = cluster(&[24 * MIB]);
-    let mut kept = 0;
-    for bytes in [15_000, 25_000, 40_000] {
-        for number in 0..14_000_000 / bytes as u32 {
-            kept += u32::from(number % 10 == 0);
-            assert!(is_done(rig.put(if number % 10 == 0 { kept } else { 10_000 + number }, bytes)), "C-96: refused");
-        }
-        assert!(is_done(rig.remove_range(10_000, u32::MAX)));
-        rig.execute(&Command::History(HistoryAction::Compact(EVERYTHING)));
-    }
-    assert!(rig.peaks[&0] <= 27 * MIB, "C-94, C-96: {}", rig.peaks[&0]);
-    rig.run_for(10_000);
-    assert!(rig.replicas[0].store.memory().unused <= 8 * MIB, "C-94, C-96: {:?}", rig.replicas[0].store.memory());
-}
-
-#[test]
-#[cfg_attr(feature = "global-memory", ignore = "needs many spans")]
-fn a_cycle_in_the_background_delays_no_write_c96() {
-    let mut rig = cluster(&[48 * MIB]);
-    rig.execute(&Command::History(HistoryAction::Off));
-    let name = |number: u32| if number.is_multiple_of(2) { number } else { 10_000 + number };
-    (0..2_300).for_each(|number| assert!(is_done(rig.put(name(number), 15_000))));
-    assert!(is_done(rig.remove_range(10_000, u32::MAX)));
-    let mut has_overlapped = false;
-    for _ in 0..6_000 {
-        let (store, used) = (&rig.replicas[0].store, rig.replicas[0].store.memory());
-        has_overlapped |= store.is_defragmenting() && 2 * used.pages() - used.unused > 48 * MIB;
-        rig.send(1, &Command::Update { key: &key(1), value: b"" });
-        rig.pass(MILLISECOND);
-        assert!(rig.results().pop().is_some_and(|(_, result)| is_done(result)), "C-96: a write waits");
-    }
-    assert!(has_overlapped, "the store and a copy of its keys never exceeded the limit during a cycle");
-}
-
-/// Every sparse span has an old version that the snapshot needs, so none can be emptied before the snapshot is
-/// finished.
-#[test]
-#[cfg_attr(feature = "global-memory", ignore = "needs many spans")]
-fn unused_space_that_a_snapshot_pins_causes_no_refusal_c96() {
-    let mut rig = cluster(&[24 * MIB]);
-    rig.execute(&Command::History(HistoryAction::Off));
-    let name = |number: u32| if number.is_multiple_of(10) { number } else { 10_000 + number };
-    (0..1_000).for_each(|number| assert!(is_done(rig.put(name(number), 15_000))));
-    assert!(is_done(rig.remove_range(10_000, u32::MAX)));
-    let (file, reader) = (rig.begin_snapshot(0), rig.replicas[0].store.reader());
-    (0..1_000).step_by(10).for_each(|number| assert!(is_done(rig.put(number, 0))));
-    let waiting = (0..30).find(|number| {
-        rig.send(1, &Command::Update { key: &key(20_000 + number), value: &vec![7; 500_000] });
-        rig.run_for(100);
-        !rig.results().pop().is_some_and(|(_, result)| is_done(result) || panic!("C-96: {result:?}"))
-    });
-    let waiting = waiting.expect("C-96: a write waits");
-    assert!(reader.is_snapshot_urgent(), "C-96: the snapshot takes its time");
-
-    rig.replicas[0].step(rig.now, Input::SnapshotTaken(Ok(file)));
-    rig.run_for(100);
-    assert!(rig.results().pop().is_some_and(|(_, result)| is_done(result)), "C-96: the write that waited is refused");
-    (waiting..30).for_each(|number| assert!(is_done(rig.put(20_000 + number, 500_000)), "C-96: refused"));
-}
-
-#[test]
-fn a_full_store_has_history_and_a_slow_reader_delays_no_write_c97() {
-    let mut rig = cluster(&[MIB]);
-    let keys = rig.fill(2_500);
-    let mut reader = rig.replicas[0].store.reader();
-    reader.hold_history(Some(Hold::at(rig.compacted(0))));
-    for number in 0..keys {
-        // A trim follows the last one only after this time, and the history takes the reader's memory meanwhile.
-        rig.run_for(limits::HISTORY_TRIM_MS);
-        let result = rig.put(number, 2_500);
-        let used = rig.replicas[0].store.memory();
-        let WriteResult::Done(_, revision) = result else {
-            panic!("C-97: the same size gets {result:?} with {used:?}")
-        };
-        let held = reader.pin().history().unwrap().held_from(Index(0)).compacted();
-        let compacted = rig.compacted(0);
-        let has_history = compacted.0 < revision.0 - 25 && held < compacted;
-        assert!(number < 60 || has_history, "C-97: {held} is held and {compacted} compacted at {revision}: {used:?}");
-    }
-    let counts = rig.replicas[0].published.memory.counts();
-    assert!(rig.peaks[&0] <= MIB && counts == MemoryCounts::default(), "C-97: {counts:?}");
-}
-
-/// The history has most of the free memory, and is then compacted at once.
-#[test]
-fn a_reader_keeps_the_history_of_a_full_store_across_a_compaction_c97() {
-    let mut rig = cluster(&[MIB]);
-    rig.fill(2_500);
-    let (mut reader, compacted) = (rig.replicas[0].store.reader(), rig.compacted(0));
-    reader.hold_history(Some(Hold::at(compacted)));
-    (0..30).for_each(|number| assert!(is_done(rig.put(number, 2_500))));
-    rig.execute(&Command::History(HistoryAction::Compact(EVERYTHING)));
-    rig.run_for(100);
-    assert_eq!(reader.pin().history().unwrap().held_from(Index(0)).compacted(), compacted, "C-97");
-}
-
-#[test]
-fn a_change_is_held_until_the_io_threads_have_had_time_to_pass_it_on_c97() {
-    let mut rig = cluster(&[MIB]);
-    let keys = rig.fill(2_500);
-    rig.run_for(500);
-    let (mut reader, position) = (rig.replicas[0].store.reader(), rig.replicas[0].store.applied());
-    let mut oldest_state = move || {
-        reader.hold_history(Some(Hold::at(position)));
-        reader.pin().history().unwrap().held_from(Index(0)).oldest_state()
-    };
-    assert!(oldest_state() <= position);
-    assert!(is_done(rig.put(0, 2_500)) && is_done(rig.remove_range(0, keys)));
-    // New keys take the memory of the removed ones.
-    let (start, mut number) = (rig.now, 0);
-    while oldest_state() <= position {
-        assert!(is_done(rig.put(number % 20, 20_000)), "C-97: write {number} is refused");
-        number += 1;
-        assert!(number < 10 * keys, "C-97: the reader is never ended");
-    }
-    assert!(rig.now.since(start) >= Span::millis(190), "C-97: the reader has had {:?}", rig.now.since(start));
 }
 
 #[test]
@@ -705,65 +489,6 @@ fn another_state_delays_writes_and_measurements_decide_nothing_c94() {
     assert_eq!((rig.compacted(0), published.keys_max()), before, "C-94");
 }
 
-fn keep_all(keys: &[[u8; 4]]) -> TransactionBuilder {
-    transaction(keys.iter().map(|key| Step::new(Action::Keep { key }).with_ttl(Ttl::For(3_600_000))))
-}
-
-/// Each command has a few bytes, and copies 100 kB.
-#[test]
-fn a_burst_of_appends_stays_within_every_members_memory_c95() {
-    let mut rig = cluster(&[4 * MIB; 3]);
-    (0..20).for_each(|number| assert!(is_done(rig.put(number, 100_000))));
-    let mut builder = ProgramBuilder::default();
-    builder.push(Instruction { key: &key(0), op: Op::Append(b"line", u64::MAX), when: When::Always, reports: true });
-    let append = Command::Program(builder.program().expect("a program"));
-    assert!(is_done(rig.execute(&append)));
-    // This member gets all entries at once, as in a replay.
-    rig.cut.insert(2);
-    (0..100).for_each(|connection| rig.send(connection, &append));
-    rig.run_for(500);
-    rig.cut.clear();
-    rig.run_for(1_000);
-    assert_eq!(rig.results().into_iter().filter(|(_, result)| is_done(*result)).count(), 100);
-    assert_eq!(rig.replicas[2].store.get(&key(0)).map(|found| found.value.len()), Some(100_404));
-    assert!(rig.peaks.values().all(|peak| *peak <= 4 * MIB + MIB / 6), "C-95: {:?}", rig.peaks);
-    assert_eq!(rig.replicas[0].published.memory.counts().sheds, 0, "the leader trims in time");
-}
-
-#[test]
-fn a_transaction_that_copies_too_much_is_refused_also_if_the_values_are_still_in_flight_c95() {
-    let mut rig = cluster(&[8 * MIB; 3]);
-    let keys: Vec<_> = (0..50).map(key).collect();
-    (0..50).for_each(|number| assert!(is_done(rig.put(number, 0))));
-    assert!(is_done(rig.execute(&Command::Transaction(keep_all(&keys).transaction()))));
-    (0..50).for_each(|number| rig.send(1, &Command::Update { key: &key(number), value: &[7; 100_000] }));
-    rig.send(2, &Command::Transaction(keep_all(&keys).transaction()));
-    rig.run_for(500);
-    let too_large = WriteResult::NotExecuted { reason: Reason::RemovalTooLarge, leader: None };
-    assert_eq!(rig.results().pop(), Some((2, too_large)), "C-95");
-    for part in keys.chunks(10) {
-        assert!(is_done(rig.execute(&Command::Transaction(keep_all(part).transaction()))));
-    }
-    assert!(rig.peaks.values().all(|peak| *peak <= 8 * MIB + MIB / 3), "{:?}", rig.peaks);
-}
-
-/// The leader of an earlier version logs such an entry.
-#[test]
-fn a_committed_entry_that_exceeds_the_account_borrows_and_gives_back_c95() {
-    let mut rig = with_a_small_member_behind();
-    let budgets = &mut rig.replicas[2].settings.budgets;
-    budgets.clients = 2 * MIB;
-    let keys: Vec<_> = (0..70).map(key).collect();
-    (0..70).for_each(|number| assert!(is_done(rig.put(number, 10_000))));
-    assert!(is_done(rig.execute(&Command::Transaction(keep_all(&keys).transaction()))));
-    assert!(is_done(rig.put(0, 10_000)));
-    rig.cut.clear();
-    rig.run_for(2_000);
-    let [leader, small] = [0, 2].map(|node| (rig.replicas[node].store.applied(), rig.replicas[node].store.digest()));
-    assert!(leader == small && rig.peaks[&2] > MIB + MIB / 8, "{}", rig.peaks[&2]);
-    assert!(rig.replicas[2].store.memory().pages() <= MIB);
-}
-
 #[test]
 fn only_a_limit_that_was_set_by_hand_is_named_as_the_reason_c41() {
     for (limit, reason) in [(MIB / 2, "has reached state-bytes-max"), (MIB / 4 * 3, "fill the memory")] {
@@ -774,37 +499,6 @@ fn only_a_limit_that_was_set_by_hand_is_named_as_the_reason_c41() {
         assert!(published.notes(rig.now).iter().any(|note| note.contains(reason)), "{:?}", published.notes(rig.now));
         assert_eq!(published.memory.keys_max(), limit);
     }
-}
-
-/// While the snapshot is open, a renewal may copy much of the table of leases. Afterwards it needs next to nothing.
-#[test]
-fn a_step_that_has_waited_for_a_snapshot_is_measured_again_c95() {
-    let mut rig = cluster(&[MIB; 3]);
-    let open = |name| {
-        let WriteResult::Done(_, Index(id)) = rig.execute(&Command::OpenNamedLease { name, ttl_ms: 60_000 }) else {
-            panic!("a lease")
-        };
-        SessionId(id)
-    };
-    let leases: Vec<_> = (1..=500).map(open).collect();
-    rig.fill(5_000);
-    rig.run_for(100);
-    let file = rig.begin_snapshot(1);
-    let captured = rig.replicas[1].store.capture_sessions();
-    let before = *rig.replicas[1].budgets();
-    let store = rig.replicas[1].store.memory().pages();
-    rig.replicas[1].set_budgets(Budgets { store, margin: 30_000, ..before });
-    let mut renewal = Vec::new();
-    Command::encode_keep_leases(&leases, &mut renewal);
-    assert!(is_done(rig.execute(&Command::decode(&renewal).unwrap())));
-    rig.run_for(100);
-    assert!(rig.replicas[1].do_entries_wait());
-
-    drop(captured);
-    rig.replicas[1].step(rig.now, Input::SnapshotTaken(Ok(file)));
-    rig.run_for(500);
-    assert_eq!(rig.replicas[1].store.applied(), rig.replicas[0].store.applied());
-    assert_eq!(rig.replicas[1].published.memory.counts().sheds, 0, "C-95");
 }
 
 #[test]
