@@ -3,11 +3,15 @@
 //! Scans proceed in *rounds*, in each of which a connection has the same share. A round takes as many iterations as the
 //! connections need to use their shares. None can therefore starve another, in whatever order the loop serves them.
 //!
-//! Reports, which are the node's status and its metrics, take as long as a step of a scan. They have a budget of the
-//! same kind for themselves, so that an operator does not wait for a flood of scans.
+//! *Reports* are the long replies that the node builds from its own tables: its status and metrics, and the lists of
+//! its clients, commands, users and roles. A request of a few bytes buys as much work as a step of a scan, or more.
+//! Reports have a budget of the same kind for themselves, so that an operator does not wait for a flood of scans.
 
 use super::{Connection, Service};
 use crate::limits::{SCANNED_KEYS_PER_ROUND, SCANNED_KEYS_PER_TURN};
+
+/// Formatting one row of a report takes as long as visiting this many keys.
+const KEYS_PER_ROW: u64 = 8;
 
 #[derive(Debug, Default)]
 pub(super) struct Scans {
@@ -78,10 +82,11 @@ impl Service {
         self.reports.allows(&connection.report_share)
     }
 
-    /// Charges a report, which takes the connection's whole share of a round.
-    pub fn reported(&mut self, connection: &mut Connection) {
-        self.reports.visited += SCANNED_KEYS_PER_ROUND;
-        self.reports.charge(&mut connection.report_share, SCANNED_KEYS_PER_ROUND);
+    /// Charges a report of this many rows. Even the shortest takes the connection's whole share of a round.
+    pub fn reported(&mut self, connection: &mut Connection, rows: usize) {
+        let keys = SCANNED_KEYS_PER_ROUND.max(rows as u64 * KEYS_PER_ROW);
+        self.reports.visited += keys;
+        self.reports.charge(&mut connection.report_share, keys);
     }
 
     /// Whether some connection may have been kept from a scan or a report in this iteration.

@@ -40,12 +40,16 @@ impl Rig {
         Rig { front, host: MemoryHost::default(), store, pool }
     }
 
-    /// Connects a client, and completes its handshake if the pool has a free read buffer.
-    fn client(&mut self) -> ConnectionId {
-        let (id, mut hello) = (self.host.connect().id, Vec::new());
-        let accepted =
-            Accepted { id, protocol: Protocol::Native, caller: Caller::default(), needs_restricted_default: false };
+    fn connect(&mut self, protocol: Protocol) -> ConnectionId {
+        let id = self.host.connect().id;
+        let accepted = Accepted { id, protocol, caller: Caller::default(), needs_restricted_default: false };
         self.front.open(self.host.now, accepted);
+        id
+    }
+
+    /// Connects a native client, and completes its handshake if the pool has a free read buffer.
+    fn client(&mut self) -> ConnectionId {
+        let (id, mut hello) = (self.connect(Protocol::Native), Vec::new());
         Hello::client().encode(&mut hello);
         self.send(id, &hello);
         self.turn();
@@ -306,6 +310,37 @@ fn an_iteration_builds_only_a_few_reports_and_every_connection_gets_its_turn_c26
     assert_eq!([answered(1), answered(2)], [8, 20]);
     for id in flood {
         assert_eq!(rig.reply(id).status, Status::Ok);
+    }
+}
+
+#[test]
+fn a_write_does_not_wait_for_a_flood_of_listings_c26() {
+    let mut listings: Vec<_> = ["CLIENT LIST\r\n", "COMMAND\r\n", "COMMAND DOCS\r\n"]
+        .map(|command| (Protocol::Redis(redis::Mode::Plain), command.as_bytes().to_vec()))
+        .into();
+    listings.extend([Wire::Users, Wire::Roles].map(|request| (Protocol::Native, frames(request, 1))));
+    for (protocol, listing) in listings {
+        let mut rig = Rig::new();
+        let flood = [(); 40].map(|()| if protocol == Protocol::Native { rig.client() } else { rig.connect(protocol) });
+        let writer = rig.client();
+        flood.iter().for_each(|id| rig.send(*id, &listing));
+        rig.send(writer, &frames(PUT, 1));
+        let mut requests = rig.turn();
+        assert!(requests.iter().any(|request| matches!(request, Request::Propose { .. })));
+        let mut answered = 0;
+        while answered < flood.len() {
+            for request in requests {
+                if let Request::Read { token, .. } = request {
+                    rig.front.complete(Completion::Read { token, result: Ok(Index(0)) });
+                }
+            }
+            rig.front.write(rig.host.now, &mut rig.host);
+            let before = answered;
+            answered = flood.iter().filter(|id| !rig.host.socket(**id).output.is_empty()).count();
+            assert_eq!(answered - before, 8, "an iteration's answers to {}", listing.escape_ascii());
+            assert!(answered == flood.len() || rig.front.is_busy(), "the others are served without a further event");
+            requests = rig.turn();
+        }
     }
 }
 

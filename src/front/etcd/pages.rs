@@ -81,10 +81,7 @@ pub fn failure_fields(target: &[u8], status: &Status) -> String {
 }
 
 pub fn metrics(context: &mut Context<'_>, _: &[u8], _: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
-    if !context.service.may_report(context.connection) {
-        return Err(Halt::Yield);
-    }
-    context.service.reported(context.connection);
+    context.begin_report(1)?;
     reply.bytes.raw(context.host.metrics().as_bytes());
     reply.bytes.raw(context.shared.metrics.text().as_bytes());
     Ok(())

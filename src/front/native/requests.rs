@@ -37,6 +37,10 @@ impl FrontEnd {
             Ok(Incoming { request: Request::Write(command), command: body, .. }) => {
                 context.admit_write(command, body.len()).ok_or(Step::Paused)?
             }
+            Ok(Incoming { request: Request::Users | Request::Roles, .. }) => {
+                context.admit_list_of_users().ok_or(Step::Paused)?;
+                0
+            }
             _ => 0,
         };
         if let Ok(Incoming { request, .. }) = &decoded {
@@ -94,6 +98,16 @@ impl Context<'_> {
         let value_len = |key: &[u8]| pinned.get(key).map_or(0, |found| found.value.len());
         let bytes = Service::returned_bytes(self.connection, command, value_len);
         self.service.admits_result(self.connection, bytes).then_some(bytes)
+    }
+
+    /// Charges a list of the users or roles as a report. Returns `None` if it has to wait.
+    #[cold]
+    fn admit_list_of_users(&mut self) -> Option<()> {
+        self.service.may_report(self.connection).then_some(())?;
+        let users = &self.service.known_users().users;
+        let rows = users.table().accounts.len() + users.roles().len();
+        self.service.reported(self.connection, rows);
+        Some(())
     }
 
     #[inline]
@@ -159,7 +173,7 @@ impl Context<'_> {
             }
             Request::Status => {
                 service.check_logged_in(connection)?;
-                service.reported(connection);
+                service.reported(connection, 1);
                 let status = host.status();
                 replies::body(out, tag, status.applied_index, ReplyBody::Status(Box::new(status)));
             }

@@ -336,6 +336,17 @@ impl Call<'_, '_> {
         Err(Halt::Step(Step::Paused))
     }
 
+    /// Suspends the command until it may build a report of `rows` that take at most `bytes` (C-26). Call this before
+    /// any of that work, because a suspended command is tried again in every iteration.
+    pub(super) fn begin_report(&mut self, rows: usize, bytes: usize) -> Done {
+        if !self.turn.service.may_report(self.turn.connection) {
+            return Err(Halt::Step(Step::Paused));
+        }
+        self.admit_reply(bytes)?;
+        self.turn.service.reported(self.turn.connection, rows);
+        Ok(())
+    }
+
     fn dispatch(&mut self, command: &'static table::Command, arguments: Arguments<'_>) -> Done {
         self.name = command.name;
         self.check_login(command)?;

@@ -10,11 +10,17 @@ use crate::redis::limits::NAME_BYTES_MAX;
 use crate::resp::Arguments;
 use engine::time::Time;
 
+/// The most bytes of a line without its address and names, and with them.
+const BARE_LINE_BYTES_MAX: usize = 96;
+const LINE_BYTES_MAX: usize = BARE_LINE_BYTES_MAX + 4 * NAME_BYTES_MAX;
+
 /// The open connections, by id.
 #[derive(Debug, Default)]
 pub(super) struct ClientList {
     open: BTreeMap<u64, ClientInfo>,
     last: u64,
+    /// The sum of [`ClientInfo::line_bytes_max`], so that a listing can wait for its memory without being built.
+    bytes_max: usize,
 }
 
 /// A connection's line in CLIENT LIST. For display only.
@@ -31,12 +37,21 @@ impl ClientList {
     pub(super) fn add(&mut self, since: Time, address: String) -> u64 {
         self.last += 1;
         let info = ClientInfo { name: None, address, since, choices: Choices::default(), library: Default::default() };
+        self.bytes_max += info.line_bytes_max();
         self.open.insert(self.last, info);
         self.last
     }
 
     pub(super) fn remove(&mut self, id: u64) {
-        self.open.remove(&id);
+        self.bytes_max -= self.open.remove(&id).map_or(0, |info| info.line_bytes_max());
+    }
+
+    fn edit<R>(&mut self, id: u64, edit: impl FnOnce(&mut ClientInfo) -> R) -> R {
+        let info = self.open.get_mut(&id).expect("an open connection is in the client list");
+        self.bytes_max -= info.line_bytes_max();
+        let result = edit(info);
+        self.bytes_max += info.line_bytes_max();
+        result
     }
 
     /// Returns the number of open connections and the total number ever opened.
@@ -48,6 +63,10 @@ impl ClientList {
 impl ClientInfo {
     pub(super) fn names(&self) -> impl Iterator<Item = &String> {
         self.name.iter().chain(&self.library)
+    }
+
+    fn line_bytes_max(&self) -> usize {
+        BARE_LINE_BYTES_MAX + self.address.len() + self.names().map(String::len).sum::<usize>()
     }
 
     fn line(&self, id: u64, now: Time) -> String {
@@ -64,10 +83,10 @@ impl ClientInfo {
 impl Call<'_, '_> {
     /// Refreshes the connection's [`ClientInfo`] and passes it to `edit`.
     pub(super) fn edit_info<R>(&self, edit: impl FnOnce(&mut ClientInfo) -> R) -> R {
-        let mut client_list = locked(&self.shared.client_list);
-        let info = client_list.open.get_mut(&self.client.id).expect("an open connection is in the client list");
-        info.choices = self.client.choices;
-        edit(info)
+        locked(&self.shared.client_list).edit(self.client.id, |info| {
+            info.choices = self.client.choices;
+            edit(info)
+        })
     }
 }
 
@@ -111,12 +130,17 @@ fn list(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Done {
         },
         _ => return Err(errors::SYNTAX),
     };
-    call.edit_info(|_| ());
     let sees_all = call.is_administrator();
+    let (open, bytes_max) = {
+        let list = locked(&call.shared.client_list);
+        (list.open.len(), list.bytes_max)
+    };
+    let shown = if sees_all { ids.as_ref().map_or(open, BTreeSet::len) } else { 1 };
+    call.begin_report(open, bytes_max.min(shown * LINE_BYTES_MAX))?;
+    call.edit_info(|_| ());
     let is_shown = |id: u64| (sees_all || id == own) && ids.as_ref().is_none_or(|ids| ids.contains(&id.cast_signed()));
     let line = |(id, info): (&u64, &ClientInfo)| is_shown(*id).then(|| info.line(*id, now));
     let lines: String = locked(&call.shared.client_list).open.iter().filter_map(line).collect();
-    call.admit_reply(lines.len())?;
     call.out().text(&lines);
     Ok(())
 }
@@ -152,4 +176,23 @@ fn set(call: &mut Call<'_, '_>, subcommand: &[u8], mut arguments: Arguments<'_>)
         }
     }
     call.ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_size_of_a_listing_is_bounded_without_building_it() {
+        let mut list = ClientList::default();
+        let [first, second] = ["127.0.0.1:1", "[::1]:65535"].map(|address| list.add(Time(0), address.to_owned()));
+        list.edit(first, |info| info.name = Some("n".repeat(NAME_BYTES_MAX)));
+        list.edit(second, |info| info.library = ["library".repeat(30), "1.0".to_owned()]);
+        list.edit(first, |info| info.name = Some("n".repeat(100)));
+        let bytes: usize = list.open.values().map(|info| info.line(u64::MAX, Time::NEVER).len()).sum();
+        assert!((bytes..bytes + 40).contains(&list.bytes_max), "{} for {bytes} bytes", list.bytes_max);
+        list.remove(first);
+        list.remove(second);
+        assert_eq!(list.bytes_max, 0);
+    }
 }

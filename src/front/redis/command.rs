@@ -8,6 +8,9 @@ use super::table::Run::{Read, Write};
 use super::table::{Command, COMMANDS, NONE};
 use crate::resp::{glob, Arguments, Writer};
 
+/// About the size of one command's description, without those of its subcommands.
+const DESCRIPTION_BYTES: usize = 128;
+
 /// The subcommands by the names that Redis gives them, each with its arity.
 const SUBCOMMANDS: &[(&str, i8)] = &[
     ("script|load", 3),
@@ -50,7 +53,10 @@ struct Listed {
 }
 
 pub(super) fn command(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Done {
-    let (subcommand, mut out) = (arguments.next().unwrap_or(b"info"), call.out());
+    let subcommand = arguments.next().unwrap_or(b"info");
+    let rows = (COMMANDS.len() + SUBCOMMANDS.len()).max(arguments.len().min(DESCRIBED_COMMANDS_MAX));
+    call.begin_report(rows, rows * DESCRIPTION_BYTES)?;
+    let mut out = call.out();
     match (Keyword::of(subcommand).bytes(), arguments.len()) {
         (b"count", 0) => out.integer(COMMANDS.len() as i64),
         (b"list", count @ (0 | 3)) => {

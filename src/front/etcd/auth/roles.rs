@@ -73,6 +73,7 @@ pub fn get(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &m
 pub fn list(context: &mut Context<'_>, _: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     work.confirm(context)?;
     check_admin(context, None)?;
+    context.begin_report(context.pinned.users().roles().len())?;
     let response = AuthRolesResponse::write(&mut reply.bytes).header(&context.header());
     let added = context.pinned.users().roles().iter().filter(|role| !role.is_implicit);
     added.fold(response, |response, role| response.roles(&role.name));

@@ -103,6 +103,7 @@ pub fn get(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &m
 pub fn list(context: &mut Context<'_>, _: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     work.confirm(context)?;
     check_admin(context, None)?;
+    context.begin_report(context.pinned.users().table().accounts.len())?;
     let users = context.pinned.users().table().accounts.iter().map(|account| &account.user);
     let mut names: Vec<&str> = users.filter(|user| user.id != UserId::DEFAULT).map(|user| &*user.name).collect();
     names.sort_unstable();

@@ -322,6 +322,13 @@ impl<'a> Context<'a> {
         (self.service.may_read(self.connection) && !self.service.is_batch_full()).then_some(()).ok_or(Halt::Paused)
     }
 
+    /// Waits for the connection's turn to build a report, and charges its rows (C-26).
+    pub fn begin_report(&mut self, rows: usize) -> Result<(), Halt> {
+        self.service.may_report(self.connection).then_some(()).ok_or(Halt::Yield)?;
+        self.service.reported(self.connection, rows);
+        Ok(())
+    }
+
     /// Returns the number of keys or changes that a call may visit now. The caller reports its visits to [`Context::scanned`].
     pub fn allowance(&self) -> Result<u64, Halt> {
         self.service.may_scan(self.connection).then_some(limits::VISITS_PER_STEP).ok_or(Halt::Yield)
