@@ -281,7 +281,7 @@ fn programs_that_return_values_fill_the_window_whatever_the_store_holds_c26() {
     for _ in 0..2 {
         let mut in_flight = Vec::new();
         while in_flight.len() < 100 {
-            let weight = 20 + rig.service.stored_weight(&command, &rig.reader.pin());
+            let weight = 20 + rig.service.stored_weight(&mut rig.connection, &command, &rig.reader.pin());
             if !rig.service.admits_write(&mut rig.connection, weight) {
                 break;
             }
@@ -291,6 +291,21 @@ fn programs_that_return_values_fill_the_window_whatever_the_store_holds_c26() {
         assert!(rig.service.admits_write(&mut rig.connection, 20), "a light write passes");
         in_flight.into_iter().for_each(|weight| rig.service.window.release(weight));
     }
+}
+
+/// The node withdraws a cancelled lock call on a connection of its own, which releases nothing.
+#[test]
+fn a_write_that_waits_leaves_no_charge_for_another_connection_c26() {
+    let mut rig = Rig::new();
+    let mut builder = ProgramBuilder::default();
+    for op in [Op::Get(Property::Value), Op::Expire(1)] {
+        builder.push(Instruction { key: b"a", op, when: When::Always, reports: true });
+    }
+    let mut waiting = Connection::new(ConnectionId { slot: 2, generation: 1 }, Caller::default());
+    rig.service.stored_weight(&mut waiting, &Command::Program(builder.program().unwrap()), &rig.reader.pin());
+    rig.submit(Command::Remove { key: b"a" });
+    let write = &rig.connection.writes[0];
+    assert_eq!((write.weight, write.has_counted_uses), (window::Weight::default(), false));
 }
 
 #[test]

@@ -41,10 +41,6 @@ pub(super) struct Window {
     held: Weight,
     pub(super) weight_max: usize,
     dependents: Dependents,
-    /// The write that was weighed last has dependent accesses. Other writes are not decoded again.
-    is_offer_dependent: bool,
-    /// That write is a program that returns values.
-    is_offer_returning: bool,
 }
 
 /// The part of the window that one or more writes hold.
@@ -62,6 +58,10 @@ pub(super) struct Weight {
 pub(super) struct Offer {
     weight: usize,
     needs_reserve: bool,
+    /// The write has dependent accesses. Other writes are not decoded again.
+    is_dependent: bool,
+    /// The write is a program that returns values.
+    is_returning: bool,
 }
 
 impl Weight {
@@ -77,21 +77,14 @@ impl Weight {
 
 impl Window {
     pub(super) fn new(weight_max: usize) -> Window {
-        Window {
-            held: Weight::default(),
-            weight_max,
-            dependents: Dependents::new(),
-            is_offer_dependent: false,
-            is_offer_returning: false,
-        }
+        Window { held: Weight::default(), weight_max, dependents: Dependents::new() }
     }
 
     /// Charges the write that [`Service::admits_write`] has admitted last for the connection, and returns its weight.
     #[inline]
     pub(super) fn charge(&mut self, connection: &mut Connection) -> Weight {
-        let Offer { weight, needs_reserve } = std::mem::take(&mut connection.offer);
-        let mut charged =
-            Weight { returning: std::mem::take(&mut self.is_offer_returning).into(), ..Weight::default() };
+        let Offer { weight, needs_reserve, is_returning, .. } = std::mem::take(&mut connection.offer);
+        let mut charged = Weight { returning: is_returning.into(), ..Weight::default() };
         if needs_reserve {
             charged.of_reserve = weight + FORWARD_OVERHEAD_BYTES;
         } else if weight > LIGHT_WRITE_BYTES_MAX {
@@ -108,12 +101,11 @@ impl Window {
         self.held.returning -= weight.returning;
     }
 
-    /// Counts the dependent accesses of the write that is being submitted. If it returns true, [`Window::forget_uses`]
-    /// must follow at the write's end.
+    /// Counts the dependent accesses of the connection's write, before it is charged. If it returns true,
+    /// [`Window::forget_uses`] must follow at the write's end.
     #[inline]
-    pub(super) fn count_uses(&mut self, body: &[u8]) -> bool {
-        std::mem::take(&mut self.is_offer_dependent)
-            && Command::decode(body).map(|command| self.dependents.add(&command)).is_ok()
+    pub(super) fn count_uses(&mut self, connection: &Connection, body: &[u8]) -> bool {
+        connection.offer.is_dependent && Command::decode(body).map(|command| self.dependents.add(&command)).is_ok()
     }
 
     pub(super) fn forget_uses(&mut self, body: &[u8]) {
@@ -172,7 +164,8 @@ impl Service {
     #[inline]
     pub fn admits_write(&self, connection: &mut Connection, weight: usize) -> bool {
         let needs_reserve = weight > 0 && !self.takes_in_turn(weight);
-        connection.offer = Offer { weight, needs_reserve };
+        connection.offer.weight = weight;
+        connection.offer.needs_reserve = needs_reserve;
         !needs_reserve || self.window.has_reserve_for(connection, weight)
     }
 
@@ -187,7 +180,7 @@ impl Service {
     /// Whether the write that the connection has offered last had to wait, and still has to.
     #[inline]
     pub fn holds_back_write(&self, connection: &mut Connection) -> bool {
-        let Offer { weight, needs_reserve } = connection.offer;
+        let Offer { weight, needs_reserve, .. } = connection.offer;
         needs_reserve && !self.admits_write(connection, weight)
     }
 
@@ -198,15 +191,16 @@ impl Service {
     }
 
     /// The weight of what `command` copies and visits in the store. A front end asks just before it submits the command.
-    pub fn stored_weight(&mut self, command: &Command<'_>, pinned: &Pinned<'_>) -> usize {
+    pub fn stored_weight(&mut self, connection: &mut Connection, command: &Command<'_>, pinned: &Pinned<'_>) -> usize {
         let window = &mut self.window;
+        let offer = &mut connection.offer;
         let mut weight = pinned.users().weight_of(command);
-        window.is_offer_returning = is_returning_program(command);
-        if window.is_offer_returning && window.held.returning >= usize::from(USES_MAX) {
+        offer.is_returning = is_returning_program(command);
+        if offer.is_returning && window.held.returning >= usize::from(USES_MAX) {
             weight += window.weight_max / REPEATS_PER_WINDOW;
         }
-        window.is_offer_dependent = command.accesses().any(|access| is_dependent(command, &access));
-        if window.is_offer_dependent {
+        offer.is_dependent = command.accesses().any(|access| is_dependent(command, &access));
+        if offer.is_dependent {
             weight = window.weigh_dependents(command, pinned, weight);
         }
         weight

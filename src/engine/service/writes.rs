@@ -139,6 +139,7 @@ impl Service {
         let Write { body, checksum: body_checksum, session, sequence, route } = write;
         let (body, deadline) = (self.commands.keep(body), call.deadline);
         let timer = self.timer_of(connection, call);
+        let has_counted_uses = self.window.count_uses(connection, &body);
         let weight = self.window.charge(connection);
         connection.note_write(Submitted {
             tag: call.tag,
@@ -150,7 +151,7 @@ impl Service {
             is_reported: false,
             charged: 0,
             weight,
-            has_counted_uses: self.window.count_uses(&body),
+            has_counted_uses,
         });
         let reply_to = self.audited_reply_to(connection, call.tag, audited);
         self.batch.bytes += body.len();

@@ -93,7 +93,7 @@ impl Context<'_> {
             _ => return self.service.admits_write(self.connection, command_bytes).then_some(0),
         }
         let pinned = self.reader.pin();
-        let weight = command_bytes + self.service.stored_weight(command, &pinned);
+        let weight = command_bytes + self.service.stored_weight(self.connection, command, &pinned);
         self.service.admits_write(self.connection, weight).then_some(())?;
         let value_len = |key: &[u8]| pinned.get(key).map_or(0, |found| found.value.len());
         let bytes = Service::returned_bytes(self.connection, command, value_len);

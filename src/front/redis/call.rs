@@ -251,7 +251,8 @@ impl Call<'_, '_> {
         let command = command(program.program().expect("a command names a key"));
         // Only writes that set or remove keys have this shape. They are the most common, and are not decoded again.
         let is_plain = matches!(shape, Shape::Ok);
-        let stored_weight = if is_plain { 0 } else { self.turn.service.stored_weight(&command, self.turn.pinned) };
+        let Context { service, connection, pinned, .. } = self.turn;
+        let stored_weight = if is_plain { 0 } else { service.stored_weight(connection, &command, pinned) };
         bytes.clear();
         command.encode(bytes);
         self.client.has_large_write |= bytes.len() > redis::SERIES_BYTES_MAX;

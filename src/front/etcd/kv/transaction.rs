@@ -188,7 +188,8 @@ pub fn run(
                 // Only an extended transaction can have ranges.
                 let is_extended = matches!(command, Command::Transaction(transaction) if transaction.is_extended());
                 if is_extended || context.scratch.keeps_value {
-                    context.scratch.stored_weight = context.service.stored_weight(&command, context.pinned);
+                    context.scratch.stored_weight =
+                        context.service.stored_weight(context.connection, &command, context.pinned);
                 }
                 context.encode(&command);
                 let fits = context.scratch.command.len() <= WRITE_BYTES_MAX + KEY_BYTES_MAX;
