@@ -22,8 +22,8 @@ pub struct StoreMemory {
     /// The existing keys, the leases and the sessions. `state-bytes-max` limits this.
     pub keys: u64,
     /// The memory that those take beyond their own size: the waste in slabs, spans and tables, the jumps of the
-    /// versions, and the writer's fingers. Single-write sessions, and the times and authors of the history, count here
-    /// too.
+    /// versions, and the writer's fingers. Single-write sessions, large tables of users, and the times and authors of
+    /// the history count here too.
     pub overhead: u64,
     /// The bytes that compacting the whole history would free.
     pub history: u64,
@@ -132,8 +132,8 @@ impl RemovalCount {
 impl Store {
     pub fn memory(&self) -> StoreMemory {
         // The last run of the stamps outlives every compaction, so they do not count as history.
-        let stamps = StoreMemory { overhead: self.stamps.bytes(), ..StoreMemory::default() };
-        self.list.memory() + self.memory_of_tables() + stamps
+        let rest = StoreMemory { overhead: self.stamps.bytes() + self.users.charge(), ..StoreMemory::default() };
+        self.list.memory() + self.memory_of_tables() + rest
     }
 
     pub(super) fn memory_of_tables(&self) -> StoreMemory {
@@ -152,11 +152,11 @@ impl Store {
             + StoreMemory::beyond_blocks(self.table_heap.mapped(), all.charged + held, || self.table_heap.untouched())
     }
 
-    /// The part of [`StoreMemory::overhead`] that takes no memory, because the tables' nodes are fuller than their
-    /// charge assumes (C-185).
+    /// The part of [`StoreMemory::overhead`] that the heaps have not mapped (C-185). The tables' nodes may be fuller
+    /// than their charge assumes, and the users are charged for the most versions that a node holds.
     pub fn unmapped(&self) -> u64 {
         let tables = self.expiries.memory() + self.sessions.memory() + self.sessions.memory_of_singles();
-        tables.unmapped(&self.table_heap) as u64
+        tables.unmapped(&self.table_heap) as u64 + self.users.charge()
     }
 
     /// The most bytes by which [`StoreMemory::held`] grows if an entry renews, uses, closes or expires this many

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use protocol::command::Command;
 use protocol::keys::ends_within_prefix;
-use protocol::roles::{Role, ROOT_NAME};
+use protocol::roles::{Permission, Role, ROOT_NAME};
 use protocol::users::{Account, Grant, Rights, User, UserList, UserTable, DEFAULT_NAME};
 use protocol::{Index, UserId};
 
@@ -27,6 +27,14 @@ use permissions::Permissions;
 pub use prediction::Prediction;
 pub(super) use recent::RecentUsers;
 pub use tokens::Tokens;
+
+/// What the allocator adds to a block, about.
+const ALLOCATION_BYTES: usize = 24;
+/// The versions of the tables that a node holds at once: two that are published, two while a batch changes them, and
+/// that of a snapshot.
+const VERSIONS_HELD: u64 = 5;
+/// The part of these versions that the account *Fixed* covers.
+const FIXED_BYTES: u64 = 1 << 20;
 
 /// All users and roles at one revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,6 +52,8 @@ pub struct Users {
     public: Rights,
     /// The size of the encoded users and roles.
     bytes: usize,
+    /// The memory of this version, without the tokens.
+    memory: usize,
 }
 
 impl Default for Users {
@@ -101,10 +111,16 @@ impl Users {
         let of_logins = table.revision.0 - auth_revision.0;
         let digest = digest::hash([digest::of_bytes(&encoded), of_roles, of_logins, 0]);
         let permissions = permissions.unwrap_or_else(|| Arc::new(Permissions::of(&table.accounts, &roles)));
-        Some(Self { table, roles, tokens, auth_revision, digest, public: permissions.public(), permissions, bytes })
+        let (public, memory) = (permissions.public(), bytes + memory_of_rows(&table, &roles) + permissions.memory);
+        Some(Self { table, roles, tokens, auth_revision, digest, permissions, public, bytes, memory })
     }
 
-    /// The table, for a snapshot.
+    /// The bytes that a store with these users sets aside for them (C-185). This is 0 for all but large tables.
+    #[inline]
+    pub fn charge(&self) -> u64 {
+        (VERSIONS_HELD * self.memory as u64).saturating_sub(FIXED_BYTES)
+    }
+
     /// The bytes whose copying takes as long as applying `command` to these users, or 0 if it is not about users. Every
     /// change, even a refused one, rebuilds all users and roles from many small allocations.
     #[inline]
@@ -116,6 +132,7 @@ impl Users {
         }
     }
 
+    /// The table, for a snapshot.
     pub fn table(&self) -> &UserTable {
         &self.table
     }
@@ -258,6 +275,16 @@ impl Users {
         let open = self.table.accounts.first().filter(|default| default.password.is_none() && user != UserId::DEFAULT);
         open.into_iter().chain(self.account(user))
     }
+}
+
+/// The memory that the users and roles take beside their names and keys.
+fn memory_of_rows(table: &UserTable, roles: &[Role]) -> usize {
+    let grants: usize = table.accounts.iter().map(|account| account.user.grants.len()).sum();
+    let permissions: usize = roles.iter().map(|role| role.permissions.len()).sum();
+    table.accounts.len() * (size_of::<Account>() + 2 * ALLOCATION_BYTES)
+        + grants * (size_of::<Grant>() + ALLOCATION_BYTES)
+        + roles.len() * (size_of::<Role>() + 3 * ALLOCATION_BYTES)
+        + permissions * (size_of::<Permission>() + 2 * ALLOCATION_BYTES)
 }
 
 /// Whether the number of roles, and that of each user's roles, are within their limits.

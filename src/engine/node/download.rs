@@ -171,7 +171,9 @@ impl Download {
         }
         self.unsent_bytes += self.start.len() as u64 + log.bytes;
         self.trailer_bytes = Trailer::size_after(self.unsent_bytes);
-        Ok(Some(log.prediction.users().clone()))
+        // The download may take long, and needs neither the users nor their changes any more.
+        let prediction = std::mem::replace(&mut log.prediction, Prediction::new(Arc::default()));
+        Ok(Some(prediction.users().clone()))
     }
 }
 

@@ -8,7 +8,9 @@ use protocol::command::Command;
 use protocol::memory::{MemoryReport, MEMORY_REPORT_LEVEL};
 use protocol::message::Capacity;
 use protocol::program::Op;
+use protocol::roles::AuthChange;
 use protocol::transaction::{Expiry, Ttl};
+use protocol::users::UserAction;
 use protocol::SessionId;
 
 use super::{ConditionChange, Effects, Phase, Replica};
@@ -159,9 +161,14 @@ impl Replica {
         let limit = if self.is_setting_reached() {
             format!("state-bytes-max is {}", mib(self.capacity.state_bytes_max()))
         } else {
-            let more = mib(used.reserve + used.overhead);
+            let for_users = self.store.users().charge();
+            let more = mib((used.reserve + used.overhead).saturating_sub(for_users));
+            let users = (for_users > 0).then(|| format!(" and {} for the users and roles,", mib(for_users)));
+            let users = users.unwrap_or_default();
             let memory = mib(self.memory.binding.memory);
-            format!("{more} more are needed for their expiry and their search, in a member with {memory} of memory")
+            format!(
+                "{more} more are needed for their expiry and their search,{users} in a member with {memory} of memory"
+            )
         };
         ConditionChange::Begun(format!(
             "the store is full: the keys take {keys}, and {limit}. Writes that enlarge it are refused until keys are removed"
@@ -212,7 +219,7 @@ fn fits(capacity: Capacity, fullness: Fullness, command: &Command<'_>, store: &S
     match (capacity, fullness) {
         (Capacity::Enough, _) => true,
         (Capacity::None, _) => false,
-        (_, Fullness::Beyond | Fullness::Exhausted) if opens_lease => false,
+        (_, Fullness::Beyond | Fullness::Exhausted) if opens_lease || adds_to_users(command, store) => false,
         (Capacity::Removals, _) => {
             command.accesses().all(|access| access.kind == AccessKind::Remove || !access.kind.writes())
         }
@@ -222,6 +229,19 @@ fn fits(capacity: Capacity, fullness: Fullness, command: &Command<'_>, store: &S
         }
         (Capacity::NoGrowth, _) => grows_at_most(0) && !adds_expiry(command, store),
     }
+}
+
+/// Whether the command enlarges users and roles that are large enough to count towards the limit of the keys.
+fn adds_to_users(command: &Command<'_>, store: &Store) -> bool {
+    let adds = match command {
+        Command::ChangeUsers(change) => matches!(change.action, UserAction::Add(_) | UserAction::Grant(..)),
+        Command::ChangeAuth(change) => matches!(
+            change,
+            AuthChange::AddRole { .. } | AuthChange::GrantPermission { .. } | AuthChange::GrantRole { .. }
+        ),
+        _ => false,
+    };
+    adds && store.users().charge() > 0
 }
 
 /// Whether the command removes as many bytes as it writes. Each group must do so on its own, because the removals of
@@ -278,9 +298,11 @@ fn adds_expiry(command: &Command<'_>, store: &Store) -> bool {
 mod tests {
     use protocol::command::{BatchBuilder, Operation};
     use protocol::program::{Instruction, Op};
+    use protocol::users::Rights;
     use protocol::Index;
 
     use super::*;
+    use crate::kv::for_tests::execute;
 
     fn store() -> Store {
         let mut store = Store::new();
@@ -354,6 +376,24 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[test]
+    fn large_roles_are_charged_and_grow_no_further_in_a_full_store_c185() {
+        let (mut store, role, end) = (Store::new(), "app", [0xFF; 4_000].as_slice());
+        let add = Command::ChangeAuth(AuthChange::AddRole { role });
+        assert!(fits(Capacity::NoGrowth, Fullness::Beyond, &add, &store), "a small table is not charged");
+        execute(&mut store, &add);
+        for byte in 2..40 {
+            let grant = AuthChange::GrantPermission { role, rights: Rights::READ, key: &[byte; 4_000], end };
+            execute(&mut store, &Command::ChangeAuth(grant));
+        }
+        let charge = store.users().charge();
+        assert!(charge > 0 && store.memory().fixed() >= charge, "C-185: {:?}", store.memory());
+        assert_eq!(store.unmapped(), charge, "no step waits for the charge");
+        let remove = Command::ChangeAuth(AuthChange::RemoveRole { role });
+        let accepted = [add, remove].map(|command| fits(Capacity::NoGrowth, Fullness::Beyond, &command, &store));
+        assert_eq!(accepted, [false, true]);
     }
 
     /// Earlier versions admitted keys of three quarters of the memory, and their indexes beside that.

@@ -3,6 +3,7 @@
 mod allocator;
 
 use protocol::command::{Command, Operation};
+use protocol::roles::{KeyRange, Permission, Role};
 use protocol::transaction::{Step, Ttl};
 use protocol::Sequence;
 
@@ -177,6 +178,22 @@ fn the_charge_for_full_nodes_keeps_no_snapshot_from_loading_c185() {
     let mut builder = Builder::new();
     store.capture_sessions().iter().for_each(|session| builder.push_session(session.clone()));
     assert!((store.bytes()..pages - pages / 8).contains(&builder.memory()), "C-99: {} bytes", builder.memory());
+}
+
+#[test]
+fn the_charge_for_large_roles_covers_their_versions_c185() {
+    let global = global_bytes();
+    let permission = |number| Permission {
+        rights: Permission::RIGHTS[2],
+        keys: KeyRange::prefix(format!("/t/{number:05}/x/").as_bytes()),
+    };
+    let mut role = Role::new("app");
+    role.permissions = (0..20_000).map(permission).collect();
+    role.users = vec![protocol::UserId::DEFAULT];
+    let users = Users::of(Users::default().table().clone(), vec![role]).expect("within the limits");
+    let version = u64::try_from(global_bytes() - global).expect("the users take memory");
+    assert!(version < 3 << 20, "one version takes {version} bytes");
+    assert!((5 * version..8 * version).contains(&users.charge()), "C-185: {} for {version} bytes", users.charge());
 }
 
 #[test]

@@ -58,6 +58,11 @@ impl Reader {
         Pinned { reader: self, state, warmed: Warmed::new() }
     }
 
+    /// Releases the users of the last pin, which an idle reader would keep long after they were replaced.
+    pub fn release_users(&mut self) {
+        self.users = std::sync::Arc::default();
+    }
+
     /// Asks the store to keep compacted changes, until the next call (C-97). [`History::held_from`] reads what it has
     /// kept.
     pub fn hold_history(&self, hold: Option<Hold>) {

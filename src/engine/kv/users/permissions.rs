@@ -10,6 +10,8 @@ use protocol::roles::Role;
 use protocol::users::{Account, Grant, Rights};
 use protocol::UserId;
 
+use super::ALLOCATION_BYTES;
+
 /// The rights that apply to keys, in the order of [`Coverage::ranges`].
 const ON_KEYS: [Rights; 2] = [Rights::READ, Rights::WRITE];
 
@@ -21,6 +23,8 @@ pub(super) struct Permissions {
     anonymous: Held,
     /// The permissions of a client on the Unix socket.
     local: Held,
+    /// The memory that all of this takes, in bytes.
+    pub(super) memory: usize,
 }
 
 /// The union of the permissions that apply to one user.
@@ -36,12 +40,19 @@ pub(super) struct Held {
 /// The keys that one role, or the grants of one user, cover.
 #[derive(Debug, PartialEq, Eq)]
 struct Coverage {
-    /// The ranges for each right in [`ON_KEYS`]. They are sorted, and a gap separates each from the next.
-    ranges: [Vec<Range>; 2],
+    /// The ranges for each right in [`ON_KEYS`].
+    ranges: [Ranges; 2],
+}
+
+/// Sorted ranges, each of which a gap separates from the next. A block for each key would take three times the memory.
+#[derive(Debug, PartialEq, Eq)]
+struct Ranges {
+    keys: Vec<u8>,
+    /// For each range, the offsets in `keys` at which `from` begins, `to` begins, and `to` ends.
+    offsets: Vec<[u32; 3]>,
 }
 
 /// The keys in `from..to`. An empty `to` means no end.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Range {
     from: Vec<u8>,
     to: Vec<u8>,
@@ -52,8 +63,10 @@ impl Permissions {
     pub(super) fn of(accounts: &[Account], roles: &[Role]) -> Permissions {
         let own = |account: &Account| (account.user.id, Held::of_grants(&account.user.grants));
         let mut held: Vec<(UserId, Held)> = accounts.iter().map(own).collect();
-        for role in roles {
+        let mut of_parts: usize = held.iter().map(|(_, held)| held.memory_of_parts()).sum();
+        for role in roles.iter().filter(|role| !role.users.is_empty()) {
             let of_role = Held::of_role(role);
+            of_parts += of_role.memory_of_parts();
             for user in &role.users {
                 let place = held.binary_search_by_key(user, |(id, _)| *id).expect("the user has an account");
                 held[place].1.add(&of_role);
@@ -63,7 +76,10 @@ impl Permissions {
         let is_open = accounts[0].password.is_none();
         let anonymous = if is_open { held[0].1.clone() } else { Held::default() };
         held[1..].iter_mut().for_each(|(_, held)| held.add(&anonymous));
-        Permissions { accounts: held, anonymous, local: Held::administrator() }
+        let references: usize = held.iter().map(|(_, held)| held.parts.capacity()).sum();
+        let of_accounts = held.len() * (size_of::<(UserId, Held)>() + ALLOCATION_BYTES);
+        let memory = of_parts + of_accounts + references * size_of::<Arc<Coverage>>();
+        Permissions { accounts: held, anonymous, local: Held::administrator(), memory }
     }
 
     #[inline]
@@ -92,11 +108,7 @@ impl Held {
         }
         debug_assert!(ON_KEYS.contains(&right), "one right is checked at a time");
         let which = usize::from(right == Rights::WRITE);
-        self.parts.iter().find_map(|part| {
-            let ranges = &part.ranges[which];
-            let range = ranges[..ranges.partition_point(|range| range.from[..] <= *key)].last()?;
-            (range.to.is_empty() || *key < range.to[..]).then_some(&range.to[..])
-        })
+        self.parts.iter().find_map(|part| part.ranges[which].end_of(key))
     }
 
     /// Whether `right` is held on `from` and on all keys in `from..to`. An empty `to` means no end.
@@ -142,7 +154,7 @@ impl Held {
             }
         }
         if held.somewhere != held.everywhere {
-            held.parts.push(Arc::new(Coverage { ranges: ON_KEYS.map(|right| merged(&ranges, right)) }));
+            held.parts.push(Arc::new(Coverage { ranges: ON_KEYS.map(|right| Ranges::of(&merged(&ranges, right))) }));
         }
         held
     }
@@ -152,17 +164,49 @@ impl Held {
         self.somewhere = self.somewhere.with(other.somewhere);
         self.parts.extend_from_slice(&other.parts);
     }
+
+    fn memory_of_parts(&self) -> usize {
+        let of_ranges: usize = self.parts.iter().flat_map(|part| &part.ranges).map(Ranges::memory).sum();
+        of_ranges + self.parts.len() * (size_of::<Coverage>() + ALLOCATION_BYTES)
+    }
+}
+
+impl Ranges {
+    fn of(ranges: &[[&[u8]; 2]]) -> Ranges {
+        let mut end = 0;
+        let mut advance = |key: &[u8]| {
+            end += u32::try_from(key.len()).expect("the size of the tables is limited");
+            end
+        };
+        let offsets = ranges.iter().map(|&[from, to]| [advance(&[]), advance(from), advance(to)]).collect();
+        Ranges { keys: ranges.as_flattened().concat(), offsets }
+    }
+
+    /// Returns the end of the range that has `key`.
+    #[inline]
+    fn end_of(&self, key: &[u8]) -> Option<&[u8]> {
+        let between = |start: u32, end: u32| &self.keys[start as usize..end as usize];
+        let begun = self.offsets.partition_point(|&[start, middle, _]| between(start, middle) <= key);
+        let &[_, middle, end] = self.offsets[..begun].last()?;
+        let to = between(middle, end);
+        (to.is_empty() || key < to).then_some(to)
+    }
+
+    fn memory(&self) -> usize {
+        self.keys.len() + size_of_val(self.offsets.as_slice()) + 2 * ALLOCATION_BYTES
+    }
 }
 
 /// Joins the ranges with this right that overlap or touch.
-fn merged(ranges: &[(Rights, Range)], right: Rights) -> Vec<Range> {
+fn merged(ranges: &[(Rights, Range)], right: Rights) -> Vec<[&[u8]; 2]> {
     debug_assert!(ranges.is_sorted_by_key(|(_, range)| &range.from));
-    let mut merged: Vec<Range> = Vec::new();
+    let mut merged: Vec<[&[u8]; 2]> = Vec::new();
     for (_, range) in ranges.iter().filter(|(rights, _)| rights.contains(right)) {
-        match merged.last_mut().filter(|last| last.to.is_empty() || range.from <= last.to) {
-            Some(last) if is_within(&range.to, &last.to) => {}
-            Some(last) => last.to.clone_from(&range.to),
-            None => merged.push(range.clone()),
+        let (from, to) = (range.from.as_slice(), range.to.as_slice());
+        match merged.last_mut().filter(|last| last[1].is_empty() || from <= last[1]) {
+            Some([_, end]) if is_within(to, end) => {}
+            Some([_, end]) => *end = to,
+            None => merged.push([from, to]),
         }
     }
     merged

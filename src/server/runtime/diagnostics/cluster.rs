@@ -48,6 +48,7 @@ impl Survey {
     pub(super) fn report(&mut self, query: &Query, caller: Caller) -> Reported {
         let reported = self.build(query, caller);
         self.charges.clear();
+        self.reader.release_users();
         reported
     }
 

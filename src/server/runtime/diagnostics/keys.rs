@@ -60,7 +60,13 @@ impl Keys {
         Keys { process, reader, counts: Vec::new(), last_cursor: system::wall_clock_ms() * 1_000 }
     }
 
-    pub(super) fn report(&mut self, query: &Query, mut asker: Asker) -> Reported {
+    pub(super) fn report(&mut self, query: &Query, asker: Asker) -> Reported {
+        let reported = self.build(query, asker);
+        self.reader.release_users();
+        reported
+    }
+
+    fn build(&mut self, query: &Query, mut asker: Asker) -> Reported {
         let now = system::now();
         self.counts.retain(|count| now.since(count.continued) < Span::millis(COUNT_IDLE_MS));
         match query {
