@@ -29,8 +29,9 @@ pub struct PublishedMemory {
     limits: Words<5>,
     /// The sizes of the accounts, in the order of [`Budgets::accounts`](crate::limits::memory::Budgets::accounts).
     accounts: Words<3>,
-    /// The measured memory outside *State*, and what a password's hash may take of *State*.
-    uses: Words<2>,
+    /// The measured memory beyond the charges to *State*, what a password's hash may take of *State*, and the part
+    /// `buffers`.
+    uses: Words<3>,
 }
 
 impl PublishedMemory {
@@ -43,15 +44,14 @@ impl PublishedMemory {
     /// The uses of the node's memory, with their names. Without `reserve`, they add up to the anonymous memory of the
     /// process, so `buffers` is everything else: requests, replies, the log's tail, search indexes and threads.
     pub fn parts(&self) -> [(&'static str, u64); 6] {
-        let StoreMemory { keys, overhead, history, held, reserve, unused } = self.ledger();
-        let [measured, _] = self.uses.get();
+        let StoreMemory { keys, history, held, reserve, unused, .. } = self.ledger();
         [
             ("keys", keys),
             ("history", history),
             ("held", held),
             ("reserve", reserve),
             ("unused", unused),
-            ("buffers", measured + overhead),
+            ("buffers", self.uses.at(2)),
         ]
     }
 
@@ -74,7 +74,7 @@ impl PublishedMemory {
     /// what a measurement of the process leaves beside the other two.
     pub fn accounts(&self, for_clients: u64) -> [(&'static str, u64, u64); 3] {
         let [fixed, clients, state] = self.accounts.get();
-        let [measured, _] = self.uses.get();
+        let measured = self.uses.at(0);
         [
             ("fixed", fixed, measured.saturating_sub(for_clients)),
             ("clients", clients, for_clients),
@@ -117,7 +117,9 @@ impl Replica {
         let StoreMemory { keys, overhead, history, held, reserve, unused } = memory.readings.store;
         let other_states = memory.readings.other_states;
         let process = memory.process.states.saturating_add_signed(memory.process.outside_states);
-        let measured = process.saturating_sub(memory.readings.store.pages() + other_states);
+        // The overhead is a charge, which may exceed all that the process has beside the other parts (C-185).
+        let buffers = process.saturating_sub(keys + history + held + unused + other_states);
+        let measured = buffers.saturating_sub(overhead);
         let keys_max = memory.binding.keys.saturating_sub(overhead + reserve).min(self.capacity.state_bytes_max());
         let larger = memory.reports.larger_member(self.formation.members(), budgets.memory);
         let (node, most) = larger.unwrap_or((NodeId(0), 0));
@@ -130,6 +132,6 @@ impl Replica {
         published.counts.set([memory.counts.delayed_writes, memory.counts.defragmentations, memory.counts.sheds]);
         published.limits.set([budgets.memory, keys_max, node.0.into(), most, lowered_from]);
         published.accounts.set(budgets.accounts().map(|(_, bytes)| bytes));
-        published.uses.set([measured, memory.plan.spare]);
+        published.uses.set([measured, memory.plan.spare, buffers]);
     }
 }
