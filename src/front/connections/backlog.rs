@@ -1,7 +1,8 @@
 //! Output that can be far larger than its requests: watch events, and answers that were postponed until clients read their earlier output.
 //!
 //! Each iteration sends the other responses first, and then a limited number of backlog bytes, so that writers do not wait for watchers.
-//! A delayed watch receives more changes in its next batch.
+//! A delayed watch receives more changes in its next batch. Each change that is examined counts as a byte, because
+//! thousands of watches may each search one large revision for a single event.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -73,14 +74,14 @@ impl Connections {
         // The queue can exceed its bound only because it still lists watches that have ended.
         while sent < budget || self.backlog.watches.len() > 2 * self.service.open_watches() {
             let Some(id) = self.backlog.watches.front().map(Answer::connection) else { break };
-            self.stage_events(id, host);
+            sent += self.stage_events(id, host);
             sent += self.send_staged(id, host);
         }
         let (mut sent, mut waiting) = (0, self.backlog.postponed.len());
         while sent < budget && waiting > 0 {
             let Some(id) = self.backlog.postponed.pop_front() else { break };
             if self.stage_postponed(id, host) {
-                sent += self.send_staged(id, host);
+                sent += self.service.take_watch_visits() + self.send_staged(id, host);
             } else {
                 self.recorder.count(Counter::CreditsPaused);
                 self.pause(id);
@@ -90,9 +91,13 @@ impl Connections {
     }
 
     /// Encodes one batch of events into `staged` for each of this connection's watches at the front of the queue.
-    fn stage_events(&mut self, id: ConnectionId, host: &dyn Host) {
+    /// Returns the number of changes that were examined.
+    fn stage_events(&mut self, id: ConnectionId, host: &dyn Host) -> usize {
         let (Backlog { watches, staged, .. }, pinned) = (&mut self.backlog, self.reader.pin());
-        while staged.len() < limits::WATCH_BYTES_PER_TURN && watches.front().map(Answer::connection) == Some(id) {
+        let mut visits = 0;
+        while staged.len() + visits < limits::WATCH_BYTES_PER_TURN
+            && watches.front().map(Answer::connection) == Some(id)
+        {
             let answer = watches.pop_front().expect("the queue has a front");
             let Some(client) = self.clients.get_mut(id) else {
                 self.service.discard(answer);
@@ -105,7 +110,9 @@ impl Connections {
                 after = self.front_ends.respond(&mut client.state, tag, response, true, host, staged);
             });
             client.apply(after, &mut self.readable);
+            visits += self.service.take_watch_visits();
         }
+        visits
     }
 
     /// Encodes a connection's oldest postponed answers into `staged`. Does nothing if the connection has unsent output

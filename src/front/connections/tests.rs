@@ -6,7 +6,7 @@ use engine::kv::Store;
 use engine::metrics::Metrics;
 use engine::pool::Pool;
 use engine::replica::{RecentChanges, WriteResult};
-use protocol::command::Command;
+use protocol::command::{Command, Operation};
 use protocol::format::Hello;
 use protocol::reply::{Effect, Reason, Reply, ReplyHeader, Status};
 use protocol::request::{ReadMode, Request as Wire, RequestHeader};
@@ -96,8 +96,12 @@ impl Rig {
 
     /// Connects a client with the given number of live watches, each of which covers all keys.
     fn watcher(&mut self, watches: u32) -> ConnectionId {
+        self.watcher_from(&frames(Wire::Watch(Watch::default()), watches))
+    }
+
+    fn watcher_from(&mut self, requests: &[u8]) -> ConnectionId {
         let id = self.client();
-        self.send(id, &frames(Wire::Watch(Watch::default()), watches));
+        self.send(id, requests);
         while self.front.is_busy() {
             for request in self.turn() {
                 match request {
@@ -599,6 +603,28 @@ fn many_watches_are_served_over_several_iterations_and_get_more_per_frame() {
     rig.change(2, 4_000);
     let frames = rig.read_changes(id, 1_000, 2);
     assert!(frames < 1_200, "most watches get both changes at once, but there are {frames} frames");
+}
+
+#[test]
+fn watches_that_each_search_a_large_revision_are_served_over_several_iterations_c26() {
+    let mut rig = Rig::new();
+    let keys: Vec<_> = (0..2_000_u16).map(u16::to_be_bytes).collect();
+    let mut requests = Vec::new();
+    for (id, key) in (1..).zip(&keys[1_000..]) {
+        let to = [&key[..], &[0]].concat();
+        let header = RequestHeader { request: RequestId(id), ..RequestHeader::default() };
+        Wire::Watch(Watch { from: key, to: &to, ..Watch::default() }).encode(&header, &mut requests);
+    }
+    let id = rig.watcher_from(&requests);
+    let mut builder = TransactionBuilder::default();
+    assert!(keys.iter().all(|key| builder.then(TransactionStep::change(Operation::Update { key, value: b"" }))));
+    let origin = Origin { user: UserId::LOCAL, ..Origin::default() };
+    rig.store.execute(Index(1), origin, &Command::Transaction(builder.transaction()));
+    rig.store.publish(Index(1));
+    rig.front.complete(Completion::Changes(Arc::new(rig.store.take_changes())));
+    rig.turn();
+    assert!(rig.front.has_backlog(), "the events are small, but finding them is not");
+    assert_eq!(rig.read_changes(id, 1_000, 1), 1_000);
 }
 
 #[test]

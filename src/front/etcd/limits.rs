@@ -24,6 +24,9 @@ pub const REFUSAL_DELAY_MS: u64 = 1_000;
 pub const PIECE_BYTES: usize = 128 * 1024;
 /// The number of keys or changes that a call visits before other calls get their turn.
 pub const VISITS_PER_STEP: u64 = 8 * 1024;
+/// The number of changes that a watch which keeps up visits for a reply before it takes turns with scans. It is small,
+/// because one revision can concern thousands of watches.
+pub const LIVE_VISITS_MAX: u64 = 512;
 /// The number of renewals that one keep-alive stream has in flight.
 pub const RENEWALS_PER_STREAM_MAX: usize = 1024;
 /// The default interval between the progress notifications of a quiet watch.

@@ -45,6 +45,8 @@ pub(super) struct SharedBatch {
     end: Cursor,
     /// Whether the batch reached its size limit, so that newer changes would not be added.
     is_full: bool,
+    /// The changes that were examined for all batches since [`SharedBatch::take_visits`].
+    visits: u64,
 }
 
 /// A change in one of the [`Sources`].
@@ -67,6 +69,7 @@ impl SharedBatch {
             (self.serial, self.of) = (self.serial + 1, None);
             self.batch.clear();
             self.end = self.batch.gather(range, from, hit, sources, |_, _| true)?;
+            self.visits += self.batch.visited;
             self.is_full = self.batch.is_full() && self.end.revision < sources.recent.up_to();
             self.of = Some((Arc::clone(range), from));
         }
@@ -80,6 +83,11 @@ impl SharedBatch {
             let events = self.batch.events(part, self.end.revision);
             respond(id.tag, Response::Events(Events { serial: Some(self.serial), ..events }));
         }
+    }
+
+    #[inline]
+    pub(super) fn take_visits(&mut self) -> u64 {
+        std::mem::take(&mut self.visits)
     }
 
     #[inline]

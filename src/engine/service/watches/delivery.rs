@@ -43,6 +43,13 @@ impl Service {
         self.watches.watches.len()
     }
 
+    /// Returns the number of changes that deliveries have examined since the last call. A watch examines all changes of
+    /// a revision, however few it gets.
+    #[inline]
+    pub fn take_watch_visits(&mut self) -> usize {
+        self.watches.shared.take_visits() as usize
+    }
+
     /// Ends the watch with this tag. Returns false if there is none.
     pub fn unwatch(&mut self, connection: &Connection, tag: Tag) -> bool {
         self.end_watch(WatchId::new(connection.id, tag))

@@ -7,7 +7,7 @@ use protocol::Index;
 
 use crate::etcd::call::context::{Context, Halt};
 use crate::etcd::kv::keys::{Span, StoredKey};
-use crate::etcd::limits::{VISITS_PER_STEP, WRITE_BYTES_MAX};
+use crate::etcd::limits::{LIVE_VISITS_MAX, VISITS_PER_STEP, WRITE_BYTES_MAX};
 use crate::etcd::messages::{self, EventType, KeyValue, WatchResponse};
 use crate::etcd::status::Status;
 use crate::etcd::wire::{Encode, Sink};
@@ -32,7 +32,7 @@ pub struct Filter {
 
 pub struct Events {
     filter: Arc<Filter>,
-    /// The watch keeps up. Its reply then has one revision, and waits for no scan unless that revision is very large.
+    /// The watch keeps up. Its reply then has one revision, and waits for no scan unless that revision is large.
     is_live: bool,
     /// The next change to write.
     next: Cursor,
@@ -67,25 +67,25 @@ impl Events {
         Ok(())
     }
 
-    /// Measures as many changes as one step may visit. Returns false if it has stopped inside a revision for that
-    /// reason, because a reply ends there only if it is a fragment.
+    /// Measures as many changes as one step may visit. Returns false if another step must follow. A reply ends
+    /// inside a revision only if it is a fragment, and a live watch must not get one free step after another.
     #[inline]
     fn measure_step(&mut self, context: &mut Context<'_>, up_to: Index) -> Result<bool, Halt> {
-        // A live watch gets its first step at once. The further steps of a large revision take turns with scans.
-        let is_continued = self.end != self.next && self.end.is_inside_revision();
+        // A live watch gets its first step at once. Its further steps take turns with scans.
+        let is_continued = self.end != self.next;
         let is_scan = !self.is_live || is_continued;
-        let visits_max = if is_scan { context.allowance()? } else { VISITS_PER_STEP };
+        let visits_max = if is_scan { context.allowance()? } else { LIVE_VISITS_MAX };
         // No further revision is added to a reply of this size.
         let full_bytes = if self.is_live { 1 } else { context.piece_bytes() / 2 };
         let Events { filter, next, end, last, bytes, largest, count, .. } = self;
         let mut visited = 0;
         let mut is_complete = true;
         visit(context.history()?, filter, end, up_to, |change, before| {
-            if visited >= visits_max {
-                is_complete = !before.is_inside_revision();
+            if *bytes >= full_bytes && !before.is_inside_revision() {
                 return false;
             }
-            if *bytes >= full_bytes && !before.is_inside_revision() {
+            if visited >= visits_max {
+                is_complete = is_scan && !before.is_inside_revision();
                 return false;
             }
             visited += 1;

@@ -147,6 +147,37 @@ fn an_event_that_is_larger_than_a_piece_does_not_wait_for_counts_c26() {
     put_beside_counts(&[7; front::etcd::limits::PIECE_BYTES + 1]);
 }
 
+#[test]
+fn watches_that_each_search_a_large_revision_take_turns_with_other_work_c26() {
+    const WATCHES: usize = 60;
+    let (mut server, mut calls) = (Raftkv::new(), Connection::new());
+    let keys: Vec<String> = (0..1_200).map(|number| format!("k/{number:04}")).collect();
+    let mut builder = TransactionBuilder::default();
+    assert!(keys.iter().all(|key| builder.then(Step::change(Operation::Update { key: key.as_bytes(), value: b"" }))));
+    let cluster = &mut server.cluster;
+    cluster.execute(&Command::Transaction(builder.transaction()));
+    let socket = cluster.connect(0, Protocol::Etcd);
+    let stream = calls.open("/etcdserverpb.Watch/Watch", None);
+    for key in keys.iter().step_by(keys.len() / WATCHES) {
+        calls.send(stream, &Message::default().with_bytes(1, Message::default().with_bytes(1, key)));
+    }
+    cluster.send(socket, &calls.take_output());
+    cluster.pass(Span::millis(10));
+    calls.take_input(&cluster.receive(socket), &mut Vec::new());
+
+    calls.call("/etcdserverpb.KV/DeleteRange", &Message::default().with_bytes(1, "k/").with_bytes(2, "k0"));
+    cluster.send(socket, &calls.take_output());
+    let events_of_iteration = |_| {
+        cluster.run(0);
+        let mut received = Vec::new();
+        calls.take_input(&cluster.receive(socket), &mut received);
+        received.iter().filter(|(id, _)| *id == stream).count()
+    };
+    let events: Vec<usize> = (0..40).map(events_of_iteration).collect();
+    assert_eq!(events.iter().sum::<usize>(), WATCHES);
+    assert!(events.iter().all(|events| *events < WATCHES / 2), "{events:?}");
+}
+
 /// The put's event carries `previous`, the value that the put replaces.
 fn put_beside_counts(previous: &[u8]) {
     let mut client = Player::new(Raftkv::new());
