@@ -190,6 +190,8 @@ pub const WATCH_BYTES_PER_TURN: usize = 256 * 1024;
 pub const WATCH_YIELDED_PER_KEPT: u64 = 4;
 /// Minimum charge of one socket write against [`WATCH_BYTES_PER_TURN`], in bytes, because even a short system call has a fixed cost.
 pub const WATCH_WRITE_BYTES_MIN: usize = 2 * 1024;
+/// The charge against [`WATCH_BYTES_PER_TURN`] for each change that a watch examines, in bytes.
+pub const WATCH_VISIT_BYTES: usize = 4;
 /// For each byte of changes that an io thread receives in an iteration, it may send this many additional bytes of events. A few watches on
 /// all keys can therefore keep up with any write rate.
 pub const WATCH_COPIES_PER_TURN: usize = 8;

@@ -1,7 +1,7 @@
 //! Output that can be far larger than its requests: watch events, and answers that were postponed until clients read their earlier output.
 //!
 //! Each iteration sends the other responses first, and then a limited number of backlog bytes, so that writers do not wait for watchers.
-//! A delayed watch receives more changes in its next batch. Each change that is examined counts as a byte, because
+//! A delayed watch receives more changes in its next batch. Each change that is examined counts too, because
 //! thousands of watches may each search one large revision for a single event.
 
 use std::collections::VecDeque;
@@ -81,7 +81,7 @@ impl Connections {
         while sent < budget && waiting > 0 {
             let Some(id) = self.backlog.postponed.pop_front() else { break };
             if self.stage_postponed(id, host) {
-                sent += self.service.take_watch_visits() + self.send_staged(id, host);
+                sent += self.service.take_search_cost() + self.send_staged(id, host);
             } else {
                 self.recorder.count(Counter::CreditsPaused);
                 self.pause(id);
@@ -91,12 +91,11 @@ impl Connections {
     }
 
     /// Encodes one batch of events into `staged` for each of this connection's watches at the front of the queue.
-    /// Returns the number of changes that were examined.
+    /// Returns the cost of the search for them.
     fn stage_events(&mut self, id: ConnectionId, host: &dyn Host) -> usize {
         let (Backlog { watches, staged, .. }, pinned) = (&mut self.backlog, self.reader.pin());
-        let mut visits = 0;
-        while staged.len() + visits < limits::WATCH_BYTES_PER_TURN
-            && watches.front().map(Answer::connection) == Some(id)
+        let mut cost = 0;
+        while staged.len() + cost < limits::WATCH_BYTES_PER_TURN && watches.front().map(Answer::connection) == Some(id)
         {
             let answer = watches.pop_front().expect("the queue has a front");
             let Some(client) = self.clients.get_mut(id) else {
@@ -110,9 +109,9 @@ impl Connections {
                 after = self.front_ends.respond(&mut client.state, tag, response, true, host, staged);
             });
             client.apply(after, &mut self.readable);
-            visits += self.service.take_watch_visits();
+            cost += self.service.take_search_cost();
         }
-        visits
+        cost
     }
 
     /// Encodes a connection's oldest postponed answers into `staged`. Does nothing if the connection has unsent output

@@ -608,9 +608,9 @@ fn many_watches_are_served_over_several_iterations_and_get_more_per_frame() {
 #[test]
 fn watches_that_each_search_a_large_revision_are_served_over_several_iterations_c26() {
     let mut rig = Rig::new();
-    let keys: Vec<_> = (0..2_000_u16).map(u16::to_be_bytes).collect();
+    let keys: Vec<_> = (0..1_000_u16).map(u16::to_be_bytes).collect();
     let mut requests = Vec::new();
-    for (id, key) in (1..).zip(&keys[1_000..]) {
+    for (id, key) in (1..).zip(&keys) {
         let to = [&key[..], &[0]].concat();
         let header = RequestHeader { request: RequestId(id), ..RequestHeader::default() };
         Wire::Watch(Watch { from: key, to: &to, ..Watch::default() }).encode(&header, &mut requests);

@@ -43,11 +43,11 @@ impl Service {
         self.watches.watches.len()
     }
 
-    /// Returns the number of changes that deliveries have examined since the last call. A watch examines all changes of
-    /// a revision, however few it gets.
+    /// Returns the cost, in bytes of events, of the changes that deliveries have examined since the last call. A watch
+    /// examines all changes of a revision, however few it gets.
     #[inline]
-    pub fn take_watch_visits(&mut self) -> usize {
-        self.watches.shared.take_visits() as usize
+    pub fn take_search_cost(&mut self) -> usize {
+        self.watches.shared.take_visits() as usize * limits::WATCH_VISIT_BYTES
     }
 
     /// Ends the watch with this tag. Returns false if there is none.
