@@ -29,7 +29,7 @@ impl Measured {
     pub(super) fn new(store: &Store, memory: &StoreMemory) -> Measured {
         let history = store.history_size();
         Measured {
-            keys: memory.keys + memory.overhead,
+            keys: memory.keys + memory.overhead.saturating_sub(store.users().charge()),
             history: history.memory,
             shared: history.bytes.saturating_sub(history.memory),
             repeats_values: store.level() < RECORDED_LEVEL,
