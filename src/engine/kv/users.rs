@@ -126,8 +126,14 @@ impl Users {
     #[inline]
     pub fn weight_of(&self, command: &Command<'_>) -> usize {
         const WEIGHT_PER_BYTE: usize = 32;
+        self.bytes_rebuilt_by(command) * WEIGHT_PER_BYTE
+    }
+
+    /// The encoded size of the users and roles if `command` rebuilds them, and otherwise 0.
+    #[inline]
+    pub fn bytes_rebuilt_by(&self, command: &Command<'_>) -> usize {
         match command {
-            Command::ChangeUsers(_) | Command::ChangeAuth(_) => self.bytes * WEIGHT_PER_BYTE,
+            Command::ChangeUsers(_) | Command::ChangeAuth(_) => self.bytes,
             _ => 0,
         }
     }

@@ -118,7 +118,7 @@ impl Replica {
                 return Some(0);
             }
         };
-        self.note_applied(entry);
+        self.note_applied(entry, command);
         if let Phase::Member(raft) = &mut self.phase {
             raft.applied(id.index);
         }

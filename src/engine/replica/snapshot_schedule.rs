@@ -8,6 +8,8 @@ use crate::time::{Span, Time};
 
 /// The cost of replaying an entry, beyond its bytes. An entry is decoded and its key is searched for, whereas a loaded key is only appended.
 const ENTRY_COST: u64 = 512;
+/// Users and roles up to this size are rebuilt so quickly that their changes count like any other entry.
+const SMALL_USERS_BYTES: usize = 4096;
 /// Replaying the entries that grew the state is mostly work that loading a newer snapshot would take too. The load cost that the state
 /// has gained is therefore taken this many times off the cost of the replay.
 const GROWTH_WEIGHT: u64 = 2;
@@ -23,11 +25,22 @@ const IDLE_SHARE: u64 = 16;
 pub(super) struct Replay {
     pub(super) entries: u64,
     pub(super) bytes: u64,
+    /// The bytes of users and roles that the entries rebuild. They count as if the entries contained them.
+    rebuilt: u64,
 }
 
 impl Replay {
+    /// One entry of `bytes`, which rebuilds users and roles of the size `rebuilt`.
+    pub(super) fn of_entry(bytes: usize, rebuilt: usize) -> Replay {
+        Replay { entries: 1, bytes: bytes as u64, rebuilt: rebuilt.saturating_sub(SMALL_USERS_BYTES) as u64 }
+    }
+
+    fn size(self) -> u64 {
+        self.bytes + self.rebuilt
+    }
+
     fn cost(self) -> u64 {
-        self.bytes + self.entries * ENTRY_COST
+        self.size() + self.entries * ENTRY_COST
     }
 }
 
@@ -40,6 +53,7 @@ impl AddAssign for Replay {
     fn add_assign(&mut self, more: Replay) {
         self.entries += more.entries;
         self.bytes += more.bytes;
+        self.rebuilt += more.rebuilt;
     }
 }
 
@@ -55,7 +69,7 @@ pub(super) struct Threshold {
 impl Threshold {
     /// Whether the replay has reached twice the threshold.
     pub(super) fn is_far_exceeded_by(self, replay: Replay) -> bool {
-        replay.bytes / 2 >= self.log_bytes && replay.cost() / 2 >= self.busy_cost()
+        replay.size() / 2 >= self.log_bytes && replay.cost() / 2 >= self.busy_cost()
     }
 
     fn busy_cost(self) -> u64 {
@@ -73,7 +87,7 @@ impl Schedule {
     /// Whether a snapshot is due.
     pub(super) fn is_due(&mut self, now: Time, replay: Replay, threshold: Threshold) -> bool {
         let (cost, watched) = (replay.cost(), self.watched.take());
-        if replay.bytes < threshold.log_bytes || cost < threshold.load_cost / IDLE_SHARE {
+        if replay.size() < threshold.log_bytes || cost < threshold.load_cost / IDLE_SHARE {
             return false;
         }
         match watched {
@@ -104,7 +118,7 @@ mod tests {
     const LARGE_STATE: Threshold = Threshold { log_bytes: 64 * MIB, load_cost: 2_000 * MIB, growth: 0 };
 
     fn entries(mib: u64, entry_bytes: u64) -> Replay {
-        Replay { entries: mib * MIB / entry_bytes, bytes: mib * MIB }
+        Replay { entries: mib * MIB / entry_bytes, bytes: mib * MIB, rebuilt: 0 }
     }
 
     #[test]
@@ -118,7 +132,7 @@ mod tests {
     fn the_snapshots_of_a_fill_write_less_than_one_and_a_half_times_the_state() {
         let (mut last, mut written) = (0, 0);
         for keys in (1..=1_000).map(|step| step * 10_000) {
-            let replay = Replay { entries: keys - last, bytes: (keys - last) * 170 };
+            let replay = Replay { entries: keys - last, bytes: (keys - last) * 170, rebuilt: 0 };
             let threshold = Threshold { log_bytes: 64 * MIB, load_cost: keys * 200, growth: (keys - last) * 200 };
             if Schedule::default().is_due(Time(0), replay, threshold) {
                 (last, written) = (keys, written + keys);
@@ -134,7 +148,7 @@ mod tests {
         assert!(!at(0, entries(63, 170)) && !at(60, entries(63, 170)), "the minimum holds for an idle node too");
         assert!((61..70).all(|period| !at(period, entries(period + 10, 170))), "writes go on");
         let mut nearly_idle = entries(79, 170);
-        nearly_idle += Replay { entries: 20, bytes: 2_000 };
+        nearly_idle += Replay { entries: 20, bytes: 2_000, rebuilt: 0 };
         assert!(!at(69, nearly_idle) && at(70, nearly_idle));
         assert_eq!(schedule.next_deadline(), None);
     }

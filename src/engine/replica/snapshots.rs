@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use protocol::command::Command;
 use protocol::reply::Reason;
 use protocol::request::ViewId;
 use protocol::roster::Membership;
@@ -129,9 +130,10 @@ impl Replica {
     }
 
     /// Counts an applied entry towards the next snapshot.
-    pub(super) fn note_applied(&mut self, entry: &Entry) {
+    pub(super) fn note_applied(&mut self, entry: &Entry, command: Option<&Command<'_>>) {
+        let rebuilt = command.map_or(0, |command| self.store.users().bytes_rebuilt_by(command));
         self.snapshots.applied = entry.header.position();
-        self.snapshots.replay += Replay { entries: 1, bytes: entry.encoded_len() as u64 };
+        self.snapshots.replay += Replay::of_entry(entry.encoded_len(), rebuilt);
     }
 
     /// Handles a client's request for a snapshot of everything applied so far.

@@ -2,6 +2,7 @@
 
 use protocol::message::SnapshotOffer;
 use protocol::reply::{Item, Versioned};
+use protocol::users::{Rights, UserAction, UserChange};
 use protocol::{Chain, Position};
 
 use super::*;
@@ -91,6 +92,19 @@ fn a_snapshot_is_due_by_bytes_and_captures_what_belongs_to_its_revision_c22() {
 }
 
 /// The number of log bytes between two snapshots depends only on the setting, not on how many snapshots were taken before.
+/// Each change rebuilds the whole table, so 64 MiB of logins could take an hour to replay.
+#[test]
+fn changes_of_large_users_make_a_snapshot_due_long_before_their_bytes_do_c22() {
+    let mut rig = led_with(1, 100_000);
+    for number in 1..=30 {
+        let action = UserAction::Grant(Rights::READ, &[number; 1_000]);
+        rig.propose(0, number.into(), &Command::ChangeUsers(UserChange { name: "default", action }), TIMEOUT);
+        rig.settle();
+        assert!(number > 10 || rig.takes.is_empty(), "{number}");
+    }
+    rig.only_take();
+}
+
 #[test]
 fn snapshots_do_not_come_later_and_later_c22() {
     const DUE: u64 = 3_000;
