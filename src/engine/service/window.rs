@@ -190,16 +190,22 @@ impl Service {
         fits && !self.is_batch_full() && !self.published.paused()
     }
 
-    /// The weight of what `command` copies and visits in the store. A front end asks just before it submits the command.
+    /// The weight of what `command` copies and visits in the store. A front end asks just before it submits it.
     pub fn stored_weight(&mut self, connection: &mut Connection, command: &Command<'_>, pinned: &Pinned<'_>) -> usize {
         let window = &mut self.window;
         let offer = &mut connection.offer;
         let mut weight = pinned.users().weight_of(command);
-        offer.is_returning = is_returning_program(command);
+        // Most commands are decoded only once.
+        let mut has_read = false;
+        offer.is_dependent = false;
+        for access in command.accesses() {
+            has_read |= access.kind == AccessKind::Read;
+            offer.is_dependent |= is_dependent(command, &access);
+        }
+        offer.is_returning = has_read && is_returning_program(command);
         if offer.is_returning && window.held.returning >= usize::from(USES_MAX) {
             weight += window.weight_max / REPEATS_PER_WINDOW;
         }
-        offer.is_dependent = command.accesses().any(|access| is_dependent(command, &access));
         if offer.is_dependent {
             weight = window.weigh_dependents(command, pinned, weight);
         }
