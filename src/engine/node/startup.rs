@@ -91,6 +91,7 @@ pub fn open(
     let starts = Starts::open(log, dir);
     let (incarnation, is_torn) = (found.meta.incarnation, found.is_torn);
     let predicted_users = predict_users(&store, &wal.reader(), applied.unwrap_or(found.base), found.last_user_change)
+        .map_err(|cause| format!("cannot read the changes of users from the log in {}: {cause}", dir.display()))
         .map_err(|reason| StorageError::Wal(WalError::Refused { reason }))?;
     let recovered = replica::Recovered { predicted_users, ..for_replica(found, applied, file, configuration) };
     Ok(Storage { wal, snapshots, store, recovered, incarnation, starts, beginning, is_torn })
