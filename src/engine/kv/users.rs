@@ -111,7 +111,8 @@ impl Users {
         let of_logins = table.revision.0 - auth_revision.0;
         let digest = digest::hash([digest::of_bytes(&encoded), of_roles, of_logins, 0]);
         let permissions = permissions.unwrap_or_else(|| Arc::new(Permissions::of(&table.accounts, &roles)));
-        let (public, memory) = (permissions.public(), bytes + memory_of_rows(&table, &roles) + permissions.memory);
+        let public = permissions.public();
+        let memory = bytes + memory_of_rows(&table, &roles) + permissions.memory;
         Some(Self { table, roles, tokens, auth_revision, digest, permissions, public, bytes, memory })
     }
 

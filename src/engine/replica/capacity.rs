@@ -380,7 +380,9 @@ mod tests {
 
     #[test]
     fn large_roles_are_charged_and_grow_no_further_in_a_full_store_c185() {
-        let (mut store, role, end) = (Store::new(), "app", [0xFF; 4_000].as_slice());
+        let mut store = Store::new();
+        let role = "app";
+        let end = [0xFF; 4_000].as_slice();
         let add = Command::ChangeAuth(AuthChange::AddRole { role });
         assert!(fits(Capacity::NoGrowth, Fullness::Beyond, &add, &store), "a small table is not charged");
         execute(&mut store, &add);

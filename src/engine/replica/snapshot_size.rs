@@ -29,6 +29,7 @@ impl Measured {
     pub(super) fn new(store: &Store, memory: &StoreMemory) -> Measured {
         let history = store.history_size();
         Measured {
+            // The users are charged for several versions in memory, and a file has one.
             keys: memory.keys + memory.overhead.saturating_sub(store.users().charge()),
             history: history.memory,
             shared: history.bytes.saturating_sub(history.memory),

@@ -75,8 +75,8 @@ impl WaitingWrites {
         self.is_blocked = true;
     }
 
-    /// Whether a write of the same connection is queued. All forwarded writes of a node count as one connection, because
-    /// they complete in order (C-69).
+    /// Whether a write of the same connection is queued. All forwarded writes of a node count as one connection,
+    /// because they complete in order (C-69).
     pub(super) fn has_from(&self, other: ReplyTo) -> bool {
         let is_same =
             |write: &Waiting| (write.reply_to.io_loop, write.reply_to.connection) == (other.io_loop, other.connection);

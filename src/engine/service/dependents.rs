@@ -1,6 +1,6 @@
 //! Counts the uses of stored data by the writes that one io thread has in flight (C-26).
 //!
-//! An access is *dependent* if its cost follows from the stored data: it copies a value, returns one, or visits a range.
+//! An access is *dependent* if its cost follows from the stored data: it copies or returns a value, or visits a range.
 //! The store shows only a lower bound for that cost. An earlier write may be about to enlarge the data, and this node
 //! cannot know of it if it is on its way from another node.
 //!

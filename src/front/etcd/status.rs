@@ -237,8 +237,8 @@ impl From<kv::Refusal> for Status {
 mod tests {
     use super::*;
 
-    /// etcd's clients repeat a read after `Unavailable`, and never a write. Its error for a compacted revision would tell
-    /// them that a write was not executed.
+    /// etcd's clients repeat a read after `Unavailable`, and never a write. Its error for a compacted revision would
+    /// tell them that a write was not executed.
     #[test]
     fn a_call_that_is_ended_for_memory_names_the_setting_and_may_be_repeated_c181() {
         for status in [Status::REPLY_COMPACTED, Status::REPLY_STALLED, Status::REQUEST_STALLED] {

@@ -202,7 +202,8 @@ fn merged(ranges: &[(Rights, Range)], right: Rights) -> Vec<[&[u8]; 2]> {
     debug_assert!(ranges.is_sorted_by_key(|(_, range)| &range.from));
     let mut merged: Vec<[&[u8]; 2]> = Vec::new();
     for (_, range) in ranges.iter().filter(|(rights, _)| rights.contains(right)) {
-        let (from, to) = (range.from.as_slice(), range.to.as_slice());
+        let from = range.from.as_slice();
+        let to = range.to.as_slice();
         match merged.last_mut().filter(|last| last[1].is_empty() || from <= last[1]) {
             Some([_, end]) if is_within(to, end) => {}
             Some([_, end]) => *end = to,

@@ -91,7 +91,6 @@ fn a_snapshot_is_due_by_bytes_and_captures_what_belongs_to_its_revision_c22() {
     assert_eq!(rig.only_take().contents.position.id.index, Index(10), "what came meanwhile is worth the next");
 }
 
-/// The number of log bytes between two snapshots depends only on the setting, not on how many snapshots were taken before.
 /// Each change rebuilds the whole table, so 64 MiB of logins could take an hour to replay.
 #[test]
 fn changes_of_large_users_make_a_snapshot_due_long_before_their_bytes_do_c22() {
@@ -105,6 +104,7 @@ fn changes_of_large_users_make_a_snapshot_due_long_before_their_bytes_do_c22() {
     rig.only_take();
 }
 
+/// The number of log bytes between two snapshots does not depend on how many snapshots were taken before.
 #[test]
 fn snapshots_do_not_come_later_and_later_c22() {
     const DUE: u64 = 3_000;

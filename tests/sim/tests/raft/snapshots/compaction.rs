@@ -2,8 +2,8 @@
 
 use super::*;
 
-/// The leader compacts entries while it is reading them for a follower. The read reports the compaction, and the follower gets a
-/// snapshot followed by the later entries.
+/// The leader compacts entries while it is reading them for a follower. The read reports the compaction, and the
+/// follower gets a snapshot followed by the later entries.
 #[test]
 fn slow_follower_and_compaction_race_t86() {
     let mut net = three(|settings| {
@@ -38,8 +38,8 @@ fn slow_follower_and_compaction_race_t86() {
     net.assert_converged();
 }
 
-/// The leader compacts three times during one transfer, but keeps the entries after the transferred snapshot until the transfer is
-/// done. The follower therefore needs no second snapshot.
+/// The leader compacts three times during one transfer, but keeps the entries after the transferred snapshot until the
+/// transfer is done. The follower therefore needs no second snapshot.
 #[test]
 fn three_compactions_during_a_transfer_make_no_loop_t86() {
     let mut net = left_behind_for(HB.times(3));
@@ -58,7 +58,8 @@ fn three_compactions_during_a_transfer_make_no_loop_t86() {
     assert!(base(&net, 0) > end, "and goes when it is not needed any more");
 }
 
-/// A stalled transfer delays compaction only until the snapshot timeout. The follower then needs a second snapshot, and gets it.
+/// A stalled transfer delays compaction only until the snapshot timeout. The follower then needs a second snapshot, and
+/// gets it.
 #[test]
 fn l10_a_transfer_that_stands_still_is_not_waited_for() {
     let mut net = left_behind();
@@ -91,7 +92,8 @@ fn l10_the_log_does_not_grow_without_end_for_a_slow_follower() {
     }
 }
 
-/// The leader keeps entries for a lagging follower that has made recent progress, but not for one that has been away for long.
+/// The leader keeps entries for a lagging follower that has made recent progress, but not for one that has been away
+/// for long.
 #[test]
 fn entries_are_kept_for_a_follower_that_makes_progress_l10() {
     let mut net = three(|settings| settings.tuning.snapshot_timeout = HB.times(5));

@@ -4,8 +4,8 @@ use super::*;
 
 // --- T-82 ---
 
-/// A snapshot is not acknowledged until the `Base` record that restarts the log is durable, even if earlier writes complete
-/// (C-10, C-11).
+/// A snapshot is not acknowledged until the `Base` record that restarts the log is durable, even if earlier writes
+/// complete (C-10, C-11).
 #[test]
 fn a_snapshot_is_acknowledged_when_its_base_is_durable_t82() {
     let theirs = Image::of_terms(&[1, 1, 1, 2, 2, 2, 2]);
@@ -102,8 +102,8 @@ fn a_tail_that_matches_stays_t82() {
     assert_eq!(net.node(0).applied, theirs.entries);
 }
 
-/// A follower whose commit index is past the snapshot ignores the snapshot. It acknowledges its commit index, even if no consistency
-/// check has passed in this term.
+/// A follower whose commit index is past the snapshot ignores the snapshot. It acknowledges its commit index, even if
+/// no consistency check has passed in this term.
 #[test]
 fn an_older_snapshot_is_ignored_and_answered_with_the_commit_index_t82() {
     let theirs = Image::of_terms(&[1, 1, 2, 2, 2, 2]);
@@ -119,7 +119,8 @@ fn an_older_snapshot_is_ignored_and_answered_with_the_commit_index_t82() {
     assert_eq!((net.node(0).applied.len(), net.raft(0).last()), (6, id(2, 6)));
 }
 
-/// An AppendEntries that starts before the log's base concerns committed entries, so the reply acknowledges the commit index.
+/// An AppendEntries that starts before the log's base concerns committed entries, so the reply acknowledges the commit
+/// index.
 #[test]
 fn an_append_below_the_base_is_answered_with_the_commit_index_t82() {
     let theirs = Image::of_terms(&[1, 1, 2, 2, 2, 2]);
@@ -134,8 +135,9 @@ fn an_append_below_the_base_is_answered_with_the_commit_index_t82() {
 
 // --- T-81 ---
 
-/// An installation writes the snapshot file, the term and vote, the `Base` record, and the entries. Power is lost between any two of
-/// these steps. The node can always restart, has the snapshot once the file is durable, and keeps its vote.
+/// An installation writes the snapshot file, the term and vote, the `Base` record, and the entries. Power is lost
+/// between any two of these steps. The node can always restart, has the snapshot once the file is durable, and keeps
+/// its vote.
 #[test]
 fn crash_between_the_steps_of_one_persist_batch_t81() {
     let theirs = Image::of_terms(&[1, 1, 2, 2, 2, 2, 2]);
@@ -182,7 +184,8 @@ fn crash_between_the_steps_of_one_persist_batch_t81() {
 
 // --- T-84, T-85 ---
 
-/// Covers a second snapshot during the transfer of the first, a duplicate file, and a local snapshot that finishes late (etcd#18055).
+/// Covers a second snapshot during the transfer of the first, a duplicate file, and a local snapshot that finishes late
+/// (etcd#18055).
 #[test]
 fn two_snapshots_at_once_t84() {
     let theirs = Image::of_terms(&[1, 1, 1, 1, 1, 1, 1]);
@@ -209,7 +212,8 @@ fn two_snapshots_at_once_t84() {
     assert_eq!((net.commit(0), base(&net, 0), net.node(0).stop.clone()), (7, 7, None));
 }
 
-/// Two snapshots arrive before the log has recorded the first. Only the second counts, and both `Base` records go into one write.
+/// Two snapshots arrive before the log has recorded the first. Only the second counts, and both `Base` records go into
+/// one write.
 #[test]
 fn two_files_in_one_batch_t84() {
     let theirs = Image::of_terms(&[1, 1, 1, 1, 1, 1, 1]);
@@ -228,7 +232,8 @@ fn two_files_in_one_batch_t84() {
     assert_eq!(net.node(0).applied, theirs.entries);
 }
 
-/// Replies, heartbeats, entries and offers sent to or by a node before its restart have no effect when they arrive after it.
+/// Replies, heartbeats, entries and offers sent to or by a node before its restart have no effect when they arrive
+/// after it.
 #[test]
 fn messages_from_before_a_restart_change_nothing_t85() {
     let mut net = left_behind();
