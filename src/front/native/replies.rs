@@ -203,7 +203,7 @@ fn not_executed(out: &mut Vec<u8>, request: RequestId, reason: Reason, leader: O
         Reason::Version => {
             "this needs a higher feature level: upgrade all members, and set `cluster-level = auto` where it is `hold`"
         }
-        Reason::NoSpace => "not enough disk space or memory for more data; keys can still be removed",
+        Reason::NoSpace => "the disk, the memory or state-bytes-max allows no more data; keys can still be removed",
         Reason::RemovalTooLarge => {
             "not enough memory or time for so many keys at once; remove the range in parts, or split the transaction"
         }

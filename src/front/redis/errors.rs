@@ -115,7 +115,7 @@ pub(super) fn not_executed(reason: Reason) -> Halt {
         Reason::Forming => return Halt::Unavailable("the cluster is not formed yet"),
         Reason::Overload | Reason::Deadline | Reason::Stopping => return Halt::Unavailable("too many requests are waiting"),
         Reason::Denied => "NOPERM this user lacks a permission that the command needs; not executed",
-        Reason::NoSpace => "OOM not enough disk space or memory for more data; not executed, remove keys first",
+        Reason::NoSpace => "OOM the disk, the memory or state-bytes-max allows no more data; not executed, remove keys",
         Reason::RemovalTooLarge => "OOM not enough memory to change so many keys at once; not executed, split the transaction",
         Reason::Version => {
             "ERR writes need feature level 4; not executed: upgrade all members, and set `cluster-level = auto` where it is `hold`"

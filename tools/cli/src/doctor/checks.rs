@@ -208,7 +208,7 @@ fn memory(machine: &Machine, node: Option<&Fitness>) -> Check {
             check(
                 Severity::of(false, used > 0.8),
                 text,
-                "`raftkv usage` shows what fills the store; remove keys, or add memory",
+                "`raftkv usage` shows what fills the store; remove keys, add memory, or raise state-bytes-max if set",
             )
             .ranked(used)
         }
