@@ -162,7 +162,8 @@ pub const LEASES_GATHERED_MS: u64 = 100;
 /// A renewal that has waited this many milliseconds for its entry is answered without it, if that is safe (C-179). With
 /// the shortest TTL, etcd's Go client can wait for 0.8 s.
 pub const RENEWAL_LATE_MS: u64 = 400;
-/// Maximum number of leases whose keep-alives are held back while the log accepts no entries. They use half a megabyte.
+/// Maximum number of leases whose keep-alives are held back while the log accepts no entries. Their ids use half a
+/// megabyte.
 pub const LEASES_GATHERED_MAX: usize = 64 * 1024;
 
 /// Bytes of recent changes that a node keeps for watches (C-46). This covers a few seconds of writes, so that a client whose node fails

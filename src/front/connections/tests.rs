@@ -375,13 +375,14 @@ fn short_writes_that_copy_large_values_wait_and_light_ones_pass_them_c26() {
 /// The store is empty, as it is while a large value is on its way from any connection or node.
 #[test]
 fn repeated_uses_of_a_key_fill_the_window_whatever_the_store_holds_c26() {
+    type NumberedWrite<'a> = &'a dyn Fn(u8) -> Vec<u8>;
     let transaction = |action: Action<'_>, count: usize| {
         let mut builder = TransactionBuilder::default();
         assert!((0..count).all(|_| builder.then(TransactionStep::new(action))));
         frames(Wire::Write(Command::Transaction(builder.transaction())), 1)
     };
     // Four uses of a key are free, and 56 repeated ones fill the window up to its reserve.
-    let table: [(&str, &dyn Fn(u8) -> Vec<u8>, usize); 5] = [
+    let table: [(&str, NumberedWrite<'_>, usize); 5] = [
         ("a kept value", &|_| transaction(Action::Keep { key: b"k" }, 1), 60),
         ("a returned value", &|_| transaction(Action::Get { key: b"k" }, 1), 60),
         ("a range", &|_| transaction(Action::RemoveRange { from: b"k", to: b"l" }, 1), 60),
