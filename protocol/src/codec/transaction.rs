@@ -39,6 +39,9 @@ use crate::wire::{next_checked, put_bytes, put_count, Fields};
 
 /// Bytes of a transaction before its conditions.
 const HEAD_BYTES: usize = 8;
+/// Bytes of a condition and of a step before the key. They are taken at once, so their fields need no bounds checks.
+const CONDITION_HEAD_BYTES: usize = 20;
+const STEP_HEAD_BYTES: usize = 28;
 
 const GET: u8 = 64;
 const KEEP: u8 = 65;
@@ -166,13 +169,14 @@ impl<'a> Condition<'a> {
     }
 
     fn decode(fields: &mut Fields<'a>) -> Result<Self, DecodeError> {
-        let kind = fields.u8("compare target")?;
-        let is = Comparison::from_wire(fields.u8("comparison")?)?;
-        let is_range = fields.flags(1, "condition reserved")? != 0;
-        fields.zeroes(1, "condition reserved")?;
-        let key_len = fields.u32("key length")? as usize;
-        let value_len = fields.u32("value length")? as usize;
-        let number = fields.u64("compared number")?;
+        let mut head = Fields::new(fields.take(CONDITION_HEAD_BYTES, "condition")?);
+        let kind = head.u8("compare target")?;
+        let is = Comparison::from_wire(head.u8("comparison")?)?;
+        let is_range = head.flags(1, "condition reserved")? != 0;
+        head.zeroes(1, "condition reserved")?;
+        let key_len = head.u32("key length")? as usize;
+        let value_len = head.u32("value length")? as usize;
+        let number = head.u64("compared number")?;
         let key = fields.take(key_len, "key")?;
         let condition =
             Self { key, fact: CompareTarget::from_wire((kind, number, fields.take(value_len, "value")?))?, is };
@@ -210,13 +214,14 @@ impl<'a> Step<'a> {
 
     /// Decodes a step of a transaction that is nested `depth` levels deep.
     fn decode(fields: &mut Fields<'a>, depth: usize) -> Result<Self, DecodeError> {
-        let kind = fields.u8("step kind")?;
-        let lasts = fields.u8("TTL kind")?;
-        let may_be_refused = fields.boolean("may be refused")?;
-        let flags = fields.flags(if kind == READ_RANGE { KEYS_ONLY | COUNT_ONLY } else { 0 }, "step reserved")?;
-        let key_len = fields.u32("key length")? as usize;
-        let value_len = fields.u32("value length")? as usize;
-        let (number, second) = (fields.u64("expected revision or increment")?, fields.u64("TTL")?);
+        let mut head = Fields::new(fields.take(STEP_HEAD_BYTES, "step")?);
+        let kind = head.u8("step kind")?;
+        let lasts = head.u8("TTL kind")?;
+        let may_be_refused = head.boolean("may be refused")?;
+        let flags = head.flags(if kind == READ_RANGE { KEYS_ONLY | COUNT_ONLY } else { 0 }, "step reserved")?;
+        let key_len = head.u32("key length")? as usize;
+        let value_len = head.u32("value length")? as usize;
+        let (number, second) = (head.u64("expected revision or increment")?, head.u64("TTL")?);
         let lasts = Ttl::from_wire(lasts, if kind == READ_RANGE { 0 } else { second })?;
         let key = fields.take(key_len, "key")?;
         let value = fields.take(value_len, "value")?;
@@ -238,7 +243,11 @@ impl<'a> Step<'a> {
             GET..=NESTED => return Err(DecodeError::Reserved("value of a step without one")),
             kind => Action::Change(Operation::of_parts(kind, key, number, value)?),
         };
-        Some(Self { action, lasts, may_be_refused }).filter(Self::is_sound).ok_or(DecodeError::Reserved("TTL kind"))
+        let step = Self { action, lasts, may_be_refused };
+        if !step.is_sound() {
+            return Err(DecodeError::Reserved("TTL kind"));
+        }
+        Ok(step)
     }
 }
 

@@ -44,7 +44,7 @@ impl<'a> Value<'a> {
 impl<'a> Iterator for Fields<'a> {
     type Item = (u32, Value<'a>);
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<Self::Item> {
         let mut rest = self.0;
         let key = varint(&mut rest)?;
