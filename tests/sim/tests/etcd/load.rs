@@ -69,7 +69,8 @@ fn a_sender_that_stalls_on_its_reservation_makes_way_c90() {
     let mut received = Vec::new();
     input.extend(server.exchange(frozen, &[]));
     frozen_calls.take_input(&input, &mut received);
-    assert!(statuses(received).first().is_some_and(|(_, text)| text.ends_with("it was not executed")));
+    let ending = "it was not executed: send faster, or raise client-bytes";
+    assert!(statuses(received).first().is_some_and(|(_, text)| text.ends_with(ending)));
 }
 
 #[test]
