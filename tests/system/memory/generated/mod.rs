@@ -156,11 +156,12 @@ fn run(seed: u64, time: Duration, bug: Option<&'static str>) {
             }
         }
     });
+    let delay = steady.longest_delay;
+    drop((steady, client));
     nodes.check_recovery(keys_limit);
     let peaks = nodes.audits.each_ref().map(|audit| audit.peak >> 20);
     let excess = nodes.audits.each_ref().map(|audit| audit.largest_excess >> 20);
     let bursts = load.bursts.into_inner();
-    let delay = steady.longest_delay;
     report(format!("  {bursts} bursts; peak {peaks:?} MiB, excess {excess:?} MiB; longest wait {delay:.1?}"));
 }
 
@@ -232,6 +233,14 @@ impl Nodes {
         state.saturating_sub(["history", "held", "unused"].map(part).iter().sum())
     }
 
+    /// Whether the node has no client and no request in flight.
+    fn is_idle(&self, node: usize) -> bool {
+        let Some(metrics) = Metrics::read(&self.cluster.ports.admin(node)) else { return false };
+        let credits = metrics.get("credits_limit");
+        let has_all_credits = |thread| metrics.get(&format!("credits_free{{thread=\"io-{thread}\"}}")) == credits;
+        metrics.get("client_connections_open") == Some(0) && (0..self.io_threads).all(has_all_credits)
+    }
+
     fn kill_or_start_victim(&mut self) {
         match self.is_victim_down {
             true => self.start_node(VICTIM),
@@ -256,6 +265,11 @@ impl Nodes {
         if self.is_victim_down {
             self.kill_or_start_victim();
         }
+        // What a closed connection has sent may still be executed, and would write keys after their removal.
+        wait_until(TIMEOUT, "the nodes end the load's connections and requests", || {
+            self.audit();
+            (0..3).all(|node| self.is_idle(node))
+        });
         let mut client = self.cluster.client(TIMEOUT);
         let revision = client.history().expect("history is on").revision;
         wait_until(4 * TIMEOUT, "the victim catches up", || {
