@@ -19,6 +19,8 @@ pub(super) struct Client {
     pub(super) meter: Meter,
     /// The time since which the connection's next request has waited for a rate limit.
     pub(super) limited_since: Option<Time>,
+    /// The time since which the connection has made no progress although its client has hung up.
+    pub(super) abandoned_since: Option<Time>,
     pub(super) opened: Time,
     /// The time from which the login timeout counts, or `None` if the last sweep found that no login is needed. An old
     /// connection that loses its permissions thus has as long to log in as a new one.
@@ -76,6 +78,7 @@ impl Client {
             output: Output::default(),
             meter: Meter::default(),
             limited_since: None,
+            abandoned_since: None,
             opened: now,
             unauthenticated_since: Some(now),
             needs_restricted_default,

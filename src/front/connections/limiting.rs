@@ -31,6 +31,7 @@ impl Client {
     pub(super) fn count_sent(&mut self, now: Time, bytes: usize) {
         self.output.note_accepted(bytes);
         self.has_sent = true;
+        self.abandoned_since.take_if(|_| bytes > 0);
         self.meter.bytes += bytes as u64;
         self.meter.charge_bytes(now, self.state.chargeable(bytes));
     }

@@ -206,6 +206,7 @@ impl Connections {
         let has_taken = client.input.untaken().len() < untaken;
         if has_taken {
             client.end_request(&mut self.buffers);
+            client.abandoned_since = None;
         }
         // The input deadline does not apply while the connection is waiting for this node.
         if has_taken || matches!(step, Step::Waits | Step::Again) {

@@ -561,6 +561,23 @@ fn a_partial_frame_times_out_and_an_idle_connection_does_not() {
 }
 
 #[test]
+fn a_paused_connection_ends_only_if_its_client_has_hung_up_c181() {
+    let mut rig = Rig::with(unlimited(1), 1 << 24);
+    let ids = [rig.client(), rig.client(), rig.client()];
+    for id in ids {
+        rig.send(id, &frames(PUT, 1));
+    }
+    assert_eq!(rig.turn().len(), 1, "the first write keeps the only credit");
+    rig.host.socket(ids[2]).is_shut_down = true;
+    rig.front.readable(ids[2], true);
+    for (seconds, is_closed) in [(1, false), (25, false), (26, true)] {
+        rig.host.now = Time(0) + Span::secs(seconds);
+        assert!(rig.turn().is_empty());
+        assert_eq!(ids.map(|id| rig.host.socket(id).is_closed), [false, false, is_closed], "after {seconds} s");
+    }
+}
+
+#[test]
 fn output_is_charged_until_it_is_received_or_dropped_c180() {
     let mut rig = Rig::new();
     let ids = [rig.watcher(1), rig.watcher(1)];

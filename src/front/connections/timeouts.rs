@@ -4,13 +4,15 @@ use engine::compact;
 use engine::limits;
 use engine::metrics::Counter;
 use engine::slow::Ending;
-use engine::time::Span;
+use engine::time::{Span, Time};
 
-use super::Connections;
+use super::{Client, Connections};
 use crate::protocols::NO_MEMORY;
 use crate::{Host, BARRED};
 
 const NO_LOGIN: &str = "this cluster needs a login, and the connection has had none";
+/// How long a connection may make no progress after its client has hung up, in milliseconds.
+const ABANDONED_AFTER_MS: u64 = 25_000;
 
 impl Connections {
     /// Checks all connections once a second, and their memory more often while it is short.
@@ -41,6 +43,8 @@ impl Connections {
                 late.push((client.id(), NO_MEMORY));
             } else if client.has_given_up(now) {
                 late.push((client.id(), "the client has hung up while it waited for its rate limit"));
+            } else if client.is_abandoned(now) {
+                late.push((client.id(), "the client has hung up while its request waited"));
             } else if self.service.must_log_in(&mut client.connection) {
                 unauthenticated.push((*client.unauthenticated_since.get_or_insert(now), client.id()));
             } else {
@@ -61,5 +65,16 @@ impl Connections {
             self.release_buffers();
         }
         self.limiter.settle(now);
+    }
+}
+
+impl Client {
+    /// Whether the client has hung up, and its connection has since made no progress for too long. A connection that
+    /// waits for its turn or for the end of a watch does not read, so it would never reach the end of its input. It gets
+    /// some time, because a client that has only half closed expects its replies.
+    fn is_abandoned(&mut self, now: Time) -> bool {
+        let is_stuck = self.is_ending && !self.has_unfinished();
+        self.abandoned_since = is_stuck.then_some(self.abandoned_since.unwrap_or(now));
+        self.abandoned_since.is_some_and(|since| now.since(since) >= Span::millis(ABANDONED_AFTER_MS))
     }
 }

@@ -129,6 +129,35 @@ fn json_of_any_shape_is_refused_with_its_cause_c90() {
     }
 }
 
+/// The line break after the body stays unread during the response, and the end of the input is behind it.
+#[test]
+fn an_open_ended_call_ends_with_a_client_that_has_sent_more_c181() {
+    let mut cluster = MemoryCluster::new(1);
+    let post = |cluster: &mut MemoryCluster, path: &str, body: &str| {
+        let socket = cluster.connect(0, Protocol::Etcd);
+        let request = format!("POST /v3/{path} HTTP/1.1\r\nContent-Length: {}\r\n\r\n{body}\r\n", body.len());
+        cluster.send(socket, request.as_bytes());
+        cluster.pass(Span::millis(200));
+        socket
+    };
+    post(&mut cluster, "lease/grant", r#"{"TTL":600,"ID":1}"#);
+    post(&mut cluster, "lease/grant", r#"{"TTL":600,"ID":2}"#);
+    post(&mut cluster, "lock/lock", r#"{"name":"YQ==","lease":1}"#);
+    let calls = [
+        ("watch", r#"{"create_request":{"key":"Yg=="}}"#),
+        ("election/observe", r#"{"name":"Yg=="}"#),
+        ("lock/lock", r#"{"name":"YQ==","lease":2}"#),
+    ];
+    for (path, body) in calls {
+        let socket = post(&mut cluster, path, body);
+        assert!(!cluster.socket(socket).is_closed, "{path}");
+        cluster.socket(socket).is_shut_down = true;
+        cluster.notify(socket, true);
+        cluster.pass(Span::secs(27));
+        assert!(cluster.socket(socket).is_closed, "{path}");
+    }
+}
+
 #[test]
 fn a_watch_that_keeps_up_gets_one_revision_in_each_reply_c91() {
     let mut client = Player::new(Raftkv::new());
