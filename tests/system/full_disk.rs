@@ -230,15 +230,22 @@ fn the_second_snapshot_and_the_history_yield_before_any_write_is_refused_c41() {
     cluster.succeed("history on");
     let mut client = cluster.client_at(0, LONG);
     let mut written = 0;
+    let mut write = || {
+        client.update(format!("k{}", written % 40).as_bytes(), &[b'v'; 100_000]).expect("no write is refused");
+        written += 1;
+        written
+    };
     let mut seen = String::new();
-    wait_until(LONG, "status has named both, and the volume was written over", || {
-        for _ in 0..10 {
-            client.update(format!("k{}", written % 40).as_bytes(), &[b'v'; 100_000]).expect("no write is refused");
-            written += 1;
-        }
+    wait_until(LONG, "status has named the history, and the volume was written over", || {
+        let written = (0..10).map(|_| write()).max();
         cluster.succeed("snapshot take");
         seen += &notes(&cluster, 0);
-        written >= 250 && seen.contains("given up its second snapshot") && seen.contains("the history beyond")
+        written >= Some(250) && seen.contains("the history beyond")
+    });
+    // Right after a snapshot, the node has two. The older one yields once the log needs its space.
+    wait_until(LONG, "status names the second snapshot", || {
+        write();
+        notes(&cluster, 0).contains("given up its second snapshot")
     });
 }
 
