@@ -70,8 +70,8 @@ impl Connections {
 
 impl Client {
     /// Whether the client has hung up, and its connection has since made no progress for too long. A connection that
-    /// waits for its turn or for the end of a watch does not read, so it would never reach the end of its input. It gets
-    /// some time, because a client that has only half closed expects its replies.
+    /// waits for its turn or for the end of a watch does not read, so it would never reach the end of its input. It
+    /// gets some time, because a client that has only half closed expects its replies.
     fn is_abandoned(&mut self, now: Time) -> bool {
         let is_stuck = self.is_ending && !self.has_unfinished();
         self.abandoned_since = is_stuck.then_some(self.abandoned_since.unwrap_or(now));
