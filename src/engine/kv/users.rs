@@ -28,7 +28,7 @@ pub use prediction::Prediction;
 pub(super) use recent::RecentUsers;
 pub use tokens::Tokens;
 
-/// What the allocator adds to a block, about.
+/// The approximate number of bytes that the allocator adds to a block.
 const ALLOCATION_BYTES: usize = 24;
 /// The versions of the tables that a node holds at once: two that are published, two while a batch changes them, and
 /// that of a snapshot.

@@ -8,11 +8,11 @@ use protocol::{Entry, EntryHeader, EntryKind, Sequence, SessionId, UserId};
 
 use super::Users;
 
-/// The users after the entries so far. It keeps no entry, because every login is a change of the users, and a log can
-/// hold more of them than the memory does.
+/// The users after the entries so far. A prediction keeps no entry, because every login is a change of the users, and a
+/// log can hold more of them than the memory does.
 ///
-/// It ignores the session table, so it may include a change that will be refused, for example because its session has
-/// expired.
+/// A prediction ignores the session table, so it may include a change that will be refused, for example because its
+/// session has expired.
 pub struct Prediction {
     users: Arc<Users>,
     /// The changes that were sent in a session. A retry is not executed again.

@@ -37,8 +37,8 @@ fn a_listing_of_leases_keeps_its_charge_while_further_leases_are_granted_c180() 
 #[test]
 fn cancelled_listings_of_leases_do_not_pile_up_c180() {
     let mut cluster = MemoryCluster::new(3);
-    let [impatient, patient] = [(); 2].map(|()| cluster.connect(1, Protocol::Etcd));
-    for socket in [impatient, patient] {
+    let [cancelling, waiting] = [(); 2].map(|()| cluster.connect(1, Protocol::Etcd));
+    for socket in [cancelling, waiting] {
         cluster.send(socket, &grpc::greeting(1 << 22));
     }
     cluster.settle();
@@ -48,20 +48,20 @@ fn cancelled_listings_of_leases_do_not_pile_up_c180() {
     for stream in (1..80).step_by(4) {
         let calls = [list_leases(stream), grpc::call(stream + 2, "/etcdserverpb.Lease/LeaseTimeToLive", &keys)];
         for frames in [calls, [stream, stream + 2].map(grpc::cancel)] {
-            cluster.send(impatient, &frames.concat());
+            cluster.send(cancelling, &frames.concat());
             cluster.run_once();
         }
     }
     assert_eq!(credits - cluster.nodes[1].front.service().credits(), 1, "one listing is in flight");
 
     // The next listing begins although the one before it has lost its connection.
-    cluster.send(patient, &list_leases(1));
-    cluster.socket(impatient).is_shut_down = true;
-    cluster.notify(impatient, true);
+    cluster.send(waiting, &list_leases(1));
+    cluster.socket(cancelling).is_shut_down = true;
+    cluster.notify(cancelling, true);
     cluster.run_once();
     cluster.nodes[1].is_cut_off = false;
     cluster.pass(Span::secs(2));
-    assert!(cluster.receive(patient).ends_with(b"grpc-status\x010"));
+    assert!(cluster.receive(waiting).ends_with(b"grpc-status\x010"));
 }
 
 #[test]
