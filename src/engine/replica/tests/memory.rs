@@ -490,6 +490,26 @@ fn another_state_delays_writes_and_measurements_decide_nothing_c94() {
 }
 
 #[test]
+#[cfg_attr(feature = "global-memory", ignore = "needs the sizes that the pool reports")]
+fn the_parts_add_up_to_a_process_that_is_smaller_than_its_charges_c185() {
+    let mut rig = cluster(&[32 * MIB]);
+    (0..10).for_each(|_| assert!(is_done(rig.execute(&Command::OpenLease { ttl_ms: 60_000 }))));
+    rig.run_for(10);
+    let ledger = rig.replicas[0].published.memory.ledger();
+    let unused_charge = ledger.overhead / 2;
+    assert!(unused_charge > 0, "{ledger:?}");
+
+    let process = ledger.pages() - unused_charge;
+    let states = rig.replicas[0].store.mapped();
+    let outside_states = process.cast_signed() - states.cast_signed();
+    rig.replicas[0].set_process_memory(ProcessMemory { outside_states, states, ..ProcessMemory::default() });
+    rig.run_for(10);
+    let parts = rig.replicas[0].published.memory.parts();
+    let total: u64 = parts.iter().filter(|(name, _)| *name != "reserve").map(|(_, bytes)| bytes).sum();
+    assert_eq!(total, process, "C-185: {parts:?}");
+}
+
+#[test]
 fn only_a_limit_that_was_set_by_hand_is_named_as_the_reason_c41() {
     for (limit, reason) in [(MIB / 2, "has reached state-bytes-max"), (MIB / 4 * 3, "fill the memory")] {
         let mut rig = cluster(&[MIB]);
