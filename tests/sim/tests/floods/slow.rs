@@ -1,6 +1,7 @@
 //! The log of slow requests.
 
 use diagnostics::{SlowRequest, SlowRequests};
+use engine::account::{Ledger, Share};
 use engine::limits::floods::{SLOW_BURST_PER_CONNECTION, SLOW_LINES_BURST, SLOW_REQUESTS_KEPT};
 use engine::replica::Wait;
 use engine::slow::{cluster_stage, Ending};
@@ -148,6 +149,43 @@ fn a_client_that_does_not_read_is_the_cause_of_its_own_delay_c140() {
         let all = recorded(&cluster);
         assert!(!all.is_empty() && all.iter().all(|(stage, ..)| *stage == "send"), "{protocol:?}: {all:?}");
     }
+}
+
+#[test]
+fn a_held_redis_write_is_not_blamed_on_a_client_that_has_caught_up_c140() {
+    let mut cluster = cluster();
+    let mut flooder = Client::connect(&mut cluster, 0, REDIS, "app", 7);
+    let mut client = Client::connect(&mut cluster, 0, REDIS, "root", 8);
+    flooder.put(&mut cluster, "app/large", &vec![0; 100_000]);
+    cluster.pass(Span::millis(20));
+    cluster.socket(client.socket).output_max = 0;
+    client.get(&mut cluster, "app/large");
+    cluster.pass(Span::millis(20));
+
+    // Repeated appends to one key fill the window, so the client's own append is held back.
+    cluster.nodes.iter_mut().for_each(|node| node.is_disk_stalled = true);
+    (0..100).for_each(|_| flooder.redis(&mut cluster, "APPEND app/k v"));
+    cluster.settle();
+    client.redis(&mut cluster, "APPEND app/k v");
+    client.redis(&mut cluster, "KEYS after");
+    cluster.settle();
+
+    // Another io thread briefly takes all memory for replies, so the connection pauses for its unsent reply.
+    let mut other_thread = Ledger::new(cluster.nodes[0].replica.published().clients.clone());
+    let all = other_thread.free(Share::Replies) + other_thread.reserve(Share::Replies);
+    let mut charged = 0;
+    other_thread.count(Share::Replies, &mut charged, all);
+    cluster.pass(Span::millis(10));
+    other_thread.count(Share::Replies, &mut charged, 0);
+    cluster.socket(client.socket).output_max = usize::MAX;
+    cluster.notify(client.socket, false);
+
+    stall(&mut cluster, &[0, 1, 2], 300);
+    cluster.pass(Span::millis(20));
+    assert_eq!(client.replies(&mut cluster), 3);
+    let recent = cluster.logs.slow.recent().into_iter();
+    let stages: Vec<_> = recent.filter(|one| one.user == "root").map(|one| one.stage).collect();
+    assert_eq!(stages, ["queue", "queue"]);
 }
 
 #[test]
