@@ -15,7 +15,8 @@ use super::Users;
 /// session has expired.
 pub struct Prediction {
     users: Arc<Users>,
-    /// The changes that were sent in a session. A retry is not executed again.
+    /// The changes that were sent in a session, because a retry is not executed again. No account covers this set: it
+    /// takes about 45 bytes for each such entry after the snapshot, until the log has been read.
     seen: BTreeSet<(UserId, SessionId, Sequence)>,
 }
 
