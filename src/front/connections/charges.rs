@@ -227,7 +227,15 @@ impl Client {
     /// Replaces the estimates of what the transport holds by its own figures.
     pub(super) fn measure(&mut self, service: &mut Service, host: &dyn Host) {
         let queued = host.queued(self.id());
+        let delivered = self.output.delivered();
         self.output.set_in_transport(queued.output);
+        // A slow client can read from the transport for a long time after the last write.
+        if self.output.delivered() > delivered {
+            self.abandoned_since = None;
+            if self.is_finished() {
+                self.stays_until = service.now() + Span::millis(limits::CLIENT_SILENCE_MS);
+            }
+        }
         self.charges.in_transport = queued.input;
         self.count_output(service);
         self.count_input(service);

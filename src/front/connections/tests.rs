@@ -613,6 +613,28 @@ fn a_finished_connection_stays_until_its_socket_has_delivered_c180() {
 }
 
 #[test]
+fn a_finished_connection_stays_while_its_client_reads_c181() {
+    for is_half_closed in [false, true] {
+        let mut rig = Rig::new();
+        let id = rig.watcher(1);
+        rig.host.socket(id).queued.output = 100_000;
+        rig.change(1, 100_000);
+        rig.send(id, &[0xff; 64]);
+        rig.front.readable(id, is_half_closed);
+        rig.turn();
+        for seconds in [20, 40, 60, 80] {
+            rig.host.socket(id).queued.output -= 10_000;
+            rig.host.now = Time(0) + Span::secs(seconds);
+            rig.turn();
+            assert!(!rig.host.socket(id).is_closed, "after {seconds} s");
+        }
+        rig.host.now = Time(0) + Span::secs(110);
+        rig.turn();
+        assert!(rig.host.socket(id).is_closed, "the client has stopped reading");
+    }
+}
+
+#[test]
 fn many_watches_are_served_over_several_iterations_and_get_more_per_frame() {
     let mut rig = Rig::new();
     let id = rig.watcher(1_000);
