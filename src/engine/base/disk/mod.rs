@@ -360,6 +360,15 @@ impl File {
         }
     }
 
+    /// Returns whether the file has fewer blocks than its length needs.
+    fn has_holes(&self) -> io::Result<bool> {
+        use std::os::unix::fs::MetadataExt as _;
+        match &self.inner {
+            FileInner::Real(file) => file.metadata().map(|found| found.blocks() * 512 < found.len()),
+            FileInner::Virtual(_) => Ok(false),
+        }
+    }
+
     /// Extends the file by the blocks of its reserve, and returns its new length. Unlike a write that draws on the
     /// reserve, this leaves no released block for another process.
     pub fn extend_from_reserve(&self) -> io::Result<u64> {

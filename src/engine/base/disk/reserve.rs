@@ -34,7 +34,8 @@ struct Shared {
 }
 
 impl Reserve {
-    /// Opens the reserve at `path` without resizing it. The file need not exist. `disk` must not itself use a reserve.
+    /// Opens the reserve at `path`, and empties it if it has holes. The file need not exist.
+    /// `disk` must not itself use a reserve.
     pub fn open(disk: &Disk, path: PathBuf) -> io::Result<Reserve> {
         let file = match disk.open(&path) {
             Ok(file) => Some(file),
@@ -42,6 +43,10 @@ impl Reserve {
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => None,
             Err(error) => return Err(error),
         };
+        if let Some(sparse) = file.as_ref().filter(|file| file.has_holes().unwrap_or(false)) {
+            // A copy of the directory can have the length without the blocks. A failure must not prevent a start.
+            let _ = sparse.truncate(0);
+        }
         let bytes = file.as_ref().map_or(Ok(0), File::size)?;
         let shared = Shared { disk: disk.clone(), path, file: Mutex::new(file), bytes: AtomicU64::new(bytes) };
         Ok(Reserve { shared: Arc::new(shared) })
@@ -254,6 +259,17 @@ mod tests {
         std::fs::remove_file(path("reserve")).expect("it is there");
         std::fs::write(path("reserve"), "").expect("there is space");
         assert!(disk.take_reserve(&path("next")).expect("a good disk").is_none());
+    }
+
+    #[test]
+    fn a_reserve_that_was_copied_without_its_blocks_counts_as_empty_c41() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("reserve");
+        std::fs::File::create(&path).and_then(|file| file.set_len(PIECE_BYTES)).expect("holes need no space");
+        let open = || Reserve::open(&Disk::real(), path.clone()).expect("a good disk");
+        assert_eq!(open().bytes(), 0);
+        open().resize(PIECE_BYTES).expect("there is space");
+        assert_eq!(open().bytes(), PIECE_BYTES, "a reserve with blocks stays");
     }
 
     #[test]
