@@ -138,7 +138,7 @@ impl Kind {
             Kind::Stalled => "check its disk, and stop no other node meanwhile",
             Kind::NotConnected => "check the network and the peer addresses",
             Kind::Paused => "look for a slow disk, follower or leader, or a snapshot in progress",
-            Kind::HistoryShort => "raise history-bytes-max, or give all nodes more memory if the keys nearly fill it",
+            Kind::HistoryShort => "raise history-bytes-max, or add memory or disk space where nodes are short of it",
             Kind::RateLimited => "`raftkv top --slow` shows whose, and `raftkv clients limit` lists the limits",
             Kind::ArchiveStale => "check its archiver; to retire it, restart the nodes without it in `archives`",
             Kind::DiskShort => "give its data directory space for four times the keys and the history",
