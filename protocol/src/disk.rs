@@ -7,7 +7,7 @@ use crate::frame::{self, Frame, Out};
 
 /// The feature level that a node needs to receive a [`DiskReport`].
 pub const DISK_REPORT_LEVEL: u32 = 8;
-const PAYLOAD_BYTES: usize = 8;
+const PAYLOAD_BYTES: usize = 16;
 const STALLED: u64 = 1;
 const SHORT_OF_SPACE: u64 = 2;
 const FAILS_READS: u64 = 4;
@@ -30,6 +30,9 @@ pub struct DiskReport {
     pub is_stopping: bool,
     /// The sender stores entries, but has long been unable to apply them for lack of memory.
     pub awaits_memory: bool,
+    /// The most bytes of history for which the disk has space in a snapshot, if the history is anywhere near that.
+    /// `None` is encoded as `u64::MAX`.
+    pub history_max: Option<u64>,
 }
 
 impl DiskReport {
@@ -46,6 +49,7 @@ impl DiskReport {
         let awaits_memory = if self.awaits_memory { AWAITS_MEMORY } else { 0 };
         frame::write_numbered(Self::NUMBER, PAYLOAD_BYTES, PAYLOAD_BYTES, out, |out| {
             out.put_u64_le(stalled | short_of_space | fails_reads | hung | stopping | awaits_memory);
+            out.put_u64_le(self.history_max.unwrap_or(u64::MAX));
         });
     }
 
@@ -53,6 +57,7 @@ impl DiskReport {
     pub fn decode(frame: &Frame<'_>) -> Result<Self, DecodeError> {
         let mut fields = frame.fields_of(Self::NUMBER)?;
         let flags = fields.u64("flags")?;
+        let history_max = fields.u64("limit of the history")?;
         fields.end()?;
         Ok(Self {
             is_stalled: flags & STALLED != 0,
@@ -61,6 +66,7 @@ impl DiskReport {
             is_hung: flags & HUNG != 0,
             is_stopping: flags & STOPPING != 0,
             awaits_memory: flags & AWAITS_MEMORY != 0,
+            history_max: Some(history_max).filter(|bytes| *bytes != u64::MAX),
         })
     }
 }

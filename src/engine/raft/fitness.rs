@@ -84,6 +84,16 @@ impl Raft {
         self.stalls.hung = hung.map(|(id, _)| *id).collect();
     }
 
+    /// The most bytes of history that fit on the disks of a majority of connected voters, if that is limited (C-41).
+    pub fn history_max_of_majority(&self) -> Option<u64> {
+        let mut sizes = [None; limits::MEMBERS_MAX];
+        let voters = &self.configuration().voters;
+        for (size, voter) in sizes.iter_mut().zip(voters) {
+            *size = self.report_of(voter.id).map(|report| report.history_max.unwrap_or(u64::MAX));
+        }
+        quorum::committed(&mut sizes[..voters.len()]).filter(|bytes| *bytes != u64::MAX)
+    }
+
     /// Whether anything may keep the member from carrying writes. A new leader gives each member time to answer.
     pub fn is_impaired(&self, now: Time, member: NodeId) -> bool {
         let is_awaited = self.progress_of(member).is_some_and(|peer| self.is_awaited(now, peer));

@@ -152,6 +152,7 @@ impl Replica {
             is_hung,
             is_stopping: self.is_stopping,
             awaits_memory: self.stalls.watch_memory(now, do_entries_wait, self.store.applied(), raft.commit_index()),
+            history_max: self.snapshots.space.history_bytes_max,
         };
         let Stalls { condition, next_review, .. } = &self.stalls;
         let has_changed = own != condition.own;

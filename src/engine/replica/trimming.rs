@@ -17,7 +17,7 @@ use super::{Effects, Phase, Replica};
 use crate::kv::HistoryLimit;
 use crate::limits;
 use crate::memory::{allowed_history, free_for_history};
-use crate::raft::{Proposal, Raft};
+use crate::raft::Proposal;
 use crate::time::{Span, Time};
 
 /// The number of a forwarded compaction. No queued write has it, so the leader's reply is ignored.
@@ -160,24 +160,13 @@ impl Replica {
         }
     }
 
-    /// The compaction that keeps the snapshots within the leader's disk, or 0 (C-41). A minority of short disks refuses
-    /// no write, so the history does not yield to it.
+    /// The compaction that keeps the snapshots within the disks that a write needs, or 0 (C-41). A minority of short
+    /// disks refuses no write, so the history does not yield to it.
     fn compaction_for_disk(&self) -> Index {
-        if !self.raft().is_some_and(Raft::is_leader) {
-            return Index(0);
-        }
-        let own_max = self.snapshots.space.history_bytes_max;
-        let allowed = match self.is_majority_short_of_disk() {
-            // The followers do not report how much they lack.
-            true => {
-                let least = self.memory.readings.store.keys / limits::HISTORY_KEPT_SHARE;
-                Some(least.max(limits::LOG_RESERVE_BYTES / 2).min(own_max.unwrap_or(u64::MAX)))
-            }
-            // A leader with more space is about to take over.
-            false if self.capacity.is_disk_short() => None,
-            false => own_max,
-        };
-        let Some(allowed) = allowed else { return Index(0) };
+        let Some(raft) = self.raft().filter(|raft| raft.is_leader()) else { return Index(0) };
+        // Once this node restricts writes, a leader with more space takes over if there is one.
+        let own_max = self.snapshots.space.history_bytes_max.filter(|_| !self.capacity.is_disk_short());
+        let Some(allowed) = own_max.into_iter().chain(raft.history_max_of_majority()).min() else { return Index(0) };
         let in_file = self.state_size().history_bytes;
         if in_file <= allowed {
             return Index(0);

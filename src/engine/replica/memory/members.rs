@@ -8,7 +8,6 @@ use super::{Effects, Replica};
 use crate::compact::SmallMap;
 use crate::limits::thresholds::REPORT_GRACE_MS;
 use crate::memory::{self, is_clearly_less, Reported};
-use crate::raft::quorum;
 use crate::replica::Control;
 use crate::time::{Span, Time};
 
@@ -88,20 +87,6 @@ impl Replica {
             None => member.id == self.settings.id || !self.sends_no_reports(member),
         };
         self.formation.members().iter().all(has_same)
-    }
-
-    /// Whether short disks leave the connected voters without a majority that accepts all writes (C-41).
-    pub(in crate::replica) fn is_majority_short_of_disk(&self) -> bool {
-        let Some(raft) = self.raft().filter(|_| self.memory.binding.is_disk_short) else { return false };
-        let has_space = |voter: &&Member| {
-            if voter.id == self.settings.id {
-                return !self.capacity.is_disk_short();
-            }
-            let reported = self.memory.reports.received.get(&voter.id);
-            self.formation.is_disk_connected(voter) && reported.is_none_or(|reported| !reported.report.is_disk_short)
-        };
-        let voters = &raft.configuration().voters;
-        voters.iter().filter(has_space).count() < quorum::majority(voters.len())
     }
 
     /// Whether the member is connected, and runs a version without memory reports.

@@ -348,15 +348,33 @@ fn young_history_stays_while_memory_is_free_c98() {
     assert!(history(&with_young_history(cluster_after(&[8 * MIB; 3], older_version), |_| {})) <= 64 << 10);
 }
 
+/// No follower restricts writes yet: the history must yield before any write is refused.
 #[test]
-fn the_history_of_a_full_store_yields_only_to_a_majority_of_short_disks_c41() {
-    let mut rig = cluster(&[MIB; 3]);
-    rig.fill(10_000);
-    for (follower, is_majority) in [(2, false), (1, true)] {
-        rig.replicas[follower].step(rig.now, Input::Capacity(Capacity::NoGrowth));
-        rig.run_for(50);
-        assert!(rig.replicas[0].memory.binding.is_disk_short);
-        assert_eq!(rig.replicas[0].is_majority_short_of_disk(), is_majority);
+fn the_history_yields_to_the_disks_that_a_write_needs_c41() {
+    let history_with = |limits: [Option<u64>; 3], is_last_down: bool| {
+        let mut rig = cluster(&[8 * MIB; 3]);
+        for (replica, history_bytes_max) in rig.replicas.iter_mut().zip(limits) {
+            replica.step(rig.now, Input::SpaceLimits(SpaceLimits { history_bytes_max, ..SpaceLimits::default() }));
+        }
+        if is_last_down {
+            rig.cut.insert(2);
+            rig.replicas[0].step(rig.now, Input::Disconnected(NodeId(2)));
+        }
+        (0..100).for_each(|_| assert!(is_done(rig.put(0, 10_000))));
+        rig.run_for(2 * crate::limits::HISTORY_TRIM_MS);
+        rig.replicas[0].state_size().history_bytes
+    };
+    let all = history_with([None; 3], false);
+    let (small, large) = (all / 4, all / 2);
+    let table = [
+        ([None, Some(small), None], false, all),
+        ([None, Some(small), Some(large)], false, large),
+        ([None, Some(small), None], true, small),
+        ([Some(large), None, None], false, large),
+    ];
+    for (limits, is_last_down, expected) in table {
+        let kept = history_with(limits, is_last_down);
+        assert!((expected / 4 * 3..=expected).contains(&kept), "{kept} of {all} bytes with {limits:?}");
     }
 }
 
