@@ -34,7 +34,7 @@ struct Shared {
 }
 
 impl Reserve {
-    /// Opens the reserve at `path`, and empties it if it has holes. The file need not exist.
+    /// Opens the reserve at `path`, and fills its holes, or else empties it. The file need not exist.
     /// `disk` must not itself use a reserve.
     pub fn open(disk: &Disk, path: PathBuf) -> io::Result<Reserve> {
         let file = match disk.open(&path) {
@@ -43,9 +43,12 @@ impl Reserve {
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => None,
             Err(error) => return Err(error),
         };
+        // A copy of the directory can have the length without the blocks. A failure must not prevent a start.
         if let Some(sparse) = file.as_ref().filter(|file| file.has_holes().unwrap_or(false)) {
-            // A copy of the directory can have the length without the blocks. A failure must not prevent a start.
-            let _ = sparse.truncate(0);
+            let filled = sparse.size().and_then(|bytes| sparse.allocate_unwritten(0, bytes));
+            if filled.is_err() && disk.is_only_name(&path, sparse) {
+                let _ = sparse.truncate(0);
+            }
         }
         let bytes = file.as_ref().map_or(Ok(0), File::size)?;
         let shared = Shared { disk: disk.clone(), path, file: Mutex::new(file), bytes: AtomicU64::new(bytes) };
@@ -262,14 +265,14 @@ mod tests {
     }
 
     #[test]
-    fn a_reserve_that_was_copied_without_its_blocks_counts_as_empty_c41() {
+    fn a_reserve_that_was_copied_without_its_blocks_gets_them_c41() {
+        use std::os::unix::fs::MetadataExt as _;
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("reserve");
         std::fs::File::create(&path).and_then(|file| file.set_len(PIECE_BYTES)).expect("holes need no space");
-        let open = || Reserve::open(&Disk::real(), path.clone()).expect("a good disk");
-        assert_eq!(open().bytes(), 0);
-        open().resize(PIECE_BYTES).expect("there is space");
-        assert_eq!(open().bytes(), PIECE_BYTES, "a reserve with blocks stays");
+        let reserve = Reserve::open(&Disk::real(), path.clone()).expect("a good disk");
+        let allocated = std::fs::metadata(&path).expect("it exists").blocks() * 512;
+        assert!(allocated >= reserve.bytes(), "{allocated} bytes have blocks");
     }
 
     #[test]
