@@ -233,7 +233,7 @@ impl Client {
         if self.output.delivered() > delivered {
             self.abandoned_since = None;
             if self.is_finished() {
-                self.stays_until = service.now() + Span::millis(limits::CLIENT_SILENCE_MS);
+                self.lingers_until = service.now() + Span::millis(limits::CLIENT_SILENCE_MS);
             }
         }
         self.charges.in_transport = queued.input;

@@ -30,8 +30,10 @@ pub(super) struct Client {
     pub(super) input_deadline: Time,
     /// The time by which the client must have read some of its unsent output.
     pub(super) output_deadline: Time,
-    /// The time at which the connection is closed, if it was admitted only briefly or lingers for its last reply.
+    /// The time at which the connection is closed, if it was admitted only briefly.
     pub(super) stays_until: Time,
+    /// The time by which the client of a finished connection must have read more of what the transport holds.
+    pub(super) lingers_until: Time,
     pub(super) charges: Charges,
     pub(super) pace: Pace,
     /// The bytes that were read from the connection.
@@ -85,6 +87,7 @@ impl Client {
             input_deadline: Time::NEVER,
             output_deadline: Time::NEVER,
             stays_until: Time::NEVER,
+            lingers_until: Time::NEVER,
             charges: Charges::default(),
             pace: Pace::default(),
             received: 0,

@@ -401,7 +401,7 @@ impl Connections {
         self.inspections.is_lingering = true;
         let deadline = self.service.now() + Span::millis(limits::CLIENT_SILENCE_MS);
         if let Some(client) = self.clients.get_mut(id) {
-            client.stays_until = client.stays_until.min(deadline);
+            client.lingers_until = client.lingers_until.min(deadline);
         }
     }
 

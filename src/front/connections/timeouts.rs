@@ -35,9 +35,10 @@ impl Connections {
             self.service.count_queues(&mut client.connection);
             let waits_for_us = client.is_paused && !client.is_starved;
             let is_barred = client.needs_restricted_default && !is_restricted && !client.state.is_greeting();
+            let reads_too_slowly = client.output_deadline.min(client.lingers_until) <= now;
             if is_barred {
                 late.push((client.id(), BARRED));
-            } else if client.input_deadline <= now && !waits_for_us || client.output_deadline <= now {
+            } else if client.input_deadline <= now && !waits_for_us || reads_too_slowly {
                 late.push((client.id(), "the client is too slow to send its request or to read its replies"));
             } else if client.stays_until <= now {
                 late.push((client.id(), NO_MEMORY));
