@@ -235,10 +235,12 @@ impl SpaceKeeper {
         let verified = if self.awaits_archiver { Index(0) } else { self.verified };
         let regains_fallback = has_yielded && plan.lacks_fallback;
         let is_snapshot_due = plan.is_snapshot_due || regains_fallback || must_yield && !may_yield;
+        // Of a snapshot that is fetched or not yet measured, the plan cannot know which part is history.
+        let knows_history = state.snapshot_bytes > 0 && self.usage.next == state.snapshot_bytes;
         let limits = SpaceLimits {
             // During a snapshot, the sizes still describe the files that it replaces.
             outdated: Some(state.snapshot).filter(|_| is_snapshot_due && self.usage.unfinished.is_none()),
-            history_bytes_max: plan.history_max,
+            history_bytes_max: plan.history_max.filter(|_| knows_history),
             retention: Retention { verified, held_for, archived },
         };
         if std::mem::replace(&mut self.limits, limits) != limits {

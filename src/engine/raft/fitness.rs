@@ -84,7 +84,8 @@ impl Raft {
         self.stalls.hung = hung.map(|(id, _)| *id).collect();
     }
 
-    /// The most bytes of history that fit on the disks of a majority of connected voters, if that is limited (C-41).
+    /// The most bytes of history that fit on the disks of a majority of the voters, if that is limited (C-41). A voter
+    /// that is not connected has space for none.
     pub fn history_max_of_majority(&self) -> Option<u64> {
         let mut sizes = [None; limits::MEMBERS_MAX];
         let voters = &self.configuration().voters;
