@@ -269,8 +269,8 @@ settings! {
     /// Archives that `status` and the alert expect, each by its archiver's location or --name [default: none]
     #[arg(long, env = "RAFTKV_ARCHIVES", value_parser = reader::<Names>("archives"), value_name = "NAME,...")]
     archives: Names,
-    /// Minimum log growth between snapshots, or less if users change; with a large state, a snapshot also waits until
-    /// it would halve the start time or writes pause [default: 64MiB]
+    /// Log growth that makes a snapshot due, as many changes of users do; with a large state, a snapshot also waits
+    /// until it would halve the start time or writes pause [default: 64MiB]
     #[arg(long, env = "RAFTKV_SNAPSHOT_LOG_BYTES", value_parser = reader::<Size>("snapshot-log-bytes"), value_name = "SIZE")]
     snapshot_log_bytes: Size,
     /// Rate limit for writing snapshots, sending them to peers, and sending backups, applied to each separately; `auto` speeds up while the
