@@ -227,11 +227,11 @@ impl Client {
         } else if mode == ClientMode::Done {
             return;
         } else if self.only_keeps_alive() {
-            Operation::new(Ask::ExpiryCommand(self.leases.keep_alive()), oracle.floor(), Kind::Repeatable)
+            Operation::new(Ask::Encoded(self.leases.keep_alive()), oracle.floor(), Kind::Repeatable)
         } else if self.profile.ends && self.random.chance(200) {
-            let expiry_command = self.leases.draw();
-            let kind = if expiry_command.is_numbered() { Kind::Write } else { Kind::Repeatable };
-            Operation::new(Ask::ExpiryCommand(expiry_command), oracle.floor(), kind)
+            let encoded_command = self.leases.draw();
+            let kind = if encoded_command.is_numbered() { Kind::Write } else { Kind::Repeatable };
+            Operation::new(Ask::Encoded(encoded_command), oracle.floor(), kind)
         } else {
             let action = self.workload.draw();
             let kind = match action {
@@ -264,7 +264,7 @@ impl Client {
         let (token, kind) = (Token(self.tokens), operation.kind);
         operation.recorded = operation.action().map(|action| oracle.recorder.asked(self.number, action));
         let may_be_abandoned = matches!(operation.ask, Ask::Keys(_) | Ask::Page { .. });
-        let is_about_lease = matches!(operation.ask, Ask::ExpiryCommand(_)) && kind == Kind::Repeatable;
+        let is_about_lease = matches!(operation.ask, Ask::Encoded(_)) && kind == Kind::Repeatable;
         self.operations.insert(token, operation);
         let timeout = if mode == ClientMode::LongTimeout { 5_000_000_000 } else { self.profile.timeout.0 };
         let mut span = self.random.between(timeout / 4, timeout);
@@ -523,10 +523,7 @@ impl Client {
                     (Status::Ok | Status::Created, _) => {
                         return self.settle(operation, (node, endpoint), reply, oracle)
                     }
-                    (
-                        Status::NotFound | Status::Exists | Status::ConditionFailed,
-                        Ask::Keys(_) | Ask::ExpiryCommand(_),
-                    ) => {
+                    (Status::NotFound | Status::Exists | Status::ConditionFailed, Ask::Keys(_) | Ask::Encoded(_)) => {
                         return self.settle(operation, (node, endpoint), reply, oracle);
                     }
                     (Status::ViewExpired, Ask::Page { .. }) => return,
@@ -547,8 +544,8 @@ impl Client {
             engine::mark!("simulation: session expired with a retry under way");
         }
         match operation.ask {
-            Ask::ExpiryCommand(ref expiry_command) => {
-                self.leases.lost(expiry_command);
+            Ask::Encoded(ref encoded_command) => {
+                self.leases.lost(encoded_command);
                 if status != Status::Unknown && !operation.copied {
                     deny(&operation, oracle);
                 }
@@ -587,11 +584,11 @@ impl Client {
         oracle: &mut Oracle,
     ) {
         let index = reply.header.revision.0;
-        if let Ask::ExpiryCommand(expiry_command) = &operation.ask {
+        if let Ask::Encoded(encoded_command) = &operation.ask {
             oracle.answered(node, index, operation.floor, true);
-            expiry_command.check(node, reply, oracle);
+            encoded_command.check(node, reply, oracle);
             oracle.recorder.answered(operation.recorded.expect("only questions are not recorded"), reply);
-            self.leases.answered(expiry_command, reply);
+            self.leases.answered(encoded_command, reply);
             self.tally.executed += 1;
             return;
         }

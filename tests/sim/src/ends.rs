@@ -19,7 +19,7 @@ const LEASES_MAX: usize = 3;
 
 /// An encoded transaction or lease command.
 #[derive(Clone, Debug)]
-pub struct ExpiryCommand(Vec<u8>);
+pub struct EncodedCommand(Vec<u8>);
 
 /// One client's leases.
 #[derive(Debug)]
@@ -33,7 +33,7 @@ pub fn expiring_key(random: &mut Random) -> Vec<u8> {
     [EXPIRING_PREFIX, random.below(KEYS).to_string().as_bytes()].concat()
 }
 
-impl ExpiryCommand {
+impl EncodedCommand {
     fn new(command: &Command<'_>) -> Self {
         let mut encoded = Vec::new();
         command.encode(&mut encoded);
@@ -98,31 +98,31 @@ impl Leases {
         Self { random: Random::of(seed, &format!("leases {client}")), open: Vec::new() }
     }
 
-    pub fn draw(&mut self) -> ExpiryCommand {
+    pub fn draw(&mut self) -> EncodedCommand {
         let lease = (!self.open.is_empty()).then(|| self.random.pick(&self.open));
         match (self.random.below(10), lease) {
             (0 | 1, _) | (_, None) if self.open.len() < LEASES_MAX => {
                 let ttl_ms = self.random.between(2_000, 20_000);
-                ExpiryCommand::new(&Command::OpenLease { ttl_ms })
+                EncodedCommand::new(&Command::OpenLease { ttl_ms })
             }
-            (2 | 3, Some(lease)) => ExpiryCommand::new(&Command::KeepLeases(Kept::one(&lease.0.to_le_bytes()))),
+            (2 | 3, Some(lease)) => EncodedCommand::new(&Command::KeepLeases(Kept::one(&lease.0.to_le_bytes()))),
             (4, Some(lease)) => {
                 self.open.retain(|open| *open != lease);
-                ExpiryCommand::new(&Command::CloseLease { lease })
+                EncodedCommand::new(&Command::CloseLease { lease })
             }
             _ => self.transaction(lease),
         }
     }
 
     /// The next request of a client that holds one lease.
-    pub fn keep_alive(&self) -> ExpiryCommand {
+    pub fn keep_alive(&self) -> EncodedCommand {
         match self.open.first() {
-            Some(lease) => ExpiryCommand::new(&Command::KeepLeases(Kept::one(&lease.0.to_le_bytes()))),
-            None => ExpiryCommand::new(&Command::OpenLease { ttl_ms: 10_000 }),
+            Some(lease) => EncodedCommand::new(&Command::KeepLeases(Kept::one(&lease.0.to_le_bytes()))),
+            None => EncodedCommand::new(&Command::OpenLease { ttl_ms: 10_000 }),
         }
     }
 
-    fn transaction(&mut self, lease: Option<SessionId>) -> ExpiryCommand {
+    fn transaction(&mut self, lease: Option<SessionId>) -> EncodedCommand {
         let mut builder = TransactionBuilder::default();
         for _ in 0..self.random.below(3) {
             let key = expiring_key(&mut self.random);
@@ -154,19 +154,19 @@ impl Leases {
             let step = if can_last { change.with_ttl(lasts) } else { change };
             assert!(if self.random.chance(700) { builder.then(step) } else { builder.otherwise(step) });
         }
-        ExpiryCommand::new(&Command::Transaction(builder.transaction()))
+        EncodedCommand::new(&Command::Transaction(builder.transaction()))
     }
 
     /// Remembers the new lease if the reply is to an `OpenLease`.
-    pub fn answered(&mut self, expiry_command: &ExpiryCommand, reply: &Reply<'_>) {
-        if let (Command::OpenLease { .. }, ReplyBody::Session(terms)) = (expiry_command.command(), &reply.body) {
+    pub fn answered(&mut self, encoded_command: &EncodedCommand, reply: &Reply<'_>) {
+        if let (Command::OpenLease { .. }, ReplyBody::Session(terms)) = (encoded_command.command(), &reply.body) {
             self.open.push(terms.id);
         }
     }
 
     /// Handles a failed request. A lease whose renewal failed is no longer used.
-    pub fn lost(&mut self, expiry_command: &ExpiryCommand) {
-        if let Command::KeepLeases(mut leases) = expiry_command.command() {
+    pub fn lost(&mut self, encoded_command: &EncodedCommand) {
+        if let Command::KeepLeases(mut leases) = encoded_command.command() {
             let lease = leases.next();
             self.open.retain(|open| Some(*open) != lease);
         }

@@ -7,7 +7,7 @@ use protocol::reply::{Page, Reply, ReplyBody, Status, Versioned};
 use protocol::request::{ReadMode, Request, RequestHeader, Scan, ViewId};
 use protocol::{Index, RequestId};
 
-use crate::ends::{ExpiryCommand, EXPIRING_PREFIX};
+use crate::ends::{EncodedCommand, EXPIRING_PREFIX};
 use crate::linearizability::history::Action;
 use crate::model::Stored;
 use crate::oracle::{violated, Oracle};
@@ -41,7 +41,7 @@ pub enum Ask {
     /// A query for the outcome of an earlier write (C-24).
     Outcome(IndeterminateWrite),
     /// A transaction on expiring keys, or a lease command.
-    ExpiryCommand(ExpiryCommand),
+    Encoded(EncodedCommand),
 }
 
 /// A write whose outcome is unknown to its client.
@@ -69,14 +69,14 @@ impl Operation {
                 limit: PAGE as usize,
                 view: Some(self.floor),
             }),
-            Ask::ExpiryCommand(expiry_command) => recorder::asked(&expiry_command.command()),
+            Ask::Encoded(encoded_command) => recorder::asked(&encoded_command.command()),
             Ask::Outcome(_) => None,
         }
     }
 
     /// Whether the operation goes through the log and changes keys or leases.
     pub fn changes(&self) -> bool {
-        self.write().is_some() || matches!(self.ask, Ask::ExpiryCommand(_))
+        self.write().is_some() || matches!(self.ask, Ask::Encoded(_))
     }
 
     /// Returns the action if the operation is a plain write.
@@ -100,7 +100,7 @@ impl Operation {
             Ask::Keys(Action::Page { from, .. }) => scan(None, from).encode(&header, &mut frame),
             Ask::Page { from, view } => scan(Some(*view), from).encode(&header, &mut frame),
             Ask::Keys(write) => with_command(write, |command| Request::Write(command).encode(&header, &mut frame)),
-            Ask::ExpiryCommand(expiry_command) => Request::Write(expiry_command.command()).encode(&header, &mut frame),
+            Ask::Encoded(encoded_command) => Request::Write(encoded_command.command()).encode(&header, &mut frame),
             Ask::Outcome(IndeterminateWrite { number: Number { session, sequence }, .. }) => {
                 let (session, sequence) = (*session, *sequence);
                 Request::Write(Command::QueryOutcome { session, sequence }).encode(&header, &mut frame);
