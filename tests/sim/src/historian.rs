@@ -3,9 +3,10 @@
 
 use client::machine::{ConnectionId, EndpointId, Time};
 use engine::kv::{self, Outcome, Refusal};
+use engine::limits::PAGE_BYTES_MAX;
 use protocol::command::{Command, Operation};
 use protocol::history::HistoryAction;
-use protocol::reply::{Item, Reason, Reply, ReplyBody, Status};
+use protocol::reply::{Item, Page, Reason, Reply, ReplyBody, Status};
 use protocol::request::{Request, RequestHeader, Scan};
 use protocol::transaction::{Action, RangeRead, Step, StepResult, TransactionBuilder};
 use protocol::watch::Happened;
@@ -195,7 +196,7 @@ impl Historian {
             }
             (Asked::Scan(revision), ReplyBody::Page(page), ..) => possible
                 .flatten()
-                .any(|bounds| bounds.items(model, b"", *revision).is_some_and(|items| items == page.items)),
+                .any(|bounds| bounds.items(model, b"", *revision).is_some_and(|all| is_first_page(page, &all))),
             (Asked::Page(from, revision), _, Some(StepResult::Range { count, items }), _) => {
                 let items: Vec<Item<'_>> = items.map(|(item, _)| item).collect();
                 self.listing = (items.get(PAGE - 1).map_or_else(Vec::new, |last| [last.key, &[0]].concat()), *revision);
@@ -235,6 +236,14 @@ impl Historian {
             _ => false,
         }
     }
+}
+
+/// Whether `page` has as many of the items as fit, and names the next one.
+fn is_first_page(page: &Page<'_>, all: &[Item<'_>]) -> bool {
+    let Some(rest) = all.strip_prefix(&page.items[..]) else { return false };
+    let Some(next) = rest.first() else { return page.resume.is_empty() };
+    let bytes_with_next: usize = page.items.iter().chain([next]).map(Item::encoded_len).sum();
+    page.resume == next.key && bytes_with_next > PAGE_BYTES_MAX
 }
 
 impl Bounds {
