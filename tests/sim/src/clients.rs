@@ -15,6 +15,7 @@ use protocol::reply::{Effect, Reason, Reply, ReplyBody, ReplyHeader, Status};
 use protocol::request::{Request, RequestHeader};
 use protocol::{split, RequestId, SessionId};
 
+use crate::ballast::Ballast;
 use crate::connections::FRAME_BYTES_MAX;
 use crate::counters::Counters;
 use crate::ends::Leases;
@@ -79,6 +80,7 @@ pub struct Client {
     random: Random,
     workload: Workload,
     leases: Leases,
+    ballast: Option<Ballast>,
     /// Generates sequence numbers for writes without an open session (C-53). `Some` if this client imitates the command-line tool.
     singles: Option<Random>,
     watcher: Option<Watcher>,
@@ -142,7 +144,8 @@ impl Client {
             number,
             machine,
             workload: Workload::new(profile, number, has_sessions(profile, number)),
-            leases: Leases::new(profile.seed, number),
+            leases: Leases::new(profile, number),
+            ballast: profile.ballast.then(|| Ballast::new(profile, number)),
             singles: (profile.ends && number == profile.seed as u32 % 2 * 2)
                 .then(|| Random::of(profile.seed, "singles")),
             historian: (profile.history && number == 0).then(|| Historian::new(profile)),
@@ -182,7 +185,7 @@ impl Client {
         let tenant = self.tenant.as_ref().and_then(|tenant| tenant.next_deadline(mode));
         let historian = self.historian.as_ref().and_then(|historian| historian.next_deadline(mode));
         let wakes = [self.machine.next_deadline(), asks.then_some(self.next_operation), watcher, tenant, historian];
-        wakes.into_iter().flatten().min()
+        wakes.into_iter().flatten().chain(self.leases.next_deadline()).min()
     }
 
     /// Fires due timers and possibly starts a new operation.
@@ -202,17 +205,28 @@ impl Client {
             self.start(now, mode, page, Some(endpoint), oracle);
             self.act(now, None, oracle, wires);
         }
+        while let Some(renewal) = self.leases.take_late_renewal(now) {
+            if mode == ClientMode::Normal && self.may_send() {
+                let operation = Operation::new(Ask::Encoded(renewal), oracle.floor(), Kind::Repeatable);
+                self.start(now, mode, operation, None, oracle);
+                self.act(now, None, oracle, wires);
+            }
+        }
         if now >= self.next_operation {
             let pause = self.random.around(self.profile.think.0);
             self.next_operation = Time(now.0 + 100_000 + pause);
-            let unanswered: u32 = self.sent.values().map(|(_, unanswered)| unanswered).sum();
             let in_flight_max = if self.only_keeps_alive() { 1 } else { IN_FLIGHT_MAX };
-            if self.operations.len() < in_flight_max && unanswered < UNANSWERED_MAX {
+            if self.operations.len() < in_flight_max && self.may_send() {
                 self.ask(now, mode, oracle);
                 self.act(now, None, oracle, wires);
             }
         }
         self.fall_asleep(now, wires);
+    }
+
+    fn may_send(&self) -> bool {
+        let unanswered: u32 = self.sent.values().map(|(_, unanswered)| unanswered).sum();
+        unanswered < UNANSWERED_MAX
     }
 
     /// Whether this client models the lease renewal thread of a lock holder.
@@ -222,10 +236,15 @@ impl Client {
 
     /// Starts an outcome query for an indeterminate write if there is one, and a new operation otherwise.
     fn ask(&mut self, now: Time, mode: ClientMode, oracle: &mut Oracle) {
+        // The waves end with the faults, because a healed cluster is expected to answer writes at once.
+        let ballast = self.ballast.as_mut().filter(|_| mode == ClientMode::Normal);
+        let is_resting = ballast.as_ref().is_some_and(|ballast| ballast.is_resting(now));
         let operation = if let Some(indeterminate) = self.indeterminate.pop() {
             Operation::new(Ask::Outcome(indeterminate), oracle.floor(), Kind::Repeatable)
-        } else if mode == ClientMode::Done {
+        } else if mode == ClientMode::Done || is_resting {
             return;
+        } else if let Some(command) = ballast.and_then(|ballast| ballast.draw(now)) {
+            Operation::new(Ask::Encoded(command), oracle.floor(), Kind::Write)
         } else if self.only_keeps_alive() {
             Operation::new(Ask::Encoded(self.leases.keep_alive()), oracle.floor(), Kind::Repeatable)
         } else if self.profile.ends && self.random.chance(200) {
@@ -262,6 +281,7 @@ impl Client {
     ) {
         self.tokens += 1;
         let (token, kind) = (Token(self.tokens), operation.kind);
+        operation.started = now;
         operation.recorded = operation.action().map(|action| oracle.recorder.asked(self.number, action));
         let may_be_abandoned = matches!(operation.ask, Ask::Keys(_) | Ask::Page { .. });
         let is_about_lease = matches!(operation.ask, Ask::Encoded(_)) && kind == Kind::Repeatable;
@@ -587,8 +607,10 @@ impl Client {
         if let Ask::Encoded(encoded_command) = &operation.ask {
             oracle.answered(node, index, operation.floor, true);
             encoded_command.check(node, reply, oracle);
-            oracle.recorder.answered(operation.recorded.expect("only questions are not recorded"), reply);
-            self.leases.answered(encoded_command, reply);
+            if let Some(recorded) = operation.recorded {
+                oracle.recorder.answered(recorded, reply);
+            }
+            self.leases.answered(encoded_command, operation.started, reply);
             self.tally.executed += 1;
             return;
         }

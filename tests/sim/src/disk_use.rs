@@ -82,6 +82,13 @@ fn is_being_taken(path: &Path) -> bool {
     path.extension().is_some_and(|end| end == "taking")
 }
 
+/// The last index and the full size of the snapshot, if `path` names one that is partly received.
+fn offer_of(path: &Path) -> Option<(Index, u64)> {
+    let name = path.file_name()?.to_str()?.strip_prefix("snapshot-")?.strip_suffix(".receiving")?;
+    let mut numbers = name.split('-').map(|digits| u64::from_str_radix(digits, 16).ok());
+    Some((Index(numbers.next()??), numbers.next()??))
+}
+
 /// The settings of the rule, in the proportions of the defaults as far as the profile allows.
 pub fn sizes(profile: &Profile) -> Sizes {
     Sizes {
@@ -91,11 +98,16 @@ pub fn sizes(profile: &Profile) -> Sizes {
     }
 }
 
+/// The part of the bounds that does not depend on the state. With the default settings, it is about 256 MiB.
+pub fn fixed_allowance(profile: &Profile) -> u64 {
+    let Sizes { segment, snapshot_log, log_reserve } = sizes(profile);
+    2 * snapshot_log + 4 * segment + log_reserve + SMALL_FILES_BYTES
+}
+
 impl World {
     /// Checks the size of a node's files. Call this whenever the node has checked them itself.
     pub fn check_disk_use(&mut self, id: u32) {
         let is_excused = self.may_exceed_bounds(id);
-        let Sizes { segment, snapshot_log, log_reserve } = sizes(&self.profile);
         let node = &mut self.nodes[id as usize];
         let files = node.disk.files();
         let own = files.iter().filter(|(path, _)| path.parent() == Some(Path::new(DATA)));
@@ -103,15 +115,17 @@ impl World {
         let written = node.written();
         let last = node.raft().map(|raft| raft.last().index);
         let process = node.process.as_mut().expect("it runs");
-        let state = process.replica.published().state().snapshot_bytes;
+        // A node that lags behind must have space for the cluster's state, however small its own still is.
+        let applied = process.replica.store().applied();
+        let offers = files.iter().filter_map(|(path, _)| offer_of(path));
+        let newer_states = offers.filter(|(last, _)| *last > applied).map(|(_, bytes)| bytes);
+        let state = newer_states.fold(process.replica.published().state().snapshot_bytes, u64::max);
         let seen = &mut process.disk_use;
         let growth = written - std::mem::replace(&mut seen.written, written);
         let outrun = seen.outrun(&files, growth, state);
         seen.checks_at_rest = if growth == 0 { seen.checks_at_rest + 1 } else { 0 };
         let scaled = if seen.checks_at_rest > 0 { 3 * state } else { 4 * state + outrun };
-        // With the default settings, this is 256 MiB.
-        let fixed = 2 * snapshot_log + 4 * segment + log_reserve;
-        let is_above = used > scaled + fixed + SMALL_FILES_BYTES;
+        let is_above = used > scaled + fixed_allowance(&self.profile);
         if is_above && is_excused {
             seen.excused_through = last;
         }

@@ -1,6 +1,7 @@
 //! The workload and checks for keys with a TTL or a lease (C-48, C-50, C-52). The workload has its own key range. Every answer is
 //! compared with the model, which applies the log, and is recorded for the linearizability checkers.
 
+use client::machine::Time;
 use engine::kv;
 use protocol::command::{Command, Leases as Kept, Operation as Change};
 use protocol::reply::{Reply, ReplyBody};
@@ -8,6 +9,7 @@ use protocol::transaction::{Condition, Step, TransactionBuilder, TransactionResu
 use protocol::{Index, SessionId};
 
 use crate::oracle::{violated, Oracle};
+use crate::profile::Profile;
 use crate::random::Random;
 
 /// The prefix of all expiring keys. Scans stop before it.
@@ -16,6 +18,9 @@ pub const EXPIRING_PREFIX: &[u8] = b"~";
 const KEYS: u64 = 6;
 /// Maximum number of leases per client.
 const LEASES_MAX: usize = 3;
+/// A late renewal is sent up to this many nanoseconds before or after the end of its lease's TTL. It is about the time
+/// for which an expired lease waits for its removal.
+const LATE_SPREAD: u64 = engine::limits::KEYS_EXPIRED_WAIT_MS * 1_000_000;
 
 /// An encoded transaction or lease command.
 #[derive(Clone, Debug)]
@@ -26,6 +31,10 @@ pub struct EncodedCommand(Vec<u8>);
 pub struct Leases {
     random: Random,
     open: Vec<SessionId>,
+    /// Draws the leases that are renewed late, in seeds that have such renewals.
+    late: Option<Random>,
+    /// Those leases, each with the time of its only renewal. They are not in `open`.
+    neglected: Vec<(Time, SessionId)>,
 }
 
 /// Draws one of the expiring keys.
@@ -34,10 +43,14 @@ pub fn expiring_key(random: &mut Random) -> Vec<u8> {
 }
 
 impl EncodedCommand {
-    fn new(command: &Command<'_>) -> Self {
+    pub fn new(command: &Command<'_>) -> Self {
         let mut encoded = Vec::new();
         command.encode(&mut encoded);
         Self(encoded)
+    }
+
+    fn renewal(lease: SessionId) -> Self {
+        Self::new(&Command::KeepLeases(Kept::one(&lease.0.to_le_bytes())))
     }
 
     pub fn command(&self) -> Command<'_> {
@@ -94,18 +107,25 @@ fn check_kept(own: SessionId, node: u32, reply: &Reply<'_>, oracle: &Oracle) {
 }
 
 impl Leases {
-    pub fn new(seed: u64, client: u32) -> Self {
-        Self { random: Random::of(seed, &format!("leases {client}")), open: Vec::new() }
+    pub fn new(profile: &Profile, client: u32) -> Self {
+        Self {
+            random: Random::of(profile.seed, &format!("leases {client}")),
+            open: Vec::new(),
+            late: profile.late_renewals.then(|| Random::of(profile.seed, &format!("late renewals {client}"))),
+            neglected: Vec::new(),
+        }
     }
 
     pub fn draw(&mut self) -> EncodedCommand {
         let lease = (!self.open.is_empty()).then(|| self.random.pick(&self.open));
         match (self.random.below(10), lease) {
             (0 | 1, _) | (_, None) if self.open.len() < LEASES_MAX => {
-                let ttl_ms = self.random.between(2_000, 20_000);
+                // Log time pauses when the leader changes, so a client can predict only an expiry that comes soon.
+                let ttl_ms_max = if self.late.is_some() { 4_000 } else { 20_000 };
+                let ttl_ms = self.random.between(2_000, ttl_ms_max);
                 EncodedCommand::new(&Command::OpenLease { ttl_ms })
             }
-            (2 | 3, Some(lease)) => EncodedCommand::new(&Command::KeepLeases(Kept::one(&lease.0.to_le_bytes()))),
+            (2 | 3, Some(lease)) => EncodedCommand::renewal(lease),
             (4, Some(lease)) => {
                 self.open.retain(|open| *open != lease);
                 EncodedCommand::new(&Command::CloseLease { lease })
@@ -114,10 +134,22 @@ impl Leases {
         }
     }
 
+    /// The time of the next late renewal.
+    pub fn next_deadline(&self) -> Option<Time> {
+        self.neglected.iter().map(|(due, _)| *due).min()
+    }
+
+    /// Returns a late renewal that is due, and forgets its lease.
+    pub fn take_late_renewal(&mut self, now: Time) -> Option<EncodedCommand> {
+        let place = self.neglected.iter().position(|(due, _)| *due <= now)?;
+        let (_, lease) = self.neglected.swap_remove(place);
+        Some(EncodedCommand::renewal(lease))
+    }
+
     /// The next request of a client that holds one lease.
     pub fn keep_alive(&self) -> EncodedCommand {
         match self.open.first() {
-            Some(lease) => EncodedCommand::new(&Command::KeepLeases(Kept::one(&lease.0.to_le_bytes()))),
+            Some(lease) => EncodedCommand::renewal(*lease),
             None => EncodedCommand::new(&Command::OpenLease { ttl_ms: 10_000 }),
         }
     }
@@ -157,10 +189,18 @@ impl Leases {
         EncodedCommand::new(&Command::Transaction(builder.transaction()))
     }
 
-    /// Remembers the new lease if the reply is to an `OpenLease`.
-    pub fn answered(&mut self, encoded_command: &EncodedCommand, reply: &Reply<'_>) {
-        if let (Command::OpenLease { .. }, ReplyBody::Session(terms)) = (encoded_command.command(), &reply.body) {
-            self.open.push(terms.id);
+    /// Remembers the new lease if the reply is to an `OpenLease`, which began at `started`.
+    pub fn answered(&mut self, encoded_command: &EncodedCommand, started: Time, reply: &Reply<'_>) {
+        let (Command::OpenLease { ttl_ms }, ReplyBody::Session(terms)) = (encoded_command.command(), &reply.body)
+        else {
+            return;
+        };
+        // Both requests take about as long to reach the log, so the TTL is counted from the start of the first.
+        let earliest = started.0 + ttl_ms * 1_000_000 - LATE_SPREAD;
+        let due = self.late.as_mut().and_then(|late| late.chance(500).then(|| earliest + late.below(2 * LATE_SPREAD)));
+        match due {
+            Some(due) => self.neglected.push((Time(due), terms.id)),
+            None => self.open.push(terms.id),
         }
     }
 

@@ -4,6 +4,7 @@
 //! `main.rs` is the command-line tool, and `docs/internals/testing.md` is its manual. [`hunt`] tests the simulator itself by planting bugs.
 #![allow(missing_docs, reason = "nobody but the project's tests uses this crate")]
 
+mod ballast;
 mod checks;
 pub mod claims;
 mod clients;

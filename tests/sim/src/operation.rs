@@ -1,6 +1,6 @@
 //! One client operation: its request, its wire encoding, and the checks of its answer.
 
-use client::machine::{Kind, Number};
+use client::machine::{Kind, Number, Time};
 use engine::kv::{self, Executed, Fate, Outcome};
 use protocol::command::{BatchBuilder, Command, Operation as Change};
 use protocol::reply::{Page, Reply, ReplyBody, Status, Versioned};
@@ -20,8 +20,10 @@ pub struct Operation {
     pub ask: Ask,
     /// The lowest revision that the answer may have.
     pub floor: u64,
-    /// The operation's number in the recorded history. `None` for an outcome query.
+    /// The operation's number in the recorded history. `None` for an outcome query and for ballast.
     pub recorded: Option<usize>,
+    /// When the operation was given to the client state machine.
+    pub started: Time,
     /// Determines how the client state machine sends and retries the operation.
     pub kind: Kind,
     /// The session and sequence number of the latest attempt.
@@ -40,7 +42,7 @@ pub enum Ask {
     Page { from: Vec<u8>, view: ViewId },
     /// A query for the outcome of an earlier write (C-24).
     Outcome(IndeterminateWrite),
-    /// A transaction on expiring keys, or a lease command.
+    /// A transaction on expiring keys or on ballast, or a lease command.
     Encoded(EncodedCommand),
 }
 
@@ -55,10 +57,20 @@ pub struct IndeterminateWrite {
 
 impl Operation {
     pub fn new(ask: Ask, floor: u64, kind: Kind) -> Self {
-        Self { ask, floor, recorded: None, kind, number: None, sent: false, renumbered: false, copied: false }
+        Self {
+            ask,
+            floor,
+            recorded: None,
+            started: Time(0),
+            kind,
+            number: None,
+            sent: false,
+            renumbered: false,
+            copied: false,
+        }
     }
 
-    /// Returns the operation as an action for the checkers. `None` for an outcome query.
+    /// Returns the operation as an action for the checkers. `None` for an outcome query and for ballast.
     pub fn action(&self) -> Option<Action> {
         match &self.ask {
             Ask::Keys(action) => Some(action.clone()),

@@ -106,6 +106,10 @@ pub struct Profile {
     pub sleeper: bool,
     /// Some operations use keys with a TTL or a lease.
     pub ends: bool,
+    /// Leases are short, and some are renewed only within a few milliseconds of their expiry. It requires `ends`.
+    pub late_renewals: bool,
+    /// The state grows to several times the fixed allowance for disk use, and shrinks again.
+    pub ballast: bool,
     /// The user `default` is restricted, and permissions change during the run.
     pub users: bool,
     /// A client turns history on and reads past revisions.
@@ -148,6 +152,8 @@ impl Profile {
         let awake = if self.sleeper { Span(self.turmoil.0 - SLEEPER.0) } else { self.turmoil };
         Self {
             is_short: true,
+            late_renewals: false,
+            ballast: false,
             sleeper: false,
             turmoil: tenth(awake),
             think: Span(self.think.0 / 4),
@@ -295,6 +301,8 @@ impl Profile {
         Self {
             increments: true,
             ends: false,
+            late_renewals: false,
+            ballast: false,
             users: false,
             history: false,
             redis: false,
@@ -321,6 +329,7 @@ impl Profile {
         // With tight limits, a slow network would carry only one small message per round trip.
         let is_slow = delay >= Span::millis(5);
         let think = Span(turmoil.0 * clients / r.between(5_000, 9_000));
+        let ends = Random::of(seed, "ends").chance(400);
         Self {
             seed,
             is_short: false,
@@ -381,7 +390,9 @@ impl Profile {
             copies: r.pick(&[0, 200, 200]),
             abandons: r.pick(&[0, 0, 200]),
             sleeper,
-            ends: Random::of(seed, "ends").chance(400),
+            ends,
+            late_renewals: ends && Random::of(seed, "late renewals").chance(600),
+            ballast: Random::of(seed, "ballast").chance(200),
             users: Random::of(seed, "users").chance(200),
             history: Random::of(seed, "history").chance(333),
             scarce_memory: Random::of(seed, "scarce memory").chance(200),

@@ -6,6 +6,7 @@ use protocol::reply::{Reason, Reply, ReplyBody, Status, Versioned};
 use protocol::transaction::{self, CompareTarget, Comparison, StepResult, TransactionResult};
 use protocol::Entry;
 
+use crate::ballast;
 use crate::ends::EXPIRING_PREFIX;
 use crate::linearizability::by_index::{self, Log};
 use crate::linearizability::history::{Action, Answer, Condition, Found, History, Step, Ttl};
@@ -94,6 +95,8 @@ pub fn executed(entry: &Entry, answered: kv::Reply) -> Option<Action> {
 /// Converts a client command to an action for the checkers. `None` for commands that the checkers ignore, such as session management.
 pub fn asked(command: &Command<'_>) -> Option<Action> {
     match *command {
+        // The answers and the states are compared with the model. A search would have to cover all these keys at once.
+        Command::Transaction(transaction) if transaction.keys().any(|key| key.starts_with(ballast::PREFIX)) => None,
         Command::Transaction(transaction) => Some(Action::Transaction {
             conditions: transaction.conditions().map(condition).collect(),
             then: transaction.then().map(step).collect(),

@@ -22,6 +22,8 @@ const MILD: &[(&str, u64)] = &[
     ("read_leases", 0),
     ("delay", 100_000),
     ("sync", 50_000),
+    ("ballast", 0),
+    ("late_renewals", 0),
     ("value_bytes", 10),
     ("inflight_messages", 64),
     ("append_bytes", 100_000),
