@@ -34,6 +34,9 @@ const FILL: u64 = RAFT_TAIL_BYTES_MAX as u64 / FILLING.len() as u64 * 6 / 5;
 /// batch is the largest so far, which on a loaded machine can happen after warm-up. There are only a few dozen such vectors, and each
 /// doubles only a few times.
 const RARE: u64 = 300;
+/// The raft thread's allocations that follow the clock instead of the load. It reviews the members ten times a second,
+/// with two vectors, and regrows the buffers of its peer connections after it has freed them.
+const PERIODIC_CALLS_PER_SECOND: u64 = 60;
 /// Log bytes per allocation. The log records one position per 4 KiB, and allocates a chunk for every 512 positions. Creating a segment
 /// also allocates.
 const MARKED_BYTES: u64 = 512 * 4096;
@@ -126,7 +129,7 @@ impl Seen {
         let segments = self.appended / SEGMENT_BYTES + 1;
         let most = [
             ("io", SLOW_RECORD_CALLS * slow_records + RARE),
-            ("raft", RARE),
+            ("raft", PERIODIC_CALLS_PER_SECOND * took.as_secs() + RARE),
             ("wal", self.appended / MARKED_BYTES + SEGMENT_CALLS * segments + RARE),
         ];
         for ((thread, most), calls) in most.into_iter().zip(&self.calls) {
