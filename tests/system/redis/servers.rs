@@ -114,7 +114,10 @@ fn forwarded_results_with_large_values_reach_a_follower_c69() {
     clients[0].check(&format!("SET big {value}"), "+OK");
     clients.iter_mut().for_each(|client| client.send(&["GETEX big PERSIST"; 8]).expect("it is open"));
     for client in &mut clients {
-        assert!((0..8).all(|_| client.reply().expect("a reply") == value));
+        for _ in 0..8 {
+            let reply = client.reply().expect("a reply");
+            assert!(reply == value, "{reply:.200}");
+        }
     }
 }
 
