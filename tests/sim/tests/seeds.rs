@@ -1,5 +1,6 @@
 //! Runs the simulator on fixed seeds and on scenarios that were minimised from failures.
 
+#[cfg(debug_assertions)]
 use engine::time::Span;
 use raftkv_sim::profile::{self, Profile};
 use raftkv_sim::runs::{self, run_all, run_scheduled, Plan};
