@@ -19,9 +19,12 @@ use protocol::LogTime;
 
 use super::cluster::Cluster as _;
 use super::console::Console;
+use super::rules::DEADLINE_TOLERANCE_MS;
 use super::{BackupError, BackupKeys, UndoArgs};
 use crate::args::Output;
-use world::{Keys, Value, World, ANN, CLAIM, ELECTION, EVENT, LEASE_OBJECT, MARK, NAMESPACE, ROOT, START_MS, TTL_LOCK};
+use world::{
+    Keys, Moment, Value, World, ANN, CLAIM, ELECTION, EVENT, LEASE_OBJECT, MARK, NAMESPACE, ROOT, START_MS, TTL_LOCK,
+};
 
 const UNDOS_PER_SEED: usize = 12;
 /// This stands for a time that the model computes, because its clock is not the machine's.
@@ -88,6 +91,7 @@ struct Run {
     /// The position of the first moment after the command was typed.
     first_moment: usize,
     was_continued: bool,
+    took_ms: u64,
 }
 
 struct Model<'a> {
@@ -257,7 +261,8 @@ impl Model<'_> {
         let file = self.plan_file(typed);
         let words = ["undo".to_owned(), format!("--plan={}", file.display())].into_iter().chain(typed.words());
         let mut arguments = Line::parse_from(words.chain(choice.map(str::to_owned))).arguments;
-        let asked = self.world.now_ms() / 1_000 - 4;
+        let began_ms = self.world.now_ms();
+        let asked = began_ms / 1_000 - 4;
         if let Some(Point::Time { seconds, .. }) = &mut arguments.to {
             *seconds = asked;
         }
@@ -285,8 +290,16 @@ impl Model<'_> {
             Some(saved) => Plan { meaning, ..saved },
             None => Plan { meaning, confirmed, begun },
         };
-        let run =
-            Run { typed: typed.clone(), plan, said: transcript.0, exit: result.ok(), first_moment, was_continued };
+        let took_ms = self.world.now_ms() - began_ms;
+        let run = Run {
+            typed: typed.clone(),
+            plan,
+            said: transcript.0,
+            exit: result.ok(),
+            first_moment,
+            was_continued,
+            took_ms,
+        };
         if !was_continued && run.said.contains("Go ahead?") {
             self.plans.insert(file, run.plan.clone());
         }
@@ -415,7 +428,14 @@ impl Model<'_> {
             self.meaning(&first.typed, self.world.now_ms() / 1_000 - 4, self.world.revision()) == first.plan.meaning;
         let second = self.undo(&first.typed, None);
         self.findings.reached.insert("a repetition");
-        if is_same && self.world.moments.len() > second.first_moment {
+        // A write that was delayed on its way has made a TTL too long, and the repetition corrects that.
+        let may_move_deadlines = first.took_ms > DEADLINE_TOLERANCE_MS;
+        let without_deadlines =
+            |keys: &Keys| Vec::from_iter(keys.iter().map(|(key, value)| (key.clone(), contents(value))));
+        let is_change = |pair: &[Moment]| {
+            !may_move_deadlines || without_deadlines(&pair[0].keys) != without_deadlines(&pair[1].keys)
+        };
+        if is_same && self.world.moments[second.first_moment - 1..].windows(2).any(is_change) {
             self.report("a repeated undo changes nothing", "", &second);
         }
         // Writers may have compacted the history or let time pass, which changes no key.
