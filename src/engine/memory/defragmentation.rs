@@ -51,6 +51,8 @@ impl Defragmentation {
         let used = readings.store.pages() - unused;
         let has_views = readings.for_snapshot + readings.for_views > 0 || readings.shares_sessions;
         if readings.is_defragmenting {
+            // A cycle that the simulator has begun must not wait for the start of one in the background.
+            self.due = self.due.filter(|_| self.cycle.is_some());
             let cycle = self.cycle.get_or_insert(Cycle { unused, set_aside: 0, has_met_views: false });
             cycle.has_met_views |= has_views;
             if self.due.is_some_and(|due| now < due) {
