@@ -313,7 +313,8 @@ impl Run {
 #[test]
 fn the_store_equals_a_map_of_all_revisions_c80() {
     let mut outcomes = BTreeSet::new();
-    for seed in 0..crate::amount(5, 600) {
+    // In seed 162, a history begins and is compacted while an older pin lasts.
+    for seed in (0..crate::amount(5, 600)).chain([162]) {
         println!("seed {seed}");
         let mut run = Run::new(seed);
         while run.model.revision() < 500 {

@@ -167,8 +167,12 @@ impl LogCache {
         let limits = &self.directory.limits;
         let newer = limits.newer.iter().rfind(|(since, _)| *since <= revision);
         let bounds = newer.map_or(limits.bounds, |(_, bounds)| *bounds)?;
-        let is_continued = is_same_history(limits.bounds, Some(bounds));
-        Some((bounds, if is_continued { limits.retained } else { Retained::initially(bounds) }))
+        if is_same_history(limits.bounds, Some(bounds)) {
+            return Some((bounds, limits.retained));
+        }
+        // A pin from before this history keeps it from being settled, and so keeps all of its changes.
+        let first = limits.newer.iter().find_map(|(_, first)| first.filter(|_| is_same_history(*first, Some(bounds))));
+        Some((bounds, Retained::initially(first.unwrap_or(bounds))))
     }
 }
 
