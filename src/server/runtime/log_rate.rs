@@ -1,4 +1,7 @@
-//! Slows the log down while it would run out of disk space before the snapshot in progress is complete (C-41).
+//! Keeps the log out of the space that the next snapshot needs (C-41).
+//!
+//! The log is slowed down while it would run out of space before the snapshot in progress is complete. And each check
+//! of the disk grants it only a part of the space that it has found, so a late check stops the log.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -6,19 +9,48 @@ use std::sync::atomic::Ordering::Relaxed;
 use engine::limits;
 use engine::time::Span;
 
-/// The limit on the log's rate. The bulk worker sets it, and the wal thread obeys it.
+/// The least grant of a check, in bytes. A node without space for a snapshot still takes the removals that shrink it.
+const GRANT_BYTES_MIN: u64 = limits::LOG_RESERVE_BYTES / 4;
+
+/// The limits on the log. The bulk worker sets them, and the wal thread obeys them.
 #[derive(Debug)]
 pub(super) struct LogRate {
     /// The limit in bytes per second, or 0 if there is none.
     max: AtomicU64,
     pause_max: Span,
+    /// The bytes that the log has appended since the start, and the total at which it must wait for another check.
+    appended: AtomicU64,
+    granted: AtomicU64,
 }
 
 impl LogRate {
     /// Raft takes a pause for a slow sync, so it must stay well below the election timeout (C-13).
     pub(super) fn new(election_timeout: Span) -> LogRate {
         let share = Span(election_timeout.0 / limits::LOG_PAUSES_PER_ELECTION_TIMEOUT);
-        LogRate { max: AtomicU64::new(0), pause_max: share.min(Span::millis(limits::LOG_PAUSE_MS_MAX)) }
+        LogRate {
+            max: AtomicU64::new(0),
+            pause_max: share.min(Span::millis(limits::LOG_PAUSE_MS_MAX)),
+            appended: AtomicU64::new(0),
+            granted: AtomicU64::new(GRANT_BYTES_MIN),
+        }
+    }
+
+    pub(super) fn count(&self, bytes: u64) {
+        self.appended.fetch_add(bytes, Relaxed);
+    }
+
+    pub(super) fn appended(&self) -> u64 {
+        self.appended.load(Relaxed)
+    }
+
+    /// Grants the log half of the `surplus` that a check has found beside the next snapshot. The other half covers the
+    /// commit that ends the grant. `appended` was read before the check.
+    pub(super) fn grant(&self, appended: u64, surplus: u64) {
+        self.granted.store(appended.saturating_add((surplus / 2).max(GRANT_BYTES_MIN)), Relaxed);
+    }
+
+    pub(super) fn awaits_check(&self) -> bool {
+        self.appended() >= self.granted.load(Relaxed)
     }
 
     pub(super) fn limit(&self, bytes_per_second: Option<u64>) {
@@ -46,6 +78,19 @@ mod tests {
         assert_eq!(pauses_ms(), [0, 48, limits::LOG_PAUSE_MS_MAX]);
         rate.limit(None);
         assert_eq!(pauses_ms(), [0, 0, 0]);
+    }
+
+    #[test]
+    fn the_log_waits_for_a_check_before_it_takes_the_space_of_the_next_snapshot_c41() {
+        let rate = LogRate::new(Span::millis(5_000));
+        let before_check = rate.appended();
+        rate.count(100 << 20);
+        rate.grant(before_check, 300 << 20);
+        assert!(!rate.awaits_check());
+        rate.count(50 << 20);
+        assert!(rate.awaits_check(), "what was appended during the check counts too");
+        rate.grant(rate.appended(), 0);
+        assert!(!rate.awaits_check(), "each check lets a full node go on");
     }
 
     #[test]

@@ -130,7 +130,17 @@ impl WalLoop {
             last_commit = committed;
             self.wake_preparer(&preparer);
             written.check(&mut self.recorder, &self.writer, last_commit, false);
+            self.log_rate.count(bytes);
             self.keep_rate(bytes);
+            self.await_check();
+        }
+    }
+
+    /// Waits while the log has used up what the last check of the disk has granted. A long wait counts as a stall.
+    fn await_check(&mut self) {
+        while self.log_rate.awaits_check() && !self.place.stop.is_asked() {
+            self.persisted.flush();
+            self.sleep_before_retry();
         }
     }
 
@@ -225,6 +235,10 @@ impl WalLoop {
         if let Err(error) = self.writer.free_space(queue.iter_mut().map(|queued| &mut queued.append)) {
             self.is_full_or_fail(&error);
         }
+        self.sleep_before_retry();
+    }
+
+    fn sleep_before_retry(&mut self) {
         let stop = &self.place.stop;
         if self.place.parking.may_sleep(|| !stop.is_asked()) {
             self.place.wait.sleep(Some(Duration::from_millis(limits::NO_SPACE_RETRY_MS)));
