@@ -90,6 +90,8 @@ pub struct Plan {
     pub needs_space: bool,
     /// They need that space now, and also the space of what is held for others.
     pub needs_all_space: bool,
+    /// The bytes that the log can take without touching the space of the next snapshot.
+    pub for_log: u64,
     /// The limit on the log's rate, while a snapshot is in progress.
     pub log_bytes_per_second: Option<u64>,
     /// The disk is too small for the whole cycle, so snapshots come sooner and must be faster.
@@ -202,6 +204,7 @@ impl Plan {
             lacks_fallback: fallback == 0 && !is_tight && !usage.is_busy && surplus.is_some(),
             needs_space,
             needs_all_space,
+            for_log,
             log_bytes_per_second: usage.unfinished.map(|_| log_bytes_per_second),
             is_tight,
             history_max: Some(history_max).filter(|max| *max < 2 * usage.history + next / 2 + log_needs),

@@ -140,6 +140,11 @@ impl WalLoop {
     fn await_check(&mut self) {
         while self.log_rate.awaits_check() && !self.place.stop.is_asked() {
             self.persisted.flush();
+            if self.pauses.record(system::now(), 1).is_some() {
+                warn!(
+                    "disk space is short, so writes wait for the next check of it: give the data directory more space"
+                );
+            }
             self.sleep_before_retry();
         }
     }

@@ -41,8 +41,7 @@ impl SpaceMonitor {
     /// Does the work that is due. Returns when to call this again.
     pub(super) fn turn(&mut self, now: Time, snapshots: &mut SnapshotWorker) -> Time {
         let appended = self.process.log_rate.appended();
-        let state = self.process.published.state();
-        let (next, has_checked) = self.keeper.turn(now, state, snapshots);
+        let (next, has_checked) = self.keeper.turn(now, self.process.published.state(), snapshots);
         let (found, background) = (*self.keeper.report(), &self.process.background);
         if let Some(error) = self.keeper.failure() {
             if background.failure(Task::KeepReserve).is_none() {
@@ -55,7 +54,7 @@ impl SpaceMonitor {
         }
         if has_checked {
             self.process.log_rate.limit(found.plan.log_bytes_per_second);
-            self.process.log_rate.grant(appended, found.for_snapshot.saturating_sub(state.snapshot_bytes));
+            self.process.log_rate.grant(appended, found.plan.for_log);
             self.process.gauges.set_space(found.free, found.reserved);
             self.process.gauges.set_yielded(describe(self.keeper.yielded()));
         }
