@@ -68,8 +68,7 @@ impl SnapshotWriter {
             Ok(Progress::Done(summary)) => Ok(finished(&summary, shared)),
             Ok(Progress::Abandoned) => {
                 shared.recorder.count(Counter::SnapshotsAbandoned);
-                info!("a snapshot was abandoned, because a newer one from the leader has replaced the state");
-                Err(NotTaken::Abandoned)
+                Err(NotTaken::Failed("its view of the state was closed".to_owned()))
             }
             Err(error) => Err(not_taken(&error)),
         };

@@ -301,10 +301,11 @@ impl SpaceKeeper {
     }
 }
 
-/// The bytes on disk of the snapshots that are being taken or fetched, if there are any.
+/// The bytes on disk of the snapshot that is being taken or fetched, if there is one.
 fn unfinished(worker: &SnapshotWorker) -> Option<u64> {
-    let received = worker.fetcher.progress().map(|(received, _)| received);
-    worker.writer.bytes().into_iter().chain(received).reduce(u64::saturating_add)
+    let (written, received) = (worker.writer.bytes(), worker.fetcher.progress().map(|(received, _)| received));
+    debug_assert!(written.is_none() || received.is_none(), "the replica asks for one snapshot at a time");
+    written.or(received)
 }
 
 #[cfg(test)]

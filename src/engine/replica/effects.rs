@@ -348,8 +348,6 @@ pub struct SpaceLimits {
 /// The reason why a snapshot was not taken.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NotTaken {
-    /// The snapshot's view was closed, because an installed snapshot replaced the state (C-21).
-    Abandoned,
     /// The disk has no space for the file. Holds a text for the operator.
     NoSpace(String),
     /// The file could not be written. Holds a text for the operator.

@@ -38,6 +38,8 @@ pub(super) struct Snapshots {
     repeated_share: RepeatedShare,
     pub(super) space: SpaceLimits,
     taking: Option<ActiveSnapshot>,
+    /// A snapshot is being fetched. This excludes `taking`, because disk space is planned for one snapshot (C-41).
+    is_fetching: bool,
     /// The earliest time for the next attempt after a failure.
     not_before: Option<Time>,
     /// The number of snapshots that failed since the last successful one.
@@ -58,8 +60,6 @@ struct ActiveSnapshot {
     replay: Replay,
     measured: Measured,
     askers: Vec<Waiter>,
-    /// An installed snapshot has replaced the state, so this snapshot does not become the newest even if it succeeds.
-    is_superseded: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -156,6 +156,7 @@ impl Replica {
         snapshots.is_forced |= snapshots.retry_at.take_if(|at| *at <= now).is_some();
         let empty = snapshots.applied.id.index == Index(0);
         if snapshots.taking.is_some()
+            || snapshots.is_fetching
             || empty
             || self.store.is_unfinished()
             || self.store.has_shed_history()
@@ -212,7 +213,7 @@ impl Replica {
         self.snapshots.load_cost = Some(bytes);
         let replay = std::mem::take(&mut self.snapshots.replay);
         let askers = std::mem::take(&mut self.snapshots.asked);
-        self.snapshots.taking = Some(ActiveSnapshot { view, replay, measured, askers, is_superseded: false });
+        self.snapshots.taking = Some(ActiveSnapshot { view, replay, measured, askers });
         effects.take_snapshot = Some(TakeSnapshot { contents, view });
     }
 
@@ -238,21 +239,19 @@ impl Replica {
     pub(super) fn snapshot_taken(&mut self, now: Time, result: Result<SnapshotFile, NotTaken>) {
         let Some(taking) = self.snapshots.taking.take() else { return };
         self.store.close_view(taking.view);
-        if !taking.is_superseded && result.is_err() {
+        if result.is_err() {
             self.snapshots.replay += taking.replay;
         }
         match result {
             Ok(file) => {
                 self.snapshots.failures = 0;
-                if let (Phase::Member(raft), false) = (&mut self.phase, taking.is_superseded) {
+                if let Phase::Member(raft) = &mut self.phase {
                     raft.snapshot_taken(file.position, file.bytes);
                     self.snapshots.repeated_share = taking.measured.share_in(file.bytes);
                     (self.snapshots.newest, self.snapshots.damaged) = (Some(file), false);
                 }
                 self.answer_askers(taking.askers, Ok(file));
             }
-            // The clients get no reply yet, and wait for the next attempt.
-            Err(NotTaken::Abandoned) => self.snapshots.asked.extend(taking.askers),
             Err(NotTaken::NoSpace(text)) => self.snapshot_failed(now, taking.askers, Reason::NoSpace, &text),
             Err(NotTaken::Failed(text)) => self.snapshot_failed(now, taking.askers, Reason::None, &text),
         }
@@ -299,15 +298,19 @@ impl Replica {
         let protocol::message::SnapshotOffer { last, chain, bytes } = offer;
         // Entries that have arrived since the offer may have made the snapshot useless.
         let is_ahead = last.index > raft.settled_index();
-        let Some(address) = self.formation.peer_address(from).filter(|_| is_ahead).cloned() else {
+        // The snapshot in progress goes first, because it may free the space that the fetch needs.
+        let may_begin = is_ahead && self.snapshots.taking.is_none();
+        let Some(address) = self.formation.peer_address(from).filter(|_| may_begin).cloned() else {
             return raft.fetch_failed(now);
         };
+        self.snapshots.is_fetching = true;
         let settled = raft.settled_configuration().clone();
         effects.fetch_snapshot = Some(FetchSnapshot { from, address, last, chain, bytes, memory_max, settled });
     }
 
     /// Handles the result of a fetch, and installs the snapshot if the fetch succeeded.
     pub(super) fn snapshot_fetched(&mut self, now: Time, result: Result<(Box<Restored>, u64), String>) {
+        self.snapshots.is_fetching = false;
         let Phase::Member(raft) = &mut self.phase else { return };
         let failure = match result {
             // Compare only the cluster id: the file from which a cluster was restored has backup marks in place of disk ids (C-42).
@@ -352,9 +355,6 @@ impl Replica {
         (snapshots.applied, snapshots.newest, snapshots.replay) = (file.position, Some(file), Replay::default());
         (snapshots.damaged, snapshots.is_forced, snapshots.retry_at) = (false, false, None);
         snapshots.load_cost = None;
-        if let Some(taking) = &mut snapshots.taking {
-            taking.is_superseded = true;
-        }
         let mut ends = std::mem::take(&mut self.scratch.ends);
         self.pending.cover(file.position.id.index, &mut ends);
         self.relay.installed_snapshot();

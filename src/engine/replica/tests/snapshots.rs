@@ -380,9 +380,8 @@ fn a_snapshot_of_another_cluster_is_not_installed() {
     );
 }
 
-/// End to end: a follower that was disconnected fetches the leader's snapshot, installs it, and continues with entries.
-#[test]
-fn a_follower_that_was_away_too_long_fetches_a_snapshot() {
+/// A cluster whose node 2 was disconnected until the leader's log no longer reached back to it.
+fn with_a_follower_far_behind() -> Rig {
     let mut rig = led_with(3, 3_000);
     rig.cut.insert(2);
     for request in 1..=6 {
@@ -396,10 +395,45 @@ fn a_follower_that_was_away_too_long_fetches_a_snapshot() {
         rig.pass(Span::millis(20));
     }
     rig.cut.clear();
-    while rig.fetches.is_empty() {
+    rig
+}
+
+/// Lets time pass until a node begins a fetch, or for twice the longest pause between two attempts.
+fn next_fetch(rig: &mut Rig) -> Option<(usize, FetchSnapshot)> {
+    (0..limits::SNAPSHOT_RETRY_MS_MAX / 10).find_map(|_| {
         rig.pass(Span::millis(20));
-    }
-    let (node, fetch) = rig.fetches.pop().expect("one");
+        rig.fetches.pop()
+    })
+}
+
+/// The disk has space for only one unfinished snapshot.
+#[test]
+fn a_node_takes_no_snapshot_while_it_fetches_one_c41() {
+    let mut rig = with_a_follower_far_behind();
+    next_fetch(&mut rig).expect("it is behind");
+    rig.ask_snapshot(2, 50);
+    assert!(rig.takes.is_empty());
+    rig.replicas[2].step(rig.now, Input::SnapshotFetched(Err("the disk is full".to_owned())));
+    rig.settle();
+    rig.only_take();
+}
+
+/// The own snapshot may be what frees the space for the fetch, so the retries of a fetch must not end it.
+#[test]
+fn a_fetch_waits_for_the_snapshot_in_progress_c41() {
+    let mut rig = with_a_follower_far_behind();
+    rig.ask_snapshot(2, 50);
+    let take = rig.only_take();
+    assert!(next_fetch(&mut rig).is_none());
+    rig.snapshot_taken(2, Ok(file(take.contents.position)));
+    assert!(next_fetch(&mut rig).is_some());
+}
+
+/// End to end: a follower that was disconnected fetches the leader's snapshot, installs it, and continues with entries.
+#[test]
+fn a_follower_that_was_away_too_long_fetches_a_snapshot() {
+    let mut rig = with_a_follower_far_behind();
+    let (node, fetch) = next_fetch(&mut rig).expect("it is behind");
     assert_eq!((node, fetch.from, fetch.address.as_str(), fetch.bytes), (2, NodeId(0), "node-0:7401", 4711));
     let entry = rig.handed.iter().find(|entry| entry.header.id == fetch.last).expect("written").clone();
     assert_eq!(fetch.chain, entry.header.chain);
