@@ -60,7 +60,7 @@ measured! {
         LogReads = "log_reads",
         /// Snapshots taken.
         SnapshotsTaken = "snapshots_taken",
-        /// Snapshots abandoned because a newer one from the leader replaced the state.
+        /// Snapshots whose state was replaced. It stays 0, because a fetch waits for the snapshot in progress.
         SnapshotsAbandoned = "snapshots_abandoned",
         /// Snapshots from other nodes that replaced this node's state.
         SnapshotsInstalled = "snapshots_installed",

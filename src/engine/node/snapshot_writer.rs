@@ -1,5 +1,6 @@
 //! Writes a snapshot while the state keeps changing. Each step writes one block, at a limited rate, which leaves disk and CPU time for
-//! log syncs and client reads. The limit does not apply while the snapshot holds memory that is needed (C-21).
+//! log syncs and client reads. The limit does not apply while the snapshot holds memory that is needed (C-21), or
+//! while a fetch waits for it (C-41).
 
 use log::info;
 

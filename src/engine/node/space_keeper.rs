@@ -27,6 +27,8 @@ pub struct SpaceKeeper {
     due: Time,
     /// Until this time the log counts as growing fast, and the checks are more frequent.
     busy_until: Time,
+    /// The [`tasks`] that the last check has found.
+    tasks: [bool; 2],
     usage: Usage,
     report: SpaceReport,
     /// The limits that the replica has.
@@ -61,6 +63,7 @@ impl SpaceKeeper {
             preparer: wal.preparer(),
             due: Time(0),
             busy_until: Time(0),
+            tasks: [false; 2],
             usage: Usage::default(),
             report: SpaceReport { for_snapshot: u64::MAX, ..SpaceReport::default() },
             limits: SpaceLimits::default(),
@@ -87,8 +90,7 @@ impl SpaceKeeper {
             self.settle(now, state, worker);
         }
         // A snapshot must not write its first block before its space is planned.
-        let has_begun_or_ended = unfinished(worker).is_some() != self.usage.unfinished.is_some();
-        let is_due = now >= self.due || has_begun_or_ended;
+        let is_due = now >= self.due || tasks(worker) != self.tasks;
         if is_due {
             self.check(now, state, worker);
         }
@@ -140,7 +142,7 @@ impl SpaceKeeper {
         if usage.log != self.usage.log {
             self.busy_until = now + POLL;
         }
-        self.usage = usage;
+        (self.usage, self.tasks) = (usage, tasks(worker));
         self.due = now + if now < self.busy_until || usage.unfinished.is_some() { BUSY_POLL } else { POLL };
         let capacity_before = self.report.plan.capacity;
         self.failure = None;
@@ -299,6 +301,11 @@ impl SpaceKeeper {
             self.failure = Some(error.to_string());
         }
     }
+}
+
+/// Whether a snapshot is being taken, and whether one is being fetched.
+fn tasks(worker: &SnapshotWorker) -> [bool; 2] {
+    [worker.writer.bytes().is_some(), worker.fetcher.progress().is_some()]
 }
 
 /// The bytes on disk of the snapshot that is being taken or fetched, if there is one.

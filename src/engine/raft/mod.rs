@@ -515,7 +515,7 @@ impl Raft {
         }
     }
 
-    /// Whether this node needs a snapshot because the leader has compacted entries that it lacks. Used for status reports.
+    /// Whether this node needs a snapshot because the leader has compacted entries that it lacks.
     pub fn needs_snapshot(&self) -> bool {
         matches!(&self.role, Role::Follower(follower) if follower.needs_snapshot)
     }

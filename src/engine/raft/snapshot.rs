@@ -161,7 +161,8 @@ impl Raft {
         }
     }
 
-    /// Records that the requested snapshot could not be fetched. The next offer is accepted after a backoff that grows with each failure (T-87).
+    /// Records that the requested snapshot was not fetched. The next offer is accepted after a backoff that grows with
+    /// each such call (T-87).
     pub fn fetch_failed(&mut self, now: Time) {
         let fetch = &mut self.snapshots.fetch;
         let pause = limits::SNAPSHOT_RETRY_MS_MIN << fetch.failures.min(16);

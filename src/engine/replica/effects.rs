@@ -394,9 +394,9 @@ pub struct Effects {
     pub completions: Vec<(u16, Completion)>,
     /// Log reads for the bulk worker.
     pub read_log: Vec<raft::ReadLog>,
-    /// A snapshot for the bulk worker to take, one at a time. The worker answers with [`Input::SnapshotTaken`].
+    /// A snapshot to take, while no other is taken or fetched. The worker answers with [`Input::SnapshotTaken`].
     pub take_snapshot: Option<TakeSnapshot>,
-    /// A snapshot for the bulk worker to fetch, one at a time. The worker answers with [`Input::SnapshotFetched`].
+    /// A snapshot to fetch, while no other is taken or fetched. The worker answers with [`Input::SnapshotFetched`].
     pub fetch_snapshot: Option<FetchSnapshot>,
     /// The state that an installed snapshot has replaced. The bulk worker frees it once it has no readers (C-20).
     pub retired: Option<Retired>,

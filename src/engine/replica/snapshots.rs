@@ -339,7 +339,7 @@ impl Replica {
         match raft.install(now, position, bytes, configuration) {
             Installed::Ignored => self.outbox.discarded = Some(restored),
             Installed::KeptTail | Installed::Restarted => {
-                assert!(self.outbox.retired.is_none(), "one fetch at a time");
+                assert!(self.outbox.retired.is_none() && self.snapshots.taking.is_none(), "one snapshot at a time");
                 self.outbox.retired = Some(self.store.replace(*restored));
                 self.views.clear();
                 self.forget_changes();

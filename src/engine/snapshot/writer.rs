@@ -96,11 +96,6 @@ impl IncrementalWriter {
         result
     }
 
-    /// Abandons the snapshot and removes the partial file.
-    pub fn abandon(mut self) {
-        self.give_up(Disk::recycle);
-    }
-
     /// The view that the snapshot is read from.
     pub fn view(&self) -> ViewId {
         self.view

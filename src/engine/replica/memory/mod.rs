@@ -140,6 +140,7 @@ impl Replica {
         }
         self.take_readings();
         let mut plan = self.memory.planner.plan(now, &self.settings.budgets, &self.memory.readings);
+        plan.readers.is_snapshot_urgent |= self.raft().is_some_and(Raft::needs_snapshot); // a fetch waits for it
         self.store.limit_readers(plan.readers);
         self.store.limit_shortcuts(self.settings.budgets.shortcuts);
         match plan.entries {

@@ -424,7 +424,10 @@ fn a_fetch_waits_for_the_snapshot_in_progress_c41() {
     let mut rig = with_a_follower_far_behind();
     rig.ask_snapshot(2, 50);
     let take = rig.only_take();
+    let reader = rig.replicas[2].store().reader();
+    assert!(!reader.is_snapshot_urgent());
     assert!(next_fetch(&mut rig).is_none());
+    assert!(reader.is_snapshot_urgent(), "no rate limit delays the fetch");
     rig.snapshot_taken(2, Ok(file(take.contents.position)));
     assert!(next_fetch(&mut rig).is_some());
 }

@@ -307,8 +307,6 @@ fn a_view_that_is_gone_abandons_the_snapshot() {
     rig.store.close_view(view);
     rig.take(&mut snapshots).expect("it is replaced");
     rig.fill(1, 1);
-    rig.begin(&snapshots).expect("the disk works").abandon();
-    assert_eq!(names(&rig.disk).len(), 1, "the whole one");
     let left_over = rig.begin(&snapshots);
     drop(left_over);
     assert_eq!(names(&rig.disk).len(), 2);
