@@ -16,8 +16,8 @@ use support::memory::{unlimited, MemoryHost};
 use crate::oracle::{violated, Oracle};
 use crate::random::Random;
 
-/// The frame size limit. The simulator's frames are far smaller.
-pub const FRAME_BYTES_MAX: usize = 1 << 20;
+/// The frame size limit of the real client.
+pub const FRAME_BYTES_MAX: usize = 16 << 20;
 /// The chance, in 1,000, that a socket accepts only a few bytes in an iteration.
 const SLOW_SOCKETS: u64 = 20;
 /// Limits on the unsent output of a connection, from which each process picks one at random. The small limits often

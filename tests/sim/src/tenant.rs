@@ -228,7 +228,8 @@ impl Permissions {
     pub fn deny(&self, user: UserId, command: &Command<'_>) -> bool {
         let is_tenants = command.operation().is_some_and(|operation| operation.key() == TENANT_KEY);
         let may_write = self.tenant.is_some_and(|(id, _)| id == user) && self.rights_in(0).contains(Rights::WRITE);
-        (is_tenants || matches!(command, Command::Program(_)))
+        // A node that does not know of any users yet forwards the writes of Redis and etcd clients as those of `default`.
+        (is_tenants || matches!(command, Command::Program(_) | Command::Transaction(_)))
             && self.are_restricted()
             && user != UserId::LOCAL
             && !may_write
