@@ -218,6 +218,21 @@ fn a_change_of_the_leader_during_a_transfer_is_survived() {
     check(&load.finish(), &cluster);
 }
 
+/// The next leader needs the follower for a majority, so no write commits while the follower waits for the old one.
+#[test]
+fn a_follower_does_not_wait_for_the_snapshot_of_a_leader_that_hangs() {
+    let (mut cluster, load, [leader, away, other]) = with_a_follower_down("snapshot-frozen");
+    cut_off(&cluster, &[leader, other]);
+    cluster.start_node(away);
+    wait_for(LONG, "a part of the file is there", || received(&cluster, away).filter(|bytes| *bytes > 1 << 19));
+    cluster.signal(leader, libc::SIGSTOP);
+    wait_until_installed(&cluster, away);
+    assert!(!cluster.log(away).contains("the sender timed out"), "{}", cluster.log(away));
+    cluster.signal(leader, libc::SIGCONT);
+    load.wait_for_more(10, LONG);
+    check(&load.finish(), &cluster);
+}
+
 #[test]
 fn a_snapshot_taken_by_hand_on_any_node_can_be_verified() {
     let cluster = cluster("snapshot-take", 3, &BY_HAND);

@@ -480,6 +480,8 @@ pub const BACKUP_RESUME_MS: u64 = 60_000;
 pub const SNAPSHOT_FETCH_STARTS_MAX: u32 = 3;
 /// A snapshot transfer is abandoned after this many milliseconds without progress. The receiver may have to sync a slow disk.
 pub const SNAPSHOT_IDLE_MS: u64 = 30_000;
+/// The same limit for a sender that no longer leads. It may hang, and the new leader may need this node for a majority.
+pub const SNAPSHOT_DEPOSED_IDLE_MS: u64 = 3_000;
 /// Interval at which the progress of a snapshot transfer is reported to the leader, in milliseconds.
 pub const SNAPSHOT_PROGRESS_MS: u64 = 1_000;
 /// Minimum bytes of applied entries before a snapshot is due. A large state needs more (D-51).

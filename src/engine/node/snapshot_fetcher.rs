@@ -41,6 +41,7 @@ pub struct SnapshotFetcher {
     /// The number of bytes requested per frame.
     chunk_bytes: usize,
     active: Option<Active>,
+    is_sender_deposed: bool,
     /// Frames for the connection, in order.
     output: Vec<u8>,
 }
@@ -86,14 +87,32 @@ impl Wanted {
 
 impl SnapshotFetcher {
     pub(super) fn new(chunk_bytes: usize) -> SnapshotFetcher {
-        SnapshotFetcher { chunk_bytes, active: None, output: Vec::new() }
+        SnapshotFetcher { chunk_bytes, active: None, is_sender_deposed: false, output: Vec::new() }
     }
 
     /// Starts a fetch, abandoning any fetch in progress. The caller connects, and then calls [`SnapshotFetcher::connected`].
     pub fn begin(&mut self, now: Time, wanted: Wanted) {
         self.output.clear();
+        self.is_sender_deposed = false;
         let deadline = now + Span::millis(limits::PEER_GREETING_MS);
         self.active = Some(Active { wanted, stage: Step::Connecting, deadline });
+    }
+
+    /// Shortens the timeout, because another node leads and can send its own snapshot. A sender that works may finish.
+    pub fn sender_deposed(&mut self, now: Time) {
+        self.is_sender_deposed = true;
+        let (timeout, _) = self.timeout();
+        if let Some(active) = &mut self.active {
+            active.deadline = active.deadline.min(now + timeout);
+        }
+    }
+
+    /// How long the fetch waits for the next frame, and the reason with which it then fails.
+    fn timeout(&self) -> (Span, &'static str) {
+        match self.is_sender_deposed {
+            true => (Span::millis(limits::SNAPSHOT_DEPOSED_IDLE_MS), "it no longer leads, and does not answer"),
+            false => (Span::millis(limits::SNAPSHOT_IDLE_MS), "the sender timed out"),
+        }
     }
 
     /// Gives the TLS handshake its own deadline once it has begun. Further calls have no effect.
@@ -156,12 +175,13 @@ impl SnapshotFetcher {
 
     /// Verifies one block, or fails the fetch on a timeout. Returns when to call this again.
     pub(super) fn step(&mut self, now: Time, shared: &mut Shared) -> Time {
+        let (_, why) = self.timeout();
         match self.active.take() {
             Some(Active { wanted, stage: Step::Resuming(receiving, last_request), .. }) => {
                 let stage = self.resume(now, &wanted, receiving, last_request, shared);
                 self.advance(now, wanted, stage, shared);
             }
-            Some(active) if now >= active.deadline => self.fail(&active.wanted, "the sender timed out", shared),
+            Some(active) if now >= active.deadline => self.fail(&active.wanted, why, shared),
             waiting => self.active = waiting,
         }
         match &self.active {
@@ -270,7 +290,8 @@ impl SnapshotFetcher {
     }
 
     fn advance(&mut self, now: Time, wanted: Wanted, stage: Result<Step, String>, shared: &mut Shared) {
-        let deadline = now + Span::millis(limits::SNAPSHOT_IDLE_MS);
+        let (timeout, _) = self.timeout();
+        let deadline = now + timeout;
         match stage {
             Ok(Step::Done(None)) => shared.inputs.push(Input::SnapshotStored),
             Ok(Step::Done(Some(restored))) => {

@@ -398,6 +398,8 @@ pub struct Effects {
     pub take_snapshot: Option<TakeSnapshot>,
     /// A snapshot to fetch, while no other is taken or fetched. The worker answers with [`Input::SnapshotFetched`].
     pub fetch_snapshot: Option<FetchSnapshot>,
+    /// The sender of the snapshot that is being fetched no longer leads, so the bulk worker must not wait long for it.
+    pub is_sender_deposed: bool,
     /// The state that an installed snapshot has replaced. The bulk worker frees it once it has no readers (C-20).
     pub retired: Option<Retired>,
     /// A fetched state that is not needed. The bulk worker drops it, because dropping is slow.
@@ -446,6 +448,7 @@ pub enum Effect<'a> {
     Retired(Retired),
     Discarded(Box<Restored>),
     FetchSnapshot(FetchSnapshot),
+    SenderDeposed,
     Seen(Vec<Seen>),
     Enrolment(Enrolment),
     Members(Vec<Member>),
@@ -671,6 +674,7 @@ impl Effects {
             retired,
             discarded,
             fetch_snapshot,
+            is_sender_deposed,
             seen,
             enrolment,
             members,
@@ -689,6 +693,9 @@ impl Effects {
         take(retired, Effect::Retired, &mut handle);
         take(discarded, Effect::Discarded, &mut handle);
         take(fetch_snapshot, Effect::FetchSnapshot, &mut handle);
+        if std::mem::take(is_sender_deposed) {
+            handle(Effect::SenderDeposed);
+        }
         take(seen, Effect::Seen, &mut handle);
         take(enrolment, Effect::Enrolment, &mut handle);
         take(members, Effect::Members, &mut handle);

@@ -356,14 +356,17 @@ impl Formation {
         is_known && self.turned_away.insert(by, text.clone()) != Some(text)
     }
 
-    /// A node's peer address, from the configuration or, for a node that is not listed there yet, from its HELLO
-    /// (C-31).
-    pub(super) fn peer_address(&self, id: NodeId) -> Option<&String> {
+    /// A node's peer address, from the configuration or, for a node that is not listed there yet, from a HELLO (C-31).
+    /// The address in its own HELLO is unverified (C-37), so after `failures` those in the other HELLOs get a turn.
+    pub(super) fn peer_address(&self, id: NodeId, failures: usize) -> Option<&String> {
         let link = self.links.get(&id);
         let is_its =
             |member: &&Member| member.id == id && link.is_none_or(|link| link.hello.incarnation == member.incarnation);
         let known = self.members.iter().find(is_its);
-        let said = || link.and_then(|link| advertised(&link.hello));
+        let others = self.links.values().filter(|other| other.hello.node != id);
+        let listed = link.into_iter().chain(others).flat_map(|link| &link.hello.initial_members);
+        let listed: Vec<&Member> = listed.filter(|member| member.id == id).collect();
+        let said = || listed.get(failures.checked_rem(listed.len())?).copied();
         known.or_else(said).map(|member| &member.peer_address)
     }
 

@@ -425,6 +425,7 @@ impl Replica {
             self.watch_disk(now, effects);
             self.take_ready(now, effects);
             self.take_snapshot_if_due(now, effects);
+            self.report_deposed_sender(effects);
             self.settle_leadership(now, effects);
             self.settle_transfer(now, effects);
             self.maintain_members(now, effects);

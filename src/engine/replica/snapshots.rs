@@ -7,7 +7,7 @@ use protocol::command::Command;
 use protocol::reply::Reason;
 use protocol::request::ViewId;
 use protocol::roster::Membership;
-use protocol::{Entry, EntryKind, Index, LogTime, Position};
+use protocol::{Entry, EntryKind, Index, LogTime, NodeId, Position};
 
 use super::effects::{
     Completion, Effects, FetchSnapshot, Mark, NotTaken, ReplyTo, SnapshotFile, SpaceLimits, Stop, TakeSnapshot,
@@ -38,8 +38,9 @@ pub(super) struct Snapshots {
     repeated_share: RepeatedShare,
     pub(super) space: SpaceLimits,
     taking: Option<ActiveSnapshot>,
-    /// A snapshot is being fetched. This excludes `taking`, because disk space is planned for one snapshot (C-41).
-    is_fetching: bool,
+    /// This excludes `taking`, because disk space is planned for one snapshot (C-41).
+    fetching: Option<ActiveFetch>,
+    failed_fetches: usize,
     /// The earliest time for the next attempt after a failure.
     not_before: Option<Time>,
     /// The number of snapshots that failed since the last successful one.
@@ -60,6 +61,13 @@ struct ActiveSnapshot {
     replay: Replay,
     measured: Measured,
     askers: Vec<Waiter>,
+}
+
+#[derive(Debug)]
+struct ActiveFetch {
+    from: NodeId,
+    /// The bulk worker has been told that another node leads.
+    is_sender_deposed: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -156,7 +164,7 @@ impl Replica {
         snapshots.is_forced |= snapshots.retry_at.take_if(|at| *at <= now).is_some();
         let empty = snapshots.applied.id.index == Index(0);
         if snapshots.taking.is_some()
-            || snapshots.is_fetching
+            || snapshots.fetching.is_some()
             || empty
             || self.store.is_unfinished()
             || self.store.has_shed_history()
@@ -300,17 +308,27 @@ impl Replica {
         let is_ahead = last.index > raft.settled_index();
         // The snapshot in progress goes first, because it may free the space that the fetch needs.
         let may_begin = is_ahead && self.snapshots.taking.is_none();
-        let Some(address) = self.formation.peer_address(from).filter(|_| may_begin).cloned() else {
+        let address = self.formation.peer_address(from, self.snapshots.failed_fetches);
+        let Some(address) = address.filter(|_| may_begin).cloned() else {
             return raft.fetch_failed(now);
         };
-        self.snapshots.is_fetching = true;
+        self.snapshots.fetching = Some(ActiveFetch { from, is_sender_deposed: false });
         let settled = raft.settled_configuration().clone();
         effects.fetch_snapshot = Some(FetchSnapshot { from, address, last, chain, bytes, memory_max, settled });
     }
 
+    /// Tells the bulk worker, once per fetch, that another node than the sender leads.
+    pub(super) fn report_deposed_sender(&mut self, effects: &mut Effects) {
+        let (Some(fetch), Phase::Member(raft)) = (&mut self.snapshots.fetching, &self.phase) else { return };
+        if raft.leader().is_some_and(|leader| leader != fetch.from) && !fetch.is_sender_deposed {
+            (fetch.is_sender_deposed, effects.is_sender_deposed) = (true, true);
+        }
+    }
+
     /// Handles the result of a fetch, and installs the snapshot if the fetch succeeded.
     pub(super) fn snapshot_fetched(&mut self, now: Time, result: Result<(Box<Restored>, u64), String>) {
-        self.snapshots.is_fetching = false;
+        self.snapshots.fetching = None;
+        self.snapshots.failed_fetches += usize::from(result.is_err());
         let Phase::Member(raft) = &mut self.phase else { return };
         let failure = match result {
             // Compare only the cluster id: the file from which a cluster was restored has backup marks in place of disk ids (C-42).

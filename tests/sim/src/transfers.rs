@@ -74,6 +74,10 @@ impl Bulk {
         self.worker.writer.begin(wanted, &mut self.worker.shared);
     }
 
+    pub fn sender_deposed(&mut self, now: Time) {
+        self.worker.fetcher.sender_deposed(now);
+    }
+
     pub fn free(&mut self, state: Retired) {
         self.worker.free(state);
     }

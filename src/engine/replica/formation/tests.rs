@@ -69,6 +69,23 @@ fn a_refusal_is_not_shown_once_nothing_could_clear_it() {
     assert_eq!(notes(&zero), [""; 0]);
 }
 
+/// Node 0 has only the first configuration, and must fetch a snapshot from node 3, which has joined since.
+#[test]
+fn a_node_that_advertises_a_wrong_address_is_tried_at_the_one_that_others_know_c37() {
+    let identity = format_of_three();
+    let mut zero = node(0, 10, 3, Some(&identity));
+    let [_, one, _, recorded] = members(4).try_into().expect("four");
+    let mistaken = Member { peer_address: "localhost:7401".to_owned(), ..recorded.clone() };
+    let of_one = Hello { initial_members: vec![one, recorded], ..node(1, 11, 3, Some(&identity)).hello() };
+    let of_three =
+        Hello { node: NodeId(3), incarnation: Incarnation(13), initial_members: vec![mistaken], ..of_one.clone() };
+    zero.connected(NOW, &of_one);
+    zero.connected(NOW, &of_three);
+    let tried = [0, 1, 2].map(|failures| zero.peer_address(NodeId(3), failures).expect("it is connected").as_str());
+    assert_eq!(tried, ["localhost:7401", "host:7431", "localhost:7401"]);
+    assert_eq!(zero.peer_address(NodeId(4), 0), None);
+}
+
 #[test]
 fn an_old_copy_of_a_removed_member_is_refused_as_removed_c133() {
     let identity = format_of_three();

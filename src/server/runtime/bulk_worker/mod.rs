@@ -49,6 +49,8 @@ pub(super) enum Job {
     Take(Box<TakeSnapshot>),
     /// Fetch another node's snapshot.
     Fetch(Box<Fetch>),
+    /// The sender of that snapshot no longer leads.
+    SenderDeposed,
     /// Let a member fetch a snapshot over this connection.
     Serve(Box<Fetcher>),
     /// Free a replaced state once all readers have left it (C-20).
@@ -207,6 +209,7 @@ impl BulkWorker {
                         }
                     },
                     Job::Fetch(wanted) => self.fetching.begin(now, *wanted, snapshots),
+                    Job::SenderDeposed => snapshots.fetcher.sender_deposed(now),
                     Job::Serve(fetcher) => {
                         let Fetcher { node, socket } = *fetcher;
                         self.serving.add(now, Requester::Node(node), socket, snapshots);
@@ -316,7 +319,11 @@ fn record_results(background: &Background, inputs: &[Input]) {
             Input::SnapshotTaken(Err(NotTaken::NoSpace(why) | NotTaken::Failed(why))) => {
                 background.failed(Task::TakeSnapshot, why);
             }
-            Input::SnapshotFetched(Ok(_)) => background.succeeded(Task::FetchSnapshot),
+            // A fetched snapshot replaces the retry of an own one that has failed.
+            Input::SnapshotFetched(Ok(_)) => {
+                background.succeeded(Task::FetchSnapshot);
+                background.succeeded(Task::TakeSnapshot);
+            }
             Input::SnapshotFetched(Err(why)) => background.failed(Task::FetchSnapshot, why),
             _ => {}
         }

@@ -252,6 +252,18 @@ fn a_snapshot_arrives_whole_and_becomes_the_same_state() {
     assert_eq!(rig.kept(), 0);
 }
 
+/// The node has a snapshot of its whole state now, so it does not retry its own.
+#[test]
+fn a_fetched_snapshot_ends_the_report_of_a_failed_own_one_c41() {
+    let mut rig = Rig::new();
+    let background = Background::default();
+    record_results(&background, &[Input::SnapshotTaken(Err(NotTaken::NoSpace("the disk is full".to_owned())))]);
+    assert!(background.failure(Task::TakeSnapshot).is_some());
+    let fetched = rig.fetch(&rig.offer(), u64::MAX).expect("it ends");
+    record_results(&background, &[Input::SnapshotFetched(fetched)]);
+    assert_eq!(background.failure(Task::TakeSnapshot), None);
+}
+
 #[test]
 fn an_interrupted_transfer_resumes() {
     let mut rig = Rig::new();
