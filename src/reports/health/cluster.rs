@@ -176,7 +176,10 @@ fn stopped_writes(statuses: &[&NodeStatus]) -> Option<Finding> {
     let leader = statuses.iter().filter(|status| status.role == Role::Leader).max_by_key(|status| status.term)?;
     let cannot_commit = leader.counters.iter().any(|(name, _)| name == CANNOT_COMMIT_COUNTER);
     let finding = Finding::new(Kind::Stalled, "writes have stopped: no majority of the voters has a working disk");
-    cannot_commit.then_some(Finding { remedy: Some("writes go on by themselves once the disks respond"), ..finding })
+    cannot_commit.then_some(Finding {
+        remedy: Some("writes go on by themselves once the disks respond and have space"),
+        ..finding
+    })
 }
 
 /// Finds settings that differ between nodes or require a restart.

@@ -141,7 +141,7 @@ impl Kind {
             Kind::HistoryShort => "raise history-bytes-max, or add memory or disk space where nodes are short of it",
             Kind::RateLimited => "`raftkv top --slow` shows whose, and `raftkv clients limit` lists the limits",
             Kind::ArchiveStale => "check its archiver; to retire it, restart the nodes without it in `archives`",
-            Kind::DiskShort => "give its data directory space for four times the keys and the history",
+            Kind::DiskShort => "give its data directory space for four times the keys and the history, plus 256 MiB",
             Kind::LessMemory => "give all nodes the same memory",
             Kind::OpenToEveryone => "unless the whole network is trusted, set up users or require TLS",
             Kind::ClockJumped => "synchronise the clocks of all nodes, and name those revisions by number",
