@@ -1,6 +1,9 @@
 //! Everything that the archive asks of a cluster. The model test puts its own cluster behind these traits.
 
-use std::time::Duration;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use client::{Access, Cause, Client, FetchError, Reason, Role, ScanOptions, Settings, SnapshotFetch, SnapshotFile};
 use protocol::log_fetch::{LogFetch, LogPage};
@@ -11,6 +14,8 @@ use crate::Error;
 
 /// A node that is silent for this long is given up, so that the next chunk comes from another.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// A node that has been fast is given up sooner, before the others have compacted the entries that come next.
+const SILENCE_MIN: Duration = Duration::from_secs(2);
 
 pub(crate) trait Cluster {
     /// The archiver's wall clock, in milliseconds since 1970.
@@ -25,6 +30,7 @@ pub(crate) trait Cluster {
 /// One process of a node. Its committed log only grows, so all that it returns is of one history. It cannot be used
 /// after an error.
 pub(crate) trait Node {
+    fn address(&self) -> String;
     /// Returns an index that covers every write that was acknowledged before this call.
     fn read_index(&mut self) -> Result<Index, Error>;
     fn fetch(&mut self, fetch: LogFetch<'_>) -> Result<LogPage, Error>;
@@ -67,8 +73,27 @@ pub(crate) fn probe(node: &mut dyn Node, after: Index) -> Result<LogPage, Error>
 /// A cluster that is reached through its client ports.
 #[derive(Clone)]
 pub(crate) struct Remote {
-    pub(crate) settings: Settings,
-    pub(crate) access: Access,
+    settings: Settings,
+    access: Access,
+    patience: Arc<Patience>,
+}
+
+/// How long a node may be silent when it is asked for entries. It follows the nodes' speed, so a slow cluster is
+/// archived too.
+#[derive(Default)]
+struct Patience {
+    ms: AtomicU64,
+}
+
+impl Patience {
+    fn get(&self) -> Duration {
+        Duration::from_millis(self.ms.load(Relaxed)).clamp(SILENCE_MIN, SILENCE_MAX)
+    }
+
+    /// Records the time that a request has taken, whether or not it was answered.
+    fn note(&self, took: Duration) {
+        self.ms.store(4 * took.min(SILENCE_MAX).as_millis() as u64, Relaxed);
+    }
 }
 
 struct RemoteNode {
@@ -77,9 +102,14 @@ struct RemoteNode {
     /// The connection for the log and for bases. It is opened once, at its first use, so it stays with one process.
     transfer: Option<SnapshotFetch>,
     snapshot: Option<(SnapshotFile, u64)>,
+    patience: Arc<Patience>,
 }
 
 impl Remote {
+    pub(crate) fn new(settings: Settings, access: Access) -> Remote {
+        Remote { settings, access, patience: Arc::default() }
+    }
+
     fn client(&self, endpoints: Vec<String>) -> Result<Client, Error> {
         let settings = Settings { endpoints, sessions: false, ..self.settings.clone() };
         Client::with_access(settings, self.access.clone())
@@ -111,7 +141,8 @@ impl Cluster for Remote {
 
     fn connect(&mut self, address: &str) -> Result<Box<dyn Node>, Error> {
         let client = self.client(vec![address.to_owned()])?;
-        Ok(Box::new(RemoteNode { address: address.to_owned(), client, transfer: None, snapshot: None }))
+        let patience = self.patience.clone();
+        Ok(Box::new(RemoteNode { address: address.to_owned(), client, transfer: None, snapshot: None, patience }))
     }
 }
 
@@ -138,6 +169,10 @@ impl RemoteNode {
 }
 
 impl Node for RemoteNode {
+    fn address(&self) -> String {
+        self.address.clone()
+    }
+
     fn read_index(&mut self) -> Result<Index, Error> {
         // The range of one key needs no view, and is cheap whether or not the key exists.
         let options =
@@ -146,7 +181,19 @@ impl Node for RemoteNode {
     }
 
     fn fetch(&mut self, fetch: LogFetch<'_>) -> Result<LogPage, Error> {
-        self.transfer(|transfer| transfer.log(&fetch))
+        // A probe gets the full time, because a gap is declared if no node answers it.
+        if fetch.bytes_max == 0 {
+            return self.transfer(|transfer| transfer.log(&fetch));
+        }
+        let (timeout, began) = (self.patience.get(), Instant::now());
+        let page = self.transfer(|transfer| {
+            transfer.set_timeout(timeout);
+            let page = transfer.log(&fetch);
+            transfer.set_timeout(SILENCE_MAX);
+            page
+        });
+        self.patience.note(began.elapsed());
+        page
     }
 
     fn open_snapshot(&mut self, at_least: Index) -> Result<Index, Error> {

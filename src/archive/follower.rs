@@ -62,6 +62,9 @@ pub(crate) struct Follower {
     archiver: Arc<Archiver>,
     cluster: Box<dyn Cluster>,
     session: Option<Session>,
+    /// The nodes that the last search has found, and the node whose session has just failed.
+    known: Vec<String>,
+    failed: Option<String>,
     /// `None` until the follower knows its line.
     open: Option<OpenChunk>,
     unsent: VecDeque<(Object, Vec<u8>)>,
@@ -120,6 +123,8 @@ impl Follower {
             archiver,
             cluster,
             session: None,
+            known: Vec::new(),
+            failed: None,
             open: None,
             unsent: VecDeque::new(),
             has_read: false,
@@ -134,7 +139,10 @@ impl Follower {
         // A clock that was set back must not hold up the next round.
         let waited_ms = self.cluster.now_ms().abs_diff(self.round_ms);
         let is_due = waited_ms >= self.archiver.every_ms;
-        let followed = self.follow(is_due).inspect_err(|_| self.session = None);
+        let followed = self.follow(is_due);
+        if followed.is_err() {
+            self.failed = self.session.take().map(|session| session.node.address());
+        }
         let is_waiting = self.session.as_ref().is_some_and(|session| session.read.is_some());
         let ends_round = is_due && (!is_waiting || waited_ms >= self.archiver.every_ms + ROUND_WAIT_MS);
         if ends_round {
@@ -176,15 +184,23 @@ impl Follower {
         if self.session.is_none() {
             self.connect()?;
         }
+        // Without a majority the read fails, but the entries that were committed before are still worth having. A
+        // fetch also notices sooner than a read that the node hangs.
+        let is_full = self.fetch_entries()?;
+        let session = self.session.as_mut().expect("it is connected");
+        if !is_due || self.has_read || session.read.is_some() {
+            return Ok(is_full);
+        }
+        self.has_read = true;
+        let asked_ms = self.cluster.now_ms();
+        session.read = Some((asked_ms, session.node.read_index()?));
+        Ok(is_full || self.fetch_entries()?)
+    }
+
+    /// Returns whether it has stopped at a full chunk.
+    fn fetch_entries(&mut self) -> Result<bool, Error> {
         let report = LogFetch { archive: &self.archiver.name, lag: self.lag(), ..LogFetch::default() };
         let (Some(session), Some(open)) = (&mut self.session, &mut self.open) else { unreachable!("it is connected") };
-        // Without a majority the read fails, but the entries that were committed before are still worth having.
-        let mut read = Ok(());
-        if is_due && !self.has_read && session.read.is_none() {
-            self.has_read = true;
-            let asked_ms = self.cluster.now_ms();
-            read = session.node.read_index().map(|index| session.read = Some((asked_ms, index)));
-        }
         // A node under load always has more, so the step ends at what it had first.
         let mut goal = None;
         loop {
@@ -197,14 +213,23 @@ impl Follower {
                 open.vouch(asked_ms, &page, self.cluster.now_ms());
             }
             if page.entries.is_empty() || open.object.to.index >= *goal.get_or_insert(page.last) || open.is_full() {
-                return read.map(|()| open.is_full());
+                return Ok(open.is_full());
             }
         }
     }
 
     /// Finds a node that continues the archive, or else begins a new run.
     fn connect(&mut self) -> Result<(), Error> {
+        // A search waits for a node that hangs, while the others compact their logs. So they are asked first.
+        if let Some((failed, (line, link))) = self.failed.take().zip(self.end()) {
+            let others = Vec::from_iter(self.known.iter().filter(|address| **address != failed).cloned());
+            if let Some(node) = self.any_with_more(&others, line, link) {
+                self.use_node(node);
+                return Ok(());
+            }
+        }
         let addresses = self.cluster.addresses()?;
+        self.known.clone_from(&addresses);
         let mut failure = Error::Cluster("no node answers".to_owned());
         // Only a node with a majority can say that the log has ended or changed.
         for address in &addresses {

@@ -61,7 +61,7 @@ struct Retries {
 pub(super) fn run(arguments: &RunArgs, globals: &Globals) -> Result<ExitCode, Error> {
     let recipients = recipients(arguments)?;
     let mut cluster = match cli::connection(globals) {
-        Ok((settings, access)) => Remote { settings, access },
+        Ok((settings, access)) => Remote::new(settings, access),
         Err(code) => return Ok(code),
     };
     // Wrong credentials end the command at once. A cluster that is down does not, because both may start together.

@@ -466,3 +466,25 @@ fn the_names_show_that_writes_lack_times_because_the_clocks_disagree_c196() {
         assert_eq!(rig.world().lag == Some(LogFetch::NOT_RESTORABLE), disagree, "restarts: {restarts}");
     }
 }
+
+/// A search would wait for the node that hangs, and a busy cluster would compact its log meanwhile.
+#[test]
+fn the_archiver_goes_on_at_another_node_without_a_search_c190() {
+    let mut rig = Rig::new(1, None);
+    rig.run(3_000, true);
+    let searches = rig.world().searches;
+    for node in 0..NODES {
+        rig.world().nodes[node].is_down = true;
+        for _ in 0..8 {
+            rig.world().pass(250);
+            rig.world().write();
+            rig.follow(0);
+        }
+        rig.world().nodes[node].is_down = false;
+        let last = rig.world().last();
+        rig.archivers[0].iter_mut().for_each(|(follower, _)| follower.finish().expect("a node answers"));
+        let stored = rig.bucket.contents().objects.keys().cloned().collect::<Vec<_>>();
+        assert!(stored.iter().any(|name| name.contains(&format!("_{last}_chunk"))), "{last}: {stored:?}");
+    }
+    assert_eq!(rig.world().searches, searches);
+}

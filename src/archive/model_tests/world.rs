@@ -63,6 +63,8 @@ pub(super) struct World {
     pub(super) archiver_ahead_ms: i64,
     /// The lag that an archiver has reported last.
     pub(super) lag: Option<u32>,
+    /// How often the addresses were asked for. That takes seconds if a node hangs.
+    pub(super) searches: u64,
     /// The leader logs no times, as below feature level 7.
     pub(super) lacks_times: bool,
     log_time_ms: u64,
@@ -96,6 +98,7 @@ impl World {
             now_ms: BEGINNING_MS,
             archiver_ahead_ms: 0,
             lag: None,
+            searches: 0,
             lacks_times: false,
             log_time_ms: BEGINNING_MS - 5_000_000,
             logged_offset_ms: None,
@@ -244,6 +247,7 @@ impl Cluster for Shared {
 
     fn addresses(&mut self) -> Result<Vec<String>, Error> {
         let mut world = self.0.borrow_mut();
+        world.searches += 1;
         let first = world.random.below(NODES as u64) as usize;
         Ok((0..NODES).map(|node| ((first + node) % NODES).to_string()).collect())
     }
@@ -265,6 +269,10 @@ impl Connection {
 }
 
 impl Node for Connection {
+    fn address(&self) -> String {
+        self.node.to_string()
+    }
+
     fn read_index(&mut self) -> Result<Index, Error> {
         let is_cut_off = self.process()?.stuck_at.is_some();
         let world = self.world.0.borrow();

@@ -69,7 +69,7 @@ pub fn read_backup(request: ReaderRequest<'_>) -> Result<Box<dyn BackupReader>, 
         return Err(Error::Usage(format!("{} is no archive; --from takes a backup file", path.display())).into());
     }
     let reader = Reader::open(path, options.identity.as_deref(), scratch, notes)?;
-    let (line, now) = Line::of_running(reader, id, &mut Remote { settings, access })?;
+    let (line, now) = Line::of_running(reader, id, &mut Remote::new(settings, access))?;
     if options.line.as_ref().is_some_and(|name| *name != line.name.to_string()) {
         return Err(Error::Usage(format!("the cluster's line is {}; --from takes keys from another", line.name)).into());
     }

@@ -79,6 +79,11 @@ impl SnapshotFetch {
         }
     }
 
+    /// Changes how long the node may be silent in later calls.
+    pub fn set_timeout(&mut self, timeout: Duration) {
+        self.timeout = timeout;
+    }
+
     /// Returns the metadata of the node's snapshot at `index`, or of its newest snapshot if `index` is 0.
     pub fn describe(&mut self, index: Index) -> Result<SnapshotFile, FetchError> {
         self.ask(index, 0, 0)?;
