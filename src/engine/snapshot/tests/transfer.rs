@@ -75,6 +75,7 @@ fn a_snapshot_is_received_in_chunks_of_any_size() {
 }
 
 #[test]
+#[cfg_attr(feature = "global-memory", ignore = "needs the sizes that the pool reports")]
 fn the_state_is_loaded_as_it_arrives_unless_it_does_not_fit() {
     let (mut from, serving, _, _) = pair();
     let (state, summary) = (from.state(), serving.summary());
@@ -104,6 +105,7 @@ fn the_state_is_loaded_as_it_arrives_unless_it_does_not_fit() {
 
 /// The file is small, but each session has a whole ring for its one result.
 #[test]
+#[cfg_attr(feature = "global-memory", ignore = "needs the sizes that the pool reports")]
 fn sessions_count_while_their_snapshot_is_loaded_c185() {
     let mut rig = Rig::new();
     let mut snapshots = rig.open().expect("an empty directory");

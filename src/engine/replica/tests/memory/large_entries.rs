@@ -145,6 +145,7 @@ fn a_committed_entry_that_exceeds_the_account_borrows_and_gives_back_c95() {
 
 /// While the snapshot is open, a renewal may copy much of the table of leases. Afterwards it needs next to nothing.
 #[test]
+#[cfg_attr(feature = "global-memory", ignore = "needs the sizes that the pool reports")]
 fn a_step_that_has_waited_for_a_snapshot_is_measured_again_c95() {
     let mut rig = cluster(&[MIB; 3]);
     let open = |name| {
