@@ -31,6 +31,7 @@ pub(crate) trait Cluster {
 /// after an error.
 pub(crate) trait Node {
     fn address(&self) -> String;
+    fn knows_leader(&mut self) -> Result<bool, Error>;
     /// Returns an index that covers every write that was acknowledged before this call.
     fn read_index(&mut self) -> Result<Index, Error>;
     fn fetch(&mut self, fetch: LogFetch<'_>) -> Result<LogPage, Error>;
@@ -171,6 +172,10 @@ impl RemoteNode {
 impl Node for RemoteNode {
     fn address(&self) -> String {
         self.address.clone()
+    }
+
+    fn knows_leader(&mut self) -> Result<bool, Error> {
+        self.client.status_of(&self.address).map(|status| status.leader.is_some()).map_err(|error| failed(&error))
     }
 
     fn read_index(&mut self) -> Result<Index, Error> {

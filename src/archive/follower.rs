@@ -24,6 +24,8 @@ const UNSENT_BYTES_MAX: u64 = 64 << 20;
 const IDLE_MARK_MS: u64 = 60_000;
 /// While the log has no times, the node is chosen anew this often, because only the leader can raise the feature level.
 const SESSION_MS: u64 = 60_000;
+/// A node without new entries is asked this often whether it is cut off from the others.
+const QUIET_MS: u64 = 500;
 /// A round waits this long for the node to make the entries of its read durable.
 const ROUND_WAIT_MS: u64 = 1_000;
 pub(crate) const PAGE_BYTES: u32 = 256 * 1024;
@@ -80,6 +82,8 @@ pub(crate) struct Follower {
 struct Session {
     node: Box<dyn Node>,
     began_ms: u64,
+    /// When the node last had new entries, or was asked why it has none.
+    checked_ms: u64,
     /// The time before a linearizable read, and its index, until the entries up to it have arrived.
     read: Option<(u64, Index)>,
 }
@@ -139,10 +143,7 @@ impl Follower {
         // A clock that was set back must not hold up the next round.
         let waited_ms = self.cluster.now_ms().abs_diff(self.round_ms);
         let is_due = waited_ms >= self.archiver.every_ms;
-        let followed = self.follow(is_due);
-        if followed.is_err() {
-            self.failed = self.session.take().map(|session| session.node.address());
-        }
+        let followed = self.follow(is_due).inspect_err(|_| self.give_up_node());
         let is_waiting = self.session.as_ref().is_some_and(|session| session.read.is_some());
         let ends_round = is_due && (!is_waiting || waited_ms >= self.archiver.every_ms + ROUND_WAIT_MS);
         if ends_round {
@@ -158,19 +159,37 @@ impl Follower {
 
     /// Stores all that the cluster has acknowledged so far, before the archiver stops.
     pub(crate) fn finish(&mut self) -> Result<(), Error> {
+        // The node may have failed just now, so another gets a turn.
+        self.store_acknowledged().or_else(|_| self.store_acknowledged()).map_err(|error| match error {
+            Error::Cluster(why) => Error::Cluster(format!("the archive may lack the last writes: {why}")),
+            other => other,
+        })
+    }
+
+    fn store_acknowledged(&mut self) -> Result<(), Error> {
         self.has_read = false;
         if let Some(session) = &mut self.session {
             session.read = None;
         }
         loop {
-            let followed = if self.session.is_some() { self.follow(true) } else { Ok(false) };
+            let followed = self.follow(true).inspect_err(|_| self.give_up_node());
             self.cut(1)?;
             self.send()?;
             // Writes that come after the read must not keep the archiver from stopping.
-            if !followed? || self.session.as_ref().is_none_or(|session| session.read.is_none()) {
-                return Ok(());
+            let is_full = followed?;
+            match self.session.as_ref().and_then(|session| session.read) {
+                None if self.has_read => return Ok(()),
+                Some((asked_ms, _)) if !is_full && self.cluster.now_ms().abs_diff(asked_ms) >= ROUND_WAIT_MS => {
+                    self.give_up_node();
+                    return Err(Error::Cluster("the node's log is behind its state".to_owned()));
+                }
+                _ => self.cluster.pause(),
             }
         }
+    }
+
+    fn give_up_node(&mut self) {
+        self.failed = self.session.take().map(|session| session.node.address());
     }
 
     /// Returns whether it has stopped at a full chunk.
@@ -186,7 +205,7 @@ impl Follower {
         }
         // Without a majority the read fails, but the entries that were committed before are still worth having. A
         // fetch also notices sooner than a read that the node hangs.
-        let is_full = self.fetch_entries()?;
+        let is_full = self.fetch_entries()? || self.leave_if_cut_off()? && self.fetch_entries()?;
         let session = self.session.as_mut().expect("it is connected");
         if !is_due || self.has_read || session.read.is_some() {
             return Ok(is_full);
@@ -209,6 +228,9 @@ impl Follower {
                 return Err(Error::Cluster("the node no longer has the next entries".to_owned()));
             }
             open.extend(&page, self.cluster.now_ms())?;
+            if !page.entries.is_empty() {
+                session.checked_ms = self.cluster.now_ms();
+            }
             if let Some((asked_ms, _)) = session.read.take_if(|(_, index)| *index <= open.object.to.index) {
                 open.vouch(asked_ms, &page, self.cluster.now_ms());
             }
@@ -218,15 +240,31 @@ impl Follower {
         }
     }
 
+    /// A node that is cut off from the others answers like an idle one. Returns whether another has taken its place.
+    fn leave_if_cut_off(&mut self) -> Result<bool, Error> {
+        let (now_ms, session) = (self.cluster.now_ms(), self.session.as_mut().expect("it is connected"));
+        if now_ms.abs_diff(session.checked_ms) < QUIET_MS {
+            return Ok(false);
+        }
+        session.checked_ms = now_ms;
+        let address = session.node.address();
+        let has_left = !session.node.knows_leader()? && self.go_on_without(&address);
+        self.has_read &= !has_left; // the read went with the session
+        Ok(has_left)
+    }
+
+    /// Changes to another known node that has more entries, if there is one. A search would wait for a node that hangs,
+    /// while the others compact their logs.
+    fn go_on_without(&mut self, address: &str) -> bool {
+        let others = Vec::from_iter(self.known.iter().filter(|known| *known != address).cloned());
+        let node = self.end().and_then(|(line, link)| self.any_with_more(&others, line, link));
+        node.map(|node| self.use_node(node)).is_some()
+    }
+
     /// Finds a node that continues the archive, or else begins a new run.
     fn connect(&mut self) -> Result<(), Error> {
-        // A search waits for a node that hangs, while the others compact their logs. So they are asked first.
-        if let Some((failed, (line, link))) = self.failed.take().zip(self.end()) {
-            let others = Vec::from_iter(self.known.iter().filter(|address| **address != failed).cloned());
-            if let Some(node) = self.any_with_more(&others, line, link) {
-                self.use_node(node);
-                return Ok(());
-            }
+        if self.failed.take().is_some_and(|failed| self.go_on_without(&failed)) {
+            return Ok(());
         }
         let addresses = self.cluster.addresses()?;
         self.known.clone_from(&addresses);
@@ -248,7 +286,8 @@ impl Follower {
     }
 
     fn use_node(&mut self, node: Box<dyn Node>) {
-        self.session = Some(Session { node, began_ms: self.cluster.now_ms(), read: None });
+        let began_ms = self.cluster.now_ms();
+        self.session = Some(Session { node, began_ms, checked_ms: began_ms, read: None });
     }
 
     fn attach(&mut self, address: &str, addresses: &[String]) -> Result<(), Error> {

@@ -481,10 +481,55 @@ fn the_archiver_goes_on_at_another_node_without_a_search_c190() {
             rig.follow(0);
         }
         rig.world().nodes[node].is_down = false;
-        let last = rig.world().last();
-        rig.archivers[0].iter_mut().for_each(|(follower, _)| follower.finish().expect("a node answers"));
-        let stored = rig.bucket.contents().objects.keys().cloned().collect::<Vec<_>>();
-        assert!(stored.iter().any(|name| name.contains(&format!("_{last}_chunk"))), "{last}: {stored:?}");
+        finish(&mut rig).expect("a node answers");
+        assert!(has_last_write(&rig));
     }
     assert_eq!(rig.world().searches, searches);
+}
+
+fn finish(rig: &mut Rig) -> Result<(), Error> {
+    rig.archivers[0].as_mut().expect("it runs").0.finish()
+}
+
+fn has_last_write(rig: &Rig) -> bool {
+    let end = format!("_{}_chunk", rig.world().last());
+    rig.bucket.contents().objects.keys().any(|name| name.contains(&end))
+}
+
+/// The others compact their logs before the next round's read would fail.
+#[test]
+fn the_archiver_leaves_a_node_that_is_cut_off_before_its_next_read_c190() {
+    for node in 0..NODES {
+        let mut rig = Rig::new(1, None);
+        rig.run(3_000, true);
+        let last = rig.world().last();
+        rig.world().nodes[node].stuck_at = Some(last);
+        rig.world().write();
+        rig.world().pass(600);
+        rig.follow(0);
+        for other in (0..NODES).filter(|other| *other != node) {
+            rig.world().nodes[other].first = last + 1;
+        }
+        finish(&mut rig).expect("a majority answers");
+        assert!(has_last_write(&rig), "node {node}");
+    }
+}
+
+#[test]
+fn a_stop_stores_the_last_writes_through_another_node_or_fails_c190() {
+    for (node, has_noticed) in (0..NODES).flat_map(|node| [(node, false), (node, true)]) {
+        let mut rig = Rig::new(1, None);
+        rig.run(3_000, true);
+        rig.world().nodes[node].is_down = true;
+        rig.world().write();
+        if has_noticed {
+            rig.follow(0);
+        }
+        finish(&mut rig).expect("a majority answers");
+        assert!(has_last_write(&rig), "node {node}");
+
+        rig.world().nodes.iter_mut().for_each(|node| node.is_down = true);
+        rig.follow(0);
+        assert!(matches!(finish(&mut rig), Err(Error::Cluster(why)) if why.contains("may lack the last writes")));
+    }
 }

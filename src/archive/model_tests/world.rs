@@ -273,6 +273,10 @@ impl Node for Connection {
         self.node.to_string()
     }
 
+    fn knows_leader(&mut self) -> Result<bool, Error> {
+        Ok(self.process()?.stuck_at.is_none() && self.world.0.borrow().has_majority())
+    }
+
     fn read_index(&mut self) -> Result<Index, Error> {
         let is_cut_off = self.process()?.stuck_at.is_some();
         let world = self.world.0.borrow();
