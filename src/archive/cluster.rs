@@ -76,11 +76,16 @@ pub(crate) fn probe(node: &mut dyn Node, after: Index) -> Result<LogPage, Error>
 pub(crate) struct Remote {
     settings: Settings,
     access: Access,
-    patience: Arc<Patience>,
+    timeouts: Arc<Timeouts>,
 }
 
-/// How long a node may be silent when it is asked for entries. It follows the nodes' speed, so a slow cluster is
-/// archived too.
+#[derive(Default)]
+struct Timeouts {
+    for_entries: Patience,
+    for_reads: Patience,
+}
+
+/// How long a node may take for one kind of request. It follows the nodes' speed, so a slow cluster is archived too.
 #[derive(Default)]
 struct Patience {
     ms: AtomicU64,
@@ -100,19 +105,21 @@ impl Patience {
 struct RemoteNode {
     address: String,
     client: Client,
+    /// The same with a timeout of [`SILENCE_MIN`], for reads while those are fast.
+    quick_client: Client,
     /// The connection for the log and for bases. It is opened once, at its first use, so it stays with one process.
     transfer: Option<SnapshotFetch>,
     snapshot: Option<(SnapshotFile, u64)>,
-    patience: Arc<Patience>,
+    timeouts: Arc<Timeouts>,
 }
 
 impl Remote {
     pub(crate) fn new(settings: Settings, access: Access) -> Remote {
-        Remote { settings, access, patience: Arc::default() }
+        Remote { settings, access, timeouts: Arc::default() }
     }
 
-    fn client(&self, endpoints: Vec<String>) -> Result<Client, Error> {
-        let settings = Settings { endpoints, sessions: false, ..self.settings.clone() };
+    fn client(&self, endpoints: Vec<String>, timeout: Duration) -> Result<Client, Error> {
+        let settings = Settings { endpoints, timeout, sessions: false, ..self.settings.clone() };
         Client::with_access(settings, self.access.clone())
             .map_err(|error| Error::Cluster(format!("cannot create a socket: {error}")))
     }
@@ -128,7 +135,7 @@ impl Cluster for Remote {
     }
 
     fn addresses(&mut self) -> Result<Vec<String>, Error> {
-        let reports = self.client(self.settings.endpoints.clone())?.status_all();
+        let reports = self.client(self.settings.endpoints.clone(), self.settings.timeout)?.status_all();
         let mut nodes: Vec<_> =
             reports.iter().filter_map(|report| Some((report.status.as_ref().ok()?.role, &report.address))).collect();
         // Only the leader raises the feature level for an archiver. The others may deny what a Unix socket allows.
@@ -141,9 +148,15 @@ impl Cluster for Remote {
     }
 
     fn connect(&mut self, address: &str) -> Result<Box<dyn Node>, Error> {
-        let client = self.client(vec![address.to_owned()])?;
-        let patience = self.patience.clone();
-        Ok(Box::new(RemoteNode { address: address.to_owned(), client, transfer: None, snapshot: None, patience }))
+        let client = |timeout| self.client(vec![address.to_owned()], timeout);
+        Ok(Box::new(RemoteNode {
+            address: address.to_owned(),
+            client: client(self.settings.timeout)?,
+            quick_client: client(self.settings.timeout.min(SILENCE_MIN))?,
+            transfer: None,
+            snapshot: None,
+            timeouts: self.timeouts.clone(),
+        }))
     }
 }
 
@@ -182,7 +195,11 @@ impl Node for RemoteNode {
         // The range of one key needs no view, and is cheap whether or not the key exists.
         let options =
             ScanOptions { from: vec![0], to: vec![0, 0], only: Some(self.address.clone()), ..ScanOptions::default() };
-        self.client.count(&options).map(|(_, revision)| revision).map_err(|error| failed(&error))
+        let (patience, began) = (&self.timeouts.for_reads, Instant::now());
+        let client = if patience.get() > SILENCE_MIN { &mut self.client } else { &mut self.quick_client };
+        let read = client.count(&options);
+        patience.note(began.elapsed());
+        read.map(|(_, revision)| revision).map_err(|error| failed(&error))
     }
 
     fn fetch(&mut self, fetch: LogFetch<'_>) -> Result<LogPage, Error> {
@@ -190,14 +207,14 @@ impl Node for RemoteNode {
         if fetch.bytes_max == 0 {
             return self.transfer(|transfer| transfer.log(&fetch));
         }
-        let (timeout, began) = (self.patience.get(), Instant::now());
+        let (timeout, began) = (self.timeouts.for_entries.get(), Instant::now());
         let page = self.transfer(|transfer| {
             transfer.set_timeout(timeout);
             let page = transfer.log(&fetch);
             transfer.set_timeout(SILENCE_MAX);
             page
         });
-        self.patience.note(began.elapsed());
+        self.timeouts.for_entries.note(began.elapsed());
         page
     }
 
