@@ -157,13 +157,20 @@ impl Follower {
         self.send().and(followed)
     }
 
-    /// Stores all that the cluster has acknowledged so far, before the archiver stops.
+    /// Stores all that the cluster has acknowledged so far, before the archiver stops. Fails unless that can be
+    /// restored.
     pub(crate) fn finish(&mut self) -> Result<(), Error> {
         // The node may have failed just now, so another gets a turn.
         self.store_acknowledged().or_else(|_| self.store_acknowledged()).map_err(|error| match error {
             Error::Cluster(why) => Error::Cluster(format!("the archive may lack the last writes: {why}")),
             other => other,
-        })
+        })?;
+        let Progress { run, run_with_base, .. } = *self.archiver.progress();
+        if run_with_base != run {
+            let why = "the last writes may have no base yet: run the archiver until `raftkv archive status` shows them";
+            return Err(Error::Cluster(why.to_owned()));
+        }
+        Ok(())
     }
 
     fn store_acknowledged(&mut self) -> Result<(), Error> {
@@ -248,9 +255,7 @@ impl Follower {
         }
         session.checked_ms = now_ms;
         let address = session.node.address();
-        let has_left = !session.node.knows_leader()? && self.go_on_without(&address);
-        self.has_read &= !has_left; // the read went with the session
-        Ok(has_left)
+        Ok(!session.node.knows_leader()? && self.go_on_without(&address))
     }
 
     /// Changes to another known node that has more entries, if there is one. A search would wait for a node that hangs,
@@ -286,6 +291,7 @@ impl Follower {
     }
 
     fn use_node(&mut self, node: Box<dyn Node>) {
+        self.has_read = false; // a read belongs to its session
         let began_ms = self.cluster.now_ms();
         self.session = Some(Session { node, began_ms, checked_ms: began_ms, read: None });
     }

@@ -533,3 +533,12 @@ fn a_stop_stores_the_last_writes_through_another_node_or_fails_c190() {
         assert!(matches!(finish(&mut rig), Err(Error::Cluster(why)) if why.contains("may lack the last writes")));
     }
 }
+
+#[test]
+fn a_stop_before_the_first_base_fails_c190() {
+    let mut rig = Rig::new(1, None);
+    rig.follow(0);
+    assert!(matches!(finish(&mut rig), Err(Error::Cluster(why)) if why.contains("no base yet")));
+    rig.run(3_000, true);
+    finish(&mut rig).expect("the base is stored");
+}
