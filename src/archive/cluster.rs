@@ -81,17 +81,17 @@ pub(crate) struct Remote {
 
 #[derive(Default)]
 struct Timeouts {
-    for_entries: Patience,
-    for_reads: Patience,
+    for_entries: AdaptiveTimeout,
+    for_reads: AdaptiveTimeout,
 }
 
 /// How long a node may take for one kind of request. It follows the nodes' speed, so a slow cluster is archived too.
 #[derive(Default)]
-struct Patience {
+struct AdaptiveTimeout {
     ms: AtomicU64,
 }
 
-impl Patience {
+impl AdaptiveTimeout {
     fn get(&self) -> Duration {
         Duration::from_millis(self.ms.load(Relaxed)).clamp(SILENCE_MIN, SILENCE_MAX)
     }
@@ -195,10 +195,10 @@ impl Node for RemoteNode {
         // The range of one key needs no view, and is cheap whether or not the key exists.
         let options =
             ScanOptions { from: vec![0], to: vec![0, 0], only: Some(self.address.clone()), ..ScanOptions::default() };
-        let (patience, began) = (&self.timeouts.for_reads, Instant::now());
-        let client = if patience.get() > SILENCE_MIN { &mut self.client } else { &mut self.quick_client };
+        let (timeout, began) = (&self.timeouts.for_reads, Instant::now());
+        let client = if timeout.get() > SILENCE_MIN { &mut self.client } else { &mut self.quick_client };
         let read = client.count(&options);
-        patience.note(began.elapsed());
+        timeout.note(began.elapsed());
         read.map(|(_, revision)| revision).map_err(|error| failed(&error))
     }
 
