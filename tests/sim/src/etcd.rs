@@ -178,6 +178,7 @@ impl Call {
                 format!("{:?} saw {revision}, after an answer from {}", self.ask, self.floor),
             );
         }
+        let mut expected = String::new();
         let (rule, is_right) = match &mut self.ask {
             Ask::Put { key, value, if_modified_at: Some(expected) } if reply.number(2) == 0 => {
                 let is_right = modified_at(model, key, revision) != *expected;
@@ -209,11 +210,12 @@ impl Call {
                 // Only the reply that confirms the watch can be behind its start, if the store has not reached that yet.
                 let is_in_order = if reply.number(3) == 1 { revision <= after } else { revision >= after };
                 let events = reply.all(11).map(|event| version(&event.nested(2)));
+                expected = format!(", expected after {after}: {:?}", Vec::from_iter(changes.iter().map(|(at, ..)| at)));
                 ("C-91: a watch has all events up to its header", is_in_order && events.eq(changes))
             }
         };
         if !is_right {
-            violated(rule, node, format!("{:?} at {revision}: {}", self.ask, reply.0.escape_ascii()));
+            violated(rule, node, format!("{:?} at {revision}{expected}: {}", self.ask, reply.0.escape_ascii()));
         }
     }
 }
@@ -223,7 +225,7 @@ fn check_cancellation(seen: Option<u64>, reply: &Message, node: u32, oracle: &Or
     let (compacted, bounds) = (reply.number(5), oracle.model.history.at(oracle.commit_index()));
     // The reply may be older than the current bounds, which begin anew when history is turned off and on.
     let mut possible = oracle.model.history.since(seen.unwrap_or_default()).flatten();
-    let was_compacted = possible.any(|bounds| compacted <= bounds.compacted.max(oracle.shed));
+    let was_compacted = possible.any(|bounds| compacted <= bounds.compacted.max(bounds.enabled_at).max(oracle.shed));
     let is_right = match compacted {
         0 => !reply.nested(6).0.is_empty(),
         _ => seen < Some(compacted) && (bounds.is_none() || was_compacted),

@@ -151,8 +151,8 @@ fn visit<'h>(
     if filter.has_previous && has_lost_previous && history.compacted() > history.bounds().enabled_at {
         return Err(Status::COMPACTED);
     }
-    if cursor.revision.next() >= history.compacted() && cursor.revision.next() < history.first() {
-        // The store was empty when its history began.
+    // If the store was empty when its history began, a client that has seen no key has missed nothing.
+    if cursor.revision <= Index(1) && (history.compacted()..history.first()).contains(&cursor.revision.next()) {
         cursor.revision = history.first().previous();
     }
     let changes = history.changes_of([&filter.span.from, &filter.span.to], *cursor, up_to).ok_or(Status::COMPACTED)?;

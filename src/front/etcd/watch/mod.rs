@@ -162,7 +162,7 @@ impl Watches {
                 Err(Halt::Failed(status)) if status == Status::COMPACTED => {
                     reply.bytes.truncate(empty);
                     self.cancel(context, number, Index(0), reply);
-                    let compacted = context.history()?.bounds().compacted.max(Index(1));
+                    let compacted = context.history()?.bounds().first();
                     WatchResponse::write(&mut reply.bytes).compact_revision(compacted);
                 }
                 Err(Halt::Failed(status)) if status.code == Code::PermissionDenied => {
@@ -300,7 +300,8 @@ impl Watches {
         context.check_read(watch.filter.span.key_range())?;
         if !watch.is_subscribed {
             context.subscribe(number, &watch.filter.span.from, &watch.filter.span.to)?;
-            (watch.is_subscribed, watch.changed) = (true, watch.changed.max(context.revision()));
+            // The service reports only later changes, and the store revision is unknown while history is off.
+            (watch.is_subscribed, watch.changed) = (true, watch.changed.max(context.pinned.applied()));
         }
         if !watch.is_behind() {
             return Ok(());

@@ -3,6 +3,7 @@
 use protocol::command::Command;
 use protocol::history::{HistoryAction, EVERYTHING};
 use protocol::Index;
+use support::cluster::MemoryCluster;
 use support::grpc::Message;
 
 use super::connection::{Connection, Received};
@@ -104,4 +105,56 @@ fn a_compaction_that_a_trim_has_overtaken_succeeds_and_logs_nothing_c98() {
     client.play("KV/Put key=\"k\"");
     assert_eq!(client.play("KV/Compact revision=5"), ["@5"]);
     assert!(client.play("KV/Compact revision=4")[0].ends_with("has been compacted"));
+}
+
+/// Reads what a watch has got. Returns the keys of its events, or `None` if it was ended.
+fn watched_keys(watch: &mut SlowCall, server: &mut Raftkv) -> Option<Vec<Vec<u8>>> {
+    watch.connection.grant(watch.stream, 1 << 20);
+    let mut keys = Vec::new();
+    for (_, received) in watch.connection.exchange(server, watch.socket) {
+        match received {
+            Received::Message(reply) if reply.number(4) == 0 => {
+                keys.extend(reply.all(11).map(|event| event.nested(2).nested(1).0));
+            }
+            _ => return None,
+        }
+    }
+    Some(keys)
+}
+
+/// A watch of a follower whose client has not read its first event.
+fn blocked_watch() -> (Raftkv, SlowCall) {
+    let mut server = Raftkv::at(1, MemoryCluster::new(3));
+    let watch = SlowCall::begin(&mut server, "Watch/Watch", |range| Message::default().with_bytes(1, range.0));
+    server.cluster.execute(&Command::Update { key: b"k1", value: &[1; 1_000] });
+    server.wait(1);
+    (server, watch)
+}
+
+#[test]
+fn a_watch_that_resumes_while_history_is_off_ends_c91() {
+    let (mut server, mut watch) = blocked_watch();
+    for is_cut_off in [true, false] {
+        server.cluster.nodes[1].is_cut_off = is_cut_off;
+        (0..5).for_each(|_| server.wait(1));
+    }
+    server.cluster.execute(&Command::Update { key: b"k2", value: b"" });
+    // Each node turns history on again at once, and then pauses.
+    for _ in 0..4 {
+        server.cluster.execute(&Command::History(HistoryAction::Off));
+    }
+    assert_eq!(server.cluster.nodes[1].replica.store().history_bounds(), None);
+    assert_eq!(watched_keys(&mut watch, &mut server), None, "the second key is no longer known");
+}
+
+#[test]
+fn a_watch_that_is_behind_ends_if_history_begins_anew_on_an_empty_store_c91() {
+    let (mut server, mut watch) = blocked_watch();
+    server.cluster.execute(&Command::Remove { key: b"k1" });
+    for action in [HistoryAction::Off, HistoryAction::On] {
+        server.cluster.execute(&Command::History(action));
+    }
+    server.cluster.execute(&Command::Update { key: b"k2", value: b"" });
+    server.wait(1);
+    assert_eq!(watched_keys(&mut watch, &mut server), None, "the removal is no longer known");
 }

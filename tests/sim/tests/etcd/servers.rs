@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::process::{Child, Command as Program, Stdio};
 use std::time::Duration;
 
-use engine::kv::Reader;
+use engine::kv::{History, Reader};
 use engine::time::Span;
 use front::Protocol;
 use protocol::command::Command;
@@ -87,7 +87,7 @@ impl Server for Raftkv {
         self.cluster.send(self.sockets[socket], bytes);
         // Lease renewals wait for each other, for up to 100 ms.
         self.cluster.pass(Span::millis(110));
-        for change in self.reader.pin().history().expect("history is on").changes() {
+        for change in self.reader.pin().history().iter().flat_map(History::changes) {
             let revision = change.revision.0 as i64;
             self.revisions.extend((self.revisions.last() < Some(&revision)).then_some(revision));
         }
