@@ -92,21 +92,19 @@ struct AdaptiveTimeout {
 }
 
 impl AdaptiveTimeout {
-    fn get(&self) -> Duration {
-        Duration::from_millis(self.ms.load(Relaxed)).clamp(SILENCE_MIN, SILENCE_MAX)
+    fn get(&self, longest: Duration) -> Duration {
+        Duration::from_millis(self.ms.load(Relaxed)).max(SILENCE_MIN).min(longest)
     }
 
     /// Records the time that a request has taken, whether or not it was answered.
     fn note(&self, took: Duration) {
-        self.ms.store(4 * took.min(SILENCE_MAX).as_millis() as u64, Relaxed);
+        self.ms.store(u64::try_from(4 * took.as_millis()).unwrap_or(u64::MAX), Relaxed);
     }
 }
 
 struct RemoteNode {
     address: String,
     client: Client,
-    /// The same with a timeout of [`SILENCE_MIN`], for reads while those are fast.
-    quick_client: Client,
     /// The connection for the log and for bases. It is opened once, at its first use, so it stays with one process.
     transfer: Option<SnapshotFetch>,
     snapshot: Option<(SnapshotFile, u64)>,
@@ -118,8 +116,8 @@ impl Remote {
         Remote { settings, access, timeouts: Arc::default() }
     }
 
-    fn client(&self, endpoints: Vec<String>, timeout: Duration) -> Result<Client, Error> {
-        let settings = Settings { endpoints, timeout, sessions: false, ..self.settings.clone() };
+    fn client(&self, endpoints: Vec<String>) -> Result<Client, Error> {
+        let settings = Settings { endpoints, sessions: false, ..self.settings.clone() };
         Client::with_access(settings, self.access.clone())
             .map_err(|error| Error::Cluster(format!("cannot create a socket: {error}")))
     }
@@ -135,7 +133,7 @@ impl Cluster for Remote {
     }
 
     fn addresses(&mut self) -> Result<Vec<String>, Error> {
-        let reports = self.client(self.settings.endpoints.clone(), self.settings.timeout)?.status_all();
+        let reports = self.client(self.settings.endpoints.clone())?.status_all();
         let mut nodes: Vec<_> =
             reports.iter().filter_map(|report| Some((report.status.as_ref().ok()?.role, &report.address))).collect();
         // Only the leader raises the feature level for an archiver. The others may deny what a Unix socket allows.
@@ -148,11 +146,9 @@ impl Cluster for Remote {
     }
 
     fn connect(&mut self, address: &str) -> Result<Box<dyn Node>, Error> {
-        let client = |timeout| self.client(vec![address.to_owned()], timeout);
         Ok(Box::new(RemoteNode {
             address: address.to_owned(),
-            client: client(self.settings.timeout)?,
-            quick_client: client(self.settings.timeout.min(SILENCE_MIN))?,
+            client: self.client(vec![address.to_owned()])?,
             transfer: None,
             snapshot: None,
             timeouts: self.timeouts.clone(),
@@ -176,6 +172,15 @@ impl RemoteNode {
         })
     }
 
+    /// Makes a request under the timeout for reads.
+    fn read<T>(&mut self, ask: impl FnOnce(&mut Client) -> Result<T, client::Error>) -> Result<T, Error> {
+        let longest = self.client.pipeline().settings().timeout;
+        self.client.pipeline().set_timeout(self.timeouts.for_reads.get(longest));
+        let result = ask(&mut self.client);
+        self.client.pipeline().set_timeout(longest);
+        result.map_err(|error| failed(&error))
+    }
+
     fn snapshot_index(&mut self) -> Result<Index, Error> {
         let status = self.client.status_of(&self.address).map_err(|error| failed(&error))?;
         Ok(Index(status.counters.iter().find(|(name, _)| name == "snapshot_index").map_or(0, |(_, index)| *index)))
@@ -188,18 +193,18 @@ impl Node for RemoteNode {
     }
 
     fn knows_leader(&mut self) -> Result<bool, Error> {
-        self.client.status_of(&self.address).map(|status| status.leader.is_some()).map_err(|error| failed(&error))
+        let address = self.address();
+        self.read(|client| client.status_of(&address)).map(|status| status.leader.is_some())
     }
 
     fn read_index(&mut self) -> Result<Index, Error> {
         // The range of one key needs no view, and is cheap whether or not the key exists.
         let options =
             ScanOptions { from: vec![0], to: vec![0, 0], only: Some(self.address.clone()), ..ScanOptions::default() };
-        let (timeout, began) = (&self.timeouts.for_reads, Instant::now());
-        let client = if timeout.get() > SILENCE_MIN { &mut self.client } else { &mut self.quick_client };
-        let read = client.count(&options);
-        timeout.note(began.elapsed());
-        read.map(|(_, revision)| revision).map_err(|error| failed(&error))
+        let began = Instant::now();
+        let read = self.read(|client| client.count(&options));
+        self.timeouts.for_reads.note(began.elapsed());
+        read.map(|(_, revision)| revision)
     }
 
     fn fetch(&mut self, fetch: LogFetch<'_>) -> Result<LogPage, Error> {
@@ -207,7 +212,7 @@ impl Node for RemoteNode {
         if fetch.bytes_max == 0 {
             return self.transfer(|transfer| transfer.log(&fetch));
         }
-        let (timeout, began) = (self.timeouts.for_entries.get(), Instant::now());
+        let (timeout, began) = (self.timeouts.for_entries.get(SILENCE_MAX), Instant::now());
         let page = self.transfer(|transfer| {
             transfer.set_timeout(timeout);
             let page = transfer.log(&fetch);
@@ -245,5 +250,23 @@ fn failed(error: &client::Error) -> Error {
     match error.denial() {
         Some(_) => Error::Denied(error.to_string()),
         None => Error::Cluster(error.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_timeout_grows_until_a_slow_node_answers_and_shrinks_with_a_fast_one_c190() {
+        let timeout = AdaptiveTimeout::default();
+        let mut granted = Vec::new();
+        for needed in [9, 9, 9, 0, 0].map(Duration::from_secs) {
+            let limit = timeout.get(SILENCE_MAX);
+            granted.push(limit.as_secs());
+            timeout.note(needed.min(limit));
+        }
+        assert_eq!(granted, [2, 8, 10, 10, 2]);
+        assert_eq!(timeout.get(Duration::from_secs(1)), Duration::from_secs(1), "a shorter --timeout holds");
     }
 }

@@ -21,6 +21,8 @@ pub enum Error {
     /// No node has delivered what was needed.
     Cluster(String),
     Denied(String),
+    /// The archiver has stored the last writes, but knows no base from which they can be restored.
+    NoBase,
     /// The wanted point cannot be read from the archive or the backup file.
     Point(Undated),
 }
@@ -55,6 +57,7 @@ impl Error {
             Error::Locked(_) => ("ENCRYPTED", 7, "give --identity a file with the secret key of one of its recipients"),
             Error::Cluster(_) => ("UNREACHABLE", 5, "`raftkv status` shows which nodes are up; they need raftkv 0.5.0"),
             Error::Denied(_) => ("DENIED", 7, "reading the log needs a user with admin on all keys"),
+            Error::NoBase => ("NO_BASE", 9, "run the archiver until `raftkv archive status` exits with 0"),
             Error::Point(undated) => (undated.name, undated.exit, &undated.hint),
         }
     }
@@ -73,6 +76,9 @@ impl fmt::Display for Error {
             Error::Damaged(what) => write!(f, "the object {what}"),
             Error::Newer(object) => write!(f, "the object {object} is from a later version of raftkv"),
             Error::Locked(object) => write!(f, "the object {object} is encrypted, and no given key opens it"),
+            Error::NoBase => {
+                f.write_str("the archiver has stopped before it had found or stored a base for the last writes")
+            }
             Error::Point(undated) => f.write_str(&undated.what),
         }
     }

@@ -4,7 +4,7 @@
 //! notes the time, makes a linearizable read, and stores the entries up to that read with that time. It never waits for
 //! a base.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use protocol::log_fetch::LogFetch;
@@ -52,10 +52,10 @@ pub(crate) struct Progress {
     pub(crate) tip: Option<Object>,
     /// Rises whenever the follower does not simply continue `tip`, so that the base is in doubt.
     pub(crate) run: u64,
-    /// The last run that is known to have a base.
-    pub(crate) run_with_base: u64,
-    /// When the keeper has last looked whether that base still exists.
-    pub(crate) looked_ms: u64,
+    /// The last run that is known to have a base, and its newest base.
+    pub(crate) base: Option<(u64, Object)>,
+    /// The chunks of this run that were stored after the last [`Archiver::look_for_losses`].
+    unchecked: Vec<Object>,
     /// The sum of the [`replay_cost`] of all chunks that were stored.
     pub(crate) cost: u64,
 }
@@ -100,9 +100,34 @@ pub(crate) fn replay_cost(chunk: &Object) -> u64 {
     chunk.bytes.saturating_add((chunk.to.index.0 - chunk.from.index.0).saturating_mul(ENTRY_COST))
 }
 
+impl Progress {
+    /// Whether `tip` can be restored.
+    pub(crate) fn has_base(&self) -> bool {
+        self.base.as_ref().is_some_and(|(run, _)| *run == self.run)
+    }
+}
+
 impl Archiver {
     pub(crate) fn progress(&self) -> MutexGuard<'_, Progress> {
         self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Forgets the base if it is gone, or if a chunk is that was stored since the last call. Chunks get lost while a
+    /// mount is away.
+    pub(crate) fn look_for_losses(&self) -> Result<(), Error> {
+        let Progress { base, unchecked, .. } = self.progress().clone();
+        let has_base = match base.map(|(_, base)| self.location.get(&base)) {
+            Some(Err(Error::Damaged(_))) => false,
+            found => found.transpose().map(|_| true)?,
+        };
+        let list = |first: &Object| self.location.lines_from(&format!("{}/", first.line), first.from.index);
+        let lines = unchecked.first().map(list).transpose()?.unwrap_or_default();
+        let listed = BTreeSet::from_iter(lines.values().flatten().map(|object| object.checksum));
+        let checked = BTreeSet::from_iter(unchecked.iter().map(|chunk| chunk.checksum));
+        let mut progress = self.progress();
+        progress.unchecked.retain(|chunk| !checked.contains(&chunk.checksum));
+        progress.base.take_if(|_| !has_base || !checked.is_subset(&listed));
+        Ok(())
     }
 
     /// Lists the end of a cluster's newest line. A busy node would compact its log while a whole month is listed.
@@ -165,12 +190,8 @@ impl Follower {
             Error::Cluster(why) => Error::Cluster(format!("the archive may lack the last writes: {why}")),
             other => other,
         })?;
-        let Progress { run, run_with_base, .. } = *self.archiver.progress();
-        if run_with_base != run {
-            let why = "the last writes may have no base yet: run the archiver until `raftkv archive status` shows them";
-            return Err(Error::Cluster(why.to_owned()));
-        }
-        Ok(())
+        self.archiver.look_for_losses()?;
+        self.archiver.progress().has_base().then_some(()).ok_or(Error::NoBase)
     }
 
     fn store_acknowledged(&mut self) -> Result<(), Error> {
@@ -370,6 +391,7 @@ impl Follower {
         self.idle_mark_ms = None;
         let mut progress = self.archiver.progress();
         progress.tip = tip;
+        progress.unchecked.clear();
         progress.run += 1;
     }
 
@@ -434,6 +456,7 @@ impl Follower {
             let mut progress = self.archiver.progress();
             progress.run += u64::from(chunk.kind == Kind::Start);
             progress.cost = progress.cost.saturating_add(replay_cost(chunk));
+            progress.unchecked.push(chunk.clone());
             progress.tip = self.unsent.pop_front().map(|(chunk, _)| chunk);
         }
         Ok(())
@@ -444,7 +467,7 @@ impl Follower {
         let progress = self.archiver.progress();
         // A time after undated writes can be restored once the log has times and a later read is stored.
         let has_times = |tip: &&Object| !self.is_undated || tip.offset_ms.is_some() && !tip.has_entries();
-        let tip = progress.tip.as_ref().filter(has_times).filter(|_| progress.run_with_base == progress.run);
+        let tip = progress.tip.as_ref().filter(has_times).filter(|_| progress.has_base());
         let age = tip.map(|tip| self.cluster.now_ms().saturating_sub(tip.time_ms) / 1_000);
         age.and_then(|age| age.try_into().ok()).unwrap_or(LogFetch::NOT_RESTORABLE)
     }

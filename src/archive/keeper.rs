@@ -15,7 +15,7 @@ use crate::strand::Strand;
 use crate::{retention, Error};
 
 const SURVEY_MS: u64 = 3_600_000;
-/// The newest base is looked for this often, so that a location that was emptied soon stops seeming to work.
+/// The newest objects are looked for this often, so that a location that has lost some soon stops seeming to work.
 const LOOKUP_MS: u64 = 60_000;
 /// A snapshot is given up if the chunks have not reached it by then, because it takes the place of a backup.
 const OPENED_MS_MAX: u64 = 120_000;
@@ -38,6 +38,7 @@ pub(crate) struct Keeper {
     /// The run that the other fields belong to.
     run: u64,
     surveyed_ms: Option<u64>,
+    looked_ms: u64,
     /// The newest base that was read back, and the [`Progress::cost`] at which the next one is due.
     base: Option<(Object, u64)>,
     stage: Stage,
@@ -55,23 +56,36 @@ enum Stage {
 
 impl Keeper {
     pub(crate) fn new(archiver: Arc<Archiver>, cluster: Box<dyn Cluster>, schedule: Schedule) -> Keeper {
-        Keeper { archiver, cluster, schedule, run: 0, surveyed_ms: None, base: None, stage: Stage::Idle, attempts: 0 }
+        Keeper {
+            archiver,
+            cluster,
+            schedule,
+            run: 0,
+            surveyed_ms: None,
+            looked_ms: 0,
+            base: None,
+            stage: Stage::Idle,
+            attempts: 0,
+        }
     }
 
     /// Does the next piece of work, if any. Returns whether a base is under way. After an error, call it again later.
     pub(crate) fn step(&mut self) -> Result<bool, Error> {
-        let Progress { tip: Some(tip), run, cost, .. } = self.archiver.progress().clone() else { return Ok(false) };
+        let progress = self.archiver.progress();
+        let (Some(tip), &Progress { run, cost, .. }) = (progress.tip.clone(), &*progress) else { return Ok(false) };
+        drop(progress);
         if std::mem::replace(&mut self.run, run) != run {
             self.surveyed_ms = None;
             self.base = None;
             self.stage = Stage::Idle;
         }
         let now_ms = self.cluster.now_ms();
-        if now_ms.abs_diff(self.archiver.progress().looked_ms) >= LOOKUP_MS {
-            self.archiver.progress().looked_ms = now_ms;
-            let found = self.base.as_ref().map(|(base, _)| self.archiver.location.get(base));
-            self.surveyed_ms.take_if(|_| matches!(found, Some(Err(Error::Damaged(_)))));
+        if now_ms.abs_diff(self.looked_ms) >= LOOKUP_MS {
+            self.looked_ms = now_ms;
+            // The follower reports a location that fails, and the next look covers the same chunks.
+            drop(self.archiver.look_for_losses());
         }
+        self.surveyed_ms.take_if(|_| self.base.is_some() && !self.archiver.progress().has_base());
         let interval_ms = self.archiver.keep_ms.map_or(SURVEY_MS, |keep_ms| SURVEY_MS.min(keep_ms / 4));
         let is_survey_due = self.surveyed_ms.is_none_or(|then_ms| now_ms.abs_diff(then_ms) >= interval_ms);
         // Retention deletes up to a base, so a short one needs them more often.
@@ -116,7 +130,7 @@ impl Keeper {
             }
         }
         if self.base.is_none() {
-            archiver.progress().run_with_base = 0;
+            archiver.progress().base = None;
             known.inspect(|_| (archiver.notes)("the location has lost objects, so it needs a new base"));
         }
         archiver.keep_ms.inspect(|keep_ms| self.prune(&strands, tip, *keep_ms));
@@ -204,8 +218,8 @@ impl Keeper {
     /// Records the newest base. `replay` is the part of `cost` that comes after it.
     fn adopt(&mut self, base: Object, cost: u64, replay: u64) {
         let replay_max = base.bytes.saturating_mul(REPLAY_FACTOR).max(self.schedule.cost_min);
+        self.archiver.progress().base = Some((self.run, base.clone()));
         self.base = Some((base, cost.saturating_add(replay_max.saturating_sub(replay))));
-        self.archiver.progress().run_with_base = self.run;
     }
 }
 

@@ -78,6 +78,12 @@ impl Strand {
         newest.is_some_and(|chunk| self.tip.offset_ms.is_none() || chunk.is_undated && self.tip.has_entries())
     }
 
+    /// Whether it has begun after `restorable` had ended, as after a gap, and has no base yet.
+    pub(crate) fn awaits_base_after(&self, restorable: &Strand) -> bool {
+        let is_later = self.chunks.first().is_some_and(|first| first.time_ms > restorable.tip.time_ms);
+        self.bases.is_empty() && is_later
+    }
+
     pub(crate) fn objects(&self) -> impl Iterator<Item = &Arc<Object>> {
         self.bases.iter().chain(&self.chunks)
     }

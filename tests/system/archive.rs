@@ -85,8 +85,10 @@ fn all_nodes_and_disks_are_destroyed_under_load_and_the_archive_has_the_writes_c
     assert!(state.iter().all(|(key, value)| ledger.acknowledged.get(key).or(ledger.unknown.get(key)) == Some(value)));
 
     let _archiver = start(&cluster);
-    let lines = || cluster.json(&["archive", "status", &archive])["lines"].as_array().map_or(0, Vec::len);
-    wait_until(LONG, "the restored cluster has a line", || lines() == 2);
+    wait_until(LONG, "the restored cluster has a line with a base", || {
+        let status = offline(&format!("archive status {archive}"));
+        status.status.success() && crate::harness::text(&status.stdout).matches("\nline ").count() == 2
+    });
     assert_refused(&offline(&format!("get new --backup {archive}")), 2, "several lines");
 }
 

@@ -22,6 +22,10 @@ const POLL: Duration = Duration::from_millis(200);
 /// The longest pauses after failures. A base is expensive for the cluster, so it is retried less often.
 const FOLLOWER_PAUSE_MAX: Duration = Duration::from_secs(2);
 const KEEPER_PAUSE_MAX: Duration = Duration::from_secs(300);
+/// A stop waits this long for a missing base, which is well within the time that systemd and a kubelet allow.
+const BASE_WAIT: Duration = Duration::from_secs(10);
+/// Each look for that base stores a chunk.
+const BASE_POLL: Duration = Duration::from_secs(1);
 /// A failure that goes on is reported again after this time.
 const REPEAT: Duration = Duration::from_secs(60);
 
@@ -93,8 +97,15 @@ pub(super) fn run(arguments: &RunArgs, globals: &Globals) -> Result<ExitCode, Er
         };
         assert!(!keeper.is_finished(), "an archiver that stores no bases must not seem to work");
         if is_stopped_within(pause) {
-            // An unfinished base leaves no object, so the keeper is not waited for.
-            return follower.finish().map(|()| ExitCode::SUCCESS);
+            break;
+        }
+    }
+    // An unfinished base leaves no object, so a second signal need not wait for it.
+    let deadline = Instant::now() + BASE_WAIT;
+    loop {
+        match follower.finish() {
+            Err(Error::NoBase) if Instant::now() < deadline && !is_stopped_within(BASE_POLL) => {}
+            result => return result.map(|()| ExitCode::SUCCESS),
         }
     }
 }

@@ -30,10 +30,15 @@ pub(super) fn run(path: &Path, lag_ms_max: u64, globals: &Globals) -> Result<Exi
     let current = lines.last().and_then(|(.., strands)| newest(strands));
     let lag_ms = current.map(|strand| now_ms.saturating_sub(strand.tip.time_ms));
     let is_fresh = lag_ms.is_some_and(|lag_ms| lag_ms <= lag_ms_max);
-    let is_ok = is_fresh && !current.is_some_and(Strand::lacks_times);
+    let all = || lines.iter().flat_map(|(.., strands)| strands);
+    let lacks_base = current.is_some_and(|current| all().any(|strand| strand.awaits_base_after(current)));
+    let is_ok = is_fresh && !lacks_base && !current.is_some_and(Strand::lacks_times);
     let headline = match lag_ms.map(|lag_ms| lag_ms / 1_000) {
         None => "the archive has nothing that can be restored; is `raftkv archive run` running?".to_owned(),
         Some(seconds) if is_ok => format!("the archive is {seconds} s behind"),
+        Some(_) if is_fresh && lacks_base => {
+            "the archive's newest writes have no base yet; is `raftkv archive run` running?".to_owned()
+        }
         Some(_) if is_fresh => format!("the archive's newest writes have no times; {TIMES_HINT}"),
         Some(seconds) => format!("the archive is stale: it is {seconds} s behind; is `raftkv archive run` running?"),
     };

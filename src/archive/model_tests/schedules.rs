@@ -535,10 +535,56 @@ fn a_stop_stores_the_last_writes_through_another_node_or_fails_c190() {
 }
 
 #[test]
-fn a_stop_before_the_first_base_fails_c190() {
+fn a_stop_fails_while_the_last_writes_have_no_base_c190() {
     let mut rig = Rig::new(1, None);
     rig.follow(0);
-    assert!(matches!(finish(&mut rig), Err(Error::Cluster(why)) if why.contains("no base yet")));
+    assert!(matches!(finish(&mut rig), Err(Error::NoBase)));
     rig.run(3_000, true);
     finish(&mut rig).expect("the base is stored");
+    rig.bucket.contents().objects.clear();
+    assert!(matches!(finish(&mut rig), Err(Error::NoBase)), "the location was emptied");
+    rig.run(3_000, true);
+    finish(&mut rig).expect("the keeper has noticed it at once");
+}
+
+#[test]
+fn lost_chunks_are_noticed_within_a_minute_or_at_a_stop_c196() {
+    for is_stopped in [false, true] {
+        let mut rig = Rig::new(1, None);
+        rig.schedule = crate::keeper::DAILY;
+        rig.start(0);
+        rig.run(3_000, true);
+        let before = rig.bucket.contents().objects.clone();
+        rig.run(3_000, true);
+        rig.bucket.contents().objects = before;
+        rig.run(3_000, true);
+        if is_stopped {
+            assert!(matches!(finish(&mut rig), Err(Error::NoBase)));
+        }
+        rig.run(if is_stopped { 3_000 } else { 63_000 }, true);
+        let (_, objects) = Location(rig.bucket.clone()).lines("").expect("listed").pop_last().expect("a line");
+        assert!(!Strand::all(&objects)[0].bases.is_empty(), "the newest chunks have a base");
+    }
+}
+
+#[test]
+fn an_archive_lacks_a_base_from_a_gap_until_the_next_one_c196() {
+    let lacks_base = |rig: &Rig| {
+        let (_, objects) = Location(rig.bucket.clone()).lines("").expect("listed").pop_last().expect("a line");
+        let strands = Strand::all(&objects);
+        let restorable = strands.iter().find(|strand| !strand.bases.is_empty()).expect("the first base");
+        strands.iter().any(|strand| strand.awaits_base_after(restorable))
+    };
+    let mut rig = Rig::new(1, None);
+    rig.run(3_000, true);
+    assert!(!lacks_base(&rig));
+    rig.world().pass(2_000);
+    (0..3).for_each(|_| rig.world().write());
+    let last = rig.world().last();
+    rig.world().nodes.iter_mut().for_each(|node| node.first = last);
+    rig.start(0);
+    rig.follow(0);
+    assert!(lacks_base(&rig));
+    rig.run(3_000, true);
+    assert!(!lacks_base(&rig));
 }

@@ -341,6 +341,11 @@ impl Pipeline {
         &self.settings
     }
 
+    /// Changes [`Settings::timeout`] for the operations that are submitted from now on.
+    pub fn set_timeout(&mut self, timeout: Duration) {
+        self.settings.timeout = timeout;
+    }
+
     /// Returns the pipeline's TLS settings and credentials.
     pub fn access(&self) -> &Access {
         &self.access
