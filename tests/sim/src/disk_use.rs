@@ -55,12 +55,13 @@ impl DiskUse {
     /// Whether the node is at work on an excess that arose with an excuse. Freeing it takes a snapshot past those
     /// entries and a read-back, for which a slow worker needs any number of checks. This ends with the last snapshot
     /// that is not past them, so it does not cover the cycles that follow.
-    fn is_clearing_backlog(&self, files: &[(PathBuf, u64)]) -> bool {
+    fn is_clearing_backlog(&self, files: &[(PathBuf, u64)], is_fetching: bool) -> bool {
         let Some(excused_through) = self.excused_through else { return false };
         let first_and_last = snapshot_path(Index(0))..=snapshot_path(excused_through);
         let has_backlog = files.iter().any(|(path, _)| first_and_last.contains(path));
         let is_at_work = self.reading_back.is_some() || files.iter().any(|(path, _)| is_being_taken(path));
-        has_backlog && is_at_work
+        // The next snapshot waits for the end of a fetch, even of one that the log has overtaken.
+        has_backlog && (is_at_work || is_fetching)
     }
 
     /// Notes the growth of the log since the last check. Returns by how much the log has outrun the snapshots in
@@ -135,7 +136,7 @@ impl World {
         }
         if !is_above || is_excused {
             seen.checks_above_bound = 0;
-        } else if !seen.is_clearing_backlog(&files) {
+        } else if !seen.is_clearing_backlog(&files, process.bulk.is_fetching()) {
             seen.checks_above_bound += 1;
         }
         if seen.checks_above_bound > CHECKS_TOLERATED {

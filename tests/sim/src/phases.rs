@@ -47,6 +47,8 @@ pub struct Quorum {
     executed_before: u64,
     /// The index that all nodes of the quorum must apply. Set once a write has been answered.
     target: Option<u64>,
+    /// A node of the quorum has had to fetch a snapshot.
+    has_fetched: bool,
 }
 
 impl World {
@@ -106,7 +108,14 @@ impl World {
         assert!(ids.len() > self.profile.nodes as usize / 2, "no more disks are harmed than may be");
         let members = ids.iter().fold(0, |members, id| members | 1 << id);
         let (since, executed_before) = (self.queue.now(), self.executed());
-        self.phase = Phase::Liveness(Quorum { members, since, free_since: since, executed_before, target: None });
+        self.phase = Phase::Liveness(Quorum {
+            members,
+            since,
+            free_since: since,
+            executed_before,
+            target: None,
+            has_fetched: false,
+        });
         let within = |a: &u32, b: &u32| members >> a & 1 == 1 && members >> b & 1 == 1;
         let rest = self.network.blocked().iter().copied().filter(|(a, b)| !within(a, b)).collect();
         self.heal(&ids, rest);
@@ -180,9 +189,14 @@ impl World {
             self.phase = Phase::Liveness(quorum);
         }
         let late = self.queue.now().since(quorum.free_since);
-        // The first write may have to wait for a lagging member that catches up one entry per round trip.
+        // The first write may have to wait for a member that catches up by a snapshot, or one entry per round trip.
+        let members = self.nodes.iter().filter(|node| quorum.members >> node.id & 1 == 1);
+        if members.filter_map(|node| node.process.as_ref()).any(|process| process.bulk.is_fetching()) {
+            quorum.has_fetched = true;
+            self.phase = Phase::Liveness(quorum);
+        }
         let is_one_by_one = self.profile.inflight_messages == 1 && self.profile.append_bytes <= ONE_ENTRY_BYTES;
-        let catches_up = if is_one_by_one { CONVERGE_WITHIN } else { Span::ZERO };
+        let catches_up = if is_one_by_one || quorum.has_fetched { CONVERGE_WITHIN } else { Span::ZERO };
         let Some(target) = quorum.target else {
             if late > limit + catches_up {
                 violated("I-24: a healed quorum answers writes", u32::MAX, format!("{quorum:?} applied {applied:?}"));

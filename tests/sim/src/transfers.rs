@@ -58,6 +58,10 @@ struct Sent {
 }
 
 impl Bulk {
+    pub fn is_fetching(&self) -> bool {
+        self.fetching.is_some()
+    }
+
     pub fn new(snapshots: Snapshots, reader: Reader, taker: Taker, keeper: SpaceKeeper) -> Self {
         let options = SnapshotOptions { taker, bytes_per_second: Some(BYTES_PER_SECOND), chunk_bytes: CHUNK_BYTES };
         Self {
