@@ -101,6 +101,15 @@ impl Raft {
         self.capacities = Capacities { own, own_alone, majority, majority_alone, others_have_more, is_cut_off };
     }
 
+    /// Leader: whether to stop sending entries to a follower, because a majority can store them without it. On a full
+    /// disk they would block the sync of its next vote. Before that, they would take the space of the snapshot that
+    /// compacts its log. A follower that only lacks memory needs them, because they may free some.
+    pub(super) fn is_paused(&self, peer: &Progress) -> bool {
+        let Some(capacity) = peer.capacity.filter(|own| self.capacities.majority.exceeds(*own)) else { return false };
+        let is_disk_short = || self.report_of(peer.id).is_some_and(|report| report.is_short_of_space);
+        capacity == Capacity::None || capacity == Capacity::Removals && is_disk_short()
+    }
+
     /// Leader: whether to step down because a majority of the voters has had more capacity than this node for two election timeouts. Those
     /// voters give the next leader a quorum. The delay avoids a needless election when all nodes regain capacity and this node notices last.
     pub(super) fn should_yield(&self, now: Time) -> bool {
@@ -115,11 +124,5 @@ impl Progress {
     pub(super) fn has_capacity_of(&self, leader: Capacity) -> bool {
         let own = self.capacity.unwrap_or_default();
         !leader.exceeds(own) && own != Capacity::None
-    }
-
-    /// Whether to stop sending entries to this follower, because its log is full and a majority can store the entries without it. The pause
-    /// keeps the follower able to vote: a vote would otherwise be queued after writes that its disk cannot complete.
-    pub(super) fn is_paused(&self, majority: Capacity) -> bool {
-        self.capacity == Some(Capacity::None) && majority != Capacity::None
     }
 }

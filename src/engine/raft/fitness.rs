@@ -160,7 +160,7 @@ impl Raft {
         voters.filter_map(move |voter| self.fitness(now, voter.id)).map(|fitness| fitness.disk)
     }
 
-    fn report_of(&self, member: NodeId) -> Option<DiskReport> {
+    pub(super) fn report_of(&self, member: NodeId) -> Option<DiskReport> {
         self.stalls.reports.iter().find(|(id, _)| *id == member).map(|(_, report)| *report)
     }
 

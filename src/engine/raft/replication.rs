@@ -93,7 +93,7 @@ impl Raft {
         }
         let round_due = progress.sent_round < round;
         let is_heartbeat_due = progress.sent_round < heartbeat_round;
-        let is_paused = progress.is_paused(self.capacities.majority) || self.withholds_entries();
+        let is_paused = self.is_paused(progress) || self.withholds_entries();
         let notice_due = progress.commit_notice_due(now, self.commit, self.settings.tuning.commit_notice);
         let message = match &progress.state {
             State::Probe { outstanding, .. } => {

@@ -256,10 +256,12 @@ impl Raft {
     }
 
     /// The index after which entries are kept for followers that are making progress. A stalled follower does not delay compaction.
+    /// Nor does one without space for the entries, because a snapshot may still fit.
     fn needed_by_followers(&self, now: Time) -> Index {
         let Role::Leader(leader) = &self.role else { return Index(u64::MAX) };
         let timeout = self.settings.tuning.snapshot_timeout;
         let is_held = |peer: &Progress| match self.snapshots.retention.held_for {
+            _ if self.is_paused(peer) && !matches!(peer.state, State::Snapshot { .. }) => false,
             HeldFor::Progressing => true,
             HeldFor::Answering if matches!(peer.state, State::Snapshot { is_served: true, .. }) => true,
             HeldFor::Answering => now.since(peer.contacted) < self.settings.tuning.election_timeout_min,

@@ -1,6 +1,8 @@
 //! Tests for nodes that are short of free space (C-41).
 
+use protocol::disk::DiskReport;
 use protocol::message::Capacity;
+use protocol::NodeId;
 
 use super::net::Net;
 use super::node::{ET, HB};
@@ -48,6 +50,25 @@ fn a_full_follower_votes_and_catches_up_when_it_has_space_c41() {
     net.restart(0);
     net.run(ET.times(2));
     net.assert_converged();
+}
+
+#[test]
+fn entries_do_not_take_the_space_of_a_followers_next_snapshot_c41() {
+    for is_short_of_space in [false, true] {
+        let mut net = Net::led(3);
+        net.raft_mut(2).set_capacity(Capacity::Removals);
+        let short = DiskReport { is_short_of_space, ..DiskReport::default() };
+        let reports = [DiskReport::default(), DiskReport::default(), short];
+        let now = net.now;
+        net.raft_mut(0).set_reports(now, (0..).map(NodeId).zip(reports).collect());
+        net.run(HB.times(3));
+        net.propose(0, "x").expect("a majority has room");
+        net.run(HB.times(3));
+        assert_eq!(net.last_index(2) < net.last_index(0), is_short_of_space, "a lack of memory is no reason");
+        net.crash(1);
+        net.run(ET.times(4));
+        assert_eq!(net.last_index(2), net.last_index(0), "removals go on once a majority needs it");
+    }
 }
 
 #[test]

@@ -161,3 +161,14 @@ fn entries_stay_for_a_follower_that_restarts_to_load_a_snapshot_c41() {
     let retention = Retention { verified, held_for: HeldFor::Answering, archived: None };
     assert!(base_with(&mut net, retention) <= Index(fetched));
 }
+
+/// The state may have shrunk meanwhile, so a snapshot can fit where the entries do not.
+#[test]
+fn no_entries_are_kept_for_a_follower_without_space_for_them_c41() {
+    let mut net = three(|_| {});
+    net.raft_mut(2).set_capacity(protocol::message::Capacity::None);
+    net.run(HB.times(3));
+    net.snapshot_twice(0);
+    net.run(HB.times(3));
+    assert_eq!(net.node(2).fetches.len(), 1);
+}
