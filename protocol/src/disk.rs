@@ -7,7 +7,7 @@ use crate::frame::{self, Frame, Out};
 
 /// The feature level that a node needs to receive a [`DiskReport`].
 pub const DISK_REPORT_LEVEL: u32 = 8;
-const PAYLOAD_BYTES: usize = 16;
+const PAYLOAD_BYTES: usize = 24;
 const STALLED: u64 = 1;
 const SHORT_OF_SPACE: u64 = 2;
 const FAILS_READS: u64 = 4;
@@ -33,6 +33,8 @@ pub struct DiskReport {
     /// The most bytes of history for which the disk has space in a snapshot, if the history is anywhere near that.
     /// `None` is encoded as `u64::MAX`.
     pub history_max: Option<u64>,
+    /// The largest snapshot that the sender's volume could sustain without other files. It is encoded likewise.
+    pub snapshot_max: Option<u64>,
 }
 
 impl DiskReport {
@@ -50,6 +52,7 @@ impl DiskReport {
         frame::write_numbered(Self::NUMBER, PAYLOAD_BYTES, PAYLOAD_BYTES, out, |out| {
             out.put_u64_le(stalled | short_of_space | fails_reads | hung | stopping | awaits_memory);
             out.put_u64_le(self.history_max.unwrap_or(u64::MAX));
+            out.put_u64_le(self.snapshot_max.unwrap_or(u64::MAX));
         });
     }
 
@@ -58,6 +61,7 @@ impl DiskReport {
         let mut fields = frame.fields_of(Self::NUMBER)?;
         let flags = fields.u64("flags")?;
         let history_max = fields.u64("limit of the history")?;
+        let snapshot_max = fields.u64("limit of the snapshot")?;
         fields.end()?;
         Ok(Self {
             is_stalled: flags & STALLED != 0,
@@ -67,6 +71,7 @@ impl DiskReport {
             is_stopping: flags & STOPPING != 0,
             awaits_memory: flags & AWAITS_MEMORY != 0,
             history_max: Some(history_max).filter(|bytes| *bytes != u64::MAX),
+            snapshot_max: Some(snapshot_max).filter(|bytes| *bytes != u64::MAX),
         })
     }
 }

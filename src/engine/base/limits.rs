@@ -249,6 +249,10 @@ pub const READ_LEASE_SPAN_MS: u64 = 60;
 pub const READ_LEASE_RELIED_PERCENT: u64 = 80;
 /// Size of a log segment file. A segment must hold the largest batch.
 pub const SEGMENT_BYTES: SizeLimits = SizeLimits { min: 64 << 10, default: 16 << 20, max: 1 << 30 };
+/// On a small volume, the default segment shrinks until about this many fit.
+pub const SEGMENTS_PER_VOLUME: u64 = 64;
+/// It shrinks no further than this, which holds the largest entry under any settings.
+pub const SEGMENT_SMALL_BYTES: u64 = segment_bytes_min(KEY_BYTES_MAX, STORED_VALUE_BYTES_MAX).next_power_of_two();
 /// The smallest segment size that holds the largest entry and its headers.
 pub const fn segment_bytes_min(key_bytes_max: usize, value_bytes_max: usize) -> u64 {
     key_bytes_max as u64 + value_bytes_max as u64 + SEGMENT_BYTES.min
@@ -585,6 +589,8 @@ pub const LOG_PAUSES_PER_ELECTION_TIMEOUT: u64 = 5;
 pub const KEPT_FREE_PERCENT: u64 = 15;
 /// A short disk limits the history to no less than the size of the keys divided by this number, so that watches work.
 pub const HISTORY_KEPT_SHARE: u64 = 8;
+/// Few keys also keep half the log's reserve as history, up to the size of the volume divided by this number.
+pub const HISTORY_KEPT_VOLUME_SHARE: u64 = 32;
 /// Interval at which the log checks for free space after running out of it, in milliseconds.
 pub const NO_SPACE_RETRY_MS: u64 = 100;
 /// Idle time after which the log writes an empty Batch record, in milliseconds. The record proves that the last write was synced (C-3).

@@ -31,6 +31,8 @@ pub struct SpaceKeeper {
     tasks: [bool; 2],
     usage: Usage,
     report: SpaceReport,
+    /// The largest [`Plan::snapshot_max`] so far. On ZFS, the size of a volume shrinks while others fill the pool.
+    snapshot_max: u64,
     /// The limits that the replica has.
     limits: SpaceLimits,
     read_back: Option<ReadBack>,
@@ -66,6 +68,7 @@ impl SpaceKeeper {
             tasks: [false; 2],
             usage: Usage::default(),
             report: SpaceReport { for_snapshot: u64::MAX, ..SpaceReport::default() },
+            snapshot_max: 0,
             limits: SpaceLimits::default(),
             read_back: None,
             verified: Index(0),
@@ -151,6 +154,7 @@ impl SpaceKeeper {
             Err(error) => return self.failure = Some(error.to_string()),
         }
         let plan = self.report.plan;
+        self.snapshot_max = self.snapshot_max.max(plan.snapshot_max);
         if plan.capacity != capacity_before {
             worker.shared.inputs.push(Input::Capacity(plan.capacity));
         }
@@ -193,6 +197,8 @@ impl SpaceKeeper {
             Some((received, _)) => (parts.saturating_sub(received), 0),
             None => (0, parts),
         };
+        let is_busy = now < self.busy_until || log != self.usage.log;
+        let is_settled = state.snapshot_bytes > 0 && !is_busy && unfinished(worker).is_none();
         Usage {
             next: own.max(offered),
             history: state.history_bytes,
@@ -200,11 +206,12 @@ impl SpaceKeeper {
             ahead: worker.writer.bytes_ahead(),
             newest: newest.unwrap_or(0),
             log,
+            lasting_log: if is_settled && state.log_bytes < self.sizes.snapshot_log { log } else { 0 },
             fallback: older.map_or(0, |older| older + log_before),
             older: older.unwrap_or(0),
             held: snapshots.held_bytes() + leftover,
             spares: self.preparer.spare_bytes(),
-            is_busy: now < self.busy_until || log != self.usage.log,
+            is_busy,
         }
     }
 
@@ -243,6 +250,7 @@ impl SpaceKeeper {
             // During a snapshot, the sizes still describe the files that it replaces.
             outdated: Some(state.snapshot).filter(|_| is_snapshot_due && self.usage.unfinished.is_none()),
             history_bytes_max: plan.history_max.filter(|_| knows_history),
+            snapshot_bytes_max: Some(self.snapshot_max).filter(|bytes| *bytes != u64::MAX),
             retention: Retention { verified, held_for, archived },
         };
         if std::mem::replace(&mut self.limits, limits) != limits {

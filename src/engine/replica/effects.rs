@@ -342,6 +342,8 @@ pub struct SpaceLimits {
     pub outdated: Option<Index>,
     /// The most bytes that the history may take in a snapshot.
     pub history_bytes_max: Option<u64>,
+    /// The most bytes that a snapshot may take if the node has its whole volume.
+    pub snapshot_bytes_max: Option<u64>,
     pub retention: raft::Retention,
 }
 

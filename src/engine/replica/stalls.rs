@@ -39,6 +39,8 @@ pub(super) struct Stalls {
     memory_wait: Option<(Time, Index)>,
     /// The reports of the connected nodes.
     received: SmallMap<NodeId, DiskReport>,
+    /// [`DiskReport::snapshot_max`] of the members, also of those that are down.
+    pub(super) snapshots_max: SmallMap<NodeId, u64>,
     next_review: Time,
     pub(super) condition: Condition,
 }
@@ -68,6 +70,7 @@ impl Stalls {
             without_sync,
             memory_wait: None,
             received,
+            snapshots_max: SmallMap::new(),
             next_review: now,
             condition: Condition::default(),
         }
@@ -153,6 +156,7 @@ impl Replica {
             is_stopping: self.is_stopping,
             awaits_memory: self.stalls.watch_memory(now, do_entries_wait, self.store.applied(), raft.commit_index()),
             history_max: self.snapshots.space.history_bytes_max,
+            snapshot_max: self.snapshots.space.snapshot_bytes_max,
         };
         let Stalls { condition, next_review, .. } = &self.stalls;
         let has_changed = own != condition.own;
@@ -198,6 +202,10 @@ impl Replica {
         let reports: Vec<_> =
             raft.configuration().members().filter_map(|member| Some((member.id, report_of(member)?))).collect();
         raft.set_reports(now, reports.clone());
+        stalls.snapshots_max.retain(|id, _| raft.configuration().members().any(|member| member.id == *id));
+        for (id, bytes) in reports.iter().filter_map(|(id, report)| Some((*id, report.snapshot_max?))) {
+            stalls.snapshots_max.insert(id, bytes);
+        }
         let is_impaired = |(id, report): &(NodeId, DiskReport)| {
             raft.is_impaired(now, *id) && !(report.is_stalled && sabotage!(StallUnnoticed, false, true))
         };

@@ -13,7 +13,7 @@ use protocol::message::{Envelope, Message};
 use protocol::{EntryId, EntryKind, Index, LogTime, UserId};
 
 use super::feature_level::Raised;
-use super::{Effects, Phase, Replica};
+use super::{Effects, Phase, Replica, StateSize};
 use crate::kv::HistoryLimit;
 use crate::limits;
 use crate::memory::{allowed_history, free_for_history};
@@ -160,17 +160,23 @@ impl Replica {
         }
     }
 
-    /// The compaction that keeps the snapshots within the disks that a write needs, or 0 (C-41). A minority of short
-    /// disks refuses no write, so the history does not yield to it.
+    /// The compaction that keeps the snapshots within the whole volume of every member, and within the free space of the
+    /// disks that a write needs, or 0 (C-41). The history does not yield to other files on a minority of the disks.
     fn compaction_for_disk(&self) -> Index {
         let Some(raft) = self.raft().filter(|raft| raft.is_leader()) else { return Index(0) };
         // Once this node restricts writes, a leader with more space takes over if there is one.
         let own_max = self.snapshots.space.history_bytes_max.filter(|_| !self.capacity.is_disk_short());
-        let Some(allowed) = own_max.into_iter().chain(raft.history_max_of_majority()).min() else { return Index(0) };
-        let in_file = self.state_size().history_bytes;
-        if in_file <= allowed {
-            return Index(0);
-        }
+        let StateSize { snapshot_bytes, history_bytes: in_file, .. } = self.state_size();
+        let keys = snapshot_bytes.saturating_sub(in_file);
+        // The reported size leaves space for the log. With half as many keys again, two snapshots no longer fit.
+        let of_volumes = self
+            .stalls
+            .snapshots_max
+            .values()
+            .filter(|max| keys / 3 * 2 <= **max)
+            .map(|max| max.saturating_sub(keys).max(keys / limits::HISTORY_KEPT_SHARE));
+        let allowed = of_volumes.chain(own_max).chain(raft.history_max_of_majority()).min();
+        let Some(allowed) = allowed.filter(|allowed| in_file > *allowed) else { return Index(0) };
         crate::mark!("replica: history yielded to the disk");
         let memory = u128::from(self.store.history_size().memory) * u128::from(allowed) / u128::from(in_file);
         let memory = u64::try_from(memory).expect("it is less than the history's memory");

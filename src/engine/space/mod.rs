@@ -25,7 +25,7 @@ use crate::disk::{self, Disk, Reserve};
 use crate::limits;
 
 use plan::Volume;
-pub use plan::{Plan, Sizes, Usage};
+pub use plan::{default_segment_bytes, Plan, Sizes, Usage};
 
 /// The space reserves of a data directory, managed by a single thread.
 #[derive(Debug)]

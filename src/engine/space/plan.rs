@@ -50,6 +50,8 @@ pub struct Usage {
     pub newest: u64,
     /// The segments with entries after that snapshot, except the one being written.
     pub log: u64,
+    /// `log` if its entries are too few for a snapshot, or else 0. Each start of the node leaves a segment half empty.
+    pub lasting_log: u64,
     /// The other snapshots, and the segments before those of `log`.
     pub fallback: u64,
     /// The part of `fallback` that is snapshots.
@@ -90,14 +92,16 @@ pub struct Plan {
     pub needs_space: bool,
     /// They need that space now, and also the space of what is held for others.
     pub needs_all_space: bool,
-    /// The bytes that the log can take without touching the space of the next snapshot.
-    pub for_log: u64,
+    /// The bytes that the log can take before the next plan, or 0 if the volume has no size.
+    pub log_grant: u64,
     /// The limit on the log's rate, while a snapshot is in progress.
     pub log_bytes_per_second: Option<u64>,
     /// The disk is too small for the whole cycle, so snapshots come sooner and must be faster.
     pub is_tight: bool,
     /// The limit on [`Usage::history`], if the history is anywhere near it.
     pub history_max: Option<u64>,
+    /// The limit on [`Usage::next`] if the node had the whole volume, or `u64::MAX` if that has no size.
+    pub snapshot_max: u64,
     pub spares_max: u64,
     pub log_reserve: u64,
     /// The part of the log's reserve that the next snapshot gets once it has begun.
@@ -126,22 +130,25 @@ impl Plan {
         let with_snapshot = capacity(before, for_log, log_needs).min(Capacity::Removals);
         let is_tight = for_log + log < 2 * log_needs + next + next / 2;
 
+        // The log takes its space a segment at a time.
+        let log_left = for_log.saturating_sub(accepts_all_from(log_needs) + sizes.segment);
         // On a tight disk, half of the log's space is left for the writes that arrive during the snapshot.
         let freed = log + newest.saturating_sub(next);
-        let is_half_used = freed >= for_log.saturating_sub(log_needs).max(log_needs / 8).max(1);
+        let is_half_used = freed >= log_left.max(log_needs / 8).max(1);
         // `next` is an estimate, which is up to twice too high.
         let may_fit = for_log > 0 || available - volume.log_reserve >= unwritten / 2;
         let is_log_too_large = newest + log >= next + next / 4 * 3 + sizes.snapshot_log + sizes.segment;
 
-        // The log takes its space a segment at a time.
-        let log_left = for_log.saturating_sub(accepts_all_from(log_needs) + sizes.segment);
         let log_bytes_per_second = (log_left / limits::LOG_SPACE_LASTS_S).max(limits::LOG_BYTES_PER_SECOND_MIN);
 
-        // The bounds leave space for the log's reserve and two more segments. An idle node has hardly any `log`.
+        // The bounds leave space for the log's reserve and two more segments.
         // A snapshot counts in full from its start, so that it can be written over a fallback that must yield anyway.
         let snapshots = fallback + newest + usage.unfinished.map_or(0, |written| written.max(next));
         let peak_max = 4 * next - next / 4 + 2 * sizes.snapshot_log + sizes.segment;
-        let is_above_rest = snapshots > 3 * next - next / 8 + sizes.snapshot_log + 2 * sizes.segment;
+        let at_rest_max = 3 * next + 2 * sizes.snapshot_log + 2 * sizes.segment;
+        // An older snapshot of a smaller state leaves a part of the reserve in place.
+        let reserved = usage.unfinished.map_or(volume.snapshot_reserve.min(next.saturating_sub(older)), |_| 0);
+        let is_above_rest = snapshots + reserved + usage.lasting_log.max(next / 8 + sizes.snapshot_log) > at_rest_max;
         let is_near_peak = snapshots + log > peak_max;
 
         // The log goes on growing while the newest snapshot is read back, so the fallback must yield a little early.
@@ -153,7 +160,6 @@ impl Plan {
         // Transfers end at once, so they can go on until the log is about to draw on its reserve.
         let needs_all_space = needs_space && free + spares < to_write + log_needs / 2;
         let kept_free = (volume.total / 100 * limits::KEPT_FREE_PERCENT).min(u64::MAX / 32).max(log_needs);
-        let at_rest_max = 3 * next + 2 * sizes.snapshot_log + 2 * sizes.segment;
         // A busy log would soon have to fill new segments with zeroes. The log of a fallback that has yielded is about
         // to become spare files, so it must not count against them.
         let becomes_spare = if older == 0 { fallback } else { 0 };
@@ -189,10 +195,18 @@ impl Plan {
         let snapshot_reserve = in_steps(unwritten.saturating_sub(can_yield), log_needs).max(stays_reserved);
 
         // Two snapshots and half as much log must fit.
-        let for_cycle = (available + unfinished + newest + log).saturating_sub(2 * log_needs);
-        let next_max = (for_cycle / 5 * 2).min((available + unfinished).saturating_sub(log_needs / 2));
+        let next_max_in = |bytes: u64| bytes.saturating_sub(2 * log_needs) / 5 * 2;
+        // A file system keeps about a sixteenth for root and for itself.
+        let snapshot_max = match volume.total {
+            0 | u64::MAX => u64::MAX,
+            total => next_max_in((total / 16 * 15).saturating_sub(2 * sizes.segment)),
+        };
+        let next_max = next_max_in(available + unfinished + newest + log)
+            .min((available + unfinished).saturating_sub(log_needs / 2))
+            .min(snapshot_max);
+        let history_min = (log_needs / 2).min(volume.total / limits::HISTORY_KEPT_VOLUME_SHARE);
         let keys = next.saturating_sub(usage.history);
-        let history_max = next_max.saturating_sub(keys).max(keys / limits::HISTORY_KEPT_SHARE).max(log_needs / 2);
+        let history_max = next_max.saturating_sub(keys).max(keys / limits::HISTORY_KEPT_SHARE).max(history_min);
 
         Plan {
             capacity: with_snapshot.lower(capacity(before, without_snapshot, log_needs)),
@@ -204,10 +218,12 @@ impl Plan {
             lacks_fallback: fallback == 0 && !is_tight && !usage.is_busy && surplus.is_some(),
             needs_space,
             needs_all_space,
-            for_log,
+            // The other half covers the commit that ends the grant. Removals go on even if no snapshot fits.
+            log_grant: (for_log / 2).max(log_needs / 4),
             log_bytes_per_second: usage.unfinished.map(|_| log_bytes_per_second),
             is_tight,
             history_max: Some(history_max).filter(|max| *max < 2 * usage.history + next / 2 + log_needs),
+            snapshot_max,
             spares_max,
             log_reserve,
             log_loan: volume.log_reserve.saturating_sub(log_keeps),
@@ -215,6 +231,12 @@ impl Plan {
             inherited,
         }
     }
+}
+
+/// The default size of a segment on a volume of `total` bytes. The rule needs several segments in the log's space.
+pub fn default_segment_bytes(total: u64) -> u64 {
+    let share = (total / limits::SEGMENTS_PER_VOLUME).next_power_of_two();
+    share.clamp(limits::SEGMENT_SMALL_BYTES, limits::SEGMENT_BYTES.default)
 }
 
 /// Rounds the size of a reserve up, so that its file is not resized for every few writes.

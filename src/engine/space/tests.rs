@@ -223,7 +223,7 @@ fn the_snapshot_reserve_and_spare_files_leave_the_last_15_percent_free_c41() {
     }
 }
 
-/// A node under endless updates that obeys each plan. A step is a segment of log.
+/// A node under endless updates that obeys each plan. A step is a second, and up to a segment of log.
 #[derive(Debug, Default)]
 struct Model {
     usage: Usage,
@@ -232,31 +232,38 @@ struct Model {
     /// The bytes that are left to read back.
     unread: Option<u64>,
     plan: Plan,
+    segment: u64,
 }
 
 impl Model {
+    fn new(keys: u64, segment: u64) -> Model {
+        Model { usage: with_state(keys), segment, ..Model::default() }
+    }
+
     fn used(&self) -> u64 {
         let Usage { newest, log, fallback, unfinished, .. } = self.usage;
         // One segment is being written, and another is prepared.
-        let files = newest + log + fallback + unfinished.unwrap_or(0) + 2 * DEFAULTS.segment;
+        let files = newest + log + fallback + unfinished.unwrap_or(0) + 2 * self.segment;
         files + self.plan.log_reserve + self.plan.snapshot_reserve
     }
 
     fn step(&mut self, total: u64, keys: u64, history_max: u64) {
+        let segment = self.segment;
         let Plan { log_reserve, snapshot_reserve, capacity, inherited, .. } = self.plan;
         // The reserves give way to writes.
         let snapshot_reserve = snapshot_reserve.saturating_sub(self.used().saturating_sub(total));
         self.plan.snapshot_reserve = snapshot_reserve;
         let free = total.checked_sub(self.used()).unwrap_or_else(|| panic!("the disk is full: {self:?}"));
         let volume = Volume { total, free, log_reserve, snapshot_reserve, inherited };
-        self.plan = Plan::new(&DEFAULTS, &self.usage, &volume, capacity);
+        self.plan = Plan::new(&Sizes { segment, ..DEFAULTS }, &self.usage, &volume, capacity);
         let Model { usage, plan, .. } = self;
-        usage.log += DEFAULTS.segment;
-        usage.history = (usage.history + DEFAULTS.segment).min(history_max).min(plan.history_max.unwrap_or(u64::MAX));
+        let written = segment.min(plan.log_bytes_per_second.unwrap_or(u64::MAX));
+        usage.log += written;
+        usage.history = (usage.history + written).min(history_max).min(plan.history_max.unwrap_or(u64::MAX));
         usage.next = keys + usage.history;
-        let speed = if plan.is_tight { 8 } else { 2 } * DEFAULTS.segment;
+        let speed = if plan.is_tight { 8 } else { 2 } * segment;
         if usage.fallback > 0 && (plan.needs_space || plan.is_fallback_too_large) || self.unread.is_some() {
-            self.unread = self.unread.unwrap_or(usage.newest).checked_sub(16 * DEFAULTS.segment);
+            self.unread = self.unread.unwrap_or(usage.newest).checked_sub(16 * segment);
             if self.unread.is_none() {
                 (usage.fallback, usage.older) = (0, 0);
             }
@@ -265,7 +272,11 @@ impl Model {
         match usage.unfinished {
             None if plan.is_snapshot_due => (usage.unfinished, self.covered) = (Some(0), usage.log),
             None => {}
-            Some(written) if written + speed < usage.next => usage.unfinished = Some(written + speed),
+            Some(written) if written + speed < usage.next => {
+                usage.unfinished = Some(written + speed);
+                // The snapshot is written over its reserve.
+                plan.snapshot_reserve = plan.snapshot_reserve.saturating_sub(speed);
+            }
             Some(_) => {
                 usage.older = usage.newest;
                 usage.fallback = usage.newest + self.covered;
@@ -278,7 +289,7 @@ impl Model {
 #[test]
 fn files_stay_within_four_times_the_state_and_three_times_between_snapshots_c41() {
     for (keys, history) in [(MIB, 0), (100 * MIB, 0), (GIB, 2 * GIB), (8 * GIB, 0)] {
-        let mut model = Model { usage: with_state(keys), ..Model::default() };
+        let mut model = Model::new(keys, DEFAULTS.segment);
         let mut had_fallback = false;
         for _ in 0..5_000 {
             model.step(1_000 * GIB, keys, history);
@@ -294,13 +305,37 @@ fn files_stay_within_four_times_the_state_and_three_times_between_snapshots_c41(
 }
 
 #[test]
+fn the_reserve_and_half_empty_segments_count_towards_the_bound_at_rest_c41() {
+    let is_too_large = |older, lasting_log| {
+        let usage = Usage { older, fallback: 7 * GIB, log: lasting_log, lasting_log, ..with_state(4 * GIB) };
+        let volume =
+            Volume { total: 100 * GIB, free: 50 * GIB, snapshot_reserve: 4 * GIB - older, ..Volume::default() };
+        Plan::new(&DEFAULTS, &usage, &volume, Capacity::Enough).is_fallback_too_large
+    };
+    assert!(!is_too_large(4 * GIB, 0) && is_too_large(2 * GIB, 0) && is_too_large(4 * GIB, 2 * GIB));
+}
+
+#[test]
 fn a_volume_of_8_gib_takes_2_gib_of_keys_and_endless_updates_c41() {
-    let mut model = Model { usage: with_state(2 * GIB), ..Model::default() };
+    let mut model = Model::new(2 * GIB, DEFAULTS.segment);
     for _ in 0..5_000 {
         model.step(7_500 * MIB, 2 * GIB, 2 * GIB);
         assert_eq!(model.plan.capacity, Capacity::Enough, "{model:?}");
     }
     assert!((GIB / 2..GIB).contains(&model.usage.history), "{model:?}");
+}
+
+/// ext4 leaves about five sixths of a small volume for files.
+#[test]
+fn a_small_volume_takes_a_quarter_of_its_size_in_keys_and_endless_updates_c41() {
+    for volume in [256, 320, 400, 512, 700, 1_024].map(|mib| mib * MIB) {
+        let total = volume / 6 * 5;
+        let mut model = Model::new(volume / 4, default_segment_bytes(total));
+        for _ in 0..2_000 {
+            model.step(total, volume / 4, GIB);
+            assert_eq!(model.plan.capacity, Capacity::Enough, "{} MiB: {model:?}", volume / MIB);
+        }
+    }
 }
 
 #[test]

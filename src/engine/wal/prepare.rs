@@ -140,6 +140,10 @@ impl Preparer {
         self.shared.recycler.spare_bytes()
     }
 
+    pub fn segment_bytes(&self) -> u64 {
+        self.shared.segment_bytes
+    }
+
     fn prepare_step(&self, next: &mut Next) -> Result<(), WalError> {
         if next.owner.is_none() || next.ready.is_some() {
             self.note_filled(READY);

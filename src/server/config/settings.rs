@@ -224,7 +224,7 @@ settings! {
     /// Log the requests that take this long, or `never` [default: 100ms]
     #[arg(long, env = "RAFTKV_SLOW_REQUEST", value_parser = reader::<OptionalTimeout>("slow-request"), value_name = "TIME")]
     slow_request: OptionalTimeout,
-    /// Size of one segment file of the Raft log; it must hold the largest key and value plus 64KiB [default: 16MiB]
+    /// Size of one segment file of the Raft log; it must hold the largest key and value plus 64KiB. The default shrinks on a volume of up to 512MiB [default: 16MiB]
     #[arg(long, env = "RAFTKV_SEGMENT_BYTES", value_parser = reader::<Size>("segment-bytes"), value_name = "SIZE")]
     segment_bytes: Size,
     /// Bypass the page cache (O_DIRECT) for the log and snapshots on ext4 and XFS [default: true]

@@ -9,8 +9,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use engine::limits;
 use engine::time::Span;
 
-/// The least grant of a check, in bytes. A node without space for a snapshot still takes the removals that shrink it.
-const GRANT_BYTES_MIN: u64 = limits::LOG_RESERVE_BYTES / 4;
+/// The grant of a check that cannot measure the disk.
+const UNMEASURED_GRANT_BYTES: u64 = limits::LOG_RESERVE_BYTES / 4;
 
 /// The limits on the log. The bulk worker sets them, and the wal thread obeys them.
 #[derive(Debug)]
@@ -31,7 +31,7 @@ impl LogRate {
             max: AtomicU64::new(0),
             pause_max: share.min(Span::millis(limits::LOG_PAUSE_MS_MAX)),
             appended: AtomicU64::new(0),
-            granted: AtomicU64::new(GRANT_BYTES_MIN),
+            granted: AtomicU64::new(limits::SEGMENT_SMALL_BYTES),
         }
     }
 
@@ -43,10 +43,10 @@ impl LogRate {
         self.appended.load(Relaxed)
     }
 
-    /// Grants the log half of the `surplus` that a check has found beside the next snapshot. The other half covers the
-    /// commit that ends the grant. `appended` was read before the check.
-    pub(super) fn grant(&self, appended: u64, surplus: u64) {
-        self.granted.store(appended.saturating_add((surplus / 2).max(GRANT_BYTES_MIN)), Relaxed);
+    /// Grants the log the `bytes` that a check has found for it. `appended` was read before the check.
+    pub(super) fn grant(&self, appended: u64, bytes: u64) {
+        let bytes = if bytes == 0 { UNMEASURED_GRANT_BYTES } else { bytes };
+        self.granted.store(appended.saturating_add(bytes), Relaxed);
     }
 
     pub(super) fn awaits_check(&self) -> bool {
@@ -85,12 +85,13 @@ mod tests {
         let rate = LogRate::new(Span::millis(5_000));
         let before_check = rate.appended();
         rate.count(100 << 20);
-        rate.grant(before_check, 300 << 20);
+        rate.grant(before_check, 150 << 20);
         assert!(!rate.awaits_check());
         rate.count(50 << 20);
         assert!(rate.awaits_check(), "what was appended during the check counts too");
         rate.grant(rate.appended(), 0);
-        assert!(!rate.awaits_check(), "each check lets a full node go on");
+        rate.count(8 << 20);
+        assert!(!rate.awaits_check(), "a disk that cannot be measured must not slow the log down to a crawl");
     }
 
     #[test]

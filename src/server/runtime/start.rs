@@ -1,12 +1,12 @@
 //! Opens the data directory at startup: first the reserved space, then the node's files ([`engine::node::startup`]). Also restarts the process.
 
 use engine::disk::Disk;
-use engine::exit;
 use engine::node::enrolment;
 use engine::node::startup::{self, Storage, StorageError};
 use engine::replica::{Enrolment, Stop};
-use engine::space::Space;
+use engine::space::{self, Space};
 use engine::wal;
+use engine::{exit, limits};
 use protocol::format::{ClusterIdentity, Member};
 use protocol::Incarnation;
 
@@ -76,7 +76,12 @@ pub(super) fn open(config: &mut Config) -> Result<Opened, StartError> {
     DataDirectory::new(&disk, dir).check_usable()?;
     let mut options = wal::Options::new(config.id, system::random().map_err(super::cannot_start)?);
     options.may_renumber = place.is_some();
-    options.segment_bytes = config.segment_bytes;
+    options.segment_bytes = match disk.free_space(dir) {
+        Ok(volume) if config.segment_bytes == limits::SEGMENT_BYTES.default && volume.total > 0 => {
+            space::default_segment_bytes(volume.total)
+        }
+        _ => config.segment_bytes,
+    };
     options.tail_bytes = options.tail_bytes.min(config.budgets.tail);
     options.writes = if config.is_direct_io { wal::Writes::Direct } else { wal::Writes::Cached };
     let space = Space::open(&disk, dir).map_err(|error| StartError {

@@ -135,6 +135,18 @@ fn the_history_is_limited_only_by_a_node_that_knows_its_size_c41() {
     assert!(rig.keeper.limits.history_bytes_max.is_some());
 }
 
+#[test]
+fn a_volume_that_shrinks_for_other_files_keeps_its_reported_size_c41() {
+    let mut rig = Rig::new(&[20_000]);
+    rig.keeper.snapshot_max = 0;
+    let reported = [10_000_000, 100_000].map(|free| {
+        rig.disk.set_free_space(Some(free));
+        rig.run();
+        rig.keeper.limits.snapshot_bytes_max.expect("the volume has a size")
+    });
+    assert!(reported[0] > 3_000_000 && reported[1] == reported[0], "{reported:?}");
+}
+
 /// The keeper has no turn between the end of one snapshot and the request for the next.
 #[test]
 fn a_snapshot_right_after_another_gets_the_space_of_the_older_one_c41() {

@@ -378,6 +378,30 @@ fn the_history_yields_to_the_disks_that_a_write_needs_c41() {
     }
 }
 
+/// Once the history has outgrown a voter's disk, that voter can take no snapshot, and no write commits after the next
+/// failure. Not even a compaction does.
+#[test]
+fn the_history_fits_the_whole_volume_of_every_member_c41() {
+    let state_with = |snapshot_bytes_max: Option<u64>, is_down: bool| {
+        let mut rig = cluster(&[8 * MIB; 3]);
+        rig.replicas[2].step(rig.now, Input::SpaceLimits(SpaceLimits { snapshot_bytes_max, ..SpaceLimits::default() }));
+        assert!(is_done(rig.put(0, 10_000)));
+        if is_down {
+            rig.cut.insert(2);
+            rig.replicas[0].step(rig.now, Input::Disconnected(NodeId(2)));
+        }
+        (0..100).for_each(|_| assert!(is_done(rig.put(0, 10_000))));
+        rig.run_for(2 * crate::limits::HISTORY_TRIM_MS);
+        rig.replicas[0].state_size().snapshot_bytes
+    };
+    let all = state_with(None, false);
+    for is_down in [false, true] {
+        let kept = state_with(Some(all / 4), is_down);
+        assert!((all / 6..=all / 4).contains(&kept), "{kept} of {all} bytes, down: {is_down}");
+    }
+    assert_eq!(state_with(Some(1_000), false), all, "no compaction helps a volume that cannot hold the keys");
+}
+
 #[test]
 fn the_leader_keeps_within_a_small_member_that_is_down_c98() {
     let mut rig = with_young_history(cluster(&[8 * MIB, 8 * MIB, MIB / 2]), |rig| {

@@ -26,7 +26,7 @@ pub(crate) struct SpaceMonitor {
 impl SpaceMonitor {
     pub(crate) fn new(space: Space, wal: &Wal, process: Arc<Process>) -> SpaceMonitor {
         let sizes = Sizes {
-            segment: process.config.segment_bytes,
+            segment: wal.preparer().segment_bytes(),
             snapshot_log: process.config.snapshot_log_bytes,
             log_reserve: limits::LOG_RESERVE_BYTES,
         };
@@ -54,7 +54,7 @@ impl SpaceMonitor {
         }
         if has_checked {
             self.process.log_rate.limit(found.plan.log_bytes_per_second);
-            self.process.log_rate.grant(appended, found.plan.for_log);
+            self.process.log_rate.grant(appended, found.plan.log_grant);
             self.process.gauges.set_space(found.free, found.reserved);
             self.process.gauges.set_yielded(describe(self.keeper.yielded()));
         }
@@ -87,7 +87,7 @@ impl SpaceMonitor {
         let SpaceReport { plan, free, reserved, .. } = *found;
         let data = self.process.config.data.display();
         if plan.capacity == Capacity::Enough {
-            info!("{data} has enough free space again: {} are free", mib(free));
+            info!("{data} has enough space again: {} free and {} in reserve", mib(free), mib(reserved));
         } else {
             let needed = mib(free + reserved + plan.missing);
             let why = match found.lacks_inodes {
