@@ -382,9 +382,16 @@ impl<K: Copy + Ord> Links<K> {
 
     /// Whether the current call to `node` goes to an address that the cluster knows, and not only this node's settings.
     fn dials_recorded_address(&self, node: NodeId) -> bool {
-        let Some(route) = self.routes.iter().find(|route| route.target == Target::Node(node)) else { return false };
-        let Some(member) = self.members.iter().find(|member| member.id == node) else { return true };
-        self.addresses_at(&member.peer_address).iter().any(|address| address == route.dial.address())
+        match self.members.iter().find(|member| member.id == node) {
+            Some(member) => self.dials(Target::Node(node), &member.peer_address),
+            None => self.routes.iter().any(|route| route.target == Target::Node(node)),
+        }
+    }
+
+    /// Whether the current call to `target` goes to `address`, or to one that stands for it.
+    fn dials(&self, target: Target, address: &str) -> bool {
+        let route = self.routes.iter().find(|route| route.target == target);
+        route.is_some_and(|route| self.addresses_at(address).iter().any(|address| address == route.dial.address()))
     }
 
     /// Handles the reply to a probe of the new address that a connected node advertises.
@@ -396,8 +403,14 @@ impl<K: Copy + Ord> Links<K> {
         };
         match known.filter(is_it) {
             Some(hello) => {
+                // The node may have come back with yet another address since the probe was scheduled.
+                let is_reached =
+                    advertised(&hello).is_some_and(|said| self.dials(Target::Check(node), &said.peer_address));
                 self.routes.retain(|route| route.target != Target::Check(node));
-                replica.step(now, Input::Reached(hello));
+                match is_reached {
+                    true => replica.step(now, Input::Reached(hello)),
+                    false => self.check_address(now, &hello),
+                }
             }
             None => {
                 if let Some(route) = self.route(Target::Check(node)) {

@@ -382,3 +382,19 @@ fn a_node_is_probed_at_its_advertised_address_c37() {
     assert!(!rig.calls().contains(&Target::Check(NodeId(2))), "it was found");
     assert_eq!(rig.links.of(NodeId(2)), Some(key));
 }
+
+#[test]
+fn a_probe_confirms_only_the_address_that_it_has_dialled_c37() {
+    let mut rig = Rig::new();
+    let mut hello = elsewhere(&rig, 1);
+    rig.accept(hello.clone());
+    rig.calls();
+    rig.links.connection_refused(rig.now, ORIGINAL);
+    let (key, _) = rig.accept(hello.clone());
+    assert!(rig.calls().contains(&Target::Check(NodeId(2))));
+    // A new connection of the node replaces the old one while the probe is under way.
+    hello.initial_members[0].peer_address = "localhost:2".to_owned();
+    rig.links.connections.get_mut(&key).expect("it is up").hello = Some(hello.clone());
+    rig.dial(Target::Check(NodeId(2)), hello);
+    assert!(rig.links.dials(Target::Check(NodeId(2)), "localhost:2"), "the new address needs a probe of its own");
+}
