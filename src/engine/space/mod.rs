@@ -87,6 +87,7 @@ impl Space {
         let mut free = found.bytes;
         let plan = self.plan(sizes, usage, found.total, free);
         self.reserve_error = None;
+        self.log.keep(plan.log_reserve / limits::LOG_RESERVE_START_SHARE);
         // A reserve that shrinks comes first, because the other one may need its space.
         let snapshot_reserve = plan.snapshot_reserve.saturating_sub(usage.ahead);
         let mut reserves = [(&self.log, plan.log_reserve), (&self.snapshots, snapshot_reserve)];

@@ -90,13 +90,17 @@ fn capacity_falls_with_the_log_reserve_and_returns_with_free_space_c41() {
     rig.leave(0);
     let file = rig.space.for_log().create(Path::new("/data/log")).expect("a name");
     let mut seen = vec![Capacity::Enough];
-    for piece in 0..10 {
+    for piece in 0..8 {
         file.write_at(piece * MIB, &vec![1; MIB as usize]).expect("out of the reserve");
         seen.push(rig.check(&Usage::default()).plan.capacity);
     }
     seen.dedup();
     assert_eq!(seen, [Capacity::Enough, Capacity::NoGrowth, Capacity::Removals, Capacity::None]);
-    assert!(file.write_at(10 * MIB, &[1]).is_err(), "nothing is left");
+    assert!(file.write_at(8 * MIB, &[1; MIB as usize]).is_err(), "the rest is for the next start");
+    rig.space = Space::open(&Disk::virtual_(rig.disk.clone()), Path::new(DIR)).expect("a good disk");
+    let segment = rig.space.for_log().create(Path::new("/data/segment")).expect("a name");
+    segment.write_at(0, &[1; limits::SEGMENT_URGENT_BYTES as usize]).expect("out of the reserve");
+    rig.check(&Usage::default());
     rig.leave(10 * MIB);
     assert_eq!(rig.check(&Usage::default()).plan.capacity, Capacity::NoGrowth, "a little is not enough");
     rig.leave(10 * MIB);

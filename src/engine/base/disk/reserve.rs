@@ -31,6 +31,8 @@ struct Shared {
     file: Mutex<Option<File>>,
     /// The file's length. Written under the lock.
     bytes: AtomicU64,
+    /// No write releases these last bytes.
+    kept: AtomicU64,
 }
 
 impl Reserve {
@@ -51,12 +53,18 @@ impl Reserve {
             }
         }
         let bytes = file.as_ref().map_or(Ok(0), File::size)?;
-        let shared = Shared { disk: disk.clone(), path, file: Mutex::new(file), bytes: AtomicU64::new(bytes) };
+        let (bytes, kept) = (AtomicU64::new(bytes), AtomicU64::new(0));
+        let shared = Shared { disk: disk.clone(), path, file: Mutex::new(file), bytes, kept };
         Ok(Reserve { shared: Arc::new(shared) })
     }
 
     pub fn bytes(&self) -> u64 {
         self.shared.bytes.load(Ordering::Relaxed)
+    }
+
+    /// Keeps the last `bytes` for the next process that opens the reserve.
+    pub fn keep(&self, bytes: u64) {
+        self.shared.kept.store(bytes, Ordering::Relaxed);
     }
 
     /// Resizes the reserve to `bytes`. If growing fails, the size is unchanged.
@@ -83,7 +91,8 @@ impl Reserve {
     pub(super) fn release(&self, bytes: u64) -> bool {
         let file = self.lock();
         let (Some(open), before) = (file.as_ref(), self.bytes()) else { return false };
-        if before == 0 || open.truncate(before.saturating_sub(bytes.max(PIECE_BYTES))).is_err() {
+        let after = before.saturating_sub(bytes.max(PIECE_BYTES)).max(self.shared.kept.load(Ordering::Relaxed));
+        if after >= before || open.truncate(after).is_err() {
             return false;
         }
         // Journaling file systems reuse freed blocks only once the truncation is durable. Correctness does not depend on this sync.
