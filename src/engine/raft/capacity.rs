@@ -110,6 +110,11 @@ impl Raft {
         capacity == Capacity::None || capacity == Capacity::Removals && is_disk_short()
     }
 
+    /// Whether a follower can only catch up by a snapshot that its disk has space for.
+    pub fn has_paused_follower(&self) -> bool {
+        matches!(&self.role, Role::Leader(leader) if leader.peers.iter().any(|peer| self.is_paused(peer)))
+    }
+
     /// Leader: whether to step down because a majority of the voters has had more capacity than this node for two election timeouts. Those
     /// voters give the next leader a quorum. The delay avoids a needless election when all nodes regain capacity and this node notices last.
     pub(super) fn should_yield(&self, now: Time) -> bool {

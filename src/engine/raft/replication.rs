@@ -88,7 +88,7 @@ impl Raft {
     fn replicate_to(&mut self, now: Time, progress: &mut Progress) {
         let Role::Leader(leader) = &self.role else { return };
         let (round, heartbeat_round) = (leader.round, leader.heartbeat_round);
-        if progress.next.previous() < self.log.base().id.index && !matches!(progress.state, State::Snapshot { .. }) {
+        if progress.next.previous() < self.base_for(progress) && !matches!(progress.state, State::Snapshot { .. }) {
             self.need_snapshot(now, progress);
         }
         let round_due = progress.sent_round < round;
@@ -287,7 +287,8 @@ impl Raft {
     /// Leader: handles a follower's AppendReply.
     pub(super) fn append_answered(&mut self, now: Time, from: NodeId, reply: AppendReply) {
         let (last, log) = (self.log.last(), &self.log);
-        let (base, span) = (log.base().id.index, self.lease_span());
+        let Some(base) = self.progress_of(from).map(|peer| self.base_for(peer)) else { return };
+        let span = self.lease_span();
         let Role::Leader(leader) = &mut self.role else { return };
         let (round, promised_until) = (leader.round, leader.read_lease.reliable_until(&reply, span));
         let is_sole_voter = leader.voters().next().is_none();

@@ -226,6 +226,13 @@ impl Raft {
         }
     }
 
+    /// Leader: the index that a follower must have to do without a snapshot. One without space for the entries gets the
+    /// newest snapshot, which may fit if the state has shrunk (C-41).
+    pub(super) fn base_for(&self, peer: &Progress) -> Index {
+        let newest = self.snapshots.newest.filter(|_| self.is_paused(peer));
+        newest.map_or(self.log.base().id.index, |newest| newest.last.index)
+    }
+
     /// Leader: offers the newest snapshot to a follower that needs one, once per heartbeat.
     pub(super) fn offer_snapshot(&mut self, progress: &mut Progress) {
         let Role::Leader(leader) = &self.role else { return };
@@ -256,12 +263,10 @@ impl Raft {
     }
 
     /// The index after which entries are kept for followers that are making progress. A stalled follower does not delay compaction.
-    /// Nor does one without space for the entries, because a snapshot may still fit.
     fn needed_by_followers(&self, now: Time) -> Index {
         let Role::Leader(leader) = &self.role else { return Index(u64::MAX) };
         let timeout = self.settings.tuning.snapshot_timeout;
         let is_held = |peer: &Progress| match self.snapshots.retention.held_for {
-            _ if self.is_paused(peer) && !matches!(peer.state, State::Snapshot { .. }) => false,
             HeldFor::Progressing => true,
             HeldFor::Answering if matches!(peer.state, State::Snapshot { is_served: true, .. }) => true,
             HeldFor::Answering => now.since(peer.contacted) < self.settings.tuning.election_timeout_min,

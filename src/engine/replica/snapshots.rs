@@ -34,6 +34,8 @@ pub(super) struct Snapshots {
     replay: Replay,
     /// The load cost of the state when that snapshot was started, or `None` until it is first computed.
     load_cost: Option<u64>,
+    /// The largest load cost since then.
+    peak_cost: u64,
     schedule: Schedule,
     repeated_share: RepeatedShare,
     pub(super) space: SpaceLimits,
@@ -185,7 +187,11 @@ impl Replica {
         let is_due = snapshots.schedule.is_due(now, snapshots.replay, threshold);
         let newest = snapshots.newest.map_or(Index(0), |newest| newest.position.id.index);
         let is_outdated = snapshots.space.outdated == Some(newest) && snapshots.applied.id.index > newest;
-        let enough = snapshots.damaged || snapshots.is_forced || is_due || is_outdated;
+        snapshots.peak_cost = snapshots.peak_cost.max(bytes);
+        // A smaller snapshot may fit on a follower that has no space for the entries.
+        let is_awaited = bytes < snapshots.peak_cost / 8 * 7
+            && matches!(&self.phase, Phase::Member(raft) if raft.has_paused_follower());
+        let enough = snapshots.damaged || snapshots.is_forced || is_due || is_outdated || is_awaited;
         if !enough && snapshots.asked.is_empty() {
             let lacks_fallback =
                 snapshots.space.outdated == Some(newest) && snapshots.space.retention.verified == newest;
@@ -218,7 +224,7 @@ impl Replica {
         };
         assert_eq!(contents.position.id.index, self.store.applied(), "a view shows what is published");
         (self.snapshots.is_forced, self.snapshots.retry_at) = (false, None); // this snapshot serves as the retry
-        self.snapshots.load_cost = Some(bytes);
+        (self.snapshots.load_cost, self.snapshots.peak_cost) = (Some(bytes), bytes);
         let replay = std::mem::take(&mut self.snapshots.replay);
         let askers = std::mem::take(&mut self.snapshots.asked);
         self.snapshots.taking = Some(ActiveSnapshot { view, replay, measured, askers });
@@ -372,7 +378,7 @@ impl Replica {
         let snapshots = &mut self.snapshots;
         (snapshots.applied, snapshots.newest, snapshots.replay) = (file.position, Some(file), Replay::default());
         (snapshots.damaged, snapshots.is_forced, snapshots.retry_at) = (false, false, None);
-        snapshots.load_cost = None;
+        (snapshots.load_cost, snapshots.peak_cost) = (None, 0);
         let mut ends = std::mem::take(&mut self.scratch.ends);
         self.pending.cover(file.position.id.index, &mut ends);
         self.relay.installed_snapshot();

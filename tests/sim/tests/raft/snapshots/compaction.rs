@@ -164,11 +164,14 @@ fn entries_stay_for_a_follower_that_restarts_to_load_a_snapshot_c41() {
 
 /// The state may have shrunk meanwhile, so a snapshot can fit where the entries do not.
 #[test]
-fn no_entries_are_kept_for_a_follower_without_space_for_them_c41() {
+fn a_follower_without_space_for_the_entries_gets_the_newest_snapshot_c41() {
     let mut net = three(|_| {});
     net.raft_mut(2).set_capacity(protocol::message::Capacity::None);
     net.run(HB.times(3));
-    net.snapshot_twice(0);
+    net.propose(0, "a removal").expect("leads");
+    net.run(HB);
+    net.snapshot(0);
     net.run(HB.times(3));
-    assert_eq!(net.node(2).fetches.len(), 1);
+    assert_eq!((base(&net, 0), net.node(2).fetches.len()), (0, 1), "the leader still has its whole log");
+    net.assert_converged();
 }
