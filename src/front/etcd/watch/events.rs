@@ -151,8 +151,10 @@ fn visit<'h>(
     if filter.has_previous && has_lost_previous && history.compacted() > history.bounds().enabled_at {
         return Err(Status::COMPACTED);
     }
-    // If the store was empty when its history began, a client that has seen no key has missed nothing.
-    if cursor.revision <= Index(1) && (history.compacted()..history.first()).contains(&cursor.revision.next()) {
+    // If the store was empty when its history began, a client that knows no key has missed nothing. Such a client
+    // starts at the first revisions or at the compaction revision.
+    let starts = history.compacted()..=history.compacted().max(Index(2));
+    if starts.contains(&cursor.revision.next()) && cursor.revision.next() < history.first() {
         cursor.revision = history.first().previous();
     }
     let changes = history.changes_of([&filter.span.from, &filter.span.to], *cursor, up_to).ok_or(Status::COMPACTED)?;

@@ -161,8 +161,11 @@ impl Watches {
             match self.serve(context, number, reply) {
                 Err(Halt::Failed(status)) if status == Status::COMPACTED => {
                     reply.bytes.truncate(empty);
+                    let sent = self.watches.get(&number).map_or(Index(0), |watch| watch.sent.revision);
                     self.cancel(context, number, Index(0), reply);
-                    let compacted = context.history()?.bounds().first();
+                    let bounds = context.history()?.bounds();
+                    // The two differ only if the history began on an empty store.
+                    let compacted = if sent.next() < bounds.compacted { bounds.compacted } else { bounds.first() };
                     WatchResponse::write(&mut reply.bytes).compact_revision(compacted);
                 }
                 Err(Halt::Failed(status)) if status.code == Code::PermissionDenied => {
