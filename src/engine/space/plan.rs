@@ -154,8 +154,9 @@ impl Plan {
         // The log goes on growing while the newest snapshot is read back, so the fallback must yield a little early.
         let to_write = usage.unfinished.map_or(0, |_| unwritten.saturating_sub(volume.snapshot_reserve));
         let surplus = (free + spares).checked_sub(to_write + log_needs + next / 8);
-        // The log never gets the space of the next snapshot, so files within that space yield only to the snapshot.
-        let has_use_for_space = usage.unfinished.is_some() || can_yield > unwritten;
+        // Files within the space of the next snapshot yield only to that snapshot, or to the last removals.
+        let is_log_starved = free + volume.log_reserve < log_needs / 2;
+        let has_use_for_space = usage.unfinished.is_some() || can_yield > unwritten || is_log_starved;
         let needs_space = surplus.is_none() && has_use_for_space;
         // Transfers end at once, so they can go on until the log is about to draw on its reserve.
         let needs_all_space = needs_space && free + spares < to_write + log_needs / 2;

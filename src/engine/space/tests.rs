@@ -389,6 +389,17 @@ fn a_transfer_goes_on_until_its_space_is_really_needed_c41() {
     assert_eq!(plan(30 * MIB), (true, true, Capacity::Enough));
 }
 
+/// The capacity counts on the fallback, although no snapshot will ask for its space.
+#[test]
+fn a_small_fallback_yields_to_a_log_that_is_running_out_of_its_reserve_c41() {
+    let needs_space = |log_reserve| {
+        let volume = Volume { total: 8 * GIB, log_reserve, ..Volume::default() };
+        let usage = Usage { older: GIB / 4, fallback: GIB / 4, ..with_state(GIB) };
+        Plan::new(&DEFAULTS, &usage, &volume, Capacity::Enough).needs_space
+    };
+    assert_eq!([64 * MIB, 20 * MIB].map(needs_space), [false, true]);
+}
+
 #[test]
 fn a_busy_node_reuses_the_files_of_a_fallback_that_yields_c41() {
     let plan = |usage: Usage, snapshot_reserve| {
