@@ -4,6 +4,7 @@
 use std::cmp::Reverse;
 
 use protocol::message::Capacity;
+use protocol::Index;
 
 use super::progress::Progress;
 use super::{quorum, Raft, Role};
@@ -110,9 +111,10 @@ impl Raft {
         capacity == Capacity::None || capacity == Capacity::Removals && is_disk_short()
     }
 
-    /// Whether a follower can only catch up by a snapshot that its disk has space for.
-    pub fn has_paused_follower(&self) -> bool {
-        matches!(&self.role, Role::Leader(leader) if leader.peers.iter().any(|peer| self.is_paused(peer)))
+    /// Whether a follower that has reached `index` has no space for further entries.
+    pub fn has_paused_follower(&self, index: Index) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        leader.peers.iter().any(|peer| peer.matched >= index && self.is_paused(peer))
     }
 
     /// Leader: whether to step down because a majority of the voters has had more capacity than this node for two election timeouts. Those

@@ -188,9 +188,12 @@ impl Replica {
         let newest = snapshots.newest.map_or(Index(0), |newest| newest.position.id.index);
         let is_outdated = snapshots.space.outdated == Some(newest) && snapshots.applied.id.index > newest;
         snapshots.peak_cost = snapshots.peak_cost.max(bytes);
-        // A smaller snapshot may fit on a follower that has no space for the entries.
-        let is_awaited = bytes < snapshots.peak_cost / 8 * 7
-            && matches!(&self.phase, Phase::Member(raft) if raft.has_paused_follower());
+        // A state that has shrunk may fit on a follower that has no space for the entries. A follower that is behind
+        // the newest snapshot is already offered that, so only a smaller one helps it.
+        let has_shrunk_from = |cost: u64| bytes < cost / 8 * 7;
+        let unserved_from = if snapshots.load_cost.is_some_and(has_shrunk_from) { Index(0) } else { newest };
+        let is_awaited = has_shrunk_from(snapshots.peak_cost)
+            && matches!(&self.phase, Phase::Member(raft) if raft.has_paused_follower(unserved_from));
         let enough = snapshots.damaged || snapshots.is_forced || is_due || is_outdated || is_awaited;
         if !enough && snapshots.asked.is_empty() {
             let lacks_fallback =
