@@ -591,8 +591,8 @@ pub const LOG_PAUSES_PER_ELECTION_TIMEOUT: u64 = 5;
 pub const KEPT_FREE_PERCENT: u64 = 15;
 /// A short disk limits the history to no less than the size of the keys divided by this number, so that watches work.
 pub const HISTORY_KEPT_SHARE: u64 = 8;
-/// Few keys also keep half the log's reserve as history, up to the size of the volume divided by this number.
-pub const HISTORY_KEPT_VOLUME_SHARE: u64 = 32;
+/// Few keys also keep half the log's reserve as history, up to the node's space divided by this number.
+pub const HISTORY_KEPT_SPACE_SHARE: u64 = 32;
 /// Interval at which the log checks for free space after running out of it, in milliseconds.
 pub const NO_SPACE_RETRY_MS: u64 = 100;
 /// Idle time after which the log writes an empty Batch record, in milliseconds. The record proves that the last write was synced (C-3).

@@ -202,10 +202,10 @@ impl Plan {
             0 | u64::MAX => u64::MAX,
             total => next_max_in((total / 16 * 15).saturating_sub(2 * sizes.segment)),
         };
-        let next_max = next_max_in(available + unfinished + newest + log)
-            .min((available + unfinished).saturating_sub(log_needs / 2))
-            .min(snapshot_max);
-        let history_min = (log_needs / 2).min(volume.total / limits::HISTORY_KEPT_VOLUME_SHARE);
+        let for_files = available + unfinished + newest + log;
+        let next_max =
+            next_max_in(for_files).min((available + unfinished).saturating_sub(log_needs / 2)).min(snapshot_max);
+        let history_min = (log_needs / 2).min(for_files / limits::HISTORY_KEPT_SPACE_SHARE);
         let keys = next.saturating_sub(usage.history);
         let history_max = next_max.saturating_sub(keys).max(keys / limits::HISTORY_KEPT_SHARE).max(history_min);
 

@@ -401,6 +401,16 @@ fn a_small_fallback_yields_to_a_log_that_is_running_out_of_its_reserve_c41() {
 }
 
 #[test]
+fn on_a_shared_file_system_the_history_yields_before_new_keys_are_refused_c41() {
+    let plan = |history| {
+        let next = 64 * MIB + history;
+        let volume = Volume { total: 2 * GIB, free: 172 * MIB - next, log_reserve: 64 * MIB, ..Volume::default() };
+        Plan::new(&DEFAULTS, &Usage { history, ..with_state(next) }, &volume, Capacity::NoGrowth)
+    };
+    assert_eq!(plan(plan(0).history_max.expect("space is short")).capacity, Capacity::Enough);
+}
+
+#[test]
 fn a_busy_node_reuses_the_files_of_a_fallback_that_yields_c41() {
     let plan = |usage: Usage, snapshot_reserve| {
         let volume = Volume { total: 100 * GIB, free: 50 * GIB, snapshot_reserve, ..Volume::default() };
