@@ -249,6 +249,31 @@ fn the_second_snapshot_and_the_history_yield_before_any_write_is_refused_c41() {
     });
 }
 
+#[test]
+fn a_sole_member_regains_its_second_snapshot_after_a_restart_with_more_space_c41() {
+    let Some((mut cluster, _mounts)) = start_alone("regained-snapshot", 64) else { return };
+    let data = cluster.data(0);
+    let snapshots = || {
+        let names = fs::read_dir(&data).expect("a directory").flatten().map(|file| file.file_name());
+        names
+            .filter(|name| name.to_str().is_some_and(|name| name.starts_with("snapshot-") && !name.contains('.')))
+            .count()
+    };
+    write_large(&cluster, 30).expect("there is space");
+    cluster.succeed("snapshot take");
+    let mut other = fs::File::create(filler(&cluster, 0)).expect("there is space yet");
+    while other.write_all(&[0; 64 << 10]).is_ok() {}
+    wait_until(LONG, "the second snapshot has yielded", || {
+        // The node may refuse this until it has freed its older files.
+        let _ = cluster.client_at(0, LONG).update(b"k1", &[b'v'; 100_000]);
+        notes(&cluster, 0).contains("given up its second snapshot") && snapshots() == 1
+    });
+    cluster.stop(0, LONG);
+    other.set_len(0).expect("shorter");
+    cluster.start_node(0);
+    wait_until(LONG, "there are two snapshots", || snapshots() == 2);
+}
+
 /// The older snapshot has been sent as a backup, so the node still has it open in case the client resumes.
 #[test]
 fn snapshots_go_on_while_another_process_takes_every_free_block_c41() {

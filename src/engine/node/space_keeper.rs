@@ -38,6 +38,8 @@ pub struct SpaceKeeper {
     read_back: Option<ReadBack>,
     /// The last index of the snapshot whose fallback has yielded, or 0.
     verified: Index,
+    /// No check has been made since the start.
+    is_new: bool,
     /// Why the other snapshots could not be removed after the read-back. Each check tries again.
     removal_failure: Option<String>,
     /// The log of the fallback stays for an archiver that may be restarting.
@@ -72,6 +74,7 @@ impl SpaceKeeper {
             limits: SpaceLimits::default(),
             read_back: None,
             verified: Index(0),
+            is_new: true,
             removal_failure: None,
             awaits_archiver: false,
             yielded: Yielded::default(),
@@ -142,6 +145,10 @@ impl SpaceKeeper {
             self.remove_fallback(&mut worker.shared);
         }
         let usage = self.measure(now, newest, state, worker);
+        // An earlier process has let the fallback yield, and this one must regain it.
+        if std::mem::take(&mut self.is_new) && usage.older == 0 && self.is_log_cut_off() {
+            self.verified = newest;
+        }
         if usage.log != self.usage.log {
             self.busy_until = now + POLL;
         }
@@ -256,6 +263,11 @@ impl SpaceKeeper {
         if std::mem::replace(&mut self.limits, limits) != limits {
             worker.shared.inputs.push(Input::SpaceLimits(limits));
         }
+    }
+
+    /// Whether the log lacks its first entry, and so cannot replace a snapshot.
+    fn is_log_cut_off(&self) -> bool {
+        self.log.last() > Index(0) && matches!(self.log.position(Index(1)), Ok(None))
     }
 
     /// Whether the node could do without all snapshots but the one that ends at `newest`.
