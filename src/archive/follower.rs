@@ -112,8 +112,8 @@ impl Archiver {
         self.progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Forgets the base if it is gone, or if a chunk is that was stored since the last call. Chunks get lost while a
-    /// mount is away.
+    /// Looks for the base, and for the chunks that were stored since the last call. Forgets the base if one is gone,
+    /// as happens while a mount is away.
     pub(crate) fn look_for_losses(&self) -> Result<(), Error> {
         let Progress { base, unchecked, .. } = self.progress().clone();
         let has_base = match base.map(|(_, base)| self.location.get(&base)) {
