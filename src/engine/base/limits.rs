@@ -251,7 +251,7 @@ pub const READ_LEASE_RELIED_PERCENT: u64 = 80;
 pub const SEGMENT_BYTES: SizeLimits = SizeLimits { min: 64 << 10, default: 16 << 20, max: 1 << 30 };
 /// On a small volume, the default segment shrinks until about this many fit.
 pub const SEGMENTS_PER_VOLUME: u64 = 64;
-/// It shrinks no further than this, which holds the largest entry under any settings.
+/// The least size of a default segment on a small volume. It holds the largest entry under any settings.
 pub const SEGMENT_SMALL_BYTES: u64 = segment_bytes_min(KEY_BYTES_MAX, STORED_VALUE_BYTES_MAX).next_power_of_two();
 /// The smallest segment size that holds the largest entry and its headers.
 pub const fn segment_bytes_min(key_bytes_max: usize, value_bytes_max: usize) -> u64 {

@@ -62,7 +62,7 @@ fn entries_do_not_take_the_space_of_a_followers_next_snapshot_c41() {
         let now = net.now;
         net.raft_mut(0).set_reports(now, (0..).map(NodeId).zip(reports).collect());
         net.run(HB.times(3));
-        net.propose(0, "x").expect("a majority has room");
+        net.propose(0, "x").expect("a majority has space");
         net.run(HB.times(3));
         assert_eq!(net.last_index(2) < net.last_index(0), is_short_of_space, "a lack of memory is no reason");
         net.crash(1);
