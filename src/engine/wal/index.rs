@@ -77,6 +77,12 @@ impl Marks {
         self.push(Mark { index, offset, is_base: true, continues: false });
     }
 
+    /// Writer only: records all marks of `other`, whose records this segment has at the same offsets.
+    pub(super) fn copy_from(&self, other: &Marks) {
+        let len = other.len.load(Ordering::Acquire); // pairs with `push`
+        (0..len).for_each(|at| self.push(other.at(at)));
+    }
+
     /// The marks that matter for finding the entry at `index`, newest first. Marks that only continue the newest run beyond `index` are
     /// skipped by a binary search, so that a lookup in a long log does not visit every later mark.
     pub(super) fn newest_first(&self, index: Index) -> impl Iterator<Item = Mark> + '_ {

@@ -452,24 +452,20 @@ impl Wal {
             growth: replayed.growth,
             is_torn: replayed.is_torn,
         };
-        // A segment without entries is replaced, or a crash loop would fill the disk. The writer then repeats its
-        // Batch.
-        let replaced = segments.replaceable(replayed.end);
-        let (end, batch_number) = match replaced {
-            Some(batch) => {
-                self.view.remove_newest();
-                (batch.synced_to, batch.number - 1)
-            }
-            None => (replayed.end, replayed.batch_number),
-        };
-        // Prepared but unused segments are prepared again. The next one is replaced, and any later ones are deleted here.
-        let next = end.segment + 1;
+        // A segment with few records is replaced, or a crash loop would fill the disk (C-4).
+        let replaced = self.view.newest().filter(|newest| self.preparer.can_replace(newest));
+        if replaced.is_some() {
+            self.view.remove_newest();
+        }
+        // Prepared but unused segments are prepared again. The new file takes the name `next`, and later ones are deleted here.
+        let next = replayed.end.segment + u64::from(replaced.is_none());
         for unused in segments.readable.iter().rev().filter(|segment| segment.header.sequence > next) {
             self.remove_file(&unused.path)?;
         }
         drop(segments);
-        self.preparer.start(owner, next, replaced);
-        let start = Start { tip: replayed.tip, before: replayed.before, end, batch_number, restart: replayed.restart };
+        self.preparer.start(owner, next);
+        let recovery::Replayed { tip, before, end, batch_number, restart, .. } = replayed;
+        let start = Start { tip, before, end, batch_number, restart, replaced };
         self.writer = Some(Writer::start(start, self.view.clone(), self.preparer.clone())?);
         Ok(recovered)
     }
@@ -547,7 +543,7 @@ impl Wal {
 
     /// Creates the first segment of a cluster that is being formed.
     fn begin_log(&mut self, owner: Owner) -> Result<(), WalError> {
-        self.preparer.start(owner, 1, None);
+        self.preparer.start(owner, 1);
         let base = self.beginning.unwrap_or_else(|| Position::origin(owner.cluster));
         let start = Start {
             tip: tip::Tip::at(base),
@@ -555,6 +551,7 @@ impl Wal {
             end: record::FilePosition::default(),
             batch_number: 0,
             restart: false,
+            replaced: None,
         };
         self.view.restart(base);
         let writer = Writer::start(start, self.view.clone(), self.preparer.clone()).inspect_err(|_| {

@@ -9,13 +9,13 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use crate::disk::{Disk, File, PAGE_BYTES};
+use crate::disk::{Disk, File, Pages, PAGE_BYTES};
 use crate::limits;
 use crate::random::SplitMix64;
 
-use super::record::{Batch, Owner, SegmentHeader, BATCH_BYTES, RECORDS_AT};
+use super::record::{Owner, SegmentHeader, BATCH_BYTES, RECORDS_AT};
 use super::recycle::Recycler;
-use super::segment::{Active, Unfinished, SYNC_NEW};
+use super::segment::{self, Active, Segment, Unfinished, SYNC_NEW};
 use super::{Options, WalError, Writes};
 
 /// Prepares the next segment and recycles obsolete ones, from any thread.
@@ -47,8 +47,6 @@ struct Next {
     /// `None` until the cluster is formed.
     owner: Option<Owner>,
     sequence: u64,
-    /// The only record of the segment that this process replaces at its start (C-4).
-    replaced: Option<Batch>,
     /// Seeded once per process, so no two segments created by one process have the same salt.
     salts: SplitMix64,
     unfinished: Option<Unfinished>,
@@ -72,7 +70,7 @@ fn keep_if_usable(next: &mut Next, unfinished: Unfinished, error: &WalError) {
 
 impl Preparer {
     pub(super) fn new(disk: &Disk, dir: PathBuf, options: &Options, salts: SplitMix64) -> Preparer {
-        let next = Next { owner: None, sequence: 0, replaced: None, salts, unfinished: None, ready: None, full: None };
+        let next = Next { owner: None, sequence: 0, salts, unfinished: None, ready: None, full: None };
         let shared = Shared {
             recycler: Recycler::new(disk, &dir, options.segment_bytes),
             disk: disk.clone(),
@@ -199,12 +197,30 @@ impl Preparer {
         wanted.store(steps.max(1), Ordering::Relaxed);
     }
 
-    /// Starts preparing segments for `owner`, beginning with `sequence`. If the log already has that segment,
-    /// `replaced` is its only record.
-    pub(super) fn start(&self, owner: Owner, sequence: u64, replaced: Option<Batch>) {
+    /// Starts preparing segments for `owner`, beginning with `sequence`.
+    pub(super) fn start(&self, owner: Owner, sequence: u64) {
         let mut next = self.lock();
-        (next.owner, next.sequence, next.replaced) = (Some(owner), sequence, replaced);
-        (next.unfinished, next.ready) = (None, None);
+        (next.owner, next.sequence, next.unfinished, next.ready) = (Some(owner), sequence, None, None);
+    }
+
+    /// Whether the records of `segment` fill at most half of the smallest new segment, and the new file would get its name.
+    pub(super) fn can_replace(&self, segment: &Segment) -> bool {
+        let is_small = segment.bytes().len() as u64 <= RECORDS_AT.midpoint(self.urgent_bytes());
+        is_small && segment.path.ends_with(segment::file_name(segment.header.sequence))
+    }
+
+    /// Like [`Preparer::take`], for a segment that takes the place of `old` and begins with its records (C-4). `pages`
+    /// keeps the records for the next append.
+    pub(super) fn replace(&self, old: &Segment, pages: &mut Pages) -> Result<Active, WalError> {
+        let mut next = self.lock();
+        assert_eq!(next.sequence, old.header.sequence, "preparation has started with the replaced segment");
+        let mut unfinished = self.begin(&mut next, 0, self.urgent_bytes())?;
+        unfinished.copy_records(old, pages)?;
+        next.unfinished = Some(unfinished);
+        let active = Active { end: old.bytes().len() as u64, ..self.take_from(&mut next, 0)? };
+        active.segment.publish(active.end);
+        active.segment.marks.copy_from(&old.marks);
+        Ok(active)
     }
 
     /// Returns the next segment, with capacity for an item of `item_bytes`. Uses the prepared or partly prepared segment if that is large
@@ -224,8 +240,7 @@ impl Preparer {
     }
 
     fn take_from(&self, next: &mut Next, item_bytes: u64) -> Result<Active, WalError> {
-        let needed = BATCH_BYTES + item_bytes;
-        let urgent = self.shared.segment_bytes.min(limits::SEGMENT_URGENT_BYTES);
+        let (needed, urgent) = (BATCH_BYTES + item_bytes, self.urgent_bytes());
         let ready = next.ready.take().filter(|active| active.capacity() >= needed);
         let unfinished = next.unfinished.take().filter(|unfinished| ready.is_none() && unfinished.capacity() >= needed);
         let active = match (ready, unfinished) {
@@ -266,8 +281,7 @@ impl Preparer {
 
     /// Completes and opens the segment. If the disk is full, the next attempt resumes where this one stopped.
     fn finish(&self, next: &mut Next, mut unfinished: Unfinished) -> Result<Active, WalError> {
-        let first_batch = next.replaced.filter(|batch| batch.segment == next.sequence);
-        match unfinished.complete(&self.shared.disk, &self.shared.dir, first_batch) {
+        match unfinished.complete(&self.shared.disk, &self.shared.dir) {
             Ok(()) => unfinished.open().inspect(|active| {
                 self.shared.recycler.set_reusable(self.shared.writes == Writes::Direct && active.file.can_be_reused());
             }),
@@ -276,6 +290,11 @@ impl Preparer {
                 Err(error)
             }
         }
+    }
+
+    /// The size of a segment that the writer waits for.
+    fn urgent_bytes(&self) -> u64 {
+        self.shared.segment_bytes.min(limits::SEGMENT_URGENT_BYTES)
     }
 
     fn step_bytes(&self) -> u64 {

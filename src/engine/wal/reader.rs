@@ -86,7 +86,6 @@ impl View {
         self.segments.read().expect("no panic holds it").front().cloned()
     }
 
-    #[cfg(test)]
     pub(super) fn newest(&self) -> Option<Arc<Segment>> {
         self.segments.read().expect("no panic holds it").back().cloned()
     }

@@ -18,7 +18,7 @@ use crate::compact;
 use crate::disk::Disk;
 
 use super::reader::View;
-use super::record::{self, Batch, FilePosition, Owner, Record, BATCH_BYTES, RECORDS_AT};
+use super::record::{self, Batch, FilePosition, Owner, Record, RECORDS_AT};
 use super::segment::{self, Segment};
 use super::tip::Tip;
 use super::{WalError, PAGE_BYTES};
@@ -108,16 +108,6 @@ impl Segments {
     /// Returns the segments, or an error if any is missing or damaged.
     pub(super) fn whole(self) -> Result<Vec<Arc<Segment>>, WalError> {
         self.why.map_or(Ok(self.readable), Err)
-    }
-
-    /// The only record of the segment in which the log ends at `end`, if a start can replace that segment (C-4). The
-    /// oldest segment stays, because no replay can begin without its first Batch.
-    pub(super) fn replaceable(&self, end: FilePosition) -> Option<Batch> {
-        let last = self.readable.iter().skip(1).find(|segment| segment.header.sequence == end.segment)?;
-        let is_blank = end.offset == RECORDS_AT + BATCH_BYTES;
-        // The new file replaces whichever file has this name.
-        let has_own_name = last.path.ends_with(segment::file_name(end.segment));
-        last.first_batch().filter(|_| is_blank && has_own_name)
     }
 
     /// Replays the log up to its first damage, and returns that damage with the result.

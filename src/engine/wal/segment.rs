@@ -1,14 +1,18 @@
 //! A segment file. It is created at its full size, written by one thread, and read by any thread through a memory map.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Arc;
+
+use bytes::Bytes;
+use protocol::Entry;
 
 use crate::disk::{self, Disk, Dropped, File, Map, Pages};
 use crate::limits;
 
 use super::index::Marks;
-use super::record::{self, Batch, FilePosition, SegmentHeader};
+use super::record::{self, Batch, FilePosition, Record, SegmentHeader};
 use super::{WalError, Writes};
 
 /// The file name of a segment that is being prepared. A file with this name is never part of the log.
@@ -60,6 +64,8 @@ pub(super) struct Unfinished {
     filled: u64,
     /// All blocks of the file have been allocated.
     is_allocated: bool,
+    /// The records that were copied from the segment that this one replaces.
+    copied: Vec<u8>,
 }
 
 impl Unfinished {
@@ -76,7 +82,7 @@ impl Unfinished {
         if writes == Writes::Direct {
             file.prefer_direct();
         }
-        Ok(Unfinished { file, path, header, filled: 0, is_allocated: false })
+        Ok(Unfinished { file, path, header, filled: 0, is_allocated: false, copied: Vec::new() })
     }
 
     pub(super) fn path(dir: &Path) -> PathBuf {
@@ -88,7 +94,14 @@ impl Unfinished {
     pub(super) fn reuse(disk: &Disk, dir: &Path, header: SegmentHeader) -> Result<Option<Unfinished>, WalError> {
         let path = Unfinished::path(dir);
         let file = disk.open_to_reuse(&path, header.bytes).map_err(WalError::io("open", &path))?;
-        Ok(file.map(|file| Unfinished { file, path, header, filled: header.bytes, is_allocated: true }))
+        Ok(file.map(|file| Unfinished {
+            file,
+            path,
+            header,
+            filled: header.bytes,
+            is_allocated: true,
+            copied: Vec::new(),
+        }))
     }
 
     /// The bytes filled so far.
@@ -137,12 +150,51 @@ impl Unfinished {
         self.header.bytes = self.header.bytes.min(self.filled.max(bytes));
     }
 
-    /// Fills the rest of the file, writes its header and gives it its final name. All of that is durable when this returns. May be retried if
-    /// the disk is full. `first_batch` is durable before the file gets its name.
-    pub(super) fn complete(&mut self, disk: &Disk, dir: &Path, first_batch: Option<Batch>) -> Result<(), WalError> {
+    fn fill_rest(&mut self) -> Result<(), WalError> {
         while !self.is_filled() {
             self.fill(FILL_SYNC_BYTES)?;
         }
+        Ok(())
+    }
+
+    /// Writes the records of `old` at the same offsets, under this segment's salt. `pages` keeps them for the next append.
+    pub(super) fn copy_records(&mut self, old: &Segment, pages: &mut Pages) -> Result<(), WalError> {
+        self.fill_rest()?;
+        let (bytes, salt, mut offset) = (old.bytes(), self.header.salt, record::RECORDS_AT);
+        let out = pages.begin(offset, bytes.len());
+        while offset < bytes.len() as u64 {
+            let (found, end) = record::read(bytes, old.salt(), offset).map_err(|error| old.damaged(offset, error.0))?;
+            match found {
+                Record::Batch(batch) => record::write_batch(out, salt, offset, &batch),
+                Record::Base(base) => record::write_base(out, salt, offset, &base),
+                Record::Entry(header, body) => {
+                    record::write_entry(out, salt, offset, &Entry { header, body: Bytes::copy_from_slice(body) });
+                }
+            }
+            offset = end;
+        }
+        self.copied = pages.appended().to_vec();
+        self.file.append(pages).map_err(WalError::io("write", &self.path))
+    }
+
+    /// Checks that the disk has the header and the copied records, because the rename destroys the originals.
+    fn read_back(&self, disk: &Disk, header: &[u8]) -> io::Result<()> {
+        let file = disk.open(&self.path)?;
+        file.drop_cache()?;
+        let mut found = vec![0; record::RECORDS_AT as usize + self.copied.len()];
+        file.read_at(0, &mut found)?;
+        match found.starts_with(header) && found.ends_with(&self.copied) {
+            true => Ok(()),
+            false => {
+                Err(io::Error::other("the disk has not stored what was written. The log is unchanged; check the disk"))
+            }
+        }
+    }
+
+    /// Fills the rest of the file, writes its header and gives it its final name. The contents are durable before the name, and both are
+    /// when this returns. May be retried if the disk is full.
+    pub(super) fn complete(&mut self, disk: &Disk, dir: &Path) -> Result<(), WalError> {
+        self.fill_rest()?;
         // The file is too long if the segment was shortened after allocation, or if a write failed partway on a full disk.
         if self.file.size().map_err(WalError::io("read", &self.path))? > self.header.bytes {
             self.file.truncate(self.header.bytes).map_err(WalError::io("shorten", &self.path))?;
@@ -151,12 +203,10 @@ impl Unfinished {
         let (header, mut page) = (self.header.encode(), Pages::default());
         page.begin(0, header.len()).extend_from_slice(&header);
         self.file.append(&mut page).map_err(WalError::io("write", &self.path))?;
-        if let Some(batch) = first_batch {
-            let buffer = page.begin(record::RECORDS_AT, record::BATCH_BYTES as usize);
-            record::write_batch(buffer, self.header.salt, record::RECORDS_AT, &batch);
-            self.file.append(&mut page).map_err(WalError::io("write", &self.path))?;
-        }
         self.sync()?;
+        if !self.copied.is_empty() {
+            self.read_back(disk, &header).map_err(WalError::io("read back", &self.path))?;
+        }
         disk.rename(&self.path, &path).map_err(WalError::io("rename to", &path))?;
         self.path = path;
         disk.sync_dir(dir).map_err(WalError::sync(dir))
@@ -200,7 +250,7 @@ fn read_once(file: &File, path: &Path) -> Result<(), WalError> {
 pub(super) fn remove_unfinished(disk: &Disk, dir: &Path) -> Result<(), WalError> {
     let unfinished = Unfinished::path(dir);
     match disk.unlink(&unfinished) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         result => result.map_err(WalError::io("remove", &unfinished)),
     }
 }

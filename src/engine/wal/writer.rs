@@ -8,7 +8,7 @@ use protocol::{Chain, Entry, EntryId, Index, Position};
 use super::prepare::Preparer;
 use super::reader::View;
 use super::record::{self, Batch, FilePosition, BASE_BYTES, BATCH_BYTES};
-use super::segment::Active;
+use super::segment::{Active, Segment};
 use super::tip::Tip;
 use super::{WalError, Writes};
 use crate::disk::Pages;
@@ -55,19 +55,25 @@ pub(super) struct Start {
     pub(super) batch_number: u64,
     /// The log restarts at `tip.base`, so a Base record must be written.
     pub(super) restart: bool,
+    /// The segment that ends at `end`, if the new one takes its place.
+    pub(super) replaced: Option<Arc<Segment>>,
 }
 
 impl Writer {
-    /// Continues the log in a new segment, and makes its first Batch durable with `synced_to` set to the cut (C-4).
+    /// Continues the log in a new segment, and makes a Batch durable with `synced_to` set to the cut (C-4).
     pub(super) fn start(start: Start, view: Arc<View>, preparer: Preparer) -> Result<Writer, WalError> {
-        let active = preparer.take(0)?;
+        let mut pages = Pages::default();
+        let active = match start.replaced {
+            Some(old) => preparer.replace(&old, &mut pages)?,
+            None => preparer.take(0)?,
+        };
         view.add_segment(active.segment.clone());
         let mut writer = Writer {
             active,
             batch_number: start.batch_number,
             synced_to: start.end,
             unconfirmed: false,
-            pages: Pages::default(),
+            pages,
             view,
             preparer,
             tip: Tip::at(start.before),

@@ -154,7 +154,7 @@ impl World {
             || node.damage.harmed
             || node.slow_disk > Span::ZERO
             || self.queue.now() < node.disk_hangs_until;
-        // A snapshot frees only entries that are applied, and each start of a process begins a segment.
+        // A snapshot frees only entries that are applied, and a start of a process can begin a segment.
         let applied = replica.store().applied();
         let snapshot = replica.published().state().snapshot;
         let is_waiting = applied < raft.last().index && node.running().disk_use.checks_at_rest > 0;

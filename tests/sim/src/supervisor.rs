@@ -57,6 +57,10 @@ impl World {
                 }
                 return self.queue.after(Span::millis(500), Event::Boot { node: id });
             }
+            // The copy of the last segment was read back, and a write of it had gone astray (C-4).
+            Err(error) if error.exit_code == exit::IO && node.disk.take_misdirected().is_some() => {
+                return self.queue.after(Span::millis(500), Event::Boot { node: id });
+            }
             Err(error) if error.exit_code == exit::REFUSED && node.damage.excuses_refusal() => return self.refused(id),
             Err(error) if node.flags.is_some() => {
                 violated("C-134: a node starts whatever its flags say", id, error.text)

@@ -37,36 +37,55 @@ fn leftovers_in_the_same_place_do_not_replay_c4() {
     rig.reopen();
 }
 
-/// C-4: recovery continues the log in a new segment. Its first Batch records where the old segment ends, and is durable before `open` returns.
+/// C-4: recovery continues the log in a new file. A Batch records the cut, and is durable before `open` returns.
 #[test]
 fn recovery_continues_in_a_new_segment_c4() {
-    let mut rig = Rig::new();
-    rig.append(1, b"x");
-    let cut = rig.end();
-    rig.reopen();
-    let segment = rig.wal().view.newest().unwrap();
-    assert_eq!(segment.header.sequence, cut.segment + 1);
-    assert_eq!(segment.first_batch().unwrap().synced_to, cut);
-    rig.disk.power_cut(4);
-    rig.reopen();
-    assert_eq!(rig.end(), FilePosition { segment: cut.segment + 1, offset: RECORDS_AT + BATCH_BYTES });
-    assert_ne!(rig.wal().view.newest().unwrap().salt(), segment.salt());
+    for (bytes, is_replaced) in [(1, true), (SEGMENT as usize / 2, false)] {
+        let mut rig = Rig::new();
+        rig.append(1, &vec![7; bytes]);
+        let (cut, old_salt) = (rig.end(), rig.wal().view.newest().unwrap().salt());
+        rig.reopen();
+        let salt = rig.wal().view.newest().unwrap().salt();
+        assert_ne!(salt, old_salt);
+        rig.disk.power_cut(4);
+        let at = if is_replaced { cut } else { FilePosition { segment: cut.segment + 1, offset: RECORDS_AT } };
+        let file = rig.disk.contents(&Rig::segment_path(at.segment)).unwrap();
+        let found = record::read(&file, salt, at.offset).unwrap().0;
+        assert!(matches!(found, record::Record::Batch(batch) if batch.synced_to == cut), "{found:?}");
+        rig.reopen();
+    }
 }
 
-/// Counterexample: a node without a majority is in a crash loop, and no snapshot can free the segments of its starts.
+/// Counterexample: a node is in a crash loop, and never runs long enough for a snapshot to free the segments of its starts.
 #[test]
-fn starts_without_writes_take_no_more_space_c4() {
+fn starts_take_space_only_for_what_they_write_c4() {
     let mut rig = Rig::new();
-    rig.append(1, b"x");
-    rig.reopen();
-    let files = rig.disk.files();
-    for _ in 0..3 {
+    rig.disk.set_free_space(Some(SEGMENT));
+    for term in 1..=25 {
+        rig.append(term, b"");
         rig.wal().preparer().prepare().unwrap();
         rig.reopen();
-        assert_eq!((rig.disk.files(), rig.wal().view.segment_count()), (files.clone(), 2));
+        assert_eq!(rig.wal().view.segment_count(), 1);
     }
-    rig.append(1, b"y");
-    rig.reopen();
+}
+
+/// Counterexample: a write of the copy goes astray, and the rename destroys the only intact records.
+#[test]
+fn a_copy_that_the_disk_has_not_stored_replaces_no_segment_c4() {
+    let mut original = Rig::new();
+    original.append(1, &[7; 6_000]);
+    let mut refused = 0;
+    for seed in 0..20 {
+        let mut rig = original.copy();
+        rig.disk.misdirect(seed);
+        if let Err(error) = rig.open() {
+            assert_eq!(error.exit_code(), 74, "{error}");
+            refused += 1;
+        }
+        rig.disk.power_cut(seed);
+        rig.reopen();
+    }
+    assert!(refused > 0);
 }
 
 /// Only the Batch of the replaced segment proves that the entry was synced, so that its damage is no torn tail (C-3).
@@ -137,9 +156,9 @@ fn a_forged_record_in_a_value_c2() {
     let mut rig_torn = rig.copy();
     let path = Rig::segment_path(at.segment);
     rig_torn.disk.overwrite(&path, at.offset, &[0; 8]);
-    // The next segment proves that this record was synced, so this is damage. Without that segment it is a torn tail.
+    // The Batch of the start proves that this record was synced, so this is damage. Without that Batch it is a torn tail.
     assert_eq!(rig_torn.open().unwrap_err().exit_code(), 78);
-    rig_torn.files().unlink(&Rig::segment_path(at.segment + 1)).unwrap();
+    rig_torn.disk.overwrite(&path, rig.end().offset - BATCH_BYTES, &[0; BATCH_BYTES as usize]);
     rig_torn.entries = rig.entries[..1].to_vec();
     rig_torn.reopen();
 }
@@ -281,10 +300,12 @@ fn a_log_that_conflicts_or_ends_earlier_is_dropped_and_one_that_begins_later_is_
 fn empty_segments_are_deleted_with_earlier_ones_c5() {
     let mut rig = Rig::new();
     rig.write_group(0..120, 1);
-    for _ in 0..3 {
+    for _ in 0..4 {
         rig.reopen();
-        // A second Batch keeps the next start from replacing the segment.
-        rig.wal().writer.as_mut().unwrap().write(&mut Vec::new()).unwrap();
+        // This many Batches keep the next start from replacing the segment.
+        for _ in 0..SEGMENT / 2 / BATCH_BYTES {
+            rig.wal().writer.as_mut().unwrap().write(&mut Vec::new()).unwrap();
+        }
     }
     let after_empty_starts = rig.end().segment;
     for index in 120..240 {

@@ -70,12 +70,12 @@ fn a_torn_tail_and_damage_on_real_files() {
     let end = wal.writer.as_ref().unwrap().end();
     drop(wal);
     let path = dir.path().join(segment::file_name(end.segment));
-    let file = std::fs::OpenOptions::new().write(true).open(&path).unwrap();
-    file.write_all_at(&[0; 100], end.offset - 500).unwrap();
+    let damage = |at| std::fs::OpenOptions::new().write(true).open(&path).unwrap().write_all_at(&[0; 100], at).unwrap();
+    damage(end.offset - 500);
     let (wal, recovered) = Wal::open(&Disk::real(), dir.path(), options(2)).unwrap();
     check_recovered(&recovered, &entries[..2]);
     drop(wal);
-    file.write_all_at(&[0; 100], end.offset - 2500).unwrap();
+    damage(end.offset - 2500);
     let error = Wal::open(&Disk::real(), dir.path(), options(3)).unwrap_err();
     assert_eq!(error.exit_code(), 78, "{error}");
 }
