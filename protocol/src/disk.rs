@@ -30,9 +30,9 @@ pub struct DiskReport {
     pub is_stopping: bool,
     /// The sender stores entries, but has long been unable to apply them for lack of memory.
     pub awaits_memory: bool,
-    /// The most bytes of history for which the disk has space in a snapshot, if the history is anywhere near that.
+    /// The largest snapshot that the sender's disk can sustain now, if the state is anywhere near that size.
     /// `None` is encoded as `u64::MAX`.
-    pub history_max: Option<u64>,
+    pub snapshot_max_now: Option<u64>,
     /// The largest snapshot that the sender's volume could sustain without other files. It is encoded likewise.
     pub snapshot_max: Option<u64>,
 }
@@ -51,7 +51,7 @@ impl DiskReport {
         let awaits_memory = if self.awaits_memory { AWAITS_MEMORY } else { 0 };
         frame::write_numbered(Self::NUMBER, PAYLOAD_BYTES, PAYLOAD_BYTES, out, |out| {
             out.put_u64_le(stalled | short_of_space | fails_reads | hung | stopping | awaits_memory);
-            out.put_u64_le(self.history_max.unwrap_or(u64::MAX));
+            out.put_u64_le(self.snapshot_max_now.unwrap_or(u64::MAX));
             out.put_u64_le(self.snapshot_max.unwrap_or(u64::MAX));
         });
     }
@@ -60,7 +60,7 @@ impl DiskReport {
     pub fn decode(frame: &Frame<'_>) -> Result<Self, DecodeError> {
         let mut fields = frame.fields_of(Self::NUMBER)?;
         let flags = fields.u64("flags")?;
-        let history_max = fields.u64("limit of the history")?;
+        let snapshot_max_now = fields.u64("present limit of the snapshot")?;
         let snapshot_max = fields.u64("limit of the snapshot")?;
         fields.end()?;
         Ok(Self {
@@ -70,7 +70,7 @@ impl DiskReport {
             is_hung: flags & HUNG != 0,
             is_stopping: flags & STOPPING != 0,
             awaits_memory: flags & AWAITS_MEMORY != 0,
-            history_max: Some(history_max).filter(|bytes| *bytes != u64::MAX),
+            snapshot_max_now: Some(snapshot_max_now).filter(|bytes| *bytes != u64::MAX),
             snapshot_max: Some(snapshot_max).filter(|bytes| *bytes != u64::MAX),
         })
     }

@@ -114,13 +114,14 @@ fn frames_are_encoded_as_committed() {
 #[test]
 fn the_report_of_a_disk_is_encoded_as_committed() {
     use raftkv_protocol::disk::DiskReport;
-    let (history_max, snapshot_max) = (Some(64 << 20), Some(1 << 30));
-    let report = DiskReport { is_stalled: true, history_max, snapshot_max, ..DiskReport::default() };
+    let (snapshot_max_now, snapshot_max) = (Some(64 << 20), Some(1 << 30));
+    let report = DiskReport { is_stalled: true, snapshot_max_now, snapshot_max, ..DiskReport::default() };
     let mut bytes = Vec::new();
     report.encode(&mut bytes);
     let (frame, _) = split(&bytes, 100).unwrap().unwrap();
     assert_eq!(DiskReport::decode(&frame), Ok(report));
-    let note = "The node is stalled, accepts all writes, and has space for 64 MiB of history on a volume for snapshots of 1 GiB.";
+    let note =
+        "The node is stalled, accepts all writes, and has space for snapshots of 64 MiB on a volume for ones of 1 GiB.";
     check("disk.txt", "The report of a member's disk.", &[Vector { name: "disk_report", note, bytes }]);
 }
 

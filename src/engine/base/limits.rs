@@ -569,7 +569,7 @@ pub const EFFECT_ROUNDS_MAX: usize = 8;
 pub const LOG_RESERVE_BYTES: u64 = 64 << 20;
 /// On a small disk, the log reserve is at most the disk size divided by this number.
 pub const LOG_RESERVE_SHARE: u64 = 8;
-/// A running node leaves its log reserve divided by this number to later starts, each of which begins a segment.
+/// A running node leaves its log reserve divided by this number to later starts, each of which writes a segment.
 pub const LOG_RESERVE_START_SHARE: u64 = 8;
 /// A file system with fewer free inodes than this counts as full.
 pub const FILES_KEPT: u64 = 16;

@@ -174,7 +174,7 @@ impl SpaceKeeper {
 
         let is_alone = newest > Index(0) && (self.verified == newest || usage.fallback == 0);
         let is_short = plan.is_tight || plan.needs_space || plan.capacity != Capacity::Enough;
-        let history_beyond = plan.history_max.filter(|max| usage.history.abs_diff(*max) <= max / 8);
+        let history_beyond = plan.next_max.filter(|max| state.is_held_at(*max)).map(|max| state.history_within(max));
         self.yielded = Yielded { fallback: is_alone && is_short, history_beyond };
     }
 
@@ -251,12 +251,10 @@ impl SpaceKeeper {
         let verified = if self.awaits_archiver { Index(0) } else { self.verified };
         let regains_fallback = has_yielded && plan.lacks_fallback;
         let is_snapshot_due = plan.is_snapshot_due || regains_fallback || must_yield && !may_yield;
-        // Of a snapshot that is fetched or not yet measured, the plan cannot know which part is history.
-        let knows_history = state.snapshot_bytes > 0 && self.usage.next == state.snapshot_bytes;
         let limits = SpaceLimits {
             // During a snapshot, the sizes still describe the files that it replaces.
             outdated: Some(state.snapshot).filter(|_| is_snapshot_due && self.usage.unfinished.is_none()),
-            history_bytes_max: plan.history_max.filter(|_| knows_history),
+            snapshot_bytes_max_now: plan.next_max,
             snapshot_bytes_max: Some(self.snapshot_max).filter(|bytes| *bytes != u64::MAX),
             retention: Retention { verified, held_for, archived },
         };

@@ -84,13 +84,13 @@ impl Raft {
         self.stalls.hung = hung.map(|(id, _)| *id).collect();
     }
 
-    /// The most bytes of history that fit on the disks of a majority of the voters, if that is limited (C-41). A voter
+    /// The largest snapshot that fits on the disks of a majority of the voters, if that is limited (C-41). A voter
     /// that is not connected has space for none.
-    pub fn history_max_of_majority(&self) -> Option<u64> {
+    pub fn snapshot_max_of_majority(&self) -> Option<u64> {
         let mut sizes = [None; limits::MEMBERS_MAX];
         let voters = &self.configuration().voters;
         for (size, voter) in sizes.iter_mut().zip(voters) {
-            *size = self.report_of(voter.id).map(|report| report.history_max.unwrap_or(u64::MAX));
+            *size = self.report_of(voter.id).map(|report| report.snapshot_max_now.unwrap_or(u64::MAX));
         }
         quorum::committed(&mut sizes[..voters.len()]).filter(|bytes| *bytes != u64::MAX)
     }

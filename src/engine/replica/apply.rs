@@ -49,6 +49,10 @@ impl Replica {
         if let Phase::Member(raft) = &mut self.phase {
             raft.postpone(unapplied);
         }
+        if !ready.committed.is_empty() {
+            // A removal turns keys into history. With the earlier reading, they would count twice against its limits.
+            self.memory.readings.store = self.store.memory();
+        }
         ready.committed.clear();
         self.ready = ready;
     }

@@ -340,8 +340,8 @@ pub enum Input {
 pub struct SpaceLimits {
     /// The last index of a snapshot that a newer one must replace, or 0 if the first one is due.
     pub outdated: Option<Index>,
-    /// The most bytes that the history may take in a snapshot.
-    pub history_bytes_max: Option<u64>,
+    /// The most bytes that a snapshot may take in the space that the node can get now.
+    pub snapshot_bytes_max_now: Option<u64>,
     /// The most bytes that a snapshot may take if the node has its whole volume.
     pub snapshot_bytes_max: Option<u64>,
     pub retention: raft::Retention,

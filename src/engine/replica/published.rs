@@ -200,6 +200,24 @@ pub struct StateSize {
     pub log_bytes: u64,
 }
 
+impl StateSize {
+    /// The part of a snapshot that is not history.
+    pub(super) fn keys_bytes(&self) -> u64 {
+        self.snapshot_bytes.saturating_sub(self.history_bytes)
+    }
+
+    /// The bytes of history that may stay if a snapshot is limited to `snapshot_max` (C-41).
+    pub fn history_within(&self, snapshot_max: u64) -> u64 {
+        snapshot_max.saturating_sub(self.keys_bytes()).max(self.keys_bytes() / limits::HISTORY_KEPT_SHARE)
+    }
+
+    /// Whether the history has the size that `snapshot_max` allows. Between two compactions, it is a little off.
+    pub fn is_held_at(&self, snapshot_max: u64) -> bool {
+        let allowed = self.history_within(snapshot_max);
+        self.history_bytes.abs_diff(allowed) <= allowed / 8
+    }
+}
+
 impl Published {
     /// Creates the state of a node that has no cluster and no leader yet.
     pub fn new(now: Time) -> Self {
@@ -484,6 +502,9 @@ impl Published {
         }
         if names.condition.own.awaits_memory {
             find(Kind::CatchingUp, readiness::AWAITS_MEMORY);
+        }
+        if let Some(node) = names.condition.limits_history {
+            find(Kind::DiskShort, &format!("node {node} is not connected, and its volume limits the history"));
         }
         if self.paused() {
             find(Kind::Paused, "client requests are paused until a backlog of writes has cleared");

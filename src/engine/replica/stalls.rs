@@ -57,6 +57,8 @@ pub(crate) struct Condition {
     pub(crate) cannot_commit: bool,
     /// The impaired members among this node and those connected to it.
     pub(crate) impaired: Vec<NodeId>,
+    /// The member whose volume limits the history, unless that of a connected one does, which reports it itself.
+    pub(crate) limits_history: Option<NodeId>,
 }
 
 impl Stalls {
@@ -155,7 +157,7 @@ impl Replica {
             is_hung,
             is_stopping: self.is_stopping,
             awaits_memory: self.stalls.watch_memory(now, do_entries_wait, self.store.applied(), raft.commit_index()),
-            history_max: self.snapshots.space.history_bytes_max,
+            snapshot_max_now: self.snapshots.space.snapshot_bytes_max_now,
             snapshot_max: self.snapshots.space.snapshot_bytes_max,
         };
         let Stalls { condition, next_review, .. } = &self.stalls;
@@ -191,6 +193,7 @@ impl Replica {
 
     /// Passes the reports to Raft, and publishes its conclusions.
     fn review_members(&mut self, now: Time, own: DiskReport) {
+        let (state, smallest) = (self.state_size(), self.smallest_volume().map(|(id, _)| id));
         let Replica { phase: Phase::Member(raft), formation, stalls, settings, .. } = self else { return };
         let report_of = |member: &Member| match member.id == settings.id {
             true => Some(own),
@@ -209,10 +212,12 @@ impl Replica {
         let is_impaired = |(id, report): &(NodeId, DiskReport)| {
             raft.is_impaired(now, *id) && !(report.is_stalled && sabotage!(StallUnnoticed, false, true))
         };
+        let is_limiting = |id: &NodeId| stalls.snapshots_max.get(id).is_some_and(|max| state.is_held_at(*max));
         let condition = Condition {
             own,
             is_unready: (own.is_stalled || own.awaits_memory) && raft.is_sidelined(now, settings.id),
             cannot_commit: raft.cannot_commit(now),
+            limits_history: smallest.filter(|id| is_limiting(id) && !reports.iter().any(|(id, _)| is_limiting(id))),
             impaired: reports.into_iter().filter(is_impaired).map(|(id, _)| id).collect(),
         };
         self.names_changed |= condition != stalls.condition;

@@ -10,10 +10,10 @@ use protocol::command::Command;
 use protocol::forward::Write;
 use protocol::history::{HistoryAction, HISTORY_LEVEL};
 use protocol::message::{Envelope, Message};
-use protocol::{EntryId, EntryKind, Index, LogTime, UserId};
+use protocol::{EntryId, EntryKind, Index, LogTime, NodeId, UserId};
 
 use super::feature_level::Raised;
-use super::{Effects, Phase, Replica, StateSize};
+use super::{Effects, Phase, Replica};
 use crate::kv::HistoryLimit;
 use crate::limits;
 use crate::memory::{allowed_history, free_for_history};
@@ -165,22 +165,26 @@ impl Replica {
     fn compaction_for_disk(&self) -> Index {
         let Some(raft) = self.raft().filter(|raft| raft.is_leader()) else { return Index(0) };
         // Once this node restricts writes, a leader with more space takes over if there is one.
-        let own_max = self.snapshots.space.history_bytes_max.filter(|_| !self.capacity.is_disk_short());
-        let StateSize { snapshot_bytes, history_bytes: in_file, .. } = self.state_size();
-        let keys = snapshot_bytes.saturating_sub(in_file);
-        // The reported size leaves space for the log. With half as many keys again, two snapshots no longer fit.
-        let of_volumes = self
-            .stalls
-            .snapshots_max
-            .values()
-            .filter(|max| keys / 3 * 2 <= **max)
-            .map(|max| max.saturating_sub(keys).max(keys / limits::HISTORY_KEPT_SHARE));
-        let allowed = of_volumes.chain(own_max).chain(raft.history_max_of_majority()).min();
+        let own_max = self.snapshots.space.snapshot_bytes_max_now.filter(|_| !self.capacity.is_disk_short());
+        let of_volumes = self.smallest_volume().map(|(_, max)| max);
+        let snapshot_max = of_volumes.into_iter().chain(own_max).chain(raft.snapshot_max_of_majority()).min();
+        // A removal turns keys into history at once, so only a limit on their sum is still valid after it.
+        let state = self.state_size();
+        let allowed = snapshot_max.map(|max| state.history_within(max));
+        let in_file = state.history_bytes;
         let Some(allowed) = allowed.filter(|allowed| in_file > *allowed) else { return Index(0) };
         crate::mark!("replica: history yielded to the disk");
         let memory = u128::from(self.store.history_size().memory) * u128::from(allowed) / u128::from(in_file);
         let memory = u64::try_from(memory).expect("it is less than the history's memory");
         self.store.compaction_to_keep(HistoryLimit::Memory(with_slack(memory)))
+    }
+
+    /// The member with the smallest volume that can hold the keys, and the largest snapshot that it can sustain.
+    pub(super) fn smallest_volume(&self) -> Option<(NodeId, u64)> {
+        let keys = self.state_size().keys_bytes();
+        // The reported size leaves space for the log. With half as many keys again, two snapshots no longer fit.
+        let sizes = self.stalls.snapshots_max.iter().map(|(id, max)| (*id, *max));
+        sizes.filter(|(_, max)| keys / 3 * 2 <= *max).min_by_key(|(_, max)| *max)
     }
 
     /// The compaction that keeps the history within `history-bytes-max`, apart from its young changes, or 0.

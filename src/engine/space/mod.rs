@@ -106,7 +106,7 @@ impl Space {
         }
         // Growing a reserve may have shown that a quota leaves less than the file system reports.
         // The history stays, because discarding it frees no inode.
-        let mut plan = Plan { history_max: plan.history_max, ..self.plan(sizes, usage, found.total, free) };
+        let mut plan = Plan { next_max: plan.next_max, ..self.plan(sizes, usage, found.total, free) };
         if lacks_inodes {
             plan.capacity = plan.capacity.lower(Capacity::NoGrowth);
         }

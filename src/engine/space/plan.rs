@@ -50,7 +50,7 @@ pub struct Usage {
     pub newest: u64,
     /// The segments with entries after that snapshot, except the one being written.
     pub log: u64,
-    /// `log` if its entries are too few for a snapshot, or else 0. Each start of the node leaves a segment half empty.
+    /// `log` if its entries are too few for a snapshot, or else 0. A start of the node can leave a segment half empty.
     pub lasting_log: u64,
     /// The other snapshots, and the segments before those of `log`.
     pub fallback: u64,
@@ -98,8 +98,8 @@ pub struct Plan {
     pub log_bytes_per_second: Option<u64>,
     /// The disk is too small for the whole cycle, so snapshots come sooner and must be faster.
     pub is_tight: bool,
-    /// The limit on [`Usage::history`], if the history is anywhere near it.
-    pub history_max: Option<u64>,
+    /// The limit on [`Usage::next`], if that is anywhere near it. The history yields to this limit.
+    pub next_max: Option<u64>,
     /// The limit on [`Usage::next`] if the node had the whole volume, or `u64::MAX` if that has no size.
     pub snapshot_max: u64,
     pub spares_max: u64,
@@ -206,8 +206,7 @@ impl Plan {
         let next_max =
             next_max_in(for_files).min((available + unfinished).saturating_sub(log_needs / 2)).min(snapshot_max);
         let history_min = (log_needs / 2).min(for_files / limits::HISTORY_KEPT_SPACE_SHARE);
-        let keys = next.saturating_sub(usage.history);
-        let history_max = next_max.saturating_sub(keys).max(keys / limits::HISTORY_KEPT_SHARE).max(history_min);
+        let next_max = next_max.max(next.saturating_sub(usage.history) + history_min);
 
         Plan {
             capacity: with_snapshot.lower(capacity(before, without_snapshot, log_needs)),
@@ -223,7 +222,7 @@ impl Plan {
             log_grant: (for_log / 2).max(log_needs / 4),
             log_bytes_per_second: usage.unfinished.map(|_| log_bytes_per_second),
             is_tight,
-            history_max: Some(history_max).filter(|max| *max < 2 * usage.history + next / 2 + log_needs),
+            next_max: Some(next_max).filter(|max| *max < next + next / 2 + usage.history + log_needs),
             snapshot_max,
             spares_max,
             log_reserve,

@@ -263,7 +263,8 @@ impl Model {
         let Model { usage, plan, .. } = self;
         let written = segment.min(plan.log_bytes_per_second.unwrap_or(u64::MAX));
         usage.log += written;
-        usage.history = (usage.history + written).min(history_max).min(plan.history_max.unwrap_or(u64::MAX));
+        let allowed = plan.next_max.unwrap_or(u64::MAX).saturating_sub(keys).max(keys / limits::HISTORY_KEPT_SHARE);
+        usage.history = (usage.history + written).min(history_max).min(allowed);
         usage.next = keys + usage.history;
         let speed = if plan.is_tight { 8 } else { 2 } * segment;
         if usage.fallback > 0 && (plan.needs_space || plan.is_fallback_too_large) || self.unread.is_some() {
@@ -407,7 +408,7 @@ fn on_a_shared_file_system_the_history_yields_before_new_keys_are_refused_c41() 
         let volume = Volume { total: 2 * GIB, free: 172 * MIB - next, log_reserve: 64 * MIB, ..Volume::default() };
         Plan::new(&DEFAULTS, &Usage { history, ..with_state(next) }, &volume, Capacity::NoGrowth)
     };
-    assert_eq!(plan(plan(0).history_max.expect("space is short")).capacity, Capacity::Enough);
+    assert_eq!(plan(plan(0).next_max.expect("space is short") - 64 * MIB).capacity, Capacity::Enough);
 }
 
 #[test]

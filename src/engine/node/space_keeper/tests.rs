@@ -124,15 +124,12 @@ fn the_file_of_an_interrupted_fetch_counts_as_space_and_yields_c41() {
 }
 
 #[test]
-fn the_history_is_limited_only_by_a_node_that_knows_its_size_c41() {
+fn the_limit_of_a_node_that_has_not_measured_its_state_covers_its_snapshot_c41() {
     let mut rig = Rig::new(&[20_000]);
     rig.disk.set_free_space(Some(30_000));
     rig.run();
-    assert!(rig.keeper.report().plan.history_max.is_some(), "the whole snapshot counts as keys");
-    assert_eq!(rig.keeper.limits.history_bytes_max, None);
-    let state = StateSize { snapshot_bytes: 20_000, history_bytes: 15_000, ..StateSize::default() };
-    rig.keeper.turn(rig.now + Span::secs(1), state, &mut rig.worker);
-    assert!(rig.keeper.limits.history_bytes_max.is_some());
+    let limit = rig.keeper.limits.snapshot_bytes_max_now.expect("space is short");
+    assert!(limit >= 20_000, "the whole snapshot counts as keys, but the limit is {limit}");
 }
 
 #[test]

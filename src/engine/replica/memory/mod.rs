@@ -39,7 +39,7 @@ pub struct ProcessMemory {
 pub(super) struct Memory {
     planner: Planner,
     process: ProcessMemory,
-    /// The readings and the plan of this batch.
+    /// The readings and the plan of this batch. The store is read again after entries were applied.
     pub(super) readings: Readings,
     pub(super) plan: Plan,
     /// The entry whose next step did not fit into its plan, and the bytes that the step needs.

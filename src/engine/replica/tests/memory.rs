@@ -353,8 +353,8 @@ fn young_history_stays_while_memory_is_free_c98() {
 fn the_history_yields_to_the_disks_that_a_write_needs_c41() {
     let history_with = |limits: [Option<u64>; 3], is_last_down: bool| {
         let mut rig = cluster(&[8 * MIB; 3]);
-        for (replica, history_bytes_max) in rig.replicas.iter_mut().zip(limits) {
-            replica.step(rig.now, Input::SpaceLimits(SpaceLimits { history_bytes_max, ..SpaceLimits::default() }));
+        for (replica, snapshot_bytes_max_now) in rig.replicas.iter_mut().zip(limits) {
+            replica.step(rig.now, Input::SpaceLimits(SpaceLimits { snapshot_bytes_max_now, ..SpaceLimits::default() }));
         }
         if is_last_down {
             rig.cut.insert(2);
@@ -362,7 +362,7 @@ fn the_history_yields_to_the_disks_that_a_write_needs_c41() {
         }
         (0..100).for_each(|_| assert!(is_done(rig.put(0, 10_000))));
         rig.run_for(2 * crate::limits::HISTORY_TRIM_MS);
-        rig.replicas[0].state_size().history_bytes
+        rig.replicas[0].state_size().snapshot_bytes
     };
     let all = history_with([None; 3], false);
     let (small, large) = (all / 4, all / 2);
@@ -375,6 +375,24 @@ fn the_history_yields_to_the_disks_that_a_write_needs_c41() {
     for (limits, is_last_down, expected) in table {
         let kept = history_with(limits, is_last_down);
         assert!((expected / 4 * 3..=expected).contains(&kept), "{kept} of {all} bytes with {limits:?}");
+    }
+}
+
+/// Counterexample: the keys leave little memory or disk space for history. Once they are removed by mistake, they count
+/// both as keys and as history, so the history is compacted, and the removal cannot be undone.
+#[test]
+fn a_removal_whose_history_fits_is_kept_c41_c98() {
+    for (keys, snapshot_bytes_max_now) in [(450, None), (100, Some(MIB / 4 * 5))] {
+        let mut rig = cluster(&[8 * MIB; 3]);
+        for replica in &mut rig.replicas {
+            replica.step(rig.now, Input::SpaceLimits(SpaceLimits { snapshot_bytes_max_now, ..SpaceLimits::default() }));
+        }
+        (0..keys).for_each(|number| assert!(is_done(rig.put(number, 10_000))));
+        rig.run_for(2 * crate::limits::HISTORY_TRIM_MS);
+        let before = rig.replicas[0].store.applied();
+        assert!(is_done(rig.remove_range(0, keys)));
+        rig.run_for(2 * crate::limits::HISTORY_TRIM_MS);
+        assert!(rig.compacted(0) <= before, "{keys} keys");
     }
 }
 
@@ -391,7 +409,11 @@ fn the_history_fits_the_whole_volume_of_every_member_c41() {
             rig.replicas[0].step(rig.now, Input::Disconnected(NodeId(2)));
         }
         (0..100).for_each(|_| assert!(is_done(rig.put(0, 10_000))));
-        rig.run_for(2 * crate::limits::HISTORY_TRIM_MS);
+        rig.run_for(200);
+        let findings = rig.replicas[0].published.findings(rig.now);
+        let named =
+            findings.iter().filter(|found| found.kind == health::Kind::DiskShort && found.text.contains("node 2"));
+        assert_eq!(named.count(), usize::from(is_down), "a connected member reports its own disk: {findings:?}");
         rig.replicas[0].state_size().snapshot_bytes
     };
     let all = state_with(None, false);
