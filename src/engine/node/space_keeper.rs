@@ -194,10 +194,13 @@ impl SpaceKeeper {
         let (log_before, log) = self.log.bytes_around(newest);
         let newest = snapshots.newest_good().map(|newest| newest.bytes);
         let offered = worker.fetcher.progress().map_or(0, |(_, total)| total);
-        // The size of the state is unknown until the replica has published it.
-        let own = if state.snapshot_bytes > 0 { state.snapshot_bytes } else { newest.unwrap_or(0) };
         // Without a good snapshot, no file may go.
         let older = newest.map(|newest| snapshots.bytes() - newest);
+        // The size of the state is unknown until the replica has published it.
+        let own = if state.snapshot_bytes > 0 { state.snapshot_bytes } else { newest.unwrap_or(0) };
+        // A replay may need all that the previous process has set aside. Another process would take what is released.
+        let unapplied = if state.is_replaying { log + self.sizes.segment } else { 0 };
+        let own = (self.space.snapshot_reserve() + older.unwrap_or(0)).clamp(own, own + unapplied);
         // A fetch resumes a partial file or removes it, so that file holds space for the snapshot in either case.
         let parts = snapshots.part_bytes();
         let (unverified, leftover) = match worker.fetcher.progress() {

@@ -259,6 +259,7 @@ impl Replica {
         }
         replica.predict_users(recovered.predicted_users);
         replica.outbox.members = Some(replica.formation.places());
+        replica.memory.readings.store = replica.store.memory();
         // Clients may ask before the first batch, and must not find a node without a cluster and a log then (C-177).
         replica.publish(now);
         replica

@@ -198,6 +198,8 @@ pub struct StateSize {
     pub snapshot: Index,
     /// Bytes of entries applied since the newest snapshot was started.
     pub log_bytes: u64,
+    /// The node has not yet applied all that it had applied before its start, so the sizes may be far too small.
+    pub is_replaying: bool,
 }
 
 impl StateSize {

@@ -129,6 +129,7 @@ impl Replica {
             history_bytes: measured.history_bytes(*repeated_share),
             snapshot: newest.map_or(Index(0), |newest| newest.position.id.index),
             log_bytes: replay.bytes,
+            is_replaying: self.published.replayed_at().is_none(),
         }
     }
 

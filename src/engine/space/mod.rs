@@ -118,6 +118,10 @@ impl Space {
         Ok(SpaceReport { plan, free, lacks_inodes, reserved, for_snapshot })
     }
 
+    pub fn snapshot_reserve(&self) -> u64 {
+        self.snapshots.bytes()
+    }
+
     /// The error, other than a full disk, that prevented the last check from resizing the reserves.
     pub fn reserve_error(&self) -> Option<&io::Error> {
         self.reserve_error.as_ref()

@@ -132,6 +132,19 @@ fn the_limit_of_a_node_that_has_not_measured_its_state_covers_its_snapshot_c41()
     assert!(limit >= 20_000, "the whole snapshot counts as keys, but the limit is {limit}");
 }
 
+/// Counterexample: a node restarts on a full disk, and shrinks its reserve to the state before the replay. Another
+/// process takes the blocks, and the log can never be compacted again.
+#[test]
+fn the_snapshot_reserve_stays_while_the_log_is_replayed_c41() {
+    let mut rig = Rig::new(&[]);
+    let reserves = [(4_096, false), (64, true), (64, false)].map(|(snapshot_bytes, is_replaying)| {
+        rig.now += POLL;
+        rig.keeper.turn(rig.now, StateSize { snapshot_bytes, is_replaying, ..StateSize::default() }, &mut rig.worker);
+        rig.keeper.space.snapshot_reserve()
+    });
+    assert_eq!(reserves, [4_096, 4_096, 64]);
+}
+
 #[test]
 fn a_volume_that_shrinks_for_other_files_keeps_its_reported_size_c41() {
     let mut rig = Rig::new(&[20_000]);

@@ -105,14 +105,22 @@ packed!(
 );
 packed!(
     StateSize,
-    5,
-    |size| [size.bytes, size.snapshot_bytes, size.history_bytes, size.snapshot.0, size.log_bytes],
-    |[bytes, snapshot_bytes, history_bytes, snapshot, log_bytes]| StateSize {
+    6,
+    |size| [
+        size.bytes,
+        size.snapshot_bytes,
+        size.history_bytes,
+        size.snapshot.0,
+        size.log_bytes,
+        size.is_replaying.into()
+    ],
+    |[bytes, snapshot_bytes, history_bytes, snapshot, log_bytes, is_replaying]| StateSize {
         bytes,
         snapshot_bytes,
         history_bytes,
         snapshot: Index(snapshot),
-        log_bytes
+        log_bytes,
+        is_replaying: is_replaying == 1
     }
 );
 
@@ -135,6 +143,13 @@ mod tests {
         assert_kept(&[None, Some(NodeId(0)), Some(NodeId(u32::MAX))]);
         assert_kept(&[None, Some(Index(1))]);
         assert_kept(&[SessionCounts { open: 1, leases: 2, expired: 3, repeated: 4 }]);
-        assert_kept(&[StateSize { bytes: 1, snapshot_bytes: 2, history_bytes: 5, snapshot: Index(3), log_bytes: 4 }]);
+        assert_kept(&[StateSize {
+            bytes: 1,
+            snapshot_bytes: 2,
+            history_bytes: 5,
+            snapshot: Index(3),
+            log_bytes: 4,
+            is_replaying: true,
+        }]);
     }
 }
