@@ -250,8 +250,15 @@ impl Follower {
         let (Some(session), Some(open)) = (&mut self.session, &mut self.open) else { unreachable!("it is connected") };
         // A node under load always has more, so the step ends at what it had first.
         let mut goal = None;
+        let stored = self.unsent.front().map_or(&open.object, |(chunk, _)| chunk).from.index;
         loop {
-            let page = session.node.fetch(LogFetch { after: open.object.to.index, bytes_max: PAGE_BYTES, ..report })?;
+            let after = open.object.to.index;
+            let page = session.node.fetch(LogFetch {
+                after,
+                unstored: after.0 - stored.0,
+                bytes_max: PAGE_BYTES,
+                ..report
+            })?;
             if Relation::of(&page, open.object.line, open.object.to) != Relation::Continues {
                 return Err(Error::Cluster("the node no longer has the next entries".to_owned()));
             }
@@ -369,7 +376,8 @@ impl Follower {
     fn start(&mut self, mut node: Box<dyn Node>, line: LineName, before: Option<Object>) -> Result<(), Error> {
         let asked_ms = self.cluster.now_ms();
         let read_index = node.read_index()?;
-        let end = LogFetch { after: LogFetch::END, bytes_max: 0, archive: &self.archiver.name, lag: self.lag() };
+        let end =
+            LogFetch { after: LogFetch::END, archive: &self.archiver.name, lag: self.lag(), ..LogFetch::default() };
         let mut page = node.fetch(end)?;
         // The last entries of the read may not be durable on this node yet.
         while page.last < read_index && self.cluster.now_ms().abs_diff(asked_ms) < ROUND_WAIT_MS {

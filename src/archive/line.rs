@@ -283,7 +283,8 @@ fn rest_of_log(cluster: &mut dyn Cluster, address: &str, tip: &Object) -> Result
     let present = node.read_index()?;
     let mut rest = OpenChunk::after(tip);
     loop {
-        let page = node.fetch(LogFetch { after: rest.object.to.index, bytes_max: PAGE_BYTES, archive: "", lag: 0 })?;
+        let page =
+            node.fetch(LogFetch { after: rest.object.to.index, bytes_max: PAGE_BYTES, ..LogFetch::default() })?;
         let is_too_long = rest.entries.len() > UNSTORED_BYTES_MAX;
         if Relation::of(&page, tip.line, rest.object.to) != Relation::Continues || is_too_long {
             return Ok(None);

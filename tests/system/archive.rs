@@ -191,7 +191,7 @@ fn no_index_harms_a_node_and_archivers_take_no_place_of_a_backup_c190() {
     let cluster = Cluster::start("archive-fetch", 1);
     let last = revision(&cluster, "put k v");
     let open = || SnapshotFetch::open(&cluster.ports.client(0), LONG).expect("it connects");
-    let after = |index| LogFetch { after: Index(index), bytes_max: u32::MAX, archive: "a", lag: u32::MAX };
+    let after = |index| LogFetch { after: Index(index), unstored: 9, bytes_max: u32::MAX, archive: "a", lag: u32::MAX };
     let mut archivers = [open(), open()];
     for archiver in &mut archivers {
         wait_until(LONG, "the write is durable", || archiver.log(&after(0)).expect("a page").last.0 >= last);

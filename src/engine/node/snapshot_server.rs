@@ -198,7 +198,8 @@ impl SnapshotServer {
             Ok(page) => {
                 if fetch.bytes_max > 0 {
                     // Holding the log does not help an archiver whose entries are already gone.
-                    let archived = if page.previous.is_some() { fetch.after } else { LogFetch::END };
+                    let stored = Index(fetch.after.0.saturating_sub(fetch.unstored));
+                    let archived = if page.previous.is_some() { stored } else { LogFetch::END };
                     self.uncount(connection);
                     self.archivers.push(archived);
                     connection.archived = Some(archived);

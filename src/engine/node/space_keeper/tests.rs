@@ -2,6 +2,7 @@ use std::path::Path;
 
 use protocol::command::Command;
 use protocol::format::{ClusterIdentity, Member};
+use protocol::log_fetch::{LogFetch, LogPage};
 use protocol::snapshot::{Fetch, Transfer};
 use protocol::{Chain, ClusterId, EntryId, Incarnation, NodeId, Position, Term};
 
@@ -143,6 +144,19 @@ fn the_snapshot_reserve_stays_while_the_log_is_replayed_c41() {
         rig.keeper.space.snapshot_reserve()
     });
     assert_eq!(reserves, [4_096, 4_096, 64]);
+}
+
+/// Counterexample: the log goes as soon as an archiver has read it. The archiver is killed before it has stored it.
+#[test]
+fn the_log_is_held_until_an_archiver_has_stored_it_c41() {
+    let Rig { mut worker, now, .. } = Rig::new(&[]);
+    let mut connection = worker.server.open(now, None, &mut Vec::new());
+    let fetch = LogFetch { after: Index(10), unstored: 4, bytes_max: 1, ..LogFetch::default() };
+    let page = LogPage { previous: Some(Chain(1)), ..LogPage::default() };
+    worker.server.answer_log(now, &mut connection, &fetch, || Ok(page), &mut Vec::new());
+    assert_eq!(worker.server.archived(), Some(Index(6)));
+    worker.server.close(connection);
+    assert!(worker.server.expects_archiver_before(now, Index(8)));
 }
 
 #[test]
