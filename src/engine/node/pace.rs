@@ -46,7 +46,7 @@ pub struct Pace {
     /// The bytes that the log has appended since the current work began.
     log_growth: u64,
     is_disk_tight: bool,
-    /// The rate to which the log is slowed down until the snapshot in progress is complete (C-41).
+    /// The rate to which the log is slowed down until the next snapshot is complete (C-41).
     log_bytes_per_second: Option<u64>,
 }
 

@@ -210,13 +210,18 @@ impl StateSize {
 
     /// The bytes of history that may stay if a snapshot is limited to `snapshot_max` (C-41).
     pub fn history_within(&self, snapshot_max: u64) -> u64 {
-        snapshot_max.saturating_sub(self.keys_bytes()).max(self.keys_bytes() / limits::HISTORY_KEPT_SHARE)
+        snapshot_max.saturating_sub(self.keys_bytes())
+    }
+
+    /// The limit on a snapshot for a member that reports this size for its whole volume. Some history stays for watches.
+    pub(super) fn max_on(&self, volume_max: u64) -> u64 {
+        volume_max.max(self.keys_bytes() + self.keys_bytes() / limits::HISTORY_KEPT_SHARE)
     }
 
     /// Whether the history has the size that `snapshot_max` allows. Between two compactions, it is a little off.
     pub fn is_held_at(&self, snapshot_max: u64) -> bool {
         let allowed = self.history_within(snapshot_max);
-        self.history_bytes.abs_diff(allowed) <= allowed / 8
+        self.history_bytes > 0 && self.history_bytes.abs_diff(allowed) <= (allowed / 8).max(self.keys_bytes() / 64)
     }
 }
 

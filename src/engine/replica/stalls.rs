@@ -212,7 +212,8 @@ impl Replica {
         let is_impaired = |(id, report): &(NodeId, DiskReport)| {
             raft.is_impaired(now, *id) && !(report.is_stalled && sabotage!(StallUnnoticed, false, true))
         };
-        let is_limiting = |id: &NodeId| stalls.snapshots_max.get(id).is_some_and(|max| state.is_held_at(*max));
+        let is_limiting =
+            |id: &NodeId| stalls.snapshots_max.get(id).is_some_and(|max| state.is_held_at(state.max_on(*max)));
         let condition = Condition {
             own,
             is_unready: (own.is_stalled || own.awaits_memory) && raft.is_sidelined(now, settings.id),

@@ -166,10 +166,10 @@ impl Replica {
         let Some(raft) = self.raft().filter(|raft| raft.is_leader()) else { return Index(0) };
         // Once this node restricts writes, a leader with more space takes over if there is one.
         let own_max = self.snapshots.space.snapshot_bytes_max_now.filter(|_| !self.capacity.is_disk_short());
-        let of_volumes = self.smallest_volume().map(|(_, max)| max);
+        let state = self.state_size();
+        let of_volumes = self.smallest_volume().map(|(_, max)| state.max_on(max));
         let snapshot_max = of_volumes.into_iter().chain(own_max).chain(raft.snapshot_max_of_majority()).min();
         // A removal turns keys into history at once, so only a limit on their sum is still valid after it.
-        let state = self.state_size();
         let allowed = snapshot_max.map(|max| state.history_within(max));
         let in_file = state.history_bytes;
         let Some(allowed) = allowed.filter(|allowed| in_file > *allowed) else { return Index(0) };

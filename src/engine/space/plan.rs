@@ -94,7 +94,7 @@ pub struct Plan {
     pub needs_all_space: bool,
     /// The bytes that the log can take before the next plan, or 0 if the volume has no size.
     pub log_grant: u64,
-    /// The limit on the log's rate, while a snapshot is in progress.
+    /// The limit on the log's rate, while a snapshot is due or in progress.
     pub log_bytes_per_second: Option<u64>,
     /// The disk is too small for the whole cycle, so snapshots come sooner and must be faster.
     pub is_tight: bool,
@@ -138,7 +138,10 @@ impl Plan {
         // `next` is an estimate, which is up to twice too high.
         let may_fit = for_log > 0 || available - volume.log_reserve >= unwritten / 2;
         let is_log_too_large = newest + log >= next + next / 4 * 3 + sizes.snapshot_log + sizes.segment;
+        let is_snapshot_due = may_fit && (is_half_used || is_log_too_large);
 
+        // A snapshot that is due may have to wait for a read-back, which takes long on a slow disk.
+        let awaits_snapshot = is_snapshot_due || usage.unfinished.is_some();
         let log_bytes_per_second = (log_left / limits::LOG_SPACE_LASTS_S).max(limits::LOG_BYTES_PER_SECOND_MIN);
 
         // The bounds leave space for the log's reserve and two more segments.
@@ -205,13 +208,17 @@ impl Plan {
         let for_files = available + unfinished + newest + log;
         let next_max =
             next_max_in(for_files).min((available + unfinished).saturating_sub(log_needs / 2)).min(snapshot_max);
+        // Some history stays for watches, unless it alone would keep updates from being accepted.
+        let keys = next.saturating_sub(usage.history);
         let history_min = (log_needs / 2).min(for_files / limits::HISTORY_KEPT_SPACE_SHARE);
-        let next_max = next_max.max(next.saturating_sub(usage.history) + history_min);
+        let next_max = next_max.max(keys + history_min.max(keys / limits::HISTORY_KEPT_SHARE));
+        let for_updates = for_files.saturating_sub(log_needs / 4 * 3) / 2;
+        let next_max = if keys < for_updates { next_max.min(for_updates) } else { next_max };
 
         Plan {
             capacity: with_snapshot.lower(capacity(before, without_snapshot, log_needs)),
             missing: (accepts_all_from(log_needs).div_ceil(4) * 5 + unwritten).saturating_sub(available),
-            is_snapshot_due: may_fit && (is_half_used || is_log_too_large),
+            is_snapshot_due,
             is_fallback_too_large: is_above_rest || is_near_peak,
             // Snapshots in quick succession would end a hold on the old log, so a new fallback waits for its end.
             // A busy node gets one with its next snapshot.
@@ -220,7 +227,7 @@ impl Plan {
             needs_all_space,
             // The other half covers the commit that ends the grant. Removals go on even if no snapshot fits.
             log_grant: (for_log / 2).max(log_needs / 4),
-            log_bytes_per_second: usage.unfinished.map(|_| log_bytes_per_second),
+            log_bytes_per_second: awaits_snapshot.then_some(log_bytes_per_second),
             is_tight,
             next_max: Some(next_max).filter(|max| *max < next + next / 2 + usage.history + log_needs),
             snapshot_max,

@@ -263,7 +263,7 @@ impl Model {
         let Model { usage, plan, .. } = self;
         let written = segment.min(plan.log_bytes_per_second.unwrap_or(u64::MAX));
         usage.log += written;
-        let allowed = plan.next_max.unwrap_or(u64::MAX).saturating_sub(keys).max(keys / limits::HISTORY_KEPT_SHARE);
+        let allowed = plan.next_max.unwrap_or(u64::MAX).saturating_sub(keys);
         usage.history = (usage.history + written).min(history_max).min(allowed);
         usage.next = keys + usage.history;
         let speed = if plan.is_tight { 8 } else { 2 } * segment;
@@ -399,6 +399,29 @@ fn a_small_fallback_yields_to_a_log_that_is_running_out_of_its_reserve_c41() {
         Plan::new(&DEFAULTS, &usage, &volume, Capacity::Enough).needs_space
     };
     assert_eq!([64 * MIB, 20 * MIB].map(needs_space), [false, true]);
+}
+
+/// Counterexample: the keys fill the volume, and updates add the least history. Then only removals are accepted.
+#[test]
+fn the_least_history_yields_before_updates_are_refused_c41() {
+    for (total, keys) in [(230 * MIB, 100 * MIB), (8 * GIB, 4_000 * MIB)] {
+        let plan = |next| {
+            let volume = Volume { total, free: total - next, ..Volume::default() };
+            Plan::new(&DEFAULTS, &Usage { history: next - keys, ..with_state(next) }, &volume, Capacity::Removals)
+        };
+        let allowed = plan(keys + keys / 8).next_max.expect("space is short");
+        assert!(allowed > keys && plan(allowed).capacity == Capacity::NoGrowth, "{allowed} of {total}");
+    }
+}
+
+/// Counterexample: the log takes all its space while a slow disk reads the newest snapshot back.
+#[test]
+fn the_log_is_slowed_down_before_a_due_snapshot_begins_c41() {
+    let plan = |log| {
+        let volume = Volume { total: GIB, free: 768 * MIB - log, ..Volume::default() };
+        Plan::new(&DEFAULTS, &Usage { log, ..with_state(256 * MIB) }, &volume, Capacity::Enough)
+    };
+    assert_eq!([0, 300 * MIB].map(|log| plan(log).log_bytes_per_second.is_some()), [false, true]);
 }
 
 #[test]

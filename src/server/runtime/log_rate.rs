@@ -1,6 +1,6 @@
 //! Keeps the log out of the space that the next snapshot needs (C-41).
 //!
-//! The log is slowed down while it would run out of space before the snapshot in progress is complete. And each check
+//! The log is slowed down while it would run out of space before the snapshot that is due is complete. And each check
 //! of the disk grants it only a part of the space that it has found, so a late check stops the log.
 
 use std::sync::atomic::AtomicU64;

@@ -157,7 +157,7 @@ impl WalLoop {
             self.persisted.flush();
             if self.pauses.record(system::now(), 1).is_some() {
                 warn!(
-                    "disk space is short, so writes are slowed down until the snapshot in progress is complete; slow \
+                    "disk space is short, so writes are slowed down until the next snapshot is complete; slow \
                      requests show this as stage=sync: give the data directory more space"
                 );
             }
