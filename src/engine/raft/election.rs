@@ -258,6 +258,10 @@ impl Raft {
             Role::Candidate(_) | Role::Leader(_) => false,
         };
         let again = self.hard_state.vote == Some(from);
+        // The first reply is still waiting for the disk. A burst of copies would then hold up the replies to the leader.
+        if again && self.is_storing_vote() {
+            return;
+        }
         let free = self.hard_state.vote.is_none() && leaderless && (is_transfer || !self.has_promised(now));
         let granted = (again || free) && self.up_to_date(last);
         if granted && !again {

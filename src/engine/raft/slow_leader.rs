@@ -73,7 +73,8 @@ impl Raft {
     fn is_outpaced(&self, now: Time) -> bool {
         let (Role::Leader(leader), Some(since)) = (&self.role, self.log.waiting_since()) else { return false };
         let wait = now.since(since);
-        if wait < self.sync_timeout() {
+        // A new leader may be waiting for a probe of its disk, and knows nothing about the others yet.
+        if wait < self.sync_timeout() || self.awaits_first_replies(now) {
             return false;
         }
         let may_be_faster = |peer: &&Progress| {

@@ -5,7 +5,7 @@ use engine::time::Span;
 use protocol::message::Message;
 use protocol::{Index, NodeId, Term};
 
-use super::net::Net;
+use super::net::{message_input, Net};
 use super::node::{heartbeat, id, Image, ET, HB};
 
 #[test]
@@ -21,6 +21,21 @@ fn a_leader_that_nobody_could_replace_leads_on_and_serves_reads_c13() {
         net.settle();
         assert_eq!(net.answer(0, token).expect("no sync is needed").result, Ok(Index(1)));
     }
+}
+
+/// Counterexample: every winner has a probe of its slow disk in flight, takes the voters that it has not yet heard from
+/// for faster, and steps down before its first message.
+#[test]
+fn a_new_leader_hears_the_others_before_it_leaves_for_its_disk_c13() {
+    let mut net = Net::lone(3, Image::default());
+    net.input(0, Input::Connected(NodeId(1)));
+    net.win_pre_vote();
+    net.node_mut(0).disk_held = true;
+    net.call(0, |raft, _| raft.probe_disk());
+    net.run(ET);
+    let vote = message_input(1, 0, net.term(0), Message::RequestVoteReply { granted: true });
+    net.inputs(0, vec![vote, Input::Tick]);
+    assert!(net.raft(0).is_leader());
 }
 
 /// On shared storage, all disks hang together, and the followers are often an entry ahead.
@@ -64,6 +79,20 @@ fn a_hung_leader_steps_down_if_a_voter_that_it_cannot_hear_could_complete_a_majo
     net.node_mut(0).disk_held = true;
     net.propose(0, "waits").expect("it leads");
     net.run_until(ET.times(5), "a commit without node 0", |net| net.commit(2) >= 3);
+}
+
+/// Counterexample: on a narrow link, the copies delay the replies to the new leader until it has lost its quorum.
+#[test]
+fn requests_that_are_repeated_during_the_sync_of_a_vote_get_one_reply_c16() {
+    let mut net = Net::lone(3, Image::default());
+    net.node_mut(0).disk_held = true;
+    let ask = |net: &mut Net| net.deliver(1, 0, 1, Message::RequestVote { last: id(0, 0), transfer: false });
+    (0..5).for_each(|_| ask(&mut net));
+    net.release_disk(0);
+    net.settle();
+    assert_eq!(net.mail(1).len(), 1);
+    ask(&mut net);
+    assert_eq!(net.mail(1).len(), 1, "the reply may have been lost");
 }
 
 #[test]
