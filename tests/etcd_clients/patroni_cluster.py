@@ -82,6 +82,8 @@ try:
     step("n1 joins and has the row", lambda: rest(1, "/replica") and sql(1, "select count(*) from t") == "1")
     assert rest(0, "/config", "PATCH", {"postgresql": {"parameters": {"work_mem": "7MB"}}}), "PATCH /config"
     step("n1 sees a change of configuration through its watch", lambda: sql(1, "show work_mem") == "7MB", 30)
+    # The row may have come with the base backup. A switchover before the stream begins would fork the timelines.
+    step("n1 streams", lambda: sql(0, "select state from pg_stat_replication") == "streaming")
     step("switchover", lambda: rest(1, "/primary") or rest(0, "/switchover", "POST", {"leader": "n0", "candidate": "n1"}))
     step("roles are swapped", lambda: rest(1, "/primary") and rest(0, "/replica"))
     step("n1 accepts a write", lambda: sql(1, "insert into t values (2) returning x") == "2")  # its promotion may still run
