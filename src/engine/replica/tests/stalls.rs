@@ -1,7 +1,7 @@
 //! The consequences of a stalled disk, and of all else that keeps a member from carrying writes (C-175).
 
 use health::Kind;
-use protocol::message::Capacity;
+use protocol::message::{Capacity, Envelope, Message};
 
 use super::*;
 use crate::limits::{DISK_PROBE_MS, SYNC_HUNG_MS, SYNC_OVERDUE_MS};
@@ -101,7 +101,7 @@ fn a_disk_that_stays_slow_is_stalled_between_its_syncs_too_c175() {
     );
 }
 
-/// A candidate repeats its request while node 1 stores its vote. The repeated replies are appends without a sync.
+/// A second candidate asks while node 1 stores its vote. The refusal is an append without a sync.
 #[test]
 fn an_election_does_not_end_the_stall_of_a_slow_disk_c175() {
     let mut rig = Rig::led(3);
@@ -115,6 +115,11 @@ fn an_election_does_not_end_the_stall_of_a_slow_disk_c175() {
     rig.disk_held.insert(1);
     rig.cut.insert(0);
     rig.pass_ms(4_000);
+    let raft = rig.replicas[1].raft().expect("it is a member");
+    let message = Message::RequestVote { last: raft.last(), transfer: false };
+    let request = Envelope { term: raft.term(), ..rig.replicas[0].formation.envelope(NodeId(1), message) };
+    rig.replicas[1].step(rig.now, Input::Peer(request));
+    rig.pass_ms(20);
     let mut appends: Vec<_> = rig.unwritten.extract_if(.., |(node, _)| *node == 1).map(|(_, append)| append).collect();
     let vote = appends.iter().rposition(|append| append.hard_state.is_some()).expect("a vote");
     let replies = appends.split_off(vote + 1);
