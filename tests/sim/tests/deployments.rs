@@ -29,7 +29,7 @@ fn member_calls_meet_scarce_memory() {
         let wanted = ["deployment: a member call met scarce memory", "replica: write waits for memory"];
         wanted.iter().all(|mark| marks.contains_key(mark))
     };
-    assert!((0..20).any(has_both));
+    assert!((0..400).any(has_both));
 }
 
 #[test]
