@@ -88,8 +88,9 @@ fn an_updated_peer_url_outranks_unchanged_and_absent_flags_but_not_changed_ones_
         deployed.start(1, flags);
         deployed.wait_until_ready(1);
         wait_until(LONG, flags, || listed(&mut gateway)["peerURLs"] == json!([url]));
-        let has_moved = (0..3).any(|node| deployed.log(node).contains("has moved to"));
-        assert_eq!(has_moved, *url == given, "{flags}");
+        // The logger is asynchronous, so the line may come after the member list has changed.
+        let has_moved = || (0..3).any(|node| deployed.log(node).contains("has moved to"));
+        wait_until(LONG, flags, || has_moved() == (*url == given));
     }
 }
 
