@@ -1,12 +1,11 @@
 //! Logging a line of typical length does not allocate on the calling thread.
 
-use std::time::Duration;
-
 use log::{debug, info};
 use raftkv::logging::{self, Options, Sink};
 
 use super::counting::allocated;
 use crate::harness::again::in_own_process;
+use crate::harness::{wait_until, LONG};
 
 #[test]
 fn a_short_line_allocates_nothing_on_the_calling_thread() {
@@ -34,7 +33,8 @@ fn a_short_line_allocates_nothing_on_the_calling_thread() {
     assert_eq!(logging::reset_filter().to_string(), "warn");
     logging::set_filter(Default::default());
     assert!(allocated(|| info!("{}", "x".repeat(2_000))) > 0, "what is counted is what is allocated");
-    assert!(logging::flush(Duration::from_secs(20)), "everything is written");
+    // One flush gives up after two seconds, which a busy machine can take.
+    wait_until(LONG, "everything is written", || logging::flush(LONG));
     let text = std::fs::read_to_string(path).expect("the log");
     assert_eq!(text.matches("leads in term").count() as u64 + logging::dropped(), 2_000);
     assert!(!text.contains(": not wanted"));
