@@ -111,132 +111,244 @@ pub struct Plan {
     pub inherited: u64,
 }
 
+/// The sizes that all parts of a plan are derived from, in bytes.
+struct Budget<'a> {
+    sizes: &'a Sizes,
+    usage: &'a Usage,
+    volume: &'a Volume,
+    free: u64,
+    /// The size of the log's reserve on this volume.
+    log_needs: u64,
+    /// The part of the next snapshot that is not on disk yet.
+    unwritten: u64,
+    /// The files that the node can do without.
+    can_yield: u64,
+    /// The free space, the reserves and the files that can yield.
+    available: u64,
+    /// What the next snapshot leaves of `available`. The log gets no more, or it could never be compacted.
+    for_log: u64,
+}
+
 impl Plan {
     /// Applies the rule. `before` is the capacity of the previous plan.
     pub fn new(sizes: &Sizes, usage: &Usage, volume: &Volume, before: Capacity) -> Plan {
-        let Usage { next, newest, log, fallback, older, held, spares, .. } = *usage;
-        let unfinished = usage.unfinished.unwrap_or(0);
-        let unwritten = next.saturating_sub(unfinished);
-        let log_needs = sizes.log_reserve.min(volume.total / limits::LOG_RESERVE_SHARE);
-        // Sums stay far from overflow even on a file system that reports no limit.
-        let free = volume.free.min(u64::MAX / 16);
-        let can_yield = fallback + held + spares;
-
-        // The log gets only what the next snapshot leaves, or it could never be compacted. If the snapshot does not
-        // fit anyway, removals go on, because they make it smaller.
-        let without_snapshot = free + volume.log_reserve + can_yield;
-        let available = without_snapshot + volume.snapshot_reserve;
-        let for_log = available.saturating_sub(unwritten);
-        let with_snapshot = capacity(before, for_log, log_needs).min(Capacity::Removals);
-        let is_tight = for_log + log < 2 * log_needs + next + next / 2;
-
-        // The log takes its space a segment at a time.
-        let log_left = for_log.saturating_sub(accepts_all_from(log_needs) + sizes.segment);
-        // On a tight disk, half of the log's space is left for the writes that arrive during the snapshot.
-        let freed = log + newest.saturating_sub(next);
-        let is_half_used = freed >= log_left.max(log_needs / 8).max(1);
-        // `next` is an estimate, which is up to twice too high.
-        let may_fit = for_log > 0 || available - volume.log_reserve >= unwritten / 2;
-        let is_log_too_large = newest + log >= next + next / 4 * 3 + sizes.snapshot_log + sizes.segment;
-        let is_snapshot_due = may_fit && (is_half_used || is_log_too_large);
-
+        let budget = Budget::new(sizes, usage, volume);
+        let Budget { log_needs, unwritten, available, for_log, .. } = budget;
+        let is_snapshot_due = budget.is_snapshot_due();
         // A snapshot that is due may have to wait for a read-back, which takes long on a slow disk.
         let awaits_snapshot = is_snapshot_due || usage.unfinished.is_some();
-        let log_bytes_per_second = (log_left / limits::LOG_SPACE_LASTS_S).max(limits::LOG_BYTES_PER_SECOND_MIN);
+        let log_rate = (budget.log_left() / limits::LOG_SPACE_LASTS_S).max(limits::LOG_BYTES_PER_SECOND_MIN);
+        let is_near_limit = |max: &u64| *max < usage.next + usage.next / 2 + usage.history + log_needs;
+        Plan {
+            capacity: budget.capacity(before),
+            missing: (accepts_all_from(log_needs).div_ceil(4) * 5 + unwritten).saturating_sub(available),
+            is_snapshot_due,
+            is_fallback_too_large: budget.is_fallback_too_large(),
+            // Snapshots in quick succession would end a hold on the old log, so a new fallback waits for its end.
+            // A busy node gets one with its next snapshot.
+            lacks_fallback: usage.fallback == 0 && !budget.is_tight() && !usage.is_busy && budget.surplus().is_some(),
+            needs_space: budget.needs_space(),
+            needs_all_space: budget.needs_all_space(),
+            // The other half covers the commit that ends the grant. Removals go on even if no snapshot fits.
+            log_grant: (for_log / 2).max(log_needs / 4),
+            log_bytes_per_second: awaits_snapshot.then_some(log_rate),
+            is_tight: budget.is_tight(),
+            next_max: Some(budget.next_max()).filter(is_near_limit),
+            snapshot_max: budget.snapshot_max(),
+            spares_max: budget.spares_max(),
+            log_reserve: budget.log_reserve(),
+            log_loan: volume.log_reserve.saturating_sub(budget.log_keeps()),
+            snapshot_reserve: budget.snapshot_reserve().min(budget.snapshot_reserve_max()),
+            inherited: budget.inherited(),
+        }
+    }
+}
 
-        // The bounds leave space for the log's reserve and two more segments.
-        // A snapshot counts in full from its start, so that it can be written over a fallback that must yield anyway.
-        let snapshots = fallback + newest + usage.unfinished.map_or(0, |written| written.max(next));
-        let peak_max = 4 * next - next / 4 + 2 * sizes.snapshot_log + sizes.segment;
-        let at_rest_max = 3 * next + 2 * sizes.snapshot_log + 2 * sizes.segment;
+/// The log, and the snapshots that it causes.
+impl<'a> Budget<'a> {
+    fn new(sizes: &'a Sizes, usage: &'a Usage, volume: &'a Volume) -> Budget<'a> {
+        // Sums stay far from overflow even on a file system that reports no limit.
+        let free = volume.free.min(u64::MAX / 16);
+        let log_needs = sizes.log_reserve.min(volume.total / limits::LOG_RESERVE_SHARE);
+        let unwritten = usage.next.saturating_sub(usage.unfinished.unwrap_or(0));
+        let can_yield = usage.fallback + usage.held + usage.spares;
+        let available = free + volume.log_reserve + volume.snapshot_reserve + can_yield;
+        let for_log = available.saturating_sub(unwritten);
+        Budget { sizes, usage, volume, free, log_needs, unwritten, can_yield, available, for_log }
+    }
+
+    /// If the next snapshot does not fit, removals go on, because they make it smaller.
+    fn capacity(&self, before: Capacity) -> Capacity {
+        let with_snapshot = capacity(before, self.for_log, self.log_needs).min(Capacity::Removals);
+        with_snapshot.lower(capacity(before, self.available - self.volume.snapshot_reserve, self.log_needs))
+    }
+
+    fn is_tight(&self) -> bool {
+        self.for_log + self.usage.log < 2 * self.log_needs + self.usage.next + self.usage.next / 2
+    }
+
+    /// The bytes that the log can take before a write is refused. The log takes them a segment at a time.
+    fn log_left(&self) -> u64 {
+        self.for_log.saturating_sub(accepts_all_from(self.log_needs) + self.sizes.segment)
+    }
+
+    fn is_snapshot_due(&self) -> bool {
+        let Usage { next, newest, log, .. } = *self.usage;
+        // On a tight disk, half of the log's space is left for the writes that arrive during the snapshot.
+        let freed = log + newest.saturating_sub(next);
+        let is_half_used = freed >= self.log_left().max(self.log_needs / 8).max(1);
+        let is_log_too_large = newest + log >= next + next / 4 * 3 + self.sizes.snapshot_log + self.sizes.segment;
+        // `next` is an estimate, which is up to twice too high.
+        let may_fit = self.for_log > 0 || self.available - self.volume.log_reserve >= self.unwritten / 2;
+        may_fit && (is_half_used || is_log_too_large)
+    }
+}
+
+/// The files that yield. The two bounds leave space for the log's reserve and two more segments.
+impl Budget<'_> {
+    fn peak_max(&self) -> u64 {
+        4 * self.usage.next - self.usage.next / 4 + 2 * self.sizes.snapshot_log + self.sizes.segment
+    }
+
+    fn at_rest_max(&self) -> u64 {
+        3 * self.usage.next + 2 * self.sizes.snapshot_log + 2 * self.sizes.segment
+    }
+
+    /// The snapshots and the fallback's log. A snapshot counts in full from its start, so that it can be written over
+    /// a fallback that must yield anyway.
+    fn snapshots(&self) -> u64 {
+        let Usage { next, newest, fallback, unfinished, .. } = *self.usage;
+        fallback + newest + unfinished.map_or(0, |written| written.max(next))
+    }
+
+    fn is_fallback_too_large(&self) -> bool {
+        let Usage { next, older, log, lasting_log, unfinished, .. } = *self.usage;
         // An older snapshot of a smaller state leaves a part of the reserve in place.
-        let reserved = usage.unfinished.map_or(volume.snapshot_reserve.min(next.saturating_sub(older)), |_| 0);
-        let is_above_rest = snapshots + reserved + usage.lasting_log.max(next / 8 + sizes.snapshot_log) > at_rest_max;
-        let is_near_peak = snapshots + log > peak_max;
+        let reserved = unfinished.map_or(self.volume.snapshot_reserve.min(next.saturating_sub(older)), |_| 0);
+        let at_rest = self.snapshots() + reserved + lasting_log.max(next / 8 + self.sizes.snapshot_log);
+        at_rest > self.at_rest_max() || self.snapshots() + log > self.peak_max()
+    }
 
-        // The log goes on growing while the newest snapshot is read back, so the fallback must yield a little early.
-        let to_write = usage.unfinished.map_or(0, |_| unwritten.saturating_sub(volume.snapshot_reserve));
-        let surplus = (free + spares).checked_sub(to_write + log_needs + next / 8);
-        // Files within the space of the next snapshot yield only to that snapshot, or to the last removals.
-        let is_log_starved = free + volume.log_reserve < log_needs / 2;
-        let has_use_for_space = usage.unfinished.is_some() || can_yield > unwritten || is_log_starved;
-        let needs_space = surplus.is_none() && has_use_for_space;
-        // Transfers end at once, so they can go on until the log is about to draw on its reserve.
-        let needs_all_space = needs_space && free + spares < to_write + log_needs / 2;
-        let kept_free = (volume.total / 100 * limits::KEPT_FREE_PERCENT).min(u64::MAX / 32).max(log_needs);
+    /// The part of the snapshot in progress that its reserve does not cover.
+    fn uncovered(&self) -> u64 {
+        self.usage.unfinished.map_or(0, |_| self.unwritten.saturating_sub(self.volume.snapshot_reserve))
+    }
+
+    /// The free and spare bytes that nothing will need soon. The log goes on growing while the newest snapshot is read
+    /// back, so the fallback must yield a little early.
+    fn surplus(&self) -> Option<u64> {
+        (self.free + self.usage.spares).checked_sub(self.uncovered() + self.log_needs + self.usage.next / 8)
+    }
+
+    /// Files within the space of the next snapshot yield only to that snapshot, or to the last removals.
+    fn needs_space(&self) -> bool {
+        let is_log_starved = self.free + self.volume.log_reserve < self.log_needs / 2;
+        let has_use_for_space = self.usage.unfinished.is_some() || self.can_yield > self.unwritten || is_log_starved;
+        self.surplus().is_none() && has_use_for_space
+    }
+
+    /// Transfers end at once, so they can go on until the log is about to draw on its reserve.
+    fn needs_all_space(&self) -> bool {
+        self.needs_space() && self.free + self.usage.spares < self.uncovered() + self.log_needs / 2
+    }
+
+    /// The bytes that spare files and the snapshot reserve leave to other processes.
+    fn kept_free(&self) -> u64 {
+        (self.volume.total / 100 * limits::KEPT_FREE_PERCENT).min(u64::MAX / 32).max(self.log_needs)
+    }
+
+    fn spares_max(&self) -> u64 {
+        let Usage { log, fallback, older, held, spares, is_busy, .. } = *self.usage;
         // A busy log would soon have to fill new segments with zeroes. The log of a fallback that has yielded is about
         // to become spare files, so it must not count against them.
         let becomes_spare = if older == 0 { fallback } else { 0 };
-        let files_max = if usage.is_busy { peak_max + becomes_spare } else { at_rest_max };
-        let spares_max = files_max
-            .saturating_sub(snapshots + log + held)
-            .min((free + spares).saturating_sub(kept_free))
-            .min(surplus.unwrap_or(0));
+        let files_max = if is_busy { self.peak_max() + becomes_spare } else { self.at_rest_max() };
+        files_max
+            .saturating_sub(self.snapshots() + log + held)
+            .min((self.free + spares).saturating_sub(self.kept_free()))
+            .min(self.surplus().unwrap_or(0))
+    }
+}
 
-        // A snapshot cannot draw on the log's reserve, so that reserve must not hold space that the snapshot needs.
-        // It shrinks only once the snapshot has begun, or another process would take the space, check after check.
-        let log_keeps = if for_log == 0 { log_needs } else { for_log.min(log_needs) };
-        let log_reserve = if usage.unfinished.is_some() { log_keeps } else { log_needs };
-        let unreserved = (free + volume.log_reserve + volume.snapshot_reserve).saturating_sub(log_reserve);
-        let is_full = free < log_needs;
-        let snapshot_reserve_max = match usage.unfinished {
-            // These blocks are about to be written, and the log must not get them first.
-            Some(_) if is_tight => unreserved,
-            // Another process has filled the disk, which is what the reserve is for.
-            _ if is_full => volume.snapshot_reserve.min(unreserved),
-            _ => unreserved.saturating_sub(kept_free),
-        };
-        // A node that only keeps what it had takes nothing from others. That ends with a snapshot that has space.
-        let has_recovered = usage.unfinished.is_some() && unreserved >= kept_free + unwritten;
-        let inherited = if has_recovered { 0 } else { volume.inherited };
-        let inherited = if needs_space { inherited.max(can_yield) } else { inherited };
-        let freed_for_reserve = inherited.saturating_sub(can_yield).min(unreserved);
-        let snapshot_reserve_max = snapshot_reserve_max.max(freed_for_reserve);
-        // No snapshot can be written over a log file, so the reserve does not shrink in favour of the fallback's log.
-        // On a full disk, another process would also get the blocks of any other file that has to be deleted first.
-        let stands_in = if is_full { older } else { older + held + spares };
-        let stays_reserved = volume.snapshot_reserve.min(unwritten.saturating_sub(stands_in));
-        let snapshot_reserve = in_steps(unwritten.saturating_sub(can_yield), log_needs).max(stays_reserved);
-
-        // Two snapshots and half as much log must fit.
-        let next_max_in = |bytes: u64| bytes.saturating_sub(2 * log_needs) / 5 * 2;
-        // A file system keeps about a sixteenth for root and for itself.
-        let snapshot_max = match volume.total {
-            0 | u64::MAX => u64::MAX,
-            total => next_max_in((total / 16 * 15).saturating_sub(2 * sizes.segment)),
-        };
-        let for_files = available + unfinished + newest + log;
-        let next_max =
-            next_max_in(for_files).min((available + unfinished).saturating_sub(log_needs / 2)).min(snapshot_max);
-        // Some history stays for watches, unless it alone would keep updates from being accepted.
-        let keys = next.saturating_sub(usage.history);
-        let history_min = (log_needs / 2).min(for_files / limits::HISTORY_KEPT_SPACE_SHARE);
-        let next_max = next_max.max(keys + history_min.max(keys / limits::HISTORY_KEPT_SHARE));
-        let for_updates = for_files.saturating_sub(log_needs / 4 * 3) / 2;
-        let next_max = if keys < for_updates { next_max.min(for_updates) } else { next_max };
-
-        Plan {
-            capacity: with_snapshot.lower(capacity(before, without_snapshot, log_needs)),
-            missing: (accepts_all_from(log_needs).div_ceil(4) * 5 + unwritten).saturating_sub(available),
-            is_snapshot_due,
-            is_fallback_too_large: is_above_rest || is_near_peak,
-            // Snapshots in quick succession would end a hold on the old log, so a new fallback waits for its end.
-            // A busy node gets one with its next snapshot.
-            lacks_fallback: fallback == 0 && !is_tight && !usage.is_busy && surplus.is_some(),
-            needs_space,
-            needs_all_space,
-            // The other half covers the commit that ends the grant. Removals go on even if no snapshot fits.
-            log_grant: (for_log / 2).max(log_needs / 4),
-            log_bytes_per_second: awaits_snapshot.then_some(log_bytes_per_second),
-            is_tight,
-            next_max: Some(next_max).filter(|max| *max < next + next / 2 + usage.history + log_needs),
-            snapshot_max,
-            spares_max,
-            log_reserve,
-            log_loan: volume.log_reserve.saturating_sub(log_keeps),
-            snapshot_reserve: snapshot_reserve.min(snapshot_reserve_max),
-            inherited,
+/// The reserves.
+impl Budget<'_> {
+    /// A snapshot cannot draw on the log's reserve, so that reserve must not hold space that the snapshot needs.
+    fn log_keeps(&self) -> u64 {
+        match self.for_log {
+            0 => self.log_needs,
+            for_log => for_log.min(self.log_needs),
         }
+    }
+
+    /// The reserve shrinks only once the snapshot has begun, or another process would take the space at each check.
+    fn log_reserve(&self) -> u64 {
+        self.usage.unfinished.map_or(self.log_needs, |_| self.log_keeps())
+    }
+
+    /// The bytes that the snapshot reserve could have without any file yielding.
+    fn unreserved(&self) -> u64 {
+        (self.free + self.volume.log_reserve + self.volume.snapshot_reserve).saturating_sub(self.log_reserve())
+    }
+
+    fn is_full(&self) -> bool {
+        self.free < self.log_needs
+    }
+
+    /// A node that only keeps what it had takes nothing from others. That ends with a snapshot that has space.
+    fn inherited(&self) -> u64 {
+        let has_recovered = self.usage.unfinished.is_some() && self.unreserved() >= self.kept_free() + self.unwritten;
+        let earlier = if has_recovered { 0 } else { self.volume.inherited };
+        earlier.max(if self.needs_space() { self.can_yield } else { 0 })
+    }
+
+    /// No snapshot can be written over a log file, so the reserve does not shrink in favour of the fallback's log. On a
+    /// full disk, another process would also get the blocks of any other file that has to be deleted first.
+    fn snapshot_reserve(&self) -> u64 {
+        let Usage { older, held, spares, .. } = *self.usage;
+        let stands_in = if self.is_full() { older } else { older + held + spares };
+        let stays = self.volume.snapshot_reserve.min(self.unwritten.saturating_sub(stands_in));
+        in_steps(self.unwritten.saturating_sub(self.can_yield), self.log_needs).max(stays)
+    }
+
+    fn snapshot_reserve_max(&self) -> u64 {
+        let unreserved = self.unreserved();
+        let of_free_space = match self.usage.unfinished {
+            // These blocks are about to be written, and the log must not get them first.
+            Some(_) if self.is_tight() => unreserved,
+            // Another process has filled the disk, which is what the reserve is for.
+            _ if self.is_full() => self.volume.snapshot_reserve.min(unreserved),
+            _ => unreserved.saturating_sub(self.kept_free()),
+        };
+        of_free_space.max(self.inherited().saturating_sub(self.can_yield).min(unreserved))
+    }
+}
+
+/// The limits to which the history yields.
+impl Budget<'_> {
+    /// Two snapshots and half as much log must fit into `bytes`.
+    fn snapshot_max_in(&self, bytes: u64) -> u64 {
+        bytes.saturating_sub(2 * self.log_needs) / 5 * 2
+    }
+
+    fn snapshot_max(&self) -> u64 {
+        match self.volume.total {
+            0 | u64::MAX => u64::MAX,
+            // A file system keeps about a sixteenth for root and for itself.
+            total => self.snapshot_max_in((total / 16 * 15).saturating_sub(2 * self.sizes.segment)),
+        }
+    }
+
+    fn next_max(&self) -> u64 {
+        let Usage { next, history, newest, log, unfinished, .. } = *self.usage;
+        let for_next = self.available + unfinished.unwrap_or(0);
+        let for_files = for_next + newest + log;
+        let fits = self.snapshot_max_in(for_files).min(for_next.saturating_sub(self.log_needs / 2));
+        // Some history stays for watches, unless it alone would keep updates from being accepted.
+        let keys = next.saturating_sub(history);
+        let of_space = (self.log_needs / 2).min(for_files / limits::HISTORY_KEPT_SPACE_SHARE);
+        let least = keys + of_space.max(keys / limits::HISTORY_KEPT_SHARE);
+        let for_updates = for_files.saturating_sub(self.log_needs / 4 * 3) / 2;
+        fits.min(self.snapshot_max()).max(least).min(if keys < for_updates { for_updates } else { u64::MAX })
     }
 }
 
