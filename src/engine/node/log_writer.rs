@@ -30,11 +30,9 @@ impl LogWriter {
         LogWriter { wal, bytes: 0, bytes_max, compact: None, restarts: false, has_probe: false }
     }
 
-    /// Lowers the size of a group to `bytes_max`. A group is copied into a buffer that is kept, and the window of a
-    /// larger leader must not enlarge that buffer (C-27).
-    #[must_use]
-    pub fn with_group_bytes_max(self, bytes_max: usize) -> LogWriter {
-        LogWriter { bytes_max: self.bytes_max.min(bytes_max), ..self }
+    /// Sets the size at which a group is full, within the fixed limit. An empty group is never full.
+    pub fn limit_group(&mut self, bytes_max: usize) {
+        self.bytes_max = bytes_max.clamp(1, limits::WAL_GROUP_BYTES_MAX);
     }
 
     /// Adds an append to the group without writing it. An error means that an invariant of the log was violated.

@@ -57,6 +57,12 @@ impl LogRate {
         self.max.store(bytes_per_second.unwrap_or(0), Relaxed);
     }
 
+    /// The largest group that the longest pause makes up for, if its commit lasts for `takes`.
+    pub(super) fn group_bytes_max(&self, takes: Span) -> Option<usize> {
+        let rate = Some(self.max.load(Relaxed)).filter(|rate| *rate > 0)?;
+        (rate.saturating_mul((self.pause_max + takes).as_millis()) / 1_000).try_into().ok()
+    }
+
     /// The pause after a group commit that has appended `bytes` and has lasted for `took`.
     pub(super) fn pause_after(&self, bytes: u64, took: Span) -> Span {
         let allowed_ns = bytes.saturating_mul(1_000_000_000).checked_div(self.max.load(Relaxed)).unwrap_or(0);

@@ -48,6 +48,8 @@ pub(super) struct Persisted {
 
 pub(super) struct WalLoop {
     writer: LogWriter,
+    /// A group is copied into a buffer that is kept, which the window of a larger leader must not enlarge (C-27).
+    group_bytes_max: usize,
     appends: Receiver<Vec<Queued>>,
     persisted: Sender<Vec<Persisted>>,
     place: Place<Arc<ThreadPark>>,
@@ -81,10 +83,10 @@ impl WalLoop {
         process: &Process,
     ) -> WalLoop {
         let (recorder, background) = (process.recorder(), process.background.clone());
-        let writer = LogWriter::new(wal).with_group_bytes_max(process.config.budgets.uncommitted);
         let slow_disk = process.slow_disk.clone();
         WalLoop {
-            writer,
+            writer: LogWriter::new(wal),
+            group_bytes_max: process.config.budgets.uncommitted,
             appends,
             persisted,
             place,
@@ -181,6 +183,7 @@ impl WalLoop {
         while let Some(mut batch) = self.appends.take() {
             queue.extend(batch.drain(..));
         }
+        self.writer.limit_group(self.group_limit(queue));
         while !self.writer.is_full() {
             let Some(Queued { append, at }) = queue.pop_front() else { return };
             self.recorder.add(Counter::Appends, (!append.is_probe()).into());
@@ -190,6 +193,13 @@ impl WalLoop {
             entries.clear();
             group.push(InGroup { sequence, waiting, entries, at });
         }
+    }
+
+    /// A limited rate needs small groups. A vote or a stop cannot wait until they have emptied the queue.
+    fn group_limit(&self, queue: &VecDeque<Queued>) -> usize {
+        let is_urgent = || self.place.stop.is_asked() || queue.iter().any(|queued| queued.append.hard_state.is_some());
+        let paced = self.log_rate.group_bytes_max(self.last_sync).filter(|_| !is_urgent());
+        paced.map_or(self.group_bytes_max, |paced| paced.min(self.group_bytes_max))
     }
 
     /// Commits the group, returns its appends to the raft thread, and returns the completion time and the bytes
@@ -368,6 +378,7 @@ mod tests {
             pauses: EventThrottle::default(),
             last_sync: Span::ZERO,
             writer: LogWriter::new(wal),
+            group_bytes_max: usize::MAX,
             appends,
             persisted,
             place,
@@ -403,9 +414,7 @@ mod tests {
         assert_eq!(recovered.meta.hard_state.term, Term(3));
     }
 
-    /// The second append wakes the thread, which must not end the pause. A slow machine only lengthens the time.
-    #[test]
-    fn a_limited_rate_delays_the_next_commit_until_the_pause_is_over_c41() {
+    fn formed_wal() -> Wal {
         let disk = Disk::virtual_(VirtualDisk::new());
         let options = Options { segment_bytes: 64 * 1024, ..Options::new(NodeId(0), 7) };
         let (mut wal, _) = Wal::open(&disk, Path::new("/data"), options).expect("a new directory");
@@ -418,12 +427,46 @@ mod tests {
         let identity = ClusterIdentity { cluster: ClusterId(1), members: vec![member] };
         wal.push(None, Some(&identity), &[]).expect("the first identity");
         wal.commit().expect("the disk works");
+        wal
+    }
+
+    /// Counterexample: groups are larger than the longest pause makes up for, so the log outruns a slow snapshot.
+    #[test]
+    fn a_limited_rate_limits_the_size_of_a_group_c41() {
+        let place = Place::in_park();
+        let raft = Place::in_park();
+        let (mut appends, appends_in) = raft.link_to::<Vec<Queued>, _>(&place);
+        let (persisted, _persisted_in) = place.link_to::<Vec<Persisted>, _>(&raft);
+        let mut last = Position::origin(ClusterId(1));
+        for sequence in 1..=10 {
+            let entry = Entry::after(&last, Term(1), EntryKind::Command, vec![7; 1_000]);
+            last = entry.header.position();
+            let append = Append { entries: vec![entry], ..Append::empty(AppendSequence(sequence)) };
+            appends.batch().push(Queued { append, at: system::now() });
+        }
+        appends.flush();
+        let mut wal_loop = wal_loop(place, formed_wal(), (appends_in, persisted), &Metrics::default());
+        let mut queue = VecDeque::new();
+        let mut group = Vec::new();
+        wal_loop.log_rate.limit(Some(1));
+        let longest_pause = wal_loop.log_rate.pause_after(1, Span::ZERO);
+        wal_loop.log_rate.limit(Some(3_000 * 1_000 / longest_pause.as_millis()));
+        wal_loop.take(&mut queue, &mut group);
+        assert_eq!(group.len(), 3);
+        queue.push_back(vote(11));
+        wal_loop.take(&mut queue, &mut group);
+        assert_eq!(group.len(), 11, "a vote does not wait for small groups");
+    }
+
+    /// The second append wakes the thread, which must not end the pause. A slow machine only lengthens the time.
+    #[test]
+    fn a_limited_rate_delays_the_next_commit_until_the_pause_is_over_c41() {
         let place = Place::in_park();
         let raft = Place::in_park();
         let (mut appends, appends_in) = raft.link_to::<Vec<Queued>, _>(&place);
         let (persisted, mut persisted_in) = place.link_to::<Vec<Persisted>, _>(&raft);
         let metrics = Metrics::default();
-        let wal_loop = wal_loop(place, wal, (appends_in, persisted), &metrics);
+        let wal_loop = wal_loop(place, formed_wal(), (appends_in, persisted), &metrics);
         // At this rate, every commit is followed by the longest pause.
         wal_loop.log_rate.limit(Some(1));
         let pause = wal_loop.log_rate.pause_after(1, Span::ZERO);
@@ -431,7 +474,7 @@ mod tests {
         let running = wal_loop.spawn().expect("a thread");
 
         let start = system::now();
-        let mut last = Position::origin(identity.cluster);
+        let mut last = Position::origin(ClusterId(1));
         for term in 1..=2 {
             let entry = Entry::after(&last, Term(term), EntryKind::Command, vec![7; 100]);
             let mut queued = vote(term);

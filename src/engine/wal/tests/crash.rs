@@ -234,7 +234,8 @@ fn a_compaction_passes_a_full_group_that_waits_for_space_c41() {
     let mut rig = Rig::new();
     (0..8).for_each(|_| rig.append(1, &[7; 9_000]));
     let entries = vec![rig.next(8, 1, &[7; 18_000])];
-    let mut writer = LogWriter::new(rig.wal.take().unwrap()).with_group_bytes_max(10_000);
+    let mut writer = LogWriter::new(rig.wal.take().unwrap());
+    writer.limit_group(10_000);
     rig.disk.set_free_space(Some(0));
     writer.join(&Append { entries, ..Append::empty(AppendSequence(1)) }).unwrap();
     assert!(writer.commit().is_err_and(|error| error.is_no_space()));
