@@ -457,7 +457,7 @@ impl Wal {
         if replaced.is_some() {
             self.view.remove_newest();
         }
-        // Prepared but unused segments are prepared again. The new file takes the name `next`, and later ones are deleted here.
+        // Unused segments are prepared again. The new file takes the name `next`, and later ones are deleted here.
         let next = replayed.end.segment + u64::from(replaced.is_none());
         for unused in segments.readable.iter().rev().filter(|segment| segment.header.sequence > next) {
             self.remove_file(&unused.path)?;

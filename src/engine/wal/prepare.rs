@@ -203,7 +203,7 @@ impl Preparer {
         (next.owner, next.sequence, next.unfinished, next.ready) = (Some(owner), sequence, None, None);
     }
 
-    /// Whether the records of `segment` fill at most half of the smallest new segment, and the new file would get its name.
+    /// Whether the records of `segment` fill at most half of the smallest new segment, which would get the same name.
     pub(super) fn can_replace(&self, segment: &Segment) -> bool {
         let is_small = segment.bytes().len() as u64 <= RECORDS_AT.midpoint(self.urgent_bytes());
         is_small && segment.path.ends_with(segment::file_name(segment.header.sequence))
@@ -240,7 +240,8 @@ impl Preparer {
     }
 
     fn take_from(&self, next: &mut Next, item_bytes: u64) -> Result<Active, WalError> {
-        let (needed, urgent) = (BATCH_BYTES + item_bytes, self.urgent_bytes());
+        let needed = BATCH_BYTES + item_bytes;
+        let urgent = self.urgent_bytes();
         let ready = next.ready.take().filter(|active| active.capacity() >= needed);
         let unfinished = next.unfinished.take().filter(|unfinished| ready.is_none() && unfinished.capacity() >= needed);
         let active = match (ready, unfinished) {

@@ -14,6 +14,7 @@
 //! | 48 | 8 | size of the file in bytes |
 //! | 56 | 4 | CRC-32C of the above |
 //! | 60 | 4 | 1 if the file is recycled, otherwise 0; not covered by the checksum, because earlier releases must accept it |
+//! | 64 | 80 | if a start has copied records into the file, a Batch whose `synced_to` is their end (C-4) |
 //!
 //! Every record begins with a 4-byte magic and a header checksum: the CRC-32C of the salt, the offset in the segment, the magic and the rest of
 //! the header (C-2). Stale bytes from an earlier use of the file, bytes inside a client's value, and misdirected writes are therefore never
@@ -42,6 +43,8 @@ use protocol::{Chain, ClusterId, Entry, EntryHeader, EntryId, Incarnation, Index
 
 /// The offset of the first record in a segment.
 pub const RECORDS_AT: u64 = 4096;
+/// The offset of the Batch that proves the copied records. Earlier releases ignore it.
+pub const COPY_PROOF_AT: u64 = SEGMENT_HEADER_BYTES as u64;
 pub const BATCH_BYTES: u64 = 80;
 pub const BASE_BYTES: u64 = 40;
 /// Bytes of an Entry record before its body.

@@ -278,7 +278,7 @@ impl Replay<'_> {
             }
         };
         let cut = segment.position(offset);
-        let here = largest_synced_to(segment, offset);
+        let here = largest_synced_to(segment, offset).max(copied_to(segment));
         let later = following.iter().filter_map(|segment| largest_synced_to(segment, RECORDS_AT)).max();
         match here.max(later) {
             Some(synced_to) if sabotage!(DamageIsCut, synced_to > cut, false) => Err(segment.damaged(
@@ -450,6 +450,14 @@ fn largest_synced_to(segment: &Segment, from: u64) -> Option<FilePosition> {
         from = offset + 8;
     }
     largest
+}
+
+/// The end of the records that a start has copied into the segment (C-4).
+fn copied_to(segment: &Segment) -> Option<FilePosition> {
+    match record::read(segment.bytes(), segment.salt(), record::COPY_PROOF_AT) {
+        Ok((Record::Batch(proof), _)) => Some(proof.synced_to),
+        _ => None,
+    }
 }
 
 /// The locations of the newest entries.

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use protocol::Entry;
+use protocol::{Entry, Position};
 
 use crate::disk::{self, Disk, Dropped, File, Map, Pages};
 use crate::limits;
@@ -157,10 +157,12 @@ impl Unfinished {
         Ok(())
     }
 
-    /// Writes the records of `old` at the same offsets, under this segment's salt. `pages` keeps them for the next append.
+    /// Writes the records of `old` at the same offsets, under the new salt. `pages` keeps them for the next append.
     pub(super) fn copy_records(&mut self, old: &Segment, pages: &mut Pages) -> Result<(), WalError> {
         self.fill_rest()?;
-        let (bytes, salt, mut offset) = (old.bytes(), self.header.salt, record::RECORDS_AT);
+        let bytes = old.bytes();
+        let salt = self.header.salt;
+        let mut offset = record::RECORDS_AT;
         let out = pages.begin(offset, bytes.len());
         while offset < bytes.len() as u64 {
             let (found, end) = record::read(bytes, old.salt(), offset).map_err(|error| old.damaged(offset, error.0))?;
@@ -177,6 +179,18 @@ impl Unfinished {
         self.file.append(pages).map_err(WalError::io("write", &self.path))
     }
 
+    /// The header, and the proof of the copied records. The Batch after them could be lost with their last page.
+    fn first_page(&self) -> Vec<u8> {
+        let mut page = self.header.encode().to_vec();
+        if !self.copied.is_empty() {
+            let segment = self.header.sequence;
+            let synced_to = FilePosition { segment, offset: record::RECORDS_AT + self.copied.len() as u64 };
+            let proof = Batch { segment, number: 0, synced_to, before: Position::default() };
+            record::write_batch(&mut page, self.header.salt, record::COPY_PROOF_AT, &proof);
+        }
+        page
+    }
+
     /// Checks that the disk has the header and the copied records, because the rename destroys the originals.
     fn read_back(&self, disk: &Disk, header: &[u8]) -> io::Result<()> {
         let file = disk.open(&self.path)?;
@@ -191,8 +205,8 @@ impl Unfinished {
         }
     }
 
-    /// Fills the rest of the file, writes its header and gives it its final name. The contents are durable before the name, and both are
-    /// when this returns. May be retried if the disk is full.
+    /// Fills the rest of the file, writes its header and gives it its final name. The contents are durable before the
+    /// name, and both are when this returns. May be retried if the disk is full.
     pub(super) fn complete(&mut self, disk: &Disk, dir: &Path) -> Result<(), WalError> {
         self.fill_rest()?;
         // The file is too long if the segment was shortened after allocation, or if a write failed partway on a full disk.
@@ -200,7 +214,8 @@ impl Unfinished {
             self.file.truncate(self.header.bytes).map_err(WalError::io("shorten", &self.path))?;
         }
         let path = dir.join(file_name(self.header.sequence));
-        let (header, mut page) = (self.header.encode(), Pages::default());
+        let header = self.first_page();
+        let mut page = Pages::default();
         page.begin(0, header.len()).extend_from_slice(&header);
         self.file.append(&mut page).map_err(WalError::io("write", &self.path))?;
         self.sync()?;

@@ -43,7 +43,8 @@ fn recovery_continues_in_a_new_segment_c4() {
     for (bytes, is_replaced) in [(1, true), (SEGMENT as usize / 2, false)] {
         let mut rig = Rig::new();
         rig.append(1, &vec![7; bytes]);
-        let (cut, old_salt) = (rig.end(), rig.wal().view.newest().unwrap().salt());
+        let cut = rig.end();
+        let old_salt = rig.wal().view.newest().unwrap().salt();
         rig.reopen();
         let salt = rig.wal().view.newest().unwrap().salt();
         assert_ne!(salt, old_salt);
@@ -56,7 +57,18 @@ fn recovery_continues_in_a_new_segment_c4() {
     }
 }
 
-/// Counterexample: a node is in a crash loop, and never runs long enough for a snapshot to free the segments of its starts.
+/// Counterexample: the Batch of a start is on the same page as the entries that it proves, and is lost with them.
+#[test]
+fn a_start_proves_the_last_page_that_it_has_copied_c3() {
+    let mut rig = Rig::new();
+    rig.append(1, &[7; 5_000]);
+    rig.reopen();
+    let end = rig.end();
+    rig.disk.overwrite(&Rig::segment_path(end.segment), end.offset / 4096 * 4096, &[0; 4096]);
+    assert_eq!(rig.open().unwrap_err().exit_code(), 78);
+}
+
+/// Counterexample: a node is in a crash loop, and no snapshot ever frees the segments of its starts.
 #[test]
 fn starts_take_space_only_for_what_they_write_c4() {
     let mut rig = Rig::new();
@@ -156,9 +168,10 @@ fn a_forged_record_in_a_value_c2() {
     let mut rig_torn = rig.copy();
     let path = Rig::segment_path(at.segment);
     rig_torn.disk.overwrite(&path, at.offset, &[0; 8]);
-    // The Batch of the start proves that this record was synced, so this is damage. Without that Batch it is a torn tail.
+    // The Batches of the start prove that this record was synced, so this is damage. Without them it is a torn tail.
     assert_eq!(rig_torn.open().unwrap_err().exit_code(), 78);
     rig_torn.disk.overwrite(&path, rig.end().offset - BATCH_BYTES, &[0; BATCH_BYTES as usize]);
+    rig_torn.disk.overwrite(&path, record::COPY_PROOF_AT, &[0; BATCH_BYTES as usize]);
     rig_torn.entries = rig.entries[..1].to_vec();
     rig_torn.reopen();
 }

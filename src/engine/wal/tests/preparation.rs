@@ -18,7 +18,8 @@ fn a_segment_that_a_full_disk_has_cut_short_opens_again_c41() {
         assert!(rig.wal().preparer().prepare().is_err_and(|error| error.is_no_space()));
         (0..12).for_each(|_| rig.append(1, &[7; 100_000]));
         rig.disk.set_free_space(None);
-        let (file, mut header) = (segment(&rig, 2), [0; 64]);
+        let file = segment(&rig, 2);
+        let mut header = [0; 64];
         file.read_at(0, &mut header).unwrap();
         assert_eq!(
             file.size().unwrap(),
