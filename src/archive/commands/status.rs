@@ -60,21 +60,17 @@ fn describe(name: LineName, objects: &[Arc<Object>], strands: &[Strand]) -> (Str
     let encryption = if is_encrypted { "encrypted" } else { "not encrypted" };
     let mut text = vec![format!("line {name}: {}, {encryption}; bases: {bases}, chunks: {chunks}", cli::size(bytes))];
     let spans = spans(strands);
-    let mut gaps = Vec::new();
-    let mut reached: Option<Index> = None;
-    let mut note_gap = |text: &mut Vec<String>, reached: Option<Index>, next: Index| {
-        let Some(first) = reached.map(Index::next).filter(|first| *first < next) else { return };
-        text.push(format!("  gap: revisions {first} to {}", next.previous()));
-        gaps.push(json!({ "first_revision": first.0, "last_revision": next.previous().0 }));
-    };
+    let gaps = gaps(strands);
+    let mut rows =
+        Vec::from_iter(gaps.iter().map(|(first, last)| (*first, format!("  gap: revisions {first} to {last}"))));
     for &Span { revisions: (first, last), seconds } in &spans {
-        note_gap(&mut text, reached, first);
         let times = seconds.map(|(first, last)| format!("{} to {}, ", full_time(first), full_time(last)));
-        text.push(format!("  {}revisions {first} to {last}", times.unwrap_or_default()));
-        reached = Some(last);
+        rows.push((first, format!("  {}revisions {first} to {last}", times.unwrap_or_default())));
     }
-    // These chunks wait for their base, or have lost it.
-    note_gap(&mut text, reached, strands.iter().map(Strand::last).max().unwrap_or_default().next());
+    rows.sort();
+    text.extend(rows.into_iter().map(|(_, row)| row));
+    let gaps =
+        Vec::from_iter(gaps.iter().map(|(first, last)| json!({ "first_revision": first.0, "last_revision": last.0 })));
     let undated = objects.iter().filter(|object| object.is_undated || object.offset_ms.is_none());
     let undated = undated.filter(|object| object.latest_ms > 0).map(|chunk| chunk.to.index.0).max();
     text.extend(undated.map(|last| format!("  some writes up to revision {last} have no times, so name revisions")));
@@ -87,6 +83,16 @@ fn describe(name: LineName, objects: &[Arc<Object>], strands: &[Strand]) -> (Str
         "spans": Vec::from_iter(spans.iter().map(span)), "gaps": gaps, "last_undated_revision": undated,
     });
     (text.join("\n"), object)
+}
+
+/// The first and last revision of each range that cannot be restored, although an earlier revision can.
+pub(super) fn gaps(strands: &[Strand]) -> Vec<(Index, Index)> {
+    let spans = spans(strands);
+    // Chunks after the last span wait for their base, or have lost it.
+    let end = strands.iter().map(Strand::last).max().unwrap_or_default().next();
+    let resumptions = spans.iter().skip(1).map(|span| span.revisions.0).chain([end]);
+    let between = spans.iter().map(|span| span.revisions.1.next()).zip(resumptions);
+    between.filter(|(first, next)| first < next).map(|(first, next)| (first, next.previous())).collect()
 }
 
 /// Joins the strands that overlap, as those of two archivers do.

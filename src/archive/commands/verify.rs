@@ -17,18 +17,22 @@ pub(crate) struct Verified {
     /// The checksums of the objects that were read.
     objects: BTreeSet<u64>,
     compared: u64,
+    /// A gap is no damage, but its revisions cannot be restored.
+    pub(crate) gaps: usize,
     pub(crate) problems: BTreeSet<String>,
 }
 
 pub(super) fn run(path: &Path, options: &ArchiveArgs, globals: &Globals) -> Result<ExitCode, Error> {
     let reader = Reader::open(path, options.identity.as_deref(), &std::env::temp_dir(), crate::notes(globals))?;
-    let Verified { objects, compared, problems } = verify(&reader, options.line.as_deref())?;
+    let Verified { objects, compared, gaps, problems } = verify(&reader, options.line.as_deref())?;
     let objects = objects.len();
     let is_ok = problems.is_empty();
     let outcome = if is_ok { "the archive is intact" } else { "the archive is damaged" };
     let summary = format!("{outcome}; objects read: {objects}, bases compared with a replay: {compared}");
-    let text = Vec::from_iter(problems.iter().chain([&summary]).map(String::as_str)).join("\n");
-    let object = json!({ "ok": is_ok, "objects": objects, "compared": compared, "problems": problems });
+    let of_gaps =
+        (gaps > 0).then(|| format!("gaps that cannot be restored: {gaps}; `raftkv archive status` lists them"));
+    let text = Vec::from_iter(problems.iter().chain([&summary]).chain(&of_gaps).map(String::as_str)).join("\n");
+    let object = json!({ "ok": is_ok, "objects": objects, "compared": compared, "gaps": gaps, "problems": problems });
     Ok(super::conclude(&text, &object, is_ok, globals))
 }
 
@@ -45,6 +49,7 @@ pub(crate) fn verify(reader: &Reader, line: Option<&str>) -> Result<Verified, Er
         if strands.iter().all(|strand| strand.bases.is_empty()) {
             (reader.notes)(&format!("the line {name} has no base, so nothing of it can be restored"));
         }
+        verified.gaps += super::status::gaps(&strands).len();
         for strand in &strands {
             verified.check_beginning(strand, &strands);
             verified.replay(reader, strand)?;
