@@ -204,7 +204,9 @@ impl Keeper {
     fn store(&mut self, base: Object, mut file: File, cost: u64) -> Result<(), Error> {
         let location = &self.archiver.location;
         file.rewind().map_err(Error::storage("read", "a temporary file"))?;
-        if let Err(error) = location.put(&base, &mut file).and_then(|()| location.check(&base)) {
+        // An earlier attempt may have landed after its timeout, and retention may rely on that copy.
+        let upload = |_| location.put(&base, &mut file).and_then(|()| location.check(&base));
+        if let Err(error) = location.check(&base).or_else(upload) {
             self.stage = Stage::Sealed(base, file);
             return Err(error);
         }

@@ -100,11 +100,48 @@ fn a_gap_stays_visible_and_its_refusal_names_the_nearest_times_c191() {
         format!("the nearest that work are {} and {}", notation::full_time(ended), notation::full_time(resumed))
     );
     assert_eq!([rig.refusal(1), rig.refusal(rig.second() + 1)], ["COMPACTED", "FUTURE_REVISION"]);
-    assert_eq!(
-        verify(&reader_of(rig.bucket.clone()), None).expect("checked").problems,
-        BTreeSet::new(),
-        "a gap is no damage"
-    );
+    let verified = verify(&reader_of(rig.bucket.clone()), None).expect("checked");
+    assert_eq!(verified.problems, BTreeSet::new(), "a gap is no damage");
+    assert_eq!(verified.gaps, 1);
+}
+
+#[test]
+fn nodes_are_asked_to_keep_what_the_location_has_not_stored_c41() {
+    let mut rig = Rig::new(4, None);
+    rig.run(5_000, true);
+    rig.bucket.contents().is_down = true;
+    rig.run(5_000, true);
+    rig.bucket.contents().is_down = false;
+    let stored = rig.strands()[0].last().0;
+    assert!(stored + 10 < rig.world().last());
+    assert_eq!(rig.world().held_after, Some(stored));
+    rig.run(5_000, false);
+    let last = rig.world().last();
+    assert_eq!(rig.world().held_after, Some(last));
+}
+
+/// Counterexample: an upload times out but lands, and retention relies on it. The retry replaces it with a bad copy.
+#[test]
+fn a_base_that_has_landed_is_not_uploaded_again_c195() {
+    let mut rig = Rig::new(4, None);
+    for _ in 0..10 {
+        rig.world().pass(250);
+        rig.world().write();
+        rig.follow(0);
+    }
+    rig.keep(0);
+    rig.world().pass(EVERY_MS);
+    rig.follow(0);
+    rig.bucket.contents().is_down = true;
+    (0..2).for_each(|_| rig.keep(0));
+    let mut contents = rig.bucket.contents();
+    let (name, landed) = contents.late.pop().expect("the base has timed out");
+    contents.objects.insert(name.clone(), landed.clone());
+    contents.is_down = false;
+    contents.damages_bases = true;
+    drop(contents);
+    rig.keep(0);
+    assert!(rig.bucket.contents().objects[&name] == landed);
 }
 
 #[test]

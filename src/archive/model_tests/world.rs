@@ -63,6 +63,8 @@ pub(super) struct World {
     pub(super) archiver_ahead_ms: i64,
     /// The lag that an archiver has reported last.
     pub(super) lag: Option<u32>,
+    /// The index after which an archiver has last asked a node to keep the log.
+    pub(super) held_after: Option<u64>,
     /// How often the addresses were asked for. That takes seconds if a node hangs.
     pub(super) searches: u64,
     /// The leader logs no times, as below feature level 7.
@@ -98,6 +100,7 @@ impl World {
             now_ms: BEGINNING_MS,
             archiver_ahead_ms: 0,
             lag: None,
+            held_after: None,
             searches: 0,
             lacks_times: false,
             log_time_ms: BEGINNING_MS - 5_000_000,
@@ -290,6 +293,9 @@ impl Node for Connection {
         let mut world = self.world.0.borrow_mut();
         if !fetch.archive.is_empty() {
             world.lag = Some(fetch.lag);
+        }
+        if fetch.bytes_max > 0 {
+            world.held_after = Some(fetch.after.0 - fetch.unstored);
         }
         let count = if fetch.bytes_max == 0 { 0 } else { 1 + world.random.below(8) as usize };
         let last = stuck_at.into_iter().chain(synced_to).fold(world.last(), u64::min).max(first);
