@@ -262,7 +262,9 @@ impl Client {
         };
         // Clients normally stay with one leader, but a stale read is detected only by comparison with other nodes' answers. Short runs
         // therefore send reads to random nodes. Long runs do not, because waiting for dead nodes would make them miss their coverage targets.
+        // Reads that wait at a slow node keep their client from writing, so under slowness only one client roams.
         let may_roam = self.profile.read_leases
+            && (self.number == 0 || !self.profile.has_slowness())
             && self.profile.is_short
             && mode == ClientMode::Normal
             && operation.kind == Kind::Read;
