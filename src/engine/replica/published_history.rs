@@ -54,7 +54,7 @@ impl PublishedHistory {
         let short = (is_trimmed && seconds < limits::HISTORY_SHORT_SECONDS).then(|| {
             Finding::new(
                 Kind::HistoryShort,
-                format!("the history is at its size limit and reaches back only {seconds} s"),
+                format!("a size limit has cut the history, so it reaches back only {seconds} s"),
             )
         });
         let [.., revision, seconds] = self.0.get();
