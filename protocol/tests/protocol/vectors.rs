@@ -114,7 +114,8 @@ fn frames_are_encoded_as_committed() {
 #[test]
 fn the_report_of_a_disk_is_encoded_as_committed() {
     use raftkv_protocol::disk::DiskReport;
-    let (snapshot_max_now, snapshot_max) = (Some(64 << 20), Some(1 << 30));
+    let snapshot_max_now = Some(64 << 20);
+    let snapshot_max = Some(1 << 30);
     let report = DiskReport { is_stalled: true, snapshot_max_now, snapshot_max, ..DiskReport::default() };
     let mut bytes = Vec::new();
     report.encode(&mut bytes);

@@ -579,7 +579,7 @@ pub const RESERVE_STEP_BYTES: u64 = 256 << 20;
 pub const SPACE_POLL_MS: u64 = 500;
 /// The same while the log grows by whole segments, or a snapshot is being written.
 pub const SPACE_BUSY_POLL_MS: u64 = 100;
-/// Until a due snapshot is complete, the log is slowed down to the rate at which its remaining space would last this many seconds.
+/// Until a due snapshot is complete, the log is slowed down so that its remaining space would last this many seconds.
 pub const LOG_SPACE_LASTS_S: u64 = 4;
 /// The log is never slowed down below this rate, in bytes per second.
 pub const LOG_BYTES_PER_SECOND_MIN: u64 = 1 << 20;

@@ -258,7 +258,7 @@ impl Raft {
             Role::Candidate(_) | Role::Leader(_) => false,
         };
         let again = self.hard_state.vote == Some(from);
-        // The first reply is still waiting for the disk. A burst of copies would then hold up the replies to the leader.
+        // The first reply still waits for the disk. A burst of copies would then hold up the replies to the leader.
         if again && self.is_storing_vote() {
             return;
         }

@@ -213,7 +213,7 @@ impl StateSize {
         snapshot_max.saturating_sub(self.keys_bytes())
     }
 
-    /// The limit on a snapshot for a member that reports this size for its whole volume. Some history stays for watches.
+    /// The limit on a snapshot for a member that reports this size for its volume. Some history stays for watches.
     pub(super) fn max_on(&self, volume_max: u64) -> u64 {
         volume_max.max(self.keys_bytes() + self.keys_bytes() / limits::HISTORY_KEPT_SHARE)
     }

@@ -193,7 +193,8 @@ impl Replica {
 
     /// Passes the reports to Raft, and publishes its conclusions.
     fn review_members(&mut self, now: Time, own: DiskReport) {
-        let (state, smallest) = (self.state_size(), self.smallest_volume().map(|(id, _)| id));
+        let state = self.state_size();
+        let smallest = self.smallest_volume().map(|(id, _)| id);
         let Replica { phase: Phase::Member(raft), formation, stalls, settings, .. } = self else { return };
         let report_of = |member: &Member| match member.id == settings.id {
             true => Some(own),
