@@ -203,7 +203,7 @@ impl Preparer {
         (next.owner, next.sequence, next.unfinished, next.ready) = (Some(owner), sequence, None, None);
     }
 
-    /// Whether the records of `segment` fill at most half of the smallest new segment, which would get the same name.
+    /// Whether `segment` has the name that its copy would get, and its records fill at most half of that copy.
     pub(super) fn can_replace(&self, segment: &Segment) -> bool {
         let is_small = segment.bytes().len() as u64 <= RECORDS_AT.midpoint(self.urgent_bytes());
         is_small && segment.path.ends_with(segment::file_name(segment.header.sequence))

@@ -278,7 +278,7 @@ impl Replay<'_> {
             }
         };
         let cut = segment.position(offset);
-        let here = largest_synced_to(segment, offset).max(copied_to(segment));
+        let here = largest_synced_to(segment, offset);
         let later = following.iter().filter_map(|segment| largest_synced_to(segment, RECORDS_AT)).max();
         match here.max(later) {
             Some(synced_to) if sabotage!(DamageIsCut, synced_to > cut, false) => Err(segment.damaged(
@@ -442,9 +442,9 @@ fn is_written_from(segment: &Segment, offset: u64) -> bool {
         || (offset..bytes.len() as u64).step_by(8).any(|at| record::has_header(bytes, salt, at))
 }
 
-/// The largest `synced_to` of the valid Batches at or after offset `from`.
-fn largest_synced_to(segment: &Segment, from: u64) -> Option<FilePosition> {
-    let (mut largest, mut from) = (None, from);
+/// The largest `synced_to` of the valid Batches at or after offset `from`, and of the one in the header's page.
+fn largest_synced_to(segment: &Segment, mut from: u64) -> Option<FilePosition> {
+    let mut largest = copied_to(segment);
     while let Some((offset, batch)) = record::find_batch(segment.bytes(), segment.salt(), from) {
         largest = largest.max(Some(batch.synced_to));
         from = offset + 8;

@@ -60,12 +60,17 @@ fn recovery_continues_in_a_new_segment_c4() {
 /// Counterexample: the Batch of a start is on the same page as the entries that it proves, and is lost with them.
 #[test]
 fn a_start_proves_the_last_page_that_it_has_copied_c3() {
-    let mut rig = Rig::new();
-    rig.append(1, &[7; 5_000]);
-    rig.reopen();
-    let end = rig.end();
-    rig.disk.overwrite(&Rig::segment_path(end.segment), end.offset / 4096 * 4096, &[0; 4096]);
-    assert_eq!(rig.open().unwrap_err().exit_code(), 78);
+    // In the second case, the lost page is the only one of a segment that has a predecessor.
+    for sizes in [[5_000, 1], [SEGMENT as usize / 2, 1]] {
+        let mut rig = Rig::new();
+        for bytes in sizes {
+            rig.append(1, &vec![7; bytes]);
+            rig.reopen();
+        }
+        let end = rig.end();
+        rig.disk.overwrite(&Rig::segment_path(end.segment), end.offset / 4096 * 4096, &[0; 4096]);
+        assert_eq!(rig.open().unwrap_err().exit_code(), 78, "{sizes:?}");
+    }
 }
 
 /// Counterexample: a node is in a crash loop, and no snapshot ever frees the segments of its starts.
