@@ -51,7 +51,11 @@ enum Stage {
     /// A node has had this snapshot open since that time, and the stored chunks have yet to reach it.
     Opened(Box<dyn Node>, Object, u64),
     /// The base is verified and sealed, but not stored.
-    Sealed(Object, File),
+    Sealed {
+        base: Object,
+        file: File,
+        is_retry: bool,
+    },
 }
 
 impl Keeper {
@@ -100,7 +104,7 @@ impl Keeper {
             Stage::Idle if self.base.as_ref().is_none_or(is_due) => self.stage = self.open(&tip)?,
             Stage::Idle => {}
             Stage::Opened(node, base, since_ms) => self.stage = self.download(node, base, since_ms, &tip)?,
-            Stage::Sealed(base, file) => self.store(base, file, cost)?,
+            Stage::Sealed { base, file, is_retry } => self.store(base, file, is_retry, cost)?,
         }
         Ok(!matches!(self.stage, Stage::Idle))
     }
@@ -198,16 +202,19 @@ impl Keeper {
         let mut file = tempfile::tempfile().map_err(&spool)?;
         let base = Object { to: tip.to, ..base };
         let sealed = self.archiver.recipients.seal(base, &mut file, |out| copy_snapshot(&mut *node, out));
-        Ok(Stage::Sealed(sealed.map_err(&spool)?, file))
+        Ok(Stage::Sealed { base: sealed.map_err(&spool)?, file, is_retry: false })
     }
 
-    fn store(&mut self, base: Object, mut file: File, cost: u64) -> Result<(), Error> {
+    fn store(&mut self, base: Object, mut file: File, is_retry: bool, cost: u64) -> Result<(), Error> {
         let location = &self.archiver.location;
         file.rewind().map_err(Error::storage("read", "a temporary file"))?;
         // An earlier attempt may have landed after its timeout, and retention may rely on that copy.
-        let upload = |_| location.put(&base, &mut file).and_then(|()| location.check(&base));
-        if let Err(error) = location.check(&base).or_else(upload) {
-            self.stage = Stage::Sealed(base, file);
+        let stored = match is_retry.then(|| location.check(&base)) {
+            None | Some(Err(Error::Damaged(_))) => location.put(&base, &mut file).and_then(|()| location.check(&base)),
+            Some(checked) => checked,
+        };
+        if let Err(error) = stored {
+            self.stage = Stage::Sealed { base, file, is_retry: true };
             return Err(error);
         }
         let size = cli::size(base.stored_bytes);
