@@ -195,7 +195,7 @@ impl WalLoop {
         }
     }
 
-    /// A limited rate needs small groups. A vote or a stop cannot wait until they have emptied the queue.
+    /// A limited rate needs small groups. These empty the queue too slowly for a vote or a stop.
     fn group_limit(&self, queue: &VecDeque<Queued>) -> usize {
         let is_urgent = || self.place.stop.is_asked() || queue.iter().any(|queued| queued.append.hard_state.is_some());
         let paced = self.log_rate.group_bytes_max(self.last_sync).filter(|_| !is_urgent());
