@@ -708,6 +708,7 @@ impl Replica {
                 awaits_vote: raft.awaits_vote(),
                 replayed_at: self.replay.advance(raft, self.store.applied()),
                 lacks_history: self.settings.enrolment.is_some() && self.awaits_history(),
+                is_history_held_off: self.is_history_held_off(raft),
                 last_index: raft.last().index,
                 last_term: raft.last().term,
                 commit: raft.commit_index(),

@@ -17,7 +17,7 @@ use super::{Effects, Phase, Replica};
 use crate::kv::HistoryLimit;
 use crate::limits;
 use crate::memory::{allowed_history, free_for_history};
-use crate::raft::Proposal;
+use crate::raft::{Proposal, Raft};
 use crate::time::{Span, Time};
 
 /// The number of a forwarded compaction. No queued write has it, so the leader's reply is ignored.
@@ -106,6 +106,10 @@ impl Replica {
     /// Whether one of this node's ports needs history, and it is off.
     pub(super) fn awaits_history(&self) -> bool {
         self.trimming.is_wanted && self.store.history_bounds().is_none()
+    }
+
+    pub(super) fn is_history_held_off(&self, raft: &Raft) -> bool {
+        self.is_level_held && self.awaits_history() && raft.is_leader() && raft.configuration().level < HISTORY_LEVEL
     }
 
     /// Proposes a compaction if the history is too large.

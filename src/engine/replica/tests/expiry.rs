@@ -312,6 +312,23 @@ fn a_held_level_refuses_what_needs_a_higher_one_c36() {
 }
 
 #[test]
+fn a_leader_reports_that_a_held_level_keeps_the_etcd_port_closed_c36() {
+    let mut rig = Rig::led(3);
+    let is_reported = |rig: &Rig| {
+        rig.replicas[0].published.findings(rig.now).iter().any(|finding| finding.text.contains("cluster-level = hold"))
+    };
+    rig.replicas[0].set_level_held(true);
+    rig.wait(Span::secs(1));
+    assert!(!is_reported(&rig), "no port needs history");
+    rig.replicas[0].serve_etcd();
+    rig.wait(Span::secs(1));
+    assert!(is_reported(&rig));
+    rig.replicas[0].set_level_held(false);
+    rig.wait(Span::secs(3));
+    assert!(!is_reported(&rig));
+}
+
+#[test]
 fn all_nodes_record_changes_once_one_has_a_watcher_c45() {
     let mut rig = Rig::led(3);
     let unwatched = rig.applied();
