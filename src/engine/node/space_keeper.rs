@@ -16,6 +16,8 @@ use crate::wal::{LogReader, Preparer, Wal};
 
 const POLL: Span = Span::millis(limits::SPACE_POLL_MS);
 const BUSY_POLL: Span = Span::millis(limits::SPACE_BUSY_POLL_MS);
+/// At a higher rate, the log takes the largest group of writes in less than the longest pause.
+const NARROWING_RATE_MAX: u64 = limits::RAFT_UNCOMMITTED_BYTES_MAX as u64 * 1_000 / limits::LOG_PAUSE_MS_MAX;
 
 /// Keeps a node's files within the rule. It runs on the thread of the [`SnapshotWorker`].
 pub struct SpaceKeeper {
@@ -222,6 +224,7 @@ impl SpaceKeeper {
             held: snapshots.held_bytes() + leftover,
             spares: self.preparer.spare_bytes(),
             is_busy,
+            is_reading_back: self.read_back.is_some(),
         }
     }
 
@@ -259,6 +262,7 @@ impl SpaceKeeper {
             outdated: Some(state.snapshot).filter(|_| is_snapshot_due && self.usage.unfinished.is_none()),
             snapshot_bytes_max_now: plan.next_max,
             snapshot_bytes_max: Some(self.snapshot_max).filter(|bytes| *bytes != u64::MAX),
+            log_bytes_per_second: plan.log_bytes_per_second.filter(|rate| *rate < NARROWING_RATE_MAX),
             retention: Retention { verified, held_for, archived },
         };
         if std::mem::replace(&mut self.limits, limits) != limits {

@@ -63,6 +63,7 @@ pub use ready::{
 };
 pub use replication::AFTER_TRANSFER;
 pub use rollbacks::{can_follow, may_lack_removals, REFUTED};
+pub use slow_leader::log_pause_max;
 pub use snapshot::{HeldFor, Retention};
 
 /// A message that would raise the term by more than this is dropped, so that no peer can exhaust the term numbers.
@@ -96,6 +97,8 @@ pub struct Raft {
     fetched: VecDeque<Entry>,
     fetching: bool,
     snapshots: Snapshots,
+    /// The most bytes that a leader lets wait for its log, while that is slowed down (C-41).
+    undurable_bytes_max: usize,
     capacities: Capacities,
     digests: Digests,
     stalls: Stalls,
@@ -294,6 +297,7 @@ impl Raft {
             fetched: VecDeque::new(),
             fetching: false,
             snapshots: Snapshots::default(),
+            undurable_bytes_max: usize::MAX,
             capacities: Capacities::ENOUGH,
             digests: Digests::default(),
             stalls: Stalls::default(),

@@ -55,8 +55,10 @@ impl Raft {
         let Role::Leader(leader) = &self.role else { return false };
         // Entries committed by the followers stay in memory until this node's disk has them, so the larger backlog
         // counts.
-        let waiting = leader.uncommitted_bytes.max(self.log.undurable_bytes());
-        waiting < self.settings.tuning.uncommitted_bytes_max && leader.transfer.is_none()
+        let undurable = self.log.undurable_bytes();
+        leader.uncommitted_bytes.max(undurable) < self.settings.tuning.uncommitted_bytes_max
+            && undurable < self.undurable_bytes_max
+            && leader.transfer.is_none()
     }
 
     pub(super) fn append_noop(&mut self, now: Time, is_transfer: bool) {

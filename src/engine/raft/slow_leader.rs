@@ -3,6 +3,7 @@
 
 use super::progress::Progress;
 use super::{Raft, Role};
+use crate::limits;
 use crate::time::{Span, Time};
 
 /// A peer's disk counts as faster if this many of its syncs fit into the leader's wait. Equal disks differ by up to
@@ -32,7 +33,20 @@ impl Departures {
     }
 }
 
+/// The longest pause of a log that is slowed down (C-41). Raft takes it for a slow sync, so it stays well below the
+/// election timeout.
+pub fn log_pause_max(election_timeout: Span) -> Span {
+    Span(election_timeout.0 / limits::LOG_PAUSES_PER_ELECTION_TIMEOUT).min(Span::millis(limits::LOG_PAUSE_MS_MAX))
+}
+
 impl Raft {
+    /// Takes the limit on the log's rate. A leader then appends only as much at once as one pause makes up for.
+    pub fn set_log_rate(&mut self, bytes_per_second: Option<u64>) {
+        let pause_ms = log_pause_max(self.settings.tuning.election_timeout_min).as_millis();
+        let bytes = bytes_per_second.and_then(|rate| usize::try_from(rate.saturating_mul(pause_ms) / 1_000).ok());
+        self.undurable_bytes_max = bytes.unwrap_or(usize::MAX).max(1);
+    }
+
     /// How long this node, as a leader, waits for a sync before it considers giving up its role.
     pub fn sync_timeout(&self) -> Span {
         self.settings.tuning.election_timeout_min.times(1 << self.timers.departures.count)

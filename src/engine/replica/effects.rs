@@ -344,6 +344,8 @@ pub struct SpaceLimits {
     pub snapshot_bytes_max_now: Option<u64>,
     /// The most bytes that a snapshot may take if the node has its whole volume.
     pub snapshot_bytes_max: Option<u64>,
+    /// The limit on the log's rate, if it is low enough to narrow a leader's window.
+    pub log_bytes_per_second: Option<u64>,
     pub retention: raft::Retention,
 }
 

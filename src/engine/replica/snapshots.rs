@@ -137,6 +137,7 @@ impl Replica {
         self.snapshots.space = limits;
         if let Phase::Member(raft) = &mut self.phase {
             raft.set_retention(limits.retention);
+            raft.set_log_rate(limits.log_bytes_per_second);
         }
     }
 

@@ -61,6 +61,8 @@ pub struct Usage {
     pub spares: u64,
     /// The log is growing fast, so the bound for a node at rest does not apply.
     pub is_busy: bool,
+    /// The newest snapshot is being read back. Until that ends, the fallback cannot yield.
+    pub is_reading_back: bool,
 }
 
 /// The bytes of a file system and of the node's reserves in it.
@@ -94,7 +96,7 @@ pub struct Plan {
     pub needs_all_space: bool,
     /// The bytes that the log can take before the next plan, or 0 if the volume has no size.
     pub log_grant: u64,
-    /// The limit on the log's rate, while a snapshot is due or in progress.
+    /// The limit on the log's rate, while a snapshot is due, in progress or being read back.
     pub log_bytes_per_second: Option<u64>,
     /// The disk is too small for the whole cycle, so snapshots come sooner and must be faster.
     pub is_tight: bool,
@@ -135,9 +137,7 @@ impl Plan {
         let budget = Budget::new(sizes, usage, volume);
         let Budget { log_needs, unwritten, available, for_log, .. } = budget;
         let is_snapshot_due = budget.is_snapshot_due();
-        // A snapshot that is due may have to wait for a read-back, which takes long on a slow disk.
-        let awaits_snapshot = is_snapshot_due || usage.unfinished.is_some();
-        let log_rate = (budget.log_left() / limits::LOG_SPACE_LASTS_S).max(limits::LOG_BYTES_PER_SECOND_MIN);
+        let awaits_space = is_snapshot_due || usage.unfinished.is_some() || usage.is_reading_back;
         let is_near_limit = |max: &u64| *max < usage.next + usage.next / 2 + usage.history + log_needs;
         Plan {
             capacity: budget.capacity(before),
@@ -151,7 +151,7 @@ impl Plan {
             needs_all_space: budget.needs_all_space(),
             // The other half covers the commit that ends the grant. Removals go on even if no snapshot fits.
             log_grant: (for_log / 2).max(log_needs / 4),
-            log_bytes_per_second: awaits_snapshot.then_some(log_rate),
+            log_bytes_per_second: awaits_space.then(|| budget.log_rate()),
             is_tight: budget.is_tight(),
             next_max: Some(budget.next_max()).filter(is_near_limit),
             snapshot_max: budget.snapshot_max(),
@@ -190,6 +190,14 @@ impl<'a> Budget<'a> {
     /// The bytes that the log can take before a write is refused. The log takes them a segment at a time.
     fn log_left(&self) -> u64 {
         self.for_log.saturating_sub(accepts_all_from(self.log_needs) + self.sizes.segment)
+    }
+
+    /// The rate at which the log's space lasts a few seconds. During a read-back, the fallback is not part of it.
+    fn log_rate(&self) -> u64 {
+        let at_hand = self.free + self.usage.spares + self.volume.log_reserve;
+        let until_stall = at_hand.saturating_sub(self.log_needs / 4 + self.sizes.segment);
+        let left = self.log_left().min(if self.usage.is_reading_back { until_stall } else { u64::MAX });
+        (left / limits::LOG_SPACE_LASTS_S).max(limits::LOG_BYTES_PER_SECOND_MIN)
     }
 
     fn is_snapshot_due(&self) -> bool {

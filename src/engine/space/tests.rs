@@ -424,6 +424,18 @@ fn the_log_is_slowed_down_before_a_due_snapshot_begins_c41() {
     assert_eq!([0, 300 * MIB].map(|log| plan(log).log_bytes_per_second.is_some()), [false, true]);
 }
 
+/// Counterexample: a snapshot is complete, and the log counts on the older one. It stalls before that has yielded.
+#[test]
+fn during_a_read_back_the_log_is_slowed_down_to_the_space_at_hand_c41() {
+    let rate = |free| {
+        let volume = Volume { total: GIB, free, log_reserve: DEFAULTS.log_reserve, ..Volume::default() };
+        let usage = Usage { older: 200 * MIB, fallback: 500 * MIB, is_reading_back: true, ..with_state(200 * MIB) };
+        Plan::new(&DEFAULTS, &usage, &volume, Capacity::Enough).log_bytes_per_second
+    };
+    assert_eq!(rate(0), Some(MIB));
+    assert!(rate(200 * MIB) > Some(40 * MIB));
+}
+
 #[test]
 fn on_a_shared_file_system_the_history_yields_before_new_keys_are_refused_c41() {
     let plan = |history| {

@@ -7,6 +7,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use engine::limits;
+use engine::raft::log_pause_max;
 use engine::time::Span;
 
 /// The grant of a check that cannot measure the disk.
@@ -24,12 +25,10 @@ pub(super) struct LogRate {
 }
 
 impl LogRate {
-    /// Raft takes a pause for a slow sync, so it must stay well below the election timeout (C-13).
     pub(super) fn new(election_timeout: Span) -> LogRate {
-        let share = Span(election_timeout.0 / limits::LOG_PAUSES_PER_ELECTION_TIMEOUT);
         LogRate {
             max: AtomicU64::new(0),
-            pause_max: share.min(Span::millis(limits::LOG_PAUSE_MS_MAX)),
+            pause_max: log_pause_max(election_timeout),
             appended: AtomicU64::new(0),
             granted: AtomicU64::new(limits::SEGMENT_SMALL_BYTES),
         }

@@ -372,6 +372,20 @@ fn uncommitted_bytes_are_bounded_c26() {
     net.propose_bytes(0, body).expect("room again");
 }
 
+/// Counterexample: many clients fill one append, which is larger than the longest pause of the log makes up for.
+#[test]
+fn a_leader_whose_log_is_slowed_down_appends_little_at_once_c41() {
+    let mut net = Net::lone_leader(3, Image::default(), |_| {});
+    net.settle();
+    let pause = engine::raft::log_pause_max(ET);
+    net.call(0, |raft, _| raft.set_log_rate(Some(10 * 164 * 1_000 / pause.as_millis())));
+    let body = bytes::Bytes::from(vec![1; 100]);
+    let taken = (0..100).take_while(|_| net.propose_bytes(0, body.clone()).is_ok()).count();
+    assert_eq!(taken, 10);
+    net.call(0, |raft, _| raft.set_log_rate(None));
+    net.propose_bytes(0, body).expect("the limit is lifted");
+}
+
 /// Entries committed by the followers stay in the leader's memory until its own slow disk has them. These bytes are bounded too.
 #[test]
 fn bytes_that_wait_for_the_own_disk_are_bounded_c26() {
