@@ -203,6 +203,8 @@ impl SpaceKeeper {
         // A replay may need all that the previous process has set aside. Another process would take what is released.
         let unapplied = if state.is_replaying { log + self.sizes.segment } else { 0 };
         let own = (self.space.snapshot_reserve() + older.unwrap_or(0)).clamp(own, own + unapplied);
+        // What was removed since a snapshot began is still written to it, and yields like history afterwards.
+        let removed = worker.writer.bytes().map_or(0, |_| state.taking_bytes.saturating_sub(own));
         // A fetch resumes a partial file or removes it, so that file holds space for the snapshot in either case.
         let parts = snapshots.part_bytes();
         let (unverified, leftover) = match worker.fetcher.progress() {
@@ -212,8 +214,8 @@ impl SpaceKeeper {
         let is_busy = now < self.busy_until || log != self.usage.log;
         let is_settled = state.snapshot_bytes > 0 && !is_busy && unfinished(worker).is_none();
         Usage {
-            next: own.max(offered),
-            history: state.history_bytes,
+            next: (own + removed).max(offered),
+            history: state.history_bytes + removed,
             unfinished: unfinished(worker).map(|bytes| bytes + unverified),
             ahead: worker.writer.bytes_ahead(),
             newest: newest.unwrap_or(0),

@@ -196,6 +196,8 @@ pub struct StateSize {
     pub snapshot_bytes: u64,
     /// The part of that size that is history.
     pub history_bytes: u64,
+    /// The estimated size of the snapshot in progress, or 0. That snapshot still has what was removed since it began.
+    pub taking_bytes: u64,
     /// The last index of the newest snapshot, or 0 if there is none.
     pub snapshot: Index,
     /// Bytes of entries applied since the newest snapshot was started.

@@ -121,12 +121,13 @@ impl Snapshots {
 impl Replica {
     /// The [`StateSize`] to publish.
     pub(super) fn state_size(&self) -> StateSize {
-        let Snapshots { newest, replay, repeated_share, .. } = &self.snapshots;
+        let Snapshots { newest, replay, repeated_share, taking, .. } = &self.snapshots;
         let measured = Measured::new(&self.store, &self.memory.readings.store);
         StateSize {
             bytes: self.store.bytes(),
             snapshot_bytes: measured.file_bytes(*repeated_share),
             history_bytes: measured.history_bytes(*repeated_share),
+            taking_bytes: taking.as_ref().map_or(0, |taking| taking.measured.file_bytes(*repeated_share)),
             snapshot: newest.map_or(Index(0), |newest| newest.position.id.index),
             log_bytes: replay.bytes,
             is_replaying: self.published.replayed_at().is_none(),

@@ -9,7 +9,7 @@ use protocol::{Chain, ClusterId, EntryId, Incarnation, NodeId, Position, Term};
 use super::*;
 use crate::disk::{Disk, VirtualDisk};
 use crate::kv::snapshot::Header;
-use crate::kv::{Contents, Store};
+use crate::kv::{Contents, Store, ViewId};
 use crate::metrics::Metrics;
 use crate::node::snapshot_worker::SnapshotOptions;
 use crate::replica::TakeSnapshot;
@@ -61,8 +61,8 @@ impl Rig {
         begun
     }
 
-    /// Replaces the value, and takes a snapshot while another process takes every free block. Each step has a check.
-    fn take_on_full_disk(&mut self, value_bytes: usize) {
+    /// Replaces the value, and begins a snapshot. Returns its view.
+    fn begin_snapshot(&mut self, value_bytes: usize) -> ViewId {
         let index = Index(self.store.applied().0 + 1);
         self.store.apply(index, &Command::Update { key: b"key", value: &vec![7; value_bytes] });
         self.store.publish(index);
@@ -73,6 +73,12 @@ impl Rig {
         let stamps = self.store.capture_stamps();
         let contents = Contents { position, identity, configuration, sessions, users, features, stamps };
         self.worker.writer.begin(TakeSnapshot { contents, view }, &mut self.worker.shared);
+        view
+    }
+
+    /// Replaces the value, and takes a snapshot while another process takes every free block. Each step has a check.
+    fn take_on_full_disk(&mut self, value_bytes: usize) {
+        let view = self.begin_snapshot(value_bytes);
         while self.worker.writer.bytes().is_some() {
             self.now += BUSY_POLL;
             self.keeper.turn(self.now, StateSize::default(), &mut self.worker);
@@ -144,6 +150,16 @@ fn the_snapshot_reserve_stays_while_the_log_is_replayed_c41() {
         rig.keeper.space.snapshot_reserve()
     });
     assert_eq!(reserves, [4_096, 4_096, 64]);
+}
+
+/// Counterexample: the history is compacted during a snapshot. The log gets the space that the snapshot still needs.
+#[test]
+fn a_snapshot_in_progress_keeps_the_space_of_the_state_that_it_began_with_c41() {
+    let mut rig = Rig::new(&[]);
+    rig.begin_snapshot(50_000);
+    let state = StateSize { snapshot_bytes: 1_000, taking_bytes: 50_000, ..StateSize::default() };
+    rig.keeper.turn(rig.now, state, &mut rig.worker);
+    assert!(rig.keeper.report().plan.snapshot_reserve >= 49_000, "{:?}", rig.keeper.report());
 }
 
 /// Counterexample: the log goes as soon as an archiver has read it. The archiver is killed before it has stored it.

@@ -105,19 +105,21 @@ packed!(
 );
 packed!(
     StateSize,
-    6,
+    7,
     |size| [
         size.bytes,
         size.snapshot_bytes,
         size.history_bytes,
+        size.taking_bytes,
         size.snapshot.0,
         size.log_bytes,
         size.is_replaying.into()
     ],
-    |[bytes, snapshot_bytes, history_bytes, snapshot, log_bytes, is_replaying]| StateSize {
+    |[bytes, snapshot_bytes, history_bytes, taking_bytes, snapshot, log_bytes, is_replaying]| StateSize {
         bytes,
         snapshot_bytes,
         history_bytes,
+        taking_bytes,
         snapshot: Index(snapshot),
         log_bytes,
         is_replaying: is_replaying == 1
@@ -147,6 +149,7 @@ mod tests {
             bytes: 1,
             snapshot_bytes: 2,
             history_bytes: 5,
+            taking_bytes: 6,
             snapshot: Index(3),
             log_bytes: 4,
             is_replaying: true,
