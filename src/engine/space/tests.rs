@@ -428,7 +428,7 @@ fn the_log_is_slowed_down_before_a_due_snapshot_begins_c41() {
 #[test]
 fn during_a_read_back_the_log_is_slowed_down_to_the_space_at_hand_c41() {
     let rate = |free| {
-        let volume = Volume { total: GIB, free, log_reserve: DEFAULTS.log_reserve, ..Volume::default() };
+        let volume = Volume { total: GIB, free, log_reserve: DEFAULTS.log_reserve / 2, ..Volume::default() };
         let usage = Usage { older: 200 * MIB, fallback: 500 * MIB, is_reading_back: true, ..with_state(200 * MIB) };
         Plan::new(&DEFAULTS, &usage, &volume, Capacity::Enough).log_bytes_per_second
     };
