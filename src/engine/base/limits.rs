@@ -583,6 +583,8 @@ pub const SPACE_BUSY_POLL_MS: u64 = 100;
 pub const LOG_SPACE_LASTS_S: u64 = 4;
 /// The log is never slowed down below this rate, in bytes per second.
 pub const LOG_BYTES_PER_SECOND_MIN: u64 = 1 << 20;
+/// A snapshot that lacks space waits this many milliseconds for the deletion of a log that has yielded.
+pub const LOG_DELETION_WAIT_MS: u64 = 2_000;
 /// The longest pause after a group commit of a log that is slowed down, in milliseconds.
 pub const LOG_PAUSE_MS_MAX: u64 = 200;
 /// At least this many such pauses fit into the election timeout.

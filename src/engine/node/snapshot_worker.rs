@@ -50,8 +50,8 @@ pub struct Shared {
     pub pace: Pace,
     /// Inputs for the replica, in order. The caller drains them.
     pub inputs: Vec<Input>,
-    /// The newest snapshot is being read back, and the snapshot in progress waits for the space that this frees.
-    pub(super) is_reading_back: bool,
+    /// The fallback is yielding, and the snapshot in progress waits for its space.
+    pub(super) is_yielding: bool,
     /// The snapshot would fail without that space, so it waits even if it is urgent.
     pub(super) needs_all_space: bool,
 }
@@ -66,7 +66,7 @@ impl SnapshotWorker {
                 recorder,
                 pace: Pace::new(options.bytes_per_second),
                 inputs: Vec::new(),
-                is_reading_back: false,
+                is_yielding: false,
                 needs_all_space: false,
             },
             writer: SnapshotWriter::new(reader),

@@ -50,7 +50,7 @@ impl SnapshotWriter {
     pub(super) fn step(&mut self, now: Time, shared: &mut Shared) -> Time {
         let Some(taking) = &mut self.active else { return Time::NEVER };
         let is_urgent = self.reader.is_snapshot_urgent();
-        if shared.is_reading_back && (shared.needs_all_space || !is_urgent) {
+        if shared.is_yielding && (shared.needs_all_space || !is_urgent) {
             return now + URGENCY_CHECK;
         }
         if is_urgent {

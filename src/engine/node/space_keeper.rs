@@ -40,6 +40,8 @@ pub struct SpaceKeeper {
     read_back: Option<ReadBack>,
     /// The last index of the snapshot whose fallback has yielded, or 0.
     verified: Index,
+    /// The time by which other threads should have deleted the log of that fallback.
+    deleted_by: Time,
     /// No check has been made since the start.
     is_new: bool,
     /// Why the other snapshots could not be removed after the read-back. Each check tries again.
@@ -76,6 +78,7 @@ impl SpaceKeeper {
             limits: SpaceLimits::default(),
             read_back: None,
             verified: Index(0),
+            deleted_by: Time(0),
             is_new: true,
             removal_failure: None,
             awaits_archiver: false,
@@ -94,6 +97,7 @@ impl SpaceKeeper {
             // Only a file that nobody has open becomes the reserve, and the disk may have filled since the last check.
             self.settle(now, state, worker);
             self.remove_fallback(&mut worker.shared);
+            self.deleted_by = now + Span::millis(limits::LOG_DELETION_WAIT_MS);
             // The reserve takes the freed space before another process does.
             self.settle(now, state, worker);
         }
@@ -102,7 +106,8 @@ impl SpaceKeeper {
         if is_due {
             self.check(now, state, worker);
         }
-        worker.shared.is_reading_back = self.read_back.is_some();
+        let awaits_deletion = now < self.deleted_by && self.usage.fallback > 0 && self.report.plan.needs_all_space;
+        worker.shared.is_yielding = self.read_back.is_some() || awaits_deletion;
         worker.shared.needs_all_space = self.report.plan.needs_all_space;
         (if was_reading || self.read_back.is_some() { now } else { self.due }, is_due)
     }

@@ -136,6 +136,10 @@ impl Replica {
 
     pub(super) fn set_space_limits(&mut self, limits: SpaceLimits) {
         self.snapshots.space = limits;
+        // The log is slowed down until the snapshot that is due is complete, so a first failure must not hold it up.
+        if limits.outdated.is_some() && self.snapshots.failures == 1 {
+            self.snapshots.space_is_back();
+        }
         if let Phase::Member(raft) = &mut self.phase {
             raft.set_retention(limits.retention);
             raft.set_log_rate(limits.log_bytes_per_second);

@@ -3,13 +3,14 @@ use std::path::Path;
 use protocol::command::Command;
 use protocol::format::{ClusterIdentity, Member};
 use protocol::log_fetch::{LogFetch, LogPage};
+use protocol::request::ViewId;
 use protocol::snapshot::{Fetch, Transfer};
 use protocol::{Chain, ClusterId, EntryId, Incarnation, NodeId, Position, Term};
 
 use super::*;
 use crate::disk::{Disk, VirtualDisk};
 use crate::kv::snapshot::Header;
-use crate::kv::{Contents, Store, ViewId};
+use crate::kv::{Contents, Store};
 use crate::metrics::Metrics;
 use crate::node::snapshot_worker::SnapshotOptions;
 use crate::replica::TakeSnapshot;
@@ -114,6 +115,20 @@ fn a_failed_removal_is_repeated_without_another_read_back_c41() {
     rig.disk.set_read_only(false);
     assert_eq!(rig.run(), 0);
     assert_eq!((rig.keeper.failure(), rig.worker.shared.snapshots.kept().count()), (None, 1));
+}
+
+/// Counterexample: the snapshot goes on right after the read-back, and finds the disk full before the files are gone.
+#[test]
+fn a_snapshot_waits_a_while_for_the_deletion_of_the_fallback_c41() {
+    let mut rig = Rig::new(&[100_000, 10]);
+    rig.disk.set_free_space(Some(0));
+    rig.disk.set_read_only(true);
+    while rig.keeper.verified == Index(0) {
+        rig.keeper.turn(rig.now, StateSize::default(), &mut rig.worker);
+    }
+    assert!(rig.worker.shared.is_yielding);
+    rig.run();
+    assert!(!rig.worker.shared.is_yielding, "files that stay must not hold a snapshot up for ever");
 }
 
 #[test]

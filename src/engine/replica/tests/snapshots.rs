@@ -240,6 +240,24 @@ fn a_failed_snapshot_is_retried_soon_after_space_is_back_c41() {
     assert!(!rig.takes.is_empty(), "the log grows again, so it must be compacted");
 }
 
+/// Counterexample: the space comes back without a change of capacity, and the log crawls for the whole pause.
+#[test]
+fn the_first_failure_of_a_snapshot_that_the_disk_needs_is_retried_soon_c41() {
+    let mut rig = led_with(1, u64::MAX);
+    rig.write(0, 1, TIMEOUT);
+    rig.settle();
+    rig.ask_snapshot(0, 50);
+    let due = SpaceLimits { outdated: Some(Index(0)), ..SpaceLimits::default() };
+    let is_retried = [(); 2].map(|()| {
+        rig.takes.clear();
+        rig.snapshot_taken(0, Err(NotTaken::NoSpace("full".to_owned())));
+        rig.replicas[0].step(rig.now, Input::SpaceLimits(due));
+        rig.pass(Span::millis(limits::SNAPSHOT_RETAKE_WITH_SPACE_MS));
+        !rig.takes.is_empty()
+    });
+    assert_eq!(is_retried, [true, false]);
+}
+
 /// The retry of a failed snapshot becomes due while another snapshot, requested earlier, is being written.
 #[test]
 fn a_retry_is_dropped_when_another_snapshot_replaces_it() {
