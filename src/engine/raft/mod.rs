@@ -333,6 +333,9 @@ impl Raft {
 
     /// Leader only: appends an entry. If the entry is committed, it later appears in [`Ready::committed`].
     pub fn propose(&mut self, now: Time, proposal: Proposal) -> Result<EntryId, ProposeError> {
+        if self.is_leader() && !self.takes_entries() {
+            return Err(ProposeError::Full);
+        }
         self.append_as_leader(now, proposal)
     }
 

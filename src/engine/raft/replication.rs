@@ -18,15 +18,17 @@ pub const AFTER_TRANSFER: Sequence = Sequence(1);
 
 impl Raft {
     /// Appends an entry to the leader's log, and sets its log time (C-25) and chain value (C-8).
-    pub(super) fn append_as_leader(&mut self, now: Time, proposal: Proposal) -> Result<EntryId, ProposeError> {
+    ///
+    /// This passes the windows of [`Raft::takes_entries`], which clients can keep full. It is therefore only for kinds
+    /// of which one entry is in flight at a time: no-ops, configurations and compactions (C-26).
+    pub fn append_as_leader(&mut self, now: Time, proposal: Proposal) -> Result<EntryId, ProposeError> {
         let leader_known = self.leader();
         let term = self.hard_state.term;
-        let takes_entries = self.takes_entries();
         let Role::Leader(leader) = &mut self.role else {
             return Err(ProposeError::NotLeader { leader: leader_known });
         };
         let bytes = HEADER_BYTES + proposal.body.len();
-        if !takes_entries {
+        if leader.transfer.is_some() {
             return Err(ProposeError::Full);
         }
         let id = EntryId { term, index: self.log.last().index.next() };
@@ -64,7 +66,7 @@ impl Raft {
     pub(super) fn append_noop(&mut self, now: Time, is_transfer: bool) {
         let sequence = if is_transfer { AFTER_TRANSFER } else { Sequence(0) };
         self.append_as_leader(now, Proposal { sequence, ..Proposal::own(EntryKind::Noop, Vec::new()) })
-            .expect("a new leader has nothing uncommitted of its own");
+            .expect("a new leader is not handing over");
     }
 
     /// Leader: builds at most one AppendEntries per peer, based on that peer's progress.

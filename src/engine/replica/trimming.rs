@@ -250,7 +250,7 @@ impl Replica {
         if let (Phase::Member(raft), true) = (&mut self.phase, is_ready) {
             crate::mark!("replica: history trimmed");
             let proposal = Proposal { user: UserId::LOCAL, ..Proposal::own(EntryKind::Command, body) };
-            self.trimming.last = raft.propose(now, proposal).ok();
+            self.trimming.last = raft.append_as_leader(now, proposal).ok();
         }
         effects.more = true;
     }

@@ -378,6 +378,23 @@ fn the_history_yields_to_the_disks_that_a_write_needs_c41() {
     }
 }
 
+/// Counterexample: waiting writes take every place that a commit frees, and the history grows until they are refused.
+#[test]
+fn a_compaction_passes_the_writes_that_wait_c41() {
+    let mut rig = cluster(&[8 * MIB; 3]);
+    (0..100).for_each(|_| assert!(is_done(rig.put(0, 10_000))));
+    rig.run_for(2 * crate::limits::HISTORY_TRIM_MS);
+    let limits =
+        SpaceLimits { snapshot_bytes_max_now: Some(100_000), log_bytes_per_second: Some(1), ..SpaceLimits::default() };
+    let before = rig.replicas[0].store.applied();
+    rig.replicas[0].step(rig.now, Input::SpaceLimits(limits));
+    (0..20).for_each(|request| rig.write(0, 1_000 + request, TIMEOUT));
+    rig.settle();
+    let is_compaction = |entry: &&Entry| matches!(Command::decode(&entry.body), Ok(Command::History(_)));
+    let compaction = rig.handed.iter().filter(is_compaction).last().expect("history is on").header.id.index;
+    assert!((before.0 + 1..=before.0 + 2).contains(&compaction.0), "{compaction} after {before}");
+}
+
 /// Counterexample: the keys leave little memory or disk space for history. Once they are removed by mistake, they count
 /// both as keys and as history, so the history is compacted, and the removal cannot be undone.
 #[test]

@@ -1,6 +1,6 @@
 //! Tests for the counterexamples in `docs/internals/contracts/` that concern the Raft core.
 
-use engine::raft::{Input, ProposeError};
+use engine::raft::{Input, Proposal, ProposeError};
 use engine::time::Span;
 use protocol::message::{AppendReply, Envelope, Message};
 use protocol::{Chain, Index, LogTime, NodeId, Term};
@@ -382,6 +382,8 @@ fn a_leader_whose_log_is_slowed_down_appends_little_at_once_c41() {
     let body = bytes::Bytes::from(vec![1; 100]);
     let taken = (0..100).take_while(|_| net.propose_bytes(0, body.clone()).is_ok()).count();
     assert_eq!(taken, 10);
+    let compaction = Proposal::own(protocol::EntryKind::Command, vec![1]);
+    net.call(0, |raft, now| assert!(raft.append_as_leader(now, compaction).is_ok(), "it passes the window"));
     net.call(0, |raft, _| raft.set_log_rate(None));
     net.propose_bytes(0, body).expect("the limit is lifted");
 }
