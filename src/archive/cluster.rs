@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use client::{Access, Cause, Client, FetchError, Reason, Role, ScanOptions, Settings, SnapshotFetch, SnapshotFile};
+use health::{Finding, Kind};
 use protocol::log_fetch::{LogFetch, LogPage};
+use protocol::reply::NodeStatus;
 use protocol::{Chain, Index};
 
 use crate::object::{LineName, Link};
@@ -31,7 +33,8 @@ pub(crate) trait Cluster {
 /// after an error.
 pub(crate) trait Node {
     fn address(&self) -> String;
-    fn knows_leader(&mut self) -> Result<bool, Error>;
+    /// Whether the node knows of nothing that keeps the cluster's new entries from its log.
+    fn keeps_up(&mut self) -> Result<bool, Error>;
     /// Returns an index that covers every write that was acknowledged before this call.
     fn read_index(&mut self) -> Result<Index, Error>;
     fn fetch(&mut self, fetch: LogFetch<'_>) -> Result<LogPage, Error>;
@@ -192,9 +195,9 @@ impl Node for RemoteNode {
         self.address.clone()
     }
 
-    fn knows_leader(&mut self) -> Result<bool, Error> {
+    fn keeps_up(&mut self) -> Result<bool, Error> {
         let address = self.address();
-        self.read(|client| client.status_of(&address)).map(|status| status.leader.is_some())
+        self.read(|client| client.status_of(&address)).map(|status| keeps_up(&status))
     }
 
     fn read_index(&mut self) -> Result<Index, Error> {
@@ -246,6 +249,12 @@ impl Node for RemoteNode {
     }
 }
 
+/// A disk that is full counts as a failed task.
+fn keeps_up(status: &NodeStatus) -> bool {
+    let holds_up = |finding: &Finding| matches!(finding.kind, Kind::Stalled | Kind::CatchingUp | Kind::TaskFailed);
+    status.leader.is_some() && !Finding::reported(status).iter().any(holds_up)
+}
+
 fn failed(error: &client::Error) -> Error {
     match error.denial() {
         Some(_) => Error::Denied(error.to_string()),
@@ -256,6 +265,17 @@ fn failed(error: &client::Error) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Counterexample: a follower with a full disk knows its leader, and the others compact what the archiver lacks.
+    #[test]
+    fn a_follower_whose_disk_is_full_or_stalled_does_not_keep_up_c190() {
+        let does_keep_up = [Kind::NotConnected, Kind::TaskFailed, Kind::Stalled].map(|kind| {
+            let mut status = NodeStatus { leader: Some(protocol::NodeId(1)), ..NodeStatus::default() };
+            Finding::report(vec![Finding::new(kind, "a problem")], &mut status);
+            keeps_up(&status)
+        });
+        assert_eq!(does_keep_up, [true, false, false]);
+    }
 
     #[test]
     fn a_timeout_grows_until_a_slow_node_answers_and_shrinks_with_a_fast_one_c190() {

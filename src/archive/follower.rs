@@ -24,7 +24,7 @@ const UNSENT_BYTES_MAX: u64 = 64 << 20;
 const IDLE_MARK_MS: u64 = 60_000;
 /// While the log has no times, the node is chosen anew this often, because only the leader can raise the feature level.
 const SESSION_MS: u64 = 60_000;
-/// A node without new entries is asked this often whether it is cut off from the others.
+/// A node without new entries is asked this often whether it keeps up with the others.
 const QUIET_MS: u64 = 500;
 /// A round waits this long for the node to make the entries of its read durable.
 const ROUND_WAIT_MS: u64 = 1_000;
@@ -233,7 +233,7 @@ impl Follower {
         }
         // Without a majority the read fails, but the entries that were committed before are still worth having. A
         // fetch also notices sooner than a read that the node hangs.
-        let is_full = self.fetch_entries()? || self.leave_if_cut_off()? && self.fetch_entries()?;
+        let is_full = self.fetch_entries()? || self.leave_if_behind()? && self.fetch_entries()?;
         let session = self.session.as_mut().expect("it is connected");
         if !is_due || self.has_read || session.read.is_some() {
             return Ok(is_full);
@@ -275,15 +275,15 @@ impl Follower {
         }
     }
 
-    /// A node that is cut off from the others answers like an idle one. Returns whether another has taken its place.
-    fn leave_if_cut_off(&mut self) -> Result<bool, Error> {
+    /// A node that is cut off or has a full disk answers like an idle one. Returns whether another has taken its place.
+    fn leave_if_behind(&mut self) -> Result<bool, Error> {
         let (now_ms, session) = (self.cluster.now_ms(), self.session.as_mut().expect("it is connected"));
         if now_ms.abs_diff(session.checked_ms) < QUIET_MS {
             return Ok(false);
         }
         session.checked_ms = now_ms;
         let address = session.node.address();
-        Ok(!session.node.knows_leader()? && self.go_on_without(&address))
+        Ok(!session.node.keeps_up()? && self.go_on_without(&address))
     }
 
     /// Changes to another known node that has more entries, if there is one. A search would wait for a node that hangs,

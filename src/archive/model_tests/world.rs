@@ -276,7 +276,7 @@ impl Node for Connection {
         self.node.to_string()
     }
 
-    fn knows_leader(&mut self) -> Result<bool, Error> {
+    fn keeps_up(&mut self) -> Result<bool, Error> {
         Ok(self.process()?.stuck_at.is_none() && self.world.0.borrow().has_majority())
     }
 
