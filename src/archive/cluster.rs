@@ -33,8 +33,7 @@ pub(crate) trait Cluster {
 /// after an error.
 pub(crate) trait Node {
     fn address(&self) -> String;
-    /// Whether the node knows of nothing that keeps the cluster's new entries from its log.
-    fn keeps_up(&mut self) -> Result<bool, Error>;
+    fn condition(&mut self) -> Result<Condition, Error>;
     /// Returns an index that covers every write that was acknowledged before this call.
     fn read_index(&mut self) -> Result<Index, Error>;
     fn fetch(&mut self, fetch: LogFetch<'_>) -> Result<LogPage, Error>;
@@ -42,6 +41,15 @@ pub(crate) trait Node {
     fn open_snapshot(&mut self, at_least: Index) -> Result<Index, Error>;
     /// Returns the next bytes of that snapshot, or none at its end.
     fn read_snapshot(&mut self) -> Result<Vec<u8>, Error>;
+}
+
+/// How well a node's log can keep up with the cluster, by the node's own account. The best comes last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Condition {
+    Leaderless,
+    /// Its disk is full, slow or stalled, or it lacks memory.
+    Impaired,
+    Sound,
 }
 
 /// How a node's log relates to a link of a line.
@@ -195,9 +203,9 @@ impl Node for RemoteNode {
         self.address.clone()
     }
 
-    fn keeps_up(&mut self) -> Result<bool, Error> {
+    fn condition(&mut self) -> Result<Condition, Error> {
         let address = self.address();
-        self.read(|client| client.status_of(&address)).map(|status| keeps_up(&status))
+        self.read(|client| client.status_of(&address)).map(|status| condition(&status))
     }
 
     fn read_index(&mut self) -> Result<Index, Error> {
@@ -249,10 +257,15 @@ impl Node for RemoteNode {
     }
 }
 
-/// A disk that is full counts as a failed task.
-fn keeps_up(status: &NodeStatus) -> bool {
-    let holds_up = |finding: &Finding| matches!(finding.kind, Kind::Stalled | Kind::CatchingUp | Kind::TaskFailed);
-    status.leader.is_some() && !Finding::reported(status).iter().any(holds_up)
+fn condition(status: &NodeStatus) -> Condition {
+    // A disk that is nearly full counts as a failed task.
+    let impairing = [Kind::Stalled, Kind::SlowDisk, Kind::CatchingUp, Kind::TaskFailed];
+    let is_impaired = Finding::reported(status).iter().any(|finding| impairing.contains(&finding.kind));
+    match status.leader {
+        None => Condition::Leaderless,
+        Some(_) if is_impaired => Condition::Impaired,
+        Some(_) => Condition::Sound,
+    }
 }
 
 fn failed(error: &client::Error) -> Error {
@@ -268,13 +281,13 @@ mod tests {
 
     /// Counterexample: a follower with a full disk knows its leader, and the others compact what the archiver lacks.
     #[test]
-    fn a_follower_whose_disk_is_full_or_stalled_does_not_keep_up_c190() {
-        let does_keep_up = [Kind::NotConnected, Kind::TaskFailed, Kind::Stalled].map(|kind| {
+    fn a_follower_whose_disk_is_full_or_stalled_is_impaired_c190() {
+        let conditions = [Kind::NotConnected, Kind::TaskFailed, Kind::Stalled].map(|kind| {
             let mut status = NodeStatus { leader: Some(protocol::NodeId(1)), ..NodeStatus::default() };
             Finding::report(vec![Finding::new(kind, "a problem")], &mut status);
-            keeps_up(&status)
+            condition(&status)
         });
-        assert_eq!(does_keep_up, [true, false, false]);
+        assert_eq!(conditions, [Condition::Sound, Condition::Impaired, Condition::Impaired]);
     }
 
     #[test]

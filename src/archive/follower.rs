@@ -11,7 +11,7 @@ use protocol::log_fetch::LogFetch;
 use protocol::{ClusterId, Index};
 
 use crate::chunk::{OpenChunk, TIMES_HINT};
-use crate::cluster::{probe, Cluster, Node, Relation};
+use crate::cluster::{probe, Cluster, Condition, Node, Relation};
 use crate::location::Location;
 use crate::object::{Kind, LineName, Link, Object};
 use crate::seal::Recipients;
@@ -24,8 +24,10 @@ const UNSENT_BYTES_MAX: u64 = 64 << 20;
 const IDLE_MARK_MS: u64 = 60_000;
 /// While the log has no times, the node is chosen anew this often, because only the leader can raise the feature level.
 const SESSION_MS: u64 = 60_000;
-/// A node without new entries is asked this often whether it keeps up with the others.
-const QUIET_MS: u64 = 500;
+/// The node is asked this often for its condition.
+const CHECK_MS: u64 = 500;
+/// The pause after a check lasts at least this many times as long as the check, which may wait for a node that hangs.
+const PAUSE_PER_CHECK: u64 = 8;
 /// A round waits this long for the node to make the entries of its read durable.
 const ROUND_WAIT_MS: u64 = 1_000;
 pub(crate) const PAGE_BYTES: u32 = 256 * 1024;
@@ -82,8 +84,9 @@ pub(crate) struct Follower {
 struct Session {
     node: Box<dyn Node>,
     began_ms: u64,
-    /// When the node last had new entries, or was asked why it has none.
+    /// The end of the last check of the node's condition, and the pause until the next one.
     checked_ms: u64,
+    pause_ms: u64,
     /// The time before a linearizable read, and its index, until the entries up to it have arrived.
     read: Option<(u64, Index)>,
 }
@@ -263,9 +266,6 @@ impl Follower {
                 return Err(Error::Cluster("the node no longer has the next entries".to_owned()));
             }
             open.extend(&page, self.cluster.now_ms())?;
-            if !page.entries.is_empty() {
-                session.checked_ms = self.cluster.now_ms();
-            }
             if let Some((asked_ms, _)) = session.read.take_if(|(_, index)| *index <= open.object.to.index) {
                 open.vouch(asked_ms, &page, self.cluster.now_ms());
             }
@@ -275,15 +275,35 @@ impl Follower {
         }
     }
 
-    /// A node that is cut off or has a full disk answers like an idle one. Returns whether another has taken its place.
+    /// A node that is cut off or has a full disk answers like an idle or a calm one, while the others compact their
+    /// logs. Returns whether a node in a better condition has taken its place.
     fn leave_if_behind(&mut self) -> Result<bool, Error> {
-        let (now_ms, session) = (self.cluster.now_ms(), self.session.as_mut().expect("it is connected"));
-        if now_ms.abs_diff(session.checked_ms) < QUIET_MS {
+        let began_ms = self.cluster.now_ms();
+        let session = self.session.as_mut().expect("it is connected");
+        if began_ms.abs_diff(session.checked_ms) < session.pause_ms {
             return Ok(false);
         }
-        session.checked_ms = now_ms;
+        let condition = session.node.condition()?;
         let address = session.node.address();
-        Ok(!session.node.keeps_up()? && self.go_on_without(&address))
+        if let Some(node) = self.any_better_than(&address, condition) {
+            self.use_node(node);
+            return Ok(true);
+        }
+        let session = self.session.as_mut().expect("it is connected");
+        session.checked_ms = self.cluster.now_ms();
+        let took_ms = session.checked_ms.abs_diff(began_ms);
+        session.pause_ms = took_ms.saturating_mul(PAUSE_PER_CHECK).clamp(CHECK_MS, SESSION_MS);
+        Ok(false)
+    }
+
+    fn any_better_than(&mut self, address: &str, condition: Condition) -> Option<Box<dyn Node>> {
+        let (line, link) = self.end().filter(|_| condition < Condition::Sound)?;
+        self.known.iter().filter(|known| *known != address).find_map(|known| {
+            let mut node = self.cluster.connect(known).ok()?;
+            node.condition().ok().filter(|other| *other > condition)?;
+            let page = probe(&mut *node, link.index).ok()?;
+            (Relation::of(&page, line, link) == Relation::Continues).then_some(node)
+        })
     }
 
     /// Changes to another known node that has more entries, if there is one. A search would wait for a node that hangs,
@@ -321,7 +341,7 @@ impl Follower {
     fn use_node(&mut self, node: Box<dyn Node>) {
         self.has_read = false; // a read belongs to its session
         let began_ms = self.cluster.now_ms();
-        self.session = Some(Session { node, began_ms, checked_ms: began_ms, read: None });
+        self.session = Some(Session { node, began_ms, checked_ms: began_ms, pause_ms: CHECK_MS, read: None });
     }
 
     fn attach(&mut self, address: &str, addresses: &[String]) -> Result<(), Error> {

@@ -552,6 +552,27 @@ fn the_archiver_leaves_a_node_that_is_cut_off_before_its_next_read_c190() {
     }
 }
 
+/// Counterexample: a follower with a full disk still gets a few entries, so it is never quiet.
+#[test]
+fn the_archiver_leaves_a_node_whose_log_crawls_c190() {
+    for node in 0..NODES {
+        let mut rig = Rig::new(1, None);
+        rig.run(3_000, true);
+        let last = rig.world().last();
+        (0..10).for_each(|_| rig.world().write());
+        for synced in 1..=3 {
+            rig.world().nodes[node].synced_to = Some(last + synced);
+            rig.world().pass(200);
+            rig.follow(0);
+        }
+        for other in (0..NODES).filter(|other| *other != node) {
+            rig.world().nodes[other].first = last + 10;
+        }
+        finish(&mut rig).expect("a majority answers");
+        assert!(has_last_write(&rig) && rig.strands().len() == 1, "node {node}");
+    }
+}
+
 #[test]
 fn a_stop_stores_the_last_writes_through_another_node_or_fails_c190() {
     for (node, has_noticed) in (0..NODES).flat_map(|node| [(node, false), (node, true)]) {

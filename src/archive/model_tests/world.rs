@@ -19,7 +19,7 @@ use protocol::roster::Membership;
 use protocol::transaction::{Step, TransactionBuilder, Ttl};
 use protocol::{ClusterId, Entry, EntryKind, Incarnation, Index, LogTime, NodeId, Position, Sequence, Term};
 
-use crate::cluster::{Cluster, Node};
+use crate::cluster::{Cluster, Condition, Node};
 use crate::location::Storage;
 use crate::Error;
 
@@ -276,8 +276,13 @@ impl Node for Connection {
         self.node.to_string()
     }
 
-    fn keeps_up(&mut self) -> Result<bool, Error> {
-        Ok(self.process()?.stuck_at.is_none() && self.world.0.borrow().has_majority())
+    fn condition(&mut self) -> Result<Condition, Error> {
+        let Process { stuck_at, synced_to, .. } = self.process()?;
+        Ok(match synced_to {
+            _ if stuck_at.is_some() || !self.world.0.borrow().has_majority() => Condition::Leaderless,
+            Some(_) => Condition::Impaired,
+            None => Condition::Sound,
+        })
     }
 
     fn read_index(&mut self) -> Result<Index, Error> {
