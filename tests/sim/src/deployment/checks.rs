@@ -73,7 +73,8 @@ impl World {
         let node = &mut self.nodes[host as usize];
         let incarnation = node.incarnation().expect("it runs");
         self.observed.hosts_of_disks.insert(incarnation, host);
-        node.history.has_intent |= node.flags.as_ref().is_some_and(|flags| flags.is_existing);
+        // A process may have stored its cluster and died before it knew that. Later flags did not form that cluster.
+        node.history.has_intent |= !node.has_cluster() && node.flags.as_ref().is_some_and(|flags| flags.is_existing);
         node.history.is_claim_unstored = false;
         if node.history.rolled_back.take_if(|stale| *stale != incarnation).is_some() {
             engine::mark!("deployment: a stale directory was set aside");

@@ -534,11 +534,19 @@ impl World {
 
     /// Makes the pending call at any member, unless it is open at a process that still runs.
     fn repeat_call(&mut self) {
-        let is_in_cluster = |node: &Node| node.has_cluster() && node.cluster() == self.observed.cluster;
+        let cluster = self.observed.cluster;
+        let is_in_cluster = |node: &Node| node.has_cluster() && node.cluster() == cluster;
         let members = self.hosts_where(|node| is_in_cluster(node) && node.paused_until <= self.queue.now());
         let is_open = self.deployer.asked.is_some_and(|(_, host, life)| self.runs(host, life));
         let Some(call) = self.deployer.call.clone().filter(|_| !is_open && !members.is_empty()) else { return };
         let host = self.random.pick(&members);
+        // The etcd port first needs a read permit (C-132). A node gets none once a later term has committed more.
+        let progress = |host: u32| self.nodes[host as usize].raft().map(|raft| (raft.term(), raft.commit_index()));
+        let (term, commit) = progress(host).expect("it has a cluster");
+        let mut others = self.hosts_where(is_in_cluster).into_iter().filter_map(progress);
+        if others.any(|other| other.0 > term && other.1 > commit) {
+            return;
+        }
         self.log(|| format!("calling h{host}: {call:?}"));
         let request =
             self.request(host, |reply_to, deadline| Request::Call { reply_to, call: Box::new(call), deadline });
