@@ -14,6 +14,7 @@ use super::later::LaterChanges;
 use super::plan::{Lifetime, SavedPlan, Write};
 use super::recheck::{self, Containers, Recheck};
 use super::rules::Skip;
+use super::view::HIDDEN;
 use super::{failed, order, Undo};
 use crate::report::Report;
 use crate::text;
@@ -269,8 +270,11 @@ impl<'u, 'a> Applier<'u, 'a> {
             return Ok(Vec::new());
         }
         self.catch_up()?;
-        let LaterChanges { keys: changed, has_gap, .. } = &self.later;
+        let LaterChanges { keys: changed, has_gap, has_hidden, .. } = &self.later;
         let Undo { cluster, view, selection, .. } = self.undo;
+        if overwrites && *has_hidden && !std::mem::replace(&mut self.plan.tally.has_hidden, true) {
+            view.note(HIDDEN);
+        }
         // A new plan without any history has only its conditions.
         let lacks_history = *has_gap && (self.plan.is_resumed || self.plan.tally.revision > 0);
         if overwrites && lacks_history && !self.is_uncertain {

@@ -17,11 +17,13 @@ pub(super) struct LaterChanges {
     pub(super) keys: BTreeSet<Vec<u8>>,
     /// The history has lacked some revisions since the plan, so `keys` may be incomplete.
     pub(super) has_gap: bool,
+    /// Keys that the user may not read have changed too.
+    pub(super) has_hidden: bool,
 }
 
 impl LaterChanges {
     pub(super) fn after(revision: Index) -> LaterChanges {
-        LaterChanges { seen: revision, keys: BTreeSet::new(), has_gap: false }
+        LaterChanges { seen: revision, keys: BTreeSet::new(), has_gap: false, has_hidden: false }
     }
 
     /// Reads the changes up to the present. `own` are the revisions of the undo itself.
@@ -44,6 +46,7 @@ impl LaterChanges {
                     Err(error) if matches!(error.reason, Reason::Compacted | Reason::HistoryOff) => continue 'history,
                     page => page.map_err(failed)?,
                 };
+                self.has_hidden |= page.has_hidden;
                 let by_others = page.changes.into_iter().filter(|change| !own.contains(&change.latest));
                 self.keys.extend(by_others.map(|change| change.key).filter(|key| selection.includes(key)));
                 span.skip = page.skip;

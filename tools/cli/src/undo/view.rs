@@ -14,6 +14,8 @@ use crate::progress::Progress;
 use crate::report::Report;
 use crate::{exit, json, output, table, text};
 
+pub(super) const HIDDEN: &str = "keys that you may not read have changed too; they are left as they are";
+
 /// The number of keys of each kind that a plan shows, except in a dry run.
 const SHOWN_MAX: u64 = 10;
 /// The number of runs of revisions that the result names.
@@ -91,7 +93,7 @@ impl<'g> View<'g> {
             tally.warnings.iter().for_each(|warning| self.note(warning));
         }
         if tally.has_hidden {
-            self.note("keys that you may not read have changed too; they are left as they are");
+            self.note(HIDDEN);
         }
         self.clear_progress();
         Ok(())

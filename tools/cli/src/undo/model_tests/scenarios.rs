@@ -1,6 +1,7 @@
 //! Undos in chosen histories of the model's world, which random histories reach rarely or never.
 
 use client::RevisionAt;
+use protocol::transaction::Ttl;
 
 use super::*;
 use crate::point::Skew;
@@ -41,6 +42,30 @@ fn an_undo_refuses_only_a_time_on_whose_revision_the_clocks_disagree_c153() {
         let by_revision = Typed { form: Form::To(good), scope: Scope::Key(NAMESPACE), is_leased: false };
         assert_eq!(model.undo(&by_revision, None).exit, Some(0));
     }
+}
+
+#[test]
+fn a_hidden_key_that_changes_after_the_plan_is_no_success_c154() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut findings = Findings::default();
+    let mut world = World::new(1);
+    let good = world.revision();
+    world.put("app/1", "a mistake", Ttl::Forever);
+    world.user = ANN;
+    let mut model =
+        Model { world, dir: dir.path(), plans: BTreeMap::new(), typed: Vec::new(), findings: &mut findings, seed: 1 };
+    let typed = Typed { form: Form::To(good), scope: Scope::All, is_leased: false };
+    for requests in 1.. {
+        model.world.requests_left = requests;
+        assert_eq!(model.undo(&typed, None).exit, None, "it is killed before it ends");
+        if model.plan_file(&typed).exists() {
+            break;
+        }
+    }
+    model.world.requests_left = u64::MAX;
+    model.world.put("other/1", "later work", Ttl::Forever);
+    let run = model.undo(&typed, None);
+    assert!(run.exit == Some(crate::exit::CONFLICT) && run.said.contains("may not read"), "{}", run.said);
 }
 
 #[test]

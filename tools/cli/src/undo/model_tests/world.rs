@@ -290,7 +290,7 @@ impl World {
         }
     }
 
-    fn put(&mut self, key: &str, value: &str, ttl: Ttl) {
+    pub fn put(&mut self, key: &str, value: &str, ttl: Ttl) {
         self.transact(Step::change(Operation::Update { key: key.as_bytes(), value: value.as_bytes() }).with_ttl(ttl));
     }
 
