@@ -2,14 +2,14 @@
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use client::{Access, Cause, Client, FetchError, Reason, Role, ScanOptions, Settings, SnapshotFetch, SnapshotFile};
 use health::{Finding, Kind};
 use protocol::log_fetch::{LogFetch, LogPage};
 use protocol::reply::NodeStatus;
-use protocol::{Chain, Index};
+use protocol::{Chain, ClusterId, Index};
 
 use crate::object::{LineName, Link};
 use crate::Error;
@@ -26,6 +26,8 @@ pub(crate) trait Cluster {
     fn pause(&self);
     /// The nodes that answer, the leader first.
     fn addresses(&mut self) -> Result<Vec<String>, Error>;
+    /// The other members, as listed by the node that was last asked for its condition. They may not answer.
+    fn listed(&self) -> Vec<String>;
     fn connect(&mut self, address: &str) -> Result<Box<dyn Node>, Error>;
 }
 
@@ -88,6 +90,14 @@ pub(crate) struct Remote {
     settings: Settings,
     access: Access,
     timeouts: Arc<Timeouts>,
+    listing: Arc<Mutex<Listing>>,
+}
+
+/// The members that a node has listed beside itself. They outlast the endpoints if the cluster moves to new machines.
+#[derive(Clone, Default)]
+struct Listing {
+    cluster: ClusterId,
+    addresses: Vec<String>,
 }
 
 #[derive(Default)]
@@ -120,11 +130,12 @@ struct RemoteNode {
     transfer: Option<SnapshotFetch>,
     snapshot: Option<(SnapshotFile, u64)>,
     timeouts: Arc<Timeouts>,
+    listing: Arc<Mutex<Listing>>,
 }
 
 impl Remote {
     pub(crate) fn new(settings: Settings, access: Access) -> Remote {
-        Remote { settings, access, timeouts: Arc::default() }
+        Remote { settings, access, timeouts: Arc::default(), listing: Arc::default() }
     }
 
     fn client(&self, endpoints: Vec<String>) -> Result<Client, Error> {
@@ -144,7 +155,13 @@ impl Cluster for Remote {
     }
 
     fn addresses(&mut self) -> Result<Vec<String>, Error> {
-        let reports = self.client(self.settings.endpoints.clone())?.status_all();
+        let mut reports = self.client(self.settings.endpoints.clone())?.status_all();
+        let Listing { cluster, addresses } = lock(&self.listing).clone();
+        if reports.iter().all(|report| report.status.is_err()) && !addresses.is_empty() {
+            // The address of a former member may now belong to another cluster.
+            let found = self.client(addresses)?.status_all().into_iter();
+            reports.extend(found.filter(|report| report.status.as_ref().is_ok_and(|status| status.cluster == cluster)));
+        }
         let mut nodes: Vec<_> =
             reports.iter().filter_map(|report| Some((report.status.as_ref().ok()?.role, &report.address))).collect();
         // Only the leader raises the feature level for an archiver. The others may deny what a Unix socket allows.
@@ -156,6 +173,10 @@ impl Cluster for Remote {
         }
     }
 
+    fn listed(&self) -> Vec<String> {
+        lock(&self.listing).addresses.clone()
+    }
+
     fn connect(&mut self, address: &str) -> Result<Box<dyn Node>, Error> {
         Ok(Box::new(RemoteNode {
             address: address.to_owned(),
@@ -163,6 +184,7 @@ impl Cluster for Remote {
             transfer: None,
             snapshot: None,
             timeouts: self.timeouts.clone(),
+            listing: self.listing.clone(),
         }))
     }
 }
@@ -205,7 +227,11 @@ impl Node for RemoteNode {
 
     fn condition(&mut self) -> Result<Condition, Error> {
         let address = self.address();
-        self.read(|client| client.status_of(&address)).map(|status| condition(&status))
+        let status = self.read(|client| client.status_of(&address))?;
+        let others = status.members.iter().filter(|member| member.id != status.id && !member.client_address.is_empty());
+        let addresses = others.map(|member| member.client_address.clone()).collect();
+        *lock(&self.listing) = Listing { cluster: status.cluster, addresses };
+        Ok(condition(&status))
     }
 
     fn read_index(&mut self) -> Result<Index, Error> {
@@ -255,6 +281,10 @@ impl Node for RemoteNode {
         self.snapshot = Some((file, offset + bytes.len() as u64));
         Ok(bytes)
     }
+}
+
+fn lock(listing: &Mutex<Listing>) -> MutexGuard<'_, Listing> {
+    listing.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn condition(status: &NodeStatus) -> Condition {

@@ -298,7 +298,7 @@ impl Follower {
 
     fn any_better_than(&mut self, address: &str, condition: Condition) -> Option<Box<dyn Node>> {
         let (line, link) = self.end().filter(|_| condition < Condition::Sound)?;
-        self.known.iter().filter(|known| *known != address).find_map(|known| {
+        self.others(address).iter().find_map(|known| {
             let mut node = self.cluster.connect(known).ok()?;
             node.condition().ok().filter(|other| *other > condition)?;
             let page = probe(&mut *node, link.index).ok()?;
@@ -306,10 +306,16 @@ impl Follower {
         })
     }
 
+    /// The nodes beside this one: those that the last search has found, and the members that were added since.
+    fn others(&self, address: &str) -> Vec<String> {
+        let added = self.cluster.listed().into_iter().filter(|listed| !self.known.contains(listed));
+        self.known.iter().cloned().chain(added).filter(|other| other != address).collect()
+    }
+
     /// Changes to another known node that has more entries, if there is one. A search would wait for a node that hangs,
     /// while the others compact their logs.
     fn go_on_without(&mut self, address: &str) -> bool {
-        let others = Vec::from_iter(self.known.iter().filter(|known| *known != address).cloned());
+        let others = self.others(address);
         let node = self.end().and_then(|(line, link)| self.any_with_more(&others, line, link));
         node.map(|node| self.use_node(node)).is_some()
     }

@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use crate::harness::load::{parse_export, Load};
 use crate::harness::{assert_refused, raftkv, succeeded, wait_until, Cluster, Killed, Setup, LONG};
+use crate::members::{member, start_waiting};
 
 fn location(cluster: &Cluster) -> String {
     cluster.dir.join("archive").display().to_string()
@@ -90,6 +91,29 @@ fn all_nodes_and_disks_are_destroyed_under_load_and_the_archive_has_the_writes_c
         status.status.success() && crate::harness::text(&status.stdout).matches("\nline ").count() == 2
     });
     assert_refused(&offline(&format!("get new --backup {archive}")), 2, "several lines");
+}
+
+/// Counterexample: the archiver knows only the members that it found at its start.
+#[test]
+fn the_archiver_follows_a_cluster_that_grows_and_retires_its_first_node_c190() {
+    let mut cluster = Cluster::start_founders("archive-grown", 1, 3);
+    let mut command = Command::new(raftkv());
+    command.args(["archive", "run", &location(&cluster), "--every=200ms", "--endpoints"]);
+    let log = File::create(cluster.dir.join("archiver.log")).expect("a file");
+    let first = cluster.endpoints().split(',').next().expect("a node").to_owned();
+    let _archiver = Killed(command.arg(first).stderr(log).spawn().expect("it starts"));
+    wait_for_revision(&cluster, 1);
+    for node in 1..3 {
+        start_waiting(&mut cluster, node);
+        member(&cluster, &["add", &node.to_string()]);
+    }
+    // Each of these needs a round, so together they outlast the pause between two checks of the node.
+    for _ in 0..6 {
+        wait_for_revision(&cluster, revision(&cluster, "update marker 1"));
+    }
+    member(&cluster, &["remove", "0"]);
+    cluster.wait_exit(0, LONG);
+    wait_for_revision(&cluster, revision(&cluster, "update marker 2"));
 }
 
 #[test]

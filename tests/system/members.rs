@@ -12,7 +12,7 @@ use crate::harness::load::{parse_export, Ledger, Load};
 use crate::harness::{raftkv, succeeded, wait_until, Cluster, Setup, LONG};
 
 /// Runs `raftkv member ...`, which must succeed.
-fn member(cluster: &Cluster, arguments: &[&str]) -> String {
+pub(crate) fn member(cluster: &Cluster, arguments: &[&str]) -> String {
     cluster.ok(&[&["member"], arguments].concat())
 }
 
@@ -21,7 +21,7 @@ fn list(cluster: &Cluster) -> Value {
 }
 
 /// Starts a node that is not a member, and waits until the cluster lists it as waiting.
-fn start_waiting(cluster: &mut Cluster, node: usize) {
+pub(crate) fn start_waiting(cluster: &mut Cluster, node: usize) {
     cluster.start_node(node);
     wait_for(LONG, "it waits to be admitted", || {
         let waiting = list(cluster)["waiting"].as_array().cloned().unwrap_or_default();

@@ -255,6 +255,11 @@ impl Cluster for Shared {
         Ok((0..NODES).map(|node| ((first + node) % NODES).to_string()).collect())
     }
 
+    /// The model's members never change.
+    fn listed(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     fn connect(&mut self, address: &str) -> Result<Box<dyn Node>, Error> {
         let node: usize = address.parse().expect("a number");
         let starts = self.0.borrow().nodes[node].starts;
