@@ -6,9 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use client::{Access, Cause, Client, FetchError, Reason, Role, ScanOptions, Settings, SnapshotFetch, SnapshotFile};
-use health::{Finding, Kind};
 use protocol::log_fetch::{LogFetch, LogPage};
-use protocol::reply::NodeStatus;
 use protocol::{Chain, ClusterId, Index};
 
 use crate::object::{LineName, Link};
@@ -26,7 +24,7 @@ pub(crate) trait Cluster {
     fn pause(&self);
     /// The nodes that answer, the leader first.
     fn addresses(&mut self) -> Result<Vec<String>, Error>;
-    /// The other members, as listed by the node that was last asked for its condition. They may not answer.
+    /// The other members, as listed by the node that was last asked for its standing. They may not answer.
     fn listed(&self) -> Vec<String>;
     fn connect(&mut self, address: &str) -> Result<Box<dyn Node>, Error>;
 }
@@ -35,7 +33,7 @@ pub(crate) trait Cluster {
 /// after an error.
 pub(crate) trait Node {
     fn address(&self) -> String;
-    fn condition(&mut self) -> Result<Condition, Error>;
+    fn standing(&mut self) -> Result<Standing, Error>;
     /// Returns an index that covers every write that was acknowledged before this call.
     fn read_index(&mut self) -> Result<Index, Error>;
     fn fetch(&mut self, fetch: LogFetch<'_>) -> Result<LogPage, Error>;
@@ -45,13 +43,13 @@ pub(crate) trait Node {
     fn read_snapshot(&mut self) -> Result<Vec<u8>, Error>;
 }
 
-/// How well a node's log can keep up with the cluster, by the node's own account. The best comes last.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Condition {
-    Leaderless,
-    /// Its disk is full, slow or stalled, or it lacks memory.
-    Impaired,
-    Sound,
+/// How far a node is, and whom it follows.
+pub(crate) struct Standing {
+    /// The last entry that the node can serve.
+    pub(crate) readable: Index,
+    pub(crate) commit: Index,
+    /// The leader's address, which is [`Node::address`] if the node leads itself.
+    pub(crate) leader: Option<String>,
 }
 
 /// How a node's log relates to a link of a line.
@@ -225,13 +223,18 @@ impl Node for RemoteNode {
         self.address.clone()
     }
 
-    fn condition(&mut self) -> Result<Condition, Error> {
+    fn standing(&mut self) -> Result<Standing, Error> {
         let address = self.address();
         let status = self.read(|client| client.status_of(&address))?;
         let others = status.members.iter().filter(|member| member.id != status.id && !member.client_address.is_empty());
         let addresses = others.map(|member| member.client_address.clone()).collect();
         *lock(&self.listing) = Listing { cluster: status.cluster, addresses };
-        Ok(condition(&status))
+        let leader = status.members.iter().find(|member| Some(member.id) == status.leader);
+        Ok(Standing {
+            readable: status.applied_index.min(status.durable_index),
+            commit: status.commit_index,
+            leader: leader.map(|leader| if leader.id == status.id { address } else { leader.client_address.clone() }),
+        })
     }
 
     fn read_index(&mut self) -> Result<Index, Error> {
@@ -287,17 +290,6 @@ fn lock(listing: &Mutex<Listing>) -> MutexGuard<'_, Listing> {
     listing.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn condition(status: &NodeStatus) -> Condition {
-    // A disk that is nearly full counts as a failed task.
-    let impairing = [Kind::Stalled, Kind::SlowDisk, Kind::CatchingUp, Kind::TaskFailed];
-    let is_impaired = Finding::reported(status).iter().any(|finding| impairing.contains(&finding.kind));
-    match status.leader {
-        None => Condition::Leaderless,
-        Some(_) if is_impaired => Condition::Impaired,
-        Some(_) => Condition::Sound,
-    }
-}
-
 fn failed(error: &client::Error) -> Error {
     match error.denial() {
         Some(_) => Error::Denied(error.to_string()),
@@ -308,17 +300,6 @@ fn failed(error: &client::Error) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    /// Counterexample: a follower with a full disk knows its leader, and the others compact what the archiver lacks.
-    #[test]
-    fn a_follower_whose_disk_is_full_or_stalled_is_impaired_c190() {
-        let conditions = [Kind::NotConnected, Kind::TaskFailed, Kind::Stalled].map(|kind| {
-            let mut status = NodeStatus { leader: Some(protocol::NodeId(1)), ..NodeStatus::default() };
-            Finding::report(vec![Finding::new(kind, "a problem")], &mut status);
-            condition(&status)
-        });
-        assert_eq!(conditions, [Condition::Sound, Condition::Impaired, Condition::Impaired]);
-    }
 
     #[test]
     fn a_timeout_grows_until_a_slow_node_answers_and_shrinks_with_a_fast_one_c190() {

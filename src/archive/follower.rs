@@ -11,7 +11,7 @@ use protocol::log_fetch::LogFetch;
 use protocol::{ClusterId, Index};
 
 use crate::chunk::{OpenChunk, TIMES_HINT};
-use crate::cluster::{probe, Cluster, Condition, Node, Relation};
+use crate::cluster::{probe, Cluster, Node, Relation, Standing};
 use crate::location::Location;
 use crate::object::{Kind, LineName, Link, Object};
 use crate::seal::Recipients;
@@ -24,10 +24,10 @@ const UNSENT_BYTES_MAX: u64 = 64 << 20;
 const IDLE_MARK_MS: u64 = 60_000;
 /// While the log has no times, the node is chosen anew this often, because only the leader can raise the feature level.
 const SESSION_MS: u64 = 60_000;
-/// The node is asked this often for its condition.
+/// The node is compared with the leader this often.
 const CHECK_MS: u64 = 500;
 /// The pause after a check lasts at least this many times as long as the check, which may wait for a node that hangs.
-const PAUSE_PER_CHECK: u64 = 8;
+const PAUSE_PER_CHECK: u64 = 16;
 /// A round waits this long for the node to make the entries of its read durable.
 const ROUND_WAIT_MS: u64 = 1_000;
 pub(crate) const PAGE_BYTES: u32 = 256 * 1024;
@@ -84,9 +84,13 @@ pub(crate) struct Follower {
 struct Session {
     node: Box<dyn Node>,
     began_ms: u64,
-    /// The end of the last check of the node's condition, and the pause until the next one.
+    /// The end of the last comparison with the leader, and the pause until the next one.
     checked_ms: u64,
     pause_ms: u64,
+    /// The leader's commit index at that time, which the node must have reached by the next.
+    due: Index,
+    /// The connection to the leader, if that is another node.
+    leader: Option<Box<dyn Node>>,
     /// The time before a linearizable read, and its index, until the entries up to it have arrived.
     read: Option<(u64, Index)>,
 }
@@ -275,35 +279,38 @@ impl Follower {
         }
     }
 
-    /// A node that is cut off or has a full disk answers like an idle or a calm one, while the others compact their
-    /// logs. Returns whether a node in a better condition has taken its place.
+    /// A node that is cut off or lags answers like an idle or a calm one, while the others compact their logs. Returns
+    /// whether another has taken its place.
     fn leave_if_behind(&mut self) -> Result<bool, Error> {
         let began_ms = self.cluster.now_ms();
         let session = self.session.as_mut().expect("it is connected");
         if began_ms.abs_diff(session.checked_ms) < session.pause_ms {
             return Ok(false);
         }
-        let condition = session.node.condition()?;
+        let Standing { readable, commit, leader } = session.node.standing()?;
         let address = session.node.address();
-        if let Some(node) = self.any_better_than(&address, condition) {
-            self.use_node(node);
+        let is_behind = leader.is_none() || readable < session.due;
+        let leader = leader.filter(|leader| *leader != address);
+        if is_behind && self.go_on_with(Vec::from_iter(leader.iter().cloned().chain(self.others(&address)))) {
             return Ok(true);
         }
+        let due = leader.and_then(|leader| self.commit_of(&leader)).unwrap_or(commit);
         let session = self.session.as_mut().expect("it is connected");
+        session.due = due;
         session.checked_ms = self.cluster.now_ms();
         let took_ms = session.checked_ms.abs_diff(began_ms);
         session.pause_ms = took_ms.saturating_mul(PAUSE_PER_CHECK).clamp(CHECK_MS, SESSION_MS);
         Ok(false)
     }
 
-    fn any_better_than(&mut self, address: &str, condition: Condition) -> Option<Box<dyn Node>> {
-        let (line, link) = self.end().filter(|_| condition < Condition::Sound)?;
-        self.others(address).iter().find_map(|known| {
-            let mut node = self.cluster.connect(known).ok()?;
-            node.condition().ok().filter(|other| *other > condition)?;
-            let page = probe(&mut *node, link.index).ok()?;
-            (Relation::of(&page, line, link) == Relation::Continues).then_some(node)
-        })
+    /// The commit index of the leader at this address, if it answers.
+    fn commit_of(&mut self, address: &str) -> Option<Index> {
+        let session = self.session.as_mut()?;
+        let kept = session.leader.take().filter(|leader| leader.address() == address);
+        let mut leader = kept.or_else(|| self.cluster.connect(address).ok())?;
+        let commit = leader.read_index().ok()?;
+        session.leader = Some(leader);
+        Some(commit)
     }
 
     /// The nodes beside this one: those that the last search has found, and the members that were added since.
@@ -312,17 +319,16 @@ impl Follower {
         self.known.iter().cloned().chain(added).filter(|other| other != address).collect()
     }
 
-    /// Changes to another known node that has more entries, if there is one. A search would wait for a node that hangs,
-    /// while the others compact their logs.
-    fn go_on_without(&mut self, address: &str) -> bool {
-        let others = self.others(address);
+    /// Changes to the first of these nodes that has more entries, if there is one. A search would wait for a node that
+    /// hangs, while the others compact their logs.
+    fn go_on_with(&mut self, others: Vec<String>) -> bool {
         let node = self.end().and_then(|(line, link)| self.any_with_more(&others, line, link));
         node.map(|node| self.use_node(node)).is_some()
     }
 
     /// Finds a node that continues the archive, or else begins a new run.
     fn connect(&mut self) -> Result<(), Error> {
-        if self.failed.take().is_some_and(|failed| self.go_on_without(&failed)) {
+        if self.failed.take().is_some_and(|failed| self.go_on_with(self.others(&failed))) {
             return Ok(());
         }
         let addresses = self.cluster.addresses()?;
@@ -347,7 +353,15 @@ impl Follower {
     fn use_node(&mut self, node: Box<dyn Node>) {
         self.has_read = false; // a read belongs to its session
         let began_ms = self.cluster.now_ms();
-        self.session = Some(Session { node, began_ms, checked_ms: began_ms, pause_ms: CHECK_MS, read: None });
+        self.session = Some(Session {
+            node,
+            began_ms,
+            checked_ms: began_ms,
+            pause_ms: CHECK_MS,
+            due: Index(0),
+            leader: None,
+            read: None,
+        });
     }
 
     fn attach(&mut self, address: &str, addresses: &[String]) -> Result<(), Error> {

@@ -552,7 +552,7 @@ fn the_archiver_leaves_a_node_that_is_cut_off_before_its_next_read_c190() {
     }
 }
 
-/// Counterexample: a follower with a full disk still gets a few entries, so it is never quiet.
+/// Counterexample: a follower with a full disk or a slow link still gets a few entries, so it is never quiet.
 #[test]
 fn the_archiver_leaves_a_node_whose_log_crawls_c190() {
     for node in 0..NODES {
@@ -560,7 +560,7 @@ fn the_archiver_leaves_a_node_whose_log_crawls_c190() {
         rig.run(3_000, true);
         let last = rig.world().last();
         (0..10).for_each(|_| rig.world().write());
-        for synced in 1..=3 {
+        for synced in 1..=6 {
             rig.world().nodes[node].synced_to = Some(last + synced);
             rig.world().pass(200);
             rig.follow(0);

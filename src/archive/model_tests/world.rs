@@ -19,7 +19,7 @@ use protocol::roster::Membership;
 use protocol::transaction::{Step, TransactionBuilder, Ttl};
 use protocol::{ClusterId, Entry, EntryKind, Incarnation, Index, LogTime, NodeId, Position, Sequence, Term};
 
-use crate::cluster::{Cluster, Condition, Node};
+use crate::cluster::{Cluster, Node, Standing};
 use crate::location::Storage;
 use crate::Error;
 
@@ -281,12 +281,15 @@ impl Node for Connection {
         self.node.to_string()
     }
 
-    fn condition(&mut self) -> Result<Condition, Error> {
+    /// Each node that is not cut off knows the commit index as well as a leader.
+    fn standing(&mut self) -> Result<Standing, Error> {
         let Process { stuck_at, synced_to, .. } = self.process()?;
-        Ok(match synced_to {
-            _ if stuck_at.is_some() || !self.world.0.borrow().has_majority() => Condition::Leaderless,
-            Some(_) => Condition::Impaired,
-            None => Condition::Sound,
+        let world = self.world.0.borrow();
+        let commit = stuck_at.unwrap_or(world.last());
+        Ok(Standing {
+            readable: Index(commit.min(synced_to.unwrap_or(commit))),
+            commit: Index(commit),
+            leader: (stuck_at.is_none() && world.has_majority()).then(|| self.address()),
         })
     }
 
