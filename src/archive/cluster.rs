@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use client::{Access, Cause, Client, FetchError, Reason, Role, ScanOptions, Settings, SnapshotFetch, SnapshotFile};
 use protocol::log_fetch::{LogFetch, LogPage};
-use protocol::{Chain, ClusterId, Index};
+use protocol::{Chain, ClusterId, Index, Term};
 
 use crate::object::{LineName, Link};
 use crate::Error;
@@ -48,6 +48,7 @@ pub(crate) struct Standing {
     /// The last entry that the node can serve.
     pub(crate) readable: Index,
     pub(crate) commit: Index,
+    pub(crate) term: Term,
     /// The leader's address, which is [`Node::address`] if the node leads itself.
     pub(crate) leader: Option<String>,
 }
@@ -233,6 +234,7 @@ impl Node for RemoteNode {
         Ok(Standing {
             readable: status.applied_index.min(status.durable_index),
             commit: status.commit_index,
+            term: status.term,
             leader: leader.map(|leader| if leader.id == status.id { address } else { leader.client_address.clone() }),
         })
     }

@@ -8,7 +8,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use protocol::log_fetch::LogFetch;
-use protocol::{ClusterId, Index};
+use protocol::{ClusterId, Index, Term};
 
 use crate::chunk::{OpenChunk, TIMES_HINT};
 use crate::cluster::{probe, Cluster, Node, Relation, Standing};
@@ -26,8 +26,9 @@ const IDLE_MARK_MS: u64 = 60_000;
 const SESSION_MS: u64 = 60_000;
 /// The node is compared with the leader this often.
 const CHECK_MS: u64 = 500;
-/// The pause after a check lasts at least this many times as long as the check, which may wait for a node that hangs.
-const PAUSE_PER_CHECK: u64 = 16;
+/// The leader of a term is asked again only after this many times the duration of the last request, which holds up the
+/// archiver if that leader cannot be reached.
+const PAUSE_PER_REQUEST: u64 = 16;
 /// A round waits this long for the node to make the entries of its read durable.
 const ROUND_WAIT_MS: u64 = 1_000;
 pub(crate) const PAGE_BYTES: u32 = 256 * 1024;
@@ -84,15 +85,23 @@ pub(crate) struct Follower {
 struct Session {
     node: Box<dyn Node>,
     began_ms: u64,
-    /// The end of the last comparison with the leader, and the pause until the next one.
+    /// The time of the last comparison with the leader.
     checked_ms: u64,
-    pause_ms: u64,
     /// The leader's commit index at that time, which the node must have reached by the next.
     due: Index,
     /// The connection to the leader, if that is another node.
     leader: Option<Box<dyn Node>>,
+    pause: Pause,
     /// The time before a linearizable read, and its index, until the entries up to it have arrived.
     read: Option<(u64, Index)>,
+}
+
+/// The time in which the leader of a term is not asked.
+#[derive(Default)]
+struct Pause {
+    term: Term,
+    began_ms: u64,
+    ms: u64,
 }
 
 enum Found {
@@ -282,35 +291,40 @@ impl Follower {
     /// A node that is cut off or lags answers like an idle or a calm one, while the others compact their logs. Returns
     /// whether another has taken its place.
     fn leave_if_behind(&mut self) -> Result<bool, Error> {
-        let began_ms = self.cluster.now_ms();
+        let now_ms = self.cluster.now_ms();
         let session = self.session.as_mut().expect("it is connected");
-        if began_ms.abs_diff(session.checked_ms) < session.pause_ms {
+        if now_ms.abs_diff(session.checked_ms) < CHECK_MS {
             return Ok(false);
         }
-        let Standing { readable, commit, leader } = session.node.standing()?;
+        let Standing { readable, commit, term, leader } = session.node.standing()?;
         let address = session.node.address();
         let is_behind = leader.is_none() || readable < session.due;
         let leader = leader.filter(|leader| *leader != address);
         if is_behind && self.go_on_with(Vec::from_iter(leader.iter().cloned().chain(self.others(&address)))) {
             return Ok(true);
         }
-        let due = leader.and_then(|leader| self.commit_of(&leader)).unwrap_or(commit);
+        let due = leader.and_then(|leader| self.commit_of(&leader, term)).unwrap_or(commit);
         let session = self.session.as_mut().expect("it is connected");
         session.due = due;
         session.checked_ms = self.cluster.now_ms();
-        let took_ms = session.checked_ms.abs_diff(began_ms);
-        session.pause_ms = took_ms.saturating_mul(PAUSE_PER_CHECK).clamp(CHECK_MS, SESSION_MS);
         Ok(false)
     }
 
-    /// The commit index of the leader at this address, if it answers.
-    fn commit_of(&mut self, address: &str) -> Option<Index> {
+    /// The commit index of the leader at this address, if it is asked and answers.
+    fn commit_of(&mut self, address: &str, term: Term) -> Option<Index> {
+        let asked_ms = self.cluster.now_ms();
         let session = self.session.as_mut()?;
+        if session.pause.term == term && asked_ms.abs_diff(session.pause.began_ms) < session.pause.ms {
+            return None;
+        }
         let kept = session.leader.take().filter(|leader| leader.address() == address);
         let mut leader = kept.or_else(|| self.cluster.connect(address).ok())?;
-        let commit = leader.read_index().ok()?;
-        session.leader = Some(leader);
-        Some(commit)
+        let commit = leader.read_index().ok();
+        session.leader = commit.map(|_| leader);
+        let began_ms = self.cluster.now_ms();
+        let ms = began_ms.abs_diff(asked_ms).saturating_mul(PAUSE_PER_REQUEST).min(SESSION_MS);
+        session.pause = Pause { term, began_ms, ms };
+        commit
     }
 
     /// The nodes beside this one: those that the last search has found, and the members that were added since.
@@ -357,7 +371,7 @@ impl Follower {
             node,
             began_ms,
             checked_ms: began_ms,
-            pause_ms: CHECK_MS,
+            pause: Pause::default(),
             due: Index(0),
             leader: None,
             read: None,

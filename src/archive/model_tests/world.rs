@@ -289,6 +289,7 @@ impl Node for Connection {
         Ok(Standing {
             readable: Index(commit.min(synced_to.unwrap_or(commit))),
             commit: Index(commit),
+            term: protocol::Term(1),
             leader: (stuck_at.is_none() && world.has_majority()).then(|| self.address()),
         })
     }
