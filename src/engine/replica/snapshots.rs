@@ -211,8 +211,10 @@ impl Replica {
             return;
         }
         // The other nodes may commit entries that are not durable here yet. After a power loss the log would restart after a snapshot of those
-        // entries, and that one file would be their only local copy (C-5). So wait for the disk, unless it is always behind.
-        if self.is_ahead_of_disk() && !threshold.is_far_exceeded_by(self.snapshots.replay) {
+        // entries, and that one file would be their only local copy (C-5). So wait for the disk, while the log may grow.
+        // A disk is always behind during a catch-up, or while its log is slowed down for this very snapshot (C-41).
+        let may_log_grow = !is_outdated && !threshold.is_far_exceeded_by(self.snapshots.replay);
+        if may_log_grow && self.is_ahead_of_disk() {
             return;
         }
         let measured = measure();

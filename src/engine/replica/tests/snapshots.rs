@@ -150,6 +150,20 @@ fn a_snapshot_waits_for_the_own_log_c05() {
     assert_eq!(takes(&held_after(3)), 1, "a disk that is always behind is not waited for");
 }
 
+/// Counterexample: a follower catches up, so its disk is always behind. Its log fills the volume before any snapshot.
+#[test]
+fn a_snapshot_that_the_disk_needs_does_not_wait_for_the_own_log_c41() {
+    let mut rig = led_with(3, u64::MAX);
+    rig.disk_held.insert(0);
+    rig.write(0, 1, TIMEOUT);
+    rig.settle();
+    assert!(rig.takes.is_empty());
+    let due = SpaceLimits { outdated: Some(Index(0)), ..SpaceLimits::default() };
+    rig.replicas[0].step(rig.now, Input::SpaceLimits(due));
+    rig.settle();
+    assert_eq!(rig.takes.len(), 1);
+}
+
 #[test]
 fn a_snapshot_request_waits_for_a_snapshot_of_all_earlier_writes() {
     let mut rig = led_with(1, u64::MAX);
