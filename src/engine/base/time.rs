@@ -39,6 +39,11 @@ impl Span {
         self.0 / 1_000_000
     }
 
+    /// The bytes that this rate moves in the span's whole milliseconds.
+    pub fn bytes_at(self, bytes_per_second: u64) -> usize {
+        usize::try_from(bytes_per_second.saturating_mul(self.as_millis()) / 1_000).unwrap_or(usize::MAX)
+    }
+
     pub const fn as_micros(self) -> u64 {
         self.0 / 1_000
     }

@@ -42,9 +42,8 @@ pub fn log_pause_max(election_timeout: Span) -> Span {
 impl Raft {
     /// Takes the limit on the log's rate. A leader then appends only as much at once as one pause makes up for.
     pub fn set_log_rate(&mut self, bytes_per_second: Option<u64>) {
-        let pause_ms = log_pause_max(self.settings.tuning.election_timeout_min).as_millis();
-        let bytes = bytes_per_second.and_then(|rate| usize::try_from(rate.saturating_mul(pause_ms) / 1_000).ok());
-        self.undurable_bytes_max = bytes.unwrap_or(usize::MAX).max(1);
+        let pause = log_pause_max(self.settings.tuning.election_timeout_min);
+        self.undurable_bytes_max = bytes_per_second.map_or(usize::MAX, |rate| pause.bytes_at(rate).max(1));
     }
 
     /// How long this node, as a leader, waits for a sync before it considers giving up its role.

@@ -59,7 +59,7 @@ impl LogRate {
     /// The largest group that the longest pause makes up for, if its commit lasts for `takes`.
     pub(super) fn group_bytes_max(&self, takes: Span) -> Option<usize> {
         let rate = Some(self.max.load(Relaxed)).filter(|rate| *rate > 0)?;
-        (rate.saturating_mul((self.pause_max + takes).as_millis()) / 1_000).try_into().ok()
+        Some((self.pause_max + takes).bytes_at(rate))
     }
 
     /// The pause after a group commit that has appended `bytes` and has lasted for `took`.
