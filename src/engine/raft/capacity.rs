@@ -102,13 +102,22 @@ impl Raft {
         self.capacities = Capacities { own, own_alone, majority, majority_alone, others_have_more, is_cut_off };
     }
 
-    /// Leader: whether to stop sending entries to a follower, because a majority can store them without it. On a full
-    /// disk they would block the sync of its next vote. Before that, they would take the space of the snapshot that
-    /// compacts its log. A follower that only lacks memory needs them, because they may free some.
+    /// Leader: whether to stop sending entries to a follower. On a full disk they would block the sync of its next vote.
+    /// Before that, they would take the space of the snapshot that compacts its log. A follower that only lacks memory
+    /// needs them, because they may free some.
     pub(super) fn is_paused(&self, peer: &Progress) -> bool {
-        let Some(capacity) = peer.capacity.filter(|own| self.capacities.majority.exceeds(*own)) else { return false };
+        let Some(capacity) = peer.capacity else { return false };
         let is_disk_short = || self.report_of(peer.id).is_some_and(|report| report.is_short_of_space);
-        capacity == Capacity::None || capacity == Capacity::Removals && is_disk_short()
+        let lacks_space = capacity == Capacity::None || capacity == Capacity::Removals && is_disk_short();
+        lacks_space && (self.capacities.majority.exceeds(capacity) || self.has_backlog(peer))
+    }
+
+    /// Leader: whether a follower lacks more committed entries than are sent at once. They were accepted without regard
+    /// to its space, so its reserve does not cover them, even if a majority now needs it.
+    fn has_backlog(&self, peer: &Progress) -> bool {
+        // An entry that has left the memory is followed by many others.
+        let take = |left: usize, index| left.checked_sub(self.log.entry(Index(index))?.encoded_len());
+        (peer.matched.next().0..=self.commit.0).try_fold(self.settings.tuning.inflight_bytes_max, take).is_none()
     }
 
     /// Whether a follower that has reached `index` has no space for further entries.

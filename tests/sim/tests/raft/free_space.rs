@@ -71,6 +71,31 @@ fn entries_do_not_take_the_space_of_a_followers_next_snapshot_c41() {
     }
 }
 
+/// Counterexample: keys were written and removed while a follower was down. It is needed, and replays them until its
+/// disk is full. Then not even the leader's small snapshot fits.
+#[test]
+fn a_follower_that_is_needed_gets_a_snapshot_instead_of_a_backlog_without_space_c41() {
+    let mut net = Net::led_tuned(3, |settings| settings.tuning.inflight_bytes_max = 1_000);
+    net.raft_mut(2).set_capacity(Capacity::Removals);
+    let short = DiskReport { is_short_of_space: true, ..DiskReport::default() };
+    let now = net.now;
+    net.raft_mut(0)
+        .set_reports(now, (0..).map(NodeId).zip([DiskReport::default(), DiskReport::default(), short]).collect());
+    net.run(HB.times(3));
+    let before = net.last_index(2);
+    for _ in 0..20 {
+        net.propose(0, "a key").expect("a majority has space");
+        net.run(HB);
+    }
+    net.crash(1);
+    net.run(ET.times(4));
+    assert_eq!(net.last_index(2), before);
+    net.snapshot(0);
+    net.propose(0, "a removal").expect("it leads");
+    net.run(HB.times(4));
+    assert_eq!((net.node(2).fetches.len(), net.last_index(2)), (1, net.last_index(0)));
+}
+
 #[test]
 fn a_full_leader_steps_down_for_nodes_with_space_c41() {
     let mut net = Net::led(3);
