@@ -253,7 +253,9 @@ impl Raft {
         }
         let (base, durable) = (self.log.base().id.index, self.log.durable());
         let archived = self.snapshots.retention.archived.unwrap_or(Index(u64::MAX));
-        let compaction_point = self.snapshots.compaction_point(base, self.needed_by_followers(now).min(archived))?;
+        // A snapshot beyond the durable log must not hide an earlier one, whose space the log may be waiting for.
+        let floor = self.needed_by_followers(now).min(archived).min(durable);
+        let compaction_point = self.snapshots.compaction_point(base, floor)?;
         if compaction_point.id.index > durable {
             return None;
         }

@@ -137,6 +137,19 @@ fn the_log_is_compacted_up_to_the_newest_snapshot_once_that_is_verified_and_arch
     assert_eq!(base_with(&mut net, retention), verified, "the next snapshot is not verified");
 }
 
+/// Counterexample: the log waits for the space of the entries that were held, and so never reaches the newest snapshot.
+#[test]
+fn a_snapshot_beyond_the_durable_log_delays_no_compaction_up_to_an_earlier_one_c41() {
+    let mut net = three(|_| {});
+    let earlier = snapshot_after_a_write(&mut net);
+    base_with(&mut net, Retention { archived: Some(Index(0)), ..Retention::default() });
+    net.node_mut(0).disk_held = true;
+    let verified = snapshot_after_a_write(&mut net);
+    base_with(&mut net, Retention { verified, ..Retention::default() });
+    let asked = net.node(0).pending.iter().filter_map(|(_, append)| append.compact);
+    assert_eq!(Vec::from_iter(asked.map(|to| to.id.index)), [earlier]);
+}
+
 #[test]
 fn entries_for_a_silent_follower_yield_to_the_disk_c41() {
     for held_for in [HeldFor::Progressing, HeldFor::Answering, HeldFor::Nobody] {
