@@ -579,8 +579,11 @@ pub const RESERVE_STEP_BYTES: u64 = 256 << 20;
 pub const SPACE_POLL_MS: u64 = 500;
 /// The same while the log grows by whole segments, or a snapshot is being written.
 pub const SPACE_BUSY_POLL_MS: u64 = 100;
-/// Until a due snapshot is complete, the log is slowed down so that its remaining space would last this many seconds.
-pub const LOG_SPACE_LASTS_S: u64 = 4;
+/// Until a due snapshot is complete, the log is slowed down so that its remaining space would last as long as a
+/// snapshot takes, but at least this many seconds.
+pub const LOG_SPACE_SECONDS_MIN: u64 = 4;
+/// A snapshot that has taken longer than this may have been stuck, which must not slow the log of a large disk.
+pub const LOG_SPACE_SECONDS_MAX: u64 = 64;
 /// The log is never slowed down below this rate, in bytes per second.
 pub const LOG_BYTES_PER_SECOND_MIN: u64 = 1 << 20;
 /// A snapshot that lacks space waits this many milliseconds for the deletion of a log that has yielded.

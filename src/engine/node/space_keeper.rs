@@ -31,6 +31,10 @@ pub struct SpaceKeeper {
     busy_until: Time,
     /// The [`tasks`] that the last check has found.
     tasks: [bool; 2],
+    /// When the [`tasks`] have last changed, and the last index of the newest snapshot at that time.
+    tasks_since: (Time, Index),
+    /// The time that the newest snapshot took, if this process has taken or fetched it.
+    snapshot_took: Span,
     usage: Usage,
     report: SpaceReport,
     /// The largest [`Plan::snapshot_max`] so far. On ZFS, the size of a volume shrinks while others fill the pool.
@@ -72,6 +76,8 @@ impl SpaceKeeper {
             due: Time(0),
             busy_until: Time(0),
             tasks: [false; 2],
+            tasks_since: (Time(0), Index(0)),
+            snapshot_took: Span::ZERO,
             usage: Usage::default(),
             report: SpaceReport { for_snapshot: u64::MAX, ..SpaceReport::default() },
             snapshot_max: 0,
@@ -151,6 +157,7 @@ impl SpaceKeeper {
         if self.removal_failure.take().is_some() && self.verified == newest {
             self.remove_fallback(&mut worker.shared);
         }
+        self.time_tasks(now, newest, tasks(worker));
         let usage = self.measure(now, newest, state, worker);
         // An earlier process has let the fallback yield, and this one must regain it.
         if std::mem::take(&mut self.is_new) && usage.older == 0 && self.is_log_cut_off() {
@@ -159,7 +166,7 @@ impl SpaceKeeper {
         if usage.log != self.usage.log {
             self.busy_until = now + POLL;
         }
-        (self.usage, self.tasks) = (usage, tasks(worker));
+        self.usage = usage;
         self.due = now + if now < self.busy_until || usage.unfinished.is_some() { BUSY_POLL } else { POLL };
         let capacity_before = self.report.plan.capacity;
         self.failure = None;
@@ -183,6 +190,17 @@ impl SpaceKeeper {
         let is_short = plan.is_tight || plan.needs_space || plan.capacity != Capacity::Enough;
         let history_beyond = plan.next_max.filter(|max| state.is_held_at(*max)).map(|max| state.history_within(max));
         self.yielded = Yielded { fallback: is_alone && is_short, history_beyond };
+    }
+
+    fn time_tasks(&mut self, now: Time, newest: Index, tasks: [bool; 2]) {
+        let before = std::mem::replace(&mut self.tasks, tasks);
+        if before == tasks {
+            return;
+        }
+        let (began, newest_then) = std::mem::replace(&mut self.tasks_since, (now, newest));
+        if before.contains(&true) && newest > newest_then {
+            self.snapshot_took = now.since(began);
+        }
     }
 
     /// Fits the reserves, the spare files and the transfers to the disk as it is now, while the fallback yields. The
@@ -218,6 +236,7 @@ impl SpaceKeeper {
         };
         let is_busy = now < self.busy_until || log != self.usage.log;
         let is_settled = state.snapshot_bytes > 0 && !is_busy && unfinished(worker).is_none();
+        let task_takes = unfinished(worker).map_or(Span::ZERO, |_| now.since(self.tasks_since.0));
         Usage {
             next: (own + removed).max(offered),
             history: state.history_bytes + removed,
@@ -230,6 +249,7 @@ impl SpaceKeeper {
             older: older.unwrap_or(0),
             held: snapshots.held_bytes() + leftover,
             spares: self.preparer.spare_bytes(),
+            snapshot_seconds: task_takes.max(self.snapshot_took).as_millis() / 1_000,
             is_busy,
             is_reading_back: self.read_back.is_some(),
         }

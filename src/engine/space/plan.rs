@@ -59,6 +59,8 @@ pub struct Usage {
     /// Removed snapshots that are still being sent, and what an interrupted fetch has left.
     pub held: u64,
     pub spares: u64,
+    /// The time that the last snapshot took, or that the one in progress has taken if that is longer.
+    pub snapshot_seconds: u64,
     /// The log is growing fast, so the bound for a node at rest does not apply.
     pub is_busy: bool,
     /// The newest snapshot is being read back. Until that ends, the fallback cannot yield.
@@ -127,7 +129,7 @@ struct Budget<'a> {
     can_yield: u64,
     /// The free space, the reserves and the files that can yield.
     available: u64,
-    /// What the next snapshot leaves of `available`. The log gets no more, or it could never be compacted.
+    /// The part of `available` that the next snapshot leaves. The log gets no more, or it could never be compacted.
     for_log: u64,
 }
 
@@ -192,12 +194,13 @@ impl<'a> Budget<'a> {
         self.for_log.saturating_sub(accepts_all_from(self.log_needs) + self.sizes.segment)
     }
 
-    /// The rate at which the log's space lasts a few seconds. During a read-back, the fallback is not part of it.
+    /// The rate at which the log's space lasts for a snapshot. During a read-back, the fallback is not part of it.
     fn log_rate(&self) -> u64 {
         let at_hand = self.free + self.usage.spares + self.volume.log_reserve;
         let until_stall = at_hand.saturating_sub(self.log_needs / 4 + self.sizes.segment);
         let left = self.log_left().min(if self.usage.is_reading_back { until_stall } else { u64::MAX });
-        (left / limits::LOG_SPACE_LASTS_S).max(limits::LOG_BYTES_PER_SECOND_MIN)
+        let seconds = self.usage.snapshot_seconds.clamp(limits::LOG_SPACE_SECONDS_MIN, limits::LOG_SPACE_SECONDS_MAX);
+        (left / seconds).max(limits::LOG_BYTES_PER_SECOND_MIN)
     }
 
     fn is_snapshot_due(&self) -> bool {

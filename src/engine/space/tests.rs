@@ -362,19 +362,27 @@ fn the_log_stops_before_it_takes_the_space_of_the_next_snapshot_c41() {
 fn a_log_that_would_outrun_its_snapshot_is_slowed_down_instead_of_refused_c41() {
     const CHECKS_PER_SECOND: u64 = 10;
     let next = 300 * MIB;
-    let mut log = 0;
-    let mut written = None;
-    let mut capacity = Capacity::Enough;
-    while written < Some(next) {
-        let segments = (log / DEFAULTS.segment + 3) * DEFAULTS.segment;
-        let free = 905 * MIB - DEFAULTS.log_reserve - next - written.unwrap_or(0) - segments;
-        let volume = Volume { total: 974 * MIB, free, log_reserve: DEFAULTS.log_reserve, ..Volume::default() };
-        let usage = Usage { log: segments - 2 * DEFAULTS.segment, unfinished: written, ..with_state(next) };
-        let plan = Plan::new(&DEFAULTS, &usage, &volume, capacity);
-        capacity = plan.capacity;
-        assert_eq!(capacity, Capacity::Enough, "{usage:?}");
-        log += plan.log_bytes_per_second.unwrap_or(u64::MAX).min(100 * MIB) / CHECKS_PER_SECOND;
-        written = written.map(|bytes| bytes + 30 * MIB / CHECKS_PER_SECOND).or(plan.is_snapshot_due.then_some(0));
+    for disk_rate in [30 * MIB, 8 * MIB] {
+        let mut log = 0;
+        let mut written = None;
+        let mut capacity = Capacity::Enough;
+        while written < Some(next) {
+            let segments = (log / DEFAULTS.segment + 3) * DEFAULTS.segment;
+            let free = 905 * MIB - DEFAULTS.log_reserve - next - written.unwrap_or(0) - segments;
+            let volume = Volume { total: 974 * MIB, free, log_reserve: DEFAULTS.log_reserve, ..Volume::default() };
+            let snapshot_seconds = next / disk_rate;
+            let usage = Usage {
+                log: segments - 2 * DEFAULTS.segment,
+                unfinished: written,
+                snapshot_seconds,
+                ..with_state(next)
+            };
+            let plan = Plan::new(&DEFAULTS, &usage, &volume, capacity);
+            capacity = plan.capacity;
+            assert_eq!(capacity, Capacity::Enough, "{usage:?}");
+            log += plan.log_bytes_per_second.unwrap_or(u64::MAX).min(100 * MIB) / CHECKS_PER_SECOND;
+            written = written.map(|bytes| bytes + disk_rate / CHECKS_PER_SECOND).or(plan.is_snapshot_due.then_some(0));
+        }
     }
 }
 
