@@ -4,7 +4,7 @@
 //!
 //! | kind | payload, with sizes in bytes |
 //! |---|---|
-//! | 0xe3 | after (8), unstored (8), most bytes (4), lag (4), length of the name (4), name |
+//! | 0xe3 | after (8), unstored (8), holder (8), most bytes (4), lag (4), length of the name (4), name |
 //! | 0xe4 | cluster, last, previous, wall clock, log time, offset (8 each), flags (1), entries |
 //!
 //! Flag 1 says that `previous` is set, and flag 2 that the offset is.
@@ -17,7 +17,7 @@ use crate::frame::{self, Frame, Out};
 use crate::ids::{ClusterId, Index, LogTime};
 use crate::wire::{put_bytes, Fields};
 
-const FETCH_HEAD_BYTES: usize = 28;
+const FETCH_HEAD_BYTES: usize = 36;
 const PAGE_HEAD_BYTES: usize = 49;
 const HAS_PREVIOUS: u8 = 1;
 const HAS_OFFSET: u8 = 2;
@@ -29,6 +29,9 @@ pub struct LogFetch<'a> {
     pub after: Index,
     /// The number of entries up to `after` that the client has only in memory. It needs them again if it is killed.
     pub unstored: u64,
+    /// A random number for the client's process, or 0. Unless it is 0, the node keeps the entries that the client has
+    /// not stored, until a while after its last request.
+    pub holder: u64,
     /// The size of the entries to return. A page may be smaller, and has one entry even if that is larger. 0 asks for
     /// no entries.
     pub bytes_max: u32,
@@ -71,6 +74,7 @@ impl<'a> LogFetch<'a> {
         frame::write_numbered(Self::NUMBER, bytes, bytes, out, |out| {
             out.put_u64_le(self.after.0);
             out.put_u64_le(self.unstored);
+            out.put_u64_le(self.holder);
             out.put_u32_le(self.bytes_max);
             out.put_u32_le(self.lag);
             put_bytes(out, self.archive.as_bytes());
@@ -82,11 +86,12 @@ impl<'a> LogFetch<'a> {
         let mut fields = frame.fields_of(Self::NUMBER)?;
         let after = Index(fields.u64("after")?);
         let unstored = fields.u64("unstored")?;
+        let holder = fields.u64("holder")?;
         let bytes_max = fields.u32("bytes max")?;
         let lag = fields.u32("lag")?;
         let archive = fields.text("archive")?;
         fields.end()?;
-        Ok(Self { after, unstored, bytes_max, archive, lag })
+        Ok(Self { after, unstored, holder, bytes_max, archive, lag })
     }
 }
 

@@ -211,7 +211,7 @@ fn seal(key: &LessSafeKey, nonce: Nonce, bytes: &mut Vec<u8>) {
     key.seal_in_place_append_tag(nonce, Aad::empty(), bytes).expect("a block is far below the cipher's limit");
 }
 
-fn random<const N: usize>() -> io::Result<[u8; N]> {
+pub(crate) fn random<const N: usize>() -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
     SystemRandom::new().fill(&mut bytes).map_err(|_| io::Error::other("the system has no random numbers"))?;
     Ok(bytes)

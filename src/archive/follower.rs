@@ -41,6 +41,8 @@ const REACHES: [u64; 3] = [1 << 20, 1 << 25, u64::MAX];
 pub(crate) struct Archiver {
     /// The name under which nodes show the archive.
     pub(crate) name: String,
+    /// See [`LogFetch::holder`].
+    pub(crate) holder: u64,
     pub(crate) location: Location,
     pub(crate) recipients: Recipients,
     pub(crate) every_ms: u64,
@@ -61,6 +63,14 @@ pub(crate) struct Progress {
     unchecked: Vec<Object>,
     /// The sum of the [`replay_cost`] of all chunks that were stored.
     pub(crate) cost: u64,
+    /// The last entry that the follower has read, and the last one that it no longer needs.
+    read: Index,
+    stored: Index,
+    /// The cluster of this run, and the nodes at which the follower could go on.
+    pub(crate) cluster: ClusterId,
+    pub(crate) nodes: Vec<String>,
+    /// Whether the last writes had no times.
+    is_undated: bool,
 }
 
 pub(crate) struct Follower {
@@ -78,8 +88,6 @@ pub(crate) struct Follower {
     has_read: bool,
     /// The time of the last chunk that was cut, if that had no entries.
     idle_mark_ms: Option<u64>,
-    /// Whether the last writes had no times.
-    is_undated: bool,
 }
 
 struct Session {
@@ -121,11 +129,33 @@ impl Progress {
     pub(crate) fn has_base(&self) -> bool {
         self.base.as_ref().is_some_and(|(run, _)| *run == self.run)
     }
+
+    /// The age of the newest time that can be restored, in seconds. That takes a base, and writes with times (C-196).
+    fn lag(&self, now_ms: u64) -> u32 {
+        // A time after undated writes can be restored once the log has times and a later read is stored.
+        let has_times = |tip: &&Object| !self.is_undated || tip.offset_ms.is_some() && !tip.has_entries();
+        let tip = self.tip.as_ref().filter(has_times).filter(|_| self.has_base());
+        let age = tip.map(|tip| now_ms.saturating_sub(tip.time_ms) / 1_000);
+        age.and_then(|age| age.try_into().ok()).unwrap_or(LogFetch::NOT_RESTORABLE)
+    }
 }
 
 impl Archiver {
     pub(crate) fn progress(&self) -> MutexGuard<'_, Progress> {
         self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A request for no entries, which reports the archive's lag and the log that it lacks.
+    pub(crate) fn hold(&self, now_ms: u64) -> LogFetch<'_> {
+        let progress = self.progress();
+        LogFetch {
+            after: progress.read,
+            unstored: progress.read.0.saturating_sub(progress.stored.0),
+            holder: self.holder,
+            bytes_max: 0,
+            archive: &self.name,
+            lag: progress.lag(now_ms),
+        }
     }
 
     /// Looks for the base, and for the chunks that were stored since the last call. Forgets the base if one is gone,
@@ -174,7 +204,6 @@ impl Follower {
             unsent: VecDeque::new(),
             has_read: false,
             idle_mark_ms: None,
-            is_undated: false,
         }
     }
 
@@ -262,23 +291,18 @@ impl Follower {
 
     /// Returns whether it has stopped at a full chunk.
     fn fetch_entries(&mut self) -> Result<bool, Error> {
-        let report = LogFetch { archive: &self.archiver.name, lag: self.lag(), ..LogFetch::default() };
         let (Some(session), Some(open)) = (&mut self.session, &mut self.open) else { unreachable!("it is connected") };
         // A node under load always has more, so the step ends at what it had first.
         let mut goal = None;
-        let stored = self.unsent.front().map_or(&open.object, |(chunk, _)| chunk).from.index;
         loop {
-            let after = open.object.to.index;
-            let page = session.node.fetch(LogFetch {
-                after,
-                unstored: after.0 - stored.0,
-                bytes_max: PAGE_BYTES,
-                ..report
-            })?;
+            let hold = self.archiver.hold(self.cluster.now_ms());
+            let page = session.node.fetch(LogFetch { bytes_max: PAGE_BYTES, ..hold })?;
             if Relation::of(&page, open.object.line, open.object.to) != Relation::Continues {
                 return Err(Error::Cluster("the node no longer has the next entries".to_owned()));
             }
-            open.extend(&page, self.cluster.now_ms())?;
+            let extended = open.extend(&page, self.cluster.now_ms());
+            self.archiver.progress().read = open.object.to.index;
+            extended?;
             if let Some((asked_ms, _)) = session.read.take_if(|(_, index)| *index <= open.object.to.index) {
                 open.vouch(asked_ms, &page, self.cluster.now_ms());
             }
@@ -299,6 +323,7 @@ impl Follower {
         let Standing { readable, commit, term, leader } = session.node.standing()?;
         let address = session.node.address();
         let is_behind = leader.is_none() || readable < session.due;
+        self.list_nodes(&address);
         let leader = leader.filter(|leader| *leader != address);
         if is_behind && self.go_on_with(Vec::from_iter(leader.iter().cloned().chain(self.others(&address)))) {
             return Ok(true);
@@ -331,6 +356,10 @@ impl Follower {
     fn others(&self, address: &str) -> Vec<String> {
         let added = self.cluster.listed().into_iter().filter(|listed| !self.known.contains(listed));
         self.known.iter().cloned().chain(added).filter(|other| other != address).collect()
+    }
+
+    fn list_nodes(&self, own: &str) {
+        self.archiver.progress().nodes = [self.others(own), vec![own.to_owned()]].concat();
     }
 
     /// Changes to the first of these nodes that has more entries, if there is one. A search would wait for a node that
@@ -366,6 +395,7 @@ impl Follower {
 
     fn use_node(&mut self, node: Box<dyn Node>) {
         self.has_read = false; // a read belongs to its session
+        self.list_nodes(&node.address());
         let began_ms = self.cluster.now_ms();
         self.session = Some(Session {
             node,
@@ -407,7 +437,7 @@ impl Follower {
                 Found::Continued(other) if is_own(&strand) => {
                     self.use_node(other.unwrap_or(node));
                     self.begin_run(OpenChunk::after(&strand.tip), Some(Object::clone(&strand.tip)));
-                    self.is_undated = strand.lacks_times();
+                    self.archiver.progress().is_undated = strand.lacks_times();
                     (self.archiver.notes)(&format!("continuing the line {line} after revision {index}"));
                     return Ok(());
                 }
@@ -430,8 +460,7 @@ impl Follower {
     fn start(&mut self, mut node: Box<dyn Node>, line: LineName, before: Option<Object>) -> Result<(), Error> {
         let asked_ms = self.cluster.now_ms();
         let read_index = node.read_index()?;
-        let end =
-            LogFetch { after: LogFetch::END, archive: &self.archiver.name, lag: self.lag(), ..LogFetch::default() };
+        let end = LogFetch { after: LogFetch::END, unstored: 0, ..self.archiver.hold(asked_ms) };
         let mut page = node.fetch(end)?;
         // The last entries of the read may not be durable on this node yet.
         while page.last < read_index && self.cluster.now_ms().abs_diff(asked_ms) < ROUND_WAIT_MS {
@@ -449,9 +478,12 @@ impl Follower {
 
     fn begin_run(&mut self, open: OpenChunk, tip: Option<Object>) {
         assert!(self.unsent.is_empty(), "the chunks of the last run are stored");
+        let mut progress = self.archiver.progress();
+        progress.cluster = open.object.line.cluster;
+        progress.read = open.object.to.index;
+        progress.stored = progress.read;
         self.open = Some(open);
         self.idle_mark_ms = None;
-        let mut progress = self.archiver.progress();
         progress.tip = tip;
         progress.unchecked.clear();
         progress.run += 1;
@@ -487,8 +519,9 @@ impl Follower {
     fn cut(&mut self, idle_mark_ms: u64) -> Result<(), Error> {
         let Some(open) = &self.open else { return Ok(()) };
         let Object { kind, time_ms, from, is_undated, .. } = open.object;
-        if is_undated != self.is_undated && (is_undated || open.object.latest_ms > 0) {
-            self.is_undated = is_undated;
+        let was_undated = self.archiver.progress().is_undated;
+        if is_undated != was_undated && (is_undated || open.object.latest_ms > 0) {
+            self.archiver.progress().is_undated = is_undated;
             let times = if is_undated { format!("no times; {TIMES_HINT}") } else { "times again".to_owned() };
             (self.archiver.notes)(&format!("the writes after revision {} have {times}", from.index));
         }
@@ -518,19 +551,10 @@ impl Follower {
             let mut progress = self.archiver.progress();
             progress.run += u64::from(chunk.kind == Kind::Start);
             progress.cost = progress.cost.saturating_add(replay_cost(chunk));
+            progress.stored = chunk.to.index;
             progress.unchecked.push(chunk.clone());
             progress.tip = self.unsent.pop_front().map(|(chunk, _)| chunk);
         }
         Ok(())
-    }
-
-    /// The age of the newest time that can be restored, in seconds. That takes a base, and writes with times (C-196).
-    fn lag(&self) -> u32 {
-        let progress = self.archiver.progress();
-        // A time after undated writes can be restored once the log has times and a later read is stored.
-        let has_times = |tip: &&Object| !self.is_undated || tip.offset_ms.is_some() && !tip.has_entries();
-        let tip = progress.tip.as_ref().filter(has_times).filter(|_| progress.has_base());
-        let age = tip.map(|tip| self.cluster.now_ms().saturating_sub(tip.time_ms) / 1_000);
-        age.and_then(|age| age.try_into().ok()).unwrap_or(LogFetch::NOT_RESTORABLE)
     }
 }

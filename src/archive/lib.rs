@@ -12,7 +12,7 @@
 //! |---|---|
 //! | the format | `object` (names), `chunk` (contents), `seal` (zstd and `age`) |
 //! | the places, and what their listings prove | `location` (a directory or S3), `strand` |
-//! | the writer | `follower` stores chunks, `keeper` stores bases and applies `retention`, and both read a `cluster` |
+//! | the writer | `follower` stores chunks, `keeper` stores bases and applies `retention`, and both read a `cluster`, whose log `holders` keep |
 //! | the reader | `line` finds a point, `replay` builds its state, and `past` answers queries of the history |
 //! | the commands | `commands` and `replayed` |
 #![forbid(unsafe_code)]
@@ -24,6 +24,7 @@ mod cluster;
 mod commands;
 mod error;
 mod follower;
+mod holders;
 mod keeper;
 mod line;
 mod location;

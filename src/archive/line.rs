@@ -282,9 +282,10 @@ fn rest_of_log(cluster: &mut dyn Cluster, address: &str, tip: &Object) -> Result
     let asked_ms = cluster.now_ms();
     let present = node.read_index()?;
     let mut rest = OpenChunk::after(tip);
+    // The time is as good as a random number for a reader that ends within seconds.
+    let fetch = LogFetch { holder: asked_ms, bytes_max: PAGE_BYTES, ..LogFetch::default() };
     loop {
-        let page =
-            node.fetch(LogFetch { after: rest.object.to.index, bytes_max: PAGE_BYTES, ..LogFetch::default() })?;
+        let page = node.fetch(LogFetch { after: rest.object.to.index, ..fetch })?;
         let is_too_long = rest.entries.len() > UNSTORED_BYTES_MAX;
         if Relation::of(&page, tip.line, rest.object.to) != Relation::Continues || is_too_long {
             return Ok(None);

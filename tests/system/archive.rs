@@ -7,6 +7,7 @@ use std::time::Instant;
 use client::{FetchError, Index, SnapshotFetch};
 use protocol::log_fetch::LogFetch;
 use protocol::snapshot::GoneReason;
+use rustix::process::{kill_process, Pid, Signal};
 use serde_json::Value;
 
 use crate::harness::load::{parse_export, Load};
@@ -116,6 +117,30 @@ fn the_archiver_follows_a_cluster_that_grows_and_retires_its_first_node_c190() {
     wait_for_revision(&cluster, revision(&cluster, "update marker 2"));
 }
 
+/// Counterexample: only the archiver's own node keeps the log. It hangs, and the others have compacted theirs.
+#[test]
+fn every_node_keeps_the_log_that_the_archive_lacks_c190() {
+    let mut cluster = Cluster::start_with("archive-held", 3, Setup::with_flags(&["--segment-bytes=2MiB"]));
+    let archiver = start(&cluster);
+    let signal = |signal| kill_process(Pid::from_child(&archiver.0), signal).expect("it runs");
+    let knows_archive = |status: &Value| status.to_string().contains(&location(&cluster));
+    wait_until(LONG, "every node knows the archive", || {
+        cluster.status().iter().filter(|s| knows_archive(s)).count() == 3
+    });
+    signal(Signal::STOP);
+    let leader = cluster.wait_for_leader();
+    cluster.kill(leader);
+    cluster.retry(LONG, &["update", "marker", "0"]);
+    for round in 0..3 {
+        cluster.import((0..40).map(|key| (format!("k{round}-{key}"), "v".repeat(60_000))));
+        for node in (0..3).filter(|node| *node != leader) {
+            cluster.succeed(&format!("snapshot take --node {node}"));
+        }
+    }
+    signal(Signal::CONT);
+    wait_for_revision(&cluster, revision(&cluster, "update marker 1"));
+}
+
 #[test]
 fn a_removal_is_found_and_undone_after_the_history_was_compacted_c194() {
     let cluster = Cluster::start("archive-undo", 1);
@@ -147,8 +172,7 @@ fn a_removal_is_found_and_undone_after_the_history_was_compacted_c194() {
     cluster.succeed("history compact --all");
 
     // A stop stores the last writes, and the undo has to find these later ones in the node's log.
-    rustix::process::kill_process(rustix::process::Pid::from_child(&archiver.0), rustix::process::Signal::TERM)
-        .expect("it runs");
+    kill_process(Pid::from_child(&archiver.0), Signal::TERM).expect("it runs");
     assert!(support::wait_for(LONG, "the archiver stops", || archiver.0.try_wait().expect("a child")).success());
     cluster.succeed("put shop/c again");
     cluster.succeed("remove shop/c");
@@ -215,7 +239,14 @@ fn no_index_harms_a_node_and_archivers_take_no_place_of_a_backup_c190() {
     let cluster = Cluster::start("archive-fetch", 1);
     let last = revision(&cluster, "put k v");
     let open = || SnapshotFetch::open(&cluster.ports.client(0), LONG).expect("it connects");
-    let after = |index| LogFetch { after: Index(index), unstored: 9, bytes_max: u32::MAX, archive: "a", lag: u32::MAX };
+    let after = |index| LogFetch {
+        after: Index(index),
+        unstored: 9,
+        holder: index,
+        bytes_max: u32::MAX,
+        archive: "a",
+        lag: u32::MAX,
+    };
     let mut archivers = [open(), open()];
     for archiver in &mut archivers {
         wait_until(LONG, "the write is durable", || archiver.log(&after(0)).expect("a page").last.0 >= last);
@@ -226,6 +257,17 @@ fn no_index_harms_a_node_and_archivers_take_no_place_of_a_backup_c190() {
     assert!(matches!(open().log(&after(0)), Err(FetchError::Gone { reason: GoneReason::Busy, .. })));
     cluster.succeed(&format!("snapshot save {}", cluster.dir.join("b.snap").display()));
     assert!(cluster.succeed("status -o json").contains("archive_stale"));
+}
+
+/// Counterexample: two backups run, and the archiver cannot connect until one of them ends.
+#[test]
+fn backups_take_no_place_of_an_archiver_c190() {
+    let cluster = Cluster::start("archive-backups", 1);
+    cluster.succeed("snapshot take");
+    let open = || SnapshotFetch::open(&cluster.ports.client(0), LONG).expect("it connects");
+    let mut backups = [open(), open()];
+    backups.iter_mut().for_each(|backup| _ = backup.describe(Index(0)).expect("there is a snapshot"));
+    open().log(&LogFetch { bytes_max: 1, ..LogFetch::default() }).expect("a page");
 }
 
 #[test]

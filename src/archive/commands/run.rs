@@ -12,6 +12,7 @@ use notation::Millis;
 use crate::age::{Recipient, RECIPIENTS_MAX};
 use crate::cluster::{Cluster as _, Remote};
 use crate::follower::{Archiver, Follower};
+use crate::holders::Holders;
 use crate::keeper::{Keeper, DAILY};
 use crate::location::{self, Location};
 use crate::seal::{self, Recipients};
@@ -77,6 +78,7 @@ pub(super) fn run(arguments: &RunArgs, globals: &Globals) -> Result<ExitCode, Er
     let notes = crate::notes(globals);
     let archiver = Arc::new(Archiver {
         name: arguments.name.clone().unwrap_or_else(|| arguments.location.display().to_string()),
+        holder: u64::from_le_bytes(crate::age::random().map_err(Error::storage("draw", "a random number"))?).max(1),
         location,
         recipients,
         every_ms: arguments.every.as_millis() as u64,
@@ -86,6 +88,7 @@ pub(super) fn run(arguments: &RunArgs, globals: &Globals) -> Result<ExitCode, Er
     });
     let is_stopped_within = cli::stop_signals();
     let mut follower = Follower::new(archiver.clone(), Box::new(cluster.clone()));
+    let mut holders = Holders::new(archiver.clone(), cluster.clone());
     let shared = archiver.clone();
     let keeper = std::thread::spawn(move || keep(shared, cluster));
     let mut retries = Retries { notes, subject: "the log", pause_max: FOLLOWER_PAUSE_MAX, failing: None };
@@ -95,6 +98,7 @@ pub(super) fn run(arguments: &RunArgs, globals: &Globals) -> Result<ExitCode, Er
             Ok(true) => Duration::ZERO,
             result => retries.pause_after(result.map(drop)),
         };
+        holders.start_missing();
         assert!(!keeper.is_finished(), "an archiver that stores no bases must not seem to work");
         if is_stopped_within(pause) {
             break;

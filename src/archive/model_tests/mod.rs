@@ -79,6 +79,7 @@ impl Rig {
     fn start(&mut self, place: usize) {
         let archiver = Arc::new(Archiver {
             name: "model".to_owned(),
+            holder: 1,
             location: Location(self.bucket.clone()),
             recipients: self.recipients.clone(),
             every_ms: EVERY_MS,

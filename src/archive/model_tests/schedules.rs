@@ -413,6 +413,7 @@ fn an_archiver_finds_the_end_of_its_newest_line_without_listing_all_of_it_c191()
     }
     let archiver = Archiver {
         name: "model".to_owned(),
+        holder: 1,
         location: Location(rig.bucket.clone()),
         recipients: Recipients::default(),
         every_ms: EVERY_MS,

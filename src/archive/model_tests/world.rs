@@ -308,7 +308,7 @@ impl Node for Connection {
         if !fetch.archive.is_empty() {
             world.lag = Some(fetch.lag);
         }
-        if fetch.bytes_max > 0 {
+        if fetch.holder != 0 && fetch.after != LogFetch::END {
             world.held_after = Some(fetch.after.0 - fetch.unstored);
         }
         let count = if fetch.bytes_max == 0 { 0 } else { 1 + world.random.below(8) as usize };

@@ -471,7 +471,11 @@ pub const SNAPSHOTS_SERVED_MAX: usize = 4;
 pub const BACKUPS_SERVED_MAX: usize = 2;
 /// Maximum number of clients that follow the log at once. They do not count as backups, because they never finish.
 pub const ARCHIVERS_SERVED_MAX: usize = 2;
-/// Maximum number of archives whose lag a node shows. Those of its settings come first.
+/// Maximum number of other snapshot connections of clients. They have only just opened, or only hold the log.
+pub const LOG_HOLDERS_SERVED_MAX: usize = 16;
+/// A node keeps the log for an archive for this many milliseconds after its archiver's last request.
+pub const LOG_HOLD_MS: u64 = 30_000;
+/// Maximum number of holds on the log, and of archives whose lag a node shows. Those of its settings come first.
 pub const ARCHIVES_MAX: usize = 64;
 /// A longer name of an archive is shown without its beginning.
 pub const ARCHIVE_NAME_BYTES_MAX: usize = 256;

@@ -9,6 +9,7 @@ pub mod download;
 pub mod enrolment;
 pub mod greeting;
 pub mod links;
+mod log_holds;
 pub mod log_reads;
 pub mod log_writer;
 pub mod pace;

@@ -11,6 +11,7 @@ use protocol::{Chain, Frame, Index, NodeId, Term};
 
 use super::backup_files::Backups;
 use super::download::{BackupPart, Download, Ticket, WantedPart};
+use super::log_holds::LogHolds;
 use super::pace::Throttle;
 use super::snapshot_worker::Shared;
 use crate::limits;
@@ -25,14 +26,9 @@ const BUSY: &str = "too many snapshots are being fetched from this node";
 /// Answers snapshot fetches from peers and clients.
 #[derive(Default)]
 pub struct SnapshotServer {
-    /// The number of open peer connections.
-    peers: usize,
-    /// The number of open client connections.
-    clients: usize,
-    /// [`Connection::archived`] of each connection that follows the log. They are not counted in `clients`.
-    archivers: Vec<Index>,
-    /// The deadline and the position of the archiver whose connection has closed last. It may be restarting.
-    departed_archiver: Option<(Time, Index)>,
+    /// The number of open connections in each [`Role`].
+    connections: [usize; 4],
+    pub(super) holds: LogHolds,
     /// Snapshots that end before this index are not sent any further, because their space is needed (C-41).
     oldest_sent: Index,
     /// The rate limit shared by all peer connections.
@@ -59,53 +55,65 @@ pub struct Connection {
     peer: Option<NodeId>,
     /// The snapshot that was asked for last.
     file: Option<Arc<SnapshotSender>>,
-    /// The connection was refused, and closes once its output is sent.
-    is_refused: bool,
-    /// If the client has fetched log entries, the index after which it needs them.
-    archived: Option<Index>,
+    /// `None` if the connection was refused. It then closes once its output is sent.
+    role: Option<Role>,
     /// The connection closes if no further request is handled before this time.
     deadline: Time,
     /// When progress was last reported to the replica.
     reported_at: Time,
 }
 
+/// The use of a connection. Each has its own limit, so that backups keep out neither a follower nor an archiver.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Role {
+    Peer,
+    /// A client that has asked for neither a snapshot nor entries.
+    Holder,
+    Backup,
+    Archiver,
+}
+
 impl SnapshotServer {
     /// Registers a connection from an admitted node, or from a client if `peer` is `None`. Beyond the connection limit, writes a refusal.
     pub fn open(&mut self, now: Time, peer: Option<NodeId>, output: &mut Vec<u8>) -> Connection {
-        self.close_idle_downloads(now);
-        let max = if peer.is_some() { limits::SNAPSHOTS_SERVED_MAX } else { limits::BACKUPS_SERVED_MAX };
-        let open = self.connection_count(peer);
-        let is_refused = *open >= max;
-        *open += 1;
-        if is_refused {
-            refuse(output, GoneReason::Busy, BUSY);
-        }
+        self.open_as(now, peer.map_or(Role::Holder, |_| Role::Peer), peer, output)
+    }
+
+    fn open_as(&mut self, now: Time, role: Role, peer: Option<NodeId>, output: &mut Vec<u8>) -> Connection {
         let deadline = now + Span::millis(limits::SNAPSHOT_IDLE_MS);
-        Connection { peer, file: None, is_refused, archived: None, deadline, reported_at: Time(0) }
+        let mut connection = Connection { peer, role: None, file: None, deadline, reported_at: Time(0) };
+        self.admit(now, &mut connection, role, output);
+        connection
     }
 
-    pub fn close(&mut self, connection: Connection) {
-        self.uncount(&connection);
-        if let Some(archived) = connection.archived {
-            self.departed_archiver = Some((connection.deadline, archived));
+    /// Gives the connection this role, or else writes a refusal. Returns whether it has the role.
+    fn admit(&mut self, now: Time, connection: &mut Connection, role: Role, output: &mut Vec<u8>) -> bool {
+        self.close_idle_downloads(now);
+        self.release(connection);
+        let max = match role {
+            Role::Peer => limits::SNAPSHOTS_SERVED_MAX,
+            Role::Holder => limits::LOG_HOLDERS_SERVED_MAX,
+            Role::Backup => limits::BACKUPS_SERVED_MAX,
+            Role::Archiver => limits::ARCHIVERS_SERVED_MAX,
+        };
+        if self.connections[role as usize] < max {
+            self.connections[role as usize] += 1;
+            connection.role = Some(role);
+        } else {
+            let why = if role == Role::Archiver { "too many archivers are reading from this node" } else { BUSY };
+            refuse(output, GoneReason::Busy, why);
+        }
+        connection.role.is_some()
+    }
+
+    fn release(&mut self, connection: &mut Connection) {
+        if let Some(role) = connection.role.take() {
+            self.connections[role as usize] -= 1;
         }
     }
 
-    fn uncount(&mut self, connection: &Connection) {
-        match self.archivers.iter().position(|archived| Some(*archived) == connection.archived) {
-            Some(place) => _ = self.archivers.swap_remove(place),
-            None => *self.connection_count(connection.peer) -= 1,
-        }
-    }
-
-    /// The index after which the connected archivers need the log.
-    pub(super) fn archived(&self) -> Option<Index> {
-        self.archivers.iter().min().copied()
-    }
-
-    /// Whether an archiver that has left a moment ago would need entries up to `index` if it came back.
-    pub(super) fn expects_archiver_before(&self, now: Time, index: Index) -> bool {
-        self.departed_archiver.is_some_and(|(deadline, archived)| now < deadline && archived < index)
+    pub fn close(&mut self, mut connection: Connection) {
+        self.release(&mut connection);
     }
 
     /// Ends the transfers of snapshots that end before `index`, so that their files are closed.
@@ -121,15 +129,15 @@ impl SnapshotServer {
     /// The earliest time at which the connection's next frame may be answered, which may be in the past. `is_flushed` means that all the
     /// connection's output has been sent. An error is the reason to close the connection.
     pub fn next(&self, now: Time, connection: &Connection, is_flushed: bool) -> Result<Time, &'static str> {
-        let throttle = if connection.peer.is_some() { &self.throttle } else { &self.backup_throttle };
-        match is_flushed {
+        match connection.role {
             _ if now >= connection.deadline => Err("the connection was idle for too long"),
             _ if self.is_given_up(connection.file.as_deref()) => Err("the disk space of its snapshot is needed"),
-            false => Ok(connection.deadline),
-            true if connection.is_refused => Err("it was refused"),
+            _ if !is_flushed => Ok(connection.deadline),
+            None => Err("it was refused"),
+            Some(Role::Peer) => Ok(self.throttle.due().min(connection.deadline)),
+            Some(Role::Backup) => Ok(self.backup_throttle.due().min(connection.deadline)),
             // The log comes at the rate of the writes, and an archiver that is held below it would never catch up.
-            true if connection.archived.is_some() => Ok(now),
-            true => Ok(throttle.due().min(connection.deadline)),
+            Some(Role::Holder | Role::Archiver) => Ok(now),
         }
     }
 
@@ -143,11 +151,13 @@ impl SnapshotServer {
         output: &mut Vec<u8>,
     ) -> Result<(), String> {
         let mut fetch = match Transfer::decode(frame) {
-            Ok(Transfer::Fetch(_)) if connection.archived.is_some() => return Err("it follows the log".to_owned()),
             Ok(Transfer::Fetch(fetch)) => fetch,
             Ok(other) => return Err(format!("it sent {}", other.kind())),
             Err(error) => return Err(error.to_string()),
         };
+        if connection.peer.is_none() && !self.admit(now, connection, Role::Backup, output) {
+            return Ok(());
+        }
         connection.deadline = now + Span::millis(limits::SNAPSHOT_IDLE_MS);
         match connection.peer {
             Some(peer) if fetch.offset == 0 && fetch.bytes_max > 0 => {
@@ -156,7 +166,10 @@ impl SnapshotServer {
             Some(_) => {}
             None => connection.find_backup(&mut fetch, &shared.snapshots, &self.backups),
         }
-        let bytes = connection.answer(&fetch, shared, output);
+        let Some(bytes) = connection.answer(&fetch, shared, output) else {
+            self.release(connection);
+            return Ok(());
+        };
         shared.recorder.add(Counter::SnapshotBytesSent, bytes);
         match (connection.peer, &connection.file) {
             (Some(peer), _) => {
@@ -189,25 +202,16 @@ impl SnapshotServer {
     ) {
         assert!(connection.peer.is_none(), "members get their entries from Raft");
         connection.deadline = now + Span::millis(limits::SNAPSHOT_IDLE_MS);
-        let is_full = self.archivers.len() >= limits::ARCHIVERS_SERVED_MAX;
-        if fetch.bytes_max > 0 && connection.archived.is_none() && is_full {
-            connection.is_refused = true;
-            return refuse(output, GoneReason::Busy, "too many archivers are reading from this node");
+        if fetch.bytes_max > 0 && !self.admit(now, connection, Role::Archiver, output) {
+            return;
         }
         match read() {
             Ok(page) => {
-                if fetch.bytes_max > 0 {
-                    // Holding the log does not help an archiver whose entries are already gone.
-                    let stored = Index(fetch.after.0.saturating_sub(fetch.unstored));
-                    let archived = if page.previous.is_some() { stored } else { LogFetch::END };
-                    self.uncount(connection);
-                    self.archivers.push(archived);
-                    connection.archived = Some(archived);
-                }
+                self.holds.renew(now, fetch, &page);
                 page.encode(output);
             }
             Err(error) => {
-                connection.is_refused = true;
+                self.release(connection);
                 refuse(output, GoneReason::Unreadable, &error.to_string());
             }
         }
@@ -256,11 +260,8 @@ impl SnapshotServer {
     }
 
     fn open_download(&mut self, now: Time, download: Download) -> Result<OpenDownload, String> {
-        let connection = self.open(now, None, &mut Vec::new());
-        if connection.is_refused {
-            self.close(connection);
-            return Err(BUSY.to_owned());
-        }
+        let connection = self.open_as(now, Role::Backup, None, &mut Vec::new());
+        connection.role.ok_or(BUSY)?;
         Ok(OpenDownload { ticket: Ticket::default(), connection, download })
     }
 
@@ -306,14 +307,6 @@ impl SnapshotServer {
             self.close(idle.connection);
         }
     }
-
-    fn connection_count(&mut self, peer: Option<NodeId>) -> &mut usize {
-        if peer.is_some() {
-            &mut self.peers
-        } else {
-            &mut self.clients
-        }
-    }
 }
 
 impl Connection {
@@ -326,18 +319,17 @@ impl Connection {
         self.file = self.file.take().or_else(|| backups.find(fetch.last.index));
     }
 
-    /// Writes the requested chunk or a refusal to `output`. Returns the number of file bytes written.
-    fn answer(&mut self, fetch: &Fetch, shared: &mut Shared, output: &mut Vec<u8>) -> u64 {
+    /// Writes the requested chunk or a refusal to `output`. Returns the size of the chunk.
+    fn answer(&mut self, fetch: &Fetch, shared: &mut Shared, output: &mut Vec<u8>) -> Option<u64> {
         match self.read(fetch, shared) {
             Ok((Summary { position, bytes: total, hash, .. }, bytes)) => {
                 let (index, offset) = (position.id.index, fetch.offset);
                 Transfer::Chunk(Chunk { index, offset, total, hash, bytes: &bytes }).encode(output);
-                bytes.len() as u64
+                Some(bytes.len() as u64)
             }
             Err((reason, why)) => {
                 refuse(output, reason, &why);
-                self.is_refused = true;
-                0
+                None
             }
         }
     }

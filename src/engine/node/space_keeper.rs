@@ -50,8 +50,6 @@ pub struct SpaceKeeper {
     is_new: bool,
     /// Why the other snapshots could not be removed after the read-back. Each check tries again.
     removal_failure: Option<String>,
-    /// The log of the fallback stays for an archiver that may be restarting.
-    awaits_archiver: bool,
     yielded: Yielded,
     /// The error of the last check or read-back.
     failure: Option<String>,
@@ -87,7 +85,6 @@ impl SpaceKeeper {
             deleted_by: Time(0),
             is_new: true,
             removal_failure: None,
-            awaits_archiver: false,
             yielded: Yielded::default(),
             failure: None,
         }
@@ -279,9 +276,8 @@ impl SpaceKeeper {
         if holds_nothing && worker.fetcher.progress().is_none() {
             self.remove_parts(&worker.shared);
         }
-        let archived = worker.server.archived().filter(|archived| *archived < newest && !holds_nothing);
-        self.awaits_archiver = !holds_nothing && worker.server.expects_archiver_before(now, newest);
-        let verified = if self.awaits_archiver { Index(0) } else { self.verified };
+        let archived = worker.server.holds.oldest(now, plan.leaves_enough_free);
+        let archived = archived.filter(|archived| *archived < newest && !holds_nothing);
         let regains_fallback = has_yielded && plan.lacks_fallback;
         let is_snapshot_due = plan.is_snapshot_due || regains_fallback || must_yield && !may_yield;
         let limits = SpaceLimits {
@@ -290,7 +286,7 @@ impl SpaceKeeper {
             snapshot_bytes_max_now: plan.next_max,
             snapshot_bytes_max: Some(self.snapshot_max).filter(|bytes| *bytes != u64::MAX),
             log_bytes_per_second: plan.log_bytes_per_second.filter(|rate| *rate < NARROWING_RATE_MAX),
-            retention: Retention { verified, held_for, archived },
+            retention: Retention { verified: self.verified, held_for, archived },
         };
         if std::mem::replace(&mut self.limits, limits) != limits {
             worker.shared.inputs.push(Input::SpaceLimits(limits));
@@ -320,10 +316,8 @@ impl SpaceKeeper {
                 crate::mark!("node: fallback yielded");
                 debug!("the snapshot at index {index} was read back, and all other snapshots are removed");
                 self.verified = index;
-                if !self.awaits_archiver {
-                    self.limits.retention.verified = index;
-                    shared.inputs.push(Input::SpaceLimits(self.limits));
-                }
+                self.limits.retention.verified = index;
+                shared.inputs.push(Input::SpaceLimits(self.limits));
             }
             Err(error) => self.fail(index, &error, shared),
         }

@@ -96,6 +96,8 @@ pub struct Plan {
     pub needs_space: bool,
     /// They need that space now, and also the space of what is held for others.
     pub needs_all_space: bool,
+    /// The last 15 % of the file system are free, or would be without the spare files.
+    pub leaves_enough_free: bool,
     /// The bytes that the log can take before the next plan, or 0 if the volume has no size.
     pub log_grant: u64,
     /// The limit on the log's rate, while a snapshot is due, in progress or being read back.
@@ -151,6 +153,7 @@ impl Plan {
             lacks_fallback: usage.fallback == 0 && !budget.is_tight() && !usage.is_busy && budget.surplus().is_some(),
             needs_space: budget.needs_space(),
             needs_all_space: budget.needs_all_space(),
+            leaves_enough_free: budget.free + usage.spares >= budget.kept_free(),
             // The other half covers the commit that ends the grant. Removals go on even if no snapshot fits.
             log_grant: (for_log / 2).max(log_needs / 4),
             log_bytes_per_second: awaits_space.then(|| budget.log_rate()),

@@ -177,12 +177,12 @@ fn a_snapshot_in_progress_keeps_the_space_of_the_state_that_it_began_with_c41() 
     assert!(rig.keeper.report().plan.snapshot_reserve >= 49_000, "{:?}", rig.keeper.report());
 }
 
-/// Counterexample: the log goes as soon as an archiver has read it. The archiver is killed before it has stored it.
 #[test]
-fn the_log_is_held_until_an_archiver_has_stored_it_c41() {
-    let Rig { mut worker, now, .. } = Rig::new(&[]);
-    let mut connection = worker.server.open(now, None, &mut Vec::new());
-    let fetch = LogFetch { after: Index(10), unstored: 4, bytes_max: 1, ..LogFetch::default() };
+fn the_log_is_held_for_an_archiver_that_has_left_until_the_space_is_needed_c41() {
+    let mut rig = Rig::new(&[20_000, 20_000]);
+    let server = &mut rig.worker.server;
+    let mut connection = server.open(rig.now, None, &mut Vec::new());
+    let fetch = LogFetch { after: Index(2), unstored: 1, holder: 7, ..LogFetch::default() };
     let page = LogPage { previous: Some(Chain(1)), ..LogPage::default() };
     worker.server.answer_log(now, &mut connection, &fetch, || Ok(page), &mut Vec::new());
     assert_eq!(worker.server.archived(), Some(Index(6)));
