@@ -14,6 +14,7 @@ pub mod log_reads;
 pub mod log_writer;
 pub mod pace;
 pub mod receipt;
+mod smaller_volume;
 pub mod snapshot_fetcher;
 pub mod snapshot_server;
 pub mod snapshot_worker;

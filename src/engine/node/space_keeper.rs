@@ -5,14 +5,15 @@ use log::debug;
 use protocol::message::Capacity;
 use protocol::Index;
 
+use super::smaller_volume::SmallerVolume;
 use super::snapshot_worker::{Shared, SnapshotWorker};
-use crate::limits;
 use crate::raft::{HeldFor, Retention};
 use crate::replica::{Input, SpaceLimits, StateSize};
 use crate::snapshot::{Progress, ReadBack, SnapshotError};
 use crate::space::{Plan, Sizes, Space, SpaceReport, Usage};
 use crate::time::{Span, Time};
 use crate::wal::{LogReader, Preparer, Wal};
+use crate::{disk, limits};
 
 const POLL: Span = Span::millis(limits::SPACE_POLL_MS);
 const BUSY_POLL: Span = Span::millis(limits::SPACE_BUSY_POLL_MS);
@@ -25,6 +26,7 @@ pub struct SpaceKeeper {
     sizes: Sizes,
     log: LogReader,
     preparer: Preparer,
+    smaller_volume: SmallerVolume,
     /// The time of the next check.
     due: Time,
     /// Until this time the log counts as growing fast, and the checks are more frequent.
@@ -67,6 +69,7 @@ pub struct Yielded {
 impl SpaceKeeper {
     pub fn new(space: Space, sizes: Sizes, wal: &Wal) -> SpaceKeeper {
         SpaceKeeper {
+            smaller_volume: SmallerVolume::new(space.for_log(), space.dir()),
             space,
             sizes,
             log: wal.reader(),
@@ -137,7 +140,7 @@ impl SpaceKeeper {
         self.yielded
     }
 
-    /// Why the last check could not keep the reserves or free the fallback, unless the disk is merely full.
+    /// Why the last check could not write or free its files, unless the disk is merely full.
     pub fn failure(&self) -> Option<String> {
         self.failure
             .clone()
@@ -156,9 +159,15 @@ impl SpaceKeeper {
         }
         self.time_tasks(now, newest, tasks(worker));
         let usage = self.measure(now, newest, state, worker);
-        // An earlier process has let the fallback yield, and this one must regain it.
-        if std::mem::take(&mut self.is_new) && usage.older == 0 && self.is_log_cut_off() {
-            self.verified = newest;
+        self.failure = None;
+        if std::mem::take(&mut self.is_new) {
+            worker.shared.inputs.extend(self.smaller_volume.load().map(Input::VolumeRemembered));
+            // An earlier process has let the fallback yield, and this one must regain it.
+            if usage.older == 0 && self.is_log_cut_off() {
+                self.verified = newest;
+            }
+        } else if let Err(failed) = self.smaller_volume.follow(state.smaller_volume) {
+            self.failure = (!disk::is_full(&failed.source)).then(|| failed.to_string());
         }
         if usage.log != self.usage.log {
             self.busy_until = now + POLL;
@@ -166,7 +175,6 @@ impl SpaceKeeper {
         self.usage = usage;
         self.due = now + if now < self.busy_until || usage.unfinished.is_some() { BUSY_POLL } else { POLL };
         let capacity_before = self.report.plan.capacity;
-        self.failure = None;
         match self.space.check(&self.sizes, &usage) {
             Ok(report) => self.report = report,
             Err(error) => return self.failure = Some(error.to_string()),

@@ -84,7 +84,7 @@ pub use formation::Waiting as WaitingNode;
 pub use members::changed;
 pub use memory::{MemoryCounts, ProcessMemory};
 pub use messages::{Control, PeerMessage};
-pub use published::{Published, Standing, StateSize};
+pub use published::{MemberVolume, Published, Standing, StateSize};
 pub use read_lease::{ReadLease, ReadsBy};
 pub use recent_changes::RecentChanges;
 pub use refusal::Refusal;
@@ -374,6 +374,7 @@ impl Replica {
             Input::SnapshotDamaged { last, why } => self.snapshot_damaged(last, &why),
             Input::Capacity(capacity) => self.set_disk_capacity(capacity),
             Input::SpaceLimits(limits) => self.set_space_limits(limits),
+            Input::VolumeRemembered(volume) => self.stalls.remember(volume),
             Input::SnapshotServed { to, last } => {
                 self.clock.is_wanted = true;
                 if let Phase::Member(raft) = &mut self.phase {

@@ -204,6 +204,15 @@ pub struct StateSize {
     pub log_bytes: u64,
     /// The node has not yet applied all that it had applied before its start, so the sizes may be far too small.
     pub is_replaying: bool,
+    /// The smallest volume to which the history yields, unless this node's is as small.
+    pub smaller_volume: Option<MemberVolume>,
+}
+
+/// A member, and the largest snapshot that its whole volume can sustain, in bytes (C-41).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemberVolume {
+    pub node: NodeId,
+    pub snapshot_max: u64,
 }
 
 impl StateSize {

@@ -10,7 +10,7 @@ use protocol::disk::{DiskReport, DISK_REPORT_LEVEL};
 use protocol::format::Member;
 use protocol::{Index, NodeId};
 
-use super::{ConditionChange, Control, Effects, Phase, Replica};
+use super::{ConditionChange, Control, Effects, MemberVolume, Phase, Replica};
 use crate::compact::SmallMap;
 use crate::limits;
 use crate::raft::{Append, AppendSequence, Raft};
@@ -41,6 +41,7 @@ pub(super) struct Stalls {
     received: SmallMap<NodeId, DiskReport>,
     /// [`DiskReport::snapshot_max`] of the members, also of those that are down.
     pub(super) snapshots_max: SmallMap<NodeId, u64>,
+    pub(super) smaller_volume: Option<MemberVolume>,
     next_review: Time,
     pub(super) condition: Condition,
 }
@@ -62,6 +63,11 @@ pub(crate) struct Condition {
 }
 
 impl Stalls {
+    /// Takes the volume of a member that has not reported since this process started.
+    pub(super) fn remember(&mut self, volume: MemberVolume) {
+        self.snapshots_max.entry(volume.node).or_insert(volume.snapshot_max);
+    }
+
     pub(super) fn new(now: Time) -> Stalls {
         let without_sync = VecDeque::new();
         let received = SmallMap::new();
@@ -73,6 +79,7 @@ impl Stalls {
             memory_wait: None,
             received,
             snapshots_max: SmallMap::new(),
+            smaller_volume: None,
             next_review: now,
             condition: Condition::default(),
         }
@@ -194,7 +201,10 @@ impl Replica {
     /// Passes the reports to Raft, and publishes its conclusions.
     fn review_members(&mut self, now: Time, own: DiskReport) {
         let state = self.state_size();
-        let smallest = self.smallest_volume().map(|(id, _)| id);
+        let smallest = self.smallest_volume();
+        let is_smaller = |volume: &MemberVolume| own.snapshot_max.is_none_or(|max| volume.snapshot_max < max);
+        self.stalls.smaller_volume = smallest.filter(is_smaller);
+        let smallest = smallest.map(|volume| volume.node);
         let Replica { phase: Phase::Member(raft), formation, stalls, settings, .. } = self else { return };
         let report_of = |member: &Member| match member.id == settings.id {
             true => Some(own),

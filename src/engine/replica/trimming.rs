@@ -10,10 +10,10 @@ use protocol::command::Command;
 use protocol::forward::Write;
 use protocol::history::{HistoryAction, HISTORY_LEVEL};
 use protocol::message::{Envelope, Message};
-use protocol::{EntryId, EntryKind, Index, LogTime, NodeId, UserId};
+use protocol::{EntryId, EntryKind, Index, LogTime, UserId};
 
 use super::feature_level::Raised;
-use super::{Effects, Phase, Replica};
+use super::{Effects, MemberVolume, Phase, Replica};
 use crate::kv::HistoryLimit;
 use crate::limits;
 use crate::memory::{allowed_history, free_for_history};
@@ -171,7 +171,7 @@ impl Replica {
         // Once this node restricts writes, a leader with more space takes over if there is one.
         let own_max = self.snapshots.space.snapshot_bytes_max_now.filter(|_| !self.capacity.is_disk_short());
         let state = self.state_size();
-        let of_volumes = self.smallest_volume().map(|(_, max)| state.max_on(max));
+        let of_volumes = self.smallest_volume().map(|volume| state.max_on(volume.snapshot_max));
         let snapshot_max = of_volumes.into_iter().chain(own_max).chain(raft.snapshot_max_of_majority()).min();
         // A removal turns keys into history at once, so only a limit on their sum is still valid after it.
         let allowed = snapshot_max.map(|max| state.history_within(max));
@@ -183,12 +183,12 @@ impl Replica {
         self.store.compaction_to_keep(HistoryLimit::Memory(with_slack(memory)))
     }
 
-    /// The member with the smallest volume that can hold the keys, and the largest snapshot that it can sustain.
-    pub(super) fn smallest_volume(&self) -> Option<(NodeId, u64)> {
+    /// The smallest volume of a member that can hold the keys.
+    pub(super) fn smallest_volume(&self) -> Option<MemberVolume> {
         let keys = self.state_size().keys_bytes();
         // The reported size leaves space for the log. With half as many keys again, two snapshots no longer fit.
-        let sizes = self.stalls.snapshots_max.iter().map(|(id, max)| (*id, *max));
-        sizes.filter(|(_, max)| keys / 3 * 2 <= *max).min_by_key(|(_, max)| *max)
+        let sizes = self.stalls.snapshots_max.iter().map(|(id, max)| MemberVolume { node: *id, snapshot_max: *max });
+        sizes.filter(|volume| keys / 3 * 2 <= volume.snapshot_max).min_by_key(|volume| volume.snapshot_max)
     }
 
     /// The compaction that keeps the history within `history-bytes-max`, apart from its young changes, or 0.

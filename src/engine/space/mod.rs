@@ -70,6 +70,10 @@ impl Space {
         })
     }
 
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
     /// The handle through which the log and the node's small files are written. Its writes can draw on the log's
     /// reserve.
     pub fn for_log(&self) -> Disk {

@@ -13,7 +13,7 @@ use crate::kv::snapshot::Header;
 use crate::kv::{Contents, Store};
 use crate::metrics::Metrics;
 use crate::node::snapshot_worker::SnapshotOptions;
-use crate::replica::TakeSnapshot;
+use crate::replica::{MemberVolume, TakeSnapshot};
 use crate::snapshot::{self, Snapshots, Taker};
 use crate::wal::Options;
 
@@ -184,10 +184,52 @@ fn the_log_is_held_for_an_archiver_that_has_left_until_the_space_is_needed_c41()
     let mut connection = server.open(rig.now, None, &mut Vec::new());
     let fetch = LogFetch { after: Index(2), unstored: 1, holder: 7, ..LogFetch::default() };
     let page = LogPage { previous: Some(Chain(1)), ..LogPage::default() };
-    worker.server.answer_log(now, &mut connection, &fetch, || Ok(page), &mut Vec::new());
-    assert_eq!(worker.server.archived(), Some(Index(6)));
-    worker.server.close(connection);
-    assert!(worker.server.expects_archiver_before(now, Index(8)));
+    server.answer_log(rig.now, &mut connection, &fetch, || Ok(page), &mut Vec::new());
+    server.close(connection);
+    let mut held = |free, verified| {
+        rig.disk.set_free_space(Some(free));
+        rig.keeper.verified = Index(verified);
+        rig.keeper.check(rig.now, StateSize { snapshot_bytes: 64, ..StateSize::default() }, &mut rig.worker);
+        rig.keeper.limits.retention.archived
+    };
+    assert_eq!([held(1_000_000, 0), held(1_000_000, 2), held(0, 2)], [Some(Index(1)), Some(Index(1)), None]);
+}
+
+#[test]
+fn the_time_of_a_snapshot_counts_until_the_next_one_has_ended_c41() {
+    let mut rig = Rig::new(&[]);
+    let seconds_after = |rig: &mut Rig, ms| {
+        rig.now += Span::millis(ms);
+        rig.keeper.turn(rig.now, StateSize::default(), &mut rig.worker);
+        rig.keeper.usage.snapshot_seconds
+    };
+    for (takes_ms, expected) in [(9_000, [0, 9, 9, 9]), (5_000, [9, 9, 5, 5])] {
+        let view = rig.begin_snapshot(100);
+        let during = [0, takes_ms].map(|ms| seconds_after(&mut rig, ms));
+        while rig.worker.writer.bytes().is_some() {
+            rig.now += Span::millis(1);
+            rig.worker.step(rig.now);
+        }
+        assert!(rig.store.close_view(view));
+        assert_eq!([during, [0, 60_000].map(|ms| seconds_after(&mut rig, ms))].concat(), expected);
+    }
+}
+
+/// Counterexample: the others restart while a small member is down. The history outgrows it, and it cannot return.
+#[test]
+fn the_smaller_volume_of_another_member_outlasts_a_restart_c41() {
+    let mut rig = Rig::new(&[]);
+    let volume = MemberVolume { node: NodeId(2), snapshot_max: 4_711 };
+    let remembered_at_starts = [Some(volume), Some(volume), None, None].map(|smaller_volume| {
+        rig.keeper.is_new = true;
+        rig.keeper.smaller_volume = SmallerVolume::new(Disk::virtual_(rig.disk.clone()), Path::new(DIR));
+        rig.worker.shared.inputs.clear();
+        for state in [StateSize::default(), StateSize { smaller_volume, ..StateSize::default() }] {
+            rig.keeper.check(rig.now, state, &mut rig.worker);
+        }
+        rig.worker.shared.inputs.iter().any(|input| matches!(input, Input::VolumeRemembered(found) if *found == volume))
+    });
+    assert_eq!(remembered_at_starts, [false, true, true, false]);
 }
 
 #[test]

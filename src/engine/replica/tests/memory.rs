@@ -442,6 +442,19 @@ fn the_history_fits_the_whole_volume_of_every_member_c41() {
 }
 
 #[test]
+fn the_history_fits_a_volume_that_was_reported_before_a_restart_c41() {
+    let mut rig = cluster(&[8 * MIB; 3]);
+    let volume = MemberVolume { node: NodeId(2), snapshot_max: 250_000 };
+    rig.cut.insert(2);
+    rig.replicas[0].step(rig.now, Input::Disconnected(NodeId(2)));
+    rig.replicas[0].step(rig.now, Input::VolumeRemembered(volume));
+    (0..100).for_each(|_| assert!(is_done(rig.put(0, 10_000))));
+    rig.run_for(200);
+    let state = rig.replicas[0].state_size();
+    assert!(state.snapshot_bytes <= volume.snapshot_max && state.smaller_volume == Some(volume), "{state:?}");
+}
+
+#[test]
 fn the_leader_keeps_within_a_small_member_that_is_down_c98() {
     let mut rig = with_young_history(cluster(&[8 * MIB, 8 * MIB, MIB / 2]), |rig| {
         rig.cut.insert(2);
