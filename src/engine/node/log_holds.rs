@@ -10,23 +10,33 @@ use crate::compact::SmallMap;
 use crate::limits;
 use crate::time::{Span, Time};
 
-const HOLD_DURATION: Span = Span::millis(limits::LOG_HOLD_MS);
-
 /// The holds, by [`LogFetch::holder`].
 #[derive(Default)]
 pub(super) struct LogHolds(SmallMap<u64, Hold>);
 
 struct Hold {
-    /// The index after which the archive lacks the entries.
-    stored: Index,
-    /// The index up to which the archiver has read them.
-    read: Index,
     renewed: Time,
-    /// When the archiver has last read on, or had nothing to read.
-    progressed: Time,
+    /// The last entry that the archive has, and the last one that the archiver has in its memory.
+    stored: Mark,
+    read: Mark,
+}
+
+#[derive(Clone, Copy)]
+struct Mark {
+    index: Index,
+    /// When the index has last changed, or was at the end of the log.
+    moved: Time,
 }
 
 impl LogHolds {
+    /// Holds the whole log for the holders of the previous process, until they report.
+    pub(super) fn restore(&mut self, now: Time, holders: &[u64]) {
+        let first = Mark { index: Index(0), moved: now };
+        for holder in holders.iter().take(limits::ARCHIVES_MAX) {
+            self.0.entry(*holder).or_insert(Hold { renewed: now, stored: first, read: first });
+        }
+    }
+
     /// Records a request and its answer.
     pub(super) fn renew(&mut self, now: Time, fetch: &LogFetch<'_>, page: &LogPage) {
         // A hold does not help an archiver whose next entries are already gone.
@@ -34,22 +44,34 @@ impl LogHolds {
         if fetch.holder == 0 || is_compacted {
             return;
         }
-        let read = if fetch.after == LogFetch::END { page.last } else { fetch.after };
-        self.0.retain(|_, hold| now.since(hold.renewed) < HOLD_DURATION);
-        let stuck = self.0.remove(&fetch.holder).filter(|before| before.read == read && read < page.last);
-        let progressed = stuck.map_or(now, |before| before.progressed);
-        let stored = Index(read.0.saturating_sub(fetch.unstored));
+        self.0.retain(|_, hold| is_recent(now, hold.renewed));
+        let before = self.0.remove(&fetch.holder);
+        let mark = |index: Index, before: Option<Mark>| {
+            before.filter(|before| before.index == index && index < page.last).unwrap_or(Mark { index, moved: now })
+        };
+        let after = if fetch.after == LogFetch::END { page.last } else { fetch.after };
+        let stored = mark(Index(after.0.saturating_sub(fetch.unstored)), before.as_ref().map(|hold| hold.stored));
+        let read = mark(after, before.map(|hold| hold.read));
         if self.0.len() < limits::ARCHIVES_MAX {
-            self.0.insert(fetch.holder, Hold { stored, read, renewed: now, progressed });
+            self.0.insert(fetch.holder, Hold { renewed: now, stored, read });
         }
     }
 
-    /// The index after which the log is held. An archiver that is stuck gets none of the space that is kept free for
-    /// other processes, because a kubelet would evict all nodes for an outage of the archive's location.
-    pub(super) fn oldest(&self, now: Time, leaves_enough_free: bool) -> Option<Index> {
-        let since = |hold: &Hold| if leaves_enough_free { hold.renewed } else { hold.progressed };
-        self.0.values().filter(|hold| now.since(since(hold)) < HOLD_DURATION).map(|hold| hold.stored).min()
+    pub(super) fn holders(&self, now: Time) -> Vec<u64> {
+        self.0.iter().filter(|(_, hold)| is_recent(now, hold.renewed)).map(|(holder, _)| *holder).collect()
     }
+
+    /// The index after which the log is held. A mark that is stuck gets none of the space that is kept free for other
+    /// processes, because a kubelet would evict all nodes for an outage of the archive's location.
+    pub(super) fn oldest(&self, now: Time, leaves_enough_free: bool) -> Option<Index> {
+        let holds = self.0.values().filter(|hold| is_recent(now, hold.renewed));
+        let marks = holds.flat_map(|hold| [hold.stored, hold.read]);
+        marks.filter(|mark| leaves_enough_free || is_recent(now, mark.moved)).map(|mark| mark.index).min()
+    }
+}
+
+fn is_recent(now: Time, then: Time) -> bool {
+    now.since(then) < Span::millis(limits::LOG_HOLD_MS)
 }
 
 #[cfg(test)]
@@ -89,15 +111,30 @@ mod tests {
     }
 
     #[test]
-    fn an_archiver_that_is_stuck_holds_the_log_only_outside_the_last_15_percent_c41() {
+    fn an_archive_that_is_stuck_holds_the_log_only_outside_the_last_15_percent_c41() {
+        let page = LogPage { last: Index(LAST), previous: Some(Chain(1)), ..LogPage::default() };
+        let held = |stored: u64, read_after: fn(u64) -> u64| {
+            let mut holds = LogHolds::default();
+            for seconds in (0..=60).step_by(10) {
+                let after = read_after(seconds);
+                let fetch =
+                    LogFetch { after: Index(after), unstored: after - stored, holder: 1, ..LogFetch::default() };
+                holds.renew(at(seconds), &fetch, &page);
+            }
+            [true, false].map(|is_free| holds.oldest(at(60), is_free).map(|index| index.0))
+        };
+        assert_eq!(held(16, |_| 20), [Some(16), None]);
+        assert_eq!(held(16, |seconds| 20 + seconds), [Some(16), Some(80)], "the archiver still reads");
+        assert_eq!(held(LAST, |_| LAST), [Some(LAST), Some(LAST)], "there is nothing to store");
+    }
+
+    #[test]
+    fn a_restored_hold_ends_like_any_other_c190() {
         let mut holds = LogHolds::default();
-        for seconds in (0..=60).step_by(10) {
-            renew(&mut holds, seconds, SLOW, 20);
-            renew(&mut holds, seconds, FAST, LAST);
-        }
-        assert_eq!([true, false].map(|is_free| holds.oldest(at(60), is_free)), [16, LAST - 4].map(Index).map(Some));
-        renew(&mut holds, 60, SLOW, 21);
-        assert_eq!(holds.oldest(at(60), false), Some(Index(17)));
+        holds.restore(at(0), &[SLOW, FAST]);
+        renew(&mut holds, 1, FAST, 60);
+        assert_eq!([29, 30].map(|now| holds.oldest(at(now), true)), [Some(Index(0)), Some(Index(56))]);
+        assert_eq!(holds.holders(at(30)), [FAST]);
     }
 
     #[test]

@@ -5,8 +5,8 @@ use log::debug;
 use protocol::message::Capacity;
 use protocol::Index;
 
-use super::smaller_volume::SmallerVolume;
 use super::snapshot_worker::{Shared, SnapshotWorker};
+use super::space_record::{Needs, SpaceRecord};
 use crate::raft::{HeldFor, Retention};
 use crate::replica::{Input, SpaceLimits, StateSize};
 use crate::snapshot::{Progress, ReadBack, SnapshotError};
@@ -26,7 +26,7 @@ pub struct SpaceKeeper {
     sizes: Sizes,
     log: LogReader,
     preparer: Preparer,
-    smaller_volume: SmallerVolume,
+    record: SpaceRecord,
     /// The time of the next check.
     due: Time,
     /// Until this time the log counts as growing fast, and the checks are more frequent.
@@ -69,7 +69,7 @@ pub struct Yielded {
 impl SpaceKeeper {
     pub fn new(space: Space, sizes: Sizes, wal: &Wal) -> SpaceKeeper {
         SpaceKeeper {
-            smaller_volume: SmallerVolume::new(space.for_log(), space.dir()),
+            record: SpaceRecord::open(space.for_log(), space.dir()),
             space,
             sizes,
             log: wal.reader(),
@@ -161,13 +161,11 @@ impl SpaceKeeper {
         let usage = self.measure(now, newest, state, worker);
         self.failure = None;
         if std::mem::take(&mut self.is_new) {
-            worker.shared.inputs.extend(self.smaller_volume.load().map(Input::VolumeRemembered));
-            // An earlier process has let the fallback yield, and this one must regain it.
-            if usage.older == 0 && self.is_log_cut_off() {
-                self.verified = newest;
-            }
-        } else if let Err(failed) = self.smaller_volume.follow(state.smaller_volume) {
-            self.failure = (!disk::is_full(&failed.source)).then(|| failed.to_string());
+            self.resume(now, newest, &usage, worker);
+        } else {
+            let needs = Needs { smaller_volume: state.smaller_volume, holders: worker.server.holds.holders(now) };
+            let failed = self.record.store(needs).err();
+            self.failure = failed.filter(|failed| !disk::is_full(&failed.source)).map(|failed| failed.to_string());
         }
         if usage.log != self.usage.log {
             self.busy_until = now + POLL;
@@ -195,6 +193,17 @@ impl SpaceKeeper {
         let is_short = plan.is_tight || plan.needs_space || plan.capacity != Capacity::Enough;
         let history_beyond = plan.next_max.filter(|max| state.is_held_at(*max)).map(|max| state.history_within(max));
         self.yielded = Yielded { fallback: is_alone && is_short, history_beyond };
+    }
+
+    /// Goes on where the previous process has left off.
+    fn resume(&mut self, now: Time, newest: Index, usage: &Usage, worker: &mut SnapshotWorker) {
+        let Needs { smaller_volume, holders } = self.record.stored();
+        worker.shared.inputs.extend(smaller_volume.map(Input::VolumeRemembered));
+        worker.server.holds.restore(now, holders);
+        // The fallback has yielded, and this process must regain it.
+        if usage.older == 0 && self.is_log_cut_off() {
+            self.verified = newest;
+        }
     }
 
     fn time_tasks(&mut self, now: Time, newest: Index, tasks: [bool; 2]) {

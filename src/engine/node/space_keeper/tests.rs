@@ -51,6 +51,14 @@ impl Rig {
         Rig { disk, keeper: SpaceKeeper::new(space, SIZES, &wal), worker, store, now: Time(0) }
     }
 
+    /// Forgets the needs of others, as a new process would.
+    fn restart(&mut self) {
+        self.keeper.is_new = true;
+        self.keeper.record = SpaceRecord::open(Disk::virtual_(self.disk.clone()), Path::new(DIR));
+        self.worker.server = Default::default();
+        self.worker.shared.inputs.clear();
+    }
+
     /// Runs the keeper for a while. Returns the number of read-backs that it has begun.
     fn run(&mut self) -> usize {
         let mut begun = 0;
@@ -195,6 +203,24 @@ fn the_log_is_held_for_an_archiver_that_has_left_until_the_space_is_needed_c41()
     assert_eq!([held(1_000_000, 0), held(1_000_000, 2), held(0, 2)], [Some(Index(1)), Some(Index(1)), None]);
 }
 
+/// Counterexample: the nodes restart one by one while the location is down, and each compacts its log at once.
+#[test]
+fn the_log_is_held_after_a_restart_until_the_archiver_can_have_reconnected_c190() {
+    let mut rig = Rig::new(&[20_000]);
+    rig.run();
+    let fetch = LogFetch { after: Index(1), holder: 7, ..LogFetch::default() };
+    rig.worker.server.holds.renew(rig.now, &fetch, &LogPage::default());
+    rig.keeper.turn(rig.now, StateSize::default(), &mut rig.worker);
+    let held_at_starts = [(); 2].map(|()| {
+        rig.restart();
+        rig.keeper.check(rig.now, StateSize::default(), &mut rig.worker);
+        let held = rig.keeper.limits.retention.archived;
+        rig.run();
+        held
+    });
+    assert_eq!(held_at_starts, [Some(Index(0)), None]);
+}
+
 #[test]
 fn the_time_of_a_snapshot_counts_until_the_next_one_has_ended_c41() {
     let mut rig = Rig::new(&[]);
@@ -221,9 +247,7 @@ fn the_smaller_volume_of_another_member_outlasts_a_restart_c41() {
     let mut rig = Rig::new(&[]);
     let volume = MemberVolume { node: NodeId(2), snapshot_max: 4_711 };
     let remembered_at_starts = [Some(volume), Some(volume), None, None].map(|smaller_volume| {
-        rig.keeper.is_new = true;
-        rig.keeper.smaller_volume = SmallerVolume::new(Disk::virtual_(rig.disk.clone()), Path::new(DIR));
-        rig.worker.shared.inputs.clear();
+        rig.restart();
         for state in [StateSize::default(), StateSize { smaller_volume, ..StateSize::default() }] {
             rig.keeper.check(rig.now, state, &mut rig.worker);
         }

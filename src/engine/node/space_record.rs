@@ -1,0 +1,80 @@
+//! The file `space`, in which a node records the needs of others across a restart (C-41). Without it, the history would
+//! outgrow a member that is down, and the log would be compacted before an archiver has reconnected.
+//!
+//! ```text
+//! raftkv space 1
+//! volume 2 47185920          a member with a smaller volume, and the largest snapshot that it can sustain
+//! holder 8402711936520417    a client that holds the log
+//! end 5f1d22ab               CRC-32C of the lines above
+//! ```
+//!
+//! The file exists only while there is something to record.
+
+use std::path::{Path, PathBuf};
+
+use protocol::NodeId;
+
+use super::text_file;
+use crate::disk::{Disk, Failed};
+use crate::replica::MemberVolume;
+
+const NAME: &str = "space";
+const HEAD: &str = "raftkv space 1\n";
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Needs {
+    pub(super) smaller_volume: Option<MemberVolume>,
+    pub(super) holders: Vec<u64>,
+}
+
+pub(super) struct SpaceRecord {
+    disk: Disk,
+    dir: PathBuf,
+    stored: Needs,
+}
+
+impl SpaceRecord {
+    /// A damaged file is ignored, because members and archivers report anew.
+    pub(super) fn open(disk: Disk, dir: &Path) -> SpaceRecord {
+        let lines = text_file::read(&disk, &dir.join(NAME)).ok().flatten();
+        SpaceRecord { disk, dir: dir.to_owned(), stored: lines.as_deref().and_then(parse).unwrap_or_default() }
+    }
+
+    pub(super) fn stored(&self) -> &Needs {
+        &self.stored
+    }
+
+    /// Writes the file if the needs have changed.
+    pub(super) fn store(&mut self, needs: Needs) -> Result<(), Failed> {
+        if needs == self.stored {
+            return Ok(());
+        }
+        if needs == Needs::default() {
+            // A file that stays costs some space after the next start, until the others have reported.
+            let _ = self.disk.unlink(&self.dir.join(NAME));
+        } else {
+            let mut lines = HEAD.to_owned();
+            lines
+                .extend(needs.smaller_volume.map(|volume| format!("volume {} {}\n", volume.node, volume.snapshot_max)));
+            lines.extend(needs.holders.iter().map(|holder| format!("holder {holder}\n")));
+            text_file::write(&self.disk, &self.dir, NAME, lines)?;
+        }
+        self.stored = needs;
+        Ok(())
+    }
+}
+
+fn parse(lines: &str) -> Option<Needs> {
+    let mut needs = Needs::default();
+    for line in lines.strip_prefix(HEAD)?.lines() {
+        match Vec::from_iter(line.split(' '))[..] {
+            ["volume", node, bytes] => {
+                needs.smaller_volume =
+                    Some(MemberVolume { node: NodeId(node.parse().ok()?), snapshot_max: bytes.parse().ok()? });
+            }
+            ["holder", holder] => needs.holders.push(holder.parse().ok()?),
+            _ => return None,
+        }
+    }
+    Some(needs)
+}
