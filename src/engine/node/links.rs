@@ -536,6 +536,10 @@ impl<K: Copy + Ord> Links<K> {
         if replica.has_vote_for_other_disk(&hello) {
             return LinkAction::Drop("a vote reply to another data directory of this node is still pending");
         }
+        let dialled = match self.stage(key) {
+            Some(Stage::HelloSent(target)) => self.route(target).map(|route| route.dial.address().to_owned()),
+            _ => None,
+        };
         let (node, target) = (hello.node, Target::Node(hello.node));
         if self.route(target).is_none() {
             // The peer belongs to the cluster, and this node's configuration is behind (C-30). Use the address that the peer advertises.
@@ -556,6 +560,9 @@ impl<K: Copy + Ord> Links<K> {
         });
         self.check_address(now, &hello);
         replica.step(now, Input::Connected(hello));
+        if let Some(address) = dialled {
+            replica.step(now, Input::Dialled { node, address });
+        }
         LinkAction::Up { node, instead_of }
     }
 

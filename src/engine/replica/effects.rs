@@ -266,6 +266,11 @@ pub enum Input {
     },
     /// A peer connection is up: the peer's HELLO was admitted and ours was sent. A second connection replaces the first.
     Connected(Hello),
+    /// This node has dialled the connection that is up, at this address.
+    Dialled {
+        node: NodeId,
+        address: String,
+    },
     /// The connection to the peer has closed.
     Disconnected(NodeId),
     /// This node refused a peer's HELLO, or the peer's reply to ours ([`Replica::admit`](super::Replica::admit)). Status shows the

@@ -82,6 +82,8 @@ pub(super) struct Formation {
 #[derive(Debug)]
 struct Connection {
     hello: Hello,
+    /// The address at which this node has reached the peer, unless the peer has dialled.
+    dialled: Option<String>,
     /// The peer's cluster, or 0 until its HELLO or any message shows that it is initialised.
     cluster: ClusterId,
     /// When to send or resend the cluster identity to the peer.
@@ -291,6 +293,7 @@ impl Formation {
         self.note_waiting(now, hello);
         let link = Connection {
             hello: hello.clone(),
+            dialled: None,
             cluster: hello.cluster,
             identity_due: now,
             is_start_reported: false,
@@ -358,6 +361,7 @@ impl Formation {
 
     /// A node's peer address, from the configuration or, for a node that is not listed there yet, from a HELLO (C-31).
     /// The address in its own HELLO is unverified (C-37), so after `failures` those in the other HELLOs get a turn.
+    /// So does the address that this node has dialled, which may be the only one that works.
     pub(super) fn peer_address(&self, id: NodeId, failures: usize) -> Option<&String> {
         let link = self.links.get(&id);
         let is_its =
@@ -365,9 +369,16 @@ impl Formation {
         let known = self.members.iter().find(is_its);
         let others = self.links.values().filter(|other| other.hello.node != id);
         let listed = link.into_iter().chain(others).flat_map(|link| &link.hello.initial_members);
-        let listed: Vec<&Member> = listed.filter(|member| member.id == id).collect();
-        let said = || listed.get(failures.checked_rem(listed.len())?).copied();
-        known.or_else(said).map(|member| &member.peer_address)
+        let members = known.into_iter().chain(listed.filter(|member| known.is_none() && member.id == id));
+        let dialled = link.and_then(|link| link.dialled.as_ref());
+        let addresses = Vec::from_iter(members.map(|member| &member.peer_address).chain(dialled));
+        addresses.get(failures.checked_rem(addresses.len())?).copied()
+    }
+
+    pub(super) fn dialled(&mut self, node: NodeId, address: String) {
+        if let Some(link) = self.links.get_mut(&node) {
+            link.dialled = Some(address);
+        }
     }
 
     /// Whether the peer is connected and seen to belong to this node's cluster.

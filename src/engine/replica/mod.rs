@@ -339,6 +339,7 @@ impl Replica {
                 Control::Member(message) => self.member_message(now, from, message),
             },
             Input::Connected(hello) => self.connected(now, &hello),
+            Input::Dialled { node, address } => self.formation.dialled(node, address),
             Input::Disconnected(node) => self.disconnected(now, node),
             Input::Refused { hello, text } => self.refused(now, &hello, text),
             Input::TurnedAway { by, reason, text } => {

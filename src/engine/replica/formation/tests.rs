@@ -84,6 +84,11 @@ fn a_node_that_advertises_a_wrong_address_is_tried_at_the_one_that_others_know_c
     let tried = [0, 1, 2].map(|failures| zero.peer_address(NodeId(3), failures).expect("it is connected").as_str());
     assert_eq!(tried, ["localhost:7401", "host:7431", "localhost:7401"]);
     assert_eq!(zero.peer_address(NodeId(4), 0), None);
+
+    zero.disconnected(NodeId(1));
+    zero.dialled(NodeId(3), "joined:7401".to_owned());
+    let tried = [0, 1].map(|failures| zero.peer_address(NodeId(3), failures).expect("it is connected").as_str());
+    assert_eq!(tried, ["localhost:7401", "joined:7401"], "no other node names it, but this one has reached it");
 }
 
 #[test]
