@@ -7,6 +7,7 @@ use std::time::Instant;
 use client::{FetchError, Index, SnapshotFetch};
 use protocol::log_fetch::LogFetch;
 use protocol::snapshot::GoneReason;
+use rustix::fs::{renameat_with, RenameFlags, CWD};
 use rustix::process::{kill_process, Pid, Signal};
 use serde_json::Value;
 
@@ -117,27 +118,29 @@ fn the_archiver_follows_a_cluster_that_grows_and_retires_its_first_node_c190() {
     wait_for_revision(&cluster, revision(&cluster, "update marker 2"));
 }
 
-/// Counterexample: only the archiver's own node keeps the log. It hangs, and the others have compacted theirs.
+/// Counterexample: only the archiver's own node keeps the log. It fails, and the others have compacted theirs.
 #[test]
 fn every_node_keeps_the_log_that_the_archive_lacks_c190() {
     let mut cluster = Cluster::start_with("archive-held", 3, Setup::with_flags(&["--segment-bytes=2MiB"]));
-    let archiver = start(&cluster);
-    let signal = |signal| kill_process(Pid::from_child(&archiver.0), signal).expect("it runs");
-    let knows_archive = |status: &Value| status.to_string().contains(&location(&cluster));
-    wait_until(LONG, "every node knows the archive", || {
-        cluster.status().iter().filter(|s| knows_archive(s)).count() == 3
-    });
-    signal(Signal::STOP);
+    let archive = location(&cluster);
     let leader = cluster.wait_for_leader();
-    cluster.kill(leader);
-    cluster.retry(LONG, &["update", "marker", "0"]);
+    let archiver = start(&cluster);
+    wait_until(LONG, "every node knows the archive", || {
+        cluster.status().iter().filter(|status| status.to_string().contains(&archive)).count() == 3
+    });
+    let away = cluster.dir.join("away");
+    File::create(&away).expect("a file, which makes the location fail");
+    let swap_location = || renameat_with(CWD, &archive, CWD, &away, RenameFlags::EXCHANGE).expect("both are there");
+    swap_location();
     for round in 0..3 {
         cluster.import((0..40).map(|key| (format!("k{round}-{key}"), "v".repeat(60_000))));
-        for node in (0..3).filter(|node| *node != leader) {
-            cluster.succeed(&format!("snapshot take --node {node}"));
-        }
+        (0..3).for_each(|node| _ = cluster.succeed(&format!("snapshot take --node {node}")));
     }
-    signal(Signal::CONT);
+    cluster.kill(leader);
+    cluster.retry(LONG, &["update", "marker", "0"]);
+    drop(archiver);
+    swap_location();
+    let _archiver = start(&cluster);
     wait_for_revision(&cluster, revision(&cluster, "update marker 1"));
 }
 
