@@ -1,8 +1,8 @@
 //! Tests of peer connections without sockets, from the view of node 1 in a cluster of three.
 
 use protocol::format::{ClusterIdentity, Life, Start};
-use protocol::message::{Envelope, Message};
-use protocol::{ClusterId, EntryId, Incarnation, Term};
+use protocol::message::{Envelope, Message, SnapshotOffer};
+use protocol::{Chain, ClusterId, EntryId, Incarnation, Index, Term};
 
 use super::*;
 use crate::kv::Store;
@@ -147,6 +147,30 @@ fn a_stray_disk_does_not_take_the_place_of_a_members() {
 }
 
 /// Node 2 requests a vote and disconnects. Before the reply is sent, node 2 connects with its former data directory, whose log is shorter.
+#[test]
+fn a_snapshot_is_also_fetched_at_the_address_that_was_dialled() {
+    let mut rig = Rig::new();
+    assert_eq!(rig.dial(Target::Join(0), rig.hello(0, 1)).1 .1, LinkAction::Up { node: NodeId(0), instead_of: None });
+    let (Member { id: from, incarnation, .. }, term) = (member(0), Term(1));
+    let offer = SnapshotOffer { last: EntryId { term, index: Index(10) }, chain: Chain(77), bytes: 4711 };
+    let fail_to_fetch = |_| {
+        rig.now += Span::millis(limits::SNAPSHOT_RETRY_MS_MAX);
+        let message = Message::InstallSnapshot(offer);
+        let envelope = Envelope { cluster: ClusterId(7), incarnation, from, to: NodeId(1), term, message };
+        rig.replica.step(rig.now, Input::Peer(envelope));
+        let mut effects = Effects::default();
+        rig.replica.effects(rig.now, &mut effects);
+        // The fetch waits until the leader's term is durable.
+        if let Some(append) = effects.append.take() {
+            rig.replica.step(rig.now, Input::Persisted { sequence: append.sequence, queue_us: 0, sync_us: 0 });
+            rig.replica.effects(rig.now, &mut effects);
+        }
+        rig.replica.step(rig.now, Input::SnapshotFetched(Err("connection refused".to_owned())));
+        effects.fetch_snapshot.expect("the log lacks the snapshot's last entry").address
+    };
+    assert_eq!([0, 1].map(fail_to_fetch), ["node-0:2", "seed:2"]);
+}
+
 #[test]
 fn a_vote_never_reaches_another_disk_of_the_candidate_c31() {
     let last = EntryId::default();
