@@ -23,6 +23,7 @@ const PROBE_AFTER: Span = Span::millis(limits::DISK_PROBE_MS);
 const PROBE_AFTER_HANG: Span = Span::millis(1);
 /// How often a busy node looks for silent or lagging members while none is impaired.
 const REVIEW_INTERVAL: Span = Span::millis(100);
+const REPORT_GRACE: Span = Span::millis(limits::thresholds::REPORT_GRACE_MS);
 
 #[derive(Debug)]
 pub(super) struct Stalls {
@@ -41,6 +42,8 @@ pub(super) struct Stalls {
     received: SmallMap<NodeId, DiskReport>,
     /// [`DiskReport::snapshot_max`] of the members, also of those that are down.
     pub(super) snapshots_max: SmallMap<NodeId, u64>,
+    /// Since when each of these members has been connected without reporting the size of its volume.
+    sizeless_since: SmallMap<NodeId, Time>,
     pub(super) smaller_volume: Option<MemberVolume>,
     next_review: Time,
     pub(super) condition: Condition,
@@ -68,6 +71,20 @@ impl Stalls {
         self.snapshots_max.entry(volume.node).or_insert(volume.snapshot_max);
     }
 
+    /// Takes the volumes from the reports of the connected members. One that reports none may just have started. If that
+    /// goes on, it runs an older version or its volume has no size, so its former report is outdated.
+    fn update_volumes(&mut self, now: Time, reports: &[(NodeId, DiskReport)]) {
+        self.sizeless_since.retain(|id, _| reports.iter().any(|(connected, _)| connected == id));
+        for (id, report) in reports {
+            if let Some(bytes) = report.snapshot_max {
+                self.sizeless_since.remove(id);
+                self.snapshots_max.insert(*id, bytes);
+            } else if now.since(*self.sizeless_since.entry(*id).or_insert(now)) >= REPORT_GRACE {
+                self.snapshots_max.remove(id);
+            }
+        }
+    }
+
     pub(super) fn new(now: Time) -> Stalls {
         let without_sync = VecDeque::new();
         let received = SmallMap::new();
@@ -79,6 +96,7 @@ impl Stalls {
             memory_wait: None,
             received,
             snapshots_max: SmallMap::new(),
+            sizeless_since: SmallMap::new(),
             smaller_volume: None,
             next_review: now,
             condition: Condition::default(),
@@ -217,9 +235,7 @@ impl Replica {
             raft.configuration().members().filter_map(|member| Some((member.id, report_of(member)?))).collect();
         raft.set_reports(now, reports.clone());
         stalls.snapshots_max.retain(|id, _| raft.configuration().members().any(|member| member.id == *id));
-        for (id, bytes) in reports.iter().filter_map(|(id, report)| Some((*id, report.snapshot_max?))) {
-            stalls.snapshots_max.insert(id, bytes);
-        }
+        stalls.update_volumes(now, &reports);
         let is_impaired = |(id, report): &(NodeId, DiskReport)| {
             raft.is_impaired(now, *id) && !(report.is_stalled && sabotage!(StallUnnoticed, false, true))
         };

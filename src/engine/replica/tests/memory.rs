@@ -10,6 +10,7 @@ use protocol::transaction::{Action, Step, TransactionBuilder, Ttl};
 
 use super::*;
 use crate::kv::Hold;
+use crate::limits::thresholds::REPORT_GRACE_MS;
 
 mod large_entries;
 mod reclaiming;
@@ -452,6 +453,19 @@ fn the_history_fits_a_volume_that_was_reported_before_a_restart_c41() {
     rig.run_for(200);
     let state = rig.replicas[0].state_size();
     assert!(state.snapshot_bytes <= volume.snapshot_max && state.smaller_volume == Some(volume), "{state:?}");
+}
+
+/// The member has moved to another volume, which has no size or is used by an older version.
+#[test]
+fn the_volume_of_a_connected_member_that_reports_none_is_forgotten_c41() {
+    let mut rig = cluster(&[8 * MIB; 3]);
+    let volume = MemberVolume { node: NodeId(2), snapshot_max: 250_000 };
+    rig.replicas[0].step(rig.now, Input::VolumeRemembered(volume));
+    let known = [REPORT_GRACE_MS / 2, REPORT_GRACE_MS].map(|millis| {
+        rig.run_for(millis);
+        rig.replicas[0].state_size().smaller_volume
+    });
+    assert_eq!(known, [Some(volume), None], "a node that has just started may not have measured its volume");
 }
 
 #[test]
