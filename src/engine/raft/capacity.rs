@@ -102,9 +102,9 @@ impl Raft {
         self.capacities = Capacities { own, own_alone, majority, majority_alone, others_have_more, is_cut_off };
     }
 
-    /// Leader: whether to stop sending entries to a follower. On a full disk they would block the sync of its next vote.
-    /// Before that, they would take the space of the snapshot that compacts its log. A follower that only lacks memory
-    /// needs them, because they may free some.
+    /// Leader: whether to stop sending entries to a follower. On a full disk they would block the sync of its next
+    /// vote. Before that, they would take the space of the snapshot that compacts its log. A follower that only lacks
+    /// memory needs them, because they may free some.
     pub(super) fn is_paused(&self, peer: &Progress) -> bool {
         let Some(capacity) = peer.capacity else { return false };
         let is_disk_short = || self.report_of(peer.id).is_some_and(|report| report.is_short_of_space);

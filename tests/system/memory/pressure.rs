@@ -148,8 +148,8 @@ impl Run {
 
     fn start_node(&mut self, node: usize) {
         let program = if node == ODD { &self.plan.odd_program } else { raftkv() };
-        // An old leader knows nothing of the others' memory, so they get to stand first. It does not get their limit,
-        // because it counts more bytes for the same keys, and would refuse writes whenever a majority needs it (C-41).
+        // An old leader knows nothing of the others' memory, so they get to stand first. The old node does not get their
+        // limit: it counts more bytes for the same keys, and would restrict writes whenever a majority needs it (C-41).
         let flags: &[&str] = if program == raftkv() { &[] } else { &["--election-timeout=10s"] };
         start_with_flags_within(&mut self.cluster, node, (program, flags), self.plan.mib[node]);
     }

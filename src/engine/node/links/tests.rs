@@ -146,7 +146,6 @@ fn a_stray_disk_does_not_take_the_place_of_a_members() {
     assert_eq!(refusal(&answer), "this node is already connected with another data directory");
 }
 
-/// Node 2 requests a vote and disconnects. Before the reply is sent, node 2 connects with its former data directory, whose log is shorter.
 #[test]
 fn a_snapshot_is_also_fetched_at_the_address_that_was_dialled() {
     let mut rig = Rig::new();
@@ -171,6 +170,7 @@ fn a_snapshot_is_also_fetched_at_the_address_that_was_dialled() {
     assert_eq!([0, 1].map(fail_to_fetch), ["node-0:2", "seed:2"]);
 }
 
+/// Node 2 requests a vote and disconnects. Before the reply is sent, node 2 connects with its former data directory, whose log is shorter.
 #[test]
 fn a_vote_never_reaches_another_disk_of_the_candidate_c31() {
     let last = EntryId::default();
