@@ -24,13 +24,16 @@ const records = (count, keyOf) => Array.from({ length: count }, (_, number) => `
 const overflow = (page) => page.evaluate(() => Math.max(document.documentElement.scrollWidth - innerWidth,
   ...[...document.querySelectorAll("#view .scroll")].map((table) => table.scrollWidth - table.clientWidth)));
 
+// Delays each sync of a node, until the returned process is killed.
+const stall = (cluster, node, delay) => cluster.background("strace", "--follow-forks", "--attach", cluster.pid(node), "--output", "/dev/null",
+  "--trace", "fdatasync", "--inject", `fdatasync:delay_enter=${delay}`);
+
 withCluster("a stalled node is the headline and an event", 3, async (cluster, open) => {
   const leader = await cluster.leader();
   const stalled = (leader + 1) % 3;
   const page = await open(leader);
   await page.sees("#health", "All is well.");
-  const delay = ["--trace", "fdatasync", "--inject", "fdatasync:delay_enter=5s"];
-  const tracer = cluster.background("strace", "--follow-forks", "--attach", cluster.pid(stalled), "--output", "/dev/null", ...delay);
+  const tracer = stall(cluster, stalled, "5s");
   await page.sees("#health.bad", new RegExp(`^Node ${stalled} is stalled. .* tolerates no failure.*check its disk`));
   await page.sees("#events", `Node ${stalled} is stalled`);
   await page.keep("stalled");
@@ -60,14 +63,22 @@ withCluster("an election and the catching up can be watched", 5, async (cluster,
   await page.sees("#nodes tr", /down since \d\d:\d\d:\d\d/);
   assert.deepEqual(await page.locator("#events .down span, #events .connection span").allTextContents(), [`Node ${first} is down`]);
   await page.locator("figure .election").first().waitFor({ state: "attached" });
-  await cluster.run({ input: records(300_000, (number) => `/registry/pods/${number}`) }, "import");
   await page.keep("node-down");
 
-  const catchingUp = page.locator(`#picture .behind[data-node="${first}"]`).waitFor().then(() => page.keep("catching-up"));
-  await Promise.all([catchingUp, cluster.run("dev", "restart", first)]);
+  await cluster.run("dev", "restart", first);
   await page.sees("#health", "All is well");
   await page.sees("#events", `Node ${first} started`);
   await page.sees("#events", new RegExp(`Node ${first} is back after \\d+ (s|min)`));
+
+  // A node can catch up between two of the page's requests, so its disk holds it back until the page has shown it.
+  const tracer = stall(cluster, first, "300s");
+  await page.sees("#events", `Node ${first} is stalled`);
+  await cluster.run({ input: records(300_000, (number) => `/registry/pods/${number}`) }, "import");
+  await page.sees(`#picture .behind[data-node="${first}"]`, /\d behind|receiving a snapshot/);
+  await page.keep("catching-up");
+  tracer.kill();
+  await page.locator(`#picture .follower[data-node="${first}"]`).waitFor();
+  await page.sees("#health", "All is well");
   await page.sees("#nodes", "no backup was taken");
   await cluster.run("snapshot", "save", "backup.snap");
   await page.sees("#nodes", /last backup \d+ s ago/);

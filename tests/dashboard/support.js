@@ -19,8 +19,6 @@ class Cluster {
   async start(nodes) {
     this.ids = Array.from({ length: nodes }, (_, id) => id);
     this.#options.env.RAFTKV_ENDPOINTS = this.ids.map((id) => `127.0.0.1:${port(id, 0)}`).join();
-    // The page asks once a second, so a snapshot must take longer than that to be seen.
-    this.#options.env.RAFTKV_SNAPSHOT_BYTES_PER_SECOND = "8MiB";
     await this.run("dev", "start", "--etcd", "--nodes", nodes, "--base-port", basePort);
     return this;
   }
