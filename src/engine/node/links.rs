@@ -17,7 +17,7 @@ use std::fmt;
 
 use protocol::format::{Hello, HelloReply, Member, Purpose, Refusal};
 use protocol::reply::Reason;
-use protocol::NodeId;
+use protocol::{ClusterId, NodeId};
 
 use super::dial::{Attempt, Dial};
 use super::greeting::{check_answer, greet_node, refused_as};
@@ -583,9 +583,12 @@ impl<K: Copy + Ord> Links<K> {
         let new = self.connections.get(&key)?;
         let known = old.hello.as_ref()?;
         if known.incarnation != hello.incarnation {
-            // A stray disk does not take the place of a member's (C-31).
+            // A stray disk does not take the place of a member's (C-31). A new node knows no members yet, and would lose
+            // its leader whenever a retired cluster's node with the same id calls.
             let is_member = |hello: &Hello| replica.is_member(hello.node, hello.incarnation);
-            let is_stray = is_member(known) && !is_member(hello);
+            let has_cluster = |hello: &Hello| hello.cluster != ClusterId(0);
+            let is_foreign = has_cluster(known) && has_cluster(hello) && known.cluster != hello.cluster;
+            let is_stray = is_foreign || is_member(known) && !is_member(hello);
             return is_stray.then_some("this node is already connected with another data directory");
         }
         let of_higher = |connection: &Connection| connection.is_dialled == (self.own > hello.node);

@@ -2,7 +2,7 @@
 
 use protocol::format::{ClusterIdentity, Life, Start};
 use protocol::message::{Envelope, Message, SnapshotOffer};
-use protocol::{Chain, ClusterId, EntryId, Incarnation, Index, Term};
+use protocol::{Chain, EntryId, Incarnation, Index, Term};
 
 use super::*;
 use crate::kv::Store;
@@ -143,6 +143,23 @@ fn a_stray_disk_does_not_take_the_place_of_a_members() {
     let stray = Hello { incarnation: Incarnation(9), ..rig.hello(2, 1) };
     let (_, answer) = rig.accept(stray);
     assert_eq!(rig.links.of(NodeId(2)), Some(member), "C-31: the member must keep its connection");
+    assert_eq!(refusal(&answer), "this node is already connected with another data directory");
+}
+
+#[test]
+fn a_new_node_keeps_its_leader_when_a_retired_node_with_that_id_calls() {
+    let mut rig = Rig::new();
+    let of_leader = rig.hello(2, 1);
+    let of_retired = Hello { cluster: ClusterId(6), incarnation: Incarnation(9), ..of_leader.clone() };
+    let settings = Settings { id: NodeId(1), incarnation: Incarnation(101), ..Settings::for_tests() };
+    let log = raft::Recovered::empty(&ClusterIdentity { cluster: ClusterId(0), members: Vec::new() });
+    let empty = Recovered { identity: None, log, snapshot: None, predicted_users: None };
+    rig.replica = Replica::new(rig.now, settings, empty, Store::new());
+    rig.links = Links::new(NodeId(1), Vec::new(), &["seed:2".to_owned()], 1);
+
+    let (leader, _) = rig.dial(Target::Join(0), of_leader);
+    let (_, answer) = rig.accept(of_retired);
+    assert_eq!(rig.links.of(NodeId(2)), Some(leader));
     assert_eq!(refusal(&answer), "this node is already connected with another data directory");
 }
 
