@@ -36,7 +36,7 @@ pub const URGENT_PACE: (usize, u64) = (16 * 1024, 1);
 pub const RESULTS_SHARE: u64 = 16;
 
 /// After its start, a node waits this long for the members' reports before it assumes that a silent member is small.
-/// It waits as long for the size of a connected member's volume.
+/// A connected member has the same time to report the size of its volume, before its former size is forgotten.
 pub const REPORT_GRACE_MS: u64 = 10_000;
 
 /// The part of the margin that entries may take. The rest is for defragmentation.
