@@ -1,11 +1,14 @@
 //! The HELLO exchange on a peer connection: which nodes are admitted, for which purpose, and how a refusal is reported.
 
-use protocol::format::{negotiate, Hello, Purpose, Refusal};
+use protocol::format::{negotiate, Hello, HelloReply, Purpose, Refusal};
 use protocol::reply::Reason;
 use protocol::ClusterId;
 
 use super::links::Target;
 use crate::replica::{self, Replica};
+
+/// Precedes the sender's cluster id at the end of a refusal's text, because a refusal has no field for it.
+const SENT_BY_CLUSTER: &str = ". Refused by cluster ";
 
 /// Answers the HELLO of a node that has connected to this node (C-17).
 pub fn greet_node(hello: &Hello, replica: &Replica) -> Result<Hello, Refusal> {
@@ -39,4 +42,27 @@ fn admit(hello: &Hello, replica: &Replica) -> Result<(), Refusal> {
 /// Converts the replica's refusal to the form that is sent to the sender of `hello`.
 pub fn refused_as(refusal: &replica::Refusal, hello: &Hello) -> Refusal {
     Refusal::new(refusal.reason(), refusal.text_for(hello))
+}
+
+/// Completes a member's refusal of a node without a cluster, which learns from it where its settings lead (C-32).
+pub fn with_cluster(refusal: &Refusal, hello: &Hello, replica: &Replica) -> Refusal {
+    let (ours, mut refusal) = (replica.hello().cluster, refusal.clone());
+    if hello.purpose == Purpose::Peer && hello.cluster == ClusterId(0) && ours != ClusterId(0) {
+        refusal.text = format!("{}{SENT_BY_CLUSTER}{:016x}", refusal.text, ours.0);
+    }
+    refusal
+}
+
+/// The cluster of the node that has answered, if it names one. Removes the addition of [`with_cluster`].
+pub fn take_cluster(answer: &mut HelloReply) -> Option<ClusterId> {
+    let cluster = match answer {
+        HelloReply::Accepted(hello) => hello.cluster,
+        HelloReply::Refused(Refusal { text, .. }) => {
+            let (rest, cluster) = text.rsplit_once(SENT_BY_CLUSTER)?;
+            let cluster = ClusterId(u64::from_str_radix(cluster, 16).ok()?);
+            text.truncate(rest.len());
+            cluster
+        }
+    };
+    (cluster != ClusterId(0)).then_some(cluster)
 }

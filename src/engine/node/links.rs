@@ -17,10 +17,10 @@ use std::fmt;
 
 use protocol::format::{Hello, HelloReply, Member, Purpose, Refusal};
 use protocol::reply::Reason;
-use protocol::{ClusterId, NodeId};
+use protocol::NodeId;
 
 use super::dial::{Attempt, Dial};
-use super::greeting::{check_answer, greet_node, refused_as};
+use super::greeting::{check_answer, greet_node, refused_as, take_cluster, with_cluster};
 use crate::compact::{self, SmallMap};
 use crate::limits;
 use crate::replica::{self, advertised, is_known_by_url, Input, Replica};
@@ -298,10 +298,11 @@ impl<K: Copy + Ord> Links<K> {
         let answer = match greeted {
             Ok(answer) => HelloReply::Accepted(answer),
             Err(refusal) => {
+                let sent = with_cluster(&refusal, &hello, replica);
                 if hello.purpose == Purpose::Peer {
-                    replica.step(now, Input::Refused { hello, text: refusal.text.clone() });
+                    replica.step(now, Input::Refused { hello, text: refusal.text });
                 }
-                return self.refuse(key, refusal);
+                return self.refuse(key, sent);
             }
         };
         if hello.purpose == Purpose::Snapshot {
@@ -342,13 +343,16 @@ impl<K: Copy + Ord> Links<K> {
     }
 
     /// Handles the reply to this node's HELLO.
-    pub fn answer(&mut self, now: Time, key: K, answer: HelloReply, replica: &mut Replica) -> Answered<K> {
+    pub fn answer(&mut self, now: Time, key: K, mut answer: HelloReply, replica: &mut Replica) -> Answered<K> {
         let Some(Stage::HelloSent(asked)) = self.stage(key) else { return (None, LinkAction::Wait) };
         match asked {
             Target::Check(node) => return (None, self.checked(now, node, &answer, replica)),
             Target::Original(node) => return (None, self.probed(now, key, node, &answer, replica)),
             Target::Recorded(node) => return (None, self.recorded_answered(now, node, &answer)),
             Target::Node(_) | Target::Join(_) => {}
+        }
+        if let Some((cluster, route)) = take_cluster(&mut answer).zip(self.route(asked)) {
+            replica.step(now, Input::ClusterAnswered { cluster, address: route.dial.address().to_owned() });
         }
         let hello = match answer {
             HelloReply::Accepted(hello) => hello,
@@ -583,12 +587,9 @@ impl<K: Copy + Ord> Links<K> {
         let new = self.connections.get(&key)?;
         let known = old.hello.as_ref()?;
         if known.incarnation != hello.incarnation {
-            // A stray disk does not take the place of a member's (C-31). A new node knows no members yet, and would lose
-            // its leader whenever a retired cluster's node with the same id calls.
+            // A stray disk does not take the place of a member's (C-31).
             let is_member = |hello: &Hello| replica.is_member(hello.node, hello.incarnation);
-            let has_cluster = |hello: &Hello| hello.cluster != ClusterId(0);
-            let is_foreign = has_cluster(known) && has_cluster(hello) && known.cluster != hello.cluster;
-            let is_stray = is_foreign || is_member(known) && !is_member(hello);
+            let is_stray = is_member(known) && !is_member(hello);
             return is_stray.then_some("this node is already connected with another data directory");
         }
         let of_higher = |connection: &Connection| connection.is_dialled == (self.own > hello.node);

@@ -271,6 +271,11 @@ pub enum Input {
         node: NodeId,
         address: String,
     },
+    /// A member of this cluster has accepted or refused this node's call at this address.
+    ClusterAnswered {
+        cluster: ClusterId,
+        address: String,
+    },
     /// The connection to the peer has closed.
     Disconnected(NodeId),
     /// This node refused a peer's HELLO, or the peer's reply to ours ([`Replica::admit`](super::Replica::admit)). Status shows the

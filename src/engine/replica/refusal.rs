@@ -25,6 +25,8 @@ pub enum Refusal {
     NoId { node: NodeId, address: String },
     /// This node, at `address`, has no cluster, and takes no place in the peer's (C-138).
     NotNamed { node: NodeId, address: String },
+    /// This node has no cluster, and another one than the peer's answers at `address`, which is in its settings (C-32).
+    NotInSettings { node: NodeId, theirs: ClusterId, own: NodeId, ours: ClusterId, address: String },
     /// The peer runs under etcd's flags and has no data, and the member with its id has another peer address (C-130).
     /// `is_listed` says whether any member or reservation has the peer's.
     NoPlace { node: NodeId, address: String, is_listed: bool },
@@ -151,6 +153,7 @@ impl Refusal {
             | Refusal::Reserved(node)
             | Refusal::NoId { node, .. }
             | Refusal::NotNamed { node, .. }
+            | Refusal::NotInSettings { node, .. }
             | Refusal::NoPlace { node, .. }
             | Refusal::NotFormed { node, .. }
             | Refusal::OtherFounders { node, .. }
@@ -200,6 +203,12 @@ impl fmt::Display for Refusal {
             Refusal::NotNamed { node, address } => write!(
                 f,
                 "refused node {node}: the node at {address} has no data, and is meant for another cluster; its log says why"
+            ),
+            Refusal::NotInSettings { node, theirs, own, ours, address } => write!(
+                f,
+                "refused node {node}: it belongs to cluster {:016x}, and the settings of the empty node {own} lead to cluster \
+                 {:016x}, at {address}; stop the cluster that is retired, or correct `join` or `peers` and restart node {own}",
+                theirs.0, ours.0
             ),
             Refusal::NoPlace { address, is_listed: false, .. } => write!(
                 f,

@@ -2,7 +2,7 @@
 
 use protocol::format::{ClusterIdentity, Life, Start};
 use protocol::message::{Envelope, Message, SnapshotOffer};
-use protocol::{Chain, EntryId, Incarnation, Index, Term};
+use protocol::{Chain, ClusterId, EntryId, Incarnation, Index, Term};
 
 use super::*;
 use crate::kv::Store;
@@ -147,20 +147,30 @@ fn a_stray_disk_does_not_take_the_place_of_a_members() {
 }
 
 #[test]
-fn a_new_node_keeps_its_leader_when_a_retired_node_with_that_id_calls() {
-    let mut rig = Rig::new();
-    let of_leader = rig.hello(2, 1);
-    let of_retired = Hello { cluster: ClusterId(6), incarnation: Incarnation(9), ..of_leader.clone() };
-    let settings = Settings { id: NodeId(1), incarnation: Incarnation(101), ..Settings::for_tests() };
-    let log = raft::Recovered::empty(&ClusterIdentity { cluster: ClusterId(0), members: Vec::new() });
-    let empty = Recovered { identity: None, log, snapshot: None, predicted_users: None };
-    rig.replica = Replica::new(rig.now, settings, empty, Store::new());
-    rig.links = Links::new(NodeId(1), Vec::new(), &["seed:2".to_owned()], 1);
+fn an_empty_node_accepts_only_the_cluster_that_answers_at_the_addresses_in_its_settings_c32() {
+    for target in [Target::Join(0), Target::Node(NodeId(1))] {
+        let (mut cluster, mut empty) = (Rig::new(), Rig::new());
+        let of_leader = cluster.hello(2, 1);
+        let of_retired = Hello { cluster: ClusterId(6), incarnation: Incarnation(9), ..of_leader.clone() };
+        let settings = Settings { id: NodeId(0), incarnation: Incarnation(200), ..Settings::for_tests() };
+        let log = raft::Recovered::empty(&ClusterIdentity { cluster: ClusterId(0), members: Vec::new() });
+        let recovered = Recovered { identity: None, log, snapshot: None, predicted_users: None };
+        empty.replica = Replica::new(empty.now, settings, recovered, Store::new());
+        empty.links = Links::new(NodeId(0), Vec::new(), &["seed:2".to_owned()], 1);
+        empty.links.set_members(empty.now, &[member(1)], &empty.replica);
+        assert_eq!(empty.replica.admit(&of_retired), Ok(()), "the addresses may all be outdated");
 
-    let (leader, _) = rig.dial(Target::Join(0), of_leader);
-    let (_, answer) = rig.accept(of_retired);
-    assert_eq!(rig.links.of(NodeId(2)), Some(leader));
-    assert_eq!(refusal(&answer), "this node is already connected with another data directory");
+        empty.links.dialled(empty.now, 99, target);
+        let hello = empty.links.connected(empty.now, 99, &empty.replica).expect("it was dialled");
+        let (_, (not_admitted, _)) = cluster.accept(hello);
+        assert!(matches!(not_admitted, Some(HelloReply::Refused(_))), "{not_admitted:?}");
+        empty.links.answer(empty.now, 99, not_admitted.expect("an answer"), &mut empty.replica);
+
+        let (_, answer) = empty.accept(of_retired);
+        assert!(refusal(&answer).contains("lead to cluster 0000000000000007, at "), "{answer:?}");
+        let (leader, _) = empty.accept(of_leader);
+        assert_eq!(empty.links.of(NodeId(2)), Some(leader));
+    }
 }
 
 #[test]

@@ -6,7 +6,7 @@
 //! | | this node has no id yet | |
 //! | both | the clusters differ | |
 //! | this node | the peer is known by its URL, and is no member, no former one, and in no member's place | |
-//! | the peer | it claims this node, which has taken no place in its cluster | |
+//! | the peer | this node is meant for another cluster: by its place, or by the answers at its settings' addresses | |
 //! | neither | the peer is known by its URL, and joins or has other founders | |
 //! | | the ids are equal, or the peer lacks one of its own runs | |
 //! | this node, or both | the peer was removed, or its version is too old | |
@@ -45,6 +45,10 @@ impl Formation {
                 Refusal::NoPlace { node, address: peer.address, is_listed }
             }
             (false, true) if self.is_drawn_away_by(&peer) => Refusal::NotNamed { node, address: own_address() },
+            (false, true) if self.is_led_away_from(theirs) => {
+                let (address, ours) = self.answers.iter().next().expect("another cluster has answered");
+                Refusal::NotInSettings { node, theirs, own, ours: *ours, address: address.clone() }
+            }
             // A sole founder dials nobody, so this is a node that joins.
             (false, false) if is_by_url && peer.others.is_empty() => Refusal::NotFormed { node, address: peer.address },
             (false, false) if is_by_url && self.has_other_founder_urls(hello) => {
@@ -91,8 +95,22 @@ impl Formation {
     /// Whether a member of a cluster in which this node has no place is trying to draw it in (C-138).
     fn is_drawn_away_by(&self, member: &Caller) -> bool {
         let Some(enrolled) = self.enrolled.as_ref().filter(|_| !self.is_restored_founder()) else { return false };
-        let has_place = enrolled.record.place.is_some_and(|(cluster, _)| cluster == member.cluster);
-        !has_place && member.dialled().is_some() && !member.lists_disk(self.id, self.incarnation)
+        // A founder has no place before its cluster is formed, and must accept the answers of the other founders.
+        let is_other = enrolled.record.place.map_or(member.dialled().is_some(), |(place, _)| place != member.cluster);
+        is_other && !member.lists_disk(self.id, self.incarnation)
+    }
+
+    pub(in crate::replica) fn cluster_answered(&mut self, cluster: ClusterId, address: String) {
+        // A place, a backup or damaged data says more about the node's cluster than its settings do.
+        if self.identity().is_none() && self.enrolled.is_none() && !self.is_restored_founder() && !self.is_damaged() {
+            self.answers.insert(address, cluster);
+        }
+    }
+
+    /// Whether only other clusters answer at the addresses in the settings (C-32). Without any answer, those may all be
+    /// outdated, and a member that has lost its disk depends on its cluster's calls.
+    fn is_led_away_from(&self, cluster: ClusterId) -> bool {
+        !self.answers.is_empty() && self.answers.values().all(|answered| *answered != cluster)
     }
 
     /// Whether this node is a founder under etcd's flags, and the peer lists other addresses than it does.

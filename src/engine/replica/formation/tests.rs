@@ -706,6 +706,21 @@ fn an_empty_node_awaits_its_deployer_only_if_no_cluster_expects_it_c177() {
     assert!(call(ask(founder(2))).awaits_deployer(), "the cluster is rebuilt host by host");
 }
 
+/// Counterexample: a retired node dials the addresses in its flags, and keeps displacing the leader that has its id.
+#[test]
+fn a_node_with_a_place_refuses_another_cluster_that_does_not_list_it_c138() {
+    let mut node = empty(2, true, None);
+    node.enrolled = Some(Enrolled::new(
+        NOW,
+        Enrolment { place: Some((ClusterId(7), NodeId(2))), ..Enrolment::default() },
+        Default::default(),
+        true,
+        1,
+    ));
+    let admits = |cluster| node.admit(&enrolled(0, cluster, Enrolment::default()).hello()).is_ok();
+    assert_eq!([7, 8].map(admits), [true, false]);
+}
+
 #[test]
 fn a_new_token_alone_is_advised_only_if_it_frees_the_node_from_its_caller_c138() {
     for token in [None, Some(Token(1))] {
