@@ -8,7 +8,7 @@ use protocol::Index;
 use super::snapshot_worker::{Shared, SnapshotWorker};
 use super::space_record::{Needs, SpaceRecord};
 use crate::raft::{HeldFor, Retention};
-use crate::replica::{Input, SpaceLimits, StateSize};
+use crate::replica::{Input, MemberVolume, SpaceLimits, StateSize};
 use crate::snapshot::{Progress, ReadBack, SnapshotError};
 use crate::space::{Plan, Sizes, Space, SpaceReport, Usage};
 use crate::time::{Span, Time};
@@ -27,6 +27,7 @@ pub struct SpaceKeeper {
     log: LogReader,
     preparer: Preparer,
     record: SpaceRecord,
+    record_failure: Option<String>,
     /// The time of the next check.
     due: Time,
     /// Until this time the log counts as growing fast, and the checks are more frequent.
@@ -70,6 +71,7 @@ impl SpaceKeeper {
     pub fn new(space: Space, sizes: Sizes, wal: &Wal) -> SpaceKeeper {
         SpaceKeeper {
             record: SpaceRecord::open(space.for_log(), space.dir()),
+            record_failure: None,
             space,
             sizes,
             log: wal.reader(),
@@ -118,6 +120,13 @@ impl SpaceKeeper {
         (if was_reading || self.read_back.is_some() { now } else { self.due }, is_due)
     }
 
+    /// Records the needs of others for the next process. Call this after each check, with the replica's `volumes`.
+    pub fn record_needs(&mut self, now: Time, volumes: Option<Vec<MemberVolume>>, worker: &SnapshotWorker) {
+        let Some(volumes) = volumes else { return };
+        let failed = self.record.store(Needs { volumes, holders: worker.server.holds.holders(now) }).err();
+        self.record_failure = failed.filter(|failed| !disk::is_full(&failed.source)).map(|failed| failed.to_string());
+    }
+
     /// The bytes that a snapshot can get if it begins now. This makes a check, because the last one may be from the
     /// middle of the previous snapshot, when there was neither a reserve nor an older snapshot. It also lets the next
     /// turn tell the two snapshots apart, and plan the space of the new one.
@@ -144,6 +153,7 @@ impl SpaceKeeper {
     pub fn failure(&self) -> Option<String> {
         self.failure
             .clone()
+            .or_else(|| self.record_failure.clone())
             .or_else(|| self.removal_failure.clone())
             .or_else(|| self.space.reserve_error().map(ToString::to_string))
     }
@@ -162,10 +172,6 @@ impl SpaceKeeper {
         self.failure = None;
         if std::mem::take(&mut self.is_new) {
             self.resume(now, newest, &usage, worker);
-        } else {
-            let needs = Needs { smaller_volume: state.smaller_volume, holders: worker.server.holds.holders(now) };
-            let failed = self.record.store(needs).err();
-            self.failure = failed.filter(|failed| !disk::is_full(&failed.source)).map(|failed| failed.to_string());
         }
         if usage.log != self.usage.log {
             self.busy_until = now + POLL;
@@ -197,8 +203,8 @@ impl SpaceKeeper {
 
     /// Goes on where the previous process has left off.
     fn resume(&mut self, now: Time, newest: Index, usage: &Usage, worker: &mut SnapshotWorker) {
-        let Needs { smaller_volume, holders } = self.record.stored();
-        worker.shared.inputs.extend(smaller_volume.map(Input::VolumeRemembered));
+        let Needs { volumes, holders } = self.record.stored();
+        worker.shared.inputs.push(Input::VolumesRemembered(volumes.clone()));
         worker.server.holds.restore(now, holders);
         // The fallback has yielded, and this process must regain it.
         if usage.older == 0 && self.is_log_cut_off() {

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! raftkv space 1
-//! volume 2 47185920          a member with a smaller volume, and the largest snapshot that it can sustain
+//! volume 2 47185920          another member, and the largest snapshot that its volume can sustain
 //! holder 8402711936520417    a client that holds the log
 //! end 5f1d22ab               CRC-32C of the lines above
 //! ```
@@ -23,7 +23,7 @@ const HEAD: &str = "raftkv space 1\n";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Needs {
-    pub(super) smaller_volume: Option<MemberVolume>,
+    pub(super) volumes: Vec<MemberVolume>,
     pub(super) holders: Vec<u64>,
 }
 
@@ -55,7 +55,7 @@ impl SpaceRecord {
         } else {
             let mut lines = HEAD.to_owned();
             lines
-                .extend(needs.smaller_volume.map(|volume| format!("volume {} {}\n", volume.node, volume.snapshot_max)));
+                .extend(needs.volumes.iter().map(|volume| format!("volume {} {}\n", volume.node, volume.snapshot_max)));
             lines.extend(needs.holders.iter().map(|holder| format!("holder {holder}\n")));
             text_file::write(&self.disk, &self.dir, NAME, lines)?;
         }
@@ -69,8 +69,9 @@ fn parse(lines: &str) -> Option<Needs> {
     for line in lines.strip_prefix(HEAD)?.lines() {
         match Vec::from_iter(line.split(' '))[..] {
             ["volume", node, bytes] => {
-                needs.smaller_volume =
-                    Some(MemberVolume { node: NodeId(node.parse().ok()?), snapshot_max: bytes.parse().ok()? });
+                needs
+                    .volumes
+                    .push(MemberVolume { node: NodeId(node.parse().ok()?), snapshot_max: bytes.parse().ok()? });
             }
             ["holder", holder] => needs.holders.push(holder.parse().ok()?),
             _ => return None,

@@ -376,7 +376,7 @@ impl Replica {
             Input::SnapshotDamaged { last, why } => self.snapshot_damaged(last, &why),
             Input::Capacity(capacity) => self.set_disk_capacity(capacity),
             Input::SpaceLimits(limits) => self.set_space_limits(limits),
-            Input::VolumeRemembered(volume) => self.stalls.remember(volume),
+            Input::VolumesRemembered(volumes) => self.stalls.remember(&volumes),
             Input::SnapshotServed { to, last } => {
                 self.clock.is_wanted = true;
                 if let Phase::Member(raft) = &mut self.phase {

@@ -204,8 +204,6 @@ pub struct StateSize {
     pub log_bytes: u64,
     /// The node has not yet applied all that it had applied before its start, so the sizes may be far too small.
     pub is_replaying: bool,
-    /// The smallest volume to which the history yields, unless this node's is as small.
-    pub smaller_volume: Option<MemberVolume>,
 }
 
 /// A member, and the largest snapshot that its whole volume can sustain, in bytes (C-41).
@@ -317,6 +315,12 @@ impl Published {
     #[inline]
     pub fn compacted(&self) -> Index {
         self.history.compacted()
+    }
+
+    /// The volumes of the other members, also of those that are down (C-41). `None` until they include those that the
+    /// previous process has recorded.
+    pub fn volumes(&self) -> Option<Vec<MemberVolume>> {
+        self.names().condition.volumes.clone()
     }
 
     /// Peer messages dropped because they named another cluster, incarnation or node.

@@ -131,7 +131,6 @@ impl Replica {
             snapshot: newest.map_or(Index(0), |newest| newest.position.id.index),
             log_bytes: replay.bytes,
             is_replaying: self.published.replayed_at().is_none(),
-            smaller_volume: self.stalls.smaller_volume,
         }
     }
 

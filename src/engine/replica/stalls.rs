@@ -41,10 +41,11 @@ pub(super) struct Stalls {
     /// The reports of the connected nodes.
     received: SmallMap<NodeId, DiskReport>,
     /// [`DiskReport::snapshot_max`] of the members, also of those that are down.
-    pub(super) snapshots_max: SmallMap<NodeId, u64>,
+    snapshots_max: SmallMap<NodeId, u64>,
     /// Since when each of these members has been connected without reporting the size of its volume.
     sizeless_since: SmallMap<NodeId, Time>,
-    pub(super) smaller_volume: Option<MemberVolume>,
+    /// `snapshots_max` includes the volumes that the previous process has recorded.
+    has_remembered: bool,
     next_review: Time,
     pub(super) condition: Condition,
 }
@@ -63,12 +64,21 @@ pub(crate) struct Condition {
     pub(crate) impaired: Vec<NodeId>,
     /// The member whose volume limits the history, unless that of a connected one does, which reports it itself.
     pub(crate) limits_history: Option<NodeId>,
+    /// See [`Published::volumes`](super::Published::volumes).
+    pub(crate) volumes: Option<Vec<MemberVolume>>,
 }
 
 impl Stalls {
-    /// Takes the volume of a member that has not reported since this process started.
-    pub(super) fn remember(&mut self, volume: MemberVolume) {
-        self.snapshots_max.entry(volume.node).or_insert(volume.snapshot_max);
+    /// Takes the volumes of the members that have not reported since this process started.
+    pub(super) fn remember(&mut self, volumes: &[MemberVolume]) {
+        for volume in volumes {
+            self.snapshots_max.entry(volume.node).or_insert(volume.snapshot_max);
+        }
+        self.has_remembered = true;
+    }
+
+    pub(super) fn volumes(&self) -> impl Iterator<Item = MemberVolume> + '_ {
+        self.snapshots_max.iter().map(|(node, max)| MemberVolume { node: *node, snapshot_max: *max })
     }
 
     /// Takes the volumes from the reports of the connected members. One that reports none may just have started. If that
@@ -97,7 +107,7 @@ impl Stalls {
             received,
             snapshots_max: SmallMap::new(),
             sizeless_since: SmallMap::new(),
-            smaller_volume: None,
+            has_remembered: false,
             next_review: now,
             condition: Condition::default(),
         }
@@ -219,10 +229,7 @@ impl Replica {
     /// Passes the reports to Raft, and publishes its conclusions.
     fn review_members(&mut self, now: Time, own: DiskReport) {
         let state = self.state_size();
-        let smallest = self.smallest_volume();
-        let is_smaller = |volume: &MemberVolume| own.snapshot_max.is_none_or(|max| volume.snapshot_max < max);
-        self.stalls.smaller_volume = smallest.filter(is_smaller);
-        let smallest = smallest.map(|volume| volume.node);
+        let smallest = self.smallest_volume().map(|volume| volume.node);
         let Replica { phase: Phase::Member(raft), formation, stalls, settings, .. } = self else { return };
         let report_of = |member: &Member| match member.id == settings.id {
             true => Some(own),
@@ -246,6 +253,7 @@ impl Replica {
             is_unready: (own.is_stalled || own.awaits_memory) && raft.is_sidelined(now, settings.id),
             cannot_commit: raft.cannot_commit(now),
             limits_history: smallest.filter(|id| is_limiting(id) && !reports.iter().any(|(id, _)| is_limiting(id))),
+            volumes: stalls.has_remembered.then(|| stalls.volumes().filter(|it| it.node != settings.id).collect()),
             impaired: reports.into_iter().filter(is_impaired).map(|(id, _)| id).collect(),
         };
         self.names_changed |= condition != stalls.condition;

@@ -187,8 +187,10 @@ impl Replica {
     pub(super) fn smallest_volume(&self) -> Option<MemberVolume> {
         let keys = self.state_size().keys_bytes();
         // The reported size leaves space for the log. With half as many keys again, two snapshots no longer fit.
-        let sizes = self.stalls.snapshots_max.iter().map(|(id, max)| MemberVolume { node: *id, snapshot_max: *max });
-        sizes.filter(|volume| keys / 3 * 2 <= volume.snapshot_max).min_by_key(|volume| volume.snapshot_max)
+        self.stalls
+            .volumes()
+            .filter(|volume| keys / 3 * 2 <= volume.snapshot_max)
+            .min_by_key(|volume| volume.snapshot_max)
     }
 
     /// The compaction that keeps the history within `history-bytes-max`, apart from its young changes, or 0.

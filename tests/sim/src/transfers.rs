@@ -10,7 +10,7 @@ use engine::node::snapshot_fetcher::Wanted;
 use engine::node::snapshot_server;
 use engine::node::snapshot_worker::{SnapshotOptions, SnapshotWorker};
 use engine::node::space_keeper::SpaceKeeper;
-use engine::replica::{Enrolment, FetchSnapshot, Input, NotTaken, StateSize, TakeSnapshot};
+use engine::replica::{Enrolment, FetchSnapshot, Input, NotTaken, Published, TakeSnapshot};
 use engine::snapshot::{Snapshots, Taker};
 use engine::time::{Span, Time};
 use protocol::format::{Hello, HelloReply};
@@ -94,8 +94,11 @@ impl Bulk {
     }
 
     /// Runs one iteration of the worker, assuming that all earlier output has been sent. Returns the time of the next iteration.
-    fn turn(&mut self, now: Time, state: StateSize, sent: &mut Sent) -> Time {
-        let (mut next, has_checked_space) = self.keeper.turn(now, state, &mut self.worker);
+    fn turn(&mut self, now: Time, published: &Published, sent: &mut Sent) -> Time {
+        let (mut next, has_checked_space) = self.keeper.turn(now, published.state(), &mut self.worker);
+        if has_checked_space {
+            self.keeper.record_needs(now, published.volumes(), &self.worker);
+        }
         sent.has_checked_space = has_checked_space;
         for (number, Serving { connection, arrived }) in &mut self.serving {
             let SnapshotWorker { server, shared, .. } = &mut self.worker;
@@ -168,7 +171,7 @@ impl World {
         let now = self.queue.now();
         let local = self.nodes[id as usize].local(now);
         let paused_until = self.nodes[id as usize].paused_until;
-        let state = self.process(id).replica.published().state();
+        let published = self.process(id).replica.published();
         let bulk = &mut self.process(id).bulk;
         if bulk.next_turn != now {
             return;
@@ -178,7 +181,7 @@ impl World {
             return self.wake_bulk(id, paused_until);
         }
         let mut sent = Sent::default();
-        let mut next = bulk.turn(local, state, &mut sent);
+        let mut next = bulk.turn(local, &published, &mut sent);
         let reading_back = bulk.keeper.reading_back();
         if !self.nodes[id as usize].store_record() {
             next = next.min(local + RECORD_RETRY);

@@ -65,6 +65,7 @@ impl Rig {
         for _ in 0..100 {
             let was_reading = self.keeper.reading_back().is_some();
             self.now = self.keeper.turn(self.now, StateSize::default(), &mut self.worker).0;
+            self.keeper.record_needs(self.now, Some(Vec::new()), &self.worker);
             begun += usize::from(!was_reading && self.keeper.reading_back().is_some());
         }
         begun
@@ -210,7 +211,7 @@ fn the_log_is_held_after_a_restart_until_the_archiver_can_have_reconnected_c190(
     rig.run();
     let fetch = LogFetch { after: Index(1), holder: 7, ..LogFetch::default() };
     rig.worker.server.holds.renew(rig.now, &fetch, &LogPage::default());
-    rig.keeper.turn(rig.now, StateSize::default(), &mut rig.worker);
+    rig.keeper.record_needs(rig.now, Some(Vec::new()), &rig.worker);
     let held_at_starts = [(); 2].map(|()| {
         rig.restart();
         rig.keeper.check(rig.now, StateSize::default(), &mut rig.worker);
@@ -243,17 +244,19 @@ fn the_time_of_a_snapshot_counts_until_the_next_one_has_ended_c41() {
 
 /// Counterexample: the others restart while a small member is down. The history outgrows it, and it cannot return.
 #[test]
-fn the_smaller_volume_of_another_member_outlasts_a_restart_c41() {
+fn the_volumes_of_the_other_members_outlast_a_restart_c41() {
     let mut rig = Rig::new(&[]);
-    let volume = MemberVolume { node: NodeId(2), snapshot_max: 4_711 };
-    let remembered_at_starts = [Some(volume), Some(volume), None, None].map(|smaller_volume| {
+    let volumes = [(1, 815), (2, 4_711)].map(|(node, snapshot_max)| MemberVolume { node: NodeId(node), snapshot_max });
+    let remembered_at_starts = [Some(volumes.to_vec()), None, Some(Vec::new()), None].map(|published| {
         rig.restart();
-        for state in [StateSize::default(), StateSize { smaller_volume, ..StateSize::default() }] {
-            rig.keeper.check(rig.now, state, &mut rig.worker);
-        }
-        rig.worker.shared.inputs.iter().any(|input| matches!(input, Input::VolumeRemembered(found) if *found == volume))
+        rig.keeper.check(rig.now, StateSize::default(), &mut rig.worker);
+        rig.keeper.record_needs(rig.now, published, &rig.worker);
+        rig.worker.shared.inputs.drain(..).find_map(|input| match input {
+            Input::VolumesRemembered(found) => Some(found),
+            _ => None,
+        })
     });
-    assert_eq!(remembered_at_starts, [false, true, true, false]);
+    assert_eq!(remembered_at_starts, [&[], &volumes[..], &volumes, &[]].map(|found| Some(found.to_vec())));
 }
 
 #[test]

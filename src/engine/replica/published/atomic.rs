@@ -105,7 +105,7 @@ packed!(
 );
 packed!(
     StateSize,
-    9,
+    7,
     |size| [
         size.bytes,
         size.snapshot_bytes,
@@ -113,11 +113,9 @@ packed!(
         size.taking_bytes,
         size.snapshot.0,
         size.log_bytes,
-        size.is_replaying.into(),
-        size.smaller_volume.map_or(u64::MAX, |volume| volume.node.0.into()),
-        size.smaller_volume.map_or(0, |volume| volume.snapshot_max)
+        size.is_replaying.into()
     ],
-    |[bytes, snapshot_bytes, history_bytes, taking_bytes, snapshot, log_bytes, is_replaying, node, snapshot_max]| {
+    |[bytes, snapshot_bytes, history_bytes, taking_bytes, snapshot, log_bytes, is_replaying]| {
         StateSize {
             bytes,
             snapshot_bytes,
@@ -126,7 +124,6 @@ packed!(
             snapshot: Index(snapshot),
             log_bytes,
             is_replaying: is_replaying == 1,
-            smaller_volume: node.try_into().ok().map(|node| super::MemberVolume { node: NodeId(node), snapshot_max }),
         }
     }
 );
@@ -158,7 +155,6 @@ mod tests {
             snapshot: Index(3),
             log_bytes: 4,
             is_replaying: true,
-            smaller_volume: Some(crate::replica::MemberVolume { node: NodeId(7), snapshot_max: 8 }),
         }]);
     }
 }

@@ -448,11 +448,27 @@ fn the_history_fits_a_volume_that_was_reported_before_a_restart_c41() {
     let volume = MemberVolume { node: NodeId(2), snapshot_max: 250_000 };
     rig.cut.insert(2);
     rig.replicas[0].step(rig.now, Input::Disconnected(NodeId(2)));
-    rig.replicas[0].step(rig.now, Input::VolumeRemembered(volume));
+    rig.replicas[0].step(rig.now, Input::VolumesRemembered(vec![volume]));
     (0..100).for_each(|_| assert!(is_done(rig.put(0, 10_000))));
     rig.run_for(200);
     let state = rig.replicas[0].state_size();
-    assert!(state.snapshot_bytes <= volume.snapshot_max && state.smaller_volume == Some(volume), "{state:?}");
+    assert!(state.snapshot_bytes <= volume.snapshot_max, "{state:?}");
+}
+
+/// Counterexample: this node's volume is enlarged, or a peak of keys passes, while the member is down.
+#[test]
+fn the_volumes_to_record_include_those_that_limit_nothing_now_c41() {
+    let mut rig = cluster(&[8 * MIB; 3]);
+    let volume = |node, snapshot_max| MemberVolume { node: NodeId(node), snapshot_max };
+    let (too_small_for_keys, larger_than_own) = (volume(1, 1), volume(2, 2 * MIB));
+    assert!(is_done(rig.put(0, 10_000)));
+    let own = SpaceLimits { snapshot_bytes_max: Some(MIB), ..SpaceLimits::default() };
+    rig.replicas[0].step(rig.now, Input::SpaceLimits(own));
+    rig.run_for(200);
+    assert_eq!(rig.replicas[0].published.volumes(), None, "the record has not been read yet");
+    rig.replicas[0].step(rig.now, Input::VolumesRemembered(vec![too_small_for_keys, larger_than_own]));
+    rig.run_for(200);
+    assert_eq!(rig.replicas[0].published.volumes(), Some(vec![too_small_for_keys, larger_than_own]));
 }
 
 /// The member has moved to another volume, which has no size or is used by an older version.
@@ -460,12 +476,16 @@ fn the_history_fits_a_volume_that_was_reported_before_a_restart_c41() {
 fn the_volume_of_a_connected_member_that_reports_none_is_forgotten_c41() {
     let mut rig = cluster(&[8 * MIB; 3]);
     let volume = MemberVolume { node: NodeId(2), snapshot_max: 250_000 };
-    rig.replicas[0].step(rig.now, Input::VolumeRemembered(volume));
+    rig.replicas[0].step(rig.now, Input::VolumesRemembered(vec![volume]));
     let known = [REPORT_GRACE_MS / 2, REPORT_GRACE_MS].map(|millis| {
         rig.run_for(millis);
-        rig.replicas[0].state_size().smaller_volume
+        rig.replicas[0].published.volumes()
     });
-    assert_eq!(known, [Some(volume), None], "a node that has just started may not have measured its volume");
+    assert_eq!(
+        known,
+        [Some(vec![volume]), Some(Vec::new())],
+        "a node that has just started may not have measured its volume"
+    );
 }
 
 #[test]

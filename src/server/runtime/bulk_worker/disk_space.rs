@@ -42,6 +42,9 @@ impl SpaceMonitor {
     pub(super) fn turn(&mut self, now: Time, snapshots: &mut SnapshotWorker) -> Time {
         let appended = self.process.log_rate.appended();
         let (next, has_checked) = self.keeper.turn(now, self.process.published.state(), snapshots);
+        if has_checked {
+            self.keeper.record_needs(now, self.process.published.volumes(), snapshots);
+        }
         let (found, background) = (*self.keeper.report(), &self.process.background);
         if let Some(error) = self.keeper.failure() {
             if background.failure(Task::KeepReserve).is_none() {
