@@ -9,6 +9,8 @@ use crate::replica::{self, Replica};
 
 /// Precedes the sender's cluster id at the end of a refusal's text, because a refusal has no field for it.
 const SENT_BY_CLUSTER: &str = ". Refused by cluster ";
+/// The feature level from which nodes send and remove that addition.
+const SENT_BY_CLUSTER_LEVEL: u32 = 8;
 
 /// Answers the HELLO of a node that has connected to this node (C-17).
 pub fn greet_node(hello: &Hello, replica: &Replica) -> Result<Hello, Refusal> {
@@ -44,25 +46,27 @@ pub fn refused_as(refusal: &replica::Refusal, hello: &Hello) -> Refusal {
     Refusal::new(refusal.reason(), refusal.text_for(hello))
 }
 
-/// Completes a member's refusal of a node without a cluster, which learns from it where its settings lead (C-32).
+/// Appends this node's cluster id to its refusal of an empty node, which learns where its settings lead (C-32).
 pub fn with_cluster(refusal: &Refusal, hello: &Hello, replica: &Replica) -> Refusal {
-    let (ours, mut refusal) = (replica.hello().cluster, refusal.clone());
-    if hello.purpose == Purpose::Peer && hello.cluster == ClusterId(0) && ours != ClusterId(0) {
+    let mut refusal = refusal.clone();
+    let is_empty_node = hello.purpose == Purpose::Peer && hello.cluster == ClusterId(0);
+    if is_empty_node && hello.feature_level >= SENT_BY_CLUSTER_LEVEL {
+        // No node is meant for a cluster that was formed by mistake (C-40).
+        let ours = if replica.published().is_second_cluster() { ClusterId(0) } else { replica.hello().cluster };
         refusal.text = format!("{}{SENT_BY_CLUSTER}{:016x}", refusal.text, ours.0);
     }
     refusal
 }
 
-/// The cluster of the node that has answered, if it names one. Removes the addition of [`with_cluster`].
+/// The cluster of the node that has answered, unless its version does not say. Removes what [`with_cluster`] appends.
 pub fn take_cluster(answer: &mut HelloReply) -> Option<ClusterId> {
-    let cluster = match answer {
-        HelloReply::Accepted(hello) => hello.cluster,
+    match answer {
+        HelloReply::Accepted(hello) => Some(hello.cluster),
         HelloReply::Refused(Refusal { text, .. }) => {
             let (rest, cluster) = text.rsplit_once(SENT_BY_CLUSTER)?;
-            let cluster = ClusterId(u64::from_str_radix(cluster, 16).ok()?);
+            let cluster = u64::from_str_radix(cluster, 16).ok()?;
             text.truncate(rest.len());
-            cluster
+            Some(ClusterId(cluster))
         }
-    };
-    (cluster != ClusterId(0)).then_some(cluster)
+    }
 }

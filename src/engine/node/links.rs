@@ -351,7 +351,8 @@ impl<K: Copy + Ord> Links<K> {
             Target::Recorded(node) => return (None, self.recorded_answered(now, node, &answer)),
             Target::Node(_) | Target::Join(_) => {}
         }
-        if let Some((cluster, route)) = take_cluster(&mut answer).zip(self.route(asked)) {
+        if let Some(route) = self.route(asked) {
+            let cluster = take_cluster(&mut answer);
             replica.step(now, Input::ClusterAnswered { cluster, address: route.dial.address().to_owned() });
         }
         let hello = match answer {

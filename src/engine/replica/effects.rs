@@ -271,9 +271,10 @@ pub enum Input {
         node: NodeId,
         address: String,
     },
-    /// A member of this cluster has accepted or refused this node's call at this address.
+    /// A node has accepted or refused this node's call at this address.
     ClusterAnswered {
-        cluster: ClusterId,
+        /// That node's cluster, 0 if it has none, or `None` if its version does not say.
+        cluster: Option<ClusterId>,
         address: String,
     },
     /// The connection to the peer has closed.

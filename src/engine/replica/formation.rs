@@ -68,8 +68,6 @@ pub(super) struct Formation {
     /// The refusal message from each peer that refuses this node.
     turned_away: SmallMap<Option<NodeId>, String>,
     callers: Callers,
-    /// The cluster that has last answered at each address in the settings, while this node had none.
-    answers: SmallMap<String, ClusterId>,
     /// The voters' disks that were found rolled back, set aside or lost, and have not connected since.
     outdated: SmallSet<Incarnation>,
     /// Members that were reached at addresses other than those in the configuration.
@@ -132,7 +130,6 @@ impl Formation {
             refusals: SmallMap::new(),
             turned_away: SmallMap::new(),
             callers: Callers::default(),
-            answers: SmallMap::new(),
             outdated: SmallSet::new(),
             moved: Vec::new(),
             unreached: Vec::new(),

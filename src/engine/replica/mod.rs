@@ -340,7 +340,7 @@ impl Replica {
             },
             Input::Connected(hello) => self.connected(now, &hello),
             Input::Dialled { node, address } => self.formation.dialled(node, address),
-            Input::ClusterAnswered { cluster, address } => self.formation.cluster_answered(cluster, address),
+            Input::ClusterAnswered { cluster, address } => self.formation.cluster_answered(now, cluster, address),
             Input::Disconnected(node) => self.disconnected(now, node),
             Input::Refused { hello, text } => self.refused(now, &hello, text),
             Input::TurnedAway { by, reason, text } => {

@@ -25,8 +25,8 @@ pub enum Refusal {
     NoId { node: NodeId, address: String },
     /// This node, at `address`, has no cluster, and takes no place in the peer's (C-138).
     NotNamed { node: NodeId, address: String },
-    /// This node has no cluster, and another one than the peer's answers at `address`, which is in its settings (C-32).
-    NotInSettings { node: NodeId, theirs: ClusterId, own: NodeId, ours: ClusterId, address: String },
+    /// This node is empty, and the `other` cluster answers at `address`, which is in its settings (C-32).
+    NotInSettings { node: NodeId, theirs: ClusterId, own: NodeId, other: ClusterId, address: String },
     /// The peer runs under etcd's flags and has no data, and the member with its id has another peer address (C-130).
     /// `is_listed` says whether any member or reservation has the peer's.
     NoPlace { node: NodeId, address: String, is_listed: bool },
@@ -102,7 +102,10 @@ impl Refusal {
     /// The machine-readable reason.
     pub fn reason(&self) -> Reason {
         match self {
-            Refusal::OtherCluster { .. } | Refusal::NotRestored { .. } => Reason::WrongCluster,
+            Refusal::OtherCluster { .. }
+            | Refusal::NotRestored { .. }
+            | Refusal::NotNamed { .. }
+            | Refusal::NotInSettings { .. } => Reason::WrongCluster,
             Refusal::Removed(_) => Reason::Removed,
             Refusal::Replaced { .. } | Refusal::Outdated(_) => Reason::Replaced,
             Refusal::Outrun(_) | Refusal::Copy(_) => Reason::Outrun,
@@ -204,11 +207,12 @@ impl fmt::Display for Refusal {
                 f,
                 "refused node {node}: the node at {address} has no data, and is meant for another cluster; its log says why"
             ),
-            Refusal::NotInSettings { node, theirs, own, ours, address } => write!(
+            Refusal::NotInSettings { node, theirs, own, other, address } => write!(
                 f,
-                "refused node {node}: it belongs to cluster {:016x}, and the settings of the empty node {own} lead to cluster \
-                 {:016x}, at {address}; stop the cluster that is retired, or correct `join` or `peers` and restart node {own}",
-                theirs.0, ours.0
+                "refused node {node}: it belongs to cluster {:016x}, and the settings of the empty node {own} lead to \
+                 cluster {:016x}, at {address}; stop the cluster that is retired, or correct `join` or `peers` and \
+                 restart node {own}",
+                theirs.0, other.0
             ),
             Refusal::NoPlace { address, is_listed: false, .. } => write!(
                 f,

@@ -165,6 +165,9 @@ fn an_empty_node_accepts_only_the_cluster_that_answers_at_the_addresses_in_its_s
         let (_, (not_admitted, _)) = cluster.accept(hello);
         assert!(matches!(not_admitted, Some(HelloReply::Refused(_))), "{not_admitted:?}");
         empty.links.answer(empty.now, 99, not_admitted.expect("an answer"), &mut empty.replica);
+        let mut effects = Effects::default();
+        empty.replica.effects(empty.now, &mut effects);
+        assert!(effects.warnings.iter().any(|text| text.ends_with("see `raftkv recover`")), "{:?}", effects.warnings);
 
         let (_, answer) = empty.accept(of_retired);
         assert!(refusal(&answer).contains("lead to cluster 0000000000000007, at "), "{answer:?}");

@@ -6,12 +6,12 @@
 //! | | this node has no id yet | |
 //! | both | the clusters differ | |
 //! | this node | the peer is known by its URL, and is no member, no former one, and in no member's place | |
-//! | the peer | this node is meant for another cluster: by its place, or by the answers at its settings' addresses | |
+//! | the peer | this node has a place in another cluster, or has none and is claimed | |
 //! | neither | the peer is known by its URL, and joins or has other founders | |
 //! | | the ids are equal, or the peer lacks one of its own runs | |
 //! | this node, or both | the peer was removed, or its version is too old | |
 //! | this node, or both | the peer is neither a member nor in this cluster | admitted |
-//! | the peer | this node was restored for another cluster | admitted |
+//! | the peer | this node's backup, damaged data or settings lead to another cluster | admitted |
 //! | neither | one of them joins, or they differ in their founders or their backup | admitted |
 
 use health::{peers_difference, Peer};
@@ -44,11 +44,7 @@ impl Formation {
                 let is_listed = self.places().iter().any(|place| place.peer_address == peer.address);
                 Refusal::NoPlace { node, address: peer.address, is_listed }
             }
-            (false, true) if self.is_drawn_away_by(&peer) => Refusal::NotNamed { node, address: own_address() },
-            (false, true) if self.is_led_away_from(theirs) => {
-                let (address, ours) = self.answers.iter().next().expect("another cluster has answered");
-                Refusal::NotInSettings { node, theirs, own, ours: *ours, address: address.clone() }
-            }
+            (false, true) if self.is_drawn_away_by(&peer, theirs) => Refusal::NotNamed { node, address: own_address() },
             // A sole founder dials nobody, so this is a node that joins.
             (false, false) if is_by_url && peer.others.is_empty() => Refusal::NotFormed { node, address: peer.address },
             (false, false) if is_by_url && self.has_other_founder_urls(hello) => {
@@ -83,7 +79,13 @@ impl Formation {
             },
 
             (false, true) if self.is_restored_for_other_than(theirs) => Refusal::NotRestored { node, theirs, own },
-            (false, true) => return Ok(()),
+            (false, true) if self.is_damaged() && theirs != self.cluster_if_formed => {
+                Refusal::OtherCluster { node, theirs, own, ours: self.cluster_if_formed }
+            }
+            (false, true) => match self.callers.answering_instead_of(theirs) {
+                Some((other, address)) => Refusal::NotInSettings { node, theirs, own, other, address: address.clone() },
+                None => return Ok(()),
+            },
 
             (false, false) if self.joins => Refusal::NoCluster { node, own },
             (false, false) if self.members.iter().all(|member| member.id != node) => Refusal::NotAMember(node),
@@ -92,25 +94,12 @@ impl Formation {
         })
     }
 
-    /// Whether a member of a cluster in which this node has no place is trying to draw it in (C-138).
-    fn is_drawn_away_by(&self, member: &Caller) -> bool {
+    /// Whether this node runs under etcd's flags, and has no place in `theirs`, the cluster of `member` (C-138).
+    fn is_drawn_away_by(&self, member: &Caller, theirs: ClusterId) -> bool {
         let Some(enrolled) = self.enrolled.as_ref().filter(|_| !self.is_restored_founder()) else { return false };
         // A founder has no place before its cluster is formed, and must accept the answers of the other founders.
-        let is_other = enrolled.record.place.map_or(member.dialled().is_some(), |(place, _)| place != member.cluster);
+        let is_other = enrolled.record.place.map_or(member.dialled().is_some(), |(place, _)| place != theirs);
         is_other && !member.lists_disk(self.id, self.incarnation)
-    }
-
-    pub(in crate::replica) fn cluster_answered(&mut self, cluster: ClusterId, address: String) {
-        // A place, a backup or damaged data says more about the node's cluster than its settings do.
-        if self.identity().is_none() && self.enrolled.is_none() && !self.is_restored_founder() && !self.is_damaged() {
-            self.answers.insert(address, cluster);
-        }
-    }
-
-    /// Whether only other clusters answer at the addresses in the settings (C-32). Without any answer, those may all be
-    /// outdated, and a member that has lost its disk depends on its cluster's calls.
-    fn is_led_away_from(&self, cluster: ClusterId) -> bool {
-        !self.answers.is_empty() && self.answers.values().all(|answered| *answered != cluster)
     }
 
     /// Whether this node is a founder under etcd's flags, and the peer lists other addresses than it does.

@@ -1,5 +1,5 @@
-//! Remembers the calls from other clusters, carries out what [`claims::decide`] makes of them, and words that for the
-//! operator.
+//! Remembers the calls and answers of other clusters, carries out what [`claims::decide`] makes of a call, and words
+//! that for the operator.
 
 use protocol::format::{Hello, Member};
 use protocol::{ClusterId, NodeId};
@@ -7,17 +7,22 @@ use protocol::{ClusterId, NodeId};
 use super::claims::{self, Decision, Own, Stage, Why};
 use super::hello::{mark, Caller};
 use super::{names, Formation, NEW};
+use crate::compact::SmallMap;
 use crate::limits;
 use crate::replica::{Effects, Intent, Mark, Stop};
 use crate::time::{Span, Time};
 
-/// How long a call counts. A refused node calls about once a second.
+/// How long a call or an answer counts. A refused node calls about once a second.
 const CALL_KEPT: Span = Span::millis(limits::WAITING_KEPT_MS);
 
 #[derive(Debug, Default)]
 pub(super) struct Callers {
     /// The latest claim of each node that has a cluster, the most recent last.
     recent: Vec<(Time, Caller)>,
+    /// The latest answer at each address in the settings of an empty node. See [`Input::ClusterAnswered`].
+    ///
+    /// [`Input::ClusterAnswered`]: crate::replica::Input::ClusterAnswered
+    answers: SmallMap<String, (Time, Option<ClusterId>)>,
     /// Whether a cluster that this node may belong in has called. `Some(false)` if only other clusters have.
     pub(super) is_wanted: Option<bool>,
     /// When this process received its cluster identity.
@@ -31,8 +36,16 @@ pub(super) struct Callers {
 }
 
 impl Formation {
+    pub(in crate::replica) fn cluster_answered(&mut self, now: Time, cluster: Option<ClusterId>, address: String) {
+        // Under etcd's flags, claims decide. A backup or damaged data names the cluster itself.
+        if self.identity().is_none() && self.enrolled.is_none() && !self.is_restored_founder() && !self.is_damaged() {
+            self.callers.answers.insert(address, (now, cluster));
+        }
+    }
+
     /// Acts on the HELLO of a node that has dialled this one. Returns whether the published state has changed.
     pub(in crate::replica) fn called(&mut self, now: Time, hello: &Hello, effects: &mut Effects) -> bool {
+        self.callers.answers.retain(|_, (at, _)| now.since(*at) < CALL_KEPT);
         // A member that lists this disk is about to send the cluster identity.
         let is_expected = |caller: &Caller| self.has_id() && caller.lists_disk(self.id, self.incarnation);
         let is_other_cluster = hello.cluster == ClusterId(0) || hello.cluster != self.cluster();
@@ -140,6 +153,16 @@ impl Formation {
 }
 
 impl Callers {
+    /// Another cluster and the address at which it answers, unless `cluster` may answer too (C-32). If none answers, the
+    /// settings may be outdated, and a member that has lost its disk depends on its cluster's calls.
+    pub(super) fn answering_instead_of(&self, cluster: ClusterId) -> Option<(ClusterId, &String)> {
+        if self.answers.values().any(|(_, answered)| answered.is_none_or(|answered| answered == cluster)) {
+            return None;
+        }
+        let mut clusters = self.answers.iter().filter_map(|(address, (_, answered))| Some(((*answered)?, address)));
+        clusters.find(|(answered, _)| *answered != ClusterId(0))
+    }
+
     pub(super) fn include_cluster_without_token(&self) -> bool {
         self.recent.iter().any(|(_, caller)| caller.token.is_none())
     }

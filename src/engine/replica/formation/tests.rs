@@ -474,6 +474,28 @@ fn nodes_that_have_lost_their_data_form_no_cluster_c34() {
     let mut new = node(0, 30, 3, None);
     assert_eq!(new.admit(&one.hello()), Err(Refusal::HasCluster { node: one.id, own: new.id }));
     assert_eq!(new.create(None), None);
+    let admits = |cluster| zero.admit(&Hello { cluster: ClusterId(cluster), ..node(1, 11, 3, None).hello() }).is_ok();
+    assert_eq!([7, 8].map(admits), [true, false], "another cluster must not displace its leader");
+}
+
+#[test]
+fn the_recent_answers_at_the_addresses_in_the_settings_choose_the_cluster_c32() {
+    let caller = Hello { cluster: ClusterId(7), ..node(1, 11, 3, None).hello() };
+    let admits_after = |answers: &[(&str, Option<u64>)], millis| {
+        let mut empty = node(0, 30, 3, None);
+        for (address, cluster) in answers {
+            empty.cluster_answered(NOW, cluster.map(ClusterId), (*address).to_owned());
+        }
+        empty.called(NOW + Span::millis(millis), &caller, &mut crate::replica::Effects::default());
+        empty.admit(&caller).is_ok()
+    };
+    let other = ("a:2", Some(8));
+    assert!(!admits_after(&[other], 0));
+    assert!(!admits_after(&[other, ("b:2", Some(0))], 0), "a node without a cluster changes nothing");
+    assert!(admits_after(&[other], crate::limits::WAITING_KEPT_MS), "the other cluster has been stopped");
+    assert!(admits_after(&[other, ("a:2", Some(0))], 0), "its node has been emptied");
+    assert!(admits_after(&[other, ("b:2", Some(7))], 0), "one address is outdated");
+    assert!(admits_after(&[other, ("b:2", None)], 0), "a node of 0.4.0 may belong to the caller's cluster");
 }
 
 /// The node connected before the membership change, so it sends no new HELLO.
