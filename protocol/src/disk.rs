@@ -4,10 +4,11 @@
 
 use crate::error::DecodeError;
 use crate::frame::{self, Frame, Out};
+use crate::NodeId;
 
 /// The feature level that a node needs to receive a [`DiskReport`].
 pub const DISK_REPORT_LEVEL: u32 = 8;
-const PAYLOAD_BYTES: usize = 24;
+const PAYLOAD_BYTES: usize = 36;
 const STALLED: u64 = 1;
 const SHORT_OF_SPACE: u64 = 2;
 const FAILS_READS: u64 = 4;
@@ -35,6 +36,18 @@ pub struct DiskReport {
     pub snapshot_max_now: Option<u64>,
     /// The largest snapshot that the sender's volume could sustain without other files. It is encoded likewise.
     pub snapshot_max: Option<u64>,
+    /// The smallest volume known to the sender that can hold the keys. The receiver may never have met that member.
+    /// `None` is encoded as node 0 with a size of `u64::MAX`.
+    pub smallest_volume: Option<MemberVolume>,
+}
+
+/// A member, and the largest snapshot that its whole volume can sustain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemberVolume {
+    /// The member's id.
+    pub node: NodeId,
+    /// The member's [`DiskReport::snapshot_max`], in bytes.
+    pub snapshot_max: u64,
 }
 
 impl DiskReport {
@@ -53,6 +66,8 @@ impl DiskReport {
             out.put_u64_le(stalled | short_of_space | fails_reads | hung | stopping | awaits_memory);
             out.put_u64_le(self.snapshot_max_now.unwrap_or(u64::MAX));
             out.put_u64_le(self.snapshot_max.unwrap_or(u64::MAX));
+            out.put_u32_le(self.smallest_volume.map_or(0, |volume| volume.node.0));
+            out.put_u64_le(self.smallest_volume.map_or(u64::MAX, |volume| volume.snapshot_max));
         });
     }
 
@@ -62,6 +77,8 @@ impl DiskReport {
         let flags = fields.u64("flags")?;
         let snapshot_max_now = fields.u64("present limit of the snapshot")?;
         let snapshot_max = fields.u64("limit of the snapshot")?;
+        let node = NodeId(fields.u32("member with the smallest volume")?);
+        let smallest_volume = MemberVolume { node, snapshot_max: fields.u64("smallest volume")? };
         fields.end()?;
         Ok(Self {
             is_stalled: flags & STALLED != 0,
@@ -72,6 +89,7 @@ impl DiskReport {
             awaits_memory: flags & AWAITS_MEMORY != 0,
             snapshot_max_now: Some(snapshot_max_now).filter(|bytes| *bytes != u64::MAX),
             snapshot_max: Some(snapshot_max).filter(|bytes| *bytes != u64::MAX),
+            smallest_volume: Some(smallest_volume).filter(|volume| volume.snapshot_max != u64::MAX),
         })
     }
 }

@@ -2,13 +2,14 @@
 //! and the spare files yield, and sends the replica its part of the plan.
 
 use log::debug;
+use protocol::disk::MemberVolume;
 use protocol::message::Capacity;
 use protocol::Index;
 
 use super::snapshot_worker::{Shared, SnapshotWorker};
 use super::space_record::{Needs, SpaceRecord};
 use crate::raft::{HeldFor, Retention};
-use crate::replica::{Input, MemberVolume, SpaceLimits, StateSize};
+use crate::replica::{Input, SpaceLimits, StateSize};
 use crate::snapshot::{Progress, ReadBack, SnapshotError};
 use crate::space::{Plan, Sizes, Space, SpaceReport, Usage};
 use crate::time::{Span, Time};
@@ -27,6 +28,7 @@ pub struct SpaceKeeper {
     log: LogReader,
     preparer: Preparer,
     record: SpaceRecord,
+    /// Why the record could not be written, unless the disk is merely full.
     record_failure: Option<String>,
     /// The time of the next check.
     due: Time,

@@ -8,15 +8,15 @@
 //! end 5f1d22ab               CRC-32C of the lines above
 //! ```
 //!
-//! The file exists only while there is something to record.
+//! A sole member without holders has no such file.
 
 use std::path::{Path, PathBuf};
 
+use protocol::disk::MemberVolume;
 use protocol::NodeId;
 
 use super::text_file;
 use crate::disk::{Disk, Failed};
-use crate::replica::MemberVolume;
 
 const NAME: &str = "space";
 const HEAD: &str = "raftkv space 1\n";

@@ -322,7 +322,7 @@ pub enum Input {
     /// Reports what the replica must do to keep its files within the disk (C-41).
     SpaceLimits(SpaceLimits),
     /// Reports the [`Published::volumes`](super::Published::volumes) of the previous process, once after each start.
-    VolumesRemembered(Vec<super::MemberVolume>),
+    VolumesRemembered(Vec<protocol::disk::MemberVolume>),
     /// The result of [`Effects::take_snapshot`].
     SnapshotTaken(Result<SnapshotFile, NotTaken>),
     /// The result of [`Effects::fetch_snapshot`]: the verified state and the size of its file, which is now durable on this node, or an

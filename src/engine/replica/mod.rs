@@ -84,7 +84,7 @@ pub use formation::Waiting as WaitingNode;
 pub use members::changed;
 pub use memory::{MemoryCounts, ProcessMemory};
 pub use messages::{Control, PeerMessage};
-pub use published::{MemberVolume, Published, Standing, StateSize};
+pub use published::{Published, Standing, StateSize};
 pub use read_lease::{ReadLease, ReadsBy};
 pub use recent_changes::RecentChanges;
 pub use refusal::Refusal;

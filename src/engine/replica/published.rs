@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, TryLockError};
 
 use health::{Finding, Kind, Voters};
-use protocol::disk::DiskReport;
+use protocol::disk::{DiskReport, MemberVolume};
 use protocol::format::Member;
 use protocol::history::HistoryStatus;
 use protocol::members::{MemberState, Members, Vote, WaitingNode};
@@ -204,13 +204,6 @@ pub struct StateSize {
     pub log_bytes: u64,
     /// The node has not yet applied all that it had applied before its start, so the sizes may be far too small.
     pub is_replaying: bool,
-}
-
-/// A member, and the largest snapshot that its whole volume can sustain, in bytes (C-41).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct MemberVolume {
-    pub node: NodeId,
-    pub snapshot_max: u64,
 }
 
 impl StateSize {

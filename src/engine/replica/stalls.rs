@@ -6,11 +6,11 @@
 
 use std::collections::VecDeque;
 
-use protocol::disk::{DiskReport, DISK_REPORT_LEVEL};
+use protocol::disk::{DiskReport, MemberVolume, DISK_REPORT_LEVEL};
 use protocol::format::Member;
 use protocol::{Index, NodeId};
 
-use super::{ConditionChange, Control, Effects, MemberVolume, Phase, Replica};
+use super::{ConditionChange, Control, Effects, Phase, Replica};
 use crate::compact::SmallMap;
 use crate::limits;
 use crate::raft::{Append, AppendSequence, Raft};
@@ -46,6 +46,8 @@ pub(super) struct Stalls {
     sizeless_since: SmallMap<NodeId, Time>,
     /// `snapshots_max` includes the volumes that the previous process has recorded.
     has_remembered: bool,
+    /// [`DiskReport::smallest_volume`], as of the last review.
+    smallest_volume: Option<MemberVolume>,
     next_review: Time,
     pub(super) condition: Condition,
 }
@@ -95,6 +97,16 @@ impl Stalls {
         }
     }
 
+    /// Takes the volumes that the connected members know of absent ones. It is unknown whose figure is newer, so the
+    /// smaller one holds until that member reports again.
+    fn add_absent_volumes(&mut self, reports: &[(NodeId, DiskReport)]) {
+        let is_absent = |volume: &MemberVolume| reports.iter().all(|(connected, _)| *connected != volume.node);
+        for volume in reports.iter().filter_map(|(_, report)| report.smallest_volume).filter(is_absent) {
+            let known = self.snapshots_max.entry(volume.node).or_insert(volume.snapshot_max);
+            *known = volume.snapshot_max.min(*known);
+        }
+    }
+
     pub(super) fn new(now: Time) -> Stalls {
         let without_sync = VecDeque::new();
         let received = SmallMap::new();
@@ -108,6 +120,7 @@ impl Stalls {
             snapshots_max: SmallMap::new(),
             sizeless_since: SmallMap::new(),
             has_remembered: false,
+            smallest_volume: None,
             next_review: now,
             condition: Condition::default(),
         }
@@ -194,6 +207,7 @@ impl Replica {
             awaits_memory: self.stalls.watch_memory(now, do_entries_wait, self.store.applied(), raft.commit_index()),
             snapshot_max_now: self.snapshots.space.snapshot_bytes_max_now,
             snapshot_max: self.snapshots.space.snapshot_bytes_max,
+            smallest_volume: self.stalls.smallest_volume,
         };
         let Stalls { condition, next_review, .. } = &self.stalls;
         let has_changed = own != condition.own;
@@ -229,7 +243,8 @@ impl Replica {
     /// Passes the reports to Raft, and publishes its conclusions.
     fn review_members(&mut self, now: Time, own: DiskReport) {
         let state = self.state_size();
-        let smallest = self.smallest_volume().map(|volume| volume.node);
+        self.stalls.smallest_volume = self.smallest_volume();
+        let smallest = self.stalls.smallest_volume.map(|volume| volume.node);
         let Replica { phase: Phase::Member(raft), formation, stalls, settings, .. } = self else { return };
         let report_of = |member: &Member| match member.id == settings.id {
             true => Some(own),
@@ -241,6 +256,7 @@ impl Replica {
         let reports: Vec<_> =
             raft.configuration().members().filter_map(|member| Some((member.id, report_of(member)?))).collect();
         raft.set_reports(now, reports.clone());
+        stalls.add_absent_volumes(&reports);
         stalls.snapshots_max.retain(|id, _| raft.configuration().members().any(|member| member.id == *id));
         stalls.update_volumes(now, &reports);
         let is_impaired = |(id, report): &(NodeId, DiskReport)| {

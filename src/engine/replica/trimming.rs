@@ -7,13 +7,14 @@
 use std::collections::VecDeque;
 
 use protocol::command::Command;
+use protocol::disk::MemberVolume;
 use protocol::forward::Write;
 use protocol::history::{HistoryAction, HISTORY_LEVEL};
 use protocol::message::{Envelope, Message};
 use protocol::{EntryId, EntryKind, Index, LogTime, UserId};
 
 use super::feature_level::Raised;
-use super::{Effects, MemberVolume, Phase, Replica};
+use super::{Effects, Phase, Replica};
 use crate::kv::HistoryLimit;
 use crate::limits;
 use crate::memory::{allowed_history, free_for_history};

@@ -1,6 +1,7 @@
 use std::path::Path;
 
 use protocol::command::Command;
+use protocol::disk::MemberVolume;
 use protocol::format::{ClusterIdentity, Member};
 use protocol::log_fetch::{LogFetch, LogPage};
 use protocol::request::ViewId;
@@ -13,7 +14,7 @@ use crate::kv::snapshot::Header;
 use crate::kv::{Contents, Store};
 use crate::metrics::Metrics;
 use crate::node::snapshot_worker::SnapshotOptions;
-use crate::replica::{MemberVolume, TakeSnapshot};
+use crate::replica::TakeSnapshot;
 use crate::snapshot::{self, Snapshots, Taker};
 use crate::wal::Options;
 

@@ -1,6 +1,7 @@
 //! Nodes with little memory: what waits, what is refused, and what is kept (C-94 to C-99).
 
 use protocol::command::Operation;
+use protocol::disk::MemberVolume;
 use protocol::forward::Write;
 use protocol::history::{HistoryAction, EVERYTHING};
 use protocol::memory::MemoryReport;
@@ -453,6 +454,25 @@ fn the_history_fits_a_volume_that_was_reported_before_a_restart_c41() {
     rig.run_for(200);
     let state = rig.replicas[0].state_size();
     assert!(state.snapshot_bytes <= volume.snapshot_max, "{state:?}");
+}
+
+/// Counterexample: the leader has joined later, or was down when the member moved to a smaller volume.
+#[test]
+fn the_history_fits_a_volume_that_only_a_follower_knows_c41() {
+    let volume = MemberVolume { node: NodeId(2), snapshot_max: 250_000 };
+    for known_to_leader in [None, Some(MemberVolume { snapshot_max: 100 * MIB, ..volume })] {
+        let mut rig = cluster(&[8 * MIB; 3]);
+        rig.cut.insert(2);
+        for (id, known) in [known_to_leader, Some(volume)].into_iter().enumerate() {
+            rig.replicas[id].step(rig.now, Input::Disconnected(NodeId(2)));
+            rig.replicas[id].step(rig.now, Input::VolumesRemembered(Vec::from_iter(known)));
+        }
+        rig.run_for(500);
+        (0..100).for_each(|_| assert!(is_done(rig.put(0, 10_000))));
+        rig.run_for(200);
+        let state = rig.replicas[0].state_size();
+        assert!(state.snapshot_bytes <= volume.snapshot_max, "{state:?}");
+    }
 }
 
 /// Counterexample: this node's volume is enlarged, or a peak of keys passes, while the member is down.
