@@ -71,6 +71,11 @@ impl Dial {
         &self.addresses[self.position]
     }
 
+    /// The address of the current attempt, with the IP address in place of a name that has been resolved.
+    pub fn resolved_address(&self) -> &str {
+        self.resolved.front().map_or(self.address(), String::as_str)
+    }
+
     /// Whether the next attempt begins a pass.
     pub fn begins_pass(&self) -> bool {
         self.position == 0 && self.resolved.is_empty()
@@ -92,8 +97,7 @@ impl Dial {
     /// Starts an attempt. A call to [`Dial::resolved`], [`Dial::failed`] or [`Dial::succeeded`] must follow.
     pub fn start(&mut self) -> Attempt {
         self.due = Time::NEVER;
-        let address = self.resolved.front().map_or(self.address(), String::as_str).to_owned();
-        Attempt { address, has_alternative: self.addresses.len() > 1 }
+        Attempt { address: self.resolved_address().to_owned(), has_alternative: self.addresses.len() > 1 }
     }
 
     /// Records the IP addresses of the name in `address`. The next attempt is due at once, and goes to the first of

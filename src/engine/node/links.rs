@@ -353,7 +353,7 @@ impl<K: Copy + Ord> Links<K> {
         }
         if let Some(route) = self.route(asked) {
             let cluster = take_cluster(&mut answer);
-            replica.step(now, Input::ClusterAnswered { cluster, address: route.dial.address().to_owned() });
+            replica.step(now, Input::ClusterAnswered { cluster, address: route.dial.resolved_address().to_owned() });
         }
         let hello = match answer {
             HelloReply::Accepted(hello) => hello,

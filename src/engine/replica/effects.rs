@@ -271,7 +271,7 @@ pub enum Input {
         node: NodeId,
         address: String,
     },
-    /// A node has accepted or refused this node's call at this address.
+    /// A node has accepted or refused this node's call at this IP address. One name may stand for several nodes.
     ClusterAnswered {
         /// That node's cluster, 0 if it has none, or `None` if its version does not say.
         cluster: Option<ClusterId>,

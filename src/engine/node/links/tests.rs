@@ -160,6 +160,8 @@ fn an_empty_node_accepts_only_the_cluster_that_answers_at_the_addresses_in_its_s
         empty.links.set_members(empty.now, &[member(1)], &empty.replica);
         assert_eq!(empty.replica.admit(&of_retired), Ok(()), "the addresses may all be outdated");
 
+        let name = empty.links.route(target).expect("it is in the settings").dial.address().to_owned();
+        empty.links.resolved(empty.now, target, &name, vec!["192.0.2.1:2".to_owned(), "192.0.2.2:2".to_owned()]);
         empty.links.dialled(empty.now, 99, target);
         let hello = empty.links.connected(empty.now, 99, &empty.replica).expect("it was dialled");
         let (_, (not_admitted, _)) = cluster.accept(hello);
@@ -169,8 +171,12 @@ fn an_empty_node_accepts_only_the_cluster_that_answers_at_the_addresses_in_its_s
         empty.replica.effects(empty.now, &mut effects);
         assert!(effects.warnings.iter().any(|text| text.ends_with("see `raftkv recover`")), "{:?}", effects.warnings);
 
+        // The name's second address leads to the empty node itself.
+        let own = empty.replica.hello();
+        empty.dial(target, own);
+
         let (_, answer) = empty.accept(of_retired);
-        assert!(refusal(&answer).contains("lead to cluster 0000000000000007, at "), "{answer:?}");
+        assert!(refusal(&answer).contains("lead to cluster 0000000000000007, at 192.0.2.1:2"), "{answer:?}");
         let (leader, _) = empty.accept(of_leader);
         assert_eq!(empty.links.of(NodeId(2)), Some(leader));
     }

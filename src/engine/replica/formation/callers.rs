@@ -39,13 +39,14 @@ impl Formation {
     pub(in crate::replica) fn cluster_answered(&mut self, now: Time, cluster: Option<ClusterId>, address: String) {
         // Under etcd's flags, claims decide. A backup or damaged data names the cluster itself.
         if self.identity().is_none() && self.enrolled.is_none() && !self.is_restored_founder() && !self.is_damaged() {
+            self.callers.expire_answers(now);
             self.callers.answers.insert(address, (now, cluster));
         }
     }
 
     /// Acts on the HELLO of a node that has dialled this one. Returns whether the published state has changed.
     pub(in crate::replica) fn called(&mut self, now: Time, hello: &Hello, effects: &mut Effects) -> bool {
-        self.callers.answers.retain(|_, (at, _)| now.since(*at) < CALL_KEPT);
+        self.callers.expire_answers(now);
         // A member that lists this disk is about to send the cluster identity.
         let is_expected = |caller: &Caller| self.has_id() && caller.lists_disk(self.id, self.incarnation);
         let is_other_cluster = hello.cluster == ClusterId(0) || hello.cluster != self.cluster();
@@ -134,8 +135,10 @@ impl Formation {
                                 and start this node once with --force-new-cluster"
                 .to_owned(),
             (None, true) => format!(
-                "That cluster lists it as a member with another data directory, which was lost. Stop this node, remove its data \
-                 directory, start it with --join and the address of node {caller}, and admit it with `raftkv member replace {}`",
+                "If that cluster is retired, such as after a restore, keep the data: stop that cluster's nodes, and restart \
+                 this one. Otherwise that cluster lists it as a member with another data directory, which was lost. Then \
+                 stop this node, move its data directory away, start it with --join and the address of node {caller}, and \
+                 admit it with `raftkv member replace {}`",
                 self.id
             ),
             (_, false) => "Stop the nodes of this cluster, and mount their volumes. If those are lost, move the new data \
@@ -165,6 +168,10 @@ impl Callers {
 
     pub(super) fn include_cluster_without_token(&self) -> bool {
         self.recent.iter().any(|(_, caller)| caller.token.is_none())
+    }
+
+    fn expire_answers(&mut self, now: Time) {
+        self.answers.retain(|_, (at, _)| now.since(*at) < CALL_KEPT);
     }
 
     fn remember(&mut self, now: Time, caller: &Caller) {

@@ -692,6 +692,7 @@ fn a_node_that_another_cluster_expects_serves_no_clients_c40() {
     assert_eq!(alone.take_done(), [write(1, refused, true)], "C-40: the node must serve no client");
     let why = alone.replicas[0].published().why_not_formed();
     assert!(why.contains("lists it as a member with another data directory"), "{why}");
+    assert!(why.contains("after a restore, keep the data"), "{why}");
     assert_eq!(alone.replicas[0].published().ready().map_err(|finding| finding.text), Err(why));
 }
 
