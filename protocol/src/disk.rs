@@ -4,11 +4,11 @@
 
 use crate::error::DecodeError;
 use crate::frame::{self, Frame, Out};
-use crate::NodeId;
+use crate::{Incarnation, NodeId};
 
 /// The feature level that a node needs to receive a [`DiskReport`].
 pub const DISK_REPORT_LEVEL: u32 = 8;
-const PAYLOAD_BYTES: usize = 36;
+const PAYLOAD_BYTES: usize = 52;
 const STALLED: u64 = 1;
 const SHORT_OF_SPACE: u64 = 2;
 const FAILS_READS: u64 = 4;
@@ -36,18 +36,30 @@ pub struct DiskReport {
     pub snapshot_max_now: Option<u64>,
     /// The largest snapshot that the sender's volume could sustain without other files. It is encoded likewise.
     pub snapshot_max: Option<u64>,
-    /// The smallest volume known to the sender that can hold the keys. The receiver may never have met that member.
-    /// `None` is encoded as node 0 with a size of `u64::MAX`.
-    pub smallest_volume: Option<MemberVolume>,
+    /// A volume that the receiver may not know: the smallest that can hold the keys, or a correction of a figure that
+    /// the sender has received. `None` is encoded as zeroes.
+    pub volume: Option<MemberVolume>,
 }
 
-/// A member, and the largest snapshot that its whole volume can sustain.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The size of a member's volume, as that member has reported it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MemberVolume {
     /// The member's id.
     pub node: NodeId,
+    /// The member's disk id.
+    pub incarnation: Incarnation,
+    /// The member's [`Life::starts`](crate::format::Life::starts), which rises with each start.
+    pub starts: u64,
     /// The member's [`DiskReport::snapshot_max`], in bytes.
     pub snapshot_max: u64,
+}
+
+impl MemberVolume {
+    /// Whether both figures are for the same disk, and this one is the later. The size never falls between two starts.
+    pub fn is_newer_than(&self, other: &MemberVolume) -> bool {
+        let is_same_disk = (self.node, self.incarnation) == (other.node, other.incarnation);
+        is_same_disk && (self.starts, self.snapshot_max) > (other.starts, other.snapshot_max)
+    }
 }
 
 impl DiskReport {
@@ -66,8 +78,11 @@ impl DiskReport {
             out.put_u64_le(stalled | short_of_space | fails_reads | hung | stopping | awaits_memory);
             out.put_u64_le(self.snapshot_max_now.unwrap_or(u64::MAX));
             out.put_u64_le(self.snapshot_max.unwrap_or(u64::MAX));
-            out.put_u32_le(self.smallest_volume.map_or(0, |volume| volume.node.0));
-            out.put_u64_le(self.smallest_volume.map_or(u64::MAX, |volume| volume.snapshot_max));
+            let volume = self.volume.unwrap_or_default();
+            out.put_u32_le(volume.node.0);
+            out.put_u64_le(volume.incarnation.0);
+            out.put_u64_le(volume.starts);
+            out.put_u64_le(volume.snapshot_max);
         });
     }
 
@@ -77,8 +92,12 @@ impl DiskReport {
         let flags = fields.u64("flags")?;
         let snapshot_max_now = fields.u64("present limit of the snapshot")?;
         let snapshot_max = fields.u64("limit of the snapshot")?;
-        let node = NodeId(fields.u32("member with the smallest volume")?);
-        let smallest_volume = MemberVolume { node, snapshot_max: fields.u64("smallest volume")? };
+        let volume = MemberVolume {
+            node: NodeId(fields.u32("node of the volume")?),
+            incarnation: Incarnation(fields.u64("incarnation of the volume")?),
+            starts: fields.u64("starts on the volume")?,
+            snapshot_max: fields.u64("size of the volume")?,
+        };
         fields.end()?;
         Ok(Self {
             is_stalled: flags & STALLED != 0,
@@ -89,7 +108,7 @@ impl DiskReport {
             awaits_memory: flags & AWAITS_MEMORY != 0,
             snapshot_max_now: Some(snapshot_max_now).filter(|bytes| *bytes != u64::MAX),
             snapshot_max: Some(snapshot_max).filter(|bytes| *bytes != u64::MAX),
-            smallest_volume: Some(smallest_volume).filter(|volume| volume.snapshot_max != u64::MAX),
+            volume: Some(volume).filter(|volume| *volume != MemberVolume::default()),
         })
     }
 }

@@ -116,15 +116,15 @@ fn the_report_of_a_disk_is_encoded_as_committed() {
     use raftkv_protocol::disk::{DiskReport, MemberVolume};
     let snapshot_max_now = Some(64 << 20);
     let snapshot_max = Some(1 << 30);
-    let smallest_volume = Some(MemberVolume { node: raftkv_protocol::NodeId(2), snapshot_max: 512 << 20 });
-    let report =
-        DiskReport { is_stalled: true, snapshot_max_now, snapshot_max, smallest_volume, ..DiskReport::default() };
+    let volume =
+        Some(MemberVolume { node: NodeId(2), incarnation: Incarnation(102), starts: 3, snapshot_max: 512 << 20 });
+    let report = DiskReport { is_stalled: true, snapshot_max_now, snapshot_max, volume, ..DiskReport::default() };
     let mut bytes = Vec::new();
     report.encode(&mut bytes);
     let (frame, _) = split(&bytes, 100).unwrap().unwrap();
     assert_eq!(DiskReport::decode(&frame), Ok(report));
     let note = "The node is stalled, accepts all writes, and has space for snapshots of 64 MiB on a volume for ones of 1 GiB. \
-                The volume of node 2 is for ones of 512 MiB.";
+                At its third start, node 2 with disk 102 had a volume for ones of 512 MiB.";
     check("disk.txt", "The report of a member's disk.", &[Vector { name: "disk_report", note, bytes }]);
 }
 

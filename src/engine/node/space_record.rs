@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! raftkv space 1
-//! volume 2 47185920          another member, and the largest snapshot that its volume can sustain
+//! volume 2 815 3 47185920    another member, its disk id, its start count, and its largest possible snapshot
 //! holder 8402711936520417    a client that holds the log
 //! end 5f1d22ab               CRC-32C of the lines above
 //! ```
@@ -13,7 +13,7 @@
 use std::path::{Path, PathBuf};
 
 use protocol::disk::MemberVolume;
-use protocol::NodeId;
+use protocol::{Incarnation, NodeId};
 
 use super::text_file;
 use crate::disk::{Disk, Failed};
@@ -54,8 +54,9 @@ impl SpaceRecord {
             let _ = self.disk.unlink(&self.dir.join(NAME));
         } else {
             let mut lines = HEAD.to_owned();
-            lines
-                .extend(needs.volumes.iter().map(|volume| format!("volume {} {}\n", volume.node, volume.snapshot_max)));
+            for MemberVolume { node, incarnation: Incarnation(disk), starts, snapshot_max } in &needs.volumes {
+                lines += &format!("volume {node} {disk} {starts} {snapshot_max}\n");
+            }
             lines.extend(needs.holders.iter().map(|holder| format!("holder {holder}\n")));
             text_file::write(&self.disk, &self.dir, NAME, lines)?;
         }
@@ -68,11 +69,12 @@ fn parse(lines: &str) -> Option<Needs> {
     let mut needs = Needs::default();
     for line in lines.strip_prefix(HEAD)?.lines() {
         match Vec::from_iter(line.split(' '))[..] {
-            ["volume", node, bytes] => {
-                needs
-                    .volumes
-                    .push(MemberVolume { node: NodeId(node.parse().ok()?), snapshot_max: bytes.parse().ok()? });
-            }
+            ["volume", node, disk, starts, bytes] => needs.volumes.push(MemberVolume {
+                node: NodeId(node.parse().ok()?),
+                incarnation: Incarnation(disk.parse().ok()?),
+                starts: starts.parse().ok()?,
+                snapshot_max: bytes.parse().ok()?,
+            }),
             ["holder", holder] => needs.holders.push(holder.parse().ok()?),
             _ => return None,
         }

@@ -389,7 +389,13 @@ impl Formation {
 
     /// Whether the member is connected with exactly this disk id.
     pub(super) fn is_disk_connected(&self, member: &Member) -> bool {
-        self.links.get(&member.id).is_some_and(|link| link.hello.incarnation == member.incarnation)
+        self.starts_of(member).is_some()
+    }
+
+    /// The member's start count, if it is connected with exactly this disk id.
+    pub(super) fn starts_of(&self, member: &Member) -> Option<u64> {
+        let hello = &self.links.get(&member.id)?.hello;
+        (hello.incarnation == member.incarnation).then_some(hello.life.starts)
     }
 
     /// Whether the peer is connected and its version supports this feature level.

@@ -59,6 +59,7 @@ mod start_records;
 mod transfer;
 mod trimming;
 mod views;
+mod volumes;
 mod vote_replies;
 mod waiting;
 mod waits;
@@ -143,6 +144,7 @@ pub struct Replica {
     capacity: OwnCapacity,
     memory: Memory,
     stalls: stalls::Stalls,
+    volumes: volumes::Volumes,
     replay: readiness::Replay,
     transfer: Option<Transfer>,
     membership_changes: MembershipChanges,
@@ -221,6 +223,7 @@ impl Replica {
             capacity: OwnCapacity::default(),
             memory: Memory::new(now, &settings.budgets),
             stalls: stalls::Stalls::new(now),
+            volumes: volumes::Volumes::default(),
             replay: readiness::Replay::default(),
             transfer: None,
             membership_changes: MembershipChanges::default(),
@@ -376,7 +379,7 @@ impl Replica {
             Input::SnapshotDamaged { last, why } => self.snapshot_damaged(last, &why),
             Input::Capacity(capacity) => self.set_disk_capacity(capacity),
             Input::SpaceLimits(limits) => self.set_space_limits(limits),
-            Input::VolumesRemembered(volumes) => self.stalls.remember(&volumes),
+            Input::VolumesRemembered(volumes) => self.volumes.remember(volumes),
             Input::SnapshotServed { to, last } => {
                 self.clock.is_wanted = true;
                 if let Phase::Member(raft) = &mut self.phase {

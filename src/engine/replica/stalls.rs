@@ -23,7 +23,6 @@ const PROBE_AFTER: Span = Span::millis(limits::DISK_PROBE_MS);
 const PROBE_AFTER_HANG: Span = Span::millis(1);
 /// How often a busy node looks for silent or lagging members while none is impaired.
 const REVIEW_INTERVAL: Span = Span::millis(100);
-const REPORT_GRACE: Span = Span::millis(limits::thresholds::REPORT_GRACE_MS);
 
 #[derive(Debug)]
 pub(super) struct Stalls {
@@ -40,14 +39,8 @@ pub(super) struct Stalls {
     memory_wait: Option<(Time, Index)>,
     /// The reports of the connected nodes.
     received: SmallMap<NodeId, DiskReport>,
-    /// [`DiskReport::snapshot_max`] of the members, also of those that are down.
-    snapshots_max: SmallMap<NodeId, u64>,
-    /// Since when each of these members has been connected without reporting the size of its volume.
-    sizeless_since: SmallMap<NodeId, Time>,
-    /// `snapshots_max` includes the volumes that the previous process has recorded.
-    has_remembered: bool,
-    /// [`DiskReport::smallest_volume`], as of the last review.
-    smallest_volume: Option<MemberVolume>,
+    /// [`DiskReport::volume`], as of the last review.
+    passed_on: Option<MemberVolume>,
     next_review: Time,
     pub(super) condition: Condition,
 }
@@ -71,42 +64,6 @@ pub(crate) struct Condition {
 }
 
 impl Stalls {
-    /// Takes the volumes of the members that have not reported since this process started.
-    pub(super) fn remember(&mut self, volumes: &[MemberVolume]) {
-        for volume in volumes {
-            self.snapshots_max.entry(volume.node).or_insert(volume.snapshot_max);
-        }
-        self.has_remembered = true;
-    }
-
-    pub(super) fn volumes(&self) -> impl Iterator<Item = MemberVolume> + '_ {
-        self.snapshots_max.iter().map(|(node, max)| MemberVolume { node: *node, snapshot_max: *max })
-    }
-
-    /// Takes the volumes from the reports of the connected members. One that reports none may just have started. If that
-    /// goes on, it runs an older version or its volume has no size, so its former report is outdated.
-    fn update_volumes(&mut self, now: Time, reports: &[(NodeId, DiskReport)]) {
-        self.sizeless_since.retain(|id, _| reports.iter().any(|(connected, _)| connected == id));
-        for (id, report) in reports {
-            if let Some(bytes) = report.snapshot_max {
-                self.sizeless_since.remove(id);
-                self.snapshots_max.insert(*id, bytes);
-            } else if now.since(*self.sizeless_since.entry(*id).or_insert(now)) >= REPORT_GRACE {
-                self.snapshots_max.remove(id);
-            }
-        }
-    }
-
-    /// Takes the volumes that the connected members know of absent ones. It is unknown whose figure is newer, so the
-    /// smaller one holds until that member reports again.
-    fn add_absent_volumes(&mut self, reports: &[(NodeId, DiskReport)]) {
-        let is_absent = |volume: &MemberVolume| reports.iter().all(|(connected, _)| *connected != volume.node);
-        for volume in reports.iter().filter_map(|(_, report)| report.smallest_volume).filter(is_absent) {
-            let known = self.snapshots_max.entry(volume.node).or_insert(volume.snapshot_max);
-            *known = volume.snapshot_max.min(*known);
-        }
-    }
-
     pub(super) fn new(now: Time) -> Stalls {
         let without_sync = VecDeque::new();
         let received = SmallMap::new();
@@ -117,10 +74,7 @@ impl Stalls {
             without_sync,
             memory_wait: None,
             received,
-            snapshots_max: SmallMap::new(),
-            sizeless_since: SmallMap::new(),
-            has_remembered: false,
-            smallest_volume: None,
+            passed_on: None,
             next_review: now,
             condition: Condition::default(),
         }
@@ -207,7 +161,7 @@ impl Replica {
             awaits_memory: self.stalls.watch_memory(now, do_entries_wait, self.store.applied(), raft.commit_index()),
             snapshot_max_now: self.snapshots.space.snapshot_bytes_max_now,
             snapshot_max: self.snapshots.space.snapshot_bytes_max,
-            smallest_volume: self.stalls.smallest_volume,
+            volume: self.stalls.passed_on,
         };
         let Stalls { condition, next_review, .. } = &self.stalls;
         let has_changed = own != condition.own;
@@ -243,33 +197,31 @@ impl Replica {
     /// Passes the reports to Raft, and publishes its conclusions.
     fn review_members(&mut self, now: Time, own: DiskReport) {
         let state = self.state_size();
-        self.stalls.smallest_volume = self.smallest_volume();
-        let smallest = self.stalls.smallest_volume.map(|volume| volume.node);
-        let Replica { phase: Phase::Member(raft), formation, stalls, settings, .. } = self else { return };
-        let report_of = |member: &Member| match member.id == settings.id {
-            true => Some(own),
-            false if formation.is_disk_connected(member) => {
-                Some(stalls.received.get(&member.id).copied().unwrap_or_default())
-            }
-            false => None,
+        let Replica { phase: Phase::Member(raft), formation, stalls, volumes, settings, .. } = self else { return };
+        let starts_and_report = |member: &Member| match member.id == settings.id {
+            true => Some((settings.life.starts, own)),
+            false => Some((formation.starts_of(member)?, stalls.received.get(&member.id).copied().unwrap_or_default())),
         };
-        let reports: Vec<_> =
-            raft.configuration().members().filter_map(|member| Some((member.id, report_of(member)?))).collect();
+        let configuration = raft.configuration();
+        let with_report = |member| starts_and_report(member).map(|(starts, report)| (member, starts, report));
+        let present = Vec::from_iter(configuration.members().filter_map(with_report));
+        volumes.update(now, &present, |volume| configuration.names(volume.node, volume.incarnation));
+        let smallest = volumes.smallest(state.keys_bytes());
+        stalls.passed_on = volumes.correction(&present).or(smallest);
+        let smallest = smallest.map(|volume| volume.node);
+        let reports = Vec::from_iter(present.into_iter().map(|(member, _, report)| (member.id, report)));
         raft.set_reports(now, reports.clone());
-        stalls.add_absent_volumes(&reports);
-        stalls.snapshots_max.retain(|id, _| raft.configuration().members().any(|member| member.id == *id));
-        stalls.update_volumes(now, &reports);
         let is_impaired = |(id, report): &(NodeId, DiskReport)| {
             raft.is_impaired(now, *id) && !(report.is_stalled && sabotage!(StallUnnoticed, false, true))
         };
         let is_limiting =
-            |id: &NodeId| stalls.snapshots_max.get(id).is_some_and(|max| state.is_held_at(state.max_on(*max)));
+            |id: &NodeId| volumes.of(*id).is_some_and(|volume| state.is_held_at(state.max_on(volume.snapshot_max)));
         let condition = Condition {
             own,
             is_unready: (own.is_stalled || own.awaits_memory) && raft.is_sidelined(now, settings.id),
             cannot_commit: raft.cannot_commit(now),
             limits_history: smallest.filter(|id| is_limiting(id) && !reports.iter().any(|(id, _)| is_limiting(id))),
-            volumes: stalls.has_remembered.then(|| stalls.volumes().filter(|it| it.node != settings.id).collect()),
+            volumes: volumes.to_record(settings.id),
             impaired: reports.into_iter().filter(is_impaired).map(|(id, _)| id).collect(),
         };
         self.names_changed |= condition != stalls.condition;

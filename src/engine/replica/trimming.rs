@@ -7,7 +7,6 @@
 use std::collections::VecDeque;
 
 use protocol::command::Command;
-use protocol::disk::MemberVolume;
 use protocol::forward::Write;
 use protocol::history::{HistoryAction, HISTORY_LEVEL};
 use protocol::message::{Envelope, Message};
@@ -172,7 +171,7 @@ impl Replica {
         // Once this node restricts writes, a leader with more space takes over if there is one.
         let own_max = self.snapshots.space.snapshot_bytes_max_now.filter(|_| !self.capacity.is_disk_short());
         let state = self.state_size();
-        let of_volumes = self.smallest_volume().map(|volume| state.max_on(volume.snapshot_max));
+        let of_volumes = self.volumes.smallest(state.keys_bytes()).map(|volume| state.max_on(volume.snapshot_max));
         let snapshot_max = of_volumes.into_iter().chain(own_max).chain(raft.snapshot_max_of_majority()).min();
         // A removal turns keys into history at once, so only a limit on their sum is still valid after it.
         let allowed = snapshot_max.map(|max| state.history_within(max));
@@ -182,16 +181,6 @@ impl Replica {
         let memory = u128::from(self.store.history_size().memory) * u128::from(allowed) / u128::from(in_file);
         let memory = u64::try_from(memory).expect("it is less than the history's memory");
         self.store.compaction_to_keep(HistoryLimit::Memory(with_slack(memory)))
-    }
-
-    /// The smallest volume of a member that can hold the keys.
-    pub(super) fn smallest_volume(&self) -> Option<MemberVolume> {
-        let keys = self.state_size().keys_bytes();
-        // The reported size leaves space for the log. With half as many keys again, two snapshots no longer fit.
-        self.stalls
-            .volumes()
-            .filter(|volume| keys / 3 * 2 <= volume.snapshot_max)
-            .min_by_key(|volume| volume.snapshot_max)
     }
 
     /// The compaction that keeps the history within `history-bytes-max`, apart from its young changes, or 0.

@@ -247,7 +247,12 @@ fn the_time_of_a_snapshot_counts_until_the_next_one_has_ended_c41() {
 #[test]
 fn the_volumes_of_the_other_members_outlast_a_restart_c41() {
     let mut rig = Rig::new(&[]);
-    let volumes = [(1, 815), (2, 4_711)].map(|(node, snapshot_max)| MemberVolume { node: NodeId(node), snapshot_max });
+    let volumes = [(1, 815), (2, 4_711)].map(|(node, snapshot_max)| MemberVolume {
+        node: NodeId(node),
+        incarnation: Incarnation(u64::MAX),
+        starts: 3,
+        snapshot_max,
+    });
     let remembered_at_starts = [Some(volumes.to_vec()), None, Some(Vec::new()), None].map(|published| {
         rig.restart();
         rig.keeper.check(rig.now, StateSize::default(), &mut rig.worker);

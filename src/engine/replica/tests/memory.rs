@@ -443,10 +443,14 @@ fn the_history_fits_the_whole_volume_of_every_member_c41() {
     assert_eq!(state_with(Some(1_000), false), all, "no compaction helps a volume that cannot hold the keys");
 }
 
+fn volume_of(node: u32, snapshot_max: u64) -> MemberVolume {
+    MemberVolume { node: NodeId(node), incarnation: Incarnation(100 + u64::from(node)), starts: 2, snapshot_max }
+}
+
 #[test]
 fn the_history_fits_a_volume_that_was_reported_before_a_restart_c41() {
     let mut rig = cluster(&[8 * MIB; 3]);
-    let volume = MemberVolume { node: NodeId(2), snapshot_max: 250_000 };
+    let volume = volume_of(2, 250_000);
     rig.cut.insert(2);
     rig.replicas[0].step(rig.now, Input::Disconnected(NodeId(2)));
     rig.replicas[0].step(rig.now, Input::VolumesRemembered(vec![volume]));
@@ -456,11 +460,13 @@ fn the_history_fits_a_volume_that_was_reported_before_a_restart_c41() {
     assert!(state.snapshot_bytes <= volume.snapshot_max, "{state:?}");
 }
 
-/// Counterexample: the leader has joined later, or was down when the member moved to a smaller volume.
+/// Counterexample: the leader has joined later, or was down when the member moved to another volume.
 #[test]
-fn the_history_fits_a_volume_that_only_a_follower_knows_c41() {
-    let volume = MemberVolume { node: NodeId(2), snapshot_max: 250_000 };
-    for known_to_leader in [None, Some(MemberVolume { snapshot_max: 100 * MIB, ..volume })] {
+fn the_history_fits_the_newest_figure_of_a_volume_that_only_a_follower_knows_c41() {
+    let volume = volume_of(2, 250_000);
+    let earlier = |snapshot_max| Some(MemberVolume { starts: 1, snapshot_max, ..volume });
+    let of_former_disk = Some(MemberVolume { incarnation: Incarnation(9), starts: 9, ..volume_of(2, 100 * MIB) });
+    for known_to_leader in [None, earlier(100 * MIB), earlier(50_000), earlier(1), of_former_disk] {
         let mut rig = cluster(&[8 * MIB; 3]);
         rig.cut.insert(2);
         for (id, known) in [known_to_leader, Some(volume)].into_iter().enumerate() {
@@ -471,7 +477,26 @@ fn the_history_fits_a_volume_that_only_a_follower_knows_c41() {
         (0..100).for_each(|_| assert!(is_done(rig.put(0, 10_000))));
         rig.run_for(200);
         let state = rig.replicas[0].state_size();
-        assert!(state.snapshot_bytes <= volume.snapshot_max, "{state:?}");
+        assert!((150_000..=250_000).contains(&state.snapshot_bytes), "{known_to_leader:?}: {state:?}");
+    }
+}
+
+#[test]
+fn an_outdated_volume_is_corrected_even_if_the_new_one_is_not_the_smallest_c41() {
+    let mut rig = cluster(&[8 * MIB; 3]);
+    let enlarged = volume_of(2, 100 * MIB);
+    let outdated = MemberVolume { starts: 1, snapshot_max: 250_000, ..enlarged };
+    rig.cut.insert(2);
+    for (replica, known) in rig.replicas.iter_mut().zip([outdated, enlarged]) {
+        let limits = SpaceLimits { snapshot_bytes_max: Some(MIB), ..SpaceLimits::default() };
+        replica.step(rig.now, Input::SpaceLimits(limits));
+        replica.step(rig.now, Input::Disconnected(NodeId(2)));
+        replica.step(rig.now, Input::VolumesRemembered(vec![known]));
+    }
+    rig.run_for(1_000);
+    for replica in &rig.replicas[..2] {
+        let known = replica.published.volumes().expect("the record was read");
+        assert!(known.contains(&enlarged), "{known:?}");
     }
 }
 
@@ -479,8 +504,7 @@ fn the_history_fits_a_volume_that_only_a_follower_knows_c41() {
 #[test]
 fn the_volumes_to_record_include_those_that_limit_nothing_now_c41() {
     let mut rig = cluster(&[8 * MIB; 3]);
-    let volume = |node, snapshot_max| MemberVolume { node: NodeId(node), snapshot_max };
-    let (too_small_for_keys, larger_than_own) = (volume(1, 1), volume(2, 2 * MIB));
+    let (too_small_for_keys, larger_than_own) = (volume_of(1, 1), volume_of(2, 2 * MIB));
     assert!(is_done(rig.put(0, 10_000)));
     let own = SpaceLimits { snapshot_bytes_max: Some(MIB), ..SpaceLimits::default() };
     rig.replicas[0].step(rig.now, Input::SpaceLimits(own));
@@ -495,7 +519,7 @@ fn the_volumes_to_record_include_those_that_limit_nothing_now_c41() {
 #[test]
 fn the_volume_of_a_connected_member_that_reports_none_is_forgotten_c41() {
     let mut rig = cluster(&[8 * MIB; 3]);
-    let volume = MemberVolume { node: NodeId(2), snapshot_max: 250_000 };
+    let volume = volume_of(2, 250_000);
     rig.replicas[0].step(rig.now, Input::VolumesRemembered(vec![volume]));
     let known = [REPORT_GRACE_MS / 2, REPORT_GRACE_MS].map(|millis| {
         rig.run_for(millis);
