@@ -360,6 +360,9 @@ pub const ADDRESS_BYTES_MAX: usize = 264;
 pub const REMOVED_DISKS_KEPT: usize = 32;
 /// How long a refused node is listed as waiting for admission, in milliseconds. Such a node retries about once a second.
 pub const WAITING_KEPT_MS: u64 = 10_000;
+/// How long an empty node relies on an answer at an address in its settings, in milliseconds. Before it asks there
+/// again, it waits for each silent IP address of the same name.
+pub const ANSWER_KEPT_MS: u64 = 20 * PEER_GREETING_MS;
 /// How long a view may go unread before it is closed, in milliseconds (C-21).
 pub const VIEW_IDLE_MS: u64 = 30_000;
 /// A refused read permit is requested again after this many milliseconds, or as soon as there is a new leader.

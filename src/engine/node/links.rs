@@ -449,6 +449,7 @@ impl<K: Copy + Ord> Links<K> {
     /// Handles the peer's refusal of this node's HELLO, or of this node's reply.
     pub fn turned_away(&mut self, now: Time, key: K, refusal: &Refusal, replica: &mut Replica) -> LinkAction<K> {
         let Some(connection) = self.connections.get_mut(&key) else { return LinkAction::Wait };
+        let is_dialled = connection.is_dialled;
         let by = match (connection.stage, &connection.hello) {
             (Stage::HelloSent(target), _) => target,
             (Stage::Up(node), _) => Target::Node(node),
@@ -461,7 +462,10 @@ impl<K: Copy + Ord> Links<K> {
         }
         if let Some(route) = self.route(by) {
             route.is_doubted = true;
-            route.dial.refused(now);
+            // Calls from another cluster must not keep this node from learning which one answers its own (C-32).
+            if is_dialled {
+                route.dial.refused(now);
+            }
         }
         let about = format!("refused node {}: ", self.own);
         let why = refusal.text.strip_prefix(&about).unwrap_or(&refusal.text);

@@ -183,6 +183,19 @@ fn an_empty_node_accepts_only_the_cluster_that_answers_at_the_addresses_in_its_s
 }
 
 #[test]
+fn a_caller_that_keeps_refusing_this_node_does_not_put_off_its_own_call_c32() {
+    let mut rig = Rig::new();
+    let mut calls = Vec::new();
+    for _ in 0..10 {
+        let (key, _) = rig.accept(rig.hello(2, 1));
+        rig.links.turned_away(rig.now, key, &Refusal::new(Reason::None, "no member"), &mut rig.replica);
+        rig.now += Span::millis(limits::PEER_REFUSED_RETRY_MS / 2);
+        calls.extend(rig.calls());
+    }
+    assert!(calls.contains(&Target::Node(NodeId(2))), "{calls:?}");
+}
+
+#[test]
 fn a_snapshot_is_also_fetched_at_the_address_that_was_dialled() {
     let mut rig = Rig::new();
     assert_eq!(rig.dial(Target::Join(0), rig.hello(0, 1)).1 .1, LinkAction::Up { node: NodeId(0), instead_of: None });

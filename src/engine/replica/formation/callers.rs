@@ -12,8 +12,9 @@ use crate::limits;
 use crate::replica::{Effects, Intent, Mark, Stop};
 use crate::time::{Span, Time};
 
-/// How long a call or an answer counts. A refused node calls about once a second.
+/// How long a call counts. A refused node calls about once a second.
 const CALL_KEPT: Span = Span::millis(limits::WAITING_KEPT_MS);
+const ANSWER_KEPT: Span = Span::millis(limits::ANSWER_KEPT_MS);
 
 #[derive(Debug, Default)]
 pub(super) struct Callers {
@@ -171,7 +172,7 @@ impl Callers {
     }
 
     fn expire_answers(&mut self, now: Time) {
-        self.answers.retain(|_, (at, _)| now.since(*at) < CALL_KEPT);
+        self.answers.retain(|_, (at, _)| now.since(*at) < ANSWER_KEPT);
     }
 
     fn remember(&mut self, now: Time, caller: &Caller) {

@@ -492,7 +492,8 @@ fn the_recent_answers_at_the_addresses_in_the_settings_choose_the_cluster_c32() 
     let other = ("a:2", Some(8));
     assert!(!admits_after(&[other], 0));
     assert!(!admits_after(&[other, ("b:2", Some(0))], 0), "a node without a cluster changes nothing");
-    assert!(admits_after(&[other], crate::limits::WAITING_KEPT_MS), "the other cluster has been stopped");
+    assert!(!admits_after(&[other], 6 * crate::limits::PEER_GREETING_MS), "the name has six silent addresses");
+    assert!(admits_after(&[other], crate::limits::ANSWER_KEPT_MS), "the other cluster has been stopped");
     assert!(admits_after(&[other, ("a:2", Some(0))], 0), "its node has been emptied");
     assert!(admits_after(&[other, ("b:2", Some(7))], 0), "one address is outdated");
     assert!(admits_after(&[other, ("b:2", None)], 0), "a node of 0.4.0 may belong to the caller's cluster");
