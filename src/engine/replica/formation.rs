@@ -129,7 +129,7 @@ impl Formation {
             links: SmallMap::new(),
             refusals: SmallMap::new(),
             turned_away: SmallMap::new(),
-            callers: Callers::default(),
+            callers: Callers::new(now),
             outdated: SmallSet::new(),
             moved: Vec::new(),
             unreached: Vec::new(),

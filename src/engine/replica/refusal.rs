@@ -27,6 +27,8 @@ pub enum Refusal {
     NotNamed { node: NodeId, address: String },
     /// This node is empty, and the `other` cluster answers at `address`, which is in its settings (C-32).
     NotInSettings { node: NodeId, theirs: ClusterId, own: NodeId, other: ClusterId, address: String },
+    /// This node is empty, and has just begun to ask which cluster answers at the addresses in its settings (C-32).
+    NoAnswerYet { node: NodeId, own: NodeId },
     /// The peer runs under etcd's flags and has no data, and the member with its id has another peer address (C-130).
     /// `is_listed` says whether any member or reservation has the peer's.
     NoPlace { node: NodeId, address: String, is_listed: bool },
@@ -157,6 +159,7 @@ impl Refusal {
             | Refusal::NoId { node, .. }
             | Refusal::NotNamed { node, .. }
             | Refusal::NotInSettings { node, .. }
+            | Refusal::NoAnswerYet { node, .. }
             | Refusal::NoPlace { node, .. }
             | Refusal::NotFormed { node, .. }
             | Refusal::OtherFounders { node, .. }
@@ -213,6 +216,11 @@ impl fmt::Display for Refusal {
                  cluster {:016x}, at {address}; stop the cluster that is retired, or correct `join` or `peers` and \
                  restart node {own}",
                 theirs.0, other.0
+            ),
+            Refusal::NoAnswerYet { node, own } => write!(
+                f,
+                "refused node {node} for a few seconds: node {own} has no data, and first asks the addresses in its \
+                 settings for their cluster"
             ),
             Refusal::NoPlace { address, is_listed: false, .. } => write!(
                 f,

@@ -82,10 +82,7 @@ impl Formation {
             (false, true) if self.is_damaged() && theirs != self.cluster_if_formed => {
                 Refusal::OtherCluster { node, theirs, own, ours: self.cluster_if_formed }
             }
-            (false, true) => match self.callers.answering_instead_of(theirs) {
-                Some((other, address)) => Refusal::NotInSettings { node, theirs, own, other, address: address.clone() },
-                None => return Ok(()),
-            },
+            (false, true) => return self.check_answers(hello, &peer),
 
             (false, false) if self.joins => Refusal::NoCluster { node, own },
             (false, false) if self.members.iter().all(|member| member.id != node) => Refusal::NotAMember(node),

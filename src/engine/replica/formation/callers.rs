@@ -9,7 +9,7 @@ use super::hello::{mark, Caller};
 use super::{names, Formation, NEW};
 use crate::compact::SmallMap;
 use crate::limits;
-use crate::replica::{Effects, Intent, Mark, Stop};
+use crate::replica::{Effects, Intent, Mark, Refusal, Stop};
 use crate::time::{Span, Time};
 
 /// How long a call counts. A refused node calls about once a second.
@@ -24,6 +24,8 @@ pub(super) struct Callers {
     ///
     /// [`Input::ClusterAnswered`]: crate::replica::Input::ClusterAnswered
     answers: SmallMap<String, (Time, Option<ClusterId>)>,
+    /// The time by which this process has had its first calls answered, until that has passed.
+    first_answers_due: Option<Time>,
     /// Whether a cluster that this node may belong in has called. `Some(false)` if only other clusters have.
     pub(super) is_wanted: Option<bool>,
     /// When this process received its cluster identity.
@@ -38,10 +40,35 @@ pub(super) struct Callers {
 
 impl Formation {
     pub(in crate::replica) fn cluster_answered(&mut self, now: Time, cluster: Option<ClusterId>, address: String) {
-        // Under etcd's flags, claims decide. A backup or damaged data names the cluster itself.
-        if self.identity().is_none() && self.enrolled.is_none() && !self.is_restored_founder() && !self.is_damaged() {
+        if self.goes_by_answers() {
             self.callers.expire_answers(now);
             self.callers.answers.insert(address, (now, cluster));
+        }
+    }
+
+    /// Whether the answers at the addresses in its settings choose this node's cluster (C-32). Under etcd's flags,
+    /// claims do. A backup or damaged data names the cluster itself.
+    fn goes_by_answers(&self) -> bool {
+        self.identity().is_none() && self.enrolled.is_none() && !self.is_restored_founder() && !self.is_damaged()
+    }
+
+    /// Checks that the answers allow the cluster of `hello`. If no cluster answers, the settings may be outdated, and a
+    /// member that has lost its disk depends on its cluster's calls.
+    pub(super) fn check_answers(&self, hello: &Hello, caller: &Caller) -> Result<(), Refusal> {
+        let (node, theirs, own) = (hello.node, hello.cluster, self.id);
+        let answers = || self.callers.answers.iter().map(|(address, (_, cluster))| (address, *cluster));
+        if !self.goes_by_answers() || answers().any(|(_, cluster)| cluster.is_none_or(|it| it == theirs)) {
+            return Ok(());
+        }
+        match answers().find(|(_, cluster)| *cluster != Some(ClusterId(0))) {
+            Some((address, Some(other))) => {
+                Err(Refusal::NotInSettings { node, theirs, own, other, address: address.clone() })
+            }
+            // A member that lists this disk would send its cluster identity at once.
+            _ if self.callers.first_answers_due.is_some() && caller.lists_disk(own, self.incarnation) => {
+                Err(Refusal::NoAnswerYet { node, own })
+            }
+            _ => Ok(()),
         }
     }
 
@@ -157,14 +184,9 @@ impl Formation {
 }
 
 impl Callers {
-    /// Another cluster and the address at which it answers, unless `cluster` may answer too (C-32). If none answers, the
-    /// settings may be outdated, and a member that has lost its disk depends on its cluster's calls.
-    pub(super) fn answering_instead_of(&self, cluster: ClusterId) -> Option<(ClusterId, &String)> {
-        if self.answers.values().any(|(_, answered)| answered.is_none_or(|answered| answered == cluster)) {
-            return None;
-        }
-        let mut clusters = self.answers.iter().filter_map(|(address, (_, answered))| Some(((*answered)?, address)));
-        clusters.find(|(answered, _)| *answered != ClusterId(0))
+    pub(super) fn new(now: Time) -> Callers {
+        let first_call = Span::millis(limits::PEER_YIELD_MS + limits::PEER_GREETING_MS);
+        Callers { first_answers_due: Some(now + first_call), ..Callers::default() }
     }
 
     pub(super) fn include_cluster_without_token(&self) -> bool {
@@ -173,6 +195,7 @@ impl Callers {
 
     fn expire_answers(&mut self, now: Time) {
         self.answers.retain(|_, (at, _)| now.since(*at) < ANSWER_KEPT);
+        self.first_answers_due.take_if(|due| *due <= now);
     }
 
     fn remember(&mut self, now: Time, caller: &Caller) {

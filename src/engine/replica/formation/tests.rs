@@ -499,6 +499,22 @@ fn the_recent_answers_at_the_addresses_in_the_settings_choose_the_cluster_c32() 
     assert!(admits_after(&[other, ("b:2", None)], 0), "a node of 0.4.0 may belong to the caller's cluster");
 }
 
+/// Counterexample: a retired cluster admits the disk within the second that passes before the node's own first call.
+#[test]
+fn an_empty_node_asks_before_it_accepts_a_cluster_that_has_admitted_it_c32() {
+    let mut caller = Hello { cluster: ClusterId(7), ..node(1, 11, 3, None).hello() };
+    caller.initial_members[0].incarnation = Incarnation(30);
+    let admits_after = |answer: Option<u64>, seconds| {
+        let mut empty = node(0, 30, 3, None);
+        if let Some(cluster) = answer {
+            empty.cluster_answered(NOW, Some(ClusterId(cluster)), "a:2".to_owned());
+        }
+        empty.called(NOW + Span::secs(seconds), &caller, &mut crate::replica::Effects::default());
+        empty.admit(&caller).is_ok()
+    };
+    assert_eq!([admits_after(None, 1), admits_after(Some(7), 1), admits_after(None, 5)], [false, true, true]);
+}
+
 /// The node connected before the membership change, so it sends no new HELLO.
 #[test]
 fn a_connected_disk_that_is_no_member_any_more_waits_to_be_one_c33() {
