@@ -148,6 +148,11 @@ impl Store {
         self.list.log().size()
     }
 
+    /// The approximate sum of the key lengths of the history's changes.
+    pub fn history_key_bytes(&self) -> u64 {
+        self.list.log().key_bytes()
+    }
+
     /// The extent of the history, without the fields that depend on a node's settings and clock.
     pub fn history_status(&self) -> HistoryStatus {
         let mut status = HistoryStatus::default();

@@ -14,7 +14,7 @@ use super::effects::{
     WriteResult,
 };
 use super::snapshot_schedule::{load_cost, Replay, Schedule, Threshold};
-use super::snapshot_size::{Measured, RepeatedShare};
+use super::snapshot_size::SnapshotSize;
 use super::{Phase, Replica, StateSize};
 use crate::exit;
 use crate::kv::{Contents, Restored};
@@ -37,7 +37,6 @@ pub(super) struct Snapshots {
     /// The largest load cost since then.
     peak_cost: u64,
     schedule: Schedule,
-    repeated_share: RepeatedShare,
     pub(super) space: SpaceLimits,
     taking: Option<ActiveSnapshot>,
     /// This excludes `taking`, because disk space is planned for one snapshot (C-41).
@@ -61,7 +60,8 @@ struct ActiveSnapshot {
     view: ViewId,
     /// The entries that a start must still replay if the snapshot fails.
     replay: Replay,
-    measured: Measured,
+    /// The estimated size of the file.
+    bytes: u64,
     askers: Vec<Waiter>,
 }
 
@@ -121,13 +121,13 @@ impl Snapshots {
 impl Replica {
     /// The [`StateSize`] to publish.
     pub(super) fn state_size(&self) -> StateSize {
-        let Snapshots { newest, replay, repeated_share, taking, .. } = &self.snapshots;
-        let measured = Measured::new(&self.store, &self.memory.readings.store);
+        let Snapshots { newest, replay, taking, .. } = &self.snapshots;
+        let size = SnapshotSize::of(&self.store, &self.memory.readings.store);
         StateSize {
             bytes: self.store.bytes(),
-            snapshot_bytes: measured.file_bytes(*repeated_share),
-            history_bytes: measured.history_bytes(*repeated_share),
-            taking_bytes: taking.as_ref().map_or(0, |taking| taking.measured.file_bytes(*repeated_share)),
+            snapshot_bytes: size.total(),
+            history_bytes: size.history,
+            taking_bytes: taking.as_ref().map_or(0, |taking| taking.bytes),
             snapshot: newest.map_or(Index(0), |newest| newest.position.id.index),
             log_bytes: replay.bytes,
             is_replaying: self.published.replayed_at().is_none(),
@@ -182,10 +182,6 @@ impl Replica {
         {
             return snapshots.schedule.pause();
         }
-        let measure = || Measured::new(&self.store, &self.store.memory());
-        if let (None, Some(loaded)) = (snapshots.load_cost, snapshots.newest) {
-            snapshots.repeated_share = measure().share_in(loaded.bytes);
-        }
         let bytes = load_cost(self.store.bytes(), self.store.history_size().changes);
         let growth = bytes.saturating_sub(*snapshots.load_cost.get_or_insert(bytes));
         let [load_cost, growth] =
@@ -217,7 +213,7 @@ impl Replica {
         if may_log_grow && self.is_ahead_of_disk() {
             return;
         }
-        let measured = measure();
+        let size = SnapshotSize::of(&self.store, &self.store.memory());
         let Ok(view) = self.store.open_snapshot_view(self.settings.boot) else {
             // The previous snapshot's view is still being closed.
             self.snapshots.not_before = Some(now + Span::millis(limits::SNAPSHOT_VIEW_RETRY_MS));
@@ -239,7 +235,7 @@ impl Replica {
         (self.snapshots.load_cost, self.snapshots.peak_cost) = (Some(bytes), bytes);
         let replay = std::mem::take(&mut self.snapshots.replay);
         let askers = std::mem::take(&mut self.snapshots.asked);
-        self.snapshots.taking = Some(ActiveSnapshot { view, replay, measured, askers });
+        self.snapshots.taking = Some(ActiveSnapshot { view, replay, bytes: size.total(), askers });
         effects.take_snapshot = Some(TakeSnapshot { contents, view });
     }
 
@@ -273,7 +269,6 @@ impl Replica {
                 self.snapshots.failures = 0;
                 if let Phase::Member(raft) = &mut self.phase {
                     raft.snapshot_taken(file.position, file.bytes);
-                    self.snapshots.repeated_share = taking.measured.share_in(file.bytes);
                     (self.snapshots.newest, self.snapshots.damaged) = (Some(file), false);
                 }
                 self.answer_askers(taking.askers, Ok(file));

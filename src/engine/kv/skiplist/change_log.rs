@@ -77,6 +77,9 @@ pub(in crate::kv) struct ChangeLog {
     chunks: Chunks,
     /// For each of `chunks`, the totals of all records before it.
     chunk_totals: VecDeque<Totals>,
+    /// The lengths of the keys of all records, and for each of `chunks` of those before it.
+    key_bytes: u64,
+    chunk_key_bytes: VecDeque<u64>,
     heap: ChunkHeap,
     front: u64,
     expirable: u64,
@@ -217,6 +220,7 @@ impl ChangeLog {
         self.totals.memory += RECORD_BYTES + old_bytes as u64;
         self.totals.bytes +=
             CHANGE_BYTES + (node.key().len() + value_len(version).max(version.older().map_or(0, value_len))) as u64;
+        self.key_bytes += node.key().len() as u64;
         self.hash = self.hash.wrapping_add(version.change_hash(key_hash));
         self.end += 1;
         if self.bounds.is_none() {
@@ -230,6 +234,7 @@ impl ChangeLog {
         self.shared.edit().chunks.chunks.push_back(Arc::clone(&chunk));
         self.chunks.chunks.push_back(chunk);
         self.chunk_totals.push_back(self.totals);
+        self.chunk_key_bytes.push_back(self.key_bytes);
     }
 
     /// Makes the appended records visible. Call this before their revision is published.
@@ -324,6 +329,7 @@ impl ChangeLog {
         self.front += 1;
         if self.front.is_multiple_of(CHUNK) {
             self.chunk_totals.pop_front();
+            self.chunk_key_bytes.pop_front();
             self.shared.drop_first_chunk();
             self.chunks.pop();
         }
@@ -390,6 +396,20 @@ impl ChangeLog {
             bytes: self.totals.bytes - before.bytes,
             memory: self.totals.memory - before.memory,
         }
+    }
+
+    /// Returns the lengths of the keys of the history's changes. A record has no field for this sum, so the changes in
+    /// the oldest chunk count with their mean.
+    pub(in crate::kv) fn key_bytes(&self) -> u64 {
+        if self.start == self.end {
+            return 0;
+        }
+        let number = (self.start / CHUNK - self.chunks.first) as usize;
+        let before = self.chunk_key_bytes[number];
+        let in_chunk = self.chunk_key_bytes.get(number + 1).unwrap_or(&self.key_bytes) - before;
+        let compacted = self.start % CHUNK;
+        let records = CHUNK.min(compacted + self.end - self.start);
+        self.key_bytes - before - in_chunk * compacted / records
     }
 
     /// Returns the bytes of the records.

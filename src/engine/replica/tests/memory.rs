@@ -443,6 +443,24 @@ fn the_history_fits_the_whole_volume_of_every_member_c41() {
     assert_eq!(state_with(Some(1_000), false), all, "no compaction helps a volume that cannot hold the keys");
 }
 
+/// A snapshot repeats the key in each change, which the memory does not. No snapshot has shown that yet.
+#[test]
+fn a_history_of_long_keys_fits_the_volume_c41() {
+    let (key, snapshot_max) = ([7; 2_000], 500_000);
+    for is_removed in [false, true] {
+        let mut rig = cluster(&[8 * MIB; 3]);
+        let limits = SpaceLimits { snapshot_bytes_max: Some(snapshot_max), ..SpaceLimits::default() };
+        rig.replicas[2].step(rig.now, Input::SpaceLimits(limits));
+        for number in 0..1_200 {
+            let (update, remove) = (Command::Update { key: &key, value: b"" }, Command::Remove { key: &key });
+            assert!(is_done(rig.execute(if is_removed && number % 2 == 1 { &remove } else { &update })));
+        }
+        rig.run_for(2 * crate::limits::HISTORY_TRIM_MS);
+        let in_file = rig.replicas[0].store.history_size().changes * key.len() as u64;
+        assert!((snapshot_max / 2..=snapshot_max).contains(&in_file), "{in_file} bytes, removed: {is_removed}");
+    }
+}
+
 fn volume_of(node: u32, snapshot_max: u64) -> MemberVolume {
     MemberVolume { node: NodeId(node), incarnation: Incarnation(100 + u64::from(node)), starts: 2, snapshot_max }
 }
