@@ -64,6 +64,8 @@ pub struct HistorySize {
     pub bytes: u64,
     /// The bytes that compacting everything would free. A key that is removed and written again makes this a little too high.
     pub memory: u64,
+    /// The approximate sum of the lengths of the changes' keys.
+    pub key_bytes: u64,
 }
 
 /// A limit on the history.
@@ -73,6 +75,8 @@ pub enum HistoryLimit {
     Bytes(u64),
     /// The most [`HistorySize::memory`].
     Memory(u64),
+    /// The most bytes by a measure that does not fall when a change is added.
+    Measured(fn(HistorySize) -> u64, u64),
     /// The time of the oldest change.
     Since(LogTime),
 }
@@ -146,11 +150,6 @@ impl Store {
 
     pub fn history_size(&self) -> HistorySize {
         self.list.log().size()
-    }
-
-    /// The approximate sum of the key lengths of the history's changes.
-    pub fn history_key_bytes(&self) -> u64 {
-        self.list.log().key_bytes()
     }
 
     /// The extent of the history, without the fields that depend on a node's settings and clock.

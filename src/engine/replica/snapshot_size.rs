@@ -5,7 +5,7 @@
 
 use protocol::configuration::RECORDED_LEVEL;
 
-use crate::kv::{Store, StoreMemory};
+use crate::kv::{HistorySize, Store, StoreMemory};
 
 /// The estimated parts of a snapshot, in bytes.
 #[derive(Clone, Copy, Debug)]
@@ -16,18 +16,23 @@ pub(super) struct SnapshotSize {
 
 impl SnapshotSize {
     pub(super) fn of(store: &Store, memory: &StoreMemory) -> SnapshotSize {
-        let history = store.history_size();
-        // This counts the keys and values that the changes share with each other and with the existing keys.
-        let shared = history.bytes.saturating_sub(history.memory);
-        let repeated = if store.level() < RECORDED_LEVEL { shared } else { shared.min(store.history_key_bytes()) };
         SnapshotSize {
             // The users are charged for several versions in memory, and a file has one.
             keys: memory.keys + memory.overhead.saturating_sub(store.users().charge()),
-            history: history.memory + repeated,
+            history: history_in_file(store)(store.history_size()),
         }
     }
 
     pub(super) fn total(self) -> u64 {
         self.keys + self.history
+    }
+}
+
+/// The function that estimates the bytes of a history in this store's snapshots.
+pub(super) fn history_in_file(store: &Store) -> fn(HistorySize) -> u64 {
+    // `bytes` counts each change with its key and a value, which is the most that a file can repeat.
+    match store.level() < RECORDED_LEVEL {
+        true => |size| size.bytes.max(size.memory),
+        false => |size| size.bytes.clamp(size.memory, size.memory + size.key_bytes),
     }
 }

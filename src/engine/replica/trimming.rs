@@ -13,6 +13,7 @@ use protocol::message::{Envelope, Message};
 use protocol::{EntryId, EntryKind, Index, LogTime, UserId};
 
 use super::feature_level::Raised;
+use super::snapshot_size::history_in_file;
 use super::{Effects, Phase, Replica};
 use crate::kv::HistoryLimit;
 use crate::limits;
@@ -175,12 +176,9 @@ impl Replica {
         let snapshot_max = of_volumes.into_iter().chain(own_max).chain(raft.snapshot_max_of_majority()).min();
         // A removal turns keys into history at once, so only a limit on their sum is still valid after it.
         let allowed = snapshot_max.map(|max| state.history_within(max));
-        let in_file = state.history_bytes;
-        let Some(allowed) = allowed.filter(|allowed| in_file > *allowed) else { return Index(0) };
+        let Some(allowed) = allowed.filter(|allowed| state.history_bytes > *allowed) else { return Index(0) };
         crate::mark!("replica: history yielded to the disk");
-        let memory = u128::from(self.store.history_size().memory) * u128::from(allowed) / u128::from(in_file);
-        let memory = u64::try_from(memory).expect("it is less than the history's memory");
-        self.store.compaction_to_keep(HistoryLimit::Memory(with_slack(memory)))
+        self.store.compaction_to_keep(HistoryLimit::Measured(history_in_file(&self.store), with_slack(allowed)))
     }
 
     /// The compaction that keeps the history within `history-bytes-max`, apart from its young changes, or 0.

@@ -54,13 +54,15 @@ pub(super) struct Record {
     seconds: AtomicU32,
 }
 
-/// Two sums over changes.
+/// Sums over changes.
 #[derive(Clone, Copy, Default)]
 struct Totals {
     /// Their size as `history-bytes-max` counts it ([`HistorySize::bytes`]).
     bytes: u64,
     /// The bytes that are freed when their records expire. The node of a key counts with each of its removals.
     memory: u64,
+    /// The lengths of their keys. A record has no field for this sum, so the changes of a chunk count with their mean.
+    key_bytes: u64,
 }
 
 /// Consecutive chunks of records. Position `p` lies in chunk number `p / CHUNK`.
@@ -77,9 +79,6 @@ pub(in crate::kv) struct ChangeLog {
     chunks: Chunks,
     /// For each of `chunks`, the totals of all records before it.
     chunk_totals: VecDeque<Totals>,
-    /// The lengths of the keys of all records, and for each of `chunks` of those before it.
-    key_bytes: u64,
-    chunk_key_bytes: VecDeque<u64>,
     heap: ChunkHeap,
     front: u64,
     expirable: u64,
@@ -220,7 +219,7 @@ impl ChangeLog {
         self.totals.memory += RECORD_BYTES + old_bytes as u64;
         self.totals.bytes +=
             CHANGE_BYTES + (node.key().len() + value_len(version).max(version.older().map_or(0, value_len))) as u64;
-        self.key_bytes += node.key().len() as u64;
+        self.totals.key_bytes += node.key().len() as u64;
         self.hash = self.hash.wrapping_add(version.change_hash(key_hash));
         self.end += 1;
         if self.bounds.is_none() {
@@ -234,7 +233,6 @@ impl ChangeLog {
         self.shared.edit().chunks.chunks.push_back(Arc::clone(&chunk));
         self.chunks.chunks.push_back(chunk);
         self.chunk_totals.push_back(self.totals);
-        self.chunk_key_bytes.push_back(self.key_bytes);
     }
 
     /// Makes the appended records visible. Call this before their revision is published.
@@ -284,7 +282,7 @@ impl ChangeLog {
         let mut position = if revision == settled.retained { self.retained } else { seek(revision) };
         if revision < unseen && self.memory_between(position, settled.start) > memory_max {
             crate::mark!("kv: held changes released for memory");
-            let kept = self.first_within(position, settled.start, |totals| totals.memory, memory_max - memory_max / 16);
+            let kept = self.first_within(position, settled.start, |size| size.memory, memory_max - memory_max / 16);
             revision = unseen.min(self.chunks.get(kept - 1).revision() + 1);
             position = seek(revision);
         }
@@ -329,7 +327,6 @@ impl ChangeLog {
         self.front += 1;
         if self.front.is_multiple_of(CHUNK) {
             self.chunk_totals.pop_front();
-            self.chunk_key_bytes.pop_front();
             self.shared.drop_first_chunk();
             self.chunks.pop();
         }
@@ -390,26 +387,17 @@ impl ChangeLog {
     }
 
     pub(in crate::kv) fn size(&self) -> HistorySize {
-        let before = self.before(self.start);
-        HistorySize {
-            changes: self.end - self.start,
-            bytes: self.totals.bytes - before.bytes,
-            memory: self.totals.memory - before.memory,
-        }
+        self.size_between(self.start, self.end)
     }
 
-    /// Returns the lengths of the keys of the history's changes. A record has no field for this sum, so the changes in
-    /// the oldest chunk count with their mean.
-    pub(in crate::kv) fn key_bytes(&self) -> u64 {
-        if self.start == self.end {
-            return 0;
+    fn size_between(&self, from: u64, to: u64) -> HistorySize {
+        let (before, after) = (self.before(from), self.before(to));
+        HistorySize {
+            changes: to - from,
+            bytes: after.bytes - before.bytes,
+            memory: after.memory - before.memory,
+            key_bytes: after.key_bytes - before.key_bytes,
         }
-        let number = (self.start / CHUNK - self.chunks.first) as usize;
-        let before = self.chunk_key_bytes[number];
-        let in_chunk = self.chunk_key_bytes.get(number + 1).unwrap_or(&self.key_bytes) - before;
-        let compacted = self.start % CHUNK;
-        let records = CHUNK.min(compacted + self.end - self.start);
-        self.key_bytes - before - in_chunk * compacted / records
     }
 
     /// Returns the bytes of the records.
@@ -456,8 +444,9 @@ impl ChangeLog {
     /// is not.
     pub(in crate::kv) fn first_revision_within(&self, limit: HistoryLimit) -> Option<Index> {
         let mut position = match limit {
-            HistoryLimit::Bytes(bytes) => self.first_within(self.start, self.end, |totals| totals.bytes, bytes),
-            HistoryLimit::Memory(bytes) => self.first_within(self.start, self.end, |totals| totals.memory, bytes),
+            HistoryLimit::Bytes(bytes) => self.first_within(self.start, self.end, |size| size.bytes, bytes),
+            HistoryLimit::Memory(bytes) => self.first_within(self.start, self.end, |size| size.memory, bytes),
+            HistoryLimit::Measured(measure, bytes) => self.first_within(self.start, self.end, measure, bytes),
             HistoryLimit::Since(time) => {
                 self.chunks.partition(self.start, self.end, |record| record.seconds() < seconds(time))
             }
@@ -468,12 +457,13 @@ impl ChangeLog {
         (position < self.end).then(|| Index(self.chunks.get(position).revision()))
     }
 
-    /// Returns the first position in `from..=to` from which the changes up to `to` measure at most `bytes`.
-    fn first_within(&self, mut from: u64, mut to: u64, measure: fn(Totals) -> u64, bytes: u64) -> u64 {
-        let least = measure(self.before(to)).saturating_sub(bytes);
+    /// Returns the first position in `from..=end` from which the changes up to `end` measure at most `bytes`.
+    fn first_within(&self, mut from: u64, end: u64, measure: fn(HistorySize) -> u64, bytes: u64) -> u64 {
+        let mut to = end;
         while from < to {
             let middle = from.midpoint(to);
-            (from, to) = if measure(self.before(middle)) < least { (middle + 1, to) } else { (from, middle) };
+            (from, to) =
+                if measure(self.size_between(middle, end)) > bytes { (middle + 1, to) } else { (from, middle) };
         }
         from
     }
@@ -493,10 +483,14 @@ impl ChangeLog {
             return self.totals;
         }
         let record = self.chunks.get(position);
-        let chunk = self.chunk_totals[(position / CHUNK - self.chunks.first) as usize];
+        let number = (position / CHUNK - self.chunks.first) as usize;
+        let (chunk, next) = (self.chunk_totals[number], self.chunk_totals.get(number + 1).unwrap_or(&self.totals));
+        let earlier = position % CHUNK;
+        let records = CHUNK.min(earlier + self.end - position);
         Totals {
             bytes: chunk.bytes + u64::from(record.bytes_before.load(Ordering::Relaxed)),
             memory: chunk.memory + u64::from(record.memory_before.load(Ordering::Relaxed)),
+            key_bytes: chunk.key_bytes + (next.key_bytes - chunk.key_bytes) * earlier / records,
         }
     }
 

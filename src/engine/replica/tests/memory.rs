@@ -461,6 +461,19 @@ fn a_history_of_long_keys_fits_the_volume_c41() {
     }
 }
 
+/// The older changes are large in a file and small in memory, and the newer ones are as large in both.
+#[test]
+fn a_history_of_long_keys_and_of_values_is_cut_only_as_far_as_the_volume_demands_c41() {
+    let mut rig = cluster(&[8 * MIB; 3]);
+    (0..1_024).for_each(|_| assert!(is_done(rig.execute(&Command::Update { key: &[7; 2_000], value: b"" }))));
+    (0..30).for_each(|_| assert!(is_done(rig.put(0, 10_000))));
+    let limits = SpaceLimits { snapshot_bytes_max: Some(MIB), ..SpaceLimits::default() };
+    rig.replicas[2].step(rig.now, Input::SpaceLimits(limits));
+    rig.run_for(4 * crate::limits::HISTORY_TRIM_MS);
+    let state = rig.replicas[0].state_size();
+    assert!(state.snapshot_bytes <= MIB && state.is_held_at(MIB), "{state:?}");
+}
+
 fn volume_of(node: u32, snapshot_max: u64) -> MemberVolume {
     MemberVolume { node: NodeId(node), incarnation: Incarnation(100 + u64::from(node)), starts: 2, snapshot_max }
 }
