@@ -47,6 +47,9 @@ pub(super) struct Client {
     pub(super) is_ending: bool,
     /// No more input is taken. The connection is closed once all responses are sent.
     pub(super) is_closing: bool,
+    /// Reading has failed, and the next flush closes the connection. If its memory were free before that, each of
+    /// thousands of lost clients could get a large reply within one iteration.
+    pub(super) is_lost: bool,
     /// The other side is a raftkv node that connected to the client port instead of the peer port.
     pub(super) is_peer: bool,
     /// The connection is paused because the pool has no buffer. Its input deadline keeps running, because connections
@@ -95,6 +98,7 @@ impl Client {
             has_partial_input: false,
             is_ending: false,
             is_closing: false,
+            is_lost: false,
             is_peer: false,
             is_starved: false,
             awaits_input: false,

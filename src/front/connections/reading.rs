@@ -122,7 +122,8 @@ impl Connections {
                         }
                         Err(error) => {
                             debug!("lost a client: {error}");
-                            self.close(id, host);
+                            (client.is_closing, client.is_lost) = (true, true);
+                            self.unsent.note(client);
                         }
                     }
                 }

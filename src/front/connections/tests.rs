@@ -160,6 +160,20 @@ fn puts(bytes: usize, count: u32) -> Vec<u8> {
     frames(Wire::Write(Command::Put { key: b"key", value: &vec![7; bytes] }), count)
 }
 
+/// Counterexample: thousands of clients that wait for large replies leave at once. Each gets its reply in the memory
+/// that the previous one has freed, and the other clients wait for all of them.
+#[test]
+fn a_lost_connection_keeps_its_memory_until_the_replies_are_sent_c26() {
+    let mut rig = Rig::new();
+    let id = rig.client();
+    rig.host.socket(id).is_shut_down = true;
+    rig.front.readable(id, true);
+    rig.front.read(rig.host.now, &mut rig.host);
+    assert!(!rig.host.socket(id).is_closed);
+    rig.front.write(rig.host.now, &mut rig.host);
+    assert!(rig.host.socket(id).is_closed);
+}
+
 #[test]
 fn frames_that_are_cut_anywhere_arrive_and_the_buffer_goes_back() {
     let mut rig = Rig::new();

@@ -115,6 +115,9 @@ impl Connections {
     /// Sends what the socket accepts. If that is not everything, the connection continues when its socket is writable.
     pub(super) fn flush_client(&mut self, id: ConnectionId, host: &mut dyn Host) {
         let Some(client) = self.clients.get_mut(id) else { return };
+        if client.is_lost {
+            return self.close(id, host);
+        }
         let before = client.output.unsent().len();
         let flushed = client.output.flush(|bytes| host.send(id, bytes));
         let sent = before - client.output.unsent().len();
