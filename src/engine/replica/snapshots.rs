@@ -44,6 +44,8 @@ pub(super) struct Snapshots {
     failed_fetches: usize,
     /// The earliest time for the next attempt after a failure.
     not_before: Option<Time>,
+    /// Since when the snapshot that is due has waited for the history to yield.
+    awaits_trim_since: Option<Time>,
     /// The number of snapshots that failed since the last successful one.
     failures: u32,
     failed_at: Time,
@@ -103,6 +105,17 @@ impl Snapshots {
             let soonest = self.failed_at + Span::millis(limits::SNAPSHOT_RETAKE_WITH_SPACE_MS);
             self.not_before = self.not_before.map(|not_before| not_before.min(soonest));
         }
+    }
+
+    /// Whether a snapshot of `size` should wait for the history to yield (C-41). The history in a snapshot stays charged
+    /// until the file is complete, and writes are refused for that long. A compaction may be unable to commit, or the
+    /// leader may not need this node's disk, so the wait is short.
+    fn awaits_trim(&mut self, now: Time, size: SnapshotSize) -> bool {
+        let is_too_large = self.space.snapshot_bytes_max_now.is_some_and(|max| size.total() / 5 * 4 > max);
+        let since = *self.awaits_trim_since.get_or_insert(now);
+        let waits = is_too_large && size.history > 0 && now.since(since) < Span::millis(limits::SNAPSHOT_TRIM_WAIT_MS);
+        self.not_before = waits.then(|| now + Span::millis(limits::HISTORY_TRIM_MS));
+        waits
     }
 
     fn askers(&self) -> usize {
@@ -190,6 +203,7 @@ impl Replica {
         let is_due = snapshots.schedule.is_due(now, snapshots.replay, threshold);
         let newest = snapshots.newest.map_or(Index(0), |newest| newest.position.id.index);
         let is_outdated = snapshots.space.outdated == Some(newest) && snapshots.applied.id.index > newest;
+        snapshots.awaits_trim_since.take_if(|_| !is_outdated);
         snapshots.peak_cost = snapshots.peak_cost.max(bytes);
         // A state that has shrunk may fit on a follower that has no space for the entries. A follower that is behind
         // the newest snapshot is already offered that, so only a smaller one helps it.
@@ -214,6 +228,9 @@ impl Replica {
             return;
         }
         let size = SnapshotSize::of(&self.store, &self.store.memory());
+        if is_outdated && self.snapshots.awaits_trim(now, size) {
+            return;
+        }
         let Ok(view) = self.store.open_snapshot_view(self.settings.boot) else {
             // The previous snapshot's view is still being closed.
             self.snapshots.not_before = Some(now + Span::millis(limits::SNAPSHOT_VIEW_RETRY_MS));
@@ -232,6 +249,7 @@ impl Replica {
         };
         assert_eq!(contents.position.id.index, self.store.applied(), "a view shows what is published");
         (self.snapshots.is_forced, self.snapshots.retry_at) = (false, None); // this snapshot serves as the retry
+        self.snapshots.awaits_trim_since = None;
         (self.snapshots.load_cost, self.snapshots.peak_cost) = (Some(bytes), bytes);
         let replay = std::mem::take(&mut self.snapshots.replay);
         let askers = std::mem::take(&mut self.snapshots.asked);

@@ -474,6 +474,22 @@ fn a_history_of_long_keys_and_of_values_is_cut_only_as_far_as_the_volume_demands
     assert!(state.snapshot_bytes <= MIB && state.is_held_at(MIB), "{state:?}");
 }
 
+/// Counterexample: another process takes the free space, and writes are refused while the whole history is written.
+#[test]
+fn a_snapshot_that_the_disk_needs_waits_briefly_for_the_history_to_yield_c41() {
+    // The leader compacts for its own disk, and not for that of one follower.
+    for (node, yields) in [(0, true), (2, false)] {
+        let mut rig = cluster(&[8 * MIB; 3]);
+        (0..100).for_each(|_| assert!(is_done(rig.put(0, 10_000))));
+        let (outdated, snapshot_bytes_max_now) = (Some(Index(0)), Some(250_000));
+        let limits = SpaceLimits { outdated, snapshot_bytes_max_now, ..SpaceLimits::default() };
+        rig.replicas[node].step(rig.now, Input::SpaceLimits(limits));
+        rig.run_for(if yields { 100 } else { crate::limits::SNAPSHOT_TRIM_WAIT_MS + 100 });
+        let taking_bytes = rig.replicas[node].state_size().taking_bytes;
+        assert!(taking_bytes > 0 && (taking_bytes <= 250_000) == yields, "node {node}: {taking_bytes}");
+    }
+}
+
 fn volume_of(node: u32, snapshot_max: u64) -> MemberVolume {
     MemberVolume { node: NodeId(node), incarnation: Incarnation(100 + u64::from(node)), starts: 2, snapshot_max }
 }
