@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use client::{
-    Client, Error, Event, HistoryAction, Index, NodeId, Reason, ScanOptions, Start, Ttl, Watch, WatchOptions,
+    Client, Error, Event, HistoryAction, Index, NodeId, Reason, ScanOptions, Start, Status, Ttl, Watch, WatchOptions,
 };
 use engine::limits::memory::{Budgets, Shape};
 use engine::random::SplitMix64;
@@ -240,14 +240,16 @@ impl Run {
 
     fn fill_a_lease_and_end_it(&mut self, closes: bool) {
         // Only a named lease can have more than 1,024 keys.
-        self.names += 1;
-        let name = NonZeroU64::new(self.names).expect("it was raised");
         let ttl = if closes { TIMEOUT } else { LEASE_TTL };
         // The groups that were removed may have been too small to end the refusals of a full store.
-        let lease = loop {
+        let (name, lease) = loop {
+            self.names += 1;
+            let name = NonZeroU64::new(self.names).expect("it was raised");
             match self.client.open_named_lease(name, ttl) {
                 Err(Error { reason: Reason::NoSpace, .. }) => self.check_refusal(self.key_bytes()),
-                result => break result.expect("only a full store refuses a lease").id,
+                // An earlier attempt has opened the lease, and its reply was lost with a node.
+                Err(Error { status: Status::Exists, attempts: 2.., .. }) => continue,
+                result => break (name, result.expect("only a full store refuses a lease").id),
             }
             self.remove_groups_from(self.groups.len() - 1);
         };
