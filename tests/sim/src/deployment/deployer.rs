@@ -161,6 +161,12 @@ impl World {
                 self.clear_host(rolled_back);
                 return step;
             }
+            // An addition whose outcome was unknown can take effect after the one that repeated it has been removed.
+            Step::Abandon if self.deployer.call.is_none() => {
+                let late = self.membership().and_then(|membership| Some(membership.reservations().next()?.id));
+                self.deployer.call = late.map(MemberCall::Remove);
+                return Step::Abandon;
+            }
             unchanged => return unchanged,
         }
         Step::Settle
