@@ -107,9 +107,9 @@ impl Snapshots {
         }
     }
 
-    /// Whether a snapshot of `size` should wait for the history to yield (C-41). The history in a snapshot stays charged
-    /// until the file is complete, and writes are refused for that long. A compaction may be unable to commit, or the
-    /// leader may not need this node's disk, so the wait is short.
+    /// Whether a snapshot of `size` should wait for the history to yield (C-41). The history in a snapshot stays
+    /// charged until the file is complete, and writes are refused for that long. A compaction may be unable to commit,
+    /// or the leader may not need this node's disk, so the wait is short.
     fn awaits_trim(&mut self, now: Time, size: SnapshotSize) -> bool {
         let is_too_large = self.space.snapshot_bytes_max_now.is_some_and(|max| size.total() / 5 * 4 > max);
         let since = *self.awaits_trim_since.get_or_insert(now);

@@ -1,7 +1,7 @@
 //! The sizes of the members' volumes, within which the history must stay (C-41).
 //!
-//! A connected member reports its own volume. That of an absent one is known from the record of the previous process, or
-//! from another member, and the newest of those figures holds.
+//! A connected member reports its own volume. That of an absent one is known from the record of the previous process,
+//! or from another member, and the newest of those figures holds.
 
 use protocol::disk::{DiskReport, MemberVolume};
 use protocol::format::Member;

@@ -122,7 +122,8 @@ impl Connections {
                         }
                         Err(error) => {
                             debug!("lost a client: {error}");
-                            (client.is_closing, client.is_lost) = (true, true);
+                            client.is_closing = true;
+                            client.is_lost = true;
                             self.unsent.note(client);
                         }
                     }

@@ -149,7 +149,8 @@ fn a_stray_disk_does_not_take_the_place_of_a_members() {
 #[test]
 fn an_empty_node_accepts_only_the_cluster_that_answers_at_the_addresses_in_its_settings_c32() {
     for target in [Target::Join(0), Target::Node(NodeId(1))] {
-        let (mut cluster, mut empty) = (Rig::new(), Rig::new());
+        let mut cluster = Rig::new();
+        let mut empty = Rig::new();
         let of_leader = cluster.hello(2, 1);
         let of_retired = Hello { cluster: ClusterId(6), incarnation: Incarnation(9), ..of_leader.clone() };
         let settings = Settings { id: NodeId(0), incarnation: Incarnation(200), ..Settings::for_tests() };

@@ -55,7 +55,8 @@ impl Formation {
     /// Checks that the answers allow the cluster of `hello`. If no cluster answers, the settings may be outdated, and a
     /// member that has lost its disk depends on its cluster's calls.
     pub(super) fn check_answers(&self, hello: &Hello, caller: &Caller) -> Result<(), Refusal> {
-        let (node, theirs, own) = (hello.node, hello.cluster, self.id);
+        let Hello { node, cluster: theirs, .. } = *hello;
+        let own = self.id;
         let answers = || self.callers.answers.iter().map(|(address, (_, cluster))| (address, *cluster));
         if !self.goes_by_answers() || answers().any(|(_, cluster)| cluster.is_none_or(|it| it == theirs)) {
             return Ok(());

@@ -446,13 +446,15 @@ fn the_history_fits_the_whole_volume_of_every_member_c41() {
 /// A snapshot repeats the key in each change, which the memory does not. No snapshot has shown that yet.
 #[test]
 fn a_history_of_long_keys_fits_the_volume_c41() {
-    let (key, snapshot_max) = ([7; 2_000], 500_000);
+    let key = [7; 2_000];
+    let snapshot_max = 500_000;
     for is_removed in [false, true] {
         let mut rig = cluster(&[8 * MIB; 3]);
         let limits = SpaceLimits { snapshot_bytes_max: Some(snapshot_max), ..SpaceLimits::default() };
         rig.replicas[2].step(rig.now, Input::SpaceLimits(limits));
         for number in 0..1_200 {
-            let (update, remove) = (Command::Update { key: &key, value: b"" }, Command::Remove { key: &key });
+            let update = Command::Update { key: &key, value: b"" };
+            let remove = Command::Remove { key: &key };
             assert!(is_done(rig.execute(if is_removed && number % 2 == 1 { &remove } else { &update })));
         }
         rig.run_for(2 * crate::limits::HISTORY_TRIM_MS);
@@ -481,7 +483,8 @@ fn a_snapshot_that_the_disk_needs_waits_briefly_for_the_history_to_yield_c41() {
     for (node, yields) in [(0, true), (2, false)] {
         let mut rig = cluster(&[8 * MIB; 3]);
         (0..100).for_each(|_| assert!(is_done(rig.put(0, 10_000))));
-        let (outdated, snapshot_bytes_max_now) = (Some(Index(0)), Some(250_000));
+        let outdated = Some(Index(0));
+        let snapshot_bytes_max_now = Some(250_000);
         let limits = SpaceLimits { outdated, snapshot_bytes_max_now, ..SpaceLimits::default() };
         rig.replicas[node].step(rig.now, Input::SpaceLimits(limits));
         rig.run_for(if yields { 100 } else { crate::limits::SNAPSHOT_TRIM_WAIT_MS + 100 });
@@ -551,7 +554,8 @@ fn an_outdated_volume_is_corrected_even_if_the_new_one_is_not_the_smallest_c41()
 #[test]
 fn the_volumes_to_record_include_those_that_limit_nothing_now_c41() {
     let mut rig = cluster(&[8 * MIB; 3]);
-    let (too_small_for_keys, larger_than_own) = (volume_of(1, 1), volume_of(2, 2 * MIB));
+    let too_small_for_keys = volume_of(1, 1);
+    let larger_than_own = volume_of(2, 2 * MIB);
     assert!(is_done(rig.put(0, 10_000)));
     let own = SpaceLimits { snapshot_bytes_max: Some(MIB), ..SpaceLimits::default() };
     rig.replicas[0].step(rig.now, Input::SpaceLimits(own));
