@@ -99,6 +99,12 @@ impl Deployed {
     pub(super) fn wait_for_line(&self, node: usize, words: &str) {
         wait_until(LONG, words, || self.log(node).contains(words));
     }
+
+    /// Waits until a member has stored `words` in its file `members` or `initial`, which it does in the background.
+    pub(super) fn wait_for_record(&self, node: usize, file: &str, words: &str) {
+        let path = self.path(&format!("node-{node}/member/raftkv/{file}"));
+        wait_until(LONG, words, || std::fs::read_to_string(&path).is_ok_and(|text| text.contains(words)));
+    }
 }
 
 pub(super) fn plain(address: &str) -> io::Result<TcpStream> {

@@ -140,6 +140,7 @@ fn a_member_returns_after_an_update_to_a_host_that_its_certificate_lacks_c122() 
     let member = managed.members().into_iter().find(|member| member["name"] == "m1").expect("it is listed");
     let mistyped = managed.peer_url(3).replace("127.0.0.1", "127.0.0.9");
     managed.call(1, "cluster/member/update", &json!({ "ID": member["ID"], "peerURLs": [mistyped] }));
+    managed.deployed.wait_for_record(1, "members", "127.0.0.9");
     managed.deployed.cluster.signal(1, libc::SIGTERM);
     assert_eq!(managed.deployed.cluster.wait_exit(1, LONG), Some(0));
     managed.call(0, "cluster/member/update", &json!({ "ID": member["ID"], "peerURLs": member["peerURLs"] }));

@@ -91,6 +91,9 @@ fn an_updated_peer_url_outranks_unchanged_and_absent_flags_but_not_changed_ones_
         // The logger is asynchronous, so the line may come after the member list has changed.
         let has_moved = || (0..3).any(|node| deployed.log(node).contains("has moved to"));
         wait_until(LONG, flags, || has_moved() == (*url == given));
+        if *flags == agreeing {
+            deployed.wait_for_record(1, "initial", "advertised localhost");
+        }
     }
 }
 
