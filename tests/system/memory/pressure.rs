@@ -248,7 +248,7 @@ impl Run {
             match self.client.open_named_lease(name, ttl) {
                 Err(Error { reason: Reason::NoSpace, .. }) => self.check_refusal(self.key_bytes()),
                 // An earlier attempt has opened the lease, and its reply was lost with a node.
-                Err(Error { status: Status::Exists, attempts: 2.., .. }) => continue,
+                Err(Error { status: Status::Exists, effect: client::Effect::Unknown, .. }) => continue,
                 result => break (name, result.expect("only a full store refuses a lease").id),
             }
             self.remove_groups_from(self.groups.len() - 1);

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use mio::{Events, Poll};
 use protocol::command::Command;
 use protocol::frame;
-use protocol::reply::{Reason, Reply, ReplyBody};
+use protocol::reply::{Effect, Reason, Reply, ReplyBody};
 use protocol::request::{ReadMode, Request, RequestHeader};
 use protocol::{ClusterId, RequestId};
 
@@ -621,7 +621,7 @@ impl Pipeline {
         Error {
             status: reply.header.status,
             reason: reply.header.reason,
-            effect: reply.header.effect,
+            effect: if self.machine.is_answer_uncertain { Effect::Unknown } else { reply.header.effect },
             cause: Cause::Answered,
             leader: reply.leader.map(|leader| leader.address.to_owned()),
             endpoint: Some(self.machine.address(endpoint).to_owned()),

@@ -42,6 +42,8 @@ pub struct Machine {
     single: Option<Sequence>,
     /// Whether a numbered write has failed with "outcome unknown". The session must then stay open so that the outcome can be queried.
     has_unknown_outcome: bool,
+    /// Whether the last answer says nothing about an earlier attempt, which may have been executed.
+    pub(crate) is_answer_uncertain: bool,
     sent: BTreeMap<RequestId, Operation>,
     last_request: RequestId,
     /// The last reply to a read. Later reads on its connection have been waiting behind it until then.
@@ -84,6 +86,7 @@ impl Machine {
             numbering: if settings.sessions && settings.follow_redirects { Numbering::Closed } else { Numbering::Off },
             single: None,
             has_unknown_outcome: false,
+            is_answer_uncertain: false,
             sent: BTreeMap::new(),
             last_request: RequestId(0),
             last_read: None,
@@ -449,6 +452,8 @@ impl Machine {
         if let Some(number) = operation.number {
             self.numbering.ended(number);
         }
+        // Only a session recognizes a repetition. Without one, the earlier attempt may be what the later one ran into.
+        self.is_answer_uncertain = operation.uncertain && operation.number.is_none() && answer.reason != Reason::Never;
         match operation.origin {
             Origin::Caller(token) => {
                 let end = OperationResult::Answered { endpoint, attempts: operation.attempts };

@@ -98,7 +98,8 @@ impl Client {
     }
 
     /// Opens a [named lease](Command::OpenNamedLease), to which writes attach keys with [`Ttl::Named`](crate::Ttl::Named). It is renewed and closed
-    /// by its id, like any lease. Fails with [`Status::Exists`] if an open lease has this name, which an earlier attempt may have given it.
+    /// by its id, like any lease. Fails with [`Status::Exists`] if an open lease has this name. The error's effect is
+    /// unknown if an earlier attempt, whose reply was lost, may have opened that lease.
     pub fn open_named_lease(&mut self, name: NonZeroU64, ttl: Duration) -> Result<SessionTerms, Error> {
         self.open(Command::OpenNamedLease {
             name: name.get(),

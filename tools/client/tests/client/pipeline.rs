@@ -3,6 +3,7 @@
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::num::NonZeroU64;
 use std::time::Duration;
 
 use protocol::command::Command;
@@ -121,6 +122,16 @@ fn a_leader_that_is_named_by_an_address_of_another_network_is_found_among_the_en
             let answered = client.pipeline().last_answered();
             assert_eq!(client.pipeline().address(answered), leader);
         }
+    }
+}
+
+#[test]
+fn a_refusal_that_an_earlier_attempt_may_have_caused_has_an_unknown_effect() {
+    let refusing = node(|_| Some(reply(Status::Exists, Reason::None, ReplyBody::Empty)));
+    for (first, effect) in [(node(|_| None), Effect::Unknown), (follower(&refusing), Effect::None)] {
+        let mut client = client(vec![first, refusing.clone()], 5000);
+        let error = client.open_named_lease(NonZeroU64::MIN, Duration::from_secs(60)).expect_err("it is refused");
+        assert_eq!((error.status, error.effect, error.attempts), (Status::Exists, effect, 2));
     }
 }
 
