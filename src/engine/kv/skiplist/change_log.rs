@@ -391,7 +391,8 @@ impl ChangeLog {
     }
 
     fn size_between(&self, from: u64, to: u64) -> HistorySize {
-        let (before, after) = (self.before(from), self.before(to));
+        let before = self.before(from);
+        let after = self.before(to);
         HistorySize {
             changes: to - from,
             bytes: after.bytes - before.bytes,
@@ -484,7 +485,8 @@ impl ChangeLog {
         }
         let record = self.chunks.get(position);
         let number = (position / CHUNK - self.chunks.first) as usize;
-        let (chunk, next) = (self.chunk_totals[number], self.chunk_totals.get(number + 1).unwrap_or(&self.totals));
+        let chunk = self.chunk_totals[number];
+        let next = self.chunk_totals.get(number + 1).unwrap_or(&self.totals);
         let earlier = position % CHUNK;
         let records = CHUNK.min(earlier + self.end - position);
         Totals {
