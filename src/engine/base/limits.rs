@@ -513,8 +513,8 @@ pub const RAFT_READS_WAITING_MAX: usize = 64 * 1024;
 pub const SNAPSHOT_STATE_PERCENT: u64 = 100;
 /// Delay before retrying a snapshot for which no view was available, in milliseconds.
 pub const SNAPSHOT_VIEW_RETRY_MS: u64 = 100;
-/// The longest time that a snapshot which the disk needs waits for the history to yield, in milliseconds.
-pub const SNAPSHOT_TRIM_WAIT_MS: u64 = 500;
+/// The longest time that a snapshot or a write waits for the history to yield to the disk, in milliseconds.
+pub const HISTORY_YIELD_WAIT_MS: u64 = 500;
 /// Maximum number of clients waiting for a snapshot. Further clients are refused, because each uses up one of the [`CREDITS`].
 pub const SNAPSHOT_ASKERS_MAX: usize = 64;
 /// Delay before retrying a snapshot that could not be written, in milliseconds.

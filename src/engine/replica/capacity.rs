@@ -15,8 +15,9 @@ use protocol::SessionId;
 
 use super::{ConditionChange, Effects, Phase, Replica};
 use crate::kv::Store;
-use crate::limits::thresholds::RESULTS_SHARE;
+use crate::limits::{self, thresholds::RESULTS_SHARE};
 use crate::raft::{Proposal, Raft};
+use crate::time::{Span, Time};
 
 /// A store that has just become full still accepts updates that enlarge a value by this many bytes, such as the
 /// heartbeats of Kubernetes.
@@ -35,6 +36,15 @@ enum Fullness {
     Exhausted,
 }
 
+/// The time that the history gets to yield when the disks become short, before a write is refused (C-41).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum HistoryYield {
+    #[default]
+    NotBegun,
+    Until(Time),
+    Over,
+}
+
 /// This node's own capacity for writes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct OwnCapacity {
@@ -48,6 +58,7 @@ pub(super) struct OwnCapacity {
     of_own_memory: Fullness,
     /// On a leader, the fullness of the smallest member's memory. On other nodes, that of their own.
     of_memory: Fullness,
+    history_yield: HistoryYield,
     /// The number of writes that were refused for lack of capacity.
     pub(super) refused: u64,
 }
@@ -92,6 +103,13 @@ impl OwnCapacity {
         self.of_state.max(self.of_memory) > Fullness::Below
     }
 
+    pub(super) fn next_deadline(&self) -> Time {
+        match self.history_yield {
+            HistoryYield::Until(end) => end,
+            HistoryYield::NotBegun | HistoryYield::Over => Time::NEVER,
+        }
+    }
+
     /// Whether the disk restricts writes.
     pub(super) fn is_disk_short(&self) -> bool {
         self.disk != Capacity::Enough
@@ -124,7 +142,7 @@ impl Replica {
     }
 
     /// Recomputes the capacity and passes it to Raft. Called once per batch of inputs.
-    pub(super) fn update_capacity(&mut self, effects: &mut Effects) {
+    pub(super) fn update_capacity(&mut self, now: Time, effects: &mut Effects) {
         let used = self.memory.readings.store;
         let own = &mut self.capacity;
         let was_full = own.is_full();
@@ -139,6 +157,11 @@ impl Replica {
         if let Phase::Member(raft) = &mut self.phase {
             let of_own_limit = if is_limit_shared { Fullness::Below } else { own.of_state };
             raft.set_capacity(own.disk.lower(of_own_limit.capacity()));
+            own.history_yield = match own.history_yield {
+                _ if raft.capacity() == Capacity::Enough => HistoryYield::NotBegun,
+                HistoryYield::Until(end) if now >= end => HistoryYield::Over,
+                unchanged => unchanged,
+            };
             // A leader that gets memory reports compares them with its own keys. Those of a follower may be long gone.
             let reads_reports = |leader| self.formation.supports_level(leader, MEMORY_REPORT_LEVEL);
             if raft.is_leader() || !raft.leader().is_some_and(reads_reports) {
@@ -177,7 +200,7 @@ impl Replica {
 
     /// Whether there is capacity for this command. Costs two comparisons while writes are unrestricted.
     #[inline]
-    pub(super) fn has_capacity_for(&mut self, proposal: &Proposal) -> bool {
+    pub(super) fn has_capacity_for(&self, proposal: &Proposal) -> bool {
         let Phase::Member(raft) = &self.phase else { return true };
         let capacity = self.capacity.for_writes(raft.capacity());
         if capacity == Capacity::Enough || !raft.is_leader() {
@@ -186,13 +209,24 @@ impl Replica {
         // A full store takes removals and reads. Their results in sessions must not fill what is left of its memory.
         let has_many_results = self.capacity.of_memory >= Fullness::Beyond
             && self.store.result_bytes() > self.memory.binding.memory / RESULTS_SHARE;
-        let fits = Command::decode(&proposal.body).is_ok_and(|command| {
+        Command::decode(&proposal.body).is_ok_and(|command| {
             let opens_session = matches!(command, Command::OpenSession | Command::OfferSession);
             let adds_result = opens_session || proposal.session != SessionId(0) && command.accesses().next().is_some();
             !(has_many_results && adds_result) && fits(capacity, self.fullness(raft), &command, &self.store)
-        });
-        self.capacity.refused += u64::from(!fits);
-        fits
+        })
+    }
+
+    /// Whether a write without capacity waits instead of being refused (C-41). The history yields to a short disk
+    /// first, but that takes a commit and a new measurement. It may not free enough, so the wait is short.
+    pub(super) fn awaits_yield(&mut self, now: Time) -> bool {
+        let own = &mut self.capacity;
+        if own.is_full() || self.store.history_bounds().is_none() {
+            return false;
+        }
+        if own.history_yield == HistoryYield::NotBegun {
+            own.history_yield = HistoryYield::Until(now + Span::millis(limits::HISTORY_YIELD_WAIT_MS));
+        }
+        own.history_yield != HistoryYield::Over
     }
 
     /// How full the store is, on a leader that restricts writes. A short disk counts as not full, because it leaves no

@@ -423,7 +423,7 @@ impl Replica {
             self.take_answers(effects);
         } else {
             self.manage_memory(now, effects);
-            self.update_capacity(effects);
+            self.update_capacity(now, effects);
             self.propose_delayed(now);
             self.propose_waiting(now);
             self.waiting.group_commit.close(now);
@@ -490,6 +490,7 @@ impl Replica {
             self.reclaim.next_deadline(),
             self.expiry.next,
             self.trimming.next,
+            self.capacity.next_deadline(),
             self.lease_renewals.next_deadline(),
             self.transfer.map_or(Time::NEVER, |transfer| transfer.until),
         ];

@@ -241,6 +241,10 @@ impl Replica {
             return None;
         }
         if !self.has_capacity_for(&write.proposal) {
+            if self.awaits_yield(now) {
+                return Some(write);
+            }
+            self.capacity.refused += 1;
             self.not_executed(write.reply_to, Reason::NoSpace, None);
             return None;
         }

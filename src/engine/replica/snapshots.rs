@@ -113,7 +113,7 @@ impl Snapshots {
     fn awaits_trim(&mut self, now: Time, size: SnapshotSize) -> bool {
         let is_too_large = self.space.snapshot_bytes_max_now.is_some_and(|max| size.total() / 5 * 4 > max);
         let since = *self.awaits_trim_since.get_or_insert(now);
-        let waits = is_too_large && size.history > 0 && now.since(since) < Span::millis(limits::SNAPSHOT_TRIM_WAIT_MS);
+        let waits = is_too_large && size.history > 0 && now.since(since) < Span::millis(limits::HISTORY_YIELD_WAIT_MS);
         self.not_before = waits.then(|| now + Span::millis(limits::HISTORY_TRIM_MS));
         waits
     }

@@ -476,6 +476,31 @@ fn a_history_of_long_keys_and_of_values_is_cut_only_as_far_as_the_volume_demands
     assert!(state.snapshot_bytes <= MIB && state.is_held_at(MIB), "{state:?}");
 }
 
+/// Counterexample: another process takes the free space, and writes are refused until the compaction has committed.
+#[test]
+fn a_write_waits_briefly_for_the_history_to_yield_c41() {
+    let mut rig = cluster(&[8 * MIB; 3]);
+    let set_capacity = |rig: &mut Rig, capacity| {
+        rig.replicas.iter_mut().for_each(|replica| replica.step(rig.now, Input::Capacity(capacity)));
+        rig.run_for(200);
+    };
+    for (number, is_enough) in [(1, true), (2, false), (3, true)] {
+        set_capacity(&mut rig, Capacity::NoGrowth);
+        rig.send(number, &Command::Put { key: &key(number), value: b"new" });
+        rig.run_for(crate::limits::HISTORY_YIELD_WAIT_MS / 2);
+        assert_eq!(rig.results(), []);
+        if !is_enough {
+            rig.run_for(crate::limits::HISTORY_YIELD_WAIT_MS / 2 + 10);
+            assert_eq!(rig.results(), [(number.into(), NO_SPACE)]);
+            rig.send(number, &Command::Put { key: &key(number), value: b"new" });
+            rig.settle();
+            assert_eq!(rig.results(), [(number.into(), NO_SPACE)], "only the first writes of a shortage wait");
+        }
+        set_capacity(&mut rig, Capacity::Enough);
+        assert_eq!(rig.results().pop().is_some_and(|(_, result)| is_done(result)), is_enough);
+    }
+}
+
 /// Counterexample: another process takes the free space, and writes are refused while the whole history is written.
 #[test]
 fn a_snapshot_that_the_disk_needs_waits_briefly_for_the_history_to_yield_c41() {
@@ -487,7 +512,7 @@ fn a_snapshot_that_the_disk_needs_waits_briefly_for_the_history_to_yield_c41() {
         let snapshot_bytes_max_now = Some(250_000);
         let limits = SpaceLimits { outdated, snapshot_bytes_max_now, ..SpaceLimits::default() };
         rig.replicas[node].step(rig.now, Input::SpaceLimits(limits));
-        rig.run_for(if yields { 100 } else { crate::limits::SNAPSHOT_TRIM_WAIT_MS + 100 });
+        rig.run_for(if yields { 100 } else { crate::limits::HISTORY_YIELD_WAIT_MS + 100 });
         let taking_bytes = rig.replicas[node].state_size().taking_bytes;
         assert!(taking_bytes > 0 && (taking_bytes <= 250_000) == yields, "node {node}: {taking_bytes}");
     }
