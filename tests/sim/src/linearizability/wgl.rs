@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use engine::compact::{self, SmallMap};
+use fixedbitset::FixedBitSet;
 
 use super::history::{Action, Answer, History, Key, Moment, Operation, Outcome, Value};
 use super::lifetimes;
@@ -282,11 +283,11 @@ struct Unknown {
 impl Unknown {
     /// Returns the group's earliest unused operation. It can be linearized wherever a later one can, so the group is used in order.
     fn first_left(&self, used: &Used) -> Option<(Moment, usize)> {
-        self.each.iter().find(|(_, number)| !used.contains(number)).copied()
+        self.each.iter().find(|(_, number)| !used.contains(*number)).copied()
     }
 
     fn any_left(&self, used: &Used) -> bool {
-        self.each.last().is_some_and(|(_, number)| !used.contains(number))
+        self.each.last().is_some_and(|(_, number)| !used.contains(*number))
     }
 }
 
@@ -316,8 +317,9 @@ impl Call<'_> {
     }
 }
 
-/// The set of operations with an unknown outcome that have been linearized.
-type Used = BTreeSet<usize>;
+/// The numbers of the operations with an unknown outcome that have been linearized. Most of a long search is spent on
+/// comparing these sets.
+type Used = FixedBitSet;
 
 /// A search state: the answered operations linearized so far, and the resulting store state.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -353,14 +355,14 @@ impl<'a> Search<'a> {
         let mut answered = Vec::new();
         let mut unknown: BTreeMap<Action, Vec<(Moment, usize)>> = BTreeMap::new();
         let seen = values_seen(part);
-        for (number, operation) in part.iter().enumerate() {
+        for (position, operation) in part.iter().enumerate() {
             match &operation.end {
                 Outcome::Answered { at, index, answer } => {
                     answered.push(Call { operation, index: *index, answer: Some(answer), end: *at });
                 }
                 _ => {
                     let action = without_unseen_value(&operation.action, seen.as_ref());
-                    unknown.entry(action).or_default().push((operation.begin, number));
+                    unknown.entry(action).or_default().push((operation.begin, position - answered.len()));
                 }
             }
         }
@@ -475,7 +477,7 @@ impl<'a> Search<'a> {
             for (after, number) in self.unknown_next(&place, &used) {
                 let sets = reached.entry(after).or_default();
                 let mut used = Used::clone(&used);
-                used.insert(number);
+                used.grow_and_insert(number);
                 if !sets.iter().any(|earlier| earlier.is_subset(&used)) {
                     sets.push(Rc::new(used));
                 }
@@ -519,7 +521,7 @@ impl<'a> Search<'a> {
             steps += 1;
             let Some(after) = step(&place.state, spent.unwrap_or(&equal.action), None, None) else { continue };
             let mut taken = used.clone();
-            taken.insert(number);
+            taken.grow_and_insert(number);
             if self.can_continue(&equal.action, &after, place, &taken) {
                 next.push((after, number));
             }
