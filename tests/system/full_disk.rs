@@ -202,6 +202,44 @@ fn disks_fill_and_are_freed_on_btrfs_c41() {
     filled_and_freed(BTRFS);
 }
 
+/// Counterexample: blocks that a node releases only refill the share that ext4 keeps for root, and no start succeeds.
+#[test]
+fn a_node_restarts_on_an_ext4_that_root_has_filled_c41() {
+    let mut cluster = Cluster::prepare("full-for-root", 1, Setup::default());
+    let mounts = Mounts(vec![cluster.data(0)]);
+    if let Err(why) = unshare_mounts().and_then(|()| EXT4.mount(&mounts.0[0])) {
+        return support::skip("an ext4 that root has filled", &why);
+    }
+    cluster.start_all();
+    cluster.wait_for_leader();
+    write_large(&cluster, 8).expect("there is space");
+    cluster.kill(0);
+    fill(&cluster, 0);
+    // Half of the blocks now belong to another user, which is more than the node can release.
+    let found = Command::new("findmnt").args(["-no", "SOURCE"]).arg(cluster.data(0)).output().expect("findmnt runs");
+    let device = String::from_utf8_lossy(&found.stdout);
+    let keep_percent = |share| run(Command::new("tune2fs").args(["-m", share, device.trim()])).expect("an ext4");
+    keep_percent("50");
+    run(Command::new("mount").args(["-o", "remount,resuid=1,resgid=1"]).arg(cluster.data(0))).expect("it is mounted");
+    for _ in 0..6 {
+        let node = cluster.command(0);
+        let mut unprivileged = Command::new("setpriv");
+        unprivileged.args(["--bounding-set=-sys_resource", "--inh-caps=-sys_resource"]);
+        unprivileged.arg(node.get_program()).args(node.get_args());
+        unprivileged.envs(node.get_envs().filter_map(|(name, value)| Some((name, value?))));
+        cluster.kill(0);
+        cluster.start_as(0, unprivileged);
+        wait_until(LONG, "the node is a leader that has committed", || {
+            all_run(&mut cluster);
+            cluster.cli(&["get", "k7"]).status.success()
+        });
+        wait_until(LONG, "the reserve is of no use", || notes(&cluster, 0).contains("all writes are refused"));
+    }
+    keep_percent("0");
+    free(&cluster, 0);
+    wait_until(LONG, "writes are accepted again", || write_large(&cluster, 1).is_ok());
+}
+
 /// Writes `count` values of 100,000 bytes, stopping at the first refusal.
 fn write_large(cluster: &Cluster, count: usize) -> Result<(), client::Error> {
     let mut client = cluster.client_at(0, LONG);

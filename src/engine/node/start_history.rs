@@ -142,6 +142,18 @@ mod tests {
         assert!(!first.includes(last.now().expect("it has started")), "an old backup");
     }
 
+    #[test]
+    fn starts_are_recorded_on_a_disk_that_gives_no_block_c41() {
+        let disk = VirtualDisk::new();
+        begin(&disk, 1);
+        text_file::standbys(Path::new(DIR), NAME).provide(&Disk::virtual_(disk.clone())).expect("there is space");
+        disk.starve();
+        for number in 2..=300 {
+            assert_eq!(begin(&disk, number).own().starts, 999 + number);
+            disk.power_cut(number);
+        }
+    }
+
     /// Peers must not refuse a node just because this file is gone, or because an older version has run on the data directory.
     #[test]
     fn a_lost_or_damaged_file_is_reset() {

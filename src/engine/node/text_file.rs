@@ -3,10 +3,12 @@
 use std::io;
 use std::path::Path;
 
-use crate::disk::{Disk, Failed};
+use crate::disk::{Disk, Failed, File, Standbys};
 
 /// The maximum size of a valid file.
 const BYTES_MAX: u64 = 64 * 1024;
+/// Enough for the longest start history.
+const STANDBY_BYTES: u64 = 8 * 1024;
 
 /// Like [`replace`], and adds the checksum. `lines` must end with a line break.
 pub fn write(disk: &Disk, dir: &Path, name: &str, mut lines: String) -> Result<(), Failed> {
@@ -17,13 +19,28 @@ pub fn write(disk: &Disk, dir: &Path, name: &str, mut lines: String) -> Result<(
 /// Replaces the file `name` atomically and durably.
 pub fn replace(disk: &Disk, dir: &Path, name: &str, text: &str) -> Result<(), Failed> {
     let path = dir.join(name);
-    let unfinished = path.with_extension("tmp");
-    let _ = disk.unlink(&unfinished); // left by an interrupted write
-    let file = disk.create(&unfinished).map_err(Failed::to("create", &unfinished))?;
-    file.write_at(0, text.as_bytes()).map_err(Failed::to("write", &unfinished))?;
-    file.sync().map_err(Failed::to("sync", &unfinished))?;
-    disk.rename(&unfinished, &path).map_err(Failed::to("rename", &unfinished))?;
+    let store = |file: &File, at: &Path, text: &str| {
+        file.write_at(0, text.as_bytes()).map_err(Failed::to("write", at))?;
+        file.sync().map_err(Failed::to("sync", at))
+    };
+    let standbys = standbys(dir, name);
+    if let Some((standby, file)) = standbys.open_if_needed(disk, text.len() as u64).map_err(Failed::to("sync", dir))? {
+        // Blanks fill the file, because a truncation would give away blocks that a longer version needs.
+        let size = file.size().map_err(Failed::to("read", standby))?;
+        store(&file, standby, &format!("{text}{}", " ".repeat(size as usize - text.len())))?;
+        disk.exchange(standby, &path).map_err(Failed::to("rename", standby))?;
+    } else {
+        let unfinished = path.with_extension("tmp");
+        let _ = disk.unlink(&unfinished); // left by an interrupted write
+        store(&disk.create(&unfinished).map_err(Failed::to("create", &unfinished))?, &unfinished, text)?;
+        disk.rename(&unfinished, &path).map_err(Failed::to("rename", &unfinished))?;
+    }
     disk.sync_dir(dir).map_err(Failed::to("sync", dir))
+}
+
+/// The files that [`replace`] writes over on a full disk, if they have been provided.
+pub fn standbys(dir: &Path, name: &str) -> Standbys {
+    Standbys::new(dir, name, STANDBY_BYTES)
 }
 
 /// Returns the lines before the checksum, or `None` if they do not match it.

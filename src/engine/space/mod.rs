@@ -4,6 +4,7 @@
 //! data directory
 //!   reserve-log         blocks for the log: deletions, votes, no-ops, and writes in flight when the disk fills
 //!   reserve-snapshots   blocks for the next snapshot, as far as the older snapshot and its log do not hold them
+//!   reserve-*-1, -2     standby files for what a start writes
 //! ```
 //!
 //! When the disk is full, writes draw on these reserves ([`Disk::with_reserve`]). The reserves are refilled once there
@@ -72,6 +73,11 @@ impl Space {
 
     pub fn dir(&self) -> &Path {
         &self.dir
+    }
+
+    /// The handle whose writes draw on no reserve.
+    pub fn disk(&self) -> &Disk {
+        &self.disk
     }
 
     /// The handle through which the log and the node's small files are written. Its writes can draw on the log's

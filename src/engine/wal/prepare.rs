@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use crate::disk::{Disk, File, Pages, PAGE_BYTES};
+use crate::disk::{Disk, File, Pages, Standbys, PAGE_BYTES};
 use crate::limits;
 use crate::random::SplitMix64;
 
@@ -47,6 +47,8 @@ struct Next {
     /// `None` until the cluster is formed.
     owner: Option<Owner>,
     sequence: u64,
+    /// Recovery waits for the segment.
+    is_for_recovery: bool,
     /// Seeded once per process, so no two segments created by one process have the same salt.
     salts: SplitMix64,
     unfinished: Option<Unfinished>,
@@ -70,7 +72,8 @@ fn keep_if_usable(next: &mut Next, unfinished: Unfinished, error: &WalError) {
 
 impl Preparer {
     pub(super) fn new(disk: &Disk, dir: PathBuf, options: &Options, salts: SplitMix64) -> Preparer {
-        let next = Next { owner: None, sequence: 0, salts, unfinished: None, ready: None, full: None };
+        let next =
+            Next { owner: None, sequence: 0, is_for_recovery: false, salts, unfinished: None, ready: None, full: None };
         let shared = Shared {
             recycler: Recycler::new(disk, &dir, options.segment_bytes),
             disk: disk.clone(),
@@ -142,6 +145,11 @@ impl Preparer {
         self.shared.segment_bytes
     }
 
+    /// The files that a start writes its segment over if the disk is full (C-41).
+    pub fn standbys(&self) -> Standbys {
+        Standbys::new(&self.shared.dir, "segment", self.urgent_bytes())
+    }
+
     fn prepare_step(&self, next: &mut Next) -> Result<(), WalError> {
         if next.owner.is_none() || next.ready.is_some() {
             self.note_filled(READY);
@@ -203,6 +211,12 @@ impl Preparer {
         (next.owner, next.sequence, next.unfinished, next.ready) = (Some(owner), sequence, None, None);
     }
 
+    /// Like [`Preparer::start`], for recovery. No other thread runs yet, so the first segment may use a standby file.
+    pub(super) fn resume(&self, owner: Owner, sequence: u64) {
+        self.start(owner, sequence);
+        self.lock().is_for_recovery = true;
+    }
+
     /// Whether `segment` has the name that its copy would get, and its records fill at most half of that copy.
     pub(super) fn can_replace(&self, segment: &Segment) -> bool {
         let is_small = segment.bytes().len() as u64 <= RECORDS_AT.midpoint(self.urgent_bytes());
@@ -217,7 +231,7 @@ impl Preparer {
         let mut unfinished = self.begin(&mut next, 0, self.urgent_bytes())?;
         unfinished.copy_records(old, pages)?;
         next.unfinished = Some(unfinished);
-        let active = Active { end: old.bytes().len() as u64, ..self.take_from(&mut next, 0)? };
+        let active = self.take_from(&mut next, 0)?;
         active.segment.publish(active.end);
         active.segment.marks.copy_from(&old.marks);
         Ok(active)
@@ -257,6 +271,7 @@ impl Preparer {
             }
         };
         next.sequence += 1;
+        next.is_for_recovery = false;
         self.note_filled(0);
         self.shared.given_up.store(false, Ordering::Relaxed);
         self.shared.wanted.store(1, Ordering::Relaxed);
@@ -274,6 +289,12 @@ impl Preparer {
             let header = SegmentHeader { bytes: *segment_bytes, is_recycled: true, ..header };
             if let Some(unfinished) = Unfinished::reuse(disk, dir, header)? {
                 crate::mark!("wal: segment recycled");
+                return Ok(unfinished);
+            }
+        }
+        // A running log can wait for space, but a start cannot.
+        if next.is_for_recovery {
+            if let Some(unfinished) = Unfinished::over(disk, dir, &self.standbys(), header, *writes)? {
                 return Ok(unfinished);
             }
         }

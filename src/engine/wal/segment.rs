@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use protocol::{Entry, Position};
 
-use crate::disk::{self, Disk, Dropped, File, Map, Pages};
+use crate::disk::{self, Disk, Dropped, File, Map, Pages, Standbys};
 use crate::limits;
 
 use super::index::Marks;
@@ -21,6 +21,8 @@ const UNFINISHED_NAME: &str = "log-next.tmp";
 pub(super) const SYNC_NEW: &str = "sync the new file";
 /// A new segment is synced each time this many bytes of zeroes have been written, so that the zeroes never delay a sync of the log for long.
 const FILL_SYNC_BYTES: u64 = 1024 * 1024;
+/// The space for the records that a start and an election add to the log.
+const START_BYTES: u64 = 1024;
 
 /// A readable segment, shared by the writer and the readers. The file is unmapped when the last reference is dropped.
 #[derive(Debug)]
@@ -41,6 +43,8 @@ pub(super) struct Active {
     pub(super) file: File,
     /// The offset of the next record.
     pub(super) end: u64,
+    /// No record may end after this offset.
+    limit: u64,
 }
 
 pub(super) fn file_name(sequence: u64) -> String {
@@ -64,6 +68,7 @@ pub(super) struct Unfinished {
     filled: u64,
     /// All blocks of the file have been allocated.
     is_allocated: bool,
+    is_standby: bool,
     /// The records that were copied from the segment that this one replaces.
     copied: Vec<u8>,
 }
@@ -78,11 +83,30 @@ impl Unfinished {
     ) -> Result<Unfinished, WalError> {
         let path = Unfinished::path(dir);
         remove_unfinished(disk, dir)?;
-        let mut file = disk.create(&path).map_err(WalError::io("create", &path))?;
+        let file = disk.create(&path).map_err(WalError::io("create", &path))?;
+        Ok(Unfinished::unfilled(file, path, header, writes))
+    }
+
+    /// Starts from a standby file, if the disk is full. The file keeps its name until it is complete.
+    pub(super) fn over(
+        disk: &Disk,
+        dir: &Path,
+        standbys: &Standbys,
+        header: SegmentHeader,
+        writes: Writes,
+    ) -> Result<Option<Unfinished>, WalError> {
+        let found = standbys.open_if_needed(disk, header.bytes).map_err(WalError::sync(dir))?;
+        Ok(found.map(|(path, file)| Unfinished {
+            is_standby: true,
+            ..Unfinished::unfilled(file, path.to_owned(), header, writes)
+        }))
+    }
+
+    fn unfilled(mut file: File, path: PathBuf, header: SegmentHeader, writes: Writes) -> Unfinished {
         if writes == Writes::Direct {
             file.prefer_direct();
         }
-        Ok(Unfinished { file, path, header, filled: 0, is_allocated: false, copied: Vec::new() })
+        Unfinished { file, path, header, filled: 0, is_allocated: false, is_standby: false, copied: Vec::new() }
     }
 
     pub(super) fn path(dir: &Path) -> PathBuf {
@@ -100,6 +124,7 @@ impl Unfinished {
             header,
             filled: header.bytes,
             is_allocated: true,
+            is_standby: false,
             copied: Vec::new(),
         }))
     }
@@ -222,20 +247,24 @@ impl Unfinished {
         if !self.copied.is_empty() {
             self.read_back(disk, &header).map_err(WalError::io("read back", &self.path))?;
         }
-        disk.rename(&self.path, &path).map_err(WalError::io("rename to", &path))?;
+        let rename = if self.is_standby { Disk::exchange } else { Disk::rename };
+        rename(disk, &self.path, &path).map_err(WalError::io("rename to", &path))?;
         self.path = path;
         disk.sync_dir(dir).map_err(WalError::sync(dir))
     }
 
     /// Opens the completed segment for writing.
     pub(super) fn open(self) -> Result<Active, WalError> {
-        let Unfinished { file, path, header, .. } = self;
+        let Unfinished { file, path, header, is_standby, copied, .. } = self;
+        let end = record::RECORDS_AT + copied.len() as u64;
+        // The next start can get this file back only by replacing the segment, which must stay short for that (C-4).
+        let limit = if is_standby { (header.bytes / 4).max(end + START_BYTES) } else { header.bytes };
         let map = file.map().map_err(WalError::io("map", &path))?;
         let segment = Segment::new(header, path, map, record::RECORDS_AT);
-        Ok(Active { segment: Arc::new(segment), file, end: record::RECORDS_AT })
+        Ok(Active { segment: Arc::new(segment), file, end, limit })
     }
 
-    /// Syncs the file. Some file systems report a full disk only at this point. The file is then discarded (C-6), which loses no entries.
+    /// Syncs the file. Some file systems report a full disk only at this point. The file is then written anew (C-6), which loses no entries.
     fn sync(&self) -> Result<(), WalError> {
         self.file.sync().map_err(WalError::io(SYNC_NEW, &self.path))
     }
@@ -287,8 +316,8 @@ impl Segment {
         read_once(&file, &path)?;
         let map = file.map().map_err(WalError::io("map", &path))?;
         let damaged = |reason: &str| WalError::Damaged { path: path.clone(), offset: 0, reason: reason.into() };
-        // SAFETY: the file is never written again: the directory is locked, and a process never writes to the segments that it finds at
-        // startup.
+        // SAFETY: the file is not written while it is mapped: the directory is locked, and a process changes a segment
+        // that it found at startup only as a spare or a standby. Recovery drops the map of a segment that it replaces.
         let bytes = unsafe { map.slice(0..map.size()) };
         let header = SegmentHeader::decode(bytes).map_err(|error| match error.0 {
             record::OTHER_VERSION => WalError::Newer { path: path.clone() },
@@ -350,6 +379,6 @@ impl Segment {
 impl Active {
     /// The remaining capacity in bytes.
     pub(super) fn capacity(&self) -> u64 {
-        self.segment.header.bytes - self.end
+        self.limit - self.end
     }
 }

@@ -22,6 +22,7 @@ mod memory;
 mod pages;
 mod real;
 mod reserve;
+mod standby;
 mod temporary;
 mod virtual_disk;
 
@@ -30,6 +31,7 @@ pub(crate) use direct::tests::expects_direct;
 pub use pages::Pages;
 pub use real::{syncs_completed, thread_bytes_written};
 pub use reserve::{is_full, is_unreadable, Reserve};
+pub use standby::Standbys;
 pub use temporary::Temporary;
 pub use virtual_disk::VirtualDisk;
 
@@ -251,6 +253,18 @@ impl Disk {
         self.make_name(|| match &self.inner {
             Inner::Real(files) => files.rename(from, to),
             Inner::Virtual(disk) => disk.rename(from, to),
+        })
+    }
+
+    /// Like [`Disk::rename`], but any file at `to` gets the name `from` in the same step, if the file system can do so.
+    pub fn exchange(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let exchanged = match &self.inner {
+            Inner::Real(files) => files.exchange(from, to),
+            Inner::Virtual(disk) => disk.exchange(from, to),
+        };
+        exchanged.or_else(|error| match error.raw_os_error() {
+            Some(libc::ENOENT | libc::EINVAL | libc::ENOSYS | libc::EOPNOTSUPP | libc::EPERM) => self.rename(from, to),
+            _ => Err(error),
         })
     }
 

@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Arc;
 
-use rustix::fs::{flock, fstat, fstatvfs, mkdirat, openat, renameat, statat, unlinkat};
-use rustix::fs::{AtFlags, Dir, FileType, FlockOperation, Mode, OFlags, CWD};
+use rustix::fs::{flock, fstat, fstatvfs, mkdirat, openat, renameat, renameat_with, statat, unlinkat};
+use rustix::fs::{AtFlags, Dir, FileType, FlockOperation, Mode, OFlags, RenameFlags, CWD};
 use rustix::io::Errno;
 
 use super::anchor::Anchor;
@@ -128,6 +128,15 @@ impl Files {
         self.forget(to);
         let ((from_dir, from_name), (to_dir, to_name)) = (self.resolve(from), self.resolve(to));
         renameat(from_dir, from_name, to_dir, to_name)?;
+        self.remember(to);
+        Ok(())
+    }
+
+    pub(super) fn exchange(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.forget(to);
+        let (from_dir, from_name) = self.resolve(from);
+        let (to_dir, to_name) = self.resolve(to);
+        renameat_with(from_dir, from_name, to_dir, to_name, RenameFlags::EXCHANGE)?;
         self.remember(to);
         Ok(())
     }

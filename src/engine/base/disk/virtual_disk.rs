@@ -63,6 +63,8 @@ struct State {
     misdirected: Option<u64>,
     /// Limit on the total size of all files, or `None` for no limit.
     capacity: Option<u64>,
+    /// No file can grow, whatever is freed.
+    is_starved: bool,
     read_only: bool,
     inodes: SmallMap<u64, Inode>,
     next_inode: u64,
@@ -80,6 +82,7 @@ enum NameChange {
     Link { path: PathBuf, inode: u64 },
     Unlink { path: PathBuf },
     Rename { from: PathBuf, to: PathBuf, inode: u64 },
+    Exchange([(PathBuf, u64); 2]),
 }
 
 impl VirtualDisk {
@@ -146,6 +149,11 @@ impl VirtualDisk {
     pub fn set_free_space(&self, bytes: Option<u64>) {
         let mut state = self.lock();
         state.capacity = bytes.map(|bytes| state.used() + bytes);
+    }
+
+    /// Makes the disk full for good: freed space goes to others, as on an ext4 that root has filled.
+    pub fn starve(&self) {
+        self.lock().is_starved = true;
     }
 
     /// Makes every change, and every sync with dirty pages, fail with EROFS, as on a file system remounted read-only after disk errors.
@@ -220,6 +228,7 @@ impl VirtualDisk {
             durable_names: state.durable_names.clone(),
             name_changes: state.name_changes.clone(),
             capacity: state.capacity,
+            is_starved: state.is_starved,
             ..State::default()
         };
         VirtualDisk { state: Arc::new(Mutex::new(copy)) }
@@ -262,6 +271,16 @@ impl VirtualDisk {
         let inode = state.names.remove(from).ok_or(io::ErrorKind::NotFound)?;
         state.names.insert(to.to_owned(), inode);
         state.name_changes.push(NameChange::Rename { from: from.to_owned(), to: to.to_owned(), inode });
+        Ok(())
+    }
+
+    pub(super) fn exchange(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let mut state = self.lock();
+        state.change()?;
+        let inode_at = |path| state.names.get(path).copied().ok_or(io::Error::from_raw_os_error(libc::ENOENT));
+        let change = NameChange::Exchange([(from.to_owned(), inode_at(to)?), (to.to_owned(), inode_at(from)?)]);
+        change.clone().apply(&mut state.names);
+        state.name_changes.push(change);
         Ok(())
     }
 
@@ -482,7 +501,8 @@ impl State {
     }
 
     fn free(&self) -> u64 {
-        self.capacity.map_or(u64::MAX, |capacity| capacity.saturating_sub(self.used()))
+        let capacity = if self.is_starved { Some(0) } else { self.capacity };
+        capacity.map_or(u64::MAX, |capacity| capacity.saturating_sub(self.used()))
     }
 
     fn inode_at(&mut self, path: &Path) -> Option<&mut Inode> {
@@ -504,9 +524,10 @@ impl State {
     }
 
     fn forget_unnamed(&mut self) {
-        let changed = self.name_changes.iter().filter_map(|change| match change {
-            NameChange::Link { inode, .. } | NameChange::Rename { inode, .. } => Some(*inode),
-            NameChange::Unlink { .. } => None,
+        let changed = self.name_changes.iter().flat_map(|change| match change {
+            NameChange::Link { inode, .. } | NameChange::Rename { inode, .. } => vec![*inode],
+            NameChange::Exchange(names) => names.iter().map(|(_, inode)| *inode).collect(),
+            NameChange::Unlink { .. } => Vec::new(),
         });
         let named: SmallSet<u64> =
             self.names.values().chain(self.durable_names.values()).copied().chain(changed).collect();
@@ -518,7 +539,7 @@ impl NameChange {
     fn dir(&self) -> Option<&Path> {
         match self {
             NameChange::Link { path, .. } | NameChange::Unlink { path } => path.parent(),
-            NameChange::Rename { to, .. } => to.parent(),
+            NameChange::Rename { to, .. } | NameChange::Exchange([_, (to, _)]) => to.parent(),
         }
     }
 
@@ -533,6 +554,11 @@ impl NameChange {
             NameChange::Rename { from, to, inode } => {
                 names.remove(&from);
                 names.insert(to, inode);
+            }
+            NameChange::Exchange(both) => {
+                for (path, inode) in both {
+                    names.insert(path, inode);
+                }
             }
         }
     }

@@ -86,6 +86,62 @@ fn starts_take_space_only_for_what_they_write_c4() {
     }
 }
 
+/// A node with standby files on a disk that gives no block, and whose last segment is too long to be replaced.
+fn starved() -> Rig {
+    let mut rig = Rig::new();
+    rig.append(1, &[7; 12_000]);
+    let disk = rig.files();
+    rig.wal().preparer().standbys().provide(&disk).unwrap();
+    rig.disk.starve();
+    rig
+}
+
+/// Counterexample: root has filled an ext4, so the blocks that the reserve releases are not given back.
+#[test]
+fn starts_need_no_free_block_c41() {
+    let mut rig = starved();
+    for term in 2..=25 {
+        rig.reopen();
+        rig.append(term, b"");
+        // A long entry would keep the next start from replacing the segment, so it must wait.
+        rig.push(rig.entries.len() as u64, term, &[8; 9_000]);
+        assert!(rig.wal().commit().is_err_and(|error| error.is_no_space()));
+        rig.entries.pop();
+    }
+    rig.reopen();
+}
+
+/// Counterexample: a start is killed after the exchange, the next one writes over the former segment, and a power cut
+/// gives that file its old name back.
+#[test]
+fn a_kill_and_a_power_cut_lose_nothing_that_a_standby_has_held_c41() {
+    let mut original = starved();
+    original.reopen();
+    original.append(2, b"x");
+    let open_until = |rig: &mut Rig, operation| {
+        rig.disk.crash_at(rig.disk.operations() + operation);
+        let has_started = rig.open().is_ok();
+        rig.wal = None;
+        has_started
+    };
+    for kill in 1.. {
+        let mut killed = original.copy();
+        let has_started = open_until(&mut killed, kill);
+        for cut in 1.. {
+            let mut rig = killed.copy();
+            let has_started = open_until(&mut rig, cut);
+            rig.disk.power_cut(kill * 100 + cut);
+            rig.reopen();
+            if has_started {
+                break;
+            }
+        }
+        if has_started {
+            break;
+        }
+    }
+}
+
 /// Counterexample: a write of the copy goes astray, and the rename destroys the only intact records.
 #[test]
 fn a_copy_that_the_disk_has_not_stored_replaces_no_segment_c4() {

@@ -11,10 +11,12 @@ use engine::wal::Wal;
 use log::{info, warn};
 use protocol::message::Capacity;
 
+use super::standbys::StandbyKeeper;
 use crate::background::Task;
 use crate::runtime::process::Process;
 
 pub(crate) struct SpaceMonitor {
+    standbys: StandbyKeeper,
     keeper: SpaceKeeper,
     process: Arc<Process>,
     /// The capacity that was last reported.
@@ -31,6 +33,7 @@ impl SpaceMonitor {
             log_reserve: limits::LOG_RESERVE_BYTES,
         };
         SpaceMonitor {
+            standbys: StandbyKeeper::new(&space, wal),
             keeper: SpaceKeeper::new(space, sizes, wal),
             process,
             reported: Capacity::Enough,
@@ -44,6 +47,7 @@ impl SpaceMonitor {
         let (next, has_checked) = self.keeper.turn(now, self.process.published.state(), snapshots);
         if has_checked {
             self.keeper.record_needs(now, self.process.published.volumes(), snapshots);
+            self.standbys.check_if_due(now);
         }
         let (found, background) = (*self.keeper.report(), &self.process.background);
         if let Some(error) = self.keeper.failure() {

@@ -4,6 +4,7 @@
 mod disk_space;
 mod fetching;
 mod serving;
+mod standbys;
 
 use std::io;
 use std::sync::Arc;

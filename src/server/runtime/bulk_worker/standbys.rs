@@ -1,0 +1,42 @@
+//! Keeps the standby files ready for a start on a full disk (C-41).
+
+use engine::disk::{Disk, Standbys};
+use engine::node::{start_history, text_file};
+use engine::space::Space;
+use engine::time::{Span, Time};
+use engine::wal::Wal;
+use log::warn;
+
+/// A start may have used up a file, and a backup can link to one at any time.
+const CHECK_INTERVAL: Span = Span::secs(1);
+const RETRY_INTERVAL: Span = Span::secs(60);
+
+pub(super) struct StandbyKeeper {
+    disk: Disk,
+    standbys: [Standbys; 2],
+    /// The time of the next check, once there has been one.
+    due: Option<Time>,
+    has_warned: bool,
+}
+
+impl StandbyKeeper {
+    pub(super) fn new(space: &Space, wal: &Wal) -> StandbyKeeper {
+        let standbys = [text_file::standbys(space.dir(), start_history::NAME), wal.preparer().standbys()];
+        StandbyKeeper { disk: space.disk().clone(), standbys, due: None, has_warned: false }
+    }
+
+    pub(super) fn check_if_due(&mut self, now: Time) {
+        if self.due.is_some_and(|due| now < due) {
+            return;
+        }
+        let result = self.standbys.iter().try_for_each(|standbys| {
+            standbys.provide(&self.disk)?;
+            self.due.map_or_else(|| standbys.fill_holes(&self.disk), |_| Ok(()))
+        });
+        self.due = Some(now + if result.is_ok() { CHECK_INTERVAL } else { RETRY_INTERVAL });
+        if let Some(error) = result.err().filter(|_| !self.has_warned) {
+            self.has_warned = true;
+            warn!("cannot allocate the standby files in the data directory: {error}. A start on a full disk may fail");
+        }
+    }
+}
