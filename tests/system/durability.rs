@@ -13,6 +13,8 @@ use support::wait_for;
 use crate::harness::{wait_until, Cluster, Setup};
 
 const LONG: Duration = Duration::from_secs(30);
+/// On a fast disk, a sync could finish first even if the reply did not wait for it.
+const SYNC_DELAY: Duration = Duration::from_millis(5);
 
 /// One system call of one thread.
 #[derive(Debug)]
@@ -134,7 +136,7 @@ fn check_traces(folder: &Path, nodes: usize, leader: usize, keys: &[String]) -> 
     TraceReport { replies: answered.len(), early: early.map(|(key, _)| key.clone()).collect() }
 }
 
-fn attach(cluster: &Cluster, node: usize) -> Child {
+fn attach(cluster: &Cluster, node: usize, sync_delay: Duration) -> Child {
     let calls =
         "trace=read,readv,recvfrom,recvmsg,write,writev,sendto,sendmsg,pwrite64,pwritev,pwritev2,fdatasync,fsync,msync";
     let said = fs::File::create(cluster.dir.join(format!("strace-{node}.err"))).expect("a file for strace's words");
@@ -152,8 +154,7 @@ fn attach(cluster: &Cluster, node: usize) -> Child {
             "-p",
             &cluster.pid(node).to_string(),
         ])
-        // Delay each sync by 5 ms. On a fast disk, a sync could finish first even if the reply did not wait for it.
-        .args(["-e", "inject=fdatasync:delay_enter=5000"])
+        .args(["-e", &format!("inject=fdatasync:delay_enter={}", sync_delay.as_micros())])
         .arg("-o")
         .arg(cluster.dir.join(format!("trace-{node}")))
         .stdin(Stdio::null())
@@ -168,10 +169,10 @@ fn have_strace() -> bool {
 }
 
 /// Writes `count` keys sequentially to a traced three-node cluster, and checks the traces.
-fn trace_writes(name: &str, count: usize, setup: Setup) -> TraceReport {
+fn trace_writes(name: &str, count: usize, setup: Setup, sync_delay: Duration) -> TraceReport {
     let mut cluster = Cluster::start_with(name, 3, setup);
     let leader = cluster.wait_for_leader();
-    let mut tracers: Vec<Child> = (0..3).map(|node| attach(&cluster, node)).collect();
+    let mut tracers: Vec<Child> = (0..3).map(|node| attach(&cluster, node, sync_delay)).collect();
     for node in 0..3 {
         let said = cluster.dir.join(format!("strace-{node}.err"));
         wait_until(LONG, "strace attaches", || fs::read_to_string(&said).unwrap_or_default().contains("attached"));
@@ -197,7 +198,7 @@ fn no_reply_leaves_before_two_syncs_that_cover_it() {
         return;
     }
     let writes = support::amount(200, 1000);
-    let report = trace_writes("strace-order", writes, Setup::default());
+    let report = trace_writes("strace-order", writes, Setup::default(), SYNC_DELAY);
     println!("{} replies, {} before two covering syncs", report.replies, report.early.len());
     assert_eq!(report.replies, writes, "the traces show every reply");
     assert!(report.early.is_empty(), "replies that left too early: {:?}", report.early);
@@ -209,7 +210,7 @@ fn no_reply_leaves_before_two_syncs_that_cover_it_without_direct_io() {
         return;
     }
     let setup = Setup::with_flags(&["--direct-io=false"]);
-    let report = trace_writes("strace-order-cached", 100, setup);
+    let report = trace_writes("strace-order-cached", 100, setup, SYNC_DELAY);
     assert!(report.replies == 100 && report.early.is_empty(), "{report:?}");
 }
 
@@ -219,7 +220,8 @@ mod sabotage {
 
     fn broken(how: &str) -> TraceReport {
         let setup = Setup { env: vec![("RAFTKV_SABOTAGE".to_owned(), how.to_owned())], ..Setup::default() };
-        trace_writes(&format!("strace-{how}"), 50, setup)
+        // An early reply must overtake the sync even if its thread has to wait for a core.
+        trace_writes(&format!("strace-{how}"), 50, setup, 20 * SYNC_DELAY)
     }
 
     #[test]
