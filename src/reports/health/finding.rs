@@ -135,7 +135,7 @@ impl Kind {
     fn remedy(self) -> Option<&'static str> {
         Some(match self {
             Kind::Down => "start each node, or check its server log",
-            Kind::Stalled => "check its disk, and stop no other node meanwhile",
+            Kind::Stalled => "check its disk and its free space, and stop no other node meanwhile",
             Kind::NotConnected => "check the network and the peer addresses",
             Kind::Paused => "look for a slow disk, follower or leader, or a snapshot in progress",
             Kind::HistoryShort => "raise history-bytes-max, or add memory or disk space where nodes are short of it",
