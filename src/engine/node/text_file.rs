@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 
-use crate::disk::{Disk, Failed, File, Standbys};
+use crate::disk::{self, Disk, Failed, File, Standbys};
 
 /// The maximum size of a valid file.
 const BYTES_MAX: u64 = 64 * 1024;
@@ -19,23 +19,27 @@ pub fn write(disk: &Disk, dir: &Path, name: &str, mut lines: String) -> Result<(
 /// Replaces the file `name` atomically and durably.
 pub fn replace(disk: &Disk, dir: &Path, name: &str, text: &str) -> Result<(), Failed> {
     let path = dir.join(name);
-    let store = |file: &File, at: &Path, text: &str| {
-        file.write_at(0, text.as_bytes()).map_err(Failed::to("write", at))?;
-        file.sync().map_err(Failed::to("sync", at))
-    };
-    let standbys = standbys(dir, name);
-    if let Some((standby, file)) = standbys.open_if_needed(disk, text.len() as u64).map_err(Failed::to("sync", dir))? {
-        // Blanks fill the file, because a truncation would give away blocks that a longer version needs.
-        let size = file.size().map_err(Failed::to("read", standby))?;
-        store(&file, standby, &format!("{text}{}", " ".repeat(size as usize - text.len())))?;
-        disk.exchange(standby, &path).map_err(Failed::to("rename", standby))?;
-    } else {
-        let unfinished = path.with_extension("tmp");
-        let _ = disk.unlink(&unfinished); // left by an interrupted write
-        store(&disk.create(&unfinished).map_err(Failed::to("create", &unfinished))?, &unfinished, text)?;
-        disk.rename(&unfinished, &path).map_err(Failed::to("rename", &unfinished))?;
+    let unfinished = path.with_extension("tmp");
+    let _ = disk.unlink(&unfinished); // left by an interrupted write
+    let created = disk.create(&unfinished).map_err(Failed::to("create", &unfinished));
+    match created.and_then(|file| store(&file, &unfinished, text)) {
+        Ok(()) => disk.rename(&unfinished, &path).map_err(Failed::to("rename", &unfinished))?,
+        Err(failed) if disk::is_full(&failed.source) => {
+            let standbys = standbys(dir, name);
+            let (standby, file) = standbys.open(disk, text.len() as u64).ok().flatten().ok_or(failed)?;
+            // Blanks fill the file, because a truncation would give away blocks that a longer version needs.
+            let size = file.size().map_err(Failed::to("read", standby))?;
+            store(&file, standby, &format!("{text}{}", " ".repeat(size as usize - text.len())))?;
+            disk.exchange(standby, &path).map_err(Failed::to("rename", standby))?;
+        }
+        Err(failed) => return Err(failed),
     }
     disk.sync_dir(dir).map_err(Failed::to("sync", dir))
+}
+
+fn store(file: &File, path: &Path, text: &str) -> Result<(), Failed> {
+    file.write_at(0, text.as_bytes()).map_err(Failed::to("write", path))?;
+    file.sync().map_err(Failed::to("sync", path))
 }
 
 /// The files that [`replace`] writes over on a full disk, if they have been provided.

@@ -463,7 +463,7 @@ impl Wal {
             self.remove_file(&unused.path)?;
         }
         drop(segments);
-        self.preparer.resume(owner, next);
+        self.preparer.start(owner, next);
         let recovery::Replayed { tip, before, end, batch_number, restart, .. } = replayed;
         let start = Start { tip, before, end, batch_number, restart, replaced };
         self.writer = Some(Writer::start(start, self.view.clone(), self.preparer.clone())?);

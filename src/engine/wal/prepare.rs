@@ -47,8 +47,8 @@ struct Next {
     /// `None` until the cluster is formed.
     owner: Option<Owner>,
     sequence: u64,
-    /// Recovery waits for the segment.
-    is_for_recovery: bool,
+    /// Recovery waits for the segment, and has found no space for it.
+    uses_standby: bool,
     /// Seeded once per process, so no two segments created by one process have the same salt.
     salts: SplitMix64,
     unfinished: Option<Unfinished>,
@@ -73,7 +73,7 @@ fn keep_if_usable(next: &mut Next, unfinished: Unfinished, error: &WalError) {
 impl Preparer {
     pub(super) fn new(disk: &Disk, dir: PathBuf, options: &Options, salts: SplitMix64) -> Preparer {
         let next =
-            Next { owner: None, sequence: 0, is_for_recovery: false, salts, unfinished: None, ready: None, full: None };
+            Next { owner: None, sequence: 0, uses_standby: false, salts, unfinished: None, ready: None, full: None };
         let shared = Shared {
             recycler: Recycler::new(disk, &dir, options.segment_bytes),
             disk: disk.clone(),
@@ -211,10 +211,11 @@ impl Preparer {
         (next.owner, next.sequence, next.unfinished, next.ready) = (Some(owner), sequence, None, None);
     }
 
-    /// Like [`Preparer::start`], for recovery. No other thread runs yet, so the first segment may use a standby file.
-    pub(super) fn resume(&self, owner: Owner, sequence: u64) {
-        self.start(owner, sequence);
-        self.lock().is_for_recovery = true;
+    /// Begins the next segment anew, over a standby file. Only recovery may do so, because no other thread runs yet.
+    pub(super) fn resort_to_standby(&self) {
+        let mut next = self.lock();
+        next.unfinished = None;
+        next.uses_standby = true;
     }
 
     /// Whether `segment` has the name that its copy would get, and its records fill at most half of that copy.
@@ -271,7 +272,7 @@ impl Preparer {
             }
         };
         next.sequence += 1;
-        next.is_for_recovery = false;
+        next.uses_standby = false;
         self.note_filled(0);
         self.shared.given_up.store(false, Ordering::Relaxed);
         self.shared.wanted.store(1, Ordering::Relaxed);
@@ -292,8 +293,7 @@ impl Preparer {
                 return Ok(unfinished);
             }
         }
-        // A running log can wait for space, but a start cannot.
-        if next.is_for_recovery {
+        if next.uses_standby {
             if let Some(unfinished) = Unfinished::over(disk, dir, &self.standbys(), header, *writes)? {
                 return Ok(unfinished);
             }

@@ -87,7 +87,7 @@ impl Unfinished {
         Ok(Unfinished::unfilled(file, path, header, writes))
     }
 
-    /// Starts from a standby file, if the disk is full. The file keeps its name until it is complete.
+    /// Starts from a standby file, if there is one. The file keeps its name until it is complete.
     pub(super) fn over(
         disk: &Disk,
         dir: &Path,
@@ -95,7 +95,7 @@ impl Unfinished {
         header: SegmentHeader,
         writes: Writes,
     ) -> Result<Option<Unfinished>, WalError> {
-        let found = standbys.open_if_needed(disk, header.bytes).map_err(WalError::sync(dir))?;
+        let found = standbys.open(disk, header.bytes).map_err(WalError::sync(dir))?;
         Ok(found.map(|(path, file)| Unfinished {
             is_standby: true,
             ..Unfinished::unfilled(file, path.to_owned(), header, writes)

@@ -63,9 +63,17 @@ impl Writer {
     /// Continues the log in a new segment, and makes a Batch durable with `synced_to` set to the cut (C-4).
     pub(super) fn start(start: Start, view: Arc<View>, preparer: Preparer) -> Result<Writer, WalError> {
         let mut pages = Pages::default();
-        let active = match start.replaced {
-            Some(old) => preparer.replace(&old, &mut pages)?,
-            None => preparer.take(0)?,
+        let mut take = || match &start.replaced {
+            Some(old) => preparer.replace(old, &mut pages),
+            None => preparer.take(0),
+        };
+        let active = match take() {
+            // A new log can wait for space, but a recovery cannot.
+            Err(error) if error.is_no_space() && start.end.segment > 0 => {
+                preparer.resort_to_standby();
+                take()?
+            }
+            taken => taken?,
         };
         view.add_segment(active.segment.clone());
         let mut writer = Writer {

@@ -25,7 +25,8 @@ impl Standbys {
         Standbys { dir: dir.to_owned(), paths, bytes }
     }
 
-    /// Gives the files their size. They grow only while that leaves as much space free.
+    /// Gives the files their size, and replaces those with a second name. A file is added or grows only while that
+    /// leaves as much space free.
     pub fn provide(&self, disk: &Disk) -> io::Result<()> {
         for path in &self.paths {
             let file = open(disk, path)?;
@@ -33,7 +34,11 @@ impl Standbys {
             if size == self.bytes || size < self.bytes && disk.free_space(&self.dir)?.bytes < 2 * self.bytes {
                 continue;
             }
-            let file = file.map_or_else(|| disk.create(path), Ok)?;
+            let create = || {
+                let _ = disk.unlink(path); // if this fails for an existing file, so does the creation
+                disk.create(path)
+            };
+            let file = file.map_or_else(create, Ok)?;
             self.sync_names(disk)?;
             let resize = if size > self.bytes { File::truncate } else { File::allocate };
             resize(&file, self.bytes)?;
@@ -54,11 +59,9 @@ impl Standbys {
         Ok(())
     }
 
-    /// Opens a file of at least `bytes` to be written over, if there is one and the disk has no space for a new one.
-    pub fn open_if_needed(&self, disk: &Disk, bytes: u64) -> io::Result<Option<(&Path, File)>> {
-        if disk.free_space(&self.dir).map_or(true, |free| free.bytes >= self.bytes) {
-            return Ok(None);
-        }
+    /// Opens a file of at least `bytes` to be written over, if there is one. It may not be given back, so this is
+    /// the last resort.
+    pub fn open(&self, disk: &Disk, bytes: u64) -> io::Result<Option<(&Path, File)>> {
         let usable = |path| open(disk, path).ok()?.filter(|file| file.size().is_ok_and(|size| size >= bytes));
         let Some((path, file)) = self.paths.iter().find_map(|path| Some((path, usable(path)?))) else {
             return Ok(None);
@@ -75,11 +78,10 @@ impl Standbys {
     }
 }
 
-/// A file with a second name, such as a hard link in a backup, must keep its contents, and so is given up.
+/// A file with a second name, such as a hard link in a backup, must keep its contents, and so counts as missing.
 fn open(disk: &Disk, path: &Path) -> io::Result<Option<File>> {
     match disk.open(path) {
-        Ok(file) if disk.is_only_name(path, &file) => Ok(Some(file)),
-        Ok(_) => disk.unlink(path).map(|()| None),
+        Ok(file) => Ok(Some(file).filter(|file| disk.is_only_name(path, file))),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error),
     }
@@ -106,6 +108,20 @@ mod tests {
             assert_eq!(std::fs::read_to_string(&standbys.paths[0]).expect("it exists"), contents);
         }
         assert_eq!(std::fs::read_to_string(path("backup")).expect("it exists"), "older");
+    }
+
+    #[test]
+    fn a_linked_standby_stays_while_there_is_no_space_for_another() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let backup = directory.path().join("backup");
+        let disk = Disk::real();
+        let standbys = Standbys::new(directory.path(), "file", u64::MAX / 4);
+        std::fs::write(&standbys.paths[0], "blocks").expect("there is space");
+        std::fs::hard_link(&standbys.paths[0], &backup).expect("a link");
+        standbys.provide(&disk).expect("it does nothing");
+        assert!(standbys.open(&disk, 1).expect("a good disk").is_none());
+        std::fs::remove_file(backup).expect("it is there");
+        assert!(standbys.open(&disk, 1).expect("a good disk").is_some());
     }
 
     #[test]
