@@ -207,7 +207,8 @@ fn disks_fill_and_are_freed_on_btrfs_c41() {
 fn a_node_restarts_on_an_ext4_that_root_has_filled_c41() {
     let mut cluster = Cluster::prepare("full-for-root", 1, Setup::default());
     let mounts = Mounts(vec![cluster.data(0)]);
-    if let Err(why) = unshare_mounts().and_then(|()| EXT4.mount(&mounts.0[0])) {
+    // Root's share of this size is more than the node can release.
+    if let Err(why) = unshare_mounts().and_then(|()| Kind { mib: 4096, ..EXT4 }.mount(&mounts.0[0])) {
         return support::skip("an ext4 that root has filled", &why);
     }
     cluster.start_all();
@@ -215,11 +216,7 @@ fn a_node_restarts_on_an_ext4_that_root_has_filled_c41() {
     write_large(&cluster, 8).expect("there is space");
     cluster.kill(0);
     fill(&cluster, 0);
-    // Half of the blocks now belong to another user, which is more than the node can release.
-    let found = Command::new("findmnt").args(["-no", "SOURCE"]).arg(cluster.data(0)).output().expect("findmnt runs");
-    let device = String::from_utf8_lossy(&found.stdout);
-    let keep_percent = |share| run(Command::new("tune2fs").args(["-m", share, device.trim()])).expect("an ext4");
-    keep_percent("50");
+    // The node runs as root, so root's share is given to another user.
     run(Command::new("mount").args(["-o", "remount,resuid=1,resgid=1"]).arg(cluster.data(0))).expect("it is mounted");
     for _ in 0..6 {
         let node = cluster.command(0);
@@ -235,7 +232,6 @@ fn a_node_restarts_on_an_ext4_that_root_has_filled_c41() {
         });
         wait_until(LONG, "the reserve is of no use", || notes(&cluster, 0).contains("all writes are refused"));
     }
-    keep_percent("0");
     free(&cluster, 0);
     wait_until(LONG, "writes are accepted again", || write_large(&cluster, 1).is_ok());
 }

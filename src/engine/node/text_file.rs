@@ -26,10 +26,10 @@ pub fn replace(disk: &Disk, dir: &Path, name: &str, text: &str) -> Result<(), Fa
         Ok(()) => disk.rename(&unfinished, &path).map_err(Failed::to("rename", &unfinished))?,
         Err(failed) if disk::is_full(&failed.source) => {
             let standbys = standbys(dir, name);
-            let (standby, file) = standbys.open(disk, text.len() as u64).ok().flatten().ok_or(failed)?;
+            let (standby, file) = standbys.open(disk).ok().flatten().ok_or(failed)?;
             // Blanks fill the file, because a truncation would give away blocks that a longer version needs.
-            let size = file.size().map_err(Failed::to("read", standby))?;
-            store(&file, standby, &format!("{text}{}", " ".repeat(size as usize - text.len())))?;
+            let size = file.size().map_err(Failed::to("read", standby))? as usize;
+            store(&file, standby, &format!("{text}{}", " ".repeat(size.saturating_sub(text.len()))))?;
             disk.exchange(standby, &path).map_err(Failed::to("rename", standby))?;
         }
         Err(failed) => return Err(failed),

@@ -80,6 +80,10 @@ impl Space {
         &self.disk
     }
 
+    pub fn log_reserve(&self) -> &Reserve {
+        &self.log
+    }
+
     /// The handle through which the log and the node's small files are written. Its writes can draw on the log's
     /// reserve.
     pub fn for_log(&self) -> Disk {

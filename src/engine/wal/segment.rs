@@ -95,7 +95,7 @@ impl Unfinished {
         header: SegmentHeader,
         writes: Writes,
     ) -> Result<Option<Unfinished>, WalError> {
-        let found = standbys.open(disk, header.bytes).map_err(WalError::sync(dir))?;
+        let found = standbys.open(disk).map_err(WalError::sync(dir))?;
         Ok(found.map(|(path, file)| Unfinished {
             is_standby: true,
             ..Unfinished::unfilled(file, path.to_owned(), header, writes)

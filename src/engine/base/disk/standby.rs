@@ -1,13 +1,13 @@
 //! Standby files, which let a node restart on a disk that gives it no block at all (C-41).
 //!
-//! A [`Reserve`](super::Reserve) releases its blocks to the file system, which need not give them back. Another process
+//! A [`Reserve`] releases its blocks to the file system, which need not give them back. Another process
 //! may take them, and ext4 first refills the share that it keeps for root. A standby file is written over instead, and
 //! then [exchanges](Disk::exchange) names with the file that it replaces. That file is the standby for the next start.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::{Disk, File};
+use super::{Disk, File, Reserve};
 
 /// The standby files for one purpose. They need not exist, and their contents are never read.
 #[derive(Clone, Debug)]
@@ -25,13 +25,15 @@ impl Standbys {
         Standbys { dir: dir.to_owned(), paths, bytes }
     }
 
-    /// Gives the files their size, and replaces those with a second name. A file is added or grows only while that
-    /// leaves as much space free.
-    pub fn provide(&self, disk: &Disk) -> io::Result<()> {
+    /// Gives the files their size, as far as there is space, and replaces those with a second name. A `reserve` has
+    /// usually taken any freed space first, so it must yield some.
+    pub fn provide(&self, disk: &Disk, reserve: Option<&Reserve>) -> io::Result<()> {
+        let has_space = || disk.free_space(&self.dir).is_ok_and(|free| free.bytes >= 2 * self.bytes);
+        let gets_space = || has_space() || reserve.is_some_and(|it| it.release(2 * self.bytes)) && has_space();
         for path in &self.paths {
             let file = open(disk, path)?;
             let size = file.as_ref().map_or(Ok(0), File::size)?;
-            if size == self.bytes || size < self.bytes && disk.free_space(&self.dir)?.bytes < 2 * self.bytes {
+            if size == self.bytes || size < self.bytes && !gets_space() {
                 continue;
             }
             let create = || {
@@ -59,13 +61,10 @@ impl Standbys {
         Ok(())
     }
 
-    /// Opens a file of at least `bytes` to be written over, if there is one. It may not be given back, so this is
-    /// the last resort.
-    pub fn open(&self, disk: &Disk, bytes: u64) -> io::Result<Option<(&Path, File)>> {
-        let usable = |path| open(disk, path).ok()?.filter(|file| file.size().is_ok_and(|size| size >= bytes));
-        let Some((path, file)) = self.paths.iter().find_map(|path| Some((path, usable(path)?))) else {
-            return Ok(None);
-        };
+    /// Opens the largest file, to be written over. It may not be given back, so this is the last resort.
+    pub fn open(&self, disk: &Disk) -> io::Result<Option<(&Path, File)>> {
+        let usable = self.paths.iter().filter_map(|path| Some((path, open(disk, path).ok()??)));
+        let Some((path, file)) = usable.max_by_key(|(_, file)| file.size().unwrap_or(0)) else { return Ok(None) };
         self.sync_names(disk)?;
         file.uncache();
         Ok(Some((path, file)))
@@ -89,6 +88,7 @@ fn open(disk: &Disk, path: &Path) -> io::Result<Option<File>> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::VirtualDisk;
     use super::*;
 
     #[test]
@@ -102,9 +102,9 @@ mod tests {
             if is_linked {
                 std::fs::hard_link(path("file"), path("backup")).expect("a link");
             }
-            standbys.provide(&disk).expect("there is space");
+            standbys.provide(&disk, None).expect("there is space");
             disk.exchange(&standbys.paths[0], &path("file")).expect("both exist");
-            standbys.provide(&disk).expect("there is space");
+            standbys.provide(&disk, None).expect("there is space");
             assert_eq!(std::fs::read_to_string(&standbys.paths[0]).expect("it exists"), contents);
         }
         assert_eq!(std::fs::read_to_string(path("backup")).expect("it exists"), "older");
@@ -118,10 +118,22 @@ mod tests {
         let standbys = Standbys::new(directory.path(), "file", u64::MAX / 4);
         std::fs::write(&standbys.paths[0], "blocks").expect("there is space");
         std::fs::hard_link(&standbys.paths[0], &backup).expect("a link");
-        standbys.provide(&disk).expect("it does nothing");
-        assert!(standbys.open(&disk, 1).expect("a good disk").is_none());
+        standbys.provide(&disk, None).expect("it does nothing");
+        assert!(standbys.open(&disk).expect("a good disk").is_none());
         std::fs::remove_file(backup).expect("it is there");
-        assert!(standbys.open(&disk, 1).expect("a good disk").is_some());
+        assert!(standbys.open(&disk).expect("a good disk").is_some());
+    }
+
+    #[test]
+    fn a_missing_standby_gets_the_space_that_the_reserve_has_taken() {
+        let space = VirtualDisk::new();
+        let disk = Disk::virtual_(space.clone());
+        let reserve = Reserve::open(&disk, "/data/reserve".into()).expect("none yet");
+        reserve.resize(3 << 20).expect("there is space");
+        space.set_free_space(Some(0));
+        let standbys = Standbys::new(Path::new("/data"), "file", 4096);
+        standbys.provide(&disk, Some(&reserve)).expect("a good disk");
+        assert!(standbys.paths.iter().all(|path| space.contents(path).is_some_and(|bytes| bytes.len() == 4096)));
     }
 
     #[test]

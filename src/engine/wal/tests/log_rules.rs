@@ -91,7 +91,7 @@ fn starved() -> Rig {
     let mut rig = Rig::new();
     rig.append(1, &[7; 12_000]);
     let disk = rig.files();
-    rig.wal().preparer().standbys().provide(&disk).unwrap();
+    rig.wal().preparer().standbys().provide(&disk, None).unwrap();
     rig.disk.starve();
     rig
 }

@@ -1,6 +1,6 @@
 //! Keeps the standby files ready for a start on a full disk (C-41).
 
-use engine::disk::{Disk, Standbys};
+use engine::disk::{Disk, Reserve, Standbys};
 use engine::node::{start_history, text_file};
 use engine::space::Space;
 use engine::time::{Span, Time};
@@ -13,6 +13,7 @@ const RETRY_INTERVAL: Span = Span::secs(60);
 
 pub(super) struct StandbyKeeper {
     disk: Disk,
+    reserve: Reserve,
     standbys: [Standbys; 2],
     /// The time of the next check, once there has been one.
     due: Option<Time>,
@@ -22,7 +23,8 @@ pub(super) struct StandbyKeeper {
 impl StandbyKeeper {
     pub(super) fn new(space: &Space, wal: &Wal) -> StandbyKeeper {
         let standbys = [text_file::standbys(space.dir(), start_history::NAME), wal.preparer().standbys()];
-        StandbyKeeper { disk: space.disk().clone(), standbys, due: None, has_warned: false }
+        let reserve = space.log_reserve().clone();
+        StandbyKeeper { disk: space.disk().clone(), reserve, standbys, due: None, has_warned: false }
     }
 
     pub(super) fn check_if_due(&mut self, now: Time) {
@@ -30,7 +32,7 @@ impl StandbyKeeper {
             return;
         }
         let result = self.standbys.iter().try_for_each(|standbys| {
-            standbys.provide(&self.disk)?;
+            standbys.provide(&self.disk, Some(&self.reserve))?;
             self.due.map_or_else(|| standbys.fill_holes(&self.disk), |_| Ok(()))
         });
         self.due = Some(now + if result.is_ok() { CHECK_INTERVAL } else { RETRY_INTERVAL });
