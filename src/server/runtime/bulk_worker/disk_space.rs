@@ -43,6 +43,10 @@ impl SpaceMonitor {
 
     /// Does the work that is due. Returns when to call this again.
     pub(super) fn turn(&mut self, now: Time, snapshots: &mut SnapshotWorker) -> Time {
+        // Freed space must restore a used standby before writes are accepted again.
+        if self.reported != Capacity::Enough {
+            self.standbys.check_now(now);
+        }
         let appended = self.process.log_rate.appended();
         let (next, has_checked) = self.keeper.turn(now, self.process.published.state(), snapshots);
         if has_checked {

@@ -27,6 +27,14 @@ impl StandbyKeeper {
         StandbyKeeper { disk: space.disk().clone(), reserve, standbys, due: None, has_warned: false }
     }
 
+    /// Checks at once, unless a check has failed. A failure may take long, and would be repeated.
+    pub(super) fn check_now(&mut self, now: Time) {
+        if !self.has_warned {
+            self.due = self.due.map(|_| now);
+        }
+        self.check_if_due(now);
+    }
+
     pub(super) fn check_if_due(&mut self, now: Time) {
         if self.due.is_some_and(|due| now < due) {
             return;
