@@ -17,19 +17,20 @@ pub(super) struct StandbyKeeper {
     standbys: [Standbys; 2],
     /// The time of the next check, once there has been one.
     due: Option<Time>,
-    has_warned: bool,
+    /// Whether the last check has failed.
+    has_failed: bool,
 }
 
 impl StandbyKeeper {
     pub(super) fn new(space: &Space, wal: &Wal) -> StandbyKeeper {
         let standbys = [text_file::standbys(space.dir(), start_history::NAME), wal.preparer().standbys()];
         let reserve = space.log_reserve().clone();
-        StandbyKeeper { disk: space.disk().clone(), reserve, standbys, due: None, has_warned: false }
+        StandbyKeeper { disk: space.disk().clone(), reserve, standbys, due: None, has_failed: false }
     }
 
-    /// Checks at once, unless a check has failed. A failure may take long, and would be repeated.
+    /// Checks at once, unless the last check has failed. A failure may take long, and would be repeated.
     pub(super) fn check_now(&mut self, now: Time) {
-        if !self.has_warned {
+        if !self.has_failed {
             self.due = self.due.map(|_| now);
         }
         self.check_if_due(now);
@@ -44,8 +45,8 @@ impl StandbyKeeper {
             self.due.map_or_else(|| standbys.fill_holes(&self.disk), |_| Ok(()))
         });
         self.due = Some(now + if result.is_ok() { CHECK_INTERVAL } else { RETRY_INTERVAL });
-        if let Some(error) = result.err().filter(|_| !self.has_warned) {
-            self.has_warned = true;
+        let had_failed = std::mem::replace(&mut self.has_failed, result.is_err());
+        if let Some(error) = result.err().filter(|_| !had_failed) {
             warn!("cannot allocate the standby files in the data directory: {error}. A start on a full disk may fail");
         }
     }
