@@ -33,6 +33,7 @@ const TMPFS: Kind = Kind { name: "tmpfs", mib: 128, is_direct: false };
 const EXT4: Kind = Kind { name: "ext4", mib: 192, is_direct: true };
 const XFS: Kind = Kind { name: "xfs", mib: 320, is_direct: true };
 const BTRFS: Kind = Kind { name: "btrfs", mib: 320, is_direct: false };
+const SMALL_FILES: [&str; 4] = ["--segment-bytes", "256KiB", "--value-bytes-max", "128KiB"];
 
 fn run(command: &mut Command) -> Result<(), String> {
     let output = command.stdin(Stdio::null()).output().map_err(|error| format!("{command:?}: {error}"))?;
@@ -205,14 +206,9 @@ fn disks_fill_and_are_freed_on_btrfs_c41() {
 /// Counterexample: blocks that a node releases only refill the share that ext4 keeps for root, and no start succeeds.
 #[test]
 fn a_node_restarts_on_an_ext4_that_root_has_filled_c41() {
-    let mut cluster = Cluster::prepare("full-for-root", 1, Setup::default());
-    let mounts = Mounts(vec![cluster.data(0)]);
     // Root's share of this size is more than the node can release.
-    if let Err(why) = unshare_mounts().and_then(|()| Kind { mib: 4096, ..EXT4 }.mount(&mounts.0[0])) {
-        return support::skip("an ext4 that root has filled", &why);
-    }
-    cluster.start_all();
-    cluster.wait_for_leader();
+    let kind = Kind { mib: 4096, ..EXT4 };
+    let Some((mut cluster, _mounts)) = start_last_on("full-for-root", 1, kind, &[]) else { return };
     write_large(&cluster, 8).expect("there is space");
     cluster.kill(0);
     fill(&cluster, 0);
@@ -244,10 +240,14 @@ fn write_large(cluster: &Cluster, count: usize) -> Result<(), client::Error> {
 
 /// Starts one node on a tmpfs of this size. Returns `None` if that cannot be mounted.
 fn start_alone(name: &str, mib: u64) -> Option<(Cluster, Mounts)> {
-    let flags = ["--segment-bytes", "256KiB", "--value-bytes-max", "128KiB"];
-    let mut cluster = Cluster::prepare(name, 1, Setup::with_flags(&flags));
-    let mounts = Mounts(vec![cluster.data(0)]);
-    if let Err(why) = unshare_mounts().and_then(|()| Kind { mib, ..TMPFS }.mount(&mounts.0[0])) {
+    start_last_on(name, 1, Kind { mib, ..TMPFS }, &SMALL_FILES)
+}
+
+/// Starts a cluster whose last node has a file system of this kind. Returns `None` if that cannot be mounted.
+fn start_last_on(name: &str, size: usize, kind: Kind, flags: &[&str]) -> Option<(Cluster, Mounts)> {
+    let mut cluster = Cluster::prepare(name, size, Setup::with_flags(flags));
+    let mounts = Mounts(vec![cluster.data(size - 1)]);
+    if let Err(why) = unshare_mounts().and_then(|()| kind.mount(&mounts.0[0])) {
         support::skip(name, &why);
         return None;
     }
@@ -338,14 +338,8 @@ fn snapshots_go_on_while_another_process_takes_every_free_block_c41() {
 /// The files that the follower sets aside leave no space for a second copy of the data.
 #[test]
 fn damaged_files_yield_to_the_new_copy_c41() {
-    let flags = ["--segment-bytes", "256KiB", "--value-bytes-max", "128KiB"];
-    let mut cluster = Cluster::prepare("small-volume-damaged", 3, Setup::with_flags(&flags));
-    let mounts = Mounts(vec![cluster.data(2)]);
-    if let Err(why) = unshare_mounts().and_then(|()| Kind { mib: 16, ..TMPFS }.mount(&mounts.0[0])) {
-        return support::skip("damaged files on a small volume", &why);
-    }
-    cluster.start_all();
-    cluster.wait_for_leader();
+    let kind = Kind { mib: 16, ..TMPFS };
+    let Some((mut cluster, _mounts)) = start_last_on("small-volume-damaged", 3, kind, &SMALL_FILES) else { return };
     write_large(&cluster, 30).expect("there is space");
     cluster.wait_caught_up();
     cluster.kill(2);
