@@ -51,3 +51,29 @@ impl StandbyKeeper {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_check_after_a_failed_one_is_delayed_c41() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("reserve-starts-1");
+        let disk = Disk::real();
+        let reserve = Reserve::open(&disk, directory.path().join("reserve")).expect("it need not exist");
+        let standbys = ["starts", "segment"].map(|name| Standbys::new(directory.path(), name, 4096));
+        let mut keeper = StandbyKeeper { disk, reserve, standbys, due: None, has_failed: false };
+        std::fs::create_dir(&path).expect("the name is free");
+        keeper.check_now(Time(0));
+        std::fs::remove_dir(&path).expect("the check has failed on it");
+        keeper.check_now(Time(0));
+        assert!(!path.exists(), "a failed check is repeated at once");
+
+        let retry = Time(0) + RETRY_INTERVAL;
+        keeper.check_if_due(retry);
+        std::fs::remove_file(&path).expect("the retry has created it");
+        keeper.check_now(retry);
+        assert!(path.exists(), "the check still waits, although the last one has passed");
+    }
+}
