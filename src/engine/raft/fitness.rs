@@ -77,8 +77,9 @@ impl Lag {
 
 impl Raft {
     /// Sets the reports of this node and of the members that are connected to it.
-    pub fn set_reports(&mut self, now: Time, reports: Vec<(NodeId, DiskReport)>) {
-        self.stalls.reports = reports;
+    pub fn set_reports(&mut self, now: Time, reports: impl IntoIterator<Item = (NodeId, DiskReport)>) {
+        self.stalls.reports.clear();
+        self.stalls.reports.extend(reports);
         let is_needed = self.cannot_commit(now);
         let hung = self.stalls.reports.iter().filter(|(_, report)| report.is_hung && !is_needed);
         self.stalls.hung = hung.map(|(id, _)| *id).collect();

@@ -10,6 +10,7 @@ use protocol::disk::{DiskReport, MemberVolume, DISK_REPORT_LEVEL};
 use protocol::format::Member;
 use protocol::{Index, NodeId};
 
+use super::volumes::Present;
 use super::{ConditionChange, Control, Effects, Phase, Replica};
 use crate::compact::SmallMap;
 use crate::limits;
@@ -39,6 +40,8 @@ pub(super) struct Stalls {
     memory_wait: Option<(Time, Index)>,
     /// The reports of the connected nodes.
     received: SmallMap<NodeId, DiskReport>,
+    /// As of the last review. The vector is reused, because each batch is reviewed while a member is impaired.
+    present: Vec<Present>,
     /// [`DiskReport::volume`], as of the last review.
     passed_on: Option<MemberVolume>,
     next_review: Time,
@@ -74,6 +77,7 @@ impl Stalls {
             without_sync,
             memory_wait: None,
             received,
+            present: Vec::new(),
             passed_on: None,
             next_review: now,
             condition: Condition::default(),
@@ -198,21 +202,23 @@ impl Replica {
     fn review_members(&mut self, now: Time, own: DiskReport) {
         let state = self.state_size();
         let Replica { phase: Phase::Member(raft), formation, stalls, volumes, settings, .. } = self else { return };
-        let starts_and_report = |member: &Member| match member.id == settings.id {
-            true => Some((settings.life.starts, own)),
-            false => Some((formation.starts_of(member)?, stalls.received.get(&member.id).copied().unwrap_or_default())),
+        let Stalls { received, present, .. } = stalls;
+        let if_present = |member: &Member| {
+            let is_own = member.id == settings.id;
+            let starts = if is_own { settings.life.starts } else { formation.starts_of(member)? };
+            let report = if is_own { own } else { received.get(&member.id).copied().unwrap_or_default() };
+            Some(Present { node: member.id, incarnation: member.incarnation, starts, report })
         };
         let configuration = raft.configuration();
-        let with_report = |member| starts_and_report(member).map(|(starts, report)| (member, starts, report));
-        let present = Vec::from_iter(configuration.members().filter_map(with_report));
-        volumes.update(now, &present, |volume| configuration.names(volume.node, volume.incarnation));
+        present.clear();
+        present.extend(configuration.members().filter_map(if_present));
+        volumes.update(now, present, |volume| configuration.names(volume.node, volume.incarnation));
         let smallest = volumes.smallest(state.keys_bytes());
-        stalls.passed_on = volumes.correction(&present).or(smallest);
+        stalls.passed_on = volumes.correction(present).or(smallest);
         let smallest = smallest.map(|volume| volume.node);
-        let reports = Vec::from_iter(present.into_iter().map(|(member, _, report)| (member.id, report)));
-        raft.set_reports(now, reports.clone());
-        let is_impaired = |(id, report): &(NodeId, DiskReport)| {
-            raft.is_impaired(now, *id) && !(report.is_stalled && sabotage!(StallUnnoticed, false, true))
+        raft.set_reports(now, present.iter().map(|member| (member.node, member.report)));
+        let is_impaired = |member: &&Present| {
+            raft.is_impaired(now, member.node) && !(member.report.is_stalled && sabotage!(StallUnnoticed, false, true))
         };
         let is_limiting =
             |id: &NodeId| volumes.of(*id).is_some_and(|volume| state.is_held_at(state.max_on(volume.snapshot_max)));
@@ -220,9 +226,9 @@ impl Replica {
             own,
             is_unready: (own.is_stalled || own.awaits_memory) && raft.is_sidelined(now, settings.id),
             cannot_commit: raft.cannot_commit(now),
-            limits_history: smallest.filter(|id| is_limiting(id) && !reports.iter().any(|(id, _)| is_limiting(id))),
+            limits_history: smallest.filter(|id| is_limiting(id) && !present.iter().any(|it| is_limiting(&it.node))),
             volumes: volumes.to_record(settings.id),
-            impaired: reports.into_iter().filter(is_impaired).map(|(id, _)| id).collect(),
+            impaired: present.iter().filter(is_impaired).map(|member| member.node).collect(),
         };
         self.names_changed |= condition != stalls.condition;
         stalls.condition = condition;

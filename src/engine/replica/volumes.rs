@@ -4,8 +4,7 @@
 //! or from another member, and the newest of those figures holds.
 
 use protocol::disk::{DiskReport, MemberVolume};
-use protocol::format::Member;
-use protocol::NodeId;
+use protocol::{Incarnation, NodeId};
 
 use crate::compact::SmallMap;
 use crate::limits;
@@ -24,8 +23,14 @@ pub(super) struct Volumes {
     has_remembered: bool,
 }
 
-/// This node or a connected member, with its start count and its report.
-pub(super) type Present<'a> = (&'a Member, u64, DiskReport);
+/// This node or a connected member.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Present {
+    pub(super) node: NodeId,
+    pub(super) incarnation: Incarnation,
+    pub(super) starts: u64,
+    pub(super) report: DiskReport,
+}
 
 impl Volumes {
     pub(super) fn remember(&mut self, volumes: Vec<MemberVolume>) {
@@ -35,16 +40,16 @@ impl Volumes {
 
     /// Takes the figures of the `present` members, and drops those of the disks that are no longer members.
     pub(super) fn update(&mut self, now: Time, present: &[Present], is_member: impl Fn(&MemberVolume) -> bool) {
-        let is_present = |node: NodeId| present.iter().any(|(member, ..)| member.id == node);
+        let is_present = |node: NodeId| present.iter().any(|member| member.node == node);
         self.known.retain(|_, volume| is_member(volume));
         self.sizeless_since.retain(|node, _| is_present(*node));
-        let passed_on = present.iter().filter_map(|(.., report)| report.volume).filter(|it| !is_present(it.node));
+        let passed_on = present.iter().filter_map(|member| member.report.volume).filter(|it| !is_present(it.node));
         for volume in self.remembered.drain(..).chain(passed_on).filter(is_member) {
             if self.known.get(&volume.node).is_none_or(|known| volume.is_newer_than(known)) {
                 self.known.insert(volume.node, volume);
             }
         }
-        for &(&Member { id: node, incarnation, .. }, starts, report) in present {
+        for &Present { node, incarnation, starts, report } in present {
             if let Some(snapshot_max) = report.snapshot_max {
                 self.sizeless_since.remove(&node);
                 self.known.insert(node, MemberVolume { node, incarnation, starts, snapshot_max });
@@ -68,7 +73,7 @@ impl Volumes {
 
     /// A figure that replaces one that a `present` member passes on.
     pub(super) fn correction(&self, present: &[Present]) -> Option<MemberVolume> {
-        let mut passed_on = present.iter().filter_map(|(.., report)| report.volume);
+        let mut passed_on = present.iter().filter_map(|member| member.report.volume);
         passed_on.find_map(|theirs| self.of(theirs.node).filter(|known| known.is_newer_than(&theirs)))
     }
 

@@ -35,7 +35,7 @@ const FILL: u64 = RAFT_TAIL_BYTES_MAX as u64 / FILLING.len() as u64 * 6 / 5;
 /// doubles only a few times.
 const RARE: u64 = 300;
 /// The raft thread's allocations that follow the clock instead of the load. It reviews the members ten times a second,
-/// with two vectors, and regrows the buffers of its peer connections after it has freed them.
+/// with one vector, and regrows the buffers of its peer connections after it has freed them.
 const PERIODIC_CALLS_PER_SECOND: u64 = 60;
 /// Log bytes per allocation. The log records one position per 4 KiB, and allocates a chunk for every 512 positions. Creating a segment
 /// also allocates.

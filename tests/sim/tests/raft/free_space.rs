@@ -60,7 +60,7 @@ fn entries_do_not_take_the_space_of_a_followers_next_snapshot_c41() {
         let short = DiskReport { is_short_of_space, ..DiskReport::default() };
         let reports = [DiskReport::default(), DiskReport::default(), short];
         let now = net.now;
-        net.raft_mut(0).set_reports(now, (0..).map(NodeId).zip(reports).collect());
+        net.raft_mut(0).set_reports(now, (0..).map(NodeId).zip(reports));
         net.run(HB.times(3));
         net.propose(0, "x").expect("a majority has space");
         net.run(HB.times(3));
@@ -79,8 +79,7 @@ fn a_follower_that_is_needed_gets_a_snapshot_instead_of_a_backlog_without_space_
     net.raft_mut(2).set_capacity(Capacity::Removals);
     let short = DiskReport { is_short_of_space: true, ..DiskReport::default() };
     let now = net.now;
-    net.raft_mut(0)
-        .set_reports(now, (0..).map(NodeId).zip([DiskReport::default(), DiskReport::default(), short]).collect());
+    net.raft_mut(0).set_reports(now, (0..).map(NodeId).zip([DiskReport::default(), DiskReport::default(), short]));
     net.run(HB.times(3));
     let before = net.last_index(2);
     for _ in 0..20 {
