@@ -43,7 +43,7 @@ pub(super) enum Due {
     /// A majority has confirmed that this node knows all committed changes.
     Progress(WatchId),
     /// This node cannot confirm that the watch is complete.
-    Unwatched(WatchId, Reason),
+    Unconfirmed(WatchId, Reason),
 }
 
 #[derive(Debug)]
@@ -175,9 +175,9 @@ impl Service {
                 self.watches.send_progress(id, respond);
             }
             Due::Progress(_) => {}
-            Due::Unwatched(id, reason) => {
-                self.watches.send_position(id, respond);
-                if self.end_watch(id) {
+            Due::Unconfirmed(id, reason) => {
+                let is_permitted = self.may_watch(id, connection, pinned, respond);
+                if is_permitted && (self.watches.is_of_revisions(id) || self.end_watch(id)) {
                     respond(id.tag(), Response::Refused(read_refusal(reason, None)));
                 }
             }
@@ -244,7 +244,7 @@ impl Service {
     pub fn discard(&mut self, answer: Answer) {
         match answer.0 {
             Due::Finished(reply_to, finished) if finished.is_of_write() => self.end_orphan(reply_to.connection),
-            Due::Finished(..) | Due::Watch(_) | Due::Progress(_) | Due::Unwatched(..) => {}
+            Due::Finished(..) | Due::Watch(_) | Due::Progress(_) | Due::Unconfirmed(..) => {}
             Due::Read(mut read, _) | Due::Refused(mut read, ..) => {
                 self.credits += 1;
                 self.release_read(&mut read);
@@ -436,7 +436,7 @@ impl Answer {
         match &self.0 {
             Due::Finished(reply_to, _) => reply_to.connection,
             Due::Read(read, _) | Due::View(read, _) | Due::Refused(read, ..) => read.connection,
-            Due::Watch(id) | Due::Progress(id) | Due::Unwatched(id, _) => id.connection(),
+            Due::Watch(id) | Due::Progress(id) | Due::Unconfirmed(id, _) => id.connection(),
         }
     }
 

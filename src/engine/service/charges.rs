@@ -205,7 +205,7 @@ impl Service {
             },
             Due::Watch(id) => self.watches.next_batch_bytes(*id),
             Due::Progress(_) => Some(0),
-            Due::Finished(..) | Due::View(..) | Due::Refused(..) | Due::Unwatched(..) => return 0,
+            Due::Finished(..) | Due::View(..) | Due::Refused(..) | Due::Unconfirmed(..) => return 0,
         };
         data_bytes.map_or(UNKNOWN_REPLY_BYTES, |bytes| bytes + REPLY_OVERHEAD_BYTES)
     }

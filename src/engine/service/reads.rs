@@ -48,6 +48,7 @@ pub enum Query<'a> {
         with_previous: bool,
     },
     /// A watch on `from..to` that reports only at which revisions the range changes from now on. The front end reads the changes from the history.
+    /// The watch stays after a [`Refusal::Unavailable`], because a new one might not be admitted (C-91).
     Revisions {
         from: &'a [u8],
         to: &'a [u8],

@@ -205,6 +205,10 @@ impl Watches {
         self.watches.is_empty()
     }
 
+    pub(super) fn is_of_revisions(&self, id: WatchId) -> bool {
+        self.watches.get(&id).is_some_and(|watch| watch.range.revisions_only)
+    }
+
     /// Whether the watch's next batch is a scan of the keys or of the history. A watch that keeps up waits for no scan.
     pub(super) fn scans(&self, id: WatchId) -> bool {
         let (Some(watch), Some(recent)) = (self.watches.get(&id), &self.recent) else { return false };
@@ -401,15 +405,6 @@ impl Watches {
             self.waiting.insert(id);
         }
         next
-    }
-
-    /// Tells a watch of revisions that is about to end how far it has come.
-    pub(super) fn send_position(&self, id: WatchId, respond: Respond<'_>) {
-        let Some(watch) = self.watches.get(&id).filter(|watch| watch.range.revisions_only) else { return };
-        match watch.stage {
-            Stage::Live { hit: None } => self.send_progress(id, respond),
-            _ => EventBatch::default().send(id, Part::Changes, watch.delivered.revision, respond),
-        }
     }
 
     /// Sends an empty batch with the current revision if the watch is live. A majority must just have confirmed this node (C-45).

@@ -173,7 +173,7 @@ impl Service {
         }
     }
 
-    /// Queues the progress reports. If the read permit was refused, queues the end of every watch instead.
+    /// Queues the progress reports. If the read permit was refused, queues a refusal for every watch instead.
     ///
     /// A watch of revisions gets a report only after a change of the users, which may have to end it. Its front end asks
     /// for its position when it needs that, so such a watch costs nothing while it is idle.
@@ -182,7 +182,7 @@ impl Service {
         let users = if known.are_foreseen { 0 } else { known.users.digest() };
         let have_users_changed = std::mem::replace(&mut self.progress.users, users) != users;
         (self.progress.token, self.progress.is_confirmed) = (None, refusal.is_none());
-        let answer = |id| Answer(refusal.map_or(Due::Progress(id), |reason| Due::Unwatched(id, reason)));
+        let answer = |id| Answer(refusal.map_or(Due::Progress(id), |reason| Due::Unconfirmed(id, reason)));
         if refusal.is_some() || have_users_changed {
             self.due.extend(self.watches.ids().map(answer));
         } else {

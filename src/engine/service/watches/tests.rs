@@ -197,24 +197,6 @@ fn a_watch_that_was_overtaken_does_not_count_as_keeping_up_c97() {
     assert_eq!(needed, [1, 1, 3, 3].map(Some));
 }
 
-#[test]
-fn a_postponed_watch_of_revisions_reports_how_long_it_was_quiet_c88() {
-    let mut rig = Rig::new();
-    let range = WatchedRange::new(&Watch { from: b"w", ..Watch::default() }, false);
-    let range = WatchedRange { revisions_only: true, ..range };
-    rig.begin(1, range, Start::Now);
-    rig.send(1);
-    rig.write(&["a", "b"]);
-    assert_eq!(rig.write(&["w"]), [id(1)]);
-    rig.watches.postpone(id(1));
-    let mut reported = None;
-    rig.watches.send_position(id(1), &mut |_, response| {
-        let Response::Events(events) = response else { panic!("not events") };
-        reported = Some(events.revision);
-    });
-    assert_eq!(reported, Some(Index(2)));
-}
-
 /// Keys change while a range of many pages is being sent.
 #[test]
 fn changes_during_a_range_read_are_sent_between_pages_c46() {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use engine::kv::Cursor;
 use engine::limits::{FAR_BEHIND_REVISIONS, SWEEP_MS};
-use engine::service::Response;
+use engine::service::{Refusal, Response};
 use engine::time::{Span, Time};
 use protocol::reply::Reason;
 use protocol::Index;
@@ -71,7 +71,8 @@ struct Watch {
     /// The time of the next progress notification unless an event comes first, and the watch's time in `quiet`.
     notify_at: Time,
     listed_at: Time,
-    is_subscribed: bool,
+    /// The service has ended the watch, because its user may no longer read the range.
+    is_denied: bool,
     is_due: bool,
 }
 
@@ -142,10 +143,11 @@ impl Watches {
                 }
                 watch.changed = watch.changed.max(events.changed.unwrap_or_default().1);
             }
-            Response::Refused(refusal) => {
-                watch.is_subscribed = false;
-                self.has_lost_leader |= refusal.reason() == Reason::Deadline;
+            Response::Refused(Refusal::Unavailable { reason, .. }) => {
+                self.has_lost_leader |= *reason == Reason::Deadline;
+                return true;
             }
+            Response::Refused(_) => watch.is_denied = true,
             _ => {}
         }
         if watch.has_work() && !std::mem::replace(&mut watch.is_due, true) {
@@ -267,7 +269,7 @@ impl Watches {
             changed: current,
             notify_at,
             listed_at: notify_at,
-            is_subscribed: true,
+            is_denied: false,
             is_due: true,
         };
         self.watches.insert(number, watch);
@@ -301,10 +303,8 @@ impl Watches {
     fn serve(&mut self, context: &mut Context<'_>, number: u32, reply: &mut Reply) -> Result<(), Halt> {
         let Some(watch) = self.watches.get_mut(&number) else { return Ok(()) };
         context.check_read(watch.filter.span.key_range())?;
-        if !watch.is_subscribed {
-            context.subscribe(number, &watch.filter.span.from, &watch.filter.span.to)?;
-            // The service reports only later changes, and the store revision is unknown while history is off.
-            (watch.is_subscribed, watch.changed) = (true, watch.changed.max(context.pinned.applied()));
+        if watch.is_denied {
+            return Err(Status::PERMISSION_DENIED.into());
         }
         if !watch.is_behind() {
             return Ok(());
@@ -369,7 +369,7 @@ impl Watch {
     }
 
     fn has_work(&self) -> bool {
-        self.is_behind() || !self.is_subscribed
+        self.is_behind() || self.is_denied
     }
 }
 

@@ -1,5 +1,6 @@
 //! The etcd port during elections and without a majority. The client is at node 1, and node 0 leads at first.
 
+use engine::account::Share;
 use engine::kv::NamedLeaseQuery;
 use engine::replica::{Input, ReplyTo, Request};
 use engine::time::Span;
@@ -8,7 +9,7 @@ use protocol::{LogTime, NodeId};
 use support::cluster::{MemoryCluster, NO_IO_LOOP};
 
 use super::script::Player;
-use super::servers::Raftkv;
+use super::servers::{Raftkv, Server};
 
 type Client = Player<Raftkv>;
 
@@ -118,4 +119,35 @@ fn idle_streams_that_need_a_leader_end_when_the_node_gives_up_on_one_c91() {
     assert_eq!(client.play("wait 3"), [""; 0]);
     assert_eq!(client.play("wait 4"), ["k: error 14 etcdserver: no leader", "w: error 14 etcdserver: no leader"]);
     assert_eq!(client.play("(hasleader) KV/Put key=\"a\""), ["error 14 etcdserver: no leader"]);
+}
+
+#[test]
+fn watches_and_waiting_locks_keep_their_memory_while_the_node_reaches_no_majority_c91() {
+    let mut client = client();
+    client.play("Lease/LeaseGrant TTL=600 ID=1 & Lease/LeaseGrant TTL=600 ID=2");
+    client.play("Lock/Lock name=\"job\" lease=1");
+    client.play("second: Lock/Lock name=\"job\" lease=2");
+    client.play("w: Watch/Watch create{key=\"a\"}");
+    // Other clients take all memory that is free, and any that the two watches would give up.
+    let ledger = &mut client.server.cluster.nodes[1].front.service_mut().ledger;
+    let mut taken = 0;
+    ledger.count(Share::Connections, &mut taken, ledger.free(Share::Connections) + 4096);
+    for is_cut_off in [true, false] {
+        client.server.cluster.nodes[1].is_cut_off = is_cut_off;
+        assert_eq!(client.play("wait 5"), [""; 0]);
+    }
+    client.server.cluster.nodes[1].front.service_mut().ledger.count(Share::Connections, &mut taken, 0);
+    let replies = client.play("KV/Put key=\"a\" & Lock/Unlock key=\"job/1\"");
+    let has_reply = |name, key| replies.iter().any(|reply| reply.starts_with(name) && reply.contains(key));
+    assert!(has_reply("w: ", "key=\"a\"") && has_reply("second: ", "key=\"job/2\""), "{replies:?}");
+}
+
+#[test]
+fn a_revocation_cancels_an_idle_watch_although_the_node_reaches_no_majority_c59() {
+    let mut client = client();
+    client.play("w: Watch/Watch create{key=\"a\"}");
+    client.server.restrict();
+    client.server.cluster.nodes[1].is_cut_off = true;
+    let replies = client.play("wait 5");
+    assert!(replies.concat().contains("permission denied"), "{replies:?}");
 }
