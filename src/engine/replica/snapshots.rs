@@ -28,6 +28,8 @@ pub(super) struct Snapshots {
     /// The last applied entry.
     applied: Position,
     newest: Option<SnapshotFile>,
+    /// A fetched snapshot that the log has overtaken, until its entries are applied.
+    overtaken: Option<SnapshotFile>,
     /// The newest snapshot was found damaged and has not been replaced yet.
     damaged: bool,
     /// The entries applied since the newest snapshot, finished or in progress, was started.
@@ -179,6 +181,7 @@ impl Replica {
 
     /// Starts a snapshot if the [`Schedule`] says that one is due, the disk needs one, or a client has requested one.
     pub(super) fn take_snapshot_if_due(&mut self, now: Time, effects: &mut Effects) {
+        self.adopt_overtaken();
         self.answer_with_newest();
         let snapshots = &mut self.snapshots;
         // Deadlines that have passed are cleared even if no snapshot can start, or the thread would never sleep.
@@ -285,14 +288,27 @@ impl Replica {
         match result {
             Ok(file) => {
                 self.snapshots.failures = 0;
-                if let Phase::Member(raft) = &mut self.phase {
-                    raft.snapshot_taken(file.position, file.bytes);
-                    (self.snapshots.newest, self.snapshots.damaged) = (Some(file), false);
-                }
+                self.note_newest(file);
                 self.answer_askers(taking.askers, Ok(file));
             }
             Err(NotTaken::NoSpace(text)) => self.snapshot_failed(now, taking.askers, Reason::NoSpace, &text),
             Err(NotTaken::Failed(text)) => self.snapshot_failed(now, taking.askers, Reason::None, &text),
+        }
+    }
+
+    fn note_newest(&mut self, file: SnapshotFile) {
+        let Phase::Member(raft) = &mut self.phase else { return };
+        raft.snapshot_taken(file.position, file.bytes);
+        (self.snapshots.newest, self.snapshots.damaged) = (Some(file), false);
+    }
+
+    /// A fetched file is the newest on disk even if it was not installed. Until it is the newest here too, the older
+    /// snapshot cannot yield, and a third one may not fit (C-41).
+    fn adopt_overtaken(&mut self) {
+        let Snapshots { overtaken, newest, applied, taking: None, .. } = &mut self.snapshots else { return };
+        let Some(file) = overtaken.take_if(|file| file.position.id.index <= applied.id.index) else { return };
+        if newest.is_none_or(|newest| newest.position.id.index < file.position.id.index) {
+            self.note_newest(file);
         }
     }
 
@@ -386,7 +402,10 @@ impl Replica {
         let of_format = || Arc::new(self.formation.identity().map(Membership::of).unwrap_or_default());
         let configuration = restored.configuration.clone().unwrap_or_else(of_format);
         match raft.install(now, position, bytes, configuration) {
-            Installed::Ignored => self.outbox.discarded = Some(restored),
+            Installed::Ignored => {
+                self.outbox.discarded = Some(restored);
+                self.snapshots.overtaken = Some(SnapshotFile { position, bytes });
+            }
             Installed::KeptTail | Installed::Restarted => {
                 assert!(self.outbox.retired.is_none() && self.snapshots.taking.is_none(), "one snapshot at a time");
                 self.outbox.retired = Some(self.store.replace(*restored));

@@ -391,6 +391,23 @@ fn an_installation_answers_unknown_and_returns_credits_c23() {
 }
 
 #[test]
+fn a_fetched_snapshot_that_the_log_has_overtaken_becomes_the_newest_c41() {
+    let mut rig = led_with(3, u64::MAX);
+    rig.write(0, 1, TIMEOUT);
+    rig.settle();
+    rig.pass(Span::millis(60));
+    rig.take_done();
+    let position = position_of(rig.handed.last().expect("the write"));
+    assert_eq!(rig.replicas[2].store().applied(), position.id.index);
+    let state = restored(&rig, position, 1);
+    rig.replicas[2].step(rig.now, Input::SnapshotFetched(Ok((state, file(position).bytes))));
+    rig.settle();
+    rig.ask_snapshot(2, 50);
+    assert_eq!((rig.discarded, rig.takes.len()), (1, 0));
+    assert_eq!(rig.take_done(), [answer(50, Ok(file(position)))]);
+}
+
+#[test]
 fn a_snapshot_of_another_cluster_is_not_installed() {
     let mut rig = led_with(3, u64::MAX);
     let position = Position { id: EntryId { term: protocol::Term(9), index: Index(10) }, ..Position::default() };
