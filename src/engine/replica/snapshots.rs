@@ -93,6 +93,14 @@ impl Snapshots {
         Self { applied, newest, is_forced: newest.is_none() && applied.id.index > Index(0), ..Self::default() }
     }
 
+    /// Makes a fetched file the newest snapshot. It stands in for any snapshot that was due.
+    fn note_fetched(&mut self, file: SnapshotFile) {
+        self.newest = Some(file);
+        self.replay = Replay::default();
+        (self.damaged, self.is_forced, self.retry_at) = (false, false, None);
+        (self.load_cost, self.peak_cost) = (None, 0);
+    }
+
     pub(super) fn next_deadline(&self) -> Time {
         let askers = self.asked.iter().chain(self.taking.iter().flat_map(|taking| &taking.askers));
         let next = askers.map(|asker| asker.deadline).min().unwrap_or(Time::NEVER);
@@ -288,7 +296,10 @@ impl Replica {
         match result {
             Ok(file) => {
                 self.snapshots.failures = 0;
-                self.note_newest(file);
+                if let Phase::Member(raft) = &mut self.phase {
+                    raft.snapshot_taken(file.position, file.bytes);
+                    (self.snapshots.newest, self.snapshots.damaged) = (Some(file), false);
+                }
                 self.answer_askers(taking.askers, Ok(file));
             }
             Err(NotTaken::NoSpace(text)) => self.snapshot_failed(now, taking.askers, Reason::NoSpace, &text),
@@ -296,19 +307,15 @@ impl Replica {
         }
     }
 
-    fn note_newest(&mut self, file: SnapshotFile) {
-        let Phase::Member(raft) = &mut self.phase else { return };
-        raft.snapshot_taken(file.position, file.bytes);
-        (self.snapshots.newest, self.snapshots.damaged) = (Some(file), false);
-    }
-
     /// A fetched file is the newest on disk even if it was not installed. Until it is the newest here too, the older
     /// snapshot cannot yield, and a third one may not fit (C-41).
     fn adopt_overtaken(&mut self) {
         let Snapshots { overtaken, newest, applied, taking: None, .. } = &mut self.snapshots else { return };
         let Some(file) = overtaken.take_if(|file| file.position.id.index <= applied.id.index) else { return };
-        if newest.is_none_or(|newest| newest.position.id.index < file.position.id.index) {
-            self.note_newest(file);
+        let is_newer = newest.is_none_or(|newest| newest.position.id.index < file.position.id.index);
+        if let (true, Phase::Member(raft)) = (is_newer, &mut self.phase) {
+            raft.snapshot_taken(file.position, file.bytes);
+            self.snapshots.note_fetched(file);
         }
     }
 
@@ -329,6 +336,7 @@ impl Replica {
     /// Marks the newest snapshot as damaged, if it ends at `last`.
     pub(super) fn snapshot_damaged(&mut self, last: Index, why: &str) {
         let snapshots = &mut self.snapshots;
+        snapshots.overtaken.take_if(|file| file.position.id.index == last);
         if snapshots.newest.take_if(|newest| newest.position.id.index == last).is_none() {
             return;
         }
@@ -419,10 +427,8 @@ impl Replica {
 
     /// Updates the bookkeeping after an installation. Pending writes that the snapshot covers may have been executed, and get "unknown" (C-23).
     fn note_installed(&mut self, file: SnapshotFile) {
-        let snapshots = &mut self.snapshots;
-        (snapshots.applied, snapshots.newest, snapshots.replay) = (file.position, Some(file), Replay::default());
-        (snapshots.damaged, snapshots.is_forced, snapshots.retry_at) = (false, false, None);
-        (snapshots.load_cost, snapshots.peak_cost) = (None, 0);
+        self.snapshots.applied = file.position;
+        self.snapshots.note_fetched(file);
         let mut ends = std::mem::take(&mut self.scratch.ends);
         self.pending.cover(file.position.id.index, &mut ends);
         self.relay.installed_snapshot();

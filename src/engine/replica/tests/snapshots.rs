@@ -390,21 +390,39 @@ fn an_installation_answers_unknown_and_returns_credits_c23() {
     rig.pass(Span::millis(VIEW_IDLE_MS));
 }
 
-#[test]
-fn a_fetched_snapshot_that_the_log_has_overtaken_becomes_the_newest_c41() {
+/// A cluster whose node 2 has failed to take a snapshot, and then gets one whose entries it has applied.
+fn with_an_overtaken_snapshot() -> (Rig, SnapshotFile) {
     let mut rig = led_with(3, u64::MAX);
     rig.write(0, 1, TIMEOUT);
     rig.settle();
     rig.pass(Span::millis(60));
+    rig.ask_snapshot(2, 49);
+    let fetched = file(rig.only_take().contents.position);
+    rig.snapshot_taken(2, Err(NotTaken::NoSpace("the disk is full".to_owned())));
     rig.take_done();
-    let position = position_of(rig.handed.last().expect("the write"));
-    assert_eq!(rig.replicas[2].store().applied(), position.id.index);
-    let state = restored(&rig, position, 1);
-    rig.replicas[2].step(rig.now, Input::SnapshotFetched(Ok((state, file(position).bytes))));
-    rig.settle();
+    let state = restored(&rig, fetched.position, 1);
+    rig.replicas[2].step(rig.now, Input::SnapshotFetched(Ok((state, fetched.bytes))));
+    (rig, fetched)
+}
+
+#[test]
+fn a_fetched_snapshot_that_the_log_has_overtaken_becomes_the_newest_c41() {
+    let (mut rig, fetched) = with_an_overtaken_snapshot();
     rig.ask_snapshot(2, 50);
-    assert_eq!((rig.discarded, rig.takes.len()), (1, 0));
-    assert_eq!(rig.take_done(), [answer(50, Ok(file(position)))]);
+    assert_eq!(rig.take_done(), [answer(50, Ok(fetched))]);
+    for _ in 0..2 * limits::SNAPSHOT_RETAKE_MS / 20 {
+        rig.pass(Span::millis(20));
+    }
+    assert_eq!((rig.discarded, rig.takes.len()), (1, 0), "no retry replaces the file");
+}
+
+#[test]
+fn an_overtaken_snapshot_that_is_damaged_is_not_adopted_c41() {
+    let (mut rig, fetched) = with_an_overtaken_snapshot();
+    let damage = Input::SnapshotDamaged { last: fetched.position.id.index, why: "a checksum".to_owned() };
+    rig.replicas[2].step(rig.now, damage);
+    rig.ask_snapshot(2, 50);
+    assert_eq!(rig.take_done(), []);
 }
 
 #[test]
