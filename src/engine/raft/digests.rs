@@ -130,6 +130,12 @@ impl Raft {
         self.digests.diverged
     }
 
+    /// Stops the node, which must not start again until its state is replaced (C-43).
+    pub(super) fn halt_diverged(&mut self, index: Index, text: String) {
+        self.digests.diverged = Some(index);
+        self.stop.get_or_insert(Stop(text));
+    }
+
     /// The number of comparisons led by this node in which the digests differed and no majority agreed.
     pub fn undecided_comparisons(&self) -> u64 {
         self.digests.undecided
@@ -231,7 +237,6 @@ impl Raft {
             None => {}
             Some(own) if own == agreed => self.digests.equal = self.digests.equal.max(index),
             Some(own) => {
-                self.digests.diverged = Some(index);
                 let equal = match self.digests.equal {
                     Index(0) => "it was not compared before".to_owned(),
                     equal => format!("at index {equal} they were equal"),
@@ -241,7 +246,7 @@ impl Raft {
                      it has applied a write incorrectly, or its memory or disk is damaged. The other nodes continue without it",
                     own.0, agreed.0
                 );
-                self.stop.get_or_insert(Stop(text));
+                self.halt_diverged(index, text);
             }
         }
         self.digests.agreed = None;

@@ -291,7 +291,7 @@ pub struct FetchSnapshot {
 /// The result of installing a fetched snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Installed {
-    /// All entries in the snapshot are already committed on this node. The state machine stays unchanged.
+    /// All entries in the snapshot are already applied, or the node stops. The state machine stays unchanged.
     Ignored,
     /// The log holds the snapshot's last entry and keeps the entries after it. The snapshot replaces the state machine's state.
     KeptTail,

@@ -125,20 +125,16 @@ impl Raft {
     pub fn install(&mut self, now: Time, end: Position, bytes: u64, configuration: Arc<Membership>) -> Installed {
         self.snapshots.fetch = Fetch::default();
         let index = end.id.index;
-        if index <= self.commit {
+        if let Some(text) = self.contradiction(end) {
+            // The file is durable, and a start would prefer it to the log.
+            self.halt_diverged(index, text);
             return Installed::Ignored;
         }
-        let own = self.log.term_at(index);
-        if own == Some(end.id.term) && self.log.chain_at(index).is_some_and(|chain| chain != end.chain) {
-            self.halt(format!("chains differ at {:?}: the log or the snapshot is damaged", end.id));
+        if index <= self.applied {
             return Installed::Ignored;
         }
-        let kept = own == Some(end.id.term);
+        let kept = self.log.term_at(index) == Some(end.id.term);
         if !kept {
-            if self.is_leader() {
-                self.halt(format!("the leader lacks committed entries that the snapshot at {:?} contains", end.id));
-                return Installed::Ignored;
-            }
             self.log.restart(end, self.commit);
             self.snapshots.ends.clear();
         }
@@ -151,13 +147,26 @@ impl Raft {
         (self.applied, self.delivered) = (index, index);
         self.fetched.clear();
         self.forget_digests();
-        self.commit_up_to(index);
+        self.commit_up_to(index.max(self.commit));
         // Committed entries are in the log of every leader of this or a later term.
         self.note_committed_matched();
         if kept {
             Installed::KeptTail
         } else {
             Installed::Restarted
+        }
+    }
+
+    /// The reason why a snapshot that ends at `end` cannot belong to the same history as the log, if there is one.
+    fn contradiction(&self, Position { id, chain, .. }: Position) -> Option<String> {
+        let own = self.log.term_at(id.index);
+        if own == Some(id.term) {
+            let differs = self.log.chain_at(id.index).is_some_and(|own| own != chain);
+            differs.then(|| format!("chains differ at {id:?}: the log or the snapshot is damaged"))
+        } else if id.index <= self.commit {
+            own.map(|term| format!("the snapshot at {id:?} contradicts a committed entry of term {term}"))
+        } else {
+            self.is_leader().then(|| format!("the leader lacks committed entries that the snapshot at {id:?} contains"))
         }
     }
 

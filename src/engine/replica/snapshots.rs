@@ -28,8 +28,6 @@ pub(super) struct Snapshots {
     /// The last applied entry.
     applied: Position,
     newest: Option<SnapshotFile>,
-    /// A fetched snapshot that the log has overtaken, until its entries are applied.
-    overtaken: Option<SnapshotFile>,
     /// The newest snapshot was found damaged and has not been replaced yet.
     damaged: bool,
     /// The entries applied since the newest snapshot, finished or in progress, was started.
@@ -96,9 +94,13 @@ impl Snapshots {
     /// Makes a fetched file the newest snapshot. It stands in for any snapshot that was due.
     fn note_fetched(&mut self, file: SnapshotFile) {
         self.newest = Some(file);
-        self.replay = Replay::default();
-        (self.damaged, self.is_forced, self.retry_at) = (false, false, None);
-        (self.load_cost, self.peak_cost) = (None, 0);
+        (self.damaged, self.is_forced) = (false, false);
+        (self.failures, self.retry_at) = (0, None);
+        // Entries after the file still count towards the next snapshot. Their share is unknown, so all of them do.
+        if file.position == self.applied {
+            self.replay = Replay::default();
+            (self.load_cost, self.peak_cost) = (None, 0);
+        }
     }
 
     pub(super) fn next_deadline(&self) -> Time {
@@ -189,7 +191,6 @@ impl Replica {
 
     /// Starts a snapshot if the [`Schedule`] says that one is due, the disk needs one, or a client has requested one.
     pub(super) fn take_snapshot_if_due(&mut self, now: Time, effects: &mut Effects) {
-        self.adopt_overtaken();
         self.answer_with_newest();
         let snapshots = &mut self.snapshots;
         // Deadlines that have passed are cleared even if no snapshot can start, or the thread would never sleep.
@@ -307,18 +308,6 @@ impl Replica {
         }
     }
 
-    /// A fetched file is the newest on disk even if it was not installed. Until it is the newest here too, the older
-    /// snapshot cannot yield, and a third one may not fit (C-41).
-    fn adopt_overtaken(&mut self) {
-        let Snapshots { overtaken, newest, applied, taking: None, .. } = &mut self.snapshots else { return };
-        let Some(file) = overtaken.take_if(|file| file.position.id.index <= applied.id.index) else { return };
-        let is_newer = newest.is_none_or(|newest| newest.position.id.index < file.position.id.index);
-        if let (true, Phase::Member(raft)) = (is_newer, &mut self.phase) {
-            raft.snapshot_taken(file.position, file.bytes);
-            self.snapshots.note_fetched(file);
-        }
-    }
-
     /// Schedules a retry with exponential backoff. Even a snapshot that only a client requested is retried, because status reports the failure
     /// until a retry succeeds. Clients that wait for the next snapshot also get the error, so that they do not wait for the backoff.
     fn snapshot_failed(&mut self, now: Time, mut askers: Vec<Waiter>, reason: Reason, text: &str) {
@@ -336,7 +325,6 @@ impl Replica {
     /// Marks the newest snapshot as damaged, if it ends at `last`.
     pub(super) fn snapshot_damaged(&mut self, last: Index, why: &str) {
         let snapshots = &mut self.snapshots;
-        snapshots.overtaken.take_if(|file| file.position.id.index == last);
         if snapshots.newest.take_if(|newest| newest.position.id.index == last).is_none() {
             return;
         }
@@ -412,7 +400,14 @@ impl Replica {
         match raft.install(now, position, bytes, configuration) {
             Installed::Ignored => {
                 self.outbox.discarded = Some(restored);
-                self.snapshots.overtaken = Some(SnapshotFile { position, bytes });
+                // The log has overtaken the fetch, but the file is still the newest on disk. Unless it is the newest
+                // here too, the older snapshot cannot yield, and a third one may not fit (C-41).
+                let index = position.id.index;
+                let is_newer = self.snapshots.newest.is_none_or(|newest| newest.position.id.index < index);
+                if is_newer && index <= raft.applied_index() {
+                    raft.snapshot_taken(position, bytes);
+                    self.snapshots.note_fetched(SnapshotFile { position, bytes });
+                }
             }
             Installed::KeptTail | Installed::Restarted => {
                 assert!(self.outbox.retired.is_none() && self.snapshots.taking.is_none(), "one snapshot at a time");

@@ -417,12 +417,55 @@ fn a_fetched_snapshot_that_the_log_has_overtaken_becomes_the_newest_c41() {
 }
 
 #[test]
-fn an_overtaken_snapshot_that_is_damaged_is_not_adopted_c41() {
+fn an_overtaken_snapshot_that_is_damaged_is_not_offered_c41() {
     let (mut rig, fetched) = with_an_overtaken_snapshot();
     let damage = Input::SnapshotDamaged { last: fetched.position.id.index, why: "a checksum".to_owned() };
     rig.replicas[2].step(rig.now, damage);
     rig.ask_snapshot(2, 50);
     assert_eq!(rig.take_done(), []);
+}
+
+/// Otherwise an idle node would keep those entries for ever, however many they are.
+#[test]
+fn the_entries_that_overtook_a_fetch_count_towards_the_next_snapshot_c41() {
+    let mut rig = led_with(3, 3_000);
+    rig.write(0, 1, TIMEOUT);
+    rig.settle();
+    let position = position_of(rig.handed.last().expect("it was appended"));
+    rig.write(0, 2, TIMEOUT);
+    rig.settle();
+    rig.pass(Span::millis(60));
+    let state = restored(&rig, position, 1);
+    rig.replicas[2].step(rig.now, Input::SnapshotFetched(Ok((state, 4711))));
+    rig.settle();
+    let size = rig.replicas[2].state_size();
+    assert_eq!(size.snapshot, position.id.index);
+    assert!(size.log_bytes > 1_000, "{size:?}");
+}
+
+/// The file is on the disk already, so an own snapshot would be a third one.
+#[test]
+fn a_fetched_snapshot_is_the_newest_before_its_committed_entries_are_applied_c41() {
+    let mut rig = Rig::unformed_with(3, |settings| settings.tuning.commit_notice = TIMEOUT);
+    rig.lead();
+    rig.write(0, 1, TIMEOUT);
+    rig.write(0, 2, TIMEOUT);
+    rig.settle();
+    let first = rig.handed.iter().find(|entry| entry.header.id.index == Index(2)).expect("it was appended");
+    let fetched = file(position_of(first));
+
+    // The third write tells node 2 that the first two are committed, in the batch in which the fetch ends.
+    let mut effects = Effects::default();
+    rig.write(0, 3, TIMEOUT);
+    rig.replicas[0].effects(rig.now, &mut effects);
+    effects.deliver(|effect| rig.handle(0, effect));
+    let state = restored(&rig, fetched.position, 1);
+    rig.replicas[2].step(rig.now, Input::SnapshotFetched(Ok((state, fetched.bytes))));
+    assert_eq!(rig.replicas[2].raft().map(Raft::commit_index), Some(Index(3)));
+    rig.ask_snapshot(2, 50);
+    assert!(rig.takes.is_empty(), "no older state is written beside the file");
+    assert!(rig.take_done().contains(&answer(50, Ok(fetched))));
+    assert_eq!(rig.replicas[2].store().keys(), 2, "the entry after the file is applied");
 }
 
 #[test]

@@ -326,6 +326,22 @@ fn a_log_of_a_later_term_raises_the_term_t81() {
     assert_eq!(net.node(0).durable.hard_state.term, Term(2));
 }
 
+/// A file that the log has overtaken is offered to other nodes, and replaces the entries, so it must agree with them.
+#[test]
+fn a_snapshot_that_contradicts_an_applied_entry_stops_the_node_t82() {
+    let theirs = Image::of_terms(&[1, 1, 2, 2, 2, 2]);
+    for (term, chain, cause) in [(0, 1, "chains differ"), (1, 0, "contradicts a committed entry")] {
+        let (mut net, mut snapshot) = follower(theirs.clone(), &theirs, 6);
+        net.deliver(2, 0, 3, theirs.append(7, 6, 1, 6));
+        assert_eq!(net.node(0).applied.len(), 6);
+        snapshot.end.id.term.0 += term;
+        snapshot.end.chain.0 += chain;
+        assert_eq!(net.deliver_snapshot(0, snapshot), Installed::Ignored);
+        assert!(net.node(0).stop.as_ref().is_some_and(|stop| stop.contains(cause)), "{cause}");
+        assert_eq!(net.raft(0).diverged_index(), Some(Index(6)), "no start may load the file");
+    }
+}
+
 /// If the log holds the snapshot's last entry with a different chain hash, then the log or the snapshot is corrupt (C-8).
 /// The node notices this in the offer as well as in the file.
 #[test]

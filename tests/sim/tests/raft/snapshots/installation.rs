@@ -102,7 +102,7 @@ fn a_tail_that_matches_stays_t82() {
     assert_eq!(net.node(0).applied, theirs.entries);
 }
 
-/// A follower whose commit index is past the snapshot ignores the snapshot. It acknowledges its commit index, even if
+/// A follower that has applied the snapshot's entries ignores the snapshot. It acknowledges its commit index, even if
 /// no consistency check has passed in this term.
 #[test]
 fn an_older_snapshot_is_ignored_and_answered_with_the_commit_index_t82() {
