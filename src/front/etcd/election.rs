@@ -4,9 +4,10 @@
 //! own. As in etcd, it waits for every key under the name, whatever its form.
 
 use engine::kv::Found;
-use engine::service::Response;
+use engine::service::{Refusal, Response};
 use protocol::command::{Command, Operation as Change};
 use protocol::locks;
+use protocol::reply::Reason;
 use protocol::transaction::{CompareTarget, Comparison, Condition, Step, TransactionBuilder, Ttl};
 use protocol::{Index, UserId};
 
@@ -146,8 +147,20 @@ fn contend(
         waiter.wait_for(context, &KeyRange::single(&before).span())?;
         return Err(Halt::Wait);
     }
+    if waiter.has_waited {
+        confirm_turn(context, &mut work.operation)?;
+    }
     waiter.claim = None;
     Ok((key, own, waiter.lease))
+}
+
+/// Waits for a read permit, for any time (C-91). A node that is behind may show a waiter's turn long after its lease
+/// has expired. The handler runs again with the permit, and so checks the waiter's key in the current state.
+fn confirm_turn(context: &mut Context<'_>, operation: &mut Operation) -> Result<(), Halt> {
+    if let Operation::Refused(Refusal::Unavailable { reason: Reason::NoLeader | Reason::Deadline, .. }) = operation {
+        *operation = Operation::None;
+    }
+    context.confirm(operation)
 }
 
 /// Executes a transaction on one key, and writes the header of the reply. Returns whether the conditions held.

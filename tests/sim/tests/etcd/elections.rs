@@ -143,6 +143,35 @@ fn watches_and_waiting_locks_keep_their_memory_while_the_node_reaches_no_majorit
 }
 
 #[test]
+fn a_waiter_gets_its_turn_only_if_a_majority_confirms_that_its_key_still_exists_c91() {
+    let connect_only = |client: &mut Client, connected: &[usize]| {
+        for (id, node) in client.server.cluster.nodes.iter_mut().enumerate() {
+            node.is_cut_off = !connected.contains(&id);
+        }
+    };
+    for method in ["Lock/Lock", "Election/Campaign"] {
+        for (ttl, expected) in [(5, "session is expired"), (600, "key=\"job/2\"")] {
+            let mut client = Player::new(Raftkv::at(1, MemoryCluster::new(5)));
+            client.play(&format!("Lease/LeaseGrant TTL=600 ID=1 & Lease/LeaseGrant TTL={ttl} ID=2"));
+            client.play(&format!("{method} name=\"job\" lease=1"));
+            client.play(&format!("second: {method} name=\"job\" lease=2"));
+            connect_only(&mut client, &[0, 2, 3, 4]);
+            client.server.cluster.execute(&Command::Remove { key: b"job/1" });
+
+            // Node 1 learns of the removal from a leader that has lost its majority.
+            connect_only(&mut client, &[0, 1]);
+            assert_eq!(client.play("wait 1"), [""; 0], "{method}");
+            assert_eq!(client.server.cluster.nodes[1].replica.store().keys(), 1);
+            connect_only(&mut client, &[2, 3, 4]);
+            assert_eq!(client.play("wait 15"), [""; 0], "{method}: the waiter keeps its place");
+            connect_only(&mut client, &[0, 1, 2, 3, 4]);
+            let replies = client.play("wait 2").concat();
+            assert!(replies.contains(expected), "{method}: {replies}");
+        }
+    }
+}
+
+#[test]
 fn a_revocation_cancels_an_idle_watch_although_the_node_reaches_no_majority_c59() {
     let mut client = client();
     client.play("w: Watch/Watch create{key=\"a\"}");
