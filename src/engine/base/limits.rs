@@ -374,6 +374,9 @@ pub const READ_RETRY_MS: u64 = 100;
 pub const PEER_APPEND_BYTES_MAX: usize = 1024 * 1024;
 /// Bytes sent to one peer and not yet acknowledged as durable.
 pub const PEER_INFLIGHT_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Those bytes are at most the largest snapshot for the peer's volume, divided by this number. That is an eighth of the
+/// space at which the peer is paused: an entry also enlarges the next snapshot, and the log grows by whole segments.
+pub const PEER_INFLIGHT_SNAPSHOT_SHARE: u64 = 32;
 /// Bytes of bulk data that urgent messages may wait for on any link, beside one large message (C-12).
 pub const PEER_BACKLOG_BYTES: usize = 64 * 1024;
 /// The largest peer frame: a full AppendEntries or the largest entry, plus headers.

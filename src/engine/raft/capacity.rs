@@ -8,6 +8,7 @@ use protocol::Index;
 
 use super::progress::Progress;
 use super::{quorum, Raft, Role};
+use crate::limits;
 use crate::time::Time;
 
 /// The capacity of this node and, on a leader, of a majority.
@@ -112,7 +113,16 @@ impl Raft {
         lacks_space && (self.capacities.majority.exceeds(capacity) || self.has_backlog(peer))
     }
 
-    /// Leader: whether a follower lacks more committed entries than are sent at once. They were accepted without regard
+    /// Leader: the bytes that may be in flight to a follower. They still arrive after it is paused, and so must fit
+    /// into what is then left of its log's reserve, which is small on a small volume.
+    pub(super) fn window_bytes(&self, peer: &Progress) -> usize {
+        let tuning = &self.settings.tuning;
+        let snapshot_max = self.report_of(peer.id).and_then(|report| report.snapshot_max).unwrap_or(u64::MAX);
+        let of_volume = usize::try_from(snapshot_max / limits::PEER_INFLIGHT_SNAPSHOT_SHARE).unwrap_or(usize::MAX);
+        of_volume.max(tuning.append_bytes_max).min(tuning.inflight_bytes_max)
+    }
+
+    /// Leader: whether a follower lacks more committed entries than a whole window. They were accepted without regard
     /// to its space, so its reserve does not cover them, even if a majority now needs it.
     fn has_backlog(&self, peer: &Progress) -> bool {
         // An entry that has left the memory is followed by many others.

@@ -112,8 +112,7 @@ impl Raft {
                 round_due.then(|| self.heartbeat(progress))
             }
             State::Replicate(window) => {
-                let full =
-                    window.is_full(self.settings.tuning.inflight_messages_max, self.settings.tuning.inflight_bytes_max);
+                let full = window.is_full(self.settings.tuning.inflight_messages_max, self.window_bytes(progress));
                 let may_send = !full && !is_paused && !progress.pacing.is_backlogged();
                 let lacks = may_send && progress.next <= self.log.last().index;
                 let must_send = round_due || notice_due;

@@ -71,6 +71,26 @@ fn entries_do_not_take_the_space_of_a_followers_next_snapshot_c41() {
     }
 }
 
+/// Counterexample: the follower is paused in time, but the entries in flight take the space of its next snapshot.
+#[test]
+fn the_entries_in_flight_fit_the_reserve_of_a_small_volume_c41() {
+    let mut net = Net::led_tuned(3, |settings| settings.tuning.append_bytes_max = 100);
+    let small = DiskReport { snapshot_max: Some(10_000), ..DiskReport::default() };
+    let now = net.now;
+    net.raft_mut(0).set_reports(now, (0..).map(NodeId).zip([DiskReport::default(), DiskReport::default(), small]));
+    net.run(HB);
+    let before = net.last_index(2);
+    net.lossy.insert((2, 0));
+    for _ in 0..20 {
+        net.propose(0, "a key").expect("a majority has space");
+        net.settle();
+    }
+    assert_eq!([1, 2].map(|node| net.last_index(node).0 - before.0), [20, 5]);
+    net.lossy.clear();
+    net.run(HB.times(4));
+    assert_eq!(net.last_index(2), net.last_index(0));
+}
+
 /// Counterexample: keys were written and removed while a follower was down. It is needed, and replays them until its
 /// disk is full. Then not even the leader's small snapshot fits.
 #[test]
