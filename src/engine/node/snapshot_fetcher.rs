@@ -8,7 +8,7 @@ use log::info;
 use protocol::format::{negotiate, Hello, HelloReply, Purpose};
 use protocol::roster::Membership;
 use protocol::snapshot::{self as wire, Chunk, Transfer};
-use protocol::{Frame, NodeId};
+use protocol::{Frame, Index, NodeId};
 
 use super::snapshot_worker::Shared;
 use crate::kv::Restored;
@@ -98,12 +98,19 @@ impl SnapshotFetcher {
         self.active = Some(Active { wanted, stage: Step::Connecting, deadline });
     }
 
-    /// Shortens the timeout, because another node leads and can send its own snapshot. A sender that works may finish.
-    pub fn sender_deposed(&mut self, now: Time) {
-        self.is_sender_deposed = true;
-        let (timeout, _) = self.timeout();
-        if let Some(active) = &mut self.active {
-            active.deadline = active.deadline.min(now + timeout);
+    /// Adapts the fetch to the replica's published state. Call this in each iteration.
+    pub fn review(&mut self, now: Time, applied: Index, leader: Option<NodeId>, shared: &mut Shared) {
+        let Some(Active { wanted, deadline, .. }) = &mut self.active else { return };
+        if applied >= wanted.offer.last.index {
+            // The node takes no snapshot during a fetch, so its log would grow until the file is complete (C-41).
+            info!("{wanted} is no longer needed, because its entries have arrived");
+            self.active = None;
+            self.output.clear();
+            shared.inputs.push(Input::FetchOvertaken);
+        } else if leader.is_some_and(|leader| leader != wanted.from) {
+            // The new leader can send its own snapshot, so the timeout is short. A sender that works may finish.
+            self.is_sender_deposed = true;
+            *deadline = (*deadline).min(now + Span::millis(limits::SNAPSHOT_DEPOSED_IDLE_MS));
         }
     }
 

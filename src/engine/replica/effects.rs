@@ -328,6 +328,8 @@ pub enum Input {
     /// The result of [`Effects::fetch_snapshot`]: the verified state and the size of its file, which is now durable on this node, or an
     /// error text for the operator.
     SnapshotFetched(Result<(Box<Restored>, u64), String>),
+    /// The fetch was ended, because this node has applied all of the snapshot's entries.
+    FetchOvertaken,
     /// The snapshot of [`Effects::fetch_snapshot`] is durable on this node, but does not fit into memory beside the current state.
     SnapshotStored,
     /// The snapshot that this node offered cannot have come from [`FetchSnapshot::settled`]. The fetch fails too.
@@ -415,8 +417,6 @@ pub struct Effects {
     pub take_snapshot: Option<TakeSnapshot>,
     /// A snapshot to fetch, while no other is taken or fetched. The worker answers with [`Input::SnapshotFetched`].
     pub fetch_snapshot: Option<FetchSnapshot>,
-    /// The sender of the snapshot that is being fetched no longer leads, so the bulk worker must not wait long for it.
-    pub is_sender_deposed: bool,
     /// The state that an installed snapshot has replaced. The bulk worker frees it once it has no readers (C-20).
     pub retired: Option<Retired>,
     /// A fetched state that is not needed. The bulk worker drops it, because dropping is slow.
@@ -465,7 +465,6 @@ pub enum Effect<'a> {
     Retired(Retired),
     Discarded(Box<Restored>),
     FetchSnapshot(FetchSnapshot),
-    SenderDeposed,
     Seen(Vec<Seen>),
     Enrolment(Enrolment),
     Members(Vec<Member>),
@@ -691,7 +690,6 @@ impl Effects {
             retired,
             discarded,
             fetch_snapshot,
-            is_sender_deposed,
             seen,
             enrolment,
             members,
@@ -710,9 +708,6 @@ impl Effects {
         take(retired, Effect::Retired, &mut handle);
         take(discarded, Effect::Discarded, &mut handle);
         take(fetch_snapshot, Effect::FetchSnapshot, &mut handle);
-        if std::mem::take(is_sender_deposed) {
-            handle(Effect::SenderDeposed);
-        }
         take(seen, Effect::Seen, &mut handle);
         take(enrolment, Effect::Enrolment, &mut handle);
         take(members, Effect::Members, &mut handle);

@@ -374,6 +374,7 @@ impl Replica {
             }
             Input::SnapshotTaken(result) => self.snapshot_taken(now, result),
             Input::SnapshotFetched(result) => self.snapshot_fetched(now, result),
+            Input::FetchOvertaken => self.fetch_overtaken(now),
             Input::SnapshotStored => self.snapshot_stored(),
             Input::SnapshotRefuted(from) => self.snapshot_refuted(now, from),
             Input::SnapshotDamaged { last, why } => self.snapshot_damaged(last, &why),
@@ -432,7 +433,6 @@ impl Replica {
             self.watch_disk(now, effects);
             self.take_ready(now, effects);
             self.take_snapshot_if_due(now, effects);
-            self.report_deposed_sender(effects);
             self.settle_leadership(now, effects);
             self.settle_transfer(now, effects);
             self.maintain_members(now, effects);

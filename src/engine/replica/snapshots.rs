@@ -7,7 +7,7 @@ use protocol::command::Command;
 use protocol::reply::Reason;
 use protocol::request::ViewId;
 use protocol::roster::Membership;
-use protocol::{Entry, EntryKind, Index, LogTime, NodeId, Position};
+use protocol::{Entry, EntryKind, Index, LogTime, Position};
 
 use super::effects::{
     Completion, Effects, FetchSnapshot, Mark, NotTaken, ReplyTo, SnapshotFile, SpaceLimits, Stop, TakeSnapshot,
@@ -40,7 +40,7 @@ pub(super) struct Snapshots {
     pub(super) space: SpaceLimits,
     taking: Option<ActiveSnapshot>,
     /// This excludes `taking`, because disk space is planned for one snapshot (C-41).
-    fetching: Option<ActiveFetch>,
+    is_fetching: bool,
     failed_fetches: usize,
     /// The earliest time for the next attempt after a failure.
     not_before: Option<Time>,
@@ -65,13 +65,6 @@ struct ActiveSnapshot {
     /// The estimated size of the file.
     bytes: u64,
     askers: Vec<Waiter>,
-}
-
-#[derive(Debug)]
-struct ActiveFetch {
-    from: NodeId,
-    /// The bulk worker has been told that another node leads.
-    is_sender_deposed: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -198,7 +191,7 @@ impl Replica {
         snapshots.is_forced |= snapshots.retry_at.take_if(|at| *at <= now).is_some();
         let empty = snapshots.applied.id.index == Index(0);
         if snapshots.taking.is_some()
-            || snapshots.fetching.is_some()
+            || snapshots.is_fetching
             || empty
             || self.store.is_unfinished()
             || self.store.has_shed_history()
@@ -355,22 +348,21 @@ impl Replica {
         let Some(address) = address.filter(|_| may_begin).cloned() else {
             return raft.fetch_failed(now);
         };
-        self.snapshots.fetching = Some(ActiveFetch { from, is_sender_deposed: false });
+        self.snapshots.is_fetching = true;
         let settled = raft.settled_configuration().clone();
         effects.fetch_snapshot = Some(FetchSnapshot { from, address, last, chain, bytes, memory_max, settled });
     }
 
-    /// Tells the bulk worker, once per fetch, that another node than the sender leads.
-    pub(super) fn report_deposed_sender(&mut self, effects: &mut Effects) {
-        let (Some(fetch), Phase::Member(raft)) = (&mut self.snapshots.fetching, &self.phase) else { return };
-        if raft.leader().is_some_and(|leader| leader != fetch.from) && !fetch.is_sender_deposed {
-            (fetch.is_sender_deposed, effects.is_sender_deposed) = (true, true);
+    pub(super) fn fetch_overtaken(&mut self, now: Time) {
+        self.snapshots.is_fetching = false;
+        if let Phase::Member(raft) = &mut self.phase {
+            raft.fetch_failed(now);
         }
     }
 
     /// Handles the result of a fetch, and installs the snapshot if the fetch succeeded.
     pub(super) fn snapshot_fetched(&mut self, now: Time, result: Result<(Box<Restored>, u64), String>) {
-        self.snapshots.fetching = None;
+        self.snapshots.is_fetching = false;
         self.snapshots.failed_fetches += usize::from(result.is_err());
         let Phase::Member(raft) = &mut self.phase else { return };
         let failure = match result {
@@ -400,7 +392,7 @@ impl Replica {
         match raft.install(now, position, bytes, configuration) {
             Installed::Ignored => {
                 self.outbox.discarded = Some(restored);
-                // The log has overtaken the fetch, but the file is still the newest on disk. Unless it is the newest
+                // The log has just overtaken the fetch, but the file is the newest on disk. Unless it is the newest
                 // here too, the older snapshot cannot yield, and a third one may not fit (C-41).
                 let index = position.id.index;
                 let is_newer = self.snapshots.newest.is_none_or(|newest| newest.position.id.index < index);

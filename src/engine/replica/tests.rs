@@ -179,7 +179,6 @@ impl Rig {
             Effect::Retired(state) => self.retired.push(state),
             Effect::Discarded(_) => self.discarded += 1,
             Effect::FetchSnapshot(fetch) => self.fetches.push((node, fetch)),
-            Effect::SenderDeposed => {}
             // The rig has no files, and each test opens and closes the connections itself.
             Effect::ReadLog(_) | Effect::Seen(_) | Effect::Enrolment(_) => {}
             Effect::Members(_) | Effect::Disconnect(_) => {}

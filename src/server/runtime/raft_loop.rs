@@ -425,7 +425,6 @@ impl RaftLoop {
             Effect::Retired(state) => self.installed(state),
             Effect::Discarded(state) => self.links.jobs.batch().push(Job::Drop(state)),
             Effect::FetchSnapshot(wanted) => self.fetch(now, wanted),
-            Effect::SenderDeposed => self.links.jobs.batch().push(Job::SenderDeposed),
             Effect::Seen(starts) => self.links.jobs.batch().push(Job::Remember(starts)),
             Effect::Enrolment(record) => self.links.jobs.batch().push(Job::Enrol(record)),
             Effect::Members(members) => self.set_members(now, &members, seen),

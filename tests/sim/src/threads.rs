@@ -122,7 +122,6 @@ impl World {
             }
             Effect::Discarded(state) => drop(state),
             Effect::FetchSnapshot(wanted) => self.fetch_snapshot(id, local, &wanted),
-            Effect::SenderDeposed => self.bulk_job(id, |bulk| bulk.sender_deposed(local)),
             Effect::Seen(seen) => self.process(id).starts.remember(seen),
             Effect::Enrolment(record) => self.bulk_job(id, |bulk| bulk.unstored = Some(record)),
             Effect::Members(members) => {

@@ -78,10 +78,6 @@ impl Bulk {
         self.worker.writer.begin(wanted, &mut self.worker.shared);
     }
 
-    pub fn sender_deposed(&mut self, now: Time) {
-        self.worker.fetcher.sender_deposed(now);
-    }
-
     pub fn free(&mut self, state: Retired) {
         self.worker.free(state);
     }
@@ -117,6 +113,7 @@ impl Bulk {
             }
         }
         let SnapshotWorker { fetcher, shared, .. } = &mut self.worker;
+        fetcher.review(now, published.applied(), published.leader(), shared);
         if let Some((_, arrived)) = &mut self.fetching {
             for bytes in arrived.drain(..) {
                 let (mut rest, bytes_max) = (&bytes[..], FRAME_BYTES_MAX);

@@ -215,11 +215,7 @@ impl Node {
                 let file = SnapshotFile { position: take.contents.position, bytes: SNAPSHOT.len() as u64 };
                 inputs.push(Input::SnapshotTaken(Ok(file)));
             }
-            Effect::ReadLog(_)
-            | Effect::FetchSnapshot(_)
-            | Effect::SenderDeposed
-            | Effect::Retired(_)
-            | Effect::Discarded(_) => {
+            Effect::ReadLog(_) | Effect::FetchSnapshot(_) | Effect::Retired(_) | Effect::Discarded(_) => {
                 panic!("a node has fallen behind the log in memory, and this cluster has no files")
             }
             // No node restarts or writes a log, and all stay connected.

@@ -519,13 +519,17 @@ fn next_fetch(rig: &mut Rig) -> Option<(usize, FetchSnapshot)> {
 /// The disk has space for only one unfinished snapshot.
 #[test]
 fn a_node_takes_no_snapshot_while_it_fetches_one_c41() {
-    let mut rig = with_a_follower_far_behind();
-    next_fetch(&mut rig).expect("it is behind");
-    rig.ask_snapshot(2, 50);
-    assert!(rig.takes.is_empty());
-    rig.replicas[2].step(rig.now, Input::SnapshotFetched(Err("the disk is full".to_owned())));
-    rig.settle();
-    rig.only_take();
+    for end in [Input::SnapshotFetched(Err("the disk is full".to_owned())), Input::FetchOvertaken] {
+        let mut rig = with_a_follower_far_behind();
+        next_fetch(&mut rig).expect("it is behind");
+        rig.ask_snapshot(2, 50);
+        assert!(rig.takes.is_empty());
+        rig.replicas[2].step(rig.now, end);
+        rig.settle();
+        let take = rig.only_take();
+        rig.snapshot_taken(2, Ok(file(take.contents.position)));
+        assert!(next_fetch(&mut rig).is_some(), "a later offer is accepted");
+    }
 }
 
 /// The own snapshot may be what frees the space for the fetch, so the retries of a fetch must not end it.

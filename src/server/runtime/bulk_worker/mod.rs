@@ -50,8 +50,6 @@ pub(super) enum Job {
     Take(Box<TakeSnapshot>),
     /// Fetch another node's snapshot.
     Fetch(Box<Fetch>),
-    /// The sender of that snapshot no longer leads.
-    SenderDeposed,
     /// Let a member fetch a snapshot over this connection.
     Serve(Box<Fetcher>),
     /// Free a replaced state once all readers have left it (C-20).
@@ -210,7 +208,6 @@ impl BulkWorker {
                         }
                     },
                     Job::Fetch(wanted) => self.fetching.begin(now, *wanted, snapshots),
-                    Job::SenderDeposed => snapshots.fetcher.sender_deposed(now),
                     Job::Serve(fetcher) => {
                         let Fetcher { node, socket } = *fetcher;
                         self.serving.add(now, Requester::Node(node), socket, snapshots);
@@ -271,6 +268,7 @@ impl BulkWorker {
     fn turn(&mut self, now: Time) -> Time {
         let Self { snapshots, space_monitor, serving, fetching, process, reader, .. } = self;
         snapshots.shared.pace.observe(now, || log_totals(&process.metrics));
+        snapshots.fetcher.review(now, process.published.applied(), process.published.leader(), &mut snapshots.shared);
         let turns = [
             space_monitor.turn(now, snapshots),
             serving.read_part(now, reader, snapshots),
@@ -325,6 +323,7 @@ fn record_results(background: &Background, inputs: &[Input]) {
                 background.succeeded(Task::FetchSnapshot);
                 background.succeeded(Task::TakeSnapshot);
             }
+            Input::FetchOvertaken => background.succeeded(Task::FetchSnapshot),
             Input::SnapshotFetched(Err(why)) => background.failed(Task::FetchSnapshot, why),
             _ => {}
         }

@@ -242,6 +242,18 @@ fn state(store: &Store) -> Vec<(Vec<u8>, Vec<u8>)> {
 }
 
 #[test]
+fn a_fetch_ends_once_its_entries_are_applied_c41() {
+    let mut rig = Rig::new();
+    let offer = rig.offer();
+    assert!(rig.fetch(&offer, 1).is_none(), "it has only begun");
+    let SnapshotWorker { fetcher, shared, .. } = &mut rig.receiver;
+    fetcher.review(system::now(), offer.last.index.previous(), Some(FROM), shared);
+    assert!(fetcher.needs_connection() && shared.inputs.is_empty());
+    fetcher.review(system::now(), offer.last.index, Some(FROM), shared);
+    assert!(!fetcher.needs_connection() && matches!(shared.inputs[..], [Input::FetchOvertaken]));
+}
+
+#[test]
 fn a_snapshot_arrives_whole_and_becomes_the_same_state() {
     let mut rig = Rig::new();
     let (restored, bytes) = rig.fetch(&rig.offer(), u64::MAX).expect("it ends").expect("it succeeds");
