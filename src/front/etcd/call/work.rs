@@ -34,7 +34,7 @@ pub enum Task {
     /// A read waits for the removal of its expired key, or has done so.
     Expiring,
     Listing(Box<Listing>, Header),
-    /// A Range has dropped its reply, and waits for this many bytes before it lists its keys again.
+    /// A Range has dropped its sort or its reply, and waits for this many bytes before it lists its keys again.
     Relisting(usize),
     /// A measured listing is being sent in several messages.
     Streaming(Box<Listing>, Header),

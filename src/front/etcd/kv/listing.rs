@@ -19,6 +19,10 @@ use crate::etcd::wire::{json, Sink};
 
 /// A sort claims its memory in steps of this size, and needs no claim below it.
 const CLAIM_STEP_BYTES: usize = 16 * 1024;
+// The search of a lock holds two keys at most, and so never pauses.
+const _: () = assert!(3 * engine::limits::KEY_BYTES_MAX <= CLAIM_STEP_BYTES);
+/// Copying this many bytes for a sort counts like visiting a key.
+const SORTED_BYTES_PER_VISIT: usize = 1024;
 
 /// A checked `RangeRequest`.
 #[derive(Clone, Copy, Debug)]
@@ -229,19 +233,13 @@ impl Listing {
         json::conversion_bytes(self.bytes, self.matches.min(self.options.limit) as usize)
     }
 
-    /// Drops what a sort has collected, so that it holds nothing while it waits for memory.
-    fn restart_sort(&mut self) {
-        if self.options.order.is_some() {
-            *self = *Listing::new(std::mem::take(&mut self.parts), self.options, self.listed);
-        }
-    }
-
     /// The oldest revision at which a part of the range is read.
     pub fn oldest_revision(&self) -> Option<Index> {
         self.parts.iter().map(|(_, revision)| *revision).min()
     }
 
-    /// Counts the keys and their size. Yields until that is done, and pauses while a sort lacks memory.
+    /// Counts the keys and their size. Yields until that is done. If a sort lacks memory it pauses, and the caller must
+    /// drop the listing and wait for its reservation.
     pub fn measure(&mut self, context: &mut Context<'_>) -> Result<(), Halt> {
         while self.stage != Stage::Measured {
             let allowance = context.allowance()?;
@@ -254,10 +252,22 @@ impl Listing {
             let (mut range, was_measuring) =
                 (state.range(&self.position.1, to).at_most(allowance), self.stage == Stage::Measuring);
             let mut is_page_full = false;
+            let mut copy_cost = 0;
+            let mut postponed_key = None;
+            let mut claimed = Ok(());
             while let Some((Item { key, versioned }, ends)) = range.next_with_expiry() {
                 let stored = StoredKey { key, found: Found { versioned, ends } };
                 if let Some(order) = self.options.order {
-                    self.claim(context, Sorted::cost(order, &stored), versioned.value.len())?;
+                    if copy_cost >= allowance {
+                        postponed_key = Some(key);
+                        break;
+                    }
+                    let key_bytes = Sorted::cost(order, &stored);
+                    copy_cost += (key_bytes / SORTED_BYTES_PER_VISIT) as u64;
+                    claimed = self.claim(context, key_bytes, versioned.value.len());
+                    if claimed.is_err() {
+                        break;
+                    }
                 }
                 is_page_full = !self.add(stored, revision) && was_measuring;
                 if is_page_full {
@@ -265,8 +275,10 @@ impl Listing {
                     break;
                 }
             }
-            context.scanned(range.looked() + 1);
-            match range.rest() {
+            // A sort that lacks memory has done its work all the same (C-26).
+            context.scanned(range.looked() + copy_cost + 1);
+            claimed?;
+            match postponed_key.or(range.rest()) {
                 _ if is_page_full => {}
                 Some(key) => self.position.1 = key.to_vec(),
                 None => self.begin_part(self.position.0 + 1),
@@ -317,10 +329,7 @@ impl Listing {
         match context.claim(context.reservation.claimed() + more) {
             Ok(()) => self.claimed += more,
             Err(Shortage::TooLarge(_)) => return Err(Status::SORT_TOO_LARGE.into()),
-            Err(Shortage::Waits | Shortage::Lost) => {
-                self.restart_sort();
-                return Err(Halt::Paused);
-            }
+            Err(Shortage::Waits | Shortage::Lost) => return Err(Halt::Paused),
         }
         Ok(())
     }

@@ -115,6 +115,11 @@ fn measure(
             context.end_reservation();
             return Err(Halt::Yield);
         }
+        // The least claim that reserves anything. It gets twice the size of a claim that was lost.
+        Err(Halt::Paused) => {
+            work.task = Task::Relisting(PREPAID_BYTES + 1);
+            return Err(Halt::Paused);
+        }
         other => other?,
     }
     let Task::Listing(listing, header) = std::mem::take(&mut work.task) else { unreachable!("set above") };

@@ -1,5 +1,6 @@
 //! The etcd port under many calls at once.
 
+use engine::account::Share;
 use engine::time::Span;
 use front::Protocol;
 use protocol::command::{Command, Operation};
@@ -50,6 +51,59 @@ fn a_sorted_range_takes_only_a_share_of_the_memory_c94() {
     assert!(refusal.contains("too many keys to sort"), "{refusal}");
     let page = client.play(&format!("{sorted} limit=1")).concat();
     assert!(page.contains("kp"), "{page}");
+}
+
+/// A node with 16 values of 1 MB, and a connection that is about to send 40 sorts of them.
+fn with_sorts(limit: u64) -> (Raftkv, Connection) {
+    let mut server = Raftkv::at(0, MemoryCluster::new(1));
+    for number in 0..16 {
+        server.cluster.execute(&Command::Update { key: &[b'k', number], value: &vec![number; 1_000_000] });
+    }
+    let range = Message::default().with_bytes(1, "k").with_bytes(2, "l").with_number(3, limit);
+    let keys_by_value = range.with_number(5, 2).with_number(6, 4).with_number(8, 1);
+    let mut connection = Connection::new();
+    for _ in 0..40 {
+        connection.call("/etcdserverpb.KV/Range", &keys_by_value);
+    }
+    (server, connection)
+}
+
+/// Without a limit, each sort fails for its size.
+#[test]
+fn sorts_take_turns_even_if_they_fail_or_have_few_keys_c26() {
+    for limit in [0, 1] {
+        let (Raftkv { mut cluster, .. }, mut connection) = with_sorts(limit);
+        let socket = cluster.connect(0, Protocol::Etcd);
+        cluster.send(socket, &connection.take_output());
+        let mut ended = Vec::new();
+        for _ in 0..1_000 {
+            cluster.run_once();
+            let mut received = Vec::new();
+            connection.take_input(&cluster.receive(socket), &mut received);
+            assert!(received.len() <= 4, "limit {limit}: {} replies in one iteration", received.len());
+            ended.extend(statuses(received));
+            cluster.now += Span::millis(1);
+        }
+        assert_eq!(ended.len(), 40, "limit {limit}");
+        assert!(ended.iter().all(|(code, _)| (*code == 0) == (limit > 0)), "{ended:?}");
+    }
+}
+
+#[test]
+fn sorts_that_wait_for_memory_let_their_thread_sleep_c26() {
+    let (Raftkv { mut cluster, .. }, mut connection) = with_sorts(1);
+    let socket = cluster.connect(0, Protocol::Etcd);
+    let ledger = &mut cluster.nodes[0].front.service_mut().ledger;
+    let mut taken = 0;
+    ledger.count(Share::Replies, &mut taken, ledger.free(Share::Replies) - 500_000);
+    cluster.send(socket, &connection.take_output());
+    assert!((0..100).any(|_| !cluster.run_once()));
+
+    cluster.nodes[0].front.service_mut().ledger.count(Share::Replies, &mut taken, 0);
+    cluster.pass(Span::secs(1));
+    let mut received = Vec::new();
+    connection.take_input(&cluster.receive(socket), &mut received);
+    assert_eq!(statuses(received), vec![(0, String::new()); 40]);
 }
 
 #[test]
