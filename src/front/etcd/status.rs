@@ -113,12 +113,12 @@ statuses! {
     TOO_MANY_MEMBERS = FailedPrecondition, "raftkv: a cluster may have 9 members, so none was added: remove one first";
     URLS_TOO_LONG = InvalidArgument, "raftkv: a member's name and URLs may have 1 KiB together; the members were not changed";
     MEMBERS_NEED_LEVEL = FailedPrecondition, "raftkv: the members were not changed; that needs all members upgraded, and cluster-level = auto";
-    SORT_TOO_LARGE = ResourceExhausted, "raftkv: too many keys to sort, but any write was executed: give a limit or a smaller range, or raise client-bytes";
+    SORT_TOO_LARGE = ResourceExhausted, "raftkv: too many keys to sort, or too large ones, but any write was executed: ask for fewer keys, sort in the client, or raise client-bytes";
     REPLY_ABOVE_MEMORY = ResourceExhausted, "raftkv: the transaction reads too many ranges for one reply, but any write was executed: split it, or raise client-bytes";
     TOO_MANY_LEASE_KEYS = ResourceExhausted, "raftkv: the lease has too many keys to list: ask without its keys, or raise client-bytes";
     REPLY_ABOVE_2_GIB = ResourceExhausted, "raftkv: the reply is larger than gRPC allows, but any write was executed: give a limit";
     REPLY_COMPACTED = Unavailable, "raftkv: the reply waited for slow readers until its revision was compacted and the node needed that memory, but any write was executed: read again, with a limit; if this recurs, raise client-bytes and the node's memory";
-    REPLY_NOT_HELD = ResourceExhausted, "raftkv: the node holds too many unread replies, but any write was executed: make fewer large calls at once, or raise client-bytes";
+    REPLY_NOT_HELD = ResourceExhausted, "raftkv: other replies hold the memory that this one needs, but any write was executed: make fewer large calls at once, or raise client-bytes";
     REPLY_STALLED = Unavailable, "raftkv: the reply was read too slowly while others waited for memory, but any write was executed: read faster, or raise client-bytes";
     REQUEST_ABOVE_MEMORY = ResourceExhausted, "raftkv: the request needs more memory than this node has for one, and was not executed: send less, or raise client-bytes";
 }
