@@ -38,6 +38,13 @@ impl Capacities {
     };
 }
 
+/// Whether a follower with this capacity has no disk space for entries. On a full disk they would block the sync of its
+/// next vote. Before that, they would take the space of the snapshot that compacts its log. A follower that only lacks
+/// memory needs them, because they may free some.
+pub fn lacks_space(capacity: Capacity, is_disk_short: bool) -> bool {
+    capacity == Capacity::None || capacity == Capacity::Removals && is_disk_short
+}
+
 impl Raft {
     /// Sets this node's capacity, as determined by its free disk space and its settings.
     pub fn set_capacity(&mut self, capacity: Capacity) {
@@ -103,14 +110,12 @@ impl Raft {
         self.capacities = Capacities { own, own_alone, majority, majority_alone, others_have_more, is_cut_off };
     }
 
-    /// Leader: whether to stop sending entries to a follower. On a full disk they would block the sync of its next
-    /// vote. Before that, they would take the space of the snapshot that compacts its log. A follower that only lacks
-    /// memory needs them, because they may free some.
+    /// Leader: whether to stop sending entries to a follower that [`lacks_space`]. One that a majority needs takes them
+    /// into its reserve.
     pub(super) fn is_paused(&self, peer: &Progress) -> bool {
-        let Some(capacity) = peer.capacity else { return false };
-        let is_disk_short = || self.report_of(peer.id).is_some_and(|report| report.is_short_of_space);
-        let lacks_space = capacity == Capacity::None || capacity == Capacity::Removals && is_disk_short();
-        lacks_space && (self.capacities.majority.exceeds(capacity) || self.has_backlog(peer))
+        let Some(capacity) = peer.capacity.filter(|capacity| *capacity != Capacity::Enough) else { return false };
+        let is_disk_short = self.report_of(peer.id).is_some_and(|report| report.is_short_of_space);
+        lacks_space(capacity, is_disk_short) && (self.capacities.majority.exceeds(capacity) || self.has_backlog(peer))
     }
 
     /// Leader: the bytes that may be in flight to a follower. They still arrive after it is paused, and so must fit

@@ -55,6 +55,7 @@ use snapshot::Snapshots;
 use stalls::Stalls;
 use transfer::Transfer;
 
+pub use capacity::lacks_space;
 pub use digests::Digest;
 pub use memory_usage::MemoryUsage;
 pub use ready::{

@@ -29,8 +29,8 @@ use super::waits::Waits;
 use crate::account::Account;
 use crate::kv::sessions::SessionCounts;
 use crate::kv::Deadlines;
-use crate::limits;
 use crate::time::{Span, Time};
+use crate::{limits, raft};
 use atomic::Packed;
 pub(super) use atomic::Words;
 
@@ -329,20 +329,24 @@ impl Published {
             ClusterId(0) => Some(Kind::NotFormed),
             _ => None,
         };
-        let lacks_entries = self.leader_commit().is_some_and(|commit| commit > self.last_index());
-        let awaits_space = lacks_entries && self.capacity() == Capacity::None;
         readiness::judge(Facts {
             outside: outside.map(|kind| Finding::new(kind, self.why_not_formed())),
             is_sidelined: names.condition.is_unready && names.condition.own.is_stalled,
             has_leader: self.leader().is_some(),
             lag: self
                 .lag()
-                .or(awaits_space.then_some(Lag::Space))
+                .or(self.awaits_space().then_some(Lag::Space))
                 .or(names.condition.is_unready.then_some(Lag::Memory)),
             awaits_vote: self.awaits_vote(),
             is_unpublished: names.is_unpublished,
             lacks_history: self.lacks_history(),
         })
+    }
+
+    /// Whether the leader has committed entries that it does not send, because this node has no space for them (C-41).
+    fn awaits_space(&self) -> bool {
+        let lacks_entries = self.leader_commit().is_some_and(|commit| commit > self.last_index());
+        lacks_entries && raft::lacks_space(self.capacity(), self.disk().is_short_of_space)
     }
 
     fn lag(&self) -> Option<Lag> {
@@ -550,7 +554,7 @@ impl Published {
         }
         findings.extend(self.memory.findings());
         // A small lag resolves itself and is not reported. Clients detect lag by comparing the nodes.
-        if self.needs_snapshot() || self.awaits_vote() {
+        if self.needs_snapshot() || self.awaits_vote() || self.awaits_space() {
             findings.extend(self.ready().err().filter(|finding| finding.kind == Kind::CatchingUp));
         }
         findings

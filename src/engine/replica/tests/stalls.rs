@@ -276,11 +276,15 @@ fn nothing_relies_on_a_voter_that_cannot_carry_writes_c175() {
 #[test]
 fn a_follower_is_ready_only_while_its_disk_takes_entries_c177() {
     let mut rig = Rig::led(3);
-    for (capacity, is_ready) in [(Capacity::Removals, true), (Capacity::None, false), (Capacity::Enough, true)] {
+    for capacity in [Capacity::NoGrowth, Capacity::Removals, Capacity::None, Capacity::Enough] {
         rig.replicas[1].step(rig.now, Input::Capacity(capacity));
         rig.pass_ms(400);
         rig.write(0, 1, Span::secs(60));
         rig.pass_ms(400);
+        let is_ready = rig.replicas[1].published.last_index() == rig.replicas[0].published.last_index();
+        assert_eq!(is_ready, capacity < Capacity::Removals, "whether it gets entries with {capacity:?}");
+        let waits = rig.replicas[1].published.notes(rig.now).iter().any(|note| note.contains("wait for disk space"));
+        assert_eq!(waits, !is_ready, "{capacity:?}");
         assert_eq!(rig.stalled_and_ready(), [WELL, (false, is_ready), WELL], "{capacity:?}");
     }
 }
