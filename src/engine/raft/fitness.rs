@@ -80,7 +80,7 @@ impl Raft {
     pub fn set_reports(&mut self, now: Time, reports: impl IntoIterator<Item = (NodeId, DiskReport)>) {
         self.stalls.reports.clear();
         self.stalls.reports.extend(reports);
-        let is_needed = self.cannot_commit(now);
+        let is_needed = self.depends_on(now, |_, disk| disk == Disk::Hung);
         let hung = self.stalls.reports.iter().filter(|(_, report)| report.is_hung && !is_needed);
         self.stalls.hung = hung.map(|(id, _)| *id).collect();
     }
@@ -118,10 +118,10 @@ impl Raft {
         disk != Disk::Sound && self.configuration().voters.iter().filter(is_better).count() >= self.majority()
     }
 
-    /// Whether some voters' disks hang, and the other voters that are present are no majority.
+    /// Whether a majority needs voters that store no entries, because their disks hang or have no space for them.
     pub fn cannot_commit(&self, now: Time) -> bool {
-        let has_hung = self.voter_disks(now).any(|disk| disk == Disk::Hung);
-        has_hung && self.voter_disks(now).filter(|disk| *disk != Disk::Hung).count() < self.majority()
+        let is_paused = |voter| self.progress_of(voter).is_some_and(|peer| self.is_paused(peer));
+        self.depends_on(now, |voter, disk| disk == Disk::Hung || is_paused(voter))
     }
 
     /// Leader: whether the voters of `next` have a majority without the sidelined ones.
@@ -156,9 +156,11 @@ impl Raft {
         peer.lag.current_as_of.is_none() && is_new && self.links.contains(&peer.id)
     }
 
-    fn voter_disks(&self, now: Time) -> impl Iterator<Item = Disk> + '_ {
+    /// Whether some voters that are present are stuck, and the others that are present are no majority.
+    fn depends_on(&self, now: Time, is_stuck: impl Fn(NodeId, Disk) -> bool) -> bool {
         let voters = self.configuration().voters.iter();
-        voters.filter_map(move |voter| self.fitness(now, voter.id)).map(|fitness| fitness.disk)
+        let present = voters.filter_map(|voter| Some(is_stuck(voter.id, self.fitness(now, voter.id)?.disk)));
+        present.clone().any(|is_stuck| is_stuck) && present.filter(|is_stuck| !is_stuck).count() < self.majority()
     }
 
     pub(super) fn report_of(&self, member: NodeId) -> Option<DiskReport> {

@@ -384,7 +384,7 @@ impl Published {
         may_be && super::is_listed_as_learner(&self.listed(), own)
     }
 
-    /// Whether hung disks leave no majority that could commit a write (C-175).
+    /// Whether hung or full disks leave no majority that could commit a write (C-175).
     pub fn cannot_commit(&self) -> bool {
         self.names().condition.cannot_commit
     }

@@ -171,7 +171,8 @@ fn lagging(statuses: &[&NodeStatus], known: &[Finding]) -> Option<Finding> {
     (!nodes.is_empty()).then_some(Finding { nodes, remedy, ..finding })
 }
 
-/// Says that hung disks have stopped all writes. Only the leader is asked, because a follower may not reach all voters.
+/// Says that hung or full disks have stopped all writes. Only the leader is asked, because a follower may not reach all
+/// voters.
 fn stopped_writes(statuses: &[&NodeStatus]) -> Option<Finding> {
     let leader = statuses.iter().filter(|status| status.role == Role::Leader).max_by_key(|status| status.term)?;
     let cannot_commit = leader.counters.iter().any(|(name, _)| name == CANNOT_COMMIT_COUNTER);

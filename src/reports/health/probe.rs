@@ -6,7 +6,8 @@ use crate::{Finding, Kind};
 pub const HEALTHY: &str = r#"{"health":"true","reason":""}"#;
 pub const NO_LEADER: &str = "RAFT NO LEADER";
 pub const NO_SPACE: &str = "ALARM NOSPACE";
-pub const CANNOT_COMMIT: &str = "no write can be committed, because disks hang; `raftkv status` names the nodes";
+pub const CANNOT_COMMIT: &str =
+    "no write can be committed, because disks hang or are full; `raftkv status` names the nodes";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Probe {
@@ -38,7 +39,7 @@ pub struct Vitals {
     pub is_stopping: bool,
     /// The node refuses writes for lack of memory or disk space.
     pub is_full: bool,
-    /// Hung disks leave no majority for writes. Reads may still succeed.
+    /// Hung or full disks leave no majority for writes. Reads may still succeed.
     pub cannot_commit: bool,
     /// The node is a learner, or has no cluster.
     pub is_learner: bool,

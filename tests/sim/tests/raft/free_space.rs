@@ -106,13 +106,16 @@ fn a_follower_that_is_needed_gets_a_snapshot_instead_of_a_backlog_without_space_
         net.propose(0, "a key").expect("a majority has space");
         net.run(HB);
     }
+    assert!(!net.raft(0).cannot_commit(net.now));
     net.crash(1);
     net.run(ET.times(4));
     assert_eq!(net.last_index(2), before);
+    assert!(net.raft(0).cannot_commit(net.now), "not even a removal can be committed");
     net.snapshot(0);
     net.propose(0, "a removal").expect("it leads");
     net.run(HB.times(4));
     assert_eq!((net.node(2).fetches.len(), net.last_index(2)), (1, net.last_index(0)));
+    assert!(!net.raft(0).cannot_commit(net.now));
 }
 
 #[test]
