@@ -154,8 +154,9 @@ impl Plan {
             needs_space: budget.needs_space(),
             needs_all_space: budget.needs_all_space(),
             leaves_enough_free: budget.free + usage.spares >= budget.kept_free(),
-            // The other half covers the commit that ends the grant. Removals go on even if no snapshot fits.
-            log_grant: (for_log / 2).max(log_needs / 4),
+            // Entries can enlarge the next snapshot by their own size, so they may take half of the space. The other
+            // half covers the commit that ends the grant. Removals go on even if no snapshot fits.
+            log_grant: (for_log / 4).max(log_needs / 4),
             log_bytes_per_second: awaits_space.then(|| budget.log_rate()),
             is_tight: budget.is_tight(),
             next_max: Some(budget.next_max()).filter(is_near_limit),

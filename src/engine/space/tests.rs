@@ -357,6 +357,20 @@ fn the_log_stops_before_it_takes_the_space_of_the_next_snapshot_c41() {
     assert_eq!(plan(GIB), (Capacity::Removals, true, 64), "removals can make it fit");
 }
 
+/// Counterexample: a new member replays the log in one grant. Its state grows as much, and then fits into no snapshot.
+#[test]
+fn a_grant_leaves_space_for_the_state_that_its_entries_add_c41() {
+    for total in [40 * MIB, 256 * MIB, 8 * GIB] {
+        let sizes = Sizes { segment: default_segment_bytes(total), ..DEFAULTS };
+        let plan_after = |log| {
+            let volume = Volume { total, free: total - log, ..Volume::default() };
+            Plan::new(&sizes, &Usage { log, next: log, ..Usage::default() }, &volume, Capacity::Enough)
+        };
+        let last_commit = total / 8;
+        assert_eq!(plan_after(plan_after(0).log_grant + last_commit).capacity, Capacity::Enough, "{total} bytes");
+    }
+}
+
 /// A volume of 1 GiB has 905 MiB for files. The clients write faster than the disk takes the snapshot.
 #[test]
 fn a_log_that_would_outrun_its_snapshot_is_slowed_down_instead_of_refused_c41() {
