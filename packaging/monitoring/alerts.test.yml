@@ -123,6 +123,14 @@ tests:
         exp_samples: [{labels: '{job="raftkv-faulty"}', value: 1}]
   - interval: 1m
     input_series:
+      - {series: 'raftkv_problem{job="raftkv-healthy",kind="archive_gap"}', values: 0+0x10}
+      - {series: 'raftkv_problem{job="raftkv-faulty",kind="archive_gap"}', values: 1+0x10}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftkvArchiveGap", alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{job="raftkv-faulty"}', value: 1}]
+  - interval: 1m
+    input_series:
       - {series: 'raftkv_log_lines_dropped_total{job="raftkv-healthy"}', values: 7+0x10}
       - {series: 'raftkv_log_lines_dropped_total{job="raftkv-faulty"}', values: 0+1x10}
     promql_expr_test:

@@ -116,6 +116,12 @@ groups:
         annotations:
           summary: "The archive {{ $labels.archive }} of {{ $labels.job }} can restore no time of the last five minutes."
           description: "Check `raftkv archive run` and its messages."
+      - alert: RaftkvArchiveGap
+        expr: max by (job) (raftkv_problem{kind="archive_gap"}) == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "An archive of {{ $labels.job }} got a gap within the last day."
+          description: "`raftkv archive status` shows it. Check the archiver's log, and the nodes' free space."
       - alert: RaftkvLogLinesDropped
         expr: increase(raftkv_log_lines_dropped_total[10m]) > 0
         labels: {severity: info}

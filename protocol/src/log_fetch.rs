@@ -4,10 +4,10 @@
 //!
 //! | kind | payload, with sizes in bytes |
 //! |---|---|
-//! | 0xe3 | after (8), unstored (8), holder (8), most bytes (4), lag (4), length of the name (4), name |
+//! | 0xe3 | after (8), unstored (8), holder (8), most bytes (4), lag (4), gap (4), length of the name (4), name |
 //! | 0xe4 | cluster, last, previous, wall clock, log time, offset (8 each), flags (1), entries |
 //!
-//! Flag 1 says that `previous` is set, and flag 2 that the offset is.
+//! A gap of 2^32 - 1 stands for none. Flag 1 says that `previous` is set, and flag 2 that the offset is.
 
 use bytes::Bytes;
 
@@ -17,8 +17,9 @@ use crate::frame::{self, Frame, Out};
 use crate::ids::{ClusterId, Index, LogTime};
 use crate::wire::{put_bytes, Fields};
 
-const FETCH_HEAD_BYTES: usize = 36;
+const FETCH_HEAD_BYTES: usize = 40;
 const PAGE_HEAD_BYTES: usize = 49;
+const NO_GAP: u32 = u32::MAX;
 const HAS_PREVIOUS: u8 = 1;
 const HAS_OFFSET: u8 = 2;
 
@@ -39,6 +40,8 @@ pub struct LogFetch<'a> {
     pub archive: &'a str,
     /// The age in seconds of the newest time that this archive can restore, or [`LogFetch::NOT_RESTORABLE`].
     pub lag: u32,
+    /// The seconds since the client has last found that writes are missing from this archive for good, if it has.
+    pub gap_age: Option<u32>,
 }
 
 /// Consecutive committed entries, and the state of the log that they are from.
@@ -77,6 +80,7 @@ impl<'a> LogFetch<'a> {
             out.put_u64_le(self.holder);
             out.put_u32_le(self.bytes_max);
             out.put_u32_le(self.lag);
+            out.put_u32_le(self.gap_age.unwrap_or(NO_GAP));
             put_bytes(out, self.archive.as_bytes());
         });
     }
@@ -89,9 +93,10 @@ impl<'a> LogFetch<'a> {
         let holder = fields.u64("holder")?;
         let bytes_max = fields.u32("bytes max")?;
         let lag = fields.u32("lag")?;
+        let gap_age = Some(fields.u32("gap")?).filter(|age| *age != NO_GAP);
         let archive = fields.text("archive")?;
         fields.end()?;
-        Ok(Self { after, unstored, holder, bytes_max, archive, lag })
+        Ok(Self { after, unstored, holder, bytes_max, archive, lag, gap_age })
     }
 }
 

@@ -71,6 +71,8 @@ pub(crate) struct Progress {
     pub(crate) nodes: Vec<String>,
     /// Whether the last writes had no times.
     is_undated: bool,
+    /// When this process has last found that writes are missing from the archive for good.
+    gap_found_ms: Option<u64>,
 }
 
 pub(crate) struct Follower {
@@ -145,9 +147,10 @@ impl Archiver {
         self.progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A request for no entries, which reports the archive's lag and the log that it lacks.
+    /// A request for no entries, which reports the archive's lag, its last gap and the log that it lacks.
     pub(crate) fn hold(&self, now_ms: u64) -> LogFetch<'_> {
         let progress = self.progress();
+        let gap_age = progress.gap_found_ms.map(|then| now_ms.saturating_sub(then) / 1_000);
         LogFetch {
             after: progress.read,
             unstored: progress.read.0.saturating_sub(progress.stored.0),
@@ -155,12 +158,13 @@ impl Archiver {
             bytes_max: 0,
             archive: &self.name,
             lag: progress.lag(now_ms),
+            gap_age: gap_age.and_then(|age| age.try_into().ok()),
         }
     }
 
     /// Looks for the base, and for the chunks that were stored since the last call. Forgets the base if one is gone,
     /// as happens while a mount is away.
-    pub(crate) fn look_for_losses(&self) -> Result<(), Error> {
+    pub(crate) fn look_for_losses(&self, now_ms: u64) -> Result<(), Error> {
         let Progress { base, unchecked, .. } = self.progress().clone();
         let has_base = match base.map(|(_, base)| self.location.get(&base)) {
             Some(Err(Error::Damaged(_))) => false,
@@ -173,6 +177,12 @@ impl Archiver {
         let mut progress = self.progress();
         progress.unchecked.retain(|chunk| !checked.contains(&chunk.checksum));
         progress.base.take_if(|_| !has_base || !checked.is_subset(&listed));
+        // A short `--keep` lets a chunk expire before it is looked for.
+        let is_kept =
+            |chunk: &Object| self.keep_ms.is_none_or(|keep_ms| now_ms.saturating_sub(chunk.time_ms) < keep_ms);
+        if unchecked.iter().any(|chunk| is_kept(chunk) && !listed.contains(&chunk.checksum)) {
+            progress.gap_found_ms = Some(now_ms);
+        }
         Ok(())
     }
 
@@ -235,7 +245,7 @@ impl Follower {
             Error::Cluster(why) => Error::Cluster(format!("the archive may lack the last writes: {why}")),
             other => other,
         })?;
-        self.archiver.look_for_losses()?;
+        self.archiver.look_for_losses(self.cluster.now_ms())?;
         self.archiver.progress().has_base().then_some(()).ok_or(Error::NoBase)
     }
 
@@ -443,6 +453,7 @@ impl Follower {
                 }
                 Found::Gap if is_own(&strand) => {
                     (self.archiver.notes)(&format!("a gap begins: no node has the log after revision {index}"));
+                    self.archiver.progress().gap_found_ms = Some(self.cluster.now_ms());
                     return self.start(node, line, Some(Object::clone(&strand.tip)));
                 }
                 Found::Continued(_) | Found::Gap => {}

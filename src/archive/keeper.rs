@@ -87,7 +87,7 @@ impl Keeper {
         if now_ms.abs_diff(self.looked_ms) >= LOOKUP_MS {
             self.looked_ms = now_ms;
             // The follower reports a location that fails, and the next look covers the same chunks.
-            drop(self.archiver.look_for_losses());
+            drop(self.archiver.look_for_losses(now_ms));
         }
         self.surveyed_ms.take_if(|_| self.base.is_some() && !self.archiver.progress().has_base());
         let interval_ms = self.archiver.keep_ms.map_or(SURVEY_MS, |keep_ms| SURVEY_MS.min(keep_ms / 4));

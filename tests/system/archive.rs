@@ -249,6 +249,7 @@ fn no_index_harms_a_node_and_archivers_take_no_place_of_a_backup_c190() {
         bytes_max: u32::MAX,
         archive: "a",
         lag: u32::MAX,
+        gap_age: Some(0),
     };
     let mut archivers = [open(), open()];
     for archiver in &mut archivers {
@@ -259,7 +260,8 @@ fn no_index_harms_a_node_and_archivers_take_no_place_of_a_backup_c190() {
     }
     assert!(matches!(open().log(&after(0)), Err(FetchError::Gone { reason: GoneReason::Busy, .. })));
     cluster.succeed(&format!("snapshot save {}", cluster.dir.join("b.snap").display()));
-    assert!(cluster.succeed("status -o json").contains("archive_stale"));
+    let status = cluster.succeed("status -o json");
+    assert!(status.contains("archive_stale") && status.contains("archive_gap"), "{status}");
 }
 
 /// Counterexample: two backups run, and the archiver cannot connect until one of them ends.

@@ -623,7 +623,16 @@ fn lost_chunks_are_noticed_within_a_minute_or_at_a_stop_c196() {
         rig.run(if is_stopped { 3_000 } else { 63_000 }, true);
         let (_, objects) = Location(rig.bucket.clone()).lines("").expect("listed").pop_last().expect("a line");
         assert!(!Strand::all(&objects)[0].bases.is_empty(), "the newest chunks have a base");
+        assert!(rig.world().gap_age.is_some(), "the nodes learn of the loss");
     }
+}
+
+#[test]
+fn chunks_that_expire_are_no_gap_c196() {
+    let mut rig = Rig::new(1, Some(KEEP_MS));
+    rig.run(130_000, true);
+    assert!(rig.strands()[0].chunks[0].from.index > Index(100), "the first chunks have expired");
+    assert_eq!(rig.world().gap_age, None);
 }
 
 #[test]
@@ -637,6 +646,7 @@ fn an_archive_lacks_a_base_from_a_gap_until_the_next_one_c196() {
     let mut rig = Rig::new(1, None);
     rig.run(3_000, true);
     assert!(!lacks_base(&rig));
+    assert_eq!(rig.world().gap_age, None);
     rig.world().pass(2_000);
     (0..3).for_each(|_| rig.world().write());
     let last = rig.world().last();
@@ -646,4 +656,5 @@ fn an_archive_lacks_a_base_from_a_gap_until_the_next_one_c196() {
     assert!(lacks_base(&rig));
     rig.run(3_000, true);
     assert!(!lacks_base(&rig));
+    assert!(matches!(rig.world().gap_age, Some(1..=9)), "the nodes learn of the gap, although the lag is small again");
 }

@@ -61,8 +61,9 @@ pub(super) struct World {
     pub(super) now_ms: u64,
     /// How far the archivers' clock is ahead.
     pub(super) archiver_ahead_ms: i64,
-    /// The lag that an archiver has reported last.
+    /// The lag that an archiver has reported last, and the age of its gap.
     pub(super) lag: Option<u32>,
+    pub(super) gap_age: Option<u32>,
     /// The index after which an archiver has last asked a node to keep the log.
     pub(super) held_after: Option<u64>,
     /// How often the addresses were asked for. That takes seconds if a node hangs.
@@ -100,6 +101,7 @@ impl World {
             now_ms: BEGINNING_MS,
             archiver_ahead_ms: 0,
             lag: None,
+            gap_age: None,
             held_after: None,
             searches: 0,
             lacks_times: false,
@@ -307,6 +309,7 @@ impl Node for Connection {
         let mut world = self.world.0.borrow_mut();
         if !fetch.archive.is_empty() {
             world.lag = Some(fetch.lag);
+            world.gap_age = fetch.gap_age;
         }
         if fetch.holder != 0 && fetch.after != LogFetch::END {
             world.held_after = Some(fetch.after.0 - fetch.unstored);

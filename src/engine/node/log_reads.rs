@@ -30,7 +30,7 @@ pub fn page(
     now: Time,
     wall_clock_ms: u64,
 ) -> Result<LogPage, WalError> {
-    published.archive.report(now, fetch.archive, fetch.lag);
+    published.archive.report(now, fetch);
     let last = published.archive.readable();
     let after = if fetch.after == LogFetch::END { last } else { fetch.after };
     let previous = if after <= last { reader.position(after)? } else { None };

@@ -553,6 +553,7 @@ impl Published {
             findings.extend(self.history.findings(self.log_time(now)));
         }
         findings.extend(self.memory.findings());
+        findings.extend(self.archive.findings(now));
         // A small lag resolves itself and is not reported. Clients detect lag by comparing the nodes.
         if self.needs_snapshot() || self.awaits_vote() || self.awaits_space() {
             findings.extend(self.ready().err().filter(|finding| finding.kind == Kind::CatchingUp));

@@ -1,21 +1,35 @@
-//! The index up to which an archiver may read, and the lag of each archive (C-190, C-196).
+//! The index up to which an archiver may read, and the lag and the last gap of each archive (C-190, C-196).
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
+use health::{Finding, Kind};
+use protocol::log_fetch::LogFetch;
 use protocol::Index;
 
 use crate::compact::SmallMap;
 use crate::limits::{ARCHIVES_MAX, ARCHIVE_NAME_BYTES_MAX};
-use crate::time::Time;
+use crate::time::{Span, Time};
+
+/// A gap never closes, so its warning ends after this time. Operators who look once a day still see it.
+const GAP_WARNING: Span = Span::secs(24 * 3_600);
 
 #[derive(Debug, Default)]
 pub struct PublishedArchive {
     readable: AtomicU64,
-    /// The last lag of each archive in seconds, and when it was reported.
-    reports: Mutex<SmallMap<String, (u32, Time)>>,
+    /// By the archive's name.
+    reports: Mutex<SmallMap<String, Report>>,
     /// Whether there are reports. The raft thread asks that for each batch.
     is_expected: AtomicBool,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Report {
+    /// The last lag in seconds, and when it was reported.
+    lag: u32,
+    at: Time,
+    /// The end of the warning about a gap. It outlasts a restart of the archiver, which forgets the gap.
+    warns_until: Option<Time>,
 }
 
 impl PublishedArchive {
@@ -31,8 +45,14 @@ impl PublishedArchive {
         self.readable.store(index.0, Ordering::Release);
     }
 
-    /// Records the lag of an archive. An empty name is no report.
-    pub fn report(&self, now: Time, name: &str, lag: u32) {
+    /// Makes an archive known before its archiver reports.
+    pub fn expect(&self, now: Time, archive: &str) {
+        self.report(now, &LogFetch { archive, lag: LogFetch::NOT_RESTORABLE, ..LogFetch::default() });
+    }
+
+    /// Records what a request says about its archive. An empty name is no report.
+    pub fn report(&self, now: Time, fetch: &LogFetch<'_>) {
+        let LogFetch { archive: name, lag, gap_age, .. } = *fetch;
         if name.is_empty() {
             return;
         }
@@ -41,7 +61,10 @@ impl PublishedArchive {
         let name = &name[name.len().saturating_sub(ARCHIVE_NAME_BYTES_MAX)..];
         let mut reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
         if reports.len() < ARCHIVES_MAX || reports.contains_key(name) {
-            reports.insert(name.to_owned(), (lag, now));
+            let left = gap_age.and_then(|age| GAP_WARNING.0.checked_sub(Span::secs(age.into()).0));
+            let earlier = reports.get(name).and_then(|report| report.warns_until);
+            let warns_until = left.map(|left| now + Span(left)).max(earlier);
+            reports.insert(name.to_owned(), Report { lag, at: now, warns_until });
         }
         self.is_expected.store(true, Ordering::Relaxed);
     }
@@ -54,29 +77,52 @@ impl PublishedArchive {
     pub fn lags(&self, now: Time) -> SmallMap<String, u32> {
         let age = |then| u32::try_from(now.since(then).as_millis() / 1_000).unwrap_or(u32::MAX);
         let reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
-        reports.iter().map(|(name, &(lag, then))| (name.clone(), lag.saturating_add(age(then)))).collect()
+        reports.iter().map(|(name, report)| (name.clone(), report.lag.saturating_add(age(report.at)))).collect()
+    }
+
+    /// The warnings about recent gaps. Their texts are the same on all nodes, so that `status` shows each once.
+    pub(super) fn findings(&self, now: Time) -> Vec<Finding> {
+        let reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
+        let with_gaps = reports.iter().filter(|(_, report)| Some(now) < report.warns_until);
+        let text = |name| format!("the archive {name} got a gap within the last day, so it cannot restore some writes");
+        with_gaps.map(|(name, _)| Finding::new(Kind::ArchiveGap, text(name))).collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::time::Span;
+
+    fn report(archive: &PublishedArchive, now: Time, name: &str, lag: u32) {
+        archive.report(now, &LogFetch { archive: name, lag, ..LogFetch::default() });
+    }
+
+    #[test]
+    fn a_gap_is_a_warning_for_a_day_even_if_its_archiver_restarts_c196() {
+        let archive = PublishedArchive::default();
+        let hours = |count: u64| Time(0) + Span::secs(3_600 * count);
+        for (name, gap_age) in [("whole", None), ("recent", Some(3_600)), ("old", Some(u32::MAX - 1))] {
+            archive.report(hours(1), &LogFetch { archive: name, gap_age, ..LogFetch::default() });
+        }
+        report(&archive, hours(2), "recent", 0);
+        assert_eq!([0, 23, 24].map(|count| archive.findings(hours(count)).len()), [1, 1, 0]);
+        assert!(archive.findings(hours(2))[0].text.starts_with("the archive recent "));
+    }
 
     #[test]
     fn each_archive_ages_by_itself_and_names_are_harmless_and_bounded_c196() {
         let archive = PublishedArchive::default();
-        archive.report(Time(0), "", 1);
+        report(&archive, Time(0), "", 1);
         assert!(!archive.is_expected());
         let later = Time(0) + Span::millis(9_000);
-        archive.report(Time(0), "dead", 1);
-        archive.report(Time(0), "silent", u32::MAX);
-        archive.report(later, "a\"\\\n\u{1b}é", 2);
+        report(&archive, Time(0), "dead", 1);
+        report(&archive, Time(0), "silent", u32::MAX);
+        report(&archive, later, "a\"\\\n\u{1b}é", 2);
         let expected = [("a_____", 2), ("dead", 10), ("silent", u32::MAX)].map(|(name, lag)| (name.to_owned(), lag));
         assert_eq!(archive.lags(later), SmallMap::from_iter(expected));
 
-        (0..99).for_each(|number| archive.report(later, &format!("{number:999}"), 0));
-        archive.report(later, "dead", 3);
+        (0..99).for_each(|number| report(&archive, later, &format!("{number:999}"), 0));
+        report(&archive, later, "dead", 3);
         let lags = archive.lags(later);
         assert_eq!((lags.len(), lags["dead"]), (ARCHIVES_MAX, 3));
         assert!(lags.keys().all(|name| name.len() <= ARCHIVE_NAME_BYTES_MAX));

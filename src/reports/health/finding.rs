@@ -79,6 +79,8 @@ kinds! {
     RestartNeeded = "restart_needed";
     /// An archive is not known to restore any time of the last five minutes, or its newest writes have no times.
     ArchiveStale = "archive_stale";
+    /// An archiver has found within the last day that writes are missing from its archive for good.
+    ArchiveGap = "archive_gap";
     /// A leader's clock was set back, and the history still has revisions from before that.
     ClockJumped = "clock_jumped";
     /// The size limit of the history leaves less than ten minutes of it.
@@ -103,6 +105,7 @@ impl Kind {
                 | SettingDiffers
                 | RestartNeeded
                 | ArchiveStale
+                | ArchiveGap
                 | ClockJumped
                 | HistoryShort
                 | OpenToEveryone
@@ -141,6 +144,7 @@ impl Kind {
             Kind::HistoryShort => "raise history-bytes-max, or add memory or disk space where nodes are short of it",
             Kind::RateLimited => "`raftkv top --slow` shows whose, and `raftkv clients limit` lists the limits",
             Kind::ArchiveStale => "check its archiver; to retire it, restart the nodes without it in `archives`",
+            Kind::ArchiveGap => "`raftkv archive status` shows it; check the archiver's log, and the nodes' free space",
             Kind::DiskShort => "give its data directory space for four times the keys and the history, plus 256 MiB",
             Kind::LessMemory => "give all nodes the same memory",
             Kind::OpenToEveryone => "unless the whole network is trusted, set up users or require TLS",

@@ -12,7 +12,6 @@ use engine::replica::{Published, Stop};
 use engine::time::Time;
 use front::{etcd, redis, Protocol};
 use health::{Finding, Kind, Probe, Vitals};
-use protocol::log_fetch::LogFetch;
 use protocol::members::Members;
 use protocol::reply::{Build, NodeStatus};
 
@@ -92,7 +91,7 @@ impl Process {
         let for_tls = if config.tls.is_some() { limits::tls::OPEN_FILES_KEPT } else { 0 };
         let kept = limits::OPEN_FILES_KEPT + for_tls + 3 * usize::from(config.io_threads);
         let live = Live::new(&config);
-        config.archives.iter().for_each(|name| published.archive.report(started, name, LogFetch::NOT_RESTORABLE));
+        config.archives.iter().for_each(|name| published.archive.expect(started, name));
         Process {
             redis: Arc::new(redis::Shared::new(config.of_redis(), started, SplitMix64::new(started.0).draw())),
             etcd: Arc::new(etcd::Shared::new(config.of_etcd())),
