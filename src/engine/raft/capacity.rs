@@ -111,7 +111,7 @@ impl Raft {
     }
 
     /// Leader: whether to stop sending entries to a follower that [`lacks_space`]. One that a majority needs takes them
-    /// into its reserve.
+    /// into its reserve, unless it has a backlog.
     pub(super) fn is_paused(&self, peer: &Progress) -> bool {
         let Some(capacity) = peer.capacity.filter(|capacity| *capacity != Capacity::Enough) else { return false };
         let is_disk_short = self.report_of(peer.id).is_some_and(|report| report.is_short_of_space);

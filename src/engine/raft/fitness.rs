@@ -158,9 +158,14 @@ impl Raft {
 
     /// Whether some voters that are present are stuck, and the others that are present are no majority.
     fn depends_on(&self, now: Time, is_stuck: impl Fn(NodeId, Disk) -> bool) -> bool {
-        let voters = self.configuration().voters.iter();
-        let present = voters.filter_map(|voter| Some(is_stuck(voter.id, self.fitness(now, voter.id)?.disk)));
-        present.clone().any(|is_stuck| is_stuck) && present.filter(|is_stuck| !is_stuck).count() < self.majority()
+        let mut present = 0;
+        let mut stuck = 0;
+        for voter in &self.configuration().voters {
+            let Some(Fitness { disk, .. }) = self.fitness(now, voter.id) else { continue };
+            present += 1;
+            stuck += usize::from(is_stuck(voter.id, disk));
+        }
+        stuck > 0 && present - stuck < self.majority()
     }
 
     pub(super) fn report_of(&self, member: NodeId) -> Option<DiskReport> {

@@ -329,21 +329,20 @@ impl Published {
             ClusterId(0) => Some(Kind::NotFormed),
             _ => None,
         };
+        let awaits_space = self.awaits_space().then_some(Lag::Space);
         readiness::judge(Facts {
             outside: outside.map(|kind| Finding::new(kind, self.why_not_formed())),
             is_sidelined: names.condition.is_unready && names.condition.own.is_stalled,
             has_leader: self.leader().is_some(),
-            lag: self
-                .lag()
-                .or(self.awaits_space().then_some(Lag::Space))
-                .or(names.condition.is_unready.then_some(Lag::Memory)),
+            // A lack of space comes first, because it causes the other kinds of lag.
+            lag: awaits_space.or(self.lag()).or(names.condition.is_unready.then_some(Lag::Memory)),
             awaits_vote: self.awaits_vote(),
             is_unpublished: names.is_unpublished,
             lacks_history: self.lacks_history(),
         })
     }
 
-    /// Whether the leader has committed entries that it does not send, because this node has no space for them (C-41).
+    /// Whether this node lacks committed entries, and has so little disk space that the leader may withhold them (C-41).
     fn awaits_space(&self) -> bool {
         let lacks_entries = self.leader_commit().is_some_and(|commit| commit > self.last_index());
         lacks_entries && raft::lacks_space(self.capacity(), self.disk().is_short_of_space)
@@ -543,6 +542,7 @@ impl Published {
         let refused = match self.capacity() {
             Capacity::Enough => None,
             Capacity::NoGrowth => Some("writes that enlarge the state"),
+            Capacity::Removals if self.cannot_commit() => Some("removals cannot be committed, and other writes"),
             Capacity::Removals => Some("all writes but removals"),
             Capacity::None => Some("all writes"),
         };

@@ -54,9 +54,9 @@ pub(crate) struct Condition {
     /// The report that the peers have.
     pub(crate) own: DiskReport,
     /// This node is stalled or waits for memory, and is sidelined. One that is only short of space still serves reads
-    /// and forwards writes.
+    /// and forwards writes, until it is paused.
     pub(crate) is_unready: bool,
-    /// Some voters are hung, and the other connected ones are no majority.
+    /// Some voters are hung or paused for space, and the other connected ones are no majority.
     pub(crate) cannot_commit: bool,
     /// The impaired members among this node and those connected to it.
     pub(crate) impaired: Vec<NodeId>,

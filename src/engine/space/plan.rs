@@ -154,8 +154,8 @@ impl Plan {
             needs_space: budget.needs_space(),
             needs_all_space: budget.needs_all_space(),
             leaves_enough_free: budget.free + usage.spares >= budget.kept_free(),
-            // Entries can enlarge the next snapshot by their own size, so they may take half of the space. The other
-            // half covers the commit that ends the grant. Removals go on even if no snapshot fits.
+            // An entry can take space twice, in the log and in the next snapshot. A quarter thus leaves half of the
+            // space for the commit that ends the grant. Removals go on even if no snapshot fits.
             log_grant: (for_log / 4).max(log_needs / 4),
             log_bytes_per_second: awaits_space.then(|| budget.log_rate()),
             is_tight: budget.is_tight(),

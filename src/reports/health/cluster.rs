@@ -20,7 +20,7 @@ pub const LIMITED_COUNTER: &str = "rate_limited";
 pub const RESTORED_COUNTER: &str = "restored_founder";
 /// The status counter with the term of the last entry in the log. Only a node without a leader has it.
 pub const LAST_TERM_COUNTER: &str = "last_log_term";
-/// The status counter of a node that knows of no majority whose disks work.
+/// The status counter of a node that knows of no majority whose disks store entries.
 pub const CANNOT_COMMIT_COUNTER: &str = "cannot_commit";
 
 /// Begins the status counters with the lags of archives in seconds. The archive's name follows.
@@ -176,7 +176,7 @@ fn lagging(statuses: &[&NodeStatus], known: &[Finding]) -> Option<Finding> {
 fn stopped_writes(statuses: &[&NodeStatus]) -> Option<Finding> {
     let leader = statuses.iter().filter(|status| status.role == Role::Leader).max_by_key(|status| status.term)?;
     let cannot_commit = leader.counters.iter().any(|(name, _)| name == CANNOT_COMMIT_COUNTER);
-    let finding = Finding::new(Kind::Stalled, "writes have stopped: no majority of the voters has a working disk");
+    let finding = Finding::new(Kind::Stalled, "writes have stopped: no majority of the voters can store them");
     cannot_commit.then_some(Finding {
         remedy: Some("writes go on by themselves once the disks respond and have space"),
         ..finding
