@@ -72,7 +72,7 @@ pub(crate) struct Progress {
     /// Whether the last writes had no times.
     is_undated: bool,
     /// When this process has last found that writes are missing from the archive for good.
-    gap_found_ms: Option<u64>,
+    pub(crate) gap_found_ms: Option<u64>,
 }
 
 pub(crate) struct Follower {
@@ -180,7 +180,7 @@ impl Archiver {
         // A short `--keep` lets a chunk expire before it is looked for.
         let is_kept =
             |chunk: &Object| self.keep_ms.is_none_or(|keep_ms| now_ms.saturating_sub(chunk.time_ms) < keep_ms);
-        if unchecked.iter().any(|chunk| is_kept(chunk) && !listed.contains(&chunk.checksum)) {
+        if unchecked.iter().any(|chunk| chunk.has_entries() && is_kept(chunk) && !listed.contains(&chunk.checksum)) {
             progress.gap_found_ms = Some(now_ms);
         }
         Ok(())
@@ -453,8 +453,10 @@ impl Follower {
                 }
                 Found::Gap if is_own(&strand) => {
                     (self.archiver.notes)(&format!("a gap begins: no node has the log after revision {index}"));
+                    self.start(node, line, Some(Object::clone(&strand.tip)))?;
+                    // After a failed start, the next search may still find a node that has the log.
                     self.archiver.progress().gap_found_ms = Some(self.cluster.now_ms());
-                    return self.start(node, line, Some(Object::clone(&strand.tip)));
+                    return Ok(());
                 }
                 Found::Continued(_) | Found::Gap => {}
                 Found::Fork => {

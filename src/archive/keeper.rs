@@ -135,7 +135,10 @@ impl Keeper {
         }
         if self.base.is_none() {
             archiver.progress().base = None;
-            known.inspect(|_| (archiver.notes)("the location has lost objects, so it needs a new base"));
+            if known.is_some() {
+                (archiver.notes)("the location has lost objects, so it needs a new base");
+                archiver.progress().gap_found_ms = Some(self.cluster.now_ms());
+            }
         }
         archiver.keep_ms.inspect(|keep_ms| self.prune(&strands, tip, *keep_ms));
         Ok(())
