@@ -115,6 +115,13 @@ impl Kind {
         )
     }
 
+    /// Whether a node reports this kind without a note. Clients of 0.4.0 take a note of an unknown kind for a problem,
+    /// so every warning that they do not know has its text in the name of a counter.
+    fn is_without_note(self) -> bool {
+        use Kind::*;
+        self.is_warning() && !matches!(self, ReloadFailed | HistoryShort | LessMemory)
+    }
+
     /// Whether a node can detect this kind by itself. The other kinds require a client that queries all nodes.
     pub fn is_reported_by_nodes(self) -> bool {
         use Kind::*;
@@ -210,8 +217,12 @@ impl Finding {
     }
 
     /// Adds a node's own findings to its status. The text of each finding becomes a note. The kinds are encoded separately as counters,
-    /// because older clients expect the notes to be plain text.
-    pub fn report(findings: Vec<Finding>, status: &mut NodeStatus) {
+    /// because older clients expect the notes to be plain text. The exception is [`Kind::is_without_note`].
+    pub fn report(mut findings: Vec<Finding>, status: &mut NodeStatus) {
+        let without_notes = findings.extract_if(.., |finding| finding.kind.is_without_note());
+        status
+            .counters
+            .extend(without_notes.map(|Finding { kind, text, .. }| (format!("{}:{text}", kind.counter()), 1)));
         for &kind in Kind::ALL {
             let positions = findings.iter().zip(0..u64::BITS).filter(|(finding, _)| finding.kind == kind);
             let bits = positions.fold(0, |bits, (_, position)| bits | 1 << position);
@@ -229,10 +240,15 @@ impl Finding {
         };
         let finding =
             |(note, position): (&String, u32)| Finding::new(kind(position).unwrap_or(Kind::Other), note).of(status.id);
-        status.notes.iter().zip(0..).map(finding).collect()
+        let without_note = |(counter, _): &(String, u64)| {
+            let (name, text) = counter.strip_prefix(COUNTER_PREFIX)?.split_once(':')?;
+            let kind = Kind::ALL.iter().find(|kind| kind.name() == name)?;
+            Some(Finding::new(*kind, text).of(status.id))
+        };
+        status.notes.iter().zip(0..).map(finding).chain(status.counters.iter().filter_map(without_note)).collect()
     }
 
-    /// Whether a status counter only encodes the kinds of findings.
+    /// Whether a status counter only encodes findings.
     pub fn is_carrier(counter: &str) -> bool {
         counter.starts_with(COUNTER_PREFIX)
     }
@@ -270,6 +286,21 @@ mod tests {
         let findings = crate::judge(&[(0, Role::Leader), (1, Role::Follower), (2, Role::Learner)].map(node));
         let advice = |finding: &Finding| (finding.nodes.clone(), finding.with_remedy().contains("stop no other node"));
         assert_eq!(findings.iter().map(advice).collect::<Vec<_>>(), [(vec![0, 1], true), (vec![2], false)]);
+    }
+
+    #[test]
+    fn a_released_client_takes_no_warning_for_a_problem() {
+        let released_warnings = ["reload_failed", "history_short", "less_memory"];
+        for &kind in Kind::ALL.iter().filter(|kind| kind.is_warning() && kind.is_reported_by_nodes()) {
+            let findings = [Finding::new(Kind::SlowDisk, "a"), Finding::new(kind, "b: c")].map(|it| it.of(NodeId(0)));
+            let mut status = NodeStatus::default();
+            Finding::report(findings.iter().rev().cloned().collect(), &mut status);
+            assert_eq!(status.notes.len() == 2, released_warnings.contains(&kind.name()), "{kind:?}");
+            assert!(status.counters.iter().all(|(name, _)| Finding::is_carrier(name)));
+            let mut reported = Finding::reported(&status);
+            reported.sort_by_key(|finding| finding.kind);
+            assert_eq!(reported, findings);
+        }
     }
 
     #[test]

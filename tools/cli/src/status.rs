@@ -135,6 +135,7 @@ fn row_as_json(row: &Row) -> Value {
     if let (Some(status), Some(fields)) = (&row.status, object.as_object_mut()) {
         let connected = status.members.iter().filter(|member| member.connected).map(|member| member.id.0);
         let counters = status.counters.iter().filter(|(name, _)| !Finding::is_carrier(name));
+        let findings = Finding::reported(status);
         let more = json!({
             "term": status.term.0,
             "commit_index": status.commit_index.0,
@@ -145,8 +146,8 @@ fn row_as_json(row: &Row) -> Value {
             "name": status.name,
             "cluster": format!("{:016x}", status.cluster.0),
             "keys": status.keys,
-            "notes": status.notes,
-            "findings": Finding::reported(status),
+            "notes": Vec::from_iter(findings.iter().map(|finding| &finding.text)),
+            "findings": findings,
             "connected": connected.collect::<Vec<_>>(),
             "version": status.build.version,
             "commit": status.build.commit,

@@ -33,7 +33,7 @@ pub(super) fn text(rows: &[Row], colour: bool) -> String {
 
 /// Formats one node and the problems that it reports.
 pub(super) fn of_one(row: &Row) -> String {
-    let notes = row.status.iter().flat_map(|status| &status.notes).map(|note| wrap(note) + "\n");
+    let notes = row.status.iter().flat_map(health::Finding::reported).map(|finding| wrap(&finding.text) + "\n");
     format!("{}{}", notes.collect::<String>(), nodes(std::slice::from_ref(row)).trim_end())
 }
 
