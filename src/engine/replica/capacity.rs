@@ -249,11 +249,12 @@ fn fits(capacity: Capacity, fullness: Fullness, command: &Command<'_>, store: &S
     let grows_at_most =
         |bytes: i64| command.accesses().all(|access| growth(&access, store).is_some_and(|growth| growth <= bytes));
     let only_updates = || command.accesses().all(|access| !access.kind.may_create() || store.get(access.key).is_some());
-    let opens_lease = matches!(command, Command::OpenLease { .. } | Command::OpenNamedLease { .. });
+    // Only a store that has just become full has a margin for growth. A short disk has none.
+    let has_margin = (capacity, fullness) == (Capacity::NoGrowth, Fullness::Full);
     match (capacity, fullness) {
         (Capacity::Enough, _) => true,
         (Capacity::None, _) => false,
-        (_, Fullness::Beyond | Fullness::Exhausted) if opens_lease || adds_to_users(command, store) => false,
+        _ if !has_margin && grows_beside_keys(command, store) => false,
         (Capacity::Removals, _) => {
             command.accesses().all(|access| access.kind == AccessKind::Remove || !access.kind.writes())
         }
@@ -265,17 +266,22 @@ fn fits(capacity: Capacity, fullness: Fullness, command: &Command<'_>, store: &S
     }
 }
 
-/// Whether the command enlarges users and roles that are large enough to count towards the limit of the keys.
-fn adds_to_users(command: &Command<'_>, store: &Store) -> bool {
-    let adds = match command {
-        Command::ChangeUsers(change) => matches!(change.action, UserAction::Add(_) | UserAction::Grant(..)),
-        Command::ChangeAuth(change) => matches!(
-            change,
-            AuthChange::AddRole { .. } | AuthChange::GrantPermission { .. } | AuthChange::GrantRole { .. }
-        ),
+/// Whether the command enlarges the state in a way that its accesses do not show. Without accesses, it would pass for
+/// a removal, and could use up the space that real removals need.
+fn grows_beside_keys(command: &Command<'_>, store: &Store) -> bool {
+    // Users and roles count only once they are large enough to be charged.
+    let are_users_charged = || store.users().charge() > 0;
+    match command {
+        Command::OpenLease { .. } | Command::OpenNamedLease { .. } => true,
+        Command::ChangeUsers(change) => {
+            matches!(change.action, UserAction::Add(_) | UserAction::Grant(..)) && are_users_charged()
+        }
+        Command::ChangeAuth(
+            AuthChange::AddRole { .. } | AuthChange::GrantPermission { .. } | AuthChange::GrantRole { .. },
+        ) => are_users_charged(),
+        // Sessions are few and expire soon, and a native client needs one for its removals.
         _ => false,
-    };
-    adds && store.users().charge() > 0
+    }
 }
 
 /// Whether the command removes as many bytes as it writes. Each group must do so on its own, because the removals of
@@ -369,6 +375,7 @@ mod tests {
             (Command::Increment { key: new, by: 1 }, Capacity::NoGrowth),
             (Command::Remove { key }, Capacity::None),
             (Command::OpenSession, Capacity::None),
+            (Command::OpenLease { ttl_ms: 1_000 }, Capacity::NoGrowth),
             (Command::KeepAlive, Capacity::None),
             (Command::CloseSession, Capacity::None),
             (Command::Batch(both.batch().expect("two")), Capacity::Removals),
@@ -384,6 +391,15 @@ mod tests {
                 );
             }
         }
+    }
+
+    /// Counterexample: clients go on opening leases on a full disk, until neither a snapshot nor a removal fits.
+    #[test]
+    fn a_lease_is_opened_only_within_the_margin_of_a_full_store_c41() {
+        let opens = |(capacity, fullness)| fits(capacity, fullness, &Command::OpenLease { ttl_ms: 1_000 }, &store());
+        let limits = [Fullness::Below, Fullness::Full, Fullness::Beyond];
+        assert_eq!(limits.map(|fullness| (Capacity::NoGrowth, fullness)).map(opens), [false, true, false]);
+        assert_eq!(limits.map(|fullness| (Capacity::Removals, fullness)).map(opens), [false; 3]);
     }
 
     #[test]
