@@ -40,7 +40,7 @@ pub struct LogFetch<'a> {
     pub archive: &'a str,
     /// The age in seconds of the newest time that this archive can restore, or [`LogFetch::NOT_RESTORABLE`].
     pub lag: u32,
-    /// The seconds since the client has last found that writes are missing from this archive for good, if it has.
+    /// The seconds since this archive has resumed after its newest gap, if it has one.
     pub gap_age: Option<u32>,
 }
 

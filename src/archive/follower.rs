@@ -71,8 +71,8 @@ pub(crate) struct Progress {
     pub(crate) nodes: Vec<String>,
     /// Whether the last writes had no times.
     is_undated: bool,
-    /// When this process has last found that writes are missing from the archive for good.
-    pub(crate) gap_found_ms: Option<u64>,
+    /// The time at which the line has resumed after its newest gap, as of the keeper's last survey.
+    pub(crate) last_gap_ms: Option<u64>,
 }
 
 pub(crate) struct Follower {
@@ -150,7 +150,7 @@ impl Archiver {
     /// A request for no entries, which reports the archive's lag, its last gap and the log that it lacks.
     pub(crate) fn hold(&self, now_ms: u64) -> LogFetch<'_> {
         let progress = self.progress();
-        let gap_age = progress.gap_found_ms.map(|then| now_ms.saturating_sub(then) / 1_000);
+        let gap_age = progress.last_gap_ms.map(|then| now_ms.saturating_sub(then) / 1_000);
         LogFetch {
             after: progress.read,
             unstored: progress.read.0.saturating_sub(progress.stored.0),
@@ -164,7 +164,7 @@ impl Archiver {
 
     /// Looks for the base, and for the chunks that were stored since the last call. Forgets the base if one is gone,
     /// as happens while a mount is away.
-    pub(crate) fn look_for_losses(&self, now_ms: u64) -> Result<(), Error> {
+    pub(crate) fn look_for_losses(&self) -> Result<(), Error> {
         let Progress { base, unchecked, .. } = self.progress().clone();
         let has_base = match base.map(|(_, base)| self.location.get(&base)) {
             Some(Err(Error::Damaged(_))) => false,
@@ -177,12 +177,6 @@ impl Archiver {
         let mut progress = self.progress();
         progress.unchecked.retain(|chunk| !checked.contains(&chunk.checksum));
         progress.base.take_if(|_| !has_base || !checked.is_subset(&listed));
-        // A short `--keep` lets a chunk expire before it is looked for.
-        let is_kept =
-            |chunk: &Object| self.keep_ms.is_none_or(|keep_ms| now_ms.saturating_sub(chunk.time_ms) < keep_ms);
-        if unchecked.iter().any(|chunk| chunk.has_entries() && is_kept(chunk) && !listed.contains(&chunk.checksum)) {
-            progress.gap_found_ms = Some(now_ms);
-        }
         Ok(())
     }
 
@@ -245,7 +239,7 @@ impl Follower {
             Error::Cluster(why) => Error::Cluster(format!("the archive may lack the last writes: {why}")),
             other => other,
         })?;
-        self.archiver.look_for_losses(self.cluster.now_ms())?;
+        self.archiver.look_for_losses()?;
         self.archiver.progress().has_base().then_some(()).ok_or(Error::NoBase)
     }
 
@@ -453,10 +447,7 @@ impl Follower {
                 }
                 Found::Gap if is_own(&strand) => {
                     (self.archiver.notes)(&format!("a gap begins: no node has the log after revision {index}"));
-                    self.start(node, line, Some(Object::clone(&strand.tip)))?;
-                    // After a failed start, the next search may still find a node that has the log.
-                    self.archiver.progress().gap_found_ms = Some(self.cluster.now_ms());
-                    return Ok(());
+                    return self.start(node, line, Some(Object::clone(&strand.tip)));
                 }
                 Found::Continued(_) | Found::Gap => {}
                 Found::Fork => {

@@ -87,7 +87,7 @@ impl Keeper {
         if now_ms.abs_diff(self.looked_ms) >= LOOKUP_MS {
             self.looked_ms = now_ms;
             // The follower reports a location that fails, and the next look covers the same chunks.
-            drop(self.archiver.look_for_losses(now_ms));
+            drop(self.archiver.look_for_losses());
         }
         self.surveyed_ms.take_if(|_| self.base.is_some() && !self.archiver.progress().has_base());
         let interval_ms = self.archiver.keep_ms.map_or(SURVEY_MS, |keep_ms| SURVEY_MS.min(keep_ms / 4));
@@ -109,12 +109,13 @@ impl Keeper {
         Ok(!matches!(self.stage, Stage::Idle))
     }
 
-    /// Finds the newest base of the tip in the listing, and deletes what has expired.
+    /// Finds the newest base of the tip and the newest gap in the listing, and deletes what has expired.
     fn survey(&mut self, tip: &Object, cost: u64) -> Result<(), Error> {
         let archiver = self.archiver.clone();
         let mut objects = archiver.location.lines(&format!("{}/", tip.line))?.remove(&tip.line).unwrap_or_default();
         objects.retain(|object| object.recipients == tip.recipients);
         let strands = Strand::all(&objects);
+        archiver.progress().last_gap_ms = crate::spans::last_gap_ms(&strands);
         let own = strands.iter().find(|strand| strand.chunks.iter().any(|chunk| chunk.checksum == tip.checksum));
         let known = self.base.take();
         for base in own.iter().flat_map(|own| own.bases.iter().rev()) {
@@ -135,10 +136,7 @@ impl Keeper {
         }
         if self.base.is_none() {
             archiver.progress().base = None;
-            if known.is_some() {
-                (archiver.notes)("the location has lost objects, so it needs a new base");
-                archiver.progress().gap_found_ms = Some(self.cluster.now_ms());
-            }
+            known.inspect(|_| (archiver.notes)("the location has lost objects, so it needs a new base"));
         }
         archiver.keep_ms.inspect(|keep_ms| self.prune(&strands, tip, *keep_ms));
         Ok(())

@@ -36,6 +36,7 @@ mod replay;
 mod replayed;
 mod retention;
 mod seal;
+mod spans;
 mod strand;
 
 use std::sync::Arc;

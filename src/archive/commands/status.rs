@@ -6,20 +6,14 @@ use std::sync::Arc;
 
 use cli::Globals;
 use notation::{full_time, rfc_3339};
-use protocol::Index;
 use serde_json::{json, Value};
 
 use crate::chunk::TIMES_HINT;
 use crate::location::Location;
 use crate::object::{Kind, LineName, Object};
+use crate::spans::{gaps, spans, Span};
 use crate::strand::Strand;
 use crate::Error;
-
-/// Consecutive revisions that can be restored.
-struct Span {
-    revisions: (Index, Index),
-    seconds: Option<(u64, u64)>,
-}
 
 pub(super) fn run(path: &Path, lag_ms_max: u64, globals: &Globals) -> Result<ExitCode, Error> {
     // A listing can take minutes, which are no lag.
@@ -83,31 +77,4 @@ fn describe(name: LineName, objects: &[Arc<Object>], strands: &[Strand]) -> (Str
         "spans": Vec::from_iter(spans.iter().map(span)), "gaps": gaps, "last_undated_revision": undated,
     });
     (text.join("\n"), object)
-}
-
-/// The first and last revision of each range that cannot be restored, although an earlier revision can.
-pub(super) fn gaps(strands: &[Strand]) -> Vec<(Index, Index)> {
-    let spans = spans(strands);
-    // Chunks after the last span wait for their base, or have lost it.
-    let end = strands.iter().map(Strand::last).max().unwrap_or_default().next();
-    let resumptions = spans.iter().skip(1).map(|span| span.revisions.0).chain([end]);
-    let between = spans.iter().map(|span| span.revisions.1.next()).zip(resumptions);
-    between.filter(|(first, next)| first < next).map(|(first, next)| (first, next.previous())).collect()
-}
-
-/// Joins the strands that overlap, as those of two archivers do.
-fn spans(strands: &[Strand]) -> Vec<Span> {
-    let span = |strand: &Strand| Some(Span { revisions: strand.revisions()?, seconds: strand.seconds() });
-    let mut spans = Vec::from_iter(strands.iter().filter_map(span));
-    spans.sort_by_key(|span| span.revisions);
-    spans.dedup_by(|later, span| {
-        let overlaps = later.revisions.0 <= span.revisions.1;
-        if overlaps {
-            span.revisions.1 = span.revisions.1.max(later.revisions.1);
-            let both = span.seconds.into_iter().chain(later.seconds);
-            span.seconds = both.reduce(|one, other| (one.0.min(other.0), one.1.max(other.1)));
-        }
-        overlaps
-    });
-    spans
 }

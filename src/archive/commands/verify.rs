@@ -49,7 +49,7 @@ pub(crate) fn verify(reader: &Reader, line: Option<&str>) -> Result<Verified, Er
         if strands.iter().all(|strand| strand.bases.is_empty()) {
             (reader.notes)(&format!("the line {name} has no base, so nothing of it can be restored"));
         }
-        verified.gaps += super::status::gaps(&strands).len();
+        verified.gaps += crate::spans::gaps(&strands).len();
         for strand in &strands {
             verified.check_beginning(strand, &strands);
             verified.replay(reader, strand)?;

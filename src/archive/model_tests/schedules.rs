@@ -657,4 +657,7 @@ fn an_archive_lacks_a_base_from_a_gap_until_the_next_one_c196() {
     rig.run(3_000, true);
     assert!(!lacks_base(&rig));
     assert!(matches!(rig.world().gap_age, Some(1..=9)), "the nodes learn of the gap, although the lag is small again");
+    rig.start(0);
+    rig.run(10_000, true);
+    assert!(matches!(rig.world().gap_age, Some(10..=19)), "a new process finds it in the listing");
 }

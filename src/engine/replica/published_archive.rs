@@ -28,7 +28,7 @@ struct Report {
     /// The last lag in seconds, and when it was reported.
     lag: u32,
     at: Time,
-    /// The end of the warning about a gap. It outlasts a restart of the archiver, which forgets the gap.
+    /// The end of the warning about a gap. A restarted archiver reports none until it has listed its archive.
     warns_until: Option<Time>,
 }
 

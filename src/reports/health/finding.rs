@@ -79,7 +79,7 @@ kinds! {
     RestartNeeded = "restart_needed";
     /// An archive is not known to restore any time of the last five minutes, or its newest writes have no times.
     ArchiveStale = "archive_stale";
-    /// An archiver has found within the last day that writes are missing from its archive for good.
+    /// An archive has a gap that ended within the last day.
     ArchiveGap = "archive_gap";
     /// A leader's clock was set back, and the history still has revisions from before that.
     ClockJumped = "clock_jumped";
