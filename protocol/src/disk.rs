@@ -4,6 +4,7 @@
 
 use crate::error::DecodeError;
 use crate::frame::{self, Frame, Out};
+use crate::message::Capacity;
 use crate::{Incarnation, NodeId};
 
 /// The feature level that a node needs to receive a [`DiskReport`].
@@ -15,6 +16,10 @@ const FAILS_READS: u64 = 4;
 const HUNG: u64 = 8;
 const STOPPING: u64 = 16;
 const AWAITS_MEMORY: u64 = 32;
+const LEADER_CANNOT_COMMIT: u64 = 64;
+/// The leader's capacity takes two bits of the flags, from this one on.
+const CAPACITY_SHIFT: u32 = 8;
+const CAPACITIES: [Capacity; 4] = [Capacity::Enough, Capacity::NoGrowth, Capacity::Removals, Capacity::None];
 
 /// The condition of the sender's disk. The default holds for a connection until its first report.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -31,6 +36,10 @@ pub struct DiskReport {
     pub is_stopping: bool,
     /// The sender stores entries, but has long been unable to apply them for lack of memory.
     pub awaits_memory: bool,
+    /// The writes that the sender accepts as the leader. It is [`Capacity::Enough`] from other nodes.
+    pub leader_capacity: Capacity,
+    /// The sender leads, and a majority needs voters whose disks store no entries.
+    pub leader_cannot_commit: bool,
     /// The largest snapshot that the sender's disk can sustain now, if the state is anywhere near that size.
     /// `None` is encoded as `u64::MAX`.
     pub snapshot_max_now: Option<u64>,
@@ -74,8 +83,10 @@ impl DiskReport {
         let hung = if self.is_hung { HUNG } else { 0 };
         let stopping = if self.is_stopping { STOPPING } else { 0 };
         let awaits_memory = if self.awaits_memory { AWAITS_MEMORY } else { 0 };
+        let cannot_commit = if self.leader_cannot_commit { LEADER_CANNOT_COMMIT } else { 0 };
+        let of_leader = cannot_commit | (self.leader_capacity as u64) << CAPACITY_SHIFT;
         frame::write_numbered(Self::NUMBER, PAYLOAD_BYTES, PAYLOAD_BYTES, out, |out| {
-            out.put_u64_le(stalled | short_of_space | fails_reads | hung | stopping | awaits_memory);
+            out.put_u64_le(stalled | short_of_space | fails_reads | hung | stopping | awaits_memory | of_leader);
             out.put_u64_le(self.snapshot_max_now.unwrap_or(u64::MAX));
             out.put_u64_le(self.snapshot_max.unwrap_or(u64::MAX));
             let volume = self.volume.unwrap_or_default();
@@ -106,6 +117,8 @@ impl DiskReport {
             is_hung: flags & HUNG != 0,
             is_stopping: flags & STOPPING != 0,
             awaits_memory: flags & AWAITS_MEMORY != 0,
+            leader_capacity: CAPACITIES[(flags >> CAPACITY_SHIFT & 3) as usize],
+            leader_cannot_commit: flags & LEADER_CANNOT_COMMIT != 0,
             snapshot_max_now: Some(snapshot_max_now).filter(|bytes| *bytes != u64::MAX),
             snapshot_max: Some(snapshot_max).filter(|bytes| *bytes != u64::MAX),
             volume: Some(volume).filter(|volume| *volume != MemberVolume::default()),

@@ -114,6 +114,7 @@ fn frames_are_encoded_as_committed() {
 #[test]
 fn the_report_of_a_disk_is_encoded_as_committed() {
     use raftkv_protocol::disk::{DiskReport, MemberVolume};
+    use raftkv_protocol::message::Capacity;
     let snapshot_max_now = Some(64 << 20);
     let snapshot_max = Some(1 << 30);
     let volume =
@@ -123,6 +124,12 @@ fn the_report_of_a_disk_is_encoded_as_committed() {
     report.encode(&mut bytes);
     let (frame, _) = split(&bytes, 100).unwrap().unwrap();
     assert_eq!(DiskReport::decode(&frame), Ok(report));
+    for leader_capacity in [Capacity::NoGrowth, Capacity::Removals, Capacity::None] {
+        let of_leader = DiskReport { leader_capacity, leader_cannot_commit: true, ..report };
+        let mut bytes = Vec::new();
+        of_leader.encode(&mut bytes);
+        assert_eq!(DiskReport::decode(&split(&bytes, 100).unwrap().unwrap().0), Ok(of_leader));
+    }
     let note = "The node is stalled, accepts all writes, and has space for snapshots of 64 MiB on a volume for ones of 1 GiB. \
                 At its third start, node 2 with disk 102 had a volume for ones of 512 MiB.";
     check("disk.txt", "The report of a member's disk.", &[Vector { name: "disk_report", note, bytes }]);

@@ -162,7 +162,9 @@ numbers! {
     paused: bool,
     /// The kinds of writes that the node accepts. Writes are restricted when the node is low on disk space or memory. A
     /// leader also restricts them when a majority of the nodes is low (C-41).
-    capacity: Capacity,
+    own_capacity: Capacity,
+    /// The same of the leader, if that is another node.
+    leader_capacity: Capacity,
     /// Whether the state has reached its size limit.
     is_state_full: bool,
     /// Whether the keys fill the memory of the smallest member.
@@ -345,7 +347,7 @@ impl Published {
     /// Whether this node lacks committed entries, and has so little disk space that the leader may withhold them (C-41).
     fn awaits_space(&self) -> bool {
         let lacks_entries = self.leader_commit().is_some_and(|commit| commit > self.last_index());
-        lacks_entries && raft::lacks_space(self.capacity(), self.disk().is_short_of_space)
+        lacks_entries && raft::lacks_space(self.own_capacity(), self.disk().is_short_of_space)
     }
 
     fn lag(&self) -> Option<Lag> {
@@ -381,6 +383,11 @@ impl Published {
     pub fn is_listed_as_learner(&self, own: NodeId) -> bool {
         let may_be = self.role() == Role::Learner || self.awaits_vote();
         may_be && super::is_listed_as_learner(&self.listed(), own)
+    }
+
+    /// The writes that succeed through this node, as far as it knows. Probes and alarms answer from this.
+    pub fn capacity(&self) -> Capacity {
+        self.own_capacity().lower(self.leader_capacity())
     }
 
     /// Whether hung or full disks leave no majority that could commit a write (C-175).

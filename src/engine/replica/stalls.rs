@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 
 use protocol::disk::{DiskReport, MemberVolume, DISK_REPORT_LEVEL};
 use protocol::format::Member;
+use protocol::message::Capacity;
 use protocol::{Index, NodeId};
 
 use super::volumes::Present;
@@ -56,8 +57,11 @@ pub(crate) struct Condition {
     /// This node is stalled or waits for memory, and is sidelined. One that is only short of space still serves reads
     /// and forwards writes, until it is paused.
     pub(crate) is_unready: bool,
-    /// Some voters are hung or paused for space, and the other connected ones are no majority.
+    /// Some voters are hung or paused for space, and the other connected ones are no majority. A follower also
+    /// has that from its leader, because only the leader knows whom it has paused.
     pub(crate) cannot_commit: bool,
+    /// The writes that the leader accepts, by its last report, if that is another node.
+    pub(crate) leader_capacity: Capacity,
     /// The impaired members among this node and those connected to it.
     pub(crate) impaired: Vec<NodeId>,
     /// The member whose volume limits the history, unless that of a connected one does, which reports it itself.
@@ -156,6 +160,7 @@ impl Replica {
         let is_hung = hangs(now, raft) || self.stalls.has_hung;
         let is_stalled = is_hung || is_overdue(now, raft) || self.stalls.overdue_in_a_row >= 2;
         let fails_reads = is_stalled && !raft.reads_without_sync();
+        let leads = raft.is_leader();
         let own = DiskReport {
             is_stalled,
             is_short_of_space: self.capacity.is_disk_short(),
@@ -163,6 +168,8 @@ impl Replica {
             is_hung,
             is_stopping: self.is_stopping,
             awaits_memory: self.stalls.watch_memory(now, do_entries_wait, self.store.applied(), raft.commit_index()),
+            leader_capacity: if leads { self.capacity.for_writes(raft.capacity()) } else { Capacity::Enough },
+            leader_cannot_commit: leads && self.stalls.condition.cannot_commit,
             snapshot_max_now: self.snapshots.space.snapshot_bytes_max_now,
             snapshot_max: self.snapshots.space.snapshot_bytes_max,
             volume: self.stalls.passed_on,
@@ -222,10 +229,14 @@ impl Replica {
         };
         let is_limiting =
             |id: &NodeId| volumes.of(*id).is_some_and(|volume| state.is_held_at(state.max_on(volume.snapshot_max)));
+        let other_leader = raft.leader().filter(|leader| *leader != settings.id);
+        let leader = present.iter().find(|member| Some(member.node) == other_leader);
+        let of_leader = leader.map(|leader| leader.report).unwrap_or_default();
         let condition = Condition {
             own,
             is_unready: (own.is_stalled || own.awaits_memory) && raft.is_sidelined(now, settings.id),
-            cannot_commit: raft.cannot_commit(now),
+            cannot_commit: raft.cannot_commit(now) || of_leader.leader_cannot_commit,
+            leader_capacity: of_leader.leader_capacity,
             limits_history: smallest.filter(|id| is_limiting(id) && !present.iter().any(|it| is_limiting(&it.node))),
             volumes: volumes.to_record(settings.id),
             impaired: present.iter().filter(is_impaired).map(|member| member.node).collect(),

@@ -295,7 +295,7 @@ pub(super) const TABLE: &[Row] = &[
     gauge(
         "room",
         "Writes that this node accepts: 0 = all, 1 = those that do not enlarge the state, 2 = only removals, 3 = none.",
-        |process, _| Value::Number(process.published.capacity() as u64),
+        |process, _| Value::Number(process.published.own_capacity() as u64),
     ),
     gauge("state_limit_bytes", "Maximum size of the state (state-bytes-max).", |process, _| {
         Value::Number(process.live.state_bytes_max())

@@ -333,6 +333,32 @@ fn a_leader_that_is_short_of_space_does_not_count_on_itself_c41() {
     assert_eq!((rig.rehearse_removal(1), rig.tolerated_by(0)), (Ok(()), Some(1)));
 }
 
+/// Counterexample: a follower with space passes `/health` and lists no alarm, although all its writes are refused.
+#[test]
+fn a_follower_knows_which_writes_its_leader_refuses_c41() {
+    let mut rig = Rig::led(3);
+    for capacity in [Capacity::NoGrowth, Capacity::None, Capacity::Enough] {
+        [0, 1].into_iter().for_each(|node| rig.replicas[node].step(rig.now, Input::Capacity(capacity)));
+        rig.pass_ms(600);
+        let published = &rig.replicas[2].published;
+        assert_eq!((published.capacity(), published.own_capacity()), (capacity, Capacity::Enough));
+    }
+}
+
+#[test]
+fn a_follower_knows_that_its_leader_cannot_commit_c175() {
+    let mut rig = Rig::led(5);
+    rig.inject(1, Fault::Disk { held_ms: SYNC_HUNG_MS });
+    rig.inject(2, Fault::Disk { held_ms: SYNC_HUNG_MS });
+    assert!(!rig.replicas[4].published.cannot_commit());
+    // Only the leader notices that a connected voter is silent.
+    rig.inject(3, Fault::Silent);
+    assert!(rig.replicas[4].published.cannot_commit());
+    rig.cut.clear();
+    rig.pass_ms(600);
+    assert!(!rig.replicas[4].published.cannot_commit());
+}
+
 #[test]
 fn a_hung_voter_beside_a_silent_one_fails_the_health_check_c175() {
     let mut rig = Rig::led(3);
