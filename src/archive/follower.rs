@@ -71,8 +71,8 @@ pub(crate) struct Progress {
     pub(crate) nodes: Vec<String>,
     /// Whether the last writes had no times.
     is_undated: bool,
-    /// The time at which the line has resumed after its newest gap, as of the keeper's last survey.
-    pub(crate) last_gap_ms: Option<u64>,
+    /// The time at which the line has resumed after the newest gap that the keeper has found.
+    last_gap_ms: Option<u64>,
 }
 
 pub(crate) struct Follower {
@@ -130,6 +130,10 @@ impl Progress {
     /// Whether `tip` can be restored.
     pub(crate) fn has_base(&self) -> bool {
         self.base.as_ref().is_some_and(|(run, _)| *run == self.run)
+    }
+
+    pub(crate) fn note_gap(&mut self, resumed_ms: Option<u64>) {
+        self.last_gap_ms = self.last_gap_ms.max(resumed_ms);
     }
 
     /// The age of the newest time that can be restored, in seconds. That takes a base, and writes with times (C-196).

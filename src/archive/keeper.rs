@@ -115,7 +115,7 @@ impl Keeper {
         let mut objects = archiver.location.lines(&format!("{}/", tip.line))?.remove(&tip.line).unwrap_or_default();
         objects.retain(|object| object.recipients == tip.recipients);
         let strands = Strand::all(&objects);
-        archiver.progress().last_gap_ms = crate::spans::last_gap_ms(&strands);
+        archiver.progress().note_gap(crate::spans::last_gap_ms(&strands));
         let own = strands.iter().find(|strand| strand.chunks.iter().any(|chunk| chunk.checksum == tip.checksum));
         let known = self.base.take();
         for base in own.iter().flat_map(|own| own.bases.iter().rev()) {
@@ -136,7 +136,9 @@ impl Keeper {
         }
         if self.base.is_none() {
             archiver.progress().base = None;
-            known.inspect(|_| (archiver.notes)("the location has lost objects, so it needs a new base"));
+            known.as_ref().inspect(|_| (archiver.notes)("the location has lost objects, so it needs a new base"));
+            // The listing cannot show a loss of all that came before.
+            archiver.progress().note_gap(known.map(|_| self.cluster.now_ms()));
         }
         archiver.keep_ms.inspect(|keep_ms| self.prune(&strands, tip, *keep_ms));
         Ok(())

@@ -486,6 +486,7 @@ fn an_archiver_notices_within_a_minute_that_its_location_was_emptied_c196() {
         let is_restorable = rig.world().lag != Some(LogFetch::NOT_RESTORABLE);
         assert_eq!(is_restorable, !damages_bases);
         assert!(!rig.strands()[0].bases.is_empty(), "a new base was uploaded");
+        assert!(matches!(rig.world().gap_age, Some(..=9)), "the nodes learn of the loss");
     }
 }
 
