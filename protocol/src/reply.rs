@@ -439,6 +439,7 @@ pub struct NodeStatus {
     /// All members including this node, sorted by id.
     pub members: Vec<MemberStatus>,
     /// Human-readable descriptions of problems, such as "waiting for 3 of 7: nodes 4, 5, 6". Empty if the node is healthy.
+    /// Warnings that older clients would take for problems are in counters named `notes_of_KIND:TEXT` instead.
     pub notes: Vec<String>,
     /// Named counters, for display and for scripts. Newer versions may add counters.
     pub counters: Vec<(String, u64)>,

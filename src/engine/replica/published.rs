@@ -163,7 +163,7 @@ numbers! {
     /// The kinds of writes that the node accepts. Writes are restricted when the node is low on disk space or memory. A
     /// leader also restricts them when a majority of the nodes is low (C-41).
     own_capacity: Capacity,
-    /// The same of the leader, if that is another node.
+    /// The writes that the leader accepts, if that is another node.
     leader_capacity: Capacity,
     /// Whether the state has reached its size limit.
     is_state_full: bool,

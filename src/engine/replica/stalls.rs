@@ -58,7 +58,7 @@ pub(crate) struct Condition {
     /// and forwards writes, until it is paused.
     pub(crate) is_unready: bool,
     /// Some voters are hung or paused for space, and the other connected ones are no majority. A follower also
-    /// has that from its leader, because only the leader knows whom it has paused.
+    /// takes this from its leader's report, because only the leader knows whom it has paused.
     pub(crate) cannot_commit: bool,
     /// The writes that the leader accepts, by its last report, if that is another node.
     pub(crate) leader_capacity: Capacity,

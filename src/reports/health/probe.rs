@@ -37,7 +37,7 @@ pub struct Vitals {
     /// The seconds for which the raft thread has hung, if it has.
     pub hung_for: Option<u64>,
     pub is_stopping: bool,
-    /// The node refuses writes for lack of memory or disk space.
+    /// The node or its leader refuses writes for lack of memory or disk space.
     pub is_full: bool,
     /// Hung or full disks leave no majority for writes. Reads may still succeed.
     pub cannot_commit: bool,

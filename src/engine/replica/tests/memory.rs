@@ -262,7 +262,7 @@ fn a_follower_leaves_it_to_the_leader_to_keep_within_its_memory_c98() {
     rig.fill(2_500);
     rig.run_for(100);
     let follower = &rig.replicas[1];
-    assert!(follower.capacity.is_full() && follower.published.capacity() != Capacity::Enough);
+    assert!(follower.capacity.is_full() && follower.published.own_capacity() != Capacity::Enough);
     assert_eq!(follower.raft().map(|raft| raft.capacity()), Some(Capacity::Enough), "C-98");
 }
 
@@ -278,7 +278,7 @@ fn a_follower_leaves_a_size_limit_that_all_share_to_the_leader_c41() {
     assert_eq!((rig.replicas[0].published.term(), rig.put(u32::MAX, 10_000)), (term, NO_SPACE));
     let reported = |rig: &Rig| rig.replicas[1].raft().map(|raft| raft.capacity());
     assert_eq!(reported(&rig), Some(Capacity::Enough), "C-41");
-    assert_eq!(rig.replicas[1].published.capacity(), Capacity::NoGrowth, "its status still says that it is full");
+    assert_eq!(rig.replicas[1].published.own_capacity(), Capacity::NoGrowth, "its status still says that it is full");
 
     // The majority decides about limits that differ.
     rig.replicas[0].set_state_bytes_max(2 * MIB);
