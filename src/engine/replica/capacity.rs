@@ -209,7 +209,14 @@ impl Replica {
         // A full store takes removals and reads. Their results in sessions must not fill what is left of its memory.
         let has_many_results = self.capacity.of_memory >= Fullness::Beyond
             && self.store.result_bytes() > self.memory.binding.memory / RESULTS_SHARE;
+        // Results are part of every snapshot too. On a short disk, only removals may add to those beyond a small amount.
+        let do_results_take_disk =
+            self.memory.binding.is_disk_short && self.store.result_bytes() > limits::SHORT_DISK_RESULT_BYTES_MAX;
         Command::decode(&proposal.body).is_ok_and(|command| {
+            let only_removes = |access: Access<'_>| matches!(access.kind, AccessKind::Remove | AccessKind::Compare);
+            if do_results_take_disk && proposal.session != SessionId(0) && !command.accesses().all(only_removes) {
+                return false;
+            }
             let opens_session = matches!(command, Command::OpenSession | Command::OfferSession);
             let adds_result = opens_session || proposal.session != SessionId(0) && command.accesses().next().is_some();
             !(has_many_results && adds_result) && fits(capacity, self.fullness(raft), &command, &self.store)
@@ -279,7 +286,7 @@ fn grows_beside_keys(command: &Command<'_>, store: &Store) -> bool {
         Command::ChangeAuth(
             AuthChange::AddRole { .. } | AuthChange::GrantPermission { .. } | AuthChange::GrantRole { .. },
         ) => are_users_charged(),
-        // Sessions are few and expire soon, and a native client needs one for its removals.
+        // A native client needs a session for its removals. Sessions are few, and their results have their own bound.
         _ => false,
     }
 }

@@ -69,11 +69,15 @@ impl Rig {
 
     /// Proposes a command on a connection of its own, whose number is also the request's id.
     fn send(&mut self, connection: u32, command: &Command<'_>) {
+        self.send_in((SessionId(0), Sequence(0)), connection, command);
+    }
+
+    fn send_in(&mut self, (session, sequence): (SessionId, Sequence), connection: u32, command: &Command<'_>) {
         let mut body = Vec::new();
         command.encode(&mut body);
         let reply_to =
             ReplyTo { connection: ConnectionId { slot: connection, generation: 0 }, ..reply_to(connection.into()) };
-        let (session, sequence, deadline) = (SessionId(0), Sequence(0), self.now + TIMEOUT);
+        let deadline = self.now + TIMEOUT;
         let (user, body_checksum, body) = (self.user, Entry::checksum(&body), body.into());
         self.replicas[0].step(
             self.now,
@@ -84,6 +88,17 @@ impl Rig {
     /// Runs a command to its end, however long it waits.
     fn execute(&mut self, command: &Command<'_>) -> WriteResult {
         self.send(0, command);
+        self.wait_for_result()
+    }
+
+    /// Runs a command as the first one of a new session.
+    fn execute_in_session(&mut self, command: &Command<'_>) -> WriteResult {
+        let WriteResult::Done(_, opened) = self.execute(&Command::OpenSession) else { panic!("no session opens") };
+        self.send_in((SessionId(opened.0), Sequence(1)), 0, command);
+        self.wait_for_result()
+    }
+
+    fn wait_for_result(&mut self) -> WriteResult {
         loop {
             self.pass(MILLISECOND);
             if let Some((_, result)) = self.results().pop() {
@@ -777,4 +792,19 @@ fn sessions_do_not_take_a_full_store_over_its_memory_c41() {
     assert!((100..5_000).contains(&opened) && rig.peaks[&0] <= MIB + MIB / 24, "{opened}: {}", rig.peaks[&0]);
     assert_eq!(rig.execute(&Command::OpenSession), NO_SPACE);
     assert!(is_done(rig.remove_range(0, 50)) && is_done(rig.execute(&Command::OpenSession)));
+}
+
+/// Counterexample: clients read in transactions on a full disk, until their results keep the next snapshot from fitting.
+#[test]
+fn results_do_not_take_the_space_of_a_short_disk_c41() {
+    let mut rig = cluster(&[1_024 * MIB]);
+    assert!(is_done(rig.execute(&Command::Update { key: b"key", value: &[7; 12_000] })));
+    rig.replicas[0].step(rig.now, Input::Capacity(Capacity::NoGrowth));
+    rig.run_for(1_000);
+    let mut read = transaction([Step::get(b"key"), Step::change(Operation::Remove { key: b"missing" }).or_not()]);
+    let read = Command::Transaction(read.transaction());
+    let accepted = (0..400).take_while(|_| rig.execute_in_session(&read) != NO_SPACE).count();
+    assert!((50..200).contains(&accepted), "{accepted}");
+    assert_ne!(rig.execute(&read), NO_SPACE, "no result is kept without a session");
+    assert!(is_done(rig.execute_in_session(&Command::Remove { key: b"key" })));
 }
