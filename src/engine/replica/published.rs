@@ -346,8 +346,12 @@ impl Published {
 
     /// Whether this node lacks committed entries, and has so little disk space that the leader may withhold them (C-41).
     fn awaits_space(&self) -> bool {
-        let lacks_entries = self.leader_commit().is_some_and(|commit| commit > self.last_index());
-        lacks_entries && raft::lacks_space(self.own_capacity(), self.disk().is_short_of_space)
+        self.commit_beyond_log().is_some() && raft::lacks_space(self.own_capacity(), self.disk().is_short_of_space)
+    }
+
+    /// The leader's commit index, if this node's log ends before it. The node's own commit index stops at that end.
+    fn commit_beyond_log(&self) -> Option<Index> {
+        self.leader_commit().filter(|commit| *commit > self.last_index())
     }
 
     fn lag(&self) -> Option<Lag> {
@@ -451,6 +455,7 @@ impl Published {
         let last_term = is_leaderless.then(|| (health::LAST_TERM_COUNTER.to_owned(), self.last_term().0));
         let restored = self.names().is_restored_founder.then(|| (health::RESTORED_COUNTER.to_owned(), 1));
         let cannot_commit = self.cannot_commit().then(|| (health::CANNOT_COMMIT_COUNTER.to_owned(), 1));
+        let leader_commit = self.commit_beyond_log().map(|index| (health::LEADER_COMMIT_COUNTER.to_owned(), index.0));
         NodeStatus {
             id: own,
             cluster: self.cluster(),
@@ -471,6 +476,7 @@ impl Published {
                 .chain(last_term)
                 .chain(restored)
                 .chain(cannot_commit)
+                .chain(leader_commit)
                 .collect(),
             ..NodeStatus::default()
         }

@@ -20,6 +20,8 @@ pub const LIMITED_COUNTER: &str = "rate_limited";
 pub const RESTORED_COUNTER: &str = "restored_founder";
 /// The status counter with the term of the last entry in the log. Only a node without a leader has it.
 pub const LAST_TERM_COUNTER: &str = "last_log_term";
+/// The status counter with the leader's commit index. Only a node whose log lacks committed entries has it.
+pub const LEADER_COMMIT_COUNTER: &str = "leader_commit_index";
 /// The status counter of a node that knows of no majority whose disks store entries.
 pub const CANNOT_COMMIT_COUNTER: &str = "cannot_commit";
 

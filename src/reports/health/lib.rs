@@ -10,7 +10,7 @@ mod voters;
 
 pub use cluster::{
     archive_lags, behind, judge, stale_archive, Node, ARCHIVE_LAG_MS_MAX, ARCHIVE_LAG_PREFIX, CANNOT_COMMIT_COUNTER,
-    LAST_TERM_COUNTER, LIMITED_COUNTER, OPEN_COUNTER, RESTORED_COUNTER,
+    LAST_TERM_COUNTER, LEADER_COMMIT_COUNTER, LIMITED_COUNTER, OPEN_COUNTER, RESTORED_COUNTER,
 };
 pub use finding::{named, Finding, Kind, NO_CURRENT_MAJORITY, STALLED};
 pub use peers::{peers_difference, Peer};

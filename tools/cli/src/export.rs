@@ -48,11 +48,17 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ExportArgs
     Ok(ExitCode::from(exit::DONE))
 }
 
+/// The highest index that a node knows to be committed, even if its log does not reach it.
+fn known_commit(status: &NodeStatus) -> Index {
+    let of_leader = status.counters.iter().find(|(name, _)| name == health::LEADER_COMMIT_COUNTER);
+    of_leader.map_or(status.commit_index, |(_, index)| Index(*index))
+}
+
 /// Reads the node's commit index, and waits at most `timeout` until the node has applied that index. Returns the node's status.
 pub(crate) fn caught_up(client: &mut Client, address: &str, timeout: Duration) -> Result<NodeStatus, Error> {
     let begun = Instant::now();
     let mut status = client.status_of(address)?;
-    let commit_index = status.commit_index;
+    let commit_index = known_commit(&status);
     while status.applied_index < commit_index && begun.elapsed() < timeout {
         std::thread::sleep(POLL_INTERVAL);
         status = client.status_of(address)?;
@@ -133,6 +139,15 @@ mod tests {
     use protocol::{Index, NodeId};
 
     use super::*;
+
+    /// Counterexample: a follower gets no entries for lack of space. It has applied its whole log, and has a leader.
+    #[test]
+    fn the_leaders_commit_index_counts_beyond_the_end_of_the_log() {
+        let mut status = NodeStatus { commit_index: Index(7), ..NodeStatus::default() };
+        assert_eq!(known_commit(&status), Index(7));
+        status.counters.push((health::LEADER_COMMIT_COUNTER.to_owned(), 9));
+        assert_eq!(known_commit(&status), Index(9));
+    }
 
     #[test]
     fn only_a_node_that_follows_and_has_caught_up_is_certain() {

@@ -285,6 +285,9 @@ fn a_follower_is_ready_only_while_its_disk_takes_entries_c177() {
         assert_eq!(is_ready, capacity < Capacity::Removals, "whether it gets entries with {capacity:?}");
         let waits = rig.replicas[1].published.notes(rig.now).iter().any(|note| note.contains("wait for disk space"));
         assert_eq!(waits, !is_ready, "{capacity:?}");
+        let counters = rig.replicas[1].published.status(NodeId(1)).counters;
+        let of_leader = (health::LEADER_COMMIT_COUNTER.to_owned(), rig.replicas[0].published.commit().0);
+        assert_eq!(counters.contains(&of_leader), !is_ready, "a local backup must learn what it lacks");
         assert_eq!(rig.stalled_and_ready(), [WELL, (false, is_ready), WELL], "{capacity:?}");
     }
 }
