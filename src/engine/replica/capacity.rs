@@ -213,8 +213,7 @@ impl Replica {
         let do_results_take_disk =
             self.memory.binding.is_disk_short && self.store.result_bytes() > limits::SHORT_DISK_RESULT_BYTES_MAX;
         Command::decode(&proposal.body).is_ok_and(|command| {
-            let only_removes = |access: Access<'_>| matches!(access.kind, AccessKind::Remove | AccessKind::Compare);
-            if do_results_take_disk && proposal.session != SessionId(0) && !command.accesses().all(only_removes) {
+            if do_results_take_disk && proposal.session != SessionId(0) && !is_removal(&command, &self.store) {
                 return false;
             }
             let opens_session = matches!(command, Command::OpenSession | Command::OfferSession);
@@ -271,6 +270,14 @@ fn fits(capacity: Capacity, fullness: Fullness, command: &Command<'_>, store: &S
         }
         (Capacity::NoGrowth, _) => grows_at_most(0) && !adds_expiry(command, store),
     }
+}
+
+/// Whether the command does nothing but remove keys, or can remove one that exists. The latter may also read, as a
+/// conditional removal does to report a mismatch.
+fn is_removal(command: &Command<'_>, store: &Store) -> bool {
+    let only_removes = command.accesses().all(|access| matches!(access.kind, AccessKind::Remove | AccessKind::Compare));
+    only_removes
+        || command.accesses().any(|access| access.kind == AccessKind::Remove && store.get(access.key).is_some())
 }
 
 /// Whether the command enlarges the state in a way that its accesses do not show. Without accesses, it would pass for

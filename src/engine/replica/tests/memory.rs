@@ -806,5 +806,7 @@ fn results_do_not_take_the_space_of_a_short_disk_c41() {
     let accepted = (0..400).take_while(|_| rig.execute_in_session(&read) != NO_SPACE).count();
     assert!((50..200).contains(&accepted), "{accepted}");
     assert_ne!(rig.execute(&read), NO_SPACE, "no result is kept without a session");
-    assert!(is_done(rig.execute_in_session(&Command::Remove { key: b"key" })));
+    assert_ne!(rig.execute_in_session(&Command::Remove { key: b"missing" }), NO_SPACE);
+    let mut take = transaction([Step::get(b"key"), Step::change(Operation::Remove { key: b"key" })]);
+    assert!(is_done(rig.execute_in_session(&Command::Transaction(take.transaction()))));
 }
