@@ -38,7 +38,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ExportArgs
     if let Some(why) = why_incomplete(&status, revision) {
         let keys = text::counted(count, "key");
         let what = format!("exported {keys} as of revision {revision}, but writes may be missing: {why}");
-        let hint = "for a complete export, run `raftkv export` once a majority is running again; `raftkv status` shows which nodes are up";
+        let hint = "for a complete export, run `raftkv export` without --local, which needs a majority; `raftkv status` shows which nodes are up";
         return Err(Report::new("UNCERTAIN", exit::PROBLEMS, what, hint));
     }
     match globals.output {

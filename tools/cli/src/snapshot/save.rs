@@ -350,7 +350,7 @@ fn print_result(
 fn uncertain(path: &Path, address: &str, file: &SnapshotFile, why: &str) -> Report {
     let (index, path) = (file.index, path.display());
     let what = format!("saved up to revision {index} from {address} in {path}, and later writes may be missing: {why}");
-    let hint = "if the other nodes can run again, start them and save without --local; if they are lost, this file is all that can be saved from this node";
+    let hint = "save without --local once a majority runs, at a node that is not behind; if the other nodes are lost, this file is all that can be saved from this node";
     saved_with_problem("UNCERTAIN", what, hint)
 }
 
