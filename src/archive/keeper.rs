@@ -11,6 +11,7 @@ use engine::snapshot::DownloadVerifier;
 use crate::cluster::{probe, Cluster, Node, Relation};
 use crate::follower::{replay_cost, Archiver, Progress};
 use crate::object::{Kind, Link, Object};
+use crate::spans::last_gap_ms;
 use crate::strand::Strand;
 use crate::{retention, Error};
 
@@ -113,10 +114,14 @@ impl Keeper {
     fn survey(&mut self, tip: &Object, cost: u64) -> Result<(), Error> {
         let archiver = self.archiver.clone();
         let mut objects = archiver.location.lines(&format!("{}/", tip.line))?.remove(&tip.line).unwrap_or_default();
+        let gap_of_all = last_gap_ms(&Strand::all(&objects));
         objects.retain(|object| object.recipients == tip.recipients);
         let strands = Strand::all(&objects);
-        archiver.progress().note_gap(crate::spans::last_gap_ms(&strands));
         let own = strands.iter().find(|strand| strand.chunks.iter().any(|chunk| chunk.checksum == tip.checksum));
+        // Until the first base of new recipients, the archiver of the old ones may still close the gap between them.
+        let has_base = own.is_some_and(|own| !own.bases.is_empty());
+        let gap = if has_base { gap_of_all } else { last_gap_ms(&strands) };
+        archiver.progress().note_gap(gap);
         let known = self.base.take();
         for base in own.iter().flat_map(|own| own.bases.iter().rev()) {
             let checked = match &known {

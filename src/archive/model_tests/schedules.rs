@@ -241,6 +241,7 @@ fn new_recipients_get_a_base_of_their_own_and_leave_the_objects_of_the_old_ones_
     let plain = rig.bucket.contents().objects.clone();
     let identity = Identity::new([5; 32]);
     rig.recipients = Recipients::new(vec![identity.recipient]);
+    (0..3).for_each(|_| rig.world().write());
     rig.start(0);
     for _ in 0..30 {
         rig.world().pass(300);
@@ -250,6 +251,7 @@ fn new_recipients_get_a_base_of_their_own_and_leave_the_objects_of_the_old_ones_
     }
     let contents = rig.bucket.contents().clone();
     assert!(plain.keys().all(|name| contents.objects.contains_key(name)) && !contents.deleted.is_empty());
+    assert!(rig.world().gap_age.is_some(), "neither set of recipients has the writes in between");
     let mut line = rig.line(None).expect("it is the same line");
     let second = rig.second() - 3;
     assert_eq!(rig.check_second(&mut line, second).expect_err("there is no key").code().0, "ENCRYPTED");
