@@ -114,9 +114,6 @@ pub const SESSION_WINDOW: usize = 256;
 pub const SESSION_TTL_MS: u64 = 300_000;
 /// Maximum number of open sessions. With all their results they use 160 MiB.
 pub const SESSIONS_MAX: usize = 16 * 1024;
-/// Bytes of sessions and their results beyond which a short disk takes only removals in sessions (C-41). They must fit
-/// beside the next snapshot on the smallest volume.
-pub const SHORT_DISK_RESULT_BYTES_MAX: u64 = 2 * 1024 * 1024;
 /// Maximum number of single-write sessions (C-53). Together they use about 20 MiB. This constant and the next two can change only with a
 /// new feature level.
 pub const SINGLES_MAX: usize = 64 * 1024;

@@ -58,17 +58,24 @@ impl Raft {
         self.capacities.own = self.capacities.own.lower(capacity);
     }
 
-    /// The capacity for proposals on this node. On a leader, this is the lower of its own capacity and the majority's. As an exception, a leader
-    /// that is about to step down for lack of capacity uses its reserved space until then, so that clients see fewer refusals.
+    /// The capacity for proposals on this node. On a leader, this is the lower of its own capacity and the majority's.
+    /// A leader that is about to step down for lack of capacity refuses only what its successor would refuse.
     pub fn capacity(&self) -> Capacity {
         let Capacities { own, majority, others_have_more, is_cut_off, .. } = self.capacities;
         match self.is_leader() {
             // Clients do not retry a refusal for lack of space, and operators would look for a full disk.
             true if is_cut_off => own,
-            true if others_have_more.is_some() && own == Capacity::NoGrowth => majority,
+            true if others_have_more.is_some() => majority,
             true => own.lower(majority),
             false => own,
         }
+    }
+
+    /// Whether writes must wait until this leader has stepped down, because it has no reserve to store them in.
+    #[inline]
+    pub fn awaits_successor(&self) -> bool {
+        let Capacities { own_alone, others_have_more, .. } = self.capacities;
+        Capacity::NoGrowth.exceeds(own_alone) && others_have_more.is_some() && self.is_leader()
     }
 
     /// Leader: whether a majority restricts writes for its disks or its settings. A limit that would bind every leader
@@ -86,7 +93,7 @@ impl Raft {
 
     /// Leader: recomputes the capacity of a majority. A follower that is silent or whose disk hangs counts as having
     /// none, and one that has not reported yet is unrestricted.
-    pub(super) fn update_capacities(&mut self, now: Time) {
+    pub fn update_capacities(&mut self, now: Time) {
         let Role::Leader(leader) = &self.role else { return };
         let own = self.capacities.own;
         let timeout = self.settings.tuning.election_timeout_min;

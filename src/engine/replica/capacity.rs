@@ -15,7 +15,8 @@ use protocol::SessionId;
 
 use super::{ConditionChange, Effects, Phase, Replica};
 use crate::kv::Store;
-use crate::limits::{self, thresholds::RESULTS_SHARE};
+use crate::limits;
+use crate::limits::thresholds::{RESULTS_SHARE, SHORT_DISK_RESULT_BYTES_MAX};
 use crate::raft::{Proposal, Raft};
 use crate::time::{Span, Time};
 
@@ -157,6 +158,10 @@ impl Replica {
         if let Phase::Member(raft) = &mut self.phase {
             let of_own_limit = if is_limit_shared { Fullness::Below } else { own.of_state };
             raft.set_capacity(own.disk.lower(of_own_limit.capacity()));
+            if own.is_disk_short() || own.is_full() {
+                // The writes of this batch must know whether the others have more.
+                raft.update_capacities(now);
+            }
             own.history_yield = match own.history_yield {
                 _ if raft.capacity() == Capacity::Enough => HistoryYield::NotBegun,
                 HistoryYield::Until(end) if now >= end => HistoryYield::Over,
@@ -206,20 +211,22 @@ impl Replica {
         if capacity == Capacity::Enough || !raft.is_leader() {
             return true;
         }
-        // A full store takes removals and reads. Their results in sessions must not fill what is left of its memory.
-        let has_many_results = self.capacity.of_memory >= Fullness::Beyond
-            && self.store.result_bytes() > self.memory.binding.memory / RESULTS_SHARE;
-        // Results are part of every snapshot too. On a short disk, only removals may add to those beyond a small amount.
-        let do_results_take_disk =
-            self.memory.binding.is_disk_short && self.store.result_bytes() > limits::SHORT_DISK_RESULT_BYTES_MAX;
         Command::decode(&proposal.body).is_ok_and(|command| {
-            if do_results_take_disk && proposal.session != SessionId(0) && !is_removal(&command, &self.store) {
-                return false;
-            }
-            let opens_session = matches!(command, Command::OpenSession | Command::OfferSession);
-            let adds_result = opens_session || proposal.session != SessionId(0) && command.accesses().next().is_some();
-            !(has_many_results && adds_result) && fits(capacity, self.fullness(raft), &command, &self.store)
+            fits(capacity, self.fullness(raft), &command, &self.store) && self.result_fits(proposal.session, &command)
         })
+    }
+
+    /// Whether a node that restricts writes can keep the command's result. Any result takes memory, but only the
+    /// values in results are large enough to keep a snapshot from fitting on a short disk.
+    fn result_fits(&self, session: SessionId, command: &Command<'_>) -> bool {
+        let (kept, binding) = (self.store.result_bytes(), &self.memory.binding);
+        let lacks_memory = self.capacity.of_memory >= Fullness::Beyond && kept > binding.memory / RESULTS_SHARE;
+        let lacks_disk = binding.is_disk_short && kept > SHORT_DISK_RESULT_BYTES_MAX;
+        match command {
+            Command::OpenSession | Command::OfferSession => !lacks_memory,
+            _ if session == SessionId(0) || command.accesses().next().is_none() => true,
+            _ => !(lacks_memory || lacks_disk && returns_values_without_removing(command, &self.store)),
+        }
     }
 
     /// Whether a write without capacity waits instead of being refused (C-41). The history yields to a short disk
@@ -272,12 +279,11 @@ fn fits(capacity: Capacity, fullness: Fullness, command: &Command<'_>, store: &S
     }
 }
 
-/// Whether the command does nothing but remove keys, or can remove one that exists. The latter may also read, as a
-/// conditional removal does to report a mismatch.
-fn is_removal(command: &Command<'_>, store: &Store) -> bool {
-    let only_removes = command.accesses().all(|access| matches!(access.kind, AccessKind::Remove | AccessKind::Compare));
-    only_removes
-        || command.accesses().any(|access| access.kind == AccessKind::Remove && store.get(access.key).is_some())
+/// Whether the command returns values, and removes no key that exists. A conditional removal returns the value to
+/// report a mismatch.
+fn returns_values_without_removing(command: &Command<'_>, store: &Store) -> bool {
+    command.accesses().any(|access| matches!(access.kind, AccessKind::Read | AccessKind::Copy))
+        && !command.accesses().any(|access| access.kind == AccessKind::Remove && store.get(access.key).is_some())
 }
 
 /// Whether the command enlarges the state in a way that its accesses do not show. Without accesses, it would pass for

@@ -240,6 +240,9 @@ impl Replica {
             self.answer_write(write.reply_to, result);
             return None;
         }
+        if self.raft().is_some_and(Raft::awaits_successor) {
+            return Some(write);
+        }
         if !self.has_capacity_for(&write.proposal) {
             if self.awaits_yield(now) {
                 return Some(write);

@@ -34,6 +34,9 @@ pub const URGENT_PACE: (usize, u64) = (16 * 1024, 1);
 
 /// Once the memory is full, sessions and their results may take this fraction of it. They expire by themselves.
 pub const RESULTS_SHARE: u64 = 16;
+/// On a short disk, sessions keep further values only while they take less than this (C-41). That much fits beside the
+/// next snapshot on the smallest volume.
+pub const SHORT_DISK_RESULT_BYTES_MAX: u64 = 2 * 1024 * 1024;
 
 /// After its start, a node waits this long for the members' reports before it assumes that a silent member is small.
 /// A connected member has the same time to report the size of its volume, before its former size is forgotten.

@@ -262,7 +262,7 @@ fn the_volume_of_a_connected_member_that_reports_none_is_forgotten_c41() {
     );
 }
 
-/// Counterexample: clients read in transactions on a full disk, until their results keep the next snapshot from fitting.
+/// Counterexample: clients read in transactions on a full disk, until the next snapshot cannot hold their results.
 #[test]
 fn results_do_not_take_the_space_of_a_short_disk_c41() {
     let mut rig = cluster(&[1_024 * MIB]);
@@ -275,6 +275,33 @@ fn results_do_not_take_the_space_of_a_short_disk_c41() {
     assert!((50..200).contains(&accepted), "{accepted}");
     assert_ne!(rig.execute(&read), NO_SPACE, "no result is kept without a session");
     assert_ne!(rig.execute_in_session(&Command::Remove { key: b"missing" }), NO_SPACE);
+    let same_size = Command::Update { key: b"key", value: &[8; 12_000] };
+    assert!(is_done(rig.execute_in_session(&same_size)), "its result has no value");
     let mut take = transaction([Step::get(b"key"), Step::change(Operation::Remove { key: b"key" })]);
     assert!(is_done(rig.execute_in_session(&Command::Transaction(take.transaction()))));
+}
+
+/// Counterexample: another process fills only the leader's disk, and all clients are told that the cluster is full.
+#[test]
+fn a_leader_that_alone_lacks_space_refuses_no_write_c41() {
+    for capacity in [Capacity::NoGrowth, Capacity::Removals, Capacity::None] {
+        let mut rig = Rig::led(3);
+        rig.run_for(200);
+        let last = rig.replicas[0].published.last_index();
+        rig.replicas[0].step(rig.now, Input::Capacity(capacity));
+        rig.pass(MILLISECOND);
+        rig.write(0, 1, TIMEOUT);
+        let leads = (0..400).all(|_| {
+            let mut followers = rig.replicas[1..].iter().map(|replica| replica.published.capacity());
+            assert!(followers.all(|seen| seen == Capacity::Enough), "{capacity:?}");
+            rig.run_for(5);
+            rig.leads(0)
+        });
+        assert!(!leads, "{capacity:?}");
+        let (_, result) = rig.results().pop().expect("the write has an answer");
+        let may_retry = matches!(result, WriteResult::NotExecuted { reason: Reason::NoLeader, .. });
+        assert!(if capacity == Capacity::NoGrowth { is_done(result) } else { may_retry }, "{capacity:?}: {result:?}");
+        let has_appended = rig.replicas[0].published.last_index() > last;
+        assert_eq!(has_appended, capacity == Capacity::NoGrowth, "only that capacity leaves a reserve to use");
+    }
 }
