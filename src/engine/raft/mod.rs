@@ -91,6 +91,8 @@ pub struct Raft {
     sequence: AppendSequence,
     log: Log,
     commit: Index,
+    /// The highest commit index that any leader has sent. Unlike `commit`, it can be beyond this node's entries.
+    heard_commit: Index,
     applied: Index,
     /// The last index that `ready` has returned for applying.
     delivered: Index,
@@ -293,6 +295,7 @@ impl Raft {
             sequence: AppendSequence(0),
             log,
             commit: applied,
+            heard_commit: Index(0),
             applied,
             delivered: applied,
             fetched: VecDeque::new(),
@@ -513,6 +516,11 @@ impl Raft {
             Role::Follower(follower) => Some(follower.leader_commit).filter(|index| *index > Index(0)),
             Role::PreCandidate(_) | Role::Candidate(_) => None,
         }
+    }
+
+    /// The highest index that a leader has called committed, if this node lacks that entry. It outlasts the leader.
+    pub fn lacking_commit(&self) -> Option<Index> {
+        Some(self.heard_commit).filter(|heard| *heard > self.commit)
     }
 
     /// Leader: the index of the first entry of its term. A node that has applied that entry has applied everything earlier leaders committed.

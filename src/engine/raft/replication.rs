@@ -437,6 +437,7 @@ impl Raft {
         // Never beyond what was verified against this leader (C-11, T-37).
         let verified = sabotage!(CommitUnclamped, follower.matched, self.log.last().index);
         self.commit = self.commit.max(append.commit.min(verified));
+        self.heard_commit = self.heard_commit.max(append.commit);
         self.end_backoff_if_settled();
         if append.lease_span_us > 0 {
             self.store_lease_span();

@@ -710,6 +710,7 @@ impl Replica {
                 term: raft.term(),
                 leader: raft.leader(),
                 leader_commit: raft.leader_commit(),
+                lacking_commit: raft.lacking_commit(),
                 needs_snapshot: raft.needs_snapshot(),
                 is_second_cluster: self.formation.is_shadow(),
                 awaits_vote: raft.awaits_vote(),

@@ -130,6 +130,8 @@ numbers! {
     term: Term,
     /// The leader's commit index, as last received in this term. On a leader, its own commit index.
     leader_commit: Option<Index>,
+    /// The highest index that a leader has called committed, if this node lacks that entry.
+    lacking_commit: Option<Index>,
     /// Whether the node is meant to become a voter, and that is not committed yet.
     awaits_vote: bool,
     /// Whether the node has formed a second cluster by mistake, and serves no clients (C-40).
@@ -344,14 +346,9 @@ impl Published {
         })
     }
 
-    /// Whether this node lacks committed entries, and has so little disk space that the leader may withhold them (C-41).
-    fn awaits_space(&self) -> bool {
-        self.commit_beyond_log().is_some() && raft::lacks_space(self.own_capacity(), self.disk().is_short_of_space)
-    }
-
-    /// The leader's commit index, if this node's log ends before it. The node's own commit index stops at that end.
-    fn commit_beyond_log(&self) -> Option<Index> {
-        self.leader_commit().filter(|commit| *commit > self.last_index())
+    /// Whether this node lacks committed entries, and has so little disk space that leaders may withhold them (C-41).
+    pub fn awaits_space(&self) -> bool {
+        self.lacking_commit().is_some() && raft::lacks_space(self.own_capacity(), self.disk().is_short_of_space)
     }
 
     fn lag(&self) -> Option<Lag> {
@@ -455,7 +452,7 @@ impl Published {
         let last_term = is_leaderless.then(|| (health::LAST_TERM_COUNTER.to_owned(), self.last_term().0));
         let restored = self.names().is_restored_founder.then(|| (health::RESTORED_COUNTER.to_owned(), 1));
         let cannot_commit = self.cannot_commit().then(|| (health::CANNOT_COMMIT_COUNTER.to_owned(), 1));
-        let leader_commit = self.commit_beyond_log().map(|index| (health::LEADER_COMMIT_COUNTER.to_owned(), index.0));
+        let leader_commit = self.lacking_commit().map(|index| (health::LEADER_COMMIT_COUNTER.to_owned(), index.0));
         NodeStatus {
             id: own,
             cluster: self.cluster(),

@@ -292,6 +292,32 @@ fn a_follower_is_ready_only_while_its_disk_takes_entries_c177() {
     }
 }
 
+/// Counterexample: a full follower passes for up to date, because its log is long with entries that were never
+/// committed. Or the leader fails, and the follower's backup is taken for a recent one.
+#[test]
+fn a_full_follower_knows_that_it_lacks_committed_entries_c177() {
+    let mut rig = Rig::led(3);
+    rig.cut.insert(0);
+    (0..20).for_each(|request| rig.write(0, request, Span::secs(60)));
+    rig.settle();
+    rig.replicas[0].step(rig.now, Input::Capacity(Capacity::None));
+    rig.pass_ms(3_000);
+    let leader = (1..3).find(|node| rig.leads(*node)).expect("the others elect one");
+    rig.cut.clear();
+    rig.pass_ms(400);
+    let tail = rig.replicas[0].published.last_index();
+    rig.write(leader, 20, Span::secs(60));
+    rig.pass_ms(400);
+    let commit = rig.replicas[leader].published.commit();
+    let published = rig.replicas[0].published.clone();
+    assert!(published.commit() < commit && commit < tail && tail == published.last_index(), "the tail stays");
+    assert!(published.awaits_space() && published.ready().is_err());
+
+    rig.cut.extend([1, 2]);
+    rig.pass_ms(3_000);
+    assert!(published.leader().is_none() && published.awaits_space());
+}
+
 /// Whatever ails both followers, the operator can remove the worse one, and cannot remove the better one.
 #[test]
 fn of_two_impaired_voters_only_the_worse_can_be_removed_c175() {
