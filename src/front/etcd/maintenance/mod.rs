@@ -2,10 +2,11 @@
 
 pub mod backup;
 
-use engine::replica::NotLed;
+use engine::replica::{NotLed, Published};
 use engine::service::ranges::walk;
 use health::Kind;
 use protocol::message::Capacity;
+use protocol::NodeId;
 
 use crate::etcd::call::context::{Context, Halt, Operation};
 use crate::etcd::call::reply::Reply;
@@ -52,8 +53,8 @@ pub fn status(context: &mut Context<'_>, _: &[u8], _: &mut Work, reply: &mut Rep
     if published.cannot_commit() {
         response = response.errors(&format!("raftkv: {}", health::CANNOT_COMMIT));
     }
-    if published.capacity() != Capacity::Enough {
-        response = response.errors(&format!("memberID:{} alarm:NOSPACE", member_id(header.node)));
+    if let Some(node) = lacks_space(published, header.node) {
+        response = response.errors(&format!("memberID:{} alarm:NOSPACE", member_id(node)));
     }
     response
         .db_size_in_use(size)
@@ -63,7 +64,13 @@ pub fn status(context: &mut Context<'_>, _: &[u8], _: &mut Work, reply: &mut Rep
     Ok(())
 }
 
-/// Lists the alarm of a node that refuses writes. It clears by itself, so a request to disarm it has no effect.
+/// The member that has the alarm NOSPACE, as seen from node `own`: that node itself, or a leader that refuses writes.
+fn lacks_space(published: &Published, own: NodeId) -> Option<NodeId> {
+    let leader = published.leader().filter(|_| published.own_capacity() == Capacity::Enough);
+    (published.capacity() != Capacity::Enough).then(|| leader.unwrap_or(own))
+}
+
+/// Lists the alarm about space. It clears by itself, so a request to disarm it has no effect.
 pub fn alarm(context: &mut Context<'_>, request: &[u8], _: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     let action = AlarmRequest::decode(request)?.action;
     if action != Some(AlarmAction::Get) {
@@ -81,8 +88,9 @@ pub fn alarm(context: &mut Context<'_>, request: &[u8], _: &mut Work, reply: &mu
     }
     let header = context.header();
     let response = AlarmResponse::write(&mut reply.bytes).header(&header);
-    if action == Some(AlarmAction::Get) && context.service.published().capacity() != Capacity::Enough {
-        response.alarms(&AlarmMember::build(|out| out.member_id(member_id(header.node)).alarm(AlarmType::NoSpace)));
+    let alarmed = lacks_space(context.service.published(), header.node);
+    if let Some(node) = alarmed.filter(|_| action == Some(AlarmAction::Get)) {
+        response.alarms(&AlarmMember::build(|out| out.member_id(member_id(node)).alarm(AlarmType::NoSpace)));
     }
     Ok(())
 }
