@@ -59,7 +59,9 @@ pub(crate) fn caught_up(client: &mut Client, address: &str, timeout: Duration) -
     let begun = Instant::now();
     let mut status = client.status_of(address)?;
     let commit_index = known_commit(&status);
-    while status.applied_index < commit_index && begun.elapsed() < timeout {
+    // Without a leader, no further entry arrives.
+    let awaited = if status.leader.is_some() { commit_index } else { status.commit_index };
+    while status.applied_index < awaited && begun.elapsed() < timeout {
         std::thread::sleep(POLL_INTERVAL);
         status = client.status_of(address)?;
     }
