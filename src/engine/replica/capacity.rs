@@ -216,8 +216,8 @@ impl Replica {
         })
     }
 
-    /// Whether a node that restricts writes can keep the command's result. Any result takes memory, but only the
-    /// values in results are large enough to keep a snapshot from fitting on a short disk.
+    /// Whether a node that restricts writes can keep the command's result. On a short disk, only values need a bound:
+    /// other results come from removals, or from updates, which stop before the next snapshot ceases to fit.
     fn result_fits(&self, session: SessionId, command: &Command<'_>) -> bool {
         let (kept, binding) = (self.store.result_bytes(), &self.memory.binding);
         let lacks_memory = self.capacity.of_memory >= Fullness::Beyond && kept > binding.memory / RESULTS_SHARE;
@@ -229,9 +229,13 @@ impl Replica {
         }
     }
 
-    /// Whether a write without capacity waits instead of being refused (C-41). The history yields to a short disk
-    /// first, but that takes a commit and a new measurement. It may not free enough, so the wait is short.
+    /// Whether a write without capacity waits instead of being refused (C-41). A new leader may yield to voters that
+    /// have yet to report. The history yields to a short disk, but that takes a commit and a new measurement. Both
+    /// may fail to help, so the wait is short.
     pub(super) fn awaits_yield(&mut self, now: Time) -> bool {
+        if self.raft().is_some_and(|raft| raft.awaits_first_replies(now)) {
+            return true;
+        }
         let own = &mut self.capacity;
         if own.is_full() || self.store.history_bounds().is_none() {
             return false;

@@ -155,14 +155,20 @@ impl Rig {
         let mut is_busy = true;
         while std::mem::take(&mut is_busy) {
             for node in 0..self.replicas.len() {
-                self.replicas[node].effects(self.now, &mut effects);
-                let peak = self.peaks.entry(node).or_default();
-                *peak = self.replicas[node].store.memory().pages().max(*peak);
-                is_busy |= effects.append.is_some() || !effects.messages.is_empty();
-                is_busy |= effects.deliver(|effect| self.handle(node, effect));
-                self.sync(node);
+                is_busy |= self.turn(node, &mut effects);
             }
         }
+    }
+
+    /// Processes one batch of a node's effects. Returns whether that may have caused more.
+    fn turn(&mut self, node: usize, effects: &mut Effects) -> bool {
+        self.replicas[node].effects(self.now, effects);
+        let peak = self.peaks.entry(node).or_default();
+        *peak = self.replicas[node].store.memory().pages().max(*peak);
+        let has_sent = effects.append.is_some() || !effects.messages.is_empty();
+        let has_more = effects.deliver(|effect| self.handle(node, effect));
+        self.sync(node);
+        has_sent || has_more
     }
 
     fn handle(&mut self, node: usize, effect: Effect<'_>) {

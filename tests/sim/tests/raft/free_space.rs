@@ -23,7 +23,8 @@ fn a_leader_accepts_writes_that_a_majority_has_space_for_c41() {
     assert_eq!(net.raft(0).capacity(), Capacity::Enough);
     net.raft_mut(0).set_capacity(Capacity::Removals);
     net.run(HB);
-    assert_eq!(net.raft(0).capacity(), Capacity::Removals, "its own log has to take them, too");
+    assert!(net.raft(0).awaits_successor(), "its own log has to take them, too");
+    assert_eq!(net.raft(0).capacity(), Capacity::NoGrowth, "two of the others could not store more");
 }
 
 #[test]

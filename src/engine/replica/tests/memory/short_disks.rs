@@ -305,3 +305,20 @@ fn a_leader_that_alone_lacks_space_refuses_no_write_c41() {
         assert_eq!(has_appended, capacity == Capacity::NoGrowth, "only that capacity leaves a reserve to use");
     }
 }
+
+#[test]
+fn a_full_leader_refuses_no_write_before_its_voters_have_reported_c41() {
+    let (mut rig, mut effects) = (Rig::formed(3), Effects::default());
+    for node in (0..3).cycle() {
+        if rig.leads(0) {
+            break;
+        }
+        rig.now += MILLISECOND;
+        rig.replicas[0].step(rig.now, Input::Tick);
+        rig.turn(node, &mut effects);
+    }
+    rig.replicas[0].step(rig.now, Input::Capacity(Capacity::None));
+    rig.turn(0, &mut effects);
+    rig.write(0, 1, TIMEOUT);
+    assert_eq!(rig.wait_for_result(), WriteResult::NotExecuted { reason: Reason::NoLeader, leader: None });
+}
