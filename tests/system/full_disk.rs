@@ -4,7 +4,7 @@
 //! The tests need root, `mount` and `mkfs`. Without them, they report what was skipped.
 
 use std::fs;
-use std::io::Write as _;
+use std::io::{ErrorKind, Read as _, Write as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
@@ -16,7 +16,7 @@ use rustix::fs::{fallocate, FallocateFlags};
 use support::wait_for;
 
 use crate::harness::load::Load;
-use crate::harness::raw::http_get;
+use crate::harness::raw::{connect, exchange, http_get, GRPC_GREETING};
 use crate::harness::{assert_refused, wait_until, Cluster, Setup, LONG};
 
 /// A type of file system to test on.
@@ -236,6 +236,44 @@ fn a_node_restarts_on_an_ext4_that_root_has_filled_c41() {
 fn write_large(cluster: &Cluster, count: usize) -> Result<(), client::Error> {
     let mut client = cluster.client_at(0, LONG);
     (0..count).try_for_each(|number| client.update(format!("k{number}").as_bytes(), &[b'v'; 100_000]).map(drop))
+}
+
+/// Counterexample: a balancer keeps sending a third of its calls to the full node, where they time out.
+#[test]
+fn a_full_follower_turns_grpc_clients_away_until_it_has_caught_up_c41() {
+    let Some((mut cluster, _mounts)) = start(TMPFS) else { return };
+    let node = (cluster.wait_for_leader() + 1) % 3;
+    let address = cluster.ports.etcd(node);
+    cluster.stop(node, LONG);
+    cluster.start_node_with(node, &["--listen-etcd", &address]);
+    cluster.wait_caught_up();
+    let greet = || {
+        let mut socket = connect(&address);
+        socket.write_all(GRPC_GREETING).expect("it is connected");
+        socket
+    };
+    let mut early = greet();
+    early.read_exact(&mut [0; 9]).expect("it gets the node's settings");
+
+    fill(&cluster, node);
+    let mut client = cluster.client(LONG);
+    wait_until(LONG, "the leader withholds entries", || {
+        client.update(b"key", &[b'v'; 100_000]).expect("a majority has space");
+        notes(&cluster, node).contains("wait for disk space")
+    });
+    let put = r#"{"key":"aw=="}"#;
+    let put = format!("POST /v3/kv/put HTTP/1.0\r\nContent-Length: {}\r\n\r\n{put}", put.len());
+    early.read_to_end(&mut Vec::new()).expect("the node closes the connection");
+    let mut late = greet();
+    let refusal = String::from_utf8(exchange(connect(&address), put.as_bytes())).expect("text");
+    assert!(refusal.contains("was not executed; this node has fallen behind"), "{refusal}");
+    assert!(http_get(&address, "/livez", "").starts_with("HTTP/1.1 200"));
+    late.set_nonblocking(true).expect("a socket");
+    assert_eq!(late.read(&mut [0; 9]).map_err(|error| error.kind()), Err(ErrorKind::WouldBlock));
+
+    free(&cluster, node);
+    late.set_nonblocking(false).expect("a socket");
+    late.read_exact(&mut [0; 9]).expect("the same connection gets its settings");
 }
 
 /// Starts one node on a tmpfs of this size. Returns `None` if that cannot be mounted.

@@ -520,7 +520,7 @@ impl Raft {
 
     /// The highest index that a leader has called committed, if this node lacks that entry. It outlasts the leader.
     pub fn lacking_commit(&self) -> Option<Index> {
-        Some(self.heard_commit).filter(|heard| *heard > self.commit)
+        Some(self.heard_commit).filter(|heard| *heard > self.commit && !self.is_leader())
     }
 
     /// Leader: the index of the first entry of its term. A node that has applied that entry has applied everything earlier leaders committed.

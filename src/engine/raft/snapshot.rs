@@ -212,6 +212,7 @@ impl Raft {
         }
         let Role::Follower(follower) = &mut self.role else { unreachable!("follows since above") };
         (follower.leader_commit, follower.needs_snapshot) = (follower.leader_commit.max(last.index), true);
+        self.heard_commit = self.heard_commit.max(last.index);
         let fetch = &mut self.snapshots.fetch;
         if !fetch.running && now >= fetch.not_before {
             fetch.running = true;

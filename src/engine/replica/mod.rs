@@ -711,6 +711,7 @@ impl Replica {
                 leader: raft.leader(),
                 leader_commit: raft.leader_commit(),
                 lacking_commit: raft.lacking_commit(),
+                has_fallen_behind: self.stalls.has_fallen_behind(now),
                 needs_snapshot: raft.needs_snapshot(),
                 is_second_cluster: self.formation.is_shadow(),
                 awaits_vote: raft.awaits_vote(),

@@ -132,6 +132,8 @@ numbers! {
     leader_commit: Option<Index>,
     /// The highest index that a leader has called committed, if this node lacks that entry.
     lacking_commit: Option<Index>,
+    /// Whether a full or hung disk has kept committed entries from this node for seconds, and it has applied none since.
+    has_fallen_behind: bool,
     /// Whether the node is meant to become a voter, and that is not committed yet.
     awaits_vote: bool,
     /// Whether the node has formed a second cluster by mistake, and serves no clients (C-40).
@@ -389,6 +391,21 @@ impl Published {
     /// The writes that succeed through this node, as far as it knows. Probes and alarms answer from this.
     pub fn capacity(&self) -> Capacity {
         self.own_capacity().lower(self.leader_capacity())
+    }
+
+    /// The members that have etcd's alarm about space, as node `own` knows them. There are none while all writes
+    /// succeed, because an alarm fails health checks. A limit that no disk causes counts against `own`.
+    pub fn alarmed(&self, own: NodeId) -> Vec<NodeId> {
+        match self.capacity() {
+            Capacity::Enough => Vec::new(),
+            _ => Some(self.names().condition.short_of_space.clone()).filter(|all| !all.is_empty()).unwrap_or(vec![own]),
+        }
+    }
+
+    /// Whether the cluster goes on without this node, which can therefore answer no call about the state (C-41).
+    #[inline]
+    pub fn is_left_behind(&self) -> bool {
+        self.has_fallen_behind() && self.leader().is_some()
     }
 
     /// Whether hung or full disks leave no majority that could commit a write (C-175).

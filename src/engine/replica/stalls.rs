@@ -15,7 +15,7 @@ use super::volumes::Present;
 use super::{ConditionChange, Control, Effects, Phase, Replica};
 use crate::compact::SmallMap;
 use crate::limits;
-use crate::raft::{Append, AppendSequence, Raft};
+use crate::raft::{lacks_space, Append, AppendSequence, Raft};
 use crate::time::{Span, Time};
 
 const OVERDUE: Span = Span::millis(limits::SYNC_OVERDUE_MS);
@@ -39,6 +39,8 @@ pub(super) struct Stalls {
     /// Since when entries have waited for memory, and the commit index at their latest wait. Applying that index ends
     /// the wait, so a node that gets memory for one entry at a time does not seem to have recovered.
     memory_wait: Option<(Time, Index)>,
+    /// Since when the disk has kept committed entries from this node, and the applied index at that time.
+    disk_wait: Option<(Time, Index)>,
     /// The reports of the connected nodes.
     received: SmallMap<NodeId, DiskReport>,
     /// As of the last review. The vector is reused, because each batch is reviewed while a member is impaired.
@@ -64,6 +66,8 @@ pub(crate) struct Condition {
     pub(crate) leader_capacity: Capacity,
     /// The impaired members among this node and those connected to it.
     pub(crate) impaired: Vec<NodeId>,
+    /// Those among the same members whose disks restrict writes.
+    pub(crate) short_of_space: Vec<NodeId>,
     /// The member whose volume limits the history, unless that of a connected one does, which reports it itself.
     pub(crate) limits_history: Option<NodeId>,
     /// See [`Published::volumes`](super::Published::volumes).
@@ -80,6 +84,7 @@ impl Stalls {
             has_hung: false,
             without_sync,
             memory_wait: None,
+            disk_wait: None,
             received,
             present: Vec::new(),
             passed_on: None,
@@ -131,6 +136,24 @@ impl Stalls {
         self.memory_wait.is_some_and(|(since, _)| now.since(since) >= OVERDUE)
     }
 
+    /// Notes whether a full or hung disk keeps committed entries from this node. The wait ends when the node applies
+    /// an entry or lacks none, which may be long after the disk has recovered.
+    fn watch_disk_wait(&mut self, now: Time, raft: &Raft, applied: Index) {
+        let Condition { own, is_unready, .. } = self.condition;
+        let lacks_entries = raft.lacking_commit().is_some();
+        let is_full = lacks_entries && lacks_space(raft.capacity(), own.is_short_of_space);
+        let is_hung = own.is_hung && own.fails_reads && is_unready && raft.leader().is_some();
+        self.disk_wait.take_if(|(_, before)| applied > *before || !(lacks_entries || is_hung));
+        if is_full || is_hung {
+            self.disk_wait.get_or_insert((now, applied));
+        }
+    }
+
+    /// See [`Published::has_fallen_behind`](super::Published::has_fallen_behind).
+    pub(super) fn has_fallen_behind(&self, now: Time) -> bool {
+        self.disk_wait.is_some_and(|(since, _)| now.since(since) >= Span::millis(limits::thresholds::DISK_WAIT_MS))
+    }
+
     /// A disk that hung once has probably recovered, so it may prove that at once. One that stays slow is left idle
     /// between probes, because they delay its votes and keep it from campaigning.
     fn next_probe(&self) -> Time {
@@ -161,6 +184,7 @@ impl Replica {
         let is_stalled = is_hung || is_overdue(now, raft) || self.stalls.overdue_in_a_row >= 2;
         let fails_reads = is_stalled && !raft.reads_without_sync();
         let leads = raft.is_leader();
+        self.stalls.watch_disk_wait(now, raft, self.store.applied());
         let own = DiskReport {
             is_stalled,
             is_short_of_space: self.capacity.is_disk_short(),
@@ -240,6 +264,7 @@ impl Replica {
             limits_history: smallest.filter(|id| is_limiting(id) && !present.iter().any(|it| is_limiting(&it.node))),
             volumes: volumes.to_record(settings.id),
             impaired: present.iter().filter(is_impaired).map(|member| member.node).collect(),
+            short_of_space: present.iter().filter(|it| it.report.is_short_of_space).map(|it| it.node).collect(),
         };
         self.names_changed |= condition != stalls.condition;
         stalls.condition = condition;

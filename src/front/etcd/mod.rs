@@ -213,8 +213,11 @@ impl FrontEnd {
 
     /// Fails the calls that have waited too long, and wakes those that have something to do from time to time.
     pub(crate) fn sweep(&self, client: &mut Client, service: &Service) -> After {
-        if client.is_ungreeted && !service.published().is_outsider() {
+        if client.is_ungreeted && !self.is_absent(service.published()) {
             return After::Read;
+        }
+        if service.published().is_left_behind() && client.relies_on_state() {
+            return After::Close;
         }
         let (now, calls) = (service.now(), &mut client.calls);
         let has_given_up_on_leader = self.shared.gives_up_on_leader_at(service.published()).is_some_and(|at| at <= now);
@@ -248,14 +251,18 @@ impl FrontEnd {
         (self.scratch.transaction, self.scratch.command) = Default::default();
     }
 
-    /// Whether a new connection stays without an answer, as it does at an etcd that has not joined its cluster (C-177).
+    /// Whether an etcd would not be running in this node's place: it has not joined its cluster (C-177), or its disk
+    /// has failed it (C-41).
+    fn is_absent(&self, published: &Published) -> bool {
+        self.shared.settings.is_under_etcd_flags && published.is_outsider() || published.is_left_behind()
+    }
+
+    /// Whether a new connection stays without an answer, because this node [is absent](FrontEnd::is_absent).
     /// A gRPC client sends no call before the server's settings, so its balancer uses the other members. A probe sends
     /// its request at once, and is answered.
     #[cold]
     fn withholds_greeting(&self, turn: &Turn<'_>) -> bool {
-        self.shared.settings.is_under_etcd_flags
-            && turn.service.published().is_outsider()
-            && crate::http::is_bare_greeting(turn.input.untaken())
+        self.is_absent(turn.service.published()) && crate::http::is_bare_greeting(turn.input.untaken())
     }
 
     fn take_input(&mut self, client: &mut Client, turn: &mut Turn<'_>) -> Step {
@@ -441,6 +448,12 @@ impl Client {
             return After::Read;
         }
         After::Nothing
+    }
+
+    /// Whether the connection has only calls about the state, or is a channel that a balancer keeps for such calls.
+    fn relies_on_state(&self) -> bool {
+        let all_do = self.calls.open.values().all(|call| call.method.is_some_and(methods::Method::needs_state));
+        all_do && (self.transport.is_http2() || self.has_calls())
     }
 
     pub(crate) fn is_greeting(&self) -> bool {

@@ -62,6 +62,7 @@ statuses! {
     BAD_TRANSFEREE = FailedPrecondition, "etcdserver: bad leader transferee";
     TIMED_OUT = Unavailable, "etcdserver: request timed out";
     STOPPED = Unavailable, "etcdserver: server stopped";
+    LEFT_BEHIND = Unavailable, "raftkv: the call was not executed; this node has fallen behind on a full or hung disk, so use another one";
     USER_EMPTY = InvalidArgument, "etcdserver: user name is empty";
     AUTH_FAILED = InvalidArgument, "etcdserver: authentication failed, invalid user ID or password";
     AUTH_NOT_ENABLED = FailedPrecondition, "etcdserver: authentication is not enabled";

@@ -8,10 +8,9 @@ use support::wait_for;
 
 use super::deployed::{plain, request, Deployed};
 use super::{int, Gateway, LONG};
+use crate::harness::raw::GRPC_GREETING;
 use crate::harness::wait_until;
 
-/// The preface and the empty settings with which a gRPC client begins.
-const GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 /// A HEADERS frame with a whole request for `/livez`.
 const PROBE: &[u8] = b"\0\0\x0a\x01\x05\0\0\0\x01\x82\x86\x04\x06/livez";
 
@@ -26,8 +25,8 @@ fn a_founder_greets_no_grpc_client_before_its_cluster_and_shows_its_log_after_a_
         socket.write_all(bytes).expect("it is connected");
         socket
     };
-    let mut client = connect(GREETING);
-    connect(&[GREETING, PROBE].concat()).read_exact(&mut [0; 9]).expect("a probe is answered");
+    let mut client = connect(GRPC_GREETING);
+    connect(&[GRPC_GREETING, PROBE].concat()).read_exact(&mut [0; 9]).expect("a probe is answered");
     assert!(deployed.page(0, "/readyz/non_learner").expect("a page").starts_with("HTTP/1.1 503"));
     client.set_nonblocking(true).expect("a socket");
     assert_eq!(client.read(&mut [0; 9]).map_err(|error| error.kind()), Err(ErrorKind::WouldBlock));

@@ -11,6 +11,9 @@ use protocol::RequestId;
 
 const LONG: Duration = Duration::from_secs(30);
 
+/// The preface and the empty settings with which a gRPC client begins.
+pub const GRPC_GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+
 pub fn connect(address: &str) -> TcpStream {
     let stream = TcpStream::connect(address).expect("the port is open");
     stream.set_read_timeout(Some(LONG)).expect("a socket takes a timeout");

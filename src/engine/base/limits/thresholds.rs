@@ -38,6 +38,10 @@ pub const RESULTS_SHARE: u64 = 16;
 /// next snapshot on the smallest volume.
 pub const SHORT_DISK_RESULT_BYTES_MAX: u64 = 2 * 1024 * 1024;
 
+/// A node whose disk has kept committed entries from it for this long turns etcd's clients away (C-41). A follower that
+/// only lags applies some entry much sooner.
+pub const DISK_WAIT_MS: u64 = 3_000;
+
 /// After its start, a node waits this long for the members' reports before it assumes that a silent member is small.
 /// A connected member has the same time to report the size of its volume, before its former size is forgotten.
 pub const REPORT_GRACE_MS: u64 = 10_000;

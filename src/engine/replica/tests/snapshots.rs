@@ -552,6 +552,7 @@ fn a_follower_that_was_away_too_long_fetches_a_snapshot() {
     let mut rig = with_a_follower_far_behind();
     let (node, fetch) = next_fetch(&mut rig).expect("it is behind");
     assert_eq!((node, fetch.from, fetch.address.as_str(), fetch.bytes), (2, NodeId(0), "node-0:7401", 4711));
+    assert!(rig.replicas[2].published.lacking_commit() >= Some(fetch.last.index));
     let entry = rig.handed.iter().find(|entry| entry.header.id == fetch.last).expect("written").clone();
     assert_eq!(fetch.chain, entry.header.chain);
     rig.replicas[0].step(rig.now, Input::SnapshotServed { to: NodeId(2), last: fetch.last.index });

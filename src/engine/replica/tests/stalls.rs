@@ -4,6 +4,7 @@ use health::Kind;
 use protocol::message::{Capacity, Envelope, Message};
 
 use super::*;
+use crate::limits::thresholds::DISK_WAIT_MS;
 use crate::limits::{DISK_PROBE_MS, SYNC_HUNG_MS, SYNC_OVERDUE_MS};
 use crate::replica::{Change, MemberChange, NotChanged, NotLed};
 
@@ -371,6 +372,45 @@ fn a_follower_knows_which_writes_its_leader_refuses_c41() {
         rig.pass_ms(600);
         let published = &rig.replicas[2].published;
         assert_eq!((published.capacity(), published.own_capacity()), (capacity, Capacity::Enough));
+    }
+}
+
+/// Counterexample: the alarm names the leader, and the operator finds its disk half empty.
+#[test]
+fn the_alarm_names_the_members_whose_disks_are_short_c41() {
+    let mut rig = Rig::led(3);
+    rig.inject(1, Fault::Short(Capacity::NoGrowth));
+    assert_eq!(rig.replicas[0].published.alarmed(NodeId(0)), [], "all writes succeed");
+    rig.inject(2, Fault::Short(Capacity::NoGrowth));
+    assert_eq!(rig.replicas[0].published.alarmed(NodeId(0)), [NodeId(1), NodeId(2)]);
+}
+
+#[test]
+fn a_follower_whose_disk_keeps_entries_from_it_is_left_behind_until_it_applies_one_c41() {
+    for fault in [Fault::Short(Capacity::None), Fault::Disk { held_ms: SYNC_HUNG_MS }] {
+        let mut rig = Rig::unformed_with(3, |settings| settings.tuning.inflight_bytes_max = 4_000);
+        rig.lead();
+        let published = rig.replicas[1].published.clone();
+        rig.inject(1, fault);
+        rig.pass_ms(2 * DISK_WAIT_MS);
+        assert!(!published.is_left_behind(), "{fault:?}: it lacks nothing");
+        for request in 0..20 {
+            rig.write(0, request, Span::secs(60));
+            rig.pass_ms(10);
+        }
+        rig.pass_ms(DISK_WAIT_MS / 2);
+        assert!(!published.is_left_behind(), "{fault:?}");
+        rig.pass_ms(DISK_WAIT_MS);
+        assert!(published.is_left_behind(), "{fault:?}");
+
+        rig.cut.insert(1);
+        rig.disk_held.clear();
+        rig.replicas[1].step(rig.now, Input::Capacity(Capacity::Enough));
+        rig.pass_ms(3_000);
+        assert!(published.has_fallen_behind() && !published.is_left_behind(), "{fault:?}: it may be the last node");
+        rig.cut.clear();
+        rig.pass_ms(3_000);
+        assert!(!published.has_fallen_behind(), "{fault:?}");
     }
 }
 

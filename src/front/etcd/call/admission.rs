@@ -54,6 +54,9 @@ impl Call {
         if needs_state && context.service.published().is_second_cluster() && !may_log_in() {
             return Err(Status::NO_LEADER.into());
         }
+        if needs_state && context.service.published().is_left_behind() {
+            return Err(Status::LEFT_BEHIND.into());
+        }
         if needs_state && !may_begin {
             self.wait_for_start(context)?;
         }

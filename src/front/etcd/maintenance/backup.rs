@@ -118,7 +118,8 @@ fn without_majority(context: &Context<'_>) -> Result<Save, Halt> {
     if published.cluster().0 == 0 {
         return Err(failed("this node belongs to no cluster yet, or has set its data aside").into());
     }
-    if published.role() == Role::Learner || published.needs_snapshot() || published.awaits_space() {
+    let lacks_log = published.needs_snapshot() || published.awaits_space() || published.has_fallen_behind();
+    if published.role() == Role::Learner || lacks_log {
         return Err(failed("this node has no leader, and is a learner or lacks a part of the log").into());
     }
     Ok(Save::SendingLog { wanted: WantedPart::SnapshotAndLog(published.cluster()), is_authorised: false })

@@ -2,11 +2,9 @@
 
 pub mod backup;
 
-use engine::replica::{NotLed, Published};
+use engine::replica::NotLed;
 use engine::service::ranges::walk;
 use health::Kind;
-use protocol::message::Capacity;
-use protocol::NodeId;
 
 use crate::etcd::call::context::{Context, Halt, Operation};
 use crate::etcd::call::reply::Reply;
@@ -53,7 +51,7 @@ pub fn status(context: &mut Context<'_>, _: &[u8], _: &mut Work, reply: &mut Rep
     if published.cannot_commit() {
         response = response.errors(&format!("raftkv: {}", health::CANNOT_COMMIT));
     }
-    if let Some(node) = lacks_space(published, header.node) {
+    for node in published.alarmed(header.node) {
         response = response.errors(&format!("memberID:{} alarm:NOSPACE", member_id(node)));
     }
     response
@@ -64,13 +62,7 @@ pub fn status(context: &mut Context<'_>, _: &[u8], _: &mut Work, reply: &mut Rep
     Ok(())
 }
 
-/// The member that has the alarm NOSPACE, as seen from node `own`: that node itself, or a leader that refuses writes.
-fn lacks_space(published: &Published, own: NodeId) -> Option<NodeId> {
-    let leader = published.leader().filter(|_| published.own_capacity() == Capacity::Enough);
-    (published.capacity() != Capacity::Enough).then(|| leader.unwrap_or(own))
-}
-
-/// Lists the alarm about space. It clears by itself, so a request to disarm it has no effect.
+/// Lists the alarms about space. They clear by themselves, so a request to disarm one has no effect.
 pub fn alarm(context: &mut Context<'_>, request: &[u8], _: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     let action = AlarmRequest::decode(request)?.action;
     if action != Some(AlarmAction::Get) {
@@ -87,10 +79,10 @@ pub fn alarm(context: &mut Context<'_>, request: &[u8], _: &mut Work, reply: &mu
         return Err(Status::new(Code::Unavailable, format!("raftkv: {}", health::CANNOT_COMMIT)).into());
     }
     let header = context.header();
-    let response = AlarmResponse::write(&mut reply.bytes).header(&header);
-    let alarmed = lacks_space(context.service.published(), header.node);
-    if let Some(node) = alarmed.filter(|_| action == Some(AlarmAction::Get)) {
-        response.alarms(&AlarmMember::build(|out| out.member_id(member_id(node)).alarm(AlarmType::NoSpace)));
+    let mut response = AlarmResponse::write(&mut reply.bytes).header(&header);
+    let alarmed = context.service.published().alarmed(header.node);
+    for node in alarmed.into_iter().filter(|_| action == Some(AlarmAction::Get)) {
+        response = response.alarms(&AlarmMember::build(|out| out.member_id(member_id(node)).alarm(AlarmType::NoSpace)));
     }
     Ok(())
 }
