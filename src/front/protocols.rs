@@ -336,6 +336,12 @@ impl State {
         }
     }
 
+    /// Whether the client would keep waiting for this node's state if the node were left behind (C-41). The other
+    /// protocols tell their clients to go elsewhere.
+    pub(crate) fn relies_on_state(&self) -> bool {
+        matches!(self, State::Etcd(client) if client.relies_on_state())
+    }
+
     /// Whether the client has yet to complete its protocol's handshake.
     pub(crate) fn is_greeting(&self) -> bool {
         match self {

@@ -263,7 +263,8 @@ fn a_full_follower_turns_grpc_clients_away_until_it_has_caught_up_c41() {
     });
     let put = r#"{"key":"aw=="}"#;
     let put = format!("POST /v3/kv/put HTTP/1.0\r\nContent-Length: {}\r\n\r\n{put}", put.len());
-    early.read_to_end(&mut Vec::new()).expect("the node closes the connection");
+    let farewell = String::from_utf8_lossy(&exchange(early, &[])).into_owned();
+    assert!(farewell.contains("this node has fallen behind"), "{farewell}");
     let mut late = greet();
     let refusal = String::from_utf8(exchange(connect(&address), put.as_bytes())).expect("text");
     assert!(refusal.contains("was not executed; this node has fallen behind"), "{refusal}");

@@ -132,7 +132,7 @@ numbers! {
     leader_commit: Option<Index>,
     /// The highest index that a leader has called committed, if this node lacks that entry.
     lacking_commit: Option<Index>,
-    /// Whether a full or hung disk has kept committed entries from this node for seconds, and it has applied none since.
+    /// Whether a full or hung disk has kept committed entries from this node for seconds, and it has not yet recovered.
     has_fallen_behind: bool,
     /// Whether the node is meant to become a voter, and that is not committed yet.
     awaits_vote: bool,

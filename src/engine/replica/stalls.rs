@@ -39,7 +39,7 @@ pub(super) struct Stalls {
     /// Since when entries have waited for memory, and the commit index at their latest wait. Applying that index ends
     /// the wait, so a node that gets memory for one entry at a time does not seem to have recovered.
     memory_wait: Option<(Time, Index)>,
-    /// Since when the disk has kept committed entries from this node, and the applied index at that time.
+    /// Since when the disk has kept committed entries from this node, and the applied index when it last did.
     disk_wait: Option<(Time, Index)>,
     /// The reports of the connected nodes.
     received: SmallMap<NodeId, DiskReport>,
@@ -136,16 +136,20 @@ impl Stalls {
         self.memory_wait.is_some_and(|(since, _)| now.since(since) >= OVERDUE)
     }
 
-    /// Notes whether a full or hung disk keeps committed entries from this node. The wait ends when the node applies
-    /// an entry or lacks none, which may be long after the disk has recovered.
+    /// Notes whether a full or hung disk keeps committed entries from this follower. Each applied entry ends a short
+    /// wait. A long one also needs the disk to recover, so that clients do not return for a single snapshot.
     fn watch_disk_wait(&mut self, now: Time, raft: &Raft, applied: Index) {
+        if raft.lacking_commit().is_none() {
+            self.disk_wait = None;
+            return;
+        }
         let Condition { own, is_unready, .. } = self.condition;
-        let lacks_entries = raft.lacking_commit().is_some();
-        let is_full = lacks_entries && lacks_space(raft.capacity(), own.is_short_of_space);
-        let is_hung = own.is_hung && own.fails_reads && is_unready && raft.leader().is_some();
-        self.disk_wait.take_if(|(_, before)| applied > *before || !(lacks_entries || is_hung));
-        if is_full || is_hung {
-            self.disk_wait.get_or_insert((now, applied));
+        let is_disk_at_fault = lacks_space(raft.capacity(), own.is_short_of_space) || own.is_hung && is_unready;
+        let may_end = !(is_disk_at_fault && self.has_fallen_behind(now));
+        self.disk_wait.take_if(|(_, before)| may_end && applied > *before);
+        if is_disk_at_fault {
+            let since = self.disk_wait.map_or(now, |(since, _)| since);
+            self.disk_wait = Some((since, applied));
         }
     }
 

@@ -1,4 +1,4 @@
-//! Closes connections that are too slow, or that must log in and have not done so in time (C-62).
+//! Closes connections that are too slow, that have not logged in in time (C-62), or that the node cannot serve (C-41).
 
 use engine::compact;
 use engine::limits;
@@ -11,6 +11,7 @@ use crate::protocols::NO_MEMORY;
 use crate::{Host, BARRED};
 
 const NO_LOGIN: &str = "this cluster needs a login, and the connection has had none";
+const LEFT_BEHIND: &str = "this node has fallen behind on a full or hung disk, so use another one";
 /// How long a connection may make no progress after its client has hung up, in milliseconds.
 const ABANDONED_AFTER_MS: u64 = 25_000;
 
@@ -26,6 +27,7 @@ impl Connections {
         }
         self.next_sweep = now + Span::millis(limits::SWEEP_MS);
         let is_restricted = self.service.known_users().users.is_restricted();
+        let is_left_behind = self.service.published().is_left_behind();
         let (mut late, mut unauthenticated) = (Vec::new(), Vec::new());
         for client in self.clients.iter_mut() {
             let after = self.front_ends.sweep(&mut client.state, &mut self.service, &mut client.connection);
@@ -38,6 +40,8 @@ impl Connections {
             let reads_too_slowly = client.output_deadline.min(client.lingers_until) <= now;
             if is_barred {
                 late.push((client.id(), BARRED));
+            } else if is_left_behind && client.state.relies_on_state() {
+                late.push((client.id(), LEFT_BEHIND));
             } else if client.input_deadline <= now && !waits_for_us || reads_too_slowly {
                 late.push((client.id(), "the client is too slow to send its request or to read its replies"));
             } else if client.stays_until <= now {

@@ -216,9 +216,6 @@ impl FrontEnd {
         if client.is_ungreeted && !self.is_absent(service.published()) {
             return After::Read;
         }
-        if service.published().is_left_behind() && client.relies_on_state() {
-            return After::Close;
-        }
         let (now, calls) = (service.now(), &mut client.calls);
         let has_given_up_on_leader = self.shared.gives_up_on_leader_at(service.published()).is_some_and(|at| at <= now);
         let is_second_cluster = service.published().is_second_cluster();
@@ -450,10 +447,11 @@ impl Client {
         After::Nothing
     }
 
-    /// Whether the connection has only calls about the state, or is a channel that a balancer keeps for such calls.
-    fn relies_on_state(&self) -> bool {
-        let all_do = self.calls.open.values().all(|call| call.method.is_some_and(methods::Method::needs_state));
-        all_do && (self.transport.is_http2() || self.has_calls())
+    /// Whether the connection has a call about the state, or is an idle channel that a balancer keeps for such calls.
+    pub(crate) fn relies_on_state(&self) -> bool {
+        let is_channel = self.transport.is_http2() && self.calls.entrance.listener != Listener::Metrics;
+        let has_call = self.calls.open.values().any(|call| call.method.is_some_and(methods::Method::needs_state));
+        has_call || is_channel && !self.has_calls()
     }
 
     pub(crate) fn is_greeting(&self) -> bool {

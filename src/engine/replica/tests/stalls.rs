@@ -386,7 +386,7 @@ fn the_alarm_names_the_members_whose_disks_are_short_c41() {
 }
 
 #[test]
-fn a_follower_whose_disk_keeps_entries_from_it_is_left_behind_until_it_applies_one_c41() {
+fn a_follower_whose_disk_keeps_entries_from_it_is_left_behind_until_it_recovers_c41() {
     for fault in [Fault::Short(Capacity::None), Fault::Disk { held_ms: SYNC_HUNG_MS }] {
         let mut rig = Rig::unformed_with(3, |settings| settings.tuning.inflight_bytes_max = 4_000);
         rig.lead();
