@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use protocol::password::PASSWORD_BYTES_MAX;
+use protocol::password::{PasswordHash, PASSWORD_BYTES_MAX};
 use protocol::reply::{Reason, Role};
 use protocol::users::NAME_BYTES_MAX;
 use protocol::UserId;
@@ -32,6 +32,8 @@ pub struct PendingLogin {
     pub(super) tag: Tag,
     /// A majority has confirmed that this node knows the current users.
     pub(super) is_confirmed: bool,
+    /// The user's password when the login began, as far as this node knew.
+    pub(super) password: Option<PasswordHash>,
 }
 
 /// The result of verifying a password.
@@ -72,6 +74,9 @@ impl Service {
     /// The user for the connection's writes, or `None` if this node must apply more of its log before it can identify the user.
     #[inline]
     pub fn writer(&mut self, connection: &mut Connection) -> Option<UserId> {
+        if connection.caller.login() != Identity::NONE && !self.vouches_for_login(connection) {
+            return None;
+        }
         let known = self.known_users();
         let user = (!known.are_foreseen).then(|| connection.caller.user(&known.users))?;
         // A new leader may not have applied the entry that adds the certificate's user. A candidate may lead by the time the write reaches it.
@@ -79,6 +84,19 @@ impl Service {
             && connection.caller.has_credentials()
             && (self.published.standing() == Standing::CatchesUp || self.published.role() == Role::Candidate);
         (!is_unsure).then_some(user)
+    }
+
+    /// Whether this node may put a password login into the log. Applying an entry checks only the user's permissions.
+    #[inline]
+    fn vouches_for_login(&mut self, connection: &mut Connection) -> bool {
+        if !connection.caller.login().is_unconfirmed() {
+            return !self.published.has_fallen_behind();
+        }
+        let leads = self.published.standing() == Standing::Leads;
+        if leads {
+            connection.caller.confirm_login(&self.known_users().users);
+        }
+        leads
     }
 
     /// Refuses a request while this node is still joining and its user table has no restrictions, since that table would allow everything.
@@ -101,7 +119,7 @@ impl Service {
     /// Starts a login. The front end must take no more input from the connection until it gets [`Response::Login`].
     ///
     /// The login first waits for a read permit, so that it sees the current users. If the permit is refused, the login continues anyway,
-    /// because an operator must be able to log in to a node that has no majority.
+    /// because an operator must be able to log in to a node that has no majority. Such a login writes nothing until it is confirmed.
     pub fn log_in(
         &mut self,
         connection: &mut Connection,
@@ -112,7 +130,8 @@ impl Service {
         if name.len() > NAME_BYTES_MAX || password.len() > PASSWORD_BYTES_MAX {
             return Err(Refusal::invalid(Reason::LoginFailed, "the user name or the password is too long"));
         }
-        let pending = PendingLogin { connection: connection.id, tag, is_confirmed: false };
+        let known = self.known_users().users.named(name).and_then(|account| account.password);
+        let pending = PendingLogin { connection: connection.id, tag, is_confirmed: false, password: known };
         let login = Login { pending, name: name.to_owned(), password: password.into() };
         if self.published.leader().is_none() {
             self.logins.push(login);
@@ -132,7 +151,8 @@ impl Service {
     pub fn finish_login(connection: &mut Connection, login: PendingLogin, result: Verification, respond: Respond<'_>) {
         let result = match result {
             Verification::Accepted(user) => {
-                connection.caller.set_login(user);
+                let is_final = login.is_confirmed || user == Identity::NONE;
+                connection.caller.set_login(if is_final { user } else { user.only_with(login.password) });
                 Ok(())
             }
             Verification::Wrong if login.is_confirmed => {

@@ -1,8 +1,10 @@
 //! The identity of the client on a connection, and the one rule for what a user may read (C-61).
 
 use core::net::{IpAddr, SocketAddr};
+use core::num::NonZeroU32;
 
 use protocol::accesses::Access;
+use protocol::password::PasswordHash;
 use protocol::users::Rights;
 use protocol::UserId;
 
@@ -33,6 +35,8 @@ pub struct Identity {
     /// The checksum of the user's name. The id may come from an entry that is later truncated, and then go to another
     /// user.
     name: u32,
+    /// The checksum of the password's hash, until a majority has confirmed that this is still the user's (C-62).
+    unconfirmed: Option<NonZeroU32>,
 }
 
 /// The keys that a read names.
@@ -44,10 +48,21 @@ pub enum Keys<'a> {
 }
 
 impl Identity {
-    pub const NONE: Identity = Identity { user: UserId::ANONYMOUS, name: 0 };
+    pub const NONE: Identity = Identity { user: UserId::ANONYMOUS, name: 0, unconfirmed: None };
 
     pub fn new(user: UserId, name: &str) -> Identity {
-        Identity { user, name: crc32c::crc32c(name.as_bytes()) }
+        Identity { user, name: crc32c::crc32c(name.as_bytes()), unconfirmed: None }
+    }
+
+    /// The same login, but valid only while its user has this password.
+    pub(super) fn only_with(self, password: Option<PasswordHash>) -> Identity {
+        let checksum = password.and_then(|hash| NonZeroU32::new(crc32c::crc32c(hash.as_bytes())));
+        Identity { unconfirmed: Some(checksum.unwrap_or(NonZeroU32::MIN)), ..self }
+    }
+
+    #[inline]
+    pub(super) fn is_unconfirmed(self) -> bool {
+        self.unconfirmed.is_some()
     }
 }
 
@@ -91,6 +106,14 @@ impl Caller {
         if self.login != login {
             self.login = login;
             self.resolved = None;
+        }
+    }
+
+    /// Confirms the login if it is valid in `users`, which must be newer than the login.
+    #[cold]
+    pub(super) fn confirm_login(&mut self, users: &Users) {
+        if self.user(users) != UserId::ANONYMOUS {
+            self.login.unconfirmed = None;
         }
     }
 
@@ -151,9 +174,12 @@ impl Caller {
             Identity::NONE if self.is_local => Some(UserId::LOCAL),
             Identity::NONE => self.names.iter().find_map(id_of),
             _ => {
-                let user = users.account(login.user).map(|account| &account.user);
-                let user = user.filter(|user| user.has_password && Identity::new(user.id, &user.name) == login);
-                user.map(|user| user.id)
+                let account = users.account(login.user).filter(|account| account.user.has_password);
+                let is_valid = account.is_some_and(|account| {
+                    let current = Identity::new(account.user.id, &account.user.name);
+                    login == current || login == current.only_with(account.password)
+                });
+                is_valid.then_some(login.user)
             }
         };
         user.unwrap_or(UserId::ANONYMOUS)

@@ -79,6 +79,7 @@ pub(super) struct Read {
     pub(super) timer: Timer,
     /// The read waits for the removal of a key whose time to live has passed (C-50).
     pub(super) removes_overdue: bool,
+    pub(super) needs_permit: bool,
     /// The bytes that are charged for the read. The charge outlives its connection, as the read does.
     pub(super) charged: usize,
 }
@@ -144,7 +145,8 @@ impl Service {
         if !needs_permit {
             self.check_unconfirmed(connection, &kind, mode)?;
         }
-        let mut read = Read { removes_overdue: mode != ReadMode::Local, ..self.begin_read(connection, call, kind) };
+        let mut read =
+            Read { removes_overdue: mode != ReadMode::Local, needs_permit, ..self.begin_read(connection, call, kind) };
         self.charge_read(&mut read);
         if matches!(query, Query::NamedLeases(query) if query.is_listing()) {
             self.reads.lease_listing = Some(self.reply_to(connection.id, call.tag));
@@ -234,6 +236,7 @@ impl Service {
             operation: call.operation.unwrap_or_default(),
             timer: self.timer_of(connection, call),
             removes_overdue: false,
+            needs_permit: true,
             charged: 0,
         }
     }

@@ -1,5 +1,6 @@
 //! Permissions that change while a request is in flight.
 
+use protocol::password::PasswordHash;
 use protocol::users::{Rights, UserAction, UserChange};
 use protocol::watch::{Start, Watch};
 use protocol::UserId;
@@ -88,4 +89,43 @@ fn an_action_is_audited_even_if_its_client_has_gone_c64() {
     assert_eq!(rig.service.audited.len(), 1, "C-64: another request with the same tag does not complete it");
     rig.service.complete(Completion::Write { reply_to, result, credit: true });
     assert!(rig.service.audited.is_empty());
+}
+
+/// Counterexample: a node that is behind accepts a replaced password, and that client writes from then on.
+#[test]
+fn a_login_without_a_majority_writes_only_once_a_permit_confirms_its_password_c62() {
+    let [old, new] = [1, 2].map(|salt| PasswordHash::with_bcrypt(b"secret", 4, [salt; 16]).expect("a hash"));
+    let change = |rig: &mut Rig, action| {
+        let (revision, command) =
+            (rig.store.applied().next(), Command::ChangeUsers(UserChange { name: "app", action }));
+        rig.store.execute(revision, Origin { user: UserId::LOCAL, ..Origin::default() }, &command);
+        rig.store.publish(revision);
+        rig.service.published.users.set(rig.store.users().clone(), false);
+    };
+    for is_replaced in [false, true] {
+        let mut rig = Rig::new();
+        restrict(&mut rig.store);
+        change(&mut rig, UserAction::Add(Some(old.as_bytes())));
+        change(&mut rig, UserAction::Grant(Rights::ALL, b""));
+        let app = rig.store.users().named("app").expect("it was added").user.id;
+        rig.service.log_in(&mut rig.connection, RequestId(1), "app", b"secret").expect("it begins");
+        let login = rig.service.take_logins().pop().expect("there is no leader to ask").pending;
+        let accepted = Verification::Accepted(Identity::new(app, "app"));
+        Service::finish_login(&mut rig.connection, login, accepted, &mut |_, _| {});
+
+        let call = Call::new(RequestId(2), Time::NEVER);
+        let local = rig.service.read(&mut rig.connection, call, Query::Get(b"a"), ReadMode::Local);
+        rig.service.due.extend(local.expect("the user may read"));
+        rig.answer(true);
+        assert_eq!(rig.responses(0), [(2, Seen::Value(b"secret".to_vec()))]);
+        assert_eq!(rig.service.writer(&mut rig.connection), None);
+
+        if is_replaced {
+            change(&mut rig, UserAction::SetPassword(Some(new.as_bytes())));
+        }
+        rig.permitted(1, Query::Get(b"a"));
+        assert_eq!(rig.responses(0) == DENIED, is_replaced);
+        change(&mut rig, UserAction::SetPassword(Some(new.as_bytes())));
+        assert_eq!(rig.service.writer(&mut rig.connection), (!is_replaced).then_some(app));
+    }
 }
