@@ -5,10 +5,10 @@
 
 use std::fmt;
 
-use protocol::password::{PasswordHash, PASSWORD_BYTES_MAX};
+use protocol::password::PASSWORD_BYTES_MAX;
 use protocol::reply::{Reason, Role};
 use protocol::users::NAME_BYTES_MAX;
-use protocol::UserId;
+use protocol::{Index, UserId};
 
 use super::reads::ReadKind;
 use super::{Call, Connection, Identity, Keys, Refusal, Respond, Response, Service, Tag};
@@ -32,14 +32,14 @@ pub struct PendingLogin {
     pub(super) tag: Tag,
     /// A majority has confirmed that this node knows the current users.
     pub(super) is_confirmed: bool,
-    /// The user's password when the login began, as far as this node knew.
-    pub(super) password: Option<PasswordHash>,
+    /// The revision of the newest users that this node knew when the login began.
+    pub(super) users_revision: Index,
 }
 
 /// The result of verifying a password.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verification {
-    /// Holds [`Identity::NONE`] for the user `default` without a password.
+    /// The login is not confirmed yet. It is [`Identity::NONE`] for the user `default` without a password.
     Accepted(Identity),
     /// There is no such user with this password.
     Wrong,
@@ -74,9 +74,17 @@ impl Service {
     /// The user for the connection's writes, or `None` if this node must apply more of its log before it can identify the user.
     #[inline]
     pub fn writer(&mut self, connection: &mut Connection) -> Option<UserId> {
-        if connection.caller.login() != Identity::NONE && !self.vouches_for_login(connection) {
+        // Applying an entry checks the user's permissions, but not the password, which may have changed (C-62).
+        let login = connection.caller.login();
+        if login != Identity::NONE && (login.is_unconfirmed() || self.published.has_fallen_behind()) {
             return None;
         }
+        self.known_writer(connection)
+    }
+
+    /// The same by this node's users alone. That is enough for a write that only its own leadership can commit.
+    #[inline]
+    pub(super) fn known_writer(&mut self, connection: &mut Connection) -> Option<UserId> {
         let known = self.known_users();
         let user = (!known.are_foreseen).then(|| connection.caller.user(&known.users))?;
         // A new leader may not have applied the entry that adds the certificate's user. A candidate may lead by the time the write reaches it.
@@ -84,19 +92,6 @@ impl Service {
             && connection.caller.has_credentials()
             && (self.published.standing() == Standing::CatchesUp || self.published.role() == Role::Candidate);
         (!is_unsure).then_some(user)
-    }
-
-    /// Whether this node may put a password login into the log. Applying an entry checks only the user's permissions.
-    #[inline]
-    fn vouches_for_login(&mut self, connection: &mut Connection) -> bool {
-        if !connection.caller.login().is_unconfirmed() {
-            return !self.published.has_fallen_behind();
-        }
-        let leads = self.published.standing() == Standing::Leads;
-        if leads {
-            connection.caller.confirm_login(&self.known_users().users);
-        }
-        leads
     }
 
     /// Refuses a request while this node is still joining and its user table has no restrictions, since that table would allow everything.
@@ -119,7 +114,7 @@ impl Service {
     /// Starts a login. The front end must take no more input from the connection until it gets [`Response::Login`].
     ///
     /// The login first waits for a read permit, so that it sees the current users. If the permit is refused, the login continues anyway,
-    /// because an operator must be able to log in to a node that has no majority. Such a login writes nothing until it is confirmed.
+    /// because an operator must be able to log in to a node that has no majority. No write of such a login is forwarded until a permit confirms it.
     pub fn log_in(
         &mut self,
         connection: &mut Connection,
@@ -130,8 +125,8 @@ impl Service {
         if name.len() > NAME_BYTES_MAX || password.len() > PASSWORD_BYTES_MAX {
             return Err(Refusal::invalid(Reason::LoginFailed, "the user name or the password is too long"));
         }
-        let known = self.known_users().users.named(name).and_then(|account| account.password);
-        let pending = PendingLogin { connection: connection.id, tag, is_confirmed: false, password: known };
+        let users_revision = self.known_users().users.revision();
+        let pending = PendingLogin { connection: connection.id, tag, is_confirmed: false, users_revision };
         let login = Login { pending, name: name.to_owned(), password: password.into() };
         if self.published.leader().is_none() {
             self.logins.push(login);
@@ -150,9 +145,13 @@ impl Service {
 
     pub fn finish_login(connection: &mut Connection, login: PendingLogin, result: Verification, respond: Respond<'_>) {
         let result = match result {
+            Verification::Accepted(user) if login.is_confirmed => {
+                connection.caller.set_login(user.confirmed());
+                Ok(())
+            }
             Verification::Accepted(user) => {
-                let is_final = login.is_confirmed || user == Identity::NONE;
-                connection.caller.set_login(if is_final { user } else { user.only_with(login.password) });
+                connection.caller.unconfirmed_at = login.users_revision;
+                connection.caller.set_login(user);
                 Ok(())
             }
             Verification::Wrong if login.is_confirmed => {

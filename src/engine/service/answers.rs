@@ -314,8 +314,8 @@ impl Service {
     fn execute(&mut self, mut read: Read, connection: &mut Connection, pinned: &Pinned<'_>, respond: Respond<'_>) {
         let users = pinned.users();
         let user = connection.caller.user_of(read.login, users);
-        if read.login.is_unconfirmed() && read.needs_permit && read.login == connection.caller.login() {
-            connection.caller.confirm_login(users);
+        if read.login.is_unconfirmed() && read.needs_permit {
+            connection.caller.confirm(&mut read.login, users);
         }
         let (revision, tag) = (pinned.applied(), read.tag);
         match &mut read.kind {

@@ -6,7 +6,7 @@ use core::num::NonZeroU32;
 use protocol::accesses::Access;
 use protocol::password::PasswordHash;
 use protocol::users::Rights;
-use protocol::UserId;
+use protocol::{Index, UserId};
 
 use super::Refusal;
 use crate::kv::Users;
@@ -23,6 +23,8 @@ pub struct Caller {
     pub is_encrypted: bool,
     /// The login of the current request, which overrides the certificate.
     login: Identity,
+    /// The revision of the users at the last unconfirmed login. Older users say nothing about its password.
+    pub(super) unconfirmed_at: Index,
     /// The cached user, with the digest of the user table in which it was resolved.
     resolved: Option<(u64, UserId)>,
 }
@@ -55,9 +57,19 @@ impl Identity {
     }
 
     /// The same login, but valid only while its user has this password.
-    pub(super) fn only_with(self, password: Option<PasswordHash>) -> Identity {
-        let checksum = password.and_then(|hash| NonZeroU32::new(crc32c::crc32c(hash.as_bytes())));
+    pub fn only_with(self, password: &PasswordHash) -> Identity {
+        let checksum = NonZeroU32::new(crc32c::crc32c(password.as_bytes()));
         Identity { unconfirmed: Some(checksum.unwrap_or(NonZeroU32::MIN)), ..self }
+    }
+
+    /// The same login, but valid also after a change of the password.
+    pub fn confirmed(self) -> Identity {
+        Identity { unconfirmed: None, ..self }
+    }
+
+    fn has_password_in(self, users: &Users) -> bool {
+        let password = users.account(self.user).and_then(|account| account.password);
+        password.is_some_and(|password| self == self.only_with(&password))
     }
 
     #[inline]
@@ -109,11 +121,15 @@ impl Caller {
         }
     }
 
-    /// Confirms the login if it is valid in `users`, which must be newer than the login.
+    /// Confirms a read's login, also for the connection, if `users` still have its password. A read permit that is
+    /// newer than the login must cover them.
     #[cold]
-    pub(super) fn confirm_login(&mut self, users: &Users) {
-        if self.user(users) != UserId::ANONYMOUS {
-            self.login.unconfirmed = None;
+    pub(super) fn confirm(&mut self, login: &mut Identity, users: &Users) {
+        if login.has_password_in(users) {
+            if self.login == *login {
+                self.set_login(login.confirmed());
+            }
+            *login = login.confirmed();
         }
     }
 
@@ -174,12 +190,12 @@ impl Caller {
             Identity::NONE if self.is_local => Some(UserId::LOCAL),
             Identity::NONE => self.names.iter().find_map(id_of),
             _ => {
-                let account = users.account(login.user).filter(|account| account.user.has_password);
-                let is_valid = account.is_some_and(|account| {
-                    let current = Identity::new(account.user.id, &account.user.name);
-                    login == current || login == current.only_with(account.password)
-                });
-                is_valid.then_some(login.user)
+                let may_have_password =
+                    !login.is_unconfirmed() || users.revision() < self.unconfirmed_at || login.has_password_in(users);
+                let user = users.account(login.user).map(|account| &account.user).filter(|_| may_have_password);
+                let user =
+                    user.filter(|user| user.has_password && Identity::new(user.id, &user.name) == login.confirmed());
+                user.map(|user| user.id)
             }
         };
         user.unwrap_or(UserId::ANONYMOUS)

@@ -10,7 +10,7 @@ use crate::audit::{self, Audited};
 use crate::kv::Reader;
 use crate::limits;
 use crate::node::receipt::What;
-use crate::replica::{ReplyTo, Request};
+use crate::replica::{ReplyTo, Request, Standing};
 
 /// An encoded command.
 #[derive(Clone, Copy, Debug)]
@@ -59,7 +59,11 @@ impl Service {
         reader: &mut Reader,
     ) -> Result<(), Refusal> {
         self.check_write(connection, command, &write, reader)?;
-        let user = self.writer(connection).ok_or_else(|| self.refuse_while_catching_up())?;
+        let stays_here = write.route == Route::Redirect
+            && connection.caller.login().is_unconfirmed()
+            && self.published.standing() == Standing::Leads;
+        let user = if stays_here { self.known_writer(connection) } else { self.writer(connection) };
+        let user = user.ok_or_else(|| self.refuse_while_catching_up())?;
         if let Command::KeepLeases(leases) = command {
             leases.take(limits::diagnostics::LEASES_PER_CONNECTION_MAX).for_each(|lease| connection.note_lease(lease));
         }

@@ -169,7 +169,7 @@ impl Passwords {
         if !is_same {
             suspects.insert(asker, now + Span::millis(limits::LOGIN_SUSPECT_MS));
         }
-        is_same.then(|| Verification::Accepted(Identity::new(account.user.id, &attempt.name)))
+        is_same.then(|| Verification::Accepted(Identity::new(account.user.id, &attempt.name).only_with(hash)))
     }
 
     fn hash(&self, attempt: &Attempt) -> Verification {
@@ -186,7 +186,7 @@ impl Passwords {
                 recognised.clear(); // most entries belong to passwords that have since changed
             }
             recognised.insert(hash, hmac::sign(&self.key, &attempt.password));
-            return Verification::Accepted(Identity::new(account.user.id, &attempt.name));
+            return Verification::Accepted(Identity::new(account.user.id, &attempt.name).only_with(&hash));
         }
         // Do not log an unknown name: it may be a password typed into the wrong field.
         let name = if account.is_some() { &attempt.name } else { "(unknown)" };
@@ -273,15 +273,19 @@ mod tests {
             passwords.run_next();
             results.recv().expect("a result")
         };
-        let accepted = Verification::Accepted(Identity::new(UserId(2), "app"));
+        let current = || {
+            let hash = passwords.published.users.known().users.named("app").and_then(|account| account.password);
+            Verification::Accepted(Identity::new(UserId(2), "app").only_with(&hash.expect("it was set")))
+        };
         set_password(&passwords, b"old");
+        let accepted = current();
         assert_eq!(hashed("app", b"old"), accepted);
         assert_eq!(ask(&passwords, 1, "app", b"old").ok(), Some(accepted.clone()));
         assert_eq!([hashed("app", b"new"), hashed("nobody", b"old")], [Verification::Wrong, Verification::Wrong]);
         assert_eq!(hashed("app", b"old"), accepted, "a host that has guessed pays for a hash");
-        assert_eq!(ask(&passwords, 2, "app", b"old").ok(), Some(accepted.clone()));
+        assert_eq!(ask(&passwords, 2, "app", b"old").ok(), Some(accepted));
         set_password(&passwords, b"new");
-        assert_eq!([hashed("app", b"old"), hashed("app", b"new")], [Verification::Wrong, accepted]);
+        assert_eq!([hashed("app", b"old"), hashed("app", b"new")], [Verification::Wrong, current()]);
         assert_eq!(ask(&passwords, 1, "default", b"any").ok(), Some(Verification::Accepted(Identity::NONE)));
     }
 

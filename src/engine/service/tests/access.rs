@@ -110,7 +110,7 @@ fn a_login_without_a_majority_writes_only_once_a_permit_confirms_its_password_c6
         let app = rig.store.users().named("app").expect("it was added").user.id;
         rig.service.log_in(&mut rig.connection, RequestId(1), "app", b"secret").expect("it begins");
         let login = rig.service.take_logins().pop().expect("there is no leader to ask").pending;
-        let accepted = Verification::Accepted(Identity::new(app, "app"));
+        let accepted = Verification::Accepted(Identity::new(app, "app").only_with(&old));
         Service::finish_login(&mut rig.connection, login, accepted, &mut |_, _| {});
 
         let call = Call::new(RequestId(2), Time::NEVER);
@@ -128,4 +128,27 @@ fn a_login_without_a_majority_writes_only_once_a_permit_confirms_its_password_c6
         change(&mut rig, UserAction::SetPassword(Some(new.as_bytes())));
         assert_eq!(rig.service.writer(&mut rig.connection), (!is_replaced).then_some(app));
     }
+}
+
+/// A restarted node knows the newest password from its log, but reads the state of its snapshot.
+#[test]
+fn an_unconfirmed_login_is_valid_in_older_users_and_its_watch_is_confirmed_too_c62() {
+    let [old, new] = [1, 2].map(|salt| PasswordHash::with_bcrypt(b"secret", 4, [salt; 16]).expect("a hash"));
+    let mut store = Store::new();
+    let mut users_after = |action| {
+        let (revision, command) = (store.applied().next(), Command::ChangeUsers(UserChange { name: "app", action }));
+        store.execute(revision, Origin { user: UserId::LOCAL, ..Origin::default() }, &command);
+        store.publish(revision);
+        store.users().clone()
+    };
+    let older = users_after(UserAction::Add(Some(old.as_bytes())));
+    let known = users_after(UserAction::SetPassword(Some(new.as_bytes())));
+    let later = users_after(UserAction::SetPassword(Some(old.as_bytes())));
+    let app = known.named("app").expect("it was added").user.id;
+    let (mut caller, mut of_watch) = (Caller::default(), Identity::new(app, "app").only_with(&new));
+    caller.unconfirmed_at = known.revision();
+    caller.set_login(of_watch);
+    assert_eq!([&older, &known, &later].map(|users| caller.user(users)), [app, app, UserId::ANONYMOUS]);
+    caller.confirm(&mut of_watch, &known);
+    assert_eq!([caller.user(&later), caller.user_of(of_watch, &later)], [app; 2]);
 }

@@ -37,7 +37,8 @@ pub(super) fn admit(
     };
     let (status, why) = match verification {
         Verification::Accepted(login) if login != Identity::NONE => {
-            caller.set_login(login);
+            // The login lasts for this request only.
+            caller.set_login(login.confirmed());
             return Some(Ok(caller));
         }
         Verification::Accepted(_) | Verification::Wrong => {
