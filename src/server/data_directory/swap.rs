@@ -16,7 +16,7 @@ use engine::wal::WalError;
 use protocol::ClusterId;
 
 use super::damaged::belongs_to_disk_id;
-use super::{DataDirectory, State, ASIDE};
+use super::{begins_with, DataDirectory, State, ASIDE, LOG_FILES};
 
 const KEPT: &str = "before-force";
 
@@ -24,6 +24,22 @@ impl DataDirectory {
     /// The subdirectory in which the new files are prepared.
     pub(crate) fn staging(&self) -> DataDirectory {
         self.subdirectory("forced.tmp")
+    }
+
+    /// Removes the files that only hold space, which the new files may need (C-41). A running node makes them again.
+    pub(crate) fn release_space(&self) -> Result<(), WalError> {
+        let _lock = self.lock()?;
+        let is_spare = |name: &Path| begins_with(name, &[LOG_FILES]) && name.extension() == Some("tmp".as_ref());
+        let holds_space = |name: &&PathBuf| is_spare(name) || begins_with(name, &["reserve-log", "reserve-snapshots"]);
+        self.list()?.iter().filter(holds_space).try_for_each(|name| self.remove(name))?;
+        // Some file systems free the blocks only then.
+        Ok(self.sync()?)
+    }
+
+    /// The directories with the files from before a swap. Only the operator removes them.
+    pub(crate) fn kept(&self) -> Vec<PathBuf> {
+        let names = self.list().unwrap_or_default();
+        names.iter().filter(|name| begins_with(name, &[KEPT])).map(|name| self.join(name)).collect()
     }
 
     /// Replaces the node's files of `cluster` by the durable ones in [`DataDirectory::staging`]. Returns the directory

@@ -31,6 +31,7 @@ pub(super) fn new_cluster(
     let disk = directory.disk();
     let staging = directory.staging();
     staging.delete()?; // left by an interrupted attempt
+    directory.release_space()?;
     staging.create()?;
     let Some((file, id, cluster)) = save(directory, random()?)? else {
         staging.delete()?;
@@ -83,8 +84,9 @@ fn save(directory: &DataDirectory, boot: u64) -> Result<Option<(PathBuf, NodeId,
 
 /// The error for a recovery that has failed with this code of `raftkv recover` or `raftkv snapshot restore`.
 fn not_forced(error: &dyn std::fmt::Display, hint: &str, code: &str) -> StartError {
-    let hint =
-        if code == "NO_SPACE" { "free space for two copies of the state, and start the node again" } else { hint };
+    let of_space = "free space for two copies of the state, and start the node again, or write the state to another \
+                    volume with `raftkv recover save` and restore it";
+    let hint = if code == "NO_SPACE" { of_space } else { hint };
     let text = format!("--force-new-cluster has changed nothing: {error}; {hint}");
     match code {
         "NO_SPACE" | "LOCAL" => StartError { exit_code: exit::IO, text },

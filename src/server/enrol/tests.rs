@@ -129,6 +129,20 @@ fn a_removed_members_keys_can_be_forced_into_a_new_cluster_that_keeps_the_token_
     assert_eq!((restored_keys(&files), outcome(&files, &flags("b"))), (1, (1, Some(1))));
 }
 
+/// Counterexample: the majority is lost, and the survivor cannot start, because its own empty files fill its disk.
+#[test]
+fn a_forced_cluster_gets_the_space_of_reserves_and_spare_files_c41_c137() {
+    for name in ["reserve-log", "reserve-snapshots", "log-spare-0000000000000009.tmp"] {
+        let files = member();
+        let disk = Disk::virtual_(files.clone());
+        disk.create(&dir().join(name)).and_then(|file| file.allocate(1 << 20)).expect("the disk has space");
+        files.set_free_space(Some(0));
+        start(&files, &Flags { forces_new_cluster: true, ..flags("b") }).expect("it starts");
+        assert_eq!(restored_keys(&files), 1);
+        assert!(!paths(&files).iter().any(|path| path.ends_with(name)), "{:?}", paths(&files));
+    }
+}
+
 #[test]
 fn a_stop_that_an_earlier_version_stored_in_a_cluster_of_several_is_lifted_c135() {
     let files = member();

@@ -1,5 +1,6 @@
 //! Runs the rule for disk space on the bulk worker thread, and reports its results to the operator (C-41).
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use engine::limits;
@@ -67,7 +68,7 @@ impl SpaceMonitor {
             self.process.log_rate.limit(found.plan.log_bytes_per_second);
             self.process.log_rate.grant(appended, found.plan.log_grant);
             self.process.gauges.set_space(found.free, found.reserved);
-            self.process.gauges.set_yielded(describe(self.keeper.yielded()));
+            self.process.gauges.set_yielded(describe(self.keeper.yielded()).map(|what| what + &self.kept_files()));
         }
         let is_short = found.plan.is_tight || found.plan.needs_space;
         if is_short && self.may_have_damaged_files && self.process.published.leader().is_some() {
@@ -94,6 +95,12 @@ impl SpaceMonitor {
         Err(format!("no space left in {data}: about {} are needed, {} are available", mib(needed), mib(left)))
     }
 
+    /// The end of a message about space, if the directory has files that the operator can remove.
+    fn kept_files(&self) -> String {
+        let remedy = |dir: &PathBuf| format!("; remove {} unless you need the old cluster's files", dir.display());
+        self.process.directory().kept().iter().map(remedy).collect()
+    }
+
     fn report(&mut self, found: &SpaceReport) {
         let SpaceReport { plan, free, reserved, .. } = *found;
         let data = self.process.config.data.display();
@@ -109,6 +116,7 @@ impl SpaceMonitor {
                     mib(reserved)
                 ),
             };
+            let why = why + &self.kept_files();
             if self.reported == Capacity::Enough {
                 warn!("{why}");
             }
