@@ -238,6 +238,15 @@ fn write_large(cluster: &Cluster, count: usize) -> Result<(), client::Error> {
     (0..count).try_for_each(|number| client.update(format!("k{number}").as_bytes(), &[b'v'; 100_000]).map(drop))
 }
 
+/// Counterexample: the operator is told to get a larger disk, although half of it holds the files of an old cluster.
+#[test]
+fn a_warning_about_space_names_the_files_from_before_a_forced_cluster_c41() {
+    let Some((cluster, _mounts)) = start_alone("full-before-force", 24) else { return };
+    fs::create_dir(cluster.data(0).join("before-force-7")).expect("a directory");
+    fill(&cluster, 0);
+    wait_until(LONG, "status names them", || notes(&cluster, 0).contains("before-force-7 unless you need"));
+}
+
 /// Counterexample: a balancer keeps sending a third of its calls to the full node, where they time out.
 #[test]
 fn a_full_follower_turns_grpc_clients_away_until_it_has_caught_up_c41() {

@@ -38,8 +38,9 @@ impl DataDirectory {
 
     /// The directories with the files from before a swap. Only the operator removes them.
     pub(crate) fn kept(&self) -> Vec<PathBuf> {
-        let names = self.list().unwrap_or_default();
-        names.iter().filter(|name| begins_with(name, &[KEPT])).map(|name| self.join(name)).collect()
+        // A `Disk` lists no directories.
+        let entries = std::fs::read_dir(&self.path).into_iter().flatten().flatten();
+        entries.filter(|entry| begins_with(entry.file_name().as_ref(), &[KEPT])).map(|entry| entry.path()).collect()
     }
 
     /// Replaces the node's files of `cluster` by the durable ones in [`DataDirectory::staging`]. Returns the directory
