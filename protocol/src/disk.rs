@@ -28,7 +28,7 @@ pub struct DiskReport {
     pub is_stalled: bool,
     /// The disk has too little free space to accept all writes.
     pub is_short_of_space: bool,
-    /// The sender is stalled, and cannot serve linearizable reads until a sync completes.
+    /// The sender cannot serve linearizable reads until a sync completes, or until its disk has space.
     pub fails_reads: bool,
     /// The sender is stalled, and its current or latest sync has taken longer than clients wait for a write.
     pub is_hung: bool,

@@ -402,6 +402,11 @@ impl Published {
         }
     }
 
+    /// Whether a follower has reported that its disk keeps it from serving reads.
+    pub fn fails_reads(&self, follower: NodeId) -> bool {
+        self.leader() != Some(follower) && self.names().condition.failing_reads.contains(&follower)
+    }
+
     /// Whether the cluster goes on without this node, which can therefore answer no call about the state (C-41).
     #[inline]
     pub fn is_left_behind(&self) -> bool {

@@ -68,6 +68,8 @@ pub(crate) struct Condition {
     pub(crate) impaired: Vec<NodeId>,
     /// Those among the same members whose disks restrict writes.
     pub(crate) short_of_space: Vec<NodeId>,
+    /// Those whose disks keep them from serving reads.
+    pub(crate) failing_reads: Vec<NodeId>,
     /// The member whose volume limits the history, unless that of a connected one does, which reports it itself.
     pub(crate) limits_history: Option<NodeId>,
     /// See [`Published::volumes`](super::Published::volumes).
@@ -186,7 +188,7 @@ impl Replica {
         }
         let is_hung = hangs(now, raft) || self.stalls.has_hung;
         let is_stalled = is_hung || is_overdue(now, raft) || self.stalls.overdue_in_a_row >= 2;
-        let fails_reads = is_stalled && !raft.reads_without_sync();
+        let fails_reads = is_stalled && !raft.reads_without_sync() || self.stalls.has_fallen_behind(now);
         let leads = raft.is_leader();
         self.stalls.watch_disk_wait(now, raft, self.store.applied());
         let own = DiskReport {
@@ -260,6 +262,9 @@ impl Replica {
         let other_leader = raft.leader().filter(|leader| *leader != settings.id);
         let leader = present.iter().find(|member| Some(member.node) == other_leader);
         let of_leader = leader.map(|leader| leader.report).unwrap_or_default();
+        let reporting = |has: fn(&DiskReport) -> bool| {
+            present.iter().filter(|member| has(&member.report)).map(|member| member.node).collect()
+        };
         let condition = Condition {
             own,
             is_unready: (own.is_stalled || own.awaits_memory) && raft.is_sidelined(now, settings.id),
@@ -268,7 +273,8 @@ impl Replica {
             limits_history: smallest.filter(|id| is_limiting(id) && !present.iter().any(|it| is_limiting(&it.node))),
             volumes: volumes.to_record(settings.id),
             impaired: present.iter().filter(is_impaired).map(|member| member.node).collect(),
-            short_of_space: present.iter().filter(|it| it.report.is_short_of_space).map(|it| it.node).collect(),
+            short_of_space: reporting(|report| report.is_short_of_space),
+            failing_reads: reporting(|report| report.fails_reads),
         };
         self.names_changed |= condition != stalls.condition;
         stalls.condition = condition;

@@ -23,7 +23,8 @@ pub(super) struct Node {
     pub(super) host: String,
     pub(super) port: i64,
     name: String,
-    is_connected: bool,
+    /// The node is connected, and can serve reads.
+    is_up: bool,
 }
 
 /// All members, the leader first.
@@ -42,7 +43,7 @@ pub(super) fn nodes(published: &Published, settings: &Settings, mode: Mode) -> V
             host: host.trim_matches(['[', ']']).to_owned(),
             port: i64::from(port.parse::<u16>().ok()?) + i64::from(settings.port_offsets[mode as usize]),
             name: node_name(published, member.id),
-            is_connected: member.connected,
+            is_up: member.connected && !published.fails_reads(member.id),
         })
     };
     published.members().into_iter().filter_map(node).collect()
@@ -85,7 +86,7 @@ impl Call<'_, '_> {
         let (published, settings) = (self.turn.service.published(), &self.shared.settings);
         let (leader, mut nodes) = (published.leader()?, nodes(published, settings, self.client.mode));
         compact::sort_by_key(&mut nodes, |node| node.id != leader);
-        nodes.first().filter(|first| first.id == leader && first.is_connected)?;
+        nodes.first().filter(|first| first.id == leader && first.is_up)?;
         Some(Topology {
             nodes,
             own: settings.id,
@@ -171,9 +172,9 @@ pub(super) fn sentinel(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) ->
 
 impl Topology {
     fn slots(&self, out: &mut Writer<'_>) {
-        let connected = self.nodes.iter().filter(|node| node.is_connected);
-        out.array(1).array(2 + connected.clone().count()).integer(0).integer(LAST_SLOT);
-        for node in connected {
+        let up = self.nodes.iter().filter(|node| node.is_up);
+        out.array(1).array(2 + up.clone().count()).integer(0).integer(LAST_SLOT);
+        for node in up {
             out.array(4).bulk(&node.host).integer(node.port).bulk(&node.name).map(0);
         }
     }
@@ -185,15 +186,15 @@ impl Topology {
             out.bulk("ip").bulk(&node.host).bulk("endpoint").bulk(&node.host);
             out.bulk("role").bulk(if position == 0 { "master" } else { "replica" });
             out.bulk("replication-offset").integer(self.applied);
-            out.bulk("health").bulk(if node.is_connected { "online" } else { "fail" });
+            out.bulk("health").bulk(if node.is_up { "online" } else { "fail" });
         }
     }
 
     fn lines(&self, out: &mut Writer<'_>) {
         let (leader, term) = (&self.nodes[0], self.term);
-        let line = |Node { id, host, port, name, is_connected }: &Node| {
+        let line = |Node { id, host, port, name, is_up }: &Node| {
             let head = format!("{name} {host}:{port}@0 {}", if *id == self.own { "myself," } else { "" });
-            match (*id == leader.id, is_connected) {
+            match (*id == leader.id, is_up) {
                 (true, _) => format!("{head}master - 0 0 {term} connected 0-{LAST_SLOT}\n"),
                 (false, true) => format!("{head}slave {} 0 0 {term} connected\n", leader.name),
                 (false, false) => format!("{head}slave,fail {} 0 0 {term} disconnected\n", leader.name),
@@ -223,14 +224,14 @@ impl Topology {
             ("ip", &node.host),
             ("port", &node.port.to_string()),
             ("runid", &node.name),
-            ("flags", &if node.is_connected { role.to_owned() } else { format!("s_down,{role},disconnected") }),
+            ("flags", &if node.is_up { role.to_owned() } else { format!("s_down,{role},disconnected") }),
             ("role-reported", role),
             ("config-epoch", &self.term.to_string()),
             ("num-slaves", &others),
             ("num-other-sentinels", &others),
             ("master-host", &leader.host),
             ("master-port", &leader.port.to_string()),
-            ("master-link-status", if node.is_connected { "ok" } else { "err" }),
+            ("master-link-status", if node.is_up { "ok" } else { "err" }),
         ]);
     }
 }

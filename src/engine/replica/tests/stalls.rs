@@ -402,6 +402,8 @@ fn a_follower_whose_disk_keeps_entries_from_it_is_left_behind_until_it_recovers_
         assert!(!published.is_left_behind(), "{fault:?}");
         rig.pass_ms(DISK_WAIT_MS);
         assert!(published.is_left_behind(), "{fault:?}");
+        let shown_as_down = [0, 1, 2].map(|node| rig.replicas[2].published.fails_reads(NodeId(node)));
+        assert_eq!(shown_as_down, [false, true, false], "{fault:?}: Redis clients must not choose it");
 
         rig.cut.insert(1);
         rig.disk_held.clear();
