@@ -54,6 +54,11 @@ pub trait LocalClient {
     fn ask(&mut self, now: Time, may_ask: bool, oracle: &Oracle) -> Vec<u8>;
 
     fn check_replies(&mut self, bytes: &[u8], node: u32, oracle: &mut Oracle);
+
+    /// Begins again on a new connection. Returns false if this client's protocol never turns it away.
+    fn reconnect(&mut self) -> bool {
+        false
+    }
 }
 
 /// An encoded reply for a native client.
@@ -217,16 +222,34 @@ impl IoThread {
         id
     }
 
+    /// Reconnects the local clients that a node has turned away because it is left behind (C-41).
+    fn reconnect_locals(&mut self) {
+        if !self.front.service().published().is_left_behind() {
+            return;
+        }
+        for position in 0..self.locals.len() {
+            let (id, client) = &mut self.locals[position];
+            let socket = &mut self.host.sockets[id.slot as usize];
+            if socket.is_closed && client.reconnect() {
+                engine::mark!("simulation: etcd client turned away");
+                socket.is_shut_down = true;
+                socket.output.clear();
+                let protocol = client.protocol();
+                self.locals[position].0 = self.open(protocol, Caller::local());
+            }
+        }
+    }
+
     /// Lets the connection loop write its output, and collects the complete frames. Each frame is delivered separately.
     fn write(&mut self, out: &mut Vec<Outgoing>) {
-        let is_native = |id: ConnectionId| self.locals.iter().all(|(local, _)| *local != id);
         let slow = self.random.chance(SLOW_SOCKETS).then(|| self.random.below(100) as usize);
-        for socket in self.host.sockets.iter_mut().filter(|socket| is_native(socket.id)) {
+        for socket in self.host.sockets.iter_mut().filter(|socket| is_native(&self.locals, socket.id)) {
             // A socket is never slow twice in a row, so no client is closed for not reading.
             let is_slow = slow.filter(|_| socket.output_max == usize::MAX);
             socket.output_max = is_slow.map_or(usize::MAX, |bytes| socket.output.len() + bytes + 1);
         }
         self.front.write(self.host.now, &mut self.host);
+        self.reconnect_locals();
         for socket in &mut self.host.sockets {
             if socket.is_closed && !socket.is_shut_down {
                 violated("C-67: the connection stays open", u32::MAX, format!("{:?}", socket.id));
@@ -236,7 +259,7 @@ impl IoThread {
             }
             let mut taken = 0;
             while let Some((frame, length)) = Some(&socket.output[taken..])
-                .filter(|_| is_native(socket.id))
+                .filter(|_| is_native(&self.locals, socket.id))
                 .and_then(|rest| split(rest, FRAME_BYTES_MAX).expect("undamaged"))
             {
                 if frame.number() != Kind::HelloReply as u8 {
@@ -250,6 +273,10 @@ impl IoThread {
             socket.output.drain(..taken);
         }
     }
+}
+
+fn is_native(locals: &[(ConnectionId, Box<dyn LocalClient>)], id: ConnectionId) -> bool {
+    locals.iter().all(|(local, _)| *local != id)
 }
 
 impl std::fmt::Debug for IoThread {

@@ -143,6 +143,12 @@ impl LocalClient for EtcdClient {
             self.take(&frame, node, oracle);
         }
     }
+
+    /// The outcomes of the open calls stay unknown.
+    fn reconnect(&mut self) -> bool {
+        *self = EtcdClient::new(self.random.clone());
+        true
+    }
 }
 
 impl Ask {
