@@ -11,6 +11,7 @@ use std::process::{Command, Output, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
 
+use engine::disk::{Disk, Reserve};
 use protocol::reply::{Effect, Reason};
 use rustix::fs::{fallocate, FallocateFlags};
 use support::wait_for;
@@ -236,6 +237,18 @@ fn a_node_restarts_on_an_ext4_that_root_has_filled_c41() {
 fn write_large(cluster: &Cluster, count: usize) -> Result<(), client::Error> {
     let mut client = cluster.client_at(0, LONG);
     (0..count).try_for_each(|number| client.update(format!("k{number}").as_bytes(), &[b'v'; 100_000]).map(drop))
+}
+
+/// Counterexample: the node takes the failure for a quota, reports no free space, and refuses writes for ever.
+#[test]
+fn a_reserve_on_xfs_grows_although_it_is_larger_than_the_free_space_c41() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mounts = Mounts(vec![dir.path().join("xfs")]);
+    if let Err(why) = unshare_mounts().and_then(|()| XFS.mount(&mounts.0[0])) {
+        return support::skip("a reserve on xfs", &why);
+    }
+    let reserve = Reserve::open(&Disk::real(), mounts.0[0].join("reserve")).expect("it need not exist");
+    [160, 170].into_iter().for_each(|mib| reserve.resize(mib << 20).expect("the file system has space"));
 }
 
 /// Counterexample: the operator is told to get a larger disk, although half of it holds the files of an old cluster.

@@ -164,9 +164,14 @@ fn adjust(reserve: &Reserve, wanted: u64, free: u64) -> io::Result<u64> {
         return Ok(free.saturating_add(freed));
     }
     let more = (wanted - has).min(free).min(limits::RESERVE_STEP_BYTES);
-    match reserve.resize(has + more) {
-        Ok(()) => Ok(free - more),
-        Err(error) if disk::is_full(&error) => Ok(0),
-        Err(error) => Err(error),
+    // XFS needs some of the free blocks for the file's metadata, and so refuses to allocate them all.
+    let with_slack = free.checked_sub(limits::thresholds::METADATA_BYTES).filter(|less| (1..more).contains(less));
+    for more in [more].into_iter().chain(with_slack) {
+        match reserve.resize(has + more) {
+            Ok(()) => return Ok(free - more),
+            Err(error) if disk::is_full(&error) => {}
+            Err(error) => return Err(error),
+        }
     }
+    Ok(0)
 }

@@ -468,9 +468,14 @@ impl File {
 
     /// Extends the file to `bytes` and allocates blocks for all of it. The new part reads as zeroes. After an error, the file may have grown partly.
     pub fn allocate(&self, bytes: u64) -> io::Result<()> {
+        self.allocate_from(0, bytes)
+    }
+
+    /// The same for a file that has blocks before `from`. XFS needs free space for the whole range that is asked for.
+    fn allocate_from(&self, from: u64, to: u64) -> io::Result<()> {
         match &self.inner {
-            FileInner::Real(file) => real::allocate(file, bytes),
-            FileInner::Virtual(handle) => handle.allocate(bytes),
+            FileInner::Real(file) => real::allocate(file, from, to),
+            FileInner::Virtual(handle) => handle.allocate(to),
         }
     }
 

@@ -206,11 +206,12 @@ impl Files {
 }
 
 /// Calls `posix_fallocate`. If the file system does not support allocation, the C library writes to each block.
-pub(super) fn allocate(file: &fs::File, bytes: u64) -> io::Result<()> {
-    let bytes = libc::off_t::try_from(bytes).map_err(|_| io::ErrorKind::FileTooLarge)?;
+pub(super) fn allocate(file: &fs::File, from: u64, to: u64) -> io::Result<()> {
+    let offset = |bytes| libc::off_t::try_from(bytes).map_err(|_| io::ErrorKind::FileTooLarge);
+    let (from, bytes) = (offset(from)?, offset(to - from)?);
     loop {
         // SAFETY: a call on a descriptor that `file` keeps open; it touches no memory of this process.
-        match unsafe { libc::posix_fallocate(file.as_raw_fd(), 0, bytes) } {
+        match unsafe { libc::posix_fallocate(file.as_raw_fd(), from, bytes) } {
             0 => return Ok(()),
             libc::EINTR => {}
             error => return Err(io::Error::from_raw_os_error(error)),

@@ -78,7 +78,7 @@ impl Reserve {
             *file = Some(self.shared.disk.create(&self.shared.path)?);
         }
         let open = file.as_ref().expect("opened or created");
-        let resized = if bytes < before { open.truncate(bytes) } else { open.allocate(bytes) };
+        let resized = if bytes < before { open.truncate(bytes) } else { open.allocate_from(before, bytes) };
         if resized.is_err() {
             // A partial allocation is useless, so undo it.
             let _ = open.truncate(before.min(bytes));
