@@ -337,7 +337,7 @@ impl State {
     }
 
     /// Whether the client would keep waiting for this node's state if the node were left behind (C-41). The other
-    /// protocols tell their clients to go elsewhere.
+    /// protocols answer with an error that their clients act on.
     pub(crate) fn relies_on_state(&self) -> bool {
         matches!(self, State::Etcd(client) if client.relies_on_state())
     }

@@ -34,17 +34,23 @@ impl Arena {
     /// Copies bytes out of a read buffer. Small bodies go into a block, so that they neither pin the buffer nor need their own
     /// allocation (C-27).
     pub fn keep(&mut self, bytes: &[u8]) -> Bytes {
-        if bytes.len() > ARENA_BODY_BYTES_MAX {
-            return Bytes::copy_from_slice(bytes);
+        self.keep_joined([bytes])
+    }
+
+    /// Like [`Arena::keep`], for a body that consists of these parts.
+    pub fn keep_joined<const N: usize>(&mut self, parts: [&[u8]; N]) -> Bytes {
+        let length = parts.iter().map(|part| part.len()).sum();
+        if length > ARENA_BODY_BYTES_MAX {
+            return parts.concat().into();
         }
         let mut block = match self.block.take() {
-            Some(block) if block.capacity() >= bytes.len() => block,
+            Some(block) if block.capacity() >= length => block,
             full => match self.next(full) {
                 Some(block) => block,
-                None => return Bytes::copy_from_slice(bytes),
+                None => return parts.concat().into(),
             },
         };
-        block.extend_from_slice(bytes);
+        parts.iter().for_each(|part| block.extend_from_slice(part));
         let kept = block.split().freeze();
         self.block = Some(block);
         kept

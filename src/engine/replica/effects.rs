@@ -19,6 +19,7 @@ use protocol::{
 use crate::kv::{Changes, Contents, Fate, NamedLeaseQuery, NamedLeases, Outcome, Restored, Retired, Users};
 use crate::limits::memory::Budgets;
 use crate::raft::{self, Tuning};
+use crate::replica::credential::Credential;
 use crate::replica::enrolment::{Enrolment, InitialFlags};
 use crate::replica::messages::{Control, PeerMessage};
 use crate::replica::recent_changes::RecentChanges;
@@ -134,14 +135,16 @@ pub enum Request {
         /// Sequence within the session, or 0.
         sequence: Sequence,
         user: UserId,
+        credential: Credential,
         /// When the client stops waiting; never [`Time::NEVER`].
         deadline: Time,
     },
     /// A write that this node forwards to the leader (C-69). Forwarded writes are executed and answered in arrival order.
     Relay {
         reply_to: ReplyTo,
+        /// Its body may begin with a [`Credential::prefix`].
         write: Write,
-        /// CRC-32C of its body.
+        /// CRC-32C of its command.
         body_checksum: u32,
         /// The time at which the write stops waiting for a leader.
         deadline: Time,

@@ -22,6 +22,7 @@ mod access;
 mod apply;
 mod capacity;
 mod clock;
+mod credential;
 mod digests;
 mod effects;
 mod enrolment;
@@ -74,6 +75,7 @@ use protocol::{ClusterId, Entry, Incarnation, LogTime, NodeId, Position};
 pub use access::KnownUsers;
 pub use apply::replay;
 pub use clock::as_of;
+pub use credential::Credential;
 pub use digests::PublishedDigests;
 pub use effects::{
     Called, Change, Completion, ConditionChange, ConnectionId, Effect, Effects, FetchSnapshot, Input, Mark,

@@ -349,7 +349,7 @@ impl Published {
     }
 
     /// Whether this node lacks committed entries, and has so little disk space that leaders may withhold them (C-41).
-    pub fn awaits_space(&self) -> bool {
+    pub(super) fn awaits_space(&self) -> bool {
         self.lacking_commit().is_some() && raft::lacks_space(self.own_capacity(), self.disk().is_short_of_space)
     }
 
@@ -405,6 +405,11 @@ impl Published {
     /// Whether a follower has reported that its disk keeps it from serving reads.
     pub fn fails_reads(&self, follower: NodeId) -> bool {
         self.leader() != Some(follower) && self.names().condition.failing_reads.contains(&follower)
+    }
+
+    /// Whether this node knows that it may lack many committed entries.
+    pub fn lacks_log(&self) -> bool {
+        self.needs_snapshot() || self.awaits_space() || self.has_fallen_behind()
     }
 
     /// Whether the cluster goes on without this node, which can therefore answer no call about the state (C-41).

@@ -22,6 +22,7 @@ use protocol::program::{Op, Property, DATED_LEVEL};
 use protocol::reply::Reason;
 use protocol::{Entry, EntryHeader, EntryKind, Index, NodeId, RequestId, SessionId, Term};
 
+use super::credential::{Credential, CREDENTIAL_LEVEL};
 use super::waiting::Waiting;
 use super::{as_of, Completion, ConnectionId, Effects, Phase, Replica, ReplyTo, WriteResult};
 use crate::kv::Executed;
@@ -133,12 +134,17 @@ impl Replica {
         };
         // An older leader would not keep a write within its term.
         let may_tag = queue == 0 && self.store.level() >= HISTORY_LEVEL;
+        let checks_credentials = self.formation.supports_level(leader, CREDENTIAL_LEVEL);
         while let Some((number, mut write, body_checksum)) = self.relay.queues[queue].send(may_tag) {
             let number = number + self.relay.queues[queue].term_offset();
             if leader == self.settings.id {
-                let write = relayed_write(now, (leader, term), number, write, body_checksum);
+                let credential = Credential::take(&mut write.body);
+                let write = relayed_write(now, (leader, term), number, write, credential, body_checksum);
                 self.propose_relayed(now, write);
             } else if self.formation.supports_level(leader, FORWARD_LEVEL) {
+                if !checks_credentials {
+                    Credential::take(&mut write.body);
+                }
                 if Command::is_dated(&write.body) && !self.formation.supports_level(leader, DATED_LEVEL) {
                     write.body = as_of(&write.body, self.clock.wall(now).0);
                 }
@@ -157,7 +163,8 @@ impl Replica {
 
     /// Handles a write that a peer has forwarded. The write is refused unless this node leads exactly `term`. Accepting it in a later term
     /// could reorder writes, because the peer's previous write may have been refused between the two terms.
-    pub(super) fn forwarded(&mut self, now: Time, from: NodeId, term: Term, number: u64, write: Write) {
+    pub(super) fn forwarded(&mut self, now: Time, from: NodeId, term: Term, number: u64, mut write: Write) {
+        let credential = Credential::take(&mut write.body);
         let reason = match Command::decode(&write.body) {
             _ if self.route() != Some(Route { leader: self.settings.id, term }) => Reason::NotLeader,
             _ if self.is_crowded() && !Command::keeps_leases(&write.body) => Reason::Overload,
@@ -166,7 +173,7 @@ impl Replica {
                 let reads_values = reads_values(&command);
                 // Leases would expire meanwhile, and a trim frees the memory that its node waits for (C-95).
                 let is_urgent = matches!(command, Command::KeepLeases(_) | Command::History(HistoryAction::Trim(_)));
-                let write = relayed_write(now, (from, term), number, write, body_checksum);
+                let write = relayed_write(now, (from, term), number, write, credential, body_checksum);
                 let returns_values = reads_values && !waits_for_apply(write.reply_to);
                 let follows_another = !is_urgent && self.relay.intake.has_waiting(from);
                 if returns_values || follows_another {
@@ -263,13 +270,21 @@ impl Replica {
 }
 
 /// Addresses a write that the node `from` has forwarded in `term` to [`RELAY`].
-fn relayed_write(now: Time, (from, term): (NodeId, Term), number: u64, write: Write, body_checksum: u32) -> Waiting {
+fn relayed_write(
+    now: Time,
+    (from, term): (NodeId, Term),
+    number: u64,
+    write: Write,
+    credential: Credential,
+    body_checksum: u32,
+) -> Waiting {
     let Write { user, session, sequence, body } = write;
     let connection = ConnectionId { slot: from.0, generation: term.0 as u32 };
     let number = if session == SessionId(0) { number | sequence.0 & WAITS_FOR_APPLY } else { number };
     Waiting {
         reply_to: ReplyTo { io_loop: RELAY, connection, request: RequestId(number) },
         proposal: Proposal { kind: EntryKind::Command, session, sequence, user, body, body_checksum },
+        credential,
         deadline: now + Span::millis(WRITE_MS),
     }
 }

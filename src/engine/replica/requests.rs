@@ -12,7 +12,7 @@ use super::pending::Release;
 use super::reads::Reader;
 use super::relay::{Relayed, RELAY};
 use super::waiting::Waiting;
-use super::{Hold, Phase, Replica};
+use super::{Credential, Hold, Phase, Replica};
 use crate::memory::Fit;
 use crate::raft::{self, Proposal, ProposeError, Raft};
 use crate::time::Time;
@@ -20,9 +20,9 @@ use crate::time::Time;
 impl Replica {
     pub(super) fn request(&mut self, now: Time, request: Request) {
         match request {
-            Request::Propose { reply_to, body, body_checksum, session, sequence, user, deadline } => {
+            Request::Propose { reply_to, body, body_checksum, session, sequence, user, credential, deadline } => {
                 let proposal = Proposal { kind: EntryKind::Command, session, sequence, user, body, body_checksum };
-                self.submit(now, Waiting { reply_to, proposal, deadline });
+                self.submit(now, Waiting { reply_to, proposal, credential, deadline });
             }
             Request::Relay { reply_to, write, body_checksum, deadline, waits_for_apply } => {
                 self.relay.push(Relayed { reply_to, write, body_checksum, deadline, waits_for_apply })
@@ -250,6 +250,16 @@ impl Replica {
             self.capacity.refused += 1;
             self.not_executed(write.reply_to, Reason::NoSpace, None);
             return None;
+        }
+        // Only a leader that has applied the entries of earlier terms knows the current passwords (C-62).
+        if write.credential != Credential::NONE && self.leading().is_some() {
+            if self.is_new_leader() {
+                return Some(write);
+            }
+            if !write.credential.is_valid(write.proposal.user, self.store.users()) {
+                self.not_executed(write.reply_to, Reason::LoginFailed, None);
+                return None;
+            }
         }
         // A restored cluster can have users before it has the feature level for users.
         let of_user = if write.proposal.user == UserId::ANONYMOUS { 0 } else { USERS_LEVEL };

@@ -66,9 +66,9 @@ pub(crate) struct Condition {
     pub(crate) leader_capacity: Capacity,
     /// The impaired members among this node and those connected to it.
     pub(crate) impaired: Vec<NodeId>,
-    /// Those among the same members whose disks restrict writes.
+    /// The members whose disks restrict writes, among the same nodes.
     pub(crate) short_of_space: Vec<NodeId>,
-    /// Those whose disks keep them from serving reads.
+    /// The members whose disks keep them from serving reads, among the same nodes.
     pub(crate) failing_reads: Vec<NodeId>,
     /// The member whose volume limits the history, unless that of a connected one does, which reports it itself.
     pub(crate) limits_history: Option<NodeId>,

@@ -221,6 +221,7 @@ impl Rig {
         command.encode(&mut body);
         let request = Request::Propose {
             user: self.user,
+            credential: Credential::NONE,
             reply_to: reply_to(request),
             body_checksum: Entry::checksum(&body),
             body: body.into(),

@@ -11,6 +11,7 @@ use protocol::Index;
 
 use super::effects::ReplyTo;
 use super::group_commit::{GroupCommit, Hold};
+use super::Credential;
 use crate::limits;
 use crate::raft::Proposal;
 use crate::time::Time;
@@ -20,6 +21,7 @@ use crate::time::Time;
 pub(super) struct Waiting {
     pub(super) reply_to: ReplyTo,
     pub(super) proposal: Proposal,
+    pub(super) credential: Credential,
     pub(super) deadline: Time,
 }
 
@@ -159,7 +161,7 @@ mod tests {
             body_checksum: 0,
         };
         let reply_to = ReplyTo { request: RequestId(request), ..ReplyTo::default() };
-        Waiting { reply_to, proposal, deadline: AT + Span::secs(request) }
+        Waiting { reply_to, proposal, credential: Credential::NONE, deadline: AT + Span::secs(request) }
     }
 
     /// A queue with two writes, and a group up to entry 5 in flight.

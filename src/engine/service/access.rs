@@ -74,17 +74,6 @@ impl Service {
     /// The user for the connection's writes, or `None` if this node must apply more of its log before it can identify the user.
     #[inline]
     pub fn writer(&mut self, connection: &mut Connection) -> Option<UserId> {
-        // Applying an entry checks the user's permissions, but not the password, which may have changed (C-62).
-        let login = connection.caller.login();
-        if login != Identity::NONE && (login.is_unconfirmed() || self.published.has_fallen_behind()) {
-            return None;
-        }
-        self.known_writer(connection)
-    }
-
-    /// The same by this node's users alone. That is enough for a write that only its own leadership can commit.
-    #[inline]
-    pub(super) fn known_writer(&mut self, connection: &mut Connection) -> Option<UserId> {
         let known = self.known_users();
         let user = (!known.are_foreseen).then(|| connection.caller.user(&known.users))?;
         // A new leader may not have applied the entry that adds the certificate's user. A candidate may lead by the time the write reaches it.
@@ -114,7 +103,7 @@ impl Service {
     /// Starts a login. The front end must take no more input from the connection until it gets [`Response::Login`].
     ///
     /// The login first waits for a read permit, so that it sees the current users. If the permit is refused, the login continues anyway,
-    /// because an operator must be able to log in to a node that has no majority. No write of such a login is forwarded until a permit confirms it.
+    /// because an operator must be able to log in to a node that has no majority.
     pub fn log_in(
         &mut self,
         connection: &mut Connection,

@@ -1,7 +1,6 @@
 //! The identity of the client on a connection, and the one rule for what a user may read (C-61).
 
 use core::net::{IpAddr, SocketAddr};
-use core::num::NonZeroU32;
 
 use protocol::accesses::Access;
 use protocol::password::PasswordHash;
@@ -10,6 +9,7 @@ use protocol::{Index, UserId};
 
 use super::Refusal;
 use crate::kv::Users;
+use crate::replica::Credential;
 
 /// A connection's credentials and the user that they resolve to.
 #[derive(Clone, Debug, Default)]
@@ -37,8 +37,10 @@ pub struct Identity {
     /// The checksum of the user's name. The id may come from an entry that is later truncated, and then go to another
     /// user.
     name: u32,
-    /// The checksum of the password's hash, until a majority has confirmed that this is still the user's (C-62).
-    unconfirmed: Option<NonZeroU32>,
+    /// The leader checks this for each write (C-62).
+    credential: Credential,
+    /// No majority has confirmed the password yet, so a change of it ends the login.
+    is_unconfirmed: bool,
 }
 
 /// The keys that a read names.
@@ -50,31 +52,55 @@ pub enum Keys<'a> {
 }
 
 impl Identity {
-    pub const NONE: Identity = Identity { user: UserId::ANONYMOUS, name: 0, unconfirmed: None };
+    pub const NONE: Identity =
+        Identity { user: UserId::ANONYMOUS, name: 0, credential: Credential::NONE, is_unconfirmed: false };
 
     pub fn new(user: UserId, name: &str) -> Identity {
-        Identity { user, name: crc32c::crc32c(name.as_bytes()), unconfirmed: None }
+        Identity {
+            user,
+            name: crc32c::crc32c(name.as_bytes()),
+            credential: Credential::ANY_PASSWORD,
+            is_unconfirmed: false,
+        }
     }
 
     /// The same login, but valid only while its user has this password.
     pub fn only_with(self, password: &PasswordHash) -> Identity {
-        let checksum = NonZeroU32::new(crc32c::crc32c(password.as_bytes()));
-        Identity { unconfirmed: Some(checksum.unwrap_or(NonZeroU32::MIN)), ..self }
+        Identity { is_unconfirmed: true, ..self.with_token_for(password) }
+    }
+
+    /// The same login, by a token for this password. After a change of the password it can no longer write, but its
+    /// reads and watches go on.
+    pub fn with_token_for(self, password: &PasswordHash) -> Identity {
+        Identity { credential: Credential::of(password), ..self }
     }
 
     /// The same login, but valid also after a change of the password.
     pub fn confirmed(self) -> Identity {
-        Identity { unconfirmed: None, ..self }
+        if self == Identity::NONE {
+            return self;
+        }
+        Identity { credential: Credential::ANY_PASSWORD, is_unconfirmed: false, ..self }
     }
 
-    fn has_password_in(self, users: &Users) -> bool {
-        let password = users.account(self.user).and_then(|account| account.password);
-        password.is_some_and(|password| self == self.only_with(&password))
+    /// Whether `users` still have the password that the login relies on, if any.
+    pub fn has_password_in(self, users: &Users) -> bool {
+        self.credential.is_valid(self.user, users)
+    }
+
+    /// The credential for a write that is made as `user`. The node makes some writes of a connection as itself.
+    #[inline]
+    pub(super) fn credential_as(self, user: UserId) -> Credential {
+        if user == self.user {
+            self.credential
+        } else {
+            Credential::NONE
+        }
     }
 
     #[inline]
     pub(super) fn is_unconfirmed(self) -> bool {
-        self.unconfirmed.is_some()
+        self.is_unconfirmed
     }
 }
 

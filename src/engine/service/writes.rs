@@ -10,7 +10,7 @@ use crate::audit::{self, Audited};
 use crate::kv::Reader;
 use crate::limits;
 use crate::node::receipt::What;
-use crate::replica::{ReplyTo, Request, Standing};
+use crate::replica::{Credential, ReplyTo, Request};
 
 /// An encoded command.
 #[derive(Clone, Copy, Debug)]
@@ -59,11 +59,7 @@ impl Service {
         reader: &mut Reader,
     ) -> Result<(), Refusal> {
         self.check_write(connection, command, &write, reader)?;
-        let stays_here = write.route == Route::Redirect
-            && connection.caller.login().is_unconfirmed()
-            && self.published.standing() == Standing::Leads;
-        let user = if stays_here { self.known_writer(connection) } else { self.writer(connection) };
-        let user = user.ok_or_else(|| self.refuse_while_catching_up())?;
+        let user = self.writer(connection).ok_or_else(|| self.refuse_while_catching_up())?;
         if let Command::KeepLeases(leases) = command {
             leases.take(limits::diagnostics::LEASES_PER_CONNECTION_MAX).for_each(|lease| connection.note_lease(lease));
         }
@@ -141,16 +137,28 @@ impl Service {
         audited: Option<Audited>,
     ) -> ReplyTo {
         let Write { body, checksum: body_checksum, session, sequence, route } = write;
-        let (body, deadline) = (self.commands.keep(body), call.deadline);
+        // A stream of renewals outlasts its token, and a change of the password must not make its leases expire.
+        let login = connection.caller.login();
+        let credential = if Command::keeps_leases(body) { Credential::NONE } else { login.credential_as(user) };
+        let (sent, body) = if credential == Credential::NONE || route == Route::Redirect {
+            let body = self.commands.keep(body);
+            (body.clone(), body)
+        } else {
+            let prefix = credential.prefix();
+            let sent = self.commands.keep_joined([&prefix, body]);
+            let body = sent.slice(prefix.len()..);
+            (sent, body)
+        };
+        let deadline = call.deadline;
         let timer = self.timer_of(connection, call);
         let has_counted_uses = self.window.count_uses(connection, &body);
         let weight = self.window.charge(connection);
         connection.note_write(Submitted {
             tag: call.tag,
             operation: call.operation.unwrap_or_default(),
-            login: connection.caller.login(),
+            login,
             timer,
-            body: body.clone(),
+            body,
             is_audited: audited.is_some(),
             is_reported: false,
             charged: 0,
@@ -158,9 +166,12 @@ impl Service {
             has_counted_uses,
         });
         let reply_to = self.audited_reply_to(connection, call.tag, audited);
+        let body = sent;
         self.batch.bytes += body.len();
         self.batch.requests.push(match route {
-            Route::Redirect => Request::Propose { reply_to, body, body_checksum, session, sequence, user, deadline },
+            Route::Redirect => {
+                Request::Propose { reply_to, body, body_checksum, session, sequence, user, credential, deadline }
+            }
             Route::Forward | Route::ForwardAndApply => {
                 let write = forward::Write { user, session, sequence, body };
                 Request::Relay {

@@ -23,7 +23,6 @@ use engine::replica::WriteResult;
 use engine::service::{Identity, Route};
 use engine::time::Time;
 use protocol::command::Command;
-use protocol::password::PasswordHash;
 use protocol::reply::Reason;
 use protocol::users::{Account, UserAction, UserChange};
 use protocol::{LogTime, UserId};
@@ -51,10 +50,6 @@ struct IssuedToken {
     /// Until this time, the entry that stores the token may still be on its way.
     pending_until: Time,
 }
-
-/// The password hash of a call's login, if it has one.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub struct Password(Option<PasswordHash>);
 
 /// The last valid token of a connection.
 #[derive(Default)]
@@ -138,14 +133,6 @@ pub fn check_gateway_caller(context: &Context<'_>) -> Result<(), Status> {
     let would_identify = context.connection.caller.has_certificate_name() && context.pinned.users().is_restricted();
     let is_refused = would_identify && context.shared.settings.is_under_etcd_flags;
     (!is_refused).then_some(()).ok_or(Status::COMMON_NAME_AT_GATEWAY)
-}
-
-impl Password {
-    pub fn of_login(context: &mut Context<'_>) -> Password {
-        let has_token = context.connection.caller.login() != Identity::NONE;
-        let account = context.pinned.users().account(context.user()).filter(|_| has_token);
-        Password(account.and_then(|account| account.password))
-    }
 }
 
 impl Issued {
@@ -260,7 +247,8 @@ fn check(context: &Context<'_>, token: &[u8]) -> Option<(Identity, LogTime)> {
     let users = context.pinned.users();
     let account = users.account(user)?;
     let expiry = users.tokens().expiry_of(user, &hash(context, account, token))?;
-    Some((Identity::new(user, &account.user.name), expiry.min(LogTime(own_expiry))))
+    let login = Identity::new(user, &account.user.name).with_token_for(account.password.as_ref()?);
+    Some((login, expiry.min(LogTime(own_expiry))))
 }
 
 fn hash(context: &Context<'_>, account: &Account, token: &[u8]) -> [u8; 32] {

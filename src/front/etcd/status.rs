@@ -185,6 +185,7 @@ impl Status {
                 Status::KEY_NOT_FOUND
             }
             WriteResult::Done(outcome, revision) => Status::of(Executed { outcome, revision }.answer().reason),
+            WriteResult::NotExecuted { reason: Reason::LoginFailed, .. } => Status::INVALID_TOKEN,
             WriteResult::NotExecuted { reason, .. } => Status::of(reason),
             WriteResult::Unknown { .. } | WriteResult::Fate(..) => Status::TIMED_OUT,
         }

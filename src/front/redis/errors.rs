@@ -115,6 +115,7 @@ pub(super) fn not_executed(reason: Reason) -> Halt {
         Reason::Forming => return Halt::Unavailable("the cluster is not formed yet"),
         Reason::Overload | Reason::Deadline | Reason::Stopping => return Halt::Unavailable("too many requests are waiting"),
         Reason::Denied => "NOPERM this user lacks a permission that the command needs; not executed",
+        Reason::LoginFailed => "NOAUTH the password of this login was changed or removed; not executed, log in again",
         Reason::NoSpace => "OOM the disk, the memory or state-bytes-max allows no more data; not executed, remove keys",
         Reason::RemovalTooLarge => "OOM not enough memory to change so many keys at once; not executed, split the transaction",
         Reason::Version => {

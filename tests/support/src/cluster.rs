@@ -124,6 +124,7 @@ impl MemoryCluster {
             session: Default::default(),
             sequence: Default::default(),
             user: UserId::LOCAL,
+            credential: Default::default(),
             deadline: self.now + Span::secs(1),
         };
         self.nodes[0].replica.step(self.now, Input::Request(request));

@@ -7,7 +7,7 @@ use engine::kv::sessions::Origin;
 use engine::kv::{Executed, Outcome, Reply, Store};
 use engine::metrics::Metrics;
 use engine::pool::Pool;
-use engine::replica::{Completion, Published, Request, WriteResult};
+use engine::replica::{Completion, Credential, Published, Request, WriteResult};
 use engine::service::{Caller, SizeLimits};
 use engine::time::{Span, Time};
 use front::redis::Mode;
@@ -209,9 +209,10 @@ impl Rig {
 
 fn apply(
     store: &mut Store,
-    Write { user, session, sequence, body }: Write,
+    Write { user, session, sequence, mut body }: Write,
     log_time: LogTime,
 ) -> (Executed, Option<Arc<[u8]>>) {
+    Credential::take(&mut body);
     let body = if Command::is_dated(&body) { engine::replica::as_of(&body, WALL_CLOCK_MS) } else { body };
     let (revision, command) = (store.applied().next(), Command::decode(&body).expect("a command"));
     let Reply::Executed(executed) = store.execute(revision, Origin { session, sequence, user, log_time }, &command)

@@ -15,7 +15,7 @@ use protocol::{EntryHeader, NodeId, Sequence, SessionId, Term};
 
 use crate::kv::Outcome;
 use crate::limits::forwarding as limits;
-use crate::replica::{Completion, ReplyTo, WriteResult};
+use crate::replica::{Completion, Credential, ReplyTo, WriteResult};
 use crate::time::{Span, Time};
 
 /// A tag is the write's number with this bit set. It is stored as the sequence number of an entry that has no session.
@@ -118,7 +118,8 @@ impl Queue {
     }
 
     pub(super) fn push(&mut self, relayed: Relayed) {
-        let results = if Command::returns_values(&relayed.write.body) { limits::VALUE_WRITE_BYTES } else { 0 };
+        let (_, command) = Credential::split(&relayed.write.body);
+        let results = if Command::returns_values(command) { limits::VALUE_WRITE_BYTES } else { 0 };
         let weight = relayed.write.body.len() + limits::FORWARD_OVERHEAD_BYTES + results;
         let slot = Slot { relayed, state: State::Waiting, weight };
         self.bytes += slot.bytes();

@@ -109,6 +109,7 @@ fn a_named_lease_is_renewed_only_by_clients_that_may_write_its_keys_c87() {
             command.encode(&mut body);
             let request = Request::Propose {
                 user: UserId::ANONYMOUS,
+                credential: Credential::NONE,
                 reply_to: reply_to(4),
                 body_checksum: Entry::checksum(&body),
                 body: body.into(),

@@ -81,7 +81,16 @@ impl Rig {
         let (user, body_checksum, body) = (self.user, Entry::checksum(&body), body.into());
         self.replicas[0].step(
             self.now,
-            Input::Request(Request::Propose { reply_to, body, body_checksum, session, sequence, user, deadline }),
+            Input::Request(Request::Propose {
+                reply_to,
+                body,
+                body_checksum,
+                session,
+                sequence,
+                user,
+                credential: Credential::NONE,
+                deadline,
+            }),
         );
     }
 

@@ -7,7 +7,7 @@ use protocol::UserId;
 
 use super::*;
 use crate::kv::sessions::Origin;
-use crate::replica::{RecentChanges, WriteResult};
+use crate::replica::{Credential, RecentChanges, WriteResult};
 
 const DENIED: [(u64, Seen); 1] = [(1, Seen::Refused(Reason::Denied))];
 
@@ -93,7 +93,7 @@ fn an_action_is_audited_even_if_its_client_has_gone_c64() {
 
 /// Counterexample: a node that is behind accepts a replaced password, and that client writes from then on.
 #[test]
-fn a_login_without_a_majority_writes_only_once_a_permit_confirms_its_password_c62() {
+fn a_login_without_a_majority_ends_with_its_password_unless_a_permit_has_confirmed_it_c62() {
     let [old, new] = [1, 2].map(|salt| PasswordHash::with_bcrypt(b"secret", 4, [salt; 16]).expect("a hash"));
     let change = |rig: &mut Rig, action| {
         let (revision, command) =
@@ -118,7 +118,7 @@ fn a_login_without_a_majority_writes_only_once_a_permit_confirms_its_password_c6
         rig.service.due.extend(local.expect("the user may read"));
         rig.answer(true);
         assert_eq!(rig.responses(0), [(2, Seen::Value(b"secret".to_vec()))]);
-        assert_eq!(rig.service.writer(&mut rig.connection), None);
+        assert_eq!(rig.connection.caller.login().credential_as(app), Credential::of(&old));
 
         if is_replaced {
             change(&mut rig, UserAction::SetPassword(Some(new.as_bytes())));
@@ -126,7 +126,7 @@ fn a_login_without_a_majority_writes_only_once_a_permit_confirms_its_password_c6
         rig.permitted(1, Query::Get(b"a"));
         assert_eq!(rig.responses(0) == DENIED, is_replaced);
         change(&mut rig, UserAction::SetPassword(Some(new.as_bytes())));
-        assert_eq!(rig.service.writer(&mut rig.connection), (!is_replaced).then_some(app));
+        assert_eq!(rig.service.writer(&mut rig.connection), Some(if is_replaced { UserId::ANONYMOUS } else { app }));
     }
 }
 

@@ -25,7 +25,6 @@ use self::reply::Reply;
 use self::work::{Task, Work};
 use crate::etcd::methods::{Method, Shape};
 use crate::etcd::status::Status;
-use crate::etcd::watch::Watches;
 use crate::etcd::wire::{json, Fields, Value};
 use crate::etcd::{metrics, pages};
 use crate::http::{ErrorCode, Head, StreamId, Transport};
@@ -257,7 +256,7 @@ impl Call {
                 self.is_answered = !method.is_stream() || matches!(work.task, Task::Finished);
                 return Ok(());
             }
-            (Shape::Watch, Task::New) => work.task = Task::Watching(Box::new(Watches::new(context))),
+            (Shape::Watch, Task::New) => work.task = Task::Watching(Box::default()),
             (Shape::KeepAlive, Task::New) => work.task = Task::Renewing(Box::default()),
             _ => {}
         }

@@ -3,7 +3,7 @@
 use engine::kv::Users;
 use engine::limits::SNAPSHOT_CHUNK_BYTES_MAX;
 use engine::node::download::{BackupPart, WantedPart};
-use engine::service::{Call, Identity};
+use engine::service::Call;
 use engine::time::{Span, Time};
 use protocol::reply::{Reason, Role};
 
@@ -118,8 +118,7 @@ fn without_majority(context: &Context<'_>) -> Result<Save, Halt> {
     if published.cluster().0 == 0 {
         return Err(failed("this node belongs to no cluster yet, or has set its data aside").into());
     }
-    let lacks_log = published.needs_snapshot() || published.awaits_space() || published.has_fallen_behind();
-    if published.role() == Role::Learner || lacks_log {
+    if published.role() == Role::Learner || published.lacks_log() {
         return Err(failed("this node has no leader, and is a learner or lacks a part of the log").into());
     }
     Ok(Save::SendingLog { wanted: WantedPart::SnapshotAndLog(published.cluster()), is_authorised: false })
@@ -127,9 +126,7 @@ fn without_majority(context: &Context<'_>) -> Result<Save, Halt> {
 
 fn authorise_by_log(context: &mut Context<'_>, users: &Users) -> Result<(), Halt> {
     // The token was checked against the applied users, and a new password in the log invalidates it.
-    let user = context.connection.caller.user(users);
-    let [applied, newest] = [context.pinned.users(), users].map(|users| users.account(user).map(|own| &own.password));
-    if context.connection.caller.login() != Identity::NONE && applied != newest {
+    if !context.connection.caller.login().has_password_in(users) {
         return Err(Status::INVALID_TOKEN.into());
     }
     Ok(context.service.authorise_by(context.connection, users, "snapshot save without a majority")?)

@@ -16,7 +16,6 @@ use protocol::reply::Reason;
 use protocol::Index;
 
 use self::events::{Events, Filter};
-use crate::etcd::auth::Password;
 use crate::etcd::call::context::{tag, Context, Halt};
 use crate::etcd::call::reply::{List, Reply};
 use crate::etcd::kv::keys::KeyRange;
@@ -32,9 +31,8 @@ const INVALID_TOKEN: &str = "rpc error: code = Unauthenticated desc = etcdserver
 
 #[derive(Default)]
 pub struct Watches {
-    /// The password for which the stream's token was issued, or `None` if the token is invalid. The stream outlives the
-    /// expiry of its token, but creates no watch after a change of the password.
-    password: Option<Password>,
+    /// The stream's token was invalid from the start.
+    has_invalid_token: bool,
     /// The watches by the number in their tags, which is never reused, and that number by the id that the client knows.
     watches: BTreeMap<u32, Watch>,
     numbers: BTreeMap<i64, u32>,
@@ -77,12 +75,8 @@ struct Watch {
 }
 
 impl Watches {
-    pub fn new(context: &mut Context<'_>) -> Watches {
-        Watches { password: Some(Password::of_login(context)), ..Watches::default() }
-    }
-
     pub fn with_invalid_token() -> Watches {
-        Watches::default()
+        Watches { has_invalid_token: true, ..Watches::default() }
     }
 
     /// The lowest revision from `floor` on after which the stream has events to send. `is_replying` says that the last
@@ -226,8 +220,10 @@ impl Watches {
         let span = range.span();
         let number = self.last_number.checked_add(1).ok_or(Status::TOO_MANY_REQUESTS)?;
         let compacted = context.history()?.bounds().compacted;
+        // The stream outlives the expiry of its token, but creates no watch after a change of the password.
+        let has_password = context.connection.caller.login().has_password_in(context.pinned.users());
         let refusal = match request.watch_id {
-            _ if self.password != Some(Password::of_login(context)) => Some(INVALID_TOKEN.into()),
+            _ if self.has_invalid_token || !has_password => Some(INVALID_TOKEN.into()),
             _ if request.start_revision < 0 => Some(Status::COMPACTED.text),
             _ if context.check_read(range).is_err() => Some(DENIED.into()),
             _ if !span.contains(&span.from) => Some("mvcc: watcher range is empty".into()),

@@ -529,8 +529,17 @@ impl World {
                 let mut body = Vec::new();
                 Command::Put { key: &reply_to.request.0.to_be_bytes(), value: b"" }.encode(&mut body);
                 let (body_checksum, user) = (Entry::checksum(&body), UserId::ANONYMOUS);
-                let (session, sequence) = Default::default();
-                Request::Propose { reply_to, body: body.into(), body_checksum, session, sequence, user, deadline }
+                let (session, sequence, credential) = Default::default();
+                Request::Propose {
+                    reply_to,
+                    body: body.into(),
+                    body_checksum,
+                    session,
+                    sequence,
+                    user,
+                    credential,
+                    deadline,
+                }
             });
             if self.process(host).replica.raft().map(|raft| raft.last()) != before {
                 self.check_serves(host);

@@ -36,6 +36,7 @@ mod members;
 mod probes;
 mod script;
 mod servers;
+mod stale;
 mod text;
 
 use std::fs;

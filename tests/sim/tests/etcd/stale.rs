@@ -1,0 +1,138 @@
+//! What clients get from a follower whose state is out of date. The client is at node 1, and node 0 leads.
+
+use engine::limits::thresholds::DISK_WAIT_MS;
+use engine::limits::{DISK_PROBE_MS, SYNC_HUNG_MS};
+use engine::replica::Input;
+use engine::time::Span;
+use front::redis::Mode;
+use front::Protocol;
+use protocol::command::Command;
+use protocol::message::Capacity;
+use protocol::users::{UserAction, UserChange};
+use support::cluster::{MemoryCluster, Socket};
+use support::resp;
+
+use super::script::Player;
+use super::servers::Raftkv;
+
+/// A client of a cluster that needs a login, and has the user `app`.
+fn restricted() -> Player<Raftkv> {
+    let mut client = Player::new(Raftkv::at(1, MemoryCluster::new(3)));
+    client.play("user app read,write app/");
+    client.play("restrict");
+    client
+}
+
+/// Cuts node 1 off until it holds writes back for the next leader.
+fn cut_off(cluster: &mut MemoryCluster) {
+    cluster.nodes[1].is_cut_off = true;
+    cluster.pass(Span::secs(1));
+}
+
+fn ask(cluster: &mut MemoryCluster, socket: Socket, command: &str) -> String {
+    cluster.send(socket, &resp::packet(&[command]));
+    cluster.pass(Span::millis(200));
+    String::from_utf8(cluster.receive(socket)).expect("text")
+}
+
+fn has_key(cluster: &MemoryCluster, key: &str) -> bool {
+    cluster.nodes[0].replica.store().get(key.as_bytes()).is_some()
+}
+
+/// Counterexample: the write is applied when the partition heals, because its entry names only the user.
+#[test]
+fn the_leader_refuses_a_write_whose_token_is_for_a_replaced_password_c62() {
+    for is_replaced in [false, true] {
+        let mut client = restricted();
+        client.play("Auth/Authenticate name=\"app\" password=\"app\"");
+        cut_off(&mut client.server.cluster);
+        client.play(if is_replaced { "password app" } else { "password root" });
+        assert_eq!(client.play("(app) KV/Put key=\"app/key\""), [""; 0]);
+        client.server.cluster.nodes[1].is_cut_off = false;
+        let expected = if is_replaced { "error 16 etcdserver: invalid auth token" } else { "@2" };
+        assert_eq!(client.play("wait 1"), [expected]);
+        assert_eq!(has_key(&client.server.cluster, "app/key"), !is_replaced);
+    }
+}
+
+#[test]
+fn the_leader_refuses_a_write_of_a_login_whose_password_was_removed_c62() {
+    for is_removed in [false, true] {
+        let mut client = restricted();
+        let socket = client.server.cluster.connect(1, Protocol::Redis(Mode::Plain));
+        assert_eq!(ask(&mut client.server.cluster, socket, "AUTH app app"), "+OK\r\n");
+        cut_off(&mut client.server.cluster);
+        // A new password ends no confirmed login.
+        client.play("password app");
+        let cluster = &mut client.server.cluster;
+        if is_removed {
+            cluster.execute(&Command::ChangeUsers(UserChange { name: "app", action: UserAction::SetPassword(None) }));
+        }
+        assert_eq!(ask(cluster, socket, "SET app/key 1"), "");
+        cluster.nodes[1].is_cut_off = false;
+        cluster.pass(Span::secs(1));
+        let reply = String::from_utf8(cluster.receive(socket)).expect("text");
+        assert!(reply.starts_with(if is_removed { "-NOAUTH" } else { "+OK" }), "{reply}");
+        assert_eq!(has_key(cluster, "app/key"), !is_removed);
+    }
+}
+
+#[test]
+fn the_leader_refuses_a_write_of_a_login_with_a_replaced_password_c62() {
+    let mut client = restricted();
+    cut_off(&mut client.server.cluster);
+    client.play("password app");
+    let cluster = &mut client.server.cluster;
+    let socket = cluster.connect(1, Protocol::Redis(Mode::Plain));
+    assert_eq!(ask(cluster, socket, "AUTH app app"), "+OK\r\n", "the node knows no better");
+    assert_eq!(ask(cluster, socket, "SET app/key 1"), "");
+    cluster.nodes[1].is_cut_off = false;
+    cluster.pass(Span::secs(1));
+    assert!(cluster.receive(socket).starts_with(b"-NOAUTH") && !has_key(cluster, "app/key"));
+}
+
+/// A cluster that has gone on without node 1, whose disk is full.
+fn with_full_follower() -> MemoryCluster {
+    let mut cluster = MemoryCluster::new(3);
+    cluster.nodes[1].replica.step(cluster.now, Input::Capacity(Capacity::None));
+    cluster.pass(Span::millis(DISK_PROBE_MS + SYNC_HUNG_MS));
+    cluster.execute(&Command::Update { key: b"key", value: b"value" });
+    cluster.pass(Span::millis(2 * DISK_WAIT_MS));
+    assert!(cluster.nodes[1].replica.published().is_left_behind());
+    cluster
+}
+
+#[test]
+fn redis_clients_are_kept_from_a_follower_that_is_left_behind_c41() {
+    let mut cluster = with_full_follower();
+    let socket = cluster.connect(2, Protocol::Redis(Mode::Cluster));
+    let slots = ask(&mut cluster, socket, "CLUSTER SLOTS");
+    assert_eq!(["node-0", "node-1", "node-2"].map(|host| slots.contains(host)), [true, false, true], "{slots}");
+
+    let socket = cluster.connect(2, Protocol::Redis(Mode::Plain));
+    let replicas = ask(&mut cluster, socket, "SENTINEL REPLICAS raftkv");
+    let (before, after) = replicas.split_once("node-2").expect("both followers are listed");
+    assert!(before.contains("s_down") && !after.contains("s_down"), "{replicas}");
+}
+
+#[test]
+fn the_alarm_names_the_members_whose_disks_are_short_c41() {
+    let mut client = Player::new(Raftkv::at(2, with_full_follower()));
+    assert!(!client.play("Maintenance/Alarm")[0].contains("NOSPACE"), "a majority has space");
+    let cluster = &mut client.server.cluster;
+    cluster.nodes[0].replica.step(cluster.now, Input::Capacity(Capacity::Removals));
+    cluster.pass(Span::secs(3));
+    let reply = client.play("Maintenance/Alarm").remove(0);
+    assert!(reply.matches("NOSPACE").count() == 2 && !reply.contains("$own"), "{reply}");
+}
+
+/// Counterexample: space is freed after the other nodes were lost, and the backup lacks hours of writes.
+#[test]
+fn a_survivor_that_has_fallen_behind_gives_no_backup_c41() {
+    let mut cluster = with_full_follower();
+    cluster.nodes[1].is_cut_off = true;
+    cluster.nodes[1].replica.step(cluster.now, Input::Capacity(Capacity::Enough));
+    cluster.pass(Span::secs(10));
+    let reply = Player::new(Raftkv::at(1, cluster)).play("Maintenance/Snapshot").remove(0);
+    assert!(reply.contains("lacks a part of the log"), "{reply}");
+}
