@@ -340,7 +340,7 @@ fn the_second_snapshot_and_the_history_yield_before_any_write_is_refused_c41() {
     // Right after a snapshot, the node has two. The older one yields once the log needs its space.
     wait_until(LONG, "status names the second snapshot", || {
         write();
-        notes(&cluster, 0).contains("given up its second snapshot")
+        notes(&cluster, 0).contains("keeps no second snapshot")
     });
 }
 
@@ -361,7 +361,7 @@ fn a_sole_member_regains_its_second_snapshot_after_a_restart_with_more_space_c41
     wait_until(LONG, "the second snapshot has yielded", || {
         // The node may refuse this until it has freed its older files.
         let _ = cluster.client_at(0, LONG).update(b"k1", &[b'v'; 100_000]);
-        notes(&cluster, 0).contains("given up its second snapshot") && snapshots() == 1
+        notes(&cluster, 0).contains("keeps no second snapshot") && snapshots() == 1
     });
     cluster.stop(0, LONG);
     other.set_len(0).expect("shorter");

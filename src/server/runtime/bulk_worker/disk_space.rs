@@ -132,10 +132,10 @@ impl SpaceMonitor {
 
 /// The warning for `status`, if anything has yielded.
 fn describe(yielded: Yielded) -> Option<String> {
-    let fallback = yielded.fallback.then(|| "its second snapshot".to_owned());
-    let history = yielded.history_beyond.map(|bytes| format!("the history beyond {}", mib(bytes)));
-    let given_up = fallback.into_iter().chain(history).reduce(|first, second| format!("{first} and {second}"))?;
-    Some(format!("disk space is short, so this node has given up {given_up}"))
+    let fallback = yielded.fallback.then(|| "no second snapshot".to_owned());
+    let history = yielded.history_beyond.map(|bytes| format!("no history beyond {}", mib(bytes)));
+    let missing = fallback.into_iter().chain(history).reduce(|first, second| format!("{first} and {second}"))?;
+    Some(format!("disk space is short, so this node keeps {missing}"))
 }
 
 fn mib(bytes: u64) -> String {
