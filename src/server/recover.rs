@@ -19,6 +19,7 @@ use protocol::{ClusterId, Index};
 
 pub use plan::{plan, Plan};
 pub use save::{save, save_on, Saved};
+pub(crate) use survivor::Survivor;
 
 /// An error from reading a data directory or writing the snapshot file.
 #[derive(Debug)]
@@ -116,7 +117,10 @@ impl RecoverError {
     }
 
     /// To be used as `.map_err(RecoverError::io("sync", path))`.
-    fn io<'a>(operation: &'static str, path: &'a std::path::Path) -> impl FnOnce(std::io::Error) -> RecoverError + 'a {
+    pub(crate) fn io<'a>(
+        operation: &'static str,
+        path: &'a std::path::Path,
+    ) -> impl FnOnce(std::io::Error) -> RecoverError + 'a {
         move |source| RecoverError::Disk(Failed::to(operation, path)(source))
     }
 

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 use engine::disk::{DirLock, Disk, Failed};
 use engine::replica;
-use engine::snapshot::{read_stream, Backup, Jump, Taker};
+use engine::snapshot::{read_stream, Backup, Jump, RestorePoint, Taker};
 use engine::wal::{self, Directory};
 use log::warn;
 use notation::Point;
@@ -252,10 +252,7 @@ fn make(
     let dir = node.data.as_path();
     let jump = if let Origin::Etcd(_, jump, _) = origin { Jump::Fixed(jump) } else { Jump::Growing };
     let beginning = backup.restore_point(&node.members, jump);
-    let mut locked = Directory::open_locked(directory.disk(), dir, lock, &wal::Options::new(node.id, random[0]))?;
-    locked.set_restored(beginning.position.id.term)?;
-    locked.require_level(backup.level())?;
-    let taker = Taker { node: node.id, incarnation: locked.meta().incarnation };
+    let taker = write_meta(directory, lock.clone(), node.id, &beginning, backup.level(), random[0])?;
     backup.write(&beginning, taker, random[1], dir)?;
     directory.remove(SPOOL)?;
     directory.remove(CONVERTED)?;
@@ -265,6 +262,22 @@ fn make(
     directory.sync()?;
     directory.leave(State::Restoring)?;
     Ok(RestoredNode { source: backup.summary(), cluster: beginning.identity.cluster, origin })
+}
+
+/// Writes the meta files of a node that begins with a snapshot, whose state needs the feature level `level`.
+pub(crate) fn write_meta(
+    directory: &DataDirectory,
+    lock: DirLock,
+    node: NodeId,
+    beginning: &RestorePoint,
+    level: u32,
+    random: u64,
+) -> Result<Taker, RestoreError> {
+    let mut locked =
+        Directory::open_locked(directory.disk(), directory.path(), lock, &wal::Options::new(node, random))?;
+    locked.set_restored(beginning.position.id.term)?;
+    locked.require_level(level)?;
+    Ok(Taker { node, incarnation: locked.meta().incarnation })
 }
 
 /// Removes everything that an earlier restore wrote, except the marker.

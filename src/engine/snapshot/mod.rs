@@ -387,4 +387,9 @@ fn unless_gone(removed: Result<(), SnapshotError>) -> Result<(), SnapshotError> 
 const PREFIX: &str = "snapshot-";
 const TAKING: &str = "taking";
 const RECEIVING: &str = ".receiving";
+
+/// Whether the file is a snapshot that was still being written or received.
+pub(crate) fn is_unfinished(name: &str) -> bool {
+    name.starts_with(PREFIX) && (name.ends_with(RECEIVING) || name.rsplit('.').next() == Some(TAKING))
+}
 const DAMAGED: &str = "damaged";

@@ -53,7 +53,7 @@ pub fn restored_member(disk: &Disk, dir: &Path) -> Option<Member> {
 }
 
 /// The paths of the complete snapshots in `dir`.
-fn newest_first(disk: &Disk, dir: &Path) -> Result<Vec<PathBuf>, SnapshotError> {
+pub(super) fn newest_first(disk: &Disk, dir: &Path) -> Result<Vec<PathBuf>, SnapshotError> {
     let names = disk.list(dir).map_err(SnapshotError::io("list", dir))?;
     let is_whole =
         |name: &&PathBuf| name.extension().is_none() && name.to_str().is_some_and(|name| name.starts_with(PREFIX));
@@ -93,7 +93,15 @@ fn write_to(output: Output, header: &Header, store: &Store) -> Result<Summary, S
     if let Some(history) = pinned.history() {
         blocking_writer.changes(history.changes().stored(header.features.level))?;
     }
-    blocking_writer.items(pinned.range(&[], None).with_expiry())?;
+    finish_with_keys(blocking_writer, store)
+}
+
+/// Writes all of `store` that is not its history.
+pub(super) fn finish_with_keys(
+    mut blocking_writer: BlockingWriter<'_>,
+    store: &Store,
+) -> Result<Summary, SnapshotError> {
+    blocking_writer.items(store.reader().pin().range(&[], None).with_expiry())?;
     blocking_writer.sessions(store.capture_sessions().iter())?;
     blocking_writer.finish()
 }

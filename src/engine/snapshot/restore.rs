@@ -54,6 +54,57 @@ pub struct RestorePoint {
     pub configuration: Option<Arc<Membership>>,
 }
 
+impl RestorePoint {
+    /// The starting point of a new cluster of `members` whose state is the one at `source`. Only nodes with the same
+    /// `hash` form a cluster.
+    pub fn after(source: Position, members: &[Member], hash: u64, jump: Jump) -> RestorePoint {
+        let mark = Incarnation(hash.max(1));
+        let mut members: Vec<Member> =
+            members.iter().map(|member| Member { incarnation: mark, ..member.clone() }).collect();
+        compact::sort(&mut members);
+        let (cluster, skipped) = match jump {
+            Jump::Growing => (cluster_of(&members), limits::RESTORE_REVISIONS_SKIPPED),
+            // The history begins at a revision that the backup lacks, because a watch from its first revision would
+            // otherwise miss the changes of that revision.
+            Jump::Fixed(jump) => (provisional::with_fixed_jump(cluster_of(&members)), jump.max(1)),
+        };
+        let Position { id, chain, log_time } = source;
+        let index = Index(id.index.0.saturating_add(skipped));
+        let chain = Chain(fold(Chain::origin(cluster).0, &chain.0.to_le_bytes()));
+        let position = Position { id: EntryId { index, ..id }, chain, log_time };
+        RestorePoint { identity: ClusterIdentity { cluster, members }, position, configuration: None }
+    }
+
+    /// Like [`Backup::write`] for a new cluster, but from a state in memory, so that the disk needs space for only one
+    /// copy. The file is read back.
+    pub fn write(
+        &self,
+        disk: &Disk,
+        (source, store): (&Header, &Store),
+        taker: Taker,
+        boot: u64,
+        dir: &Path,
+    ) -> Result<Summary, SnapshotError> {
+        let (header, path) = (self.header(source, taker, boot), self.path_in(dir));
+        offline::finish_with_keys(BlockingWriter::create(disk, &path, &header)?, store)?;
+        Ok(Backup::open(disk, &path)?.summary)
+    }
+
+    /// The header of a node's initial snapshot, whose state comes from a snapshot with the header `source`.
+    fn header(&self, source: &Header, Taker { node, incarnation }: Taker, boot: u64) -> Header {
+        let RestorePoint { identity, position, configuration } = self.clone();
+        let mut features = source.features;
+        if position.id.index != source.position.id.index {
+            features.history = features.history.map(|bounds| bounds.restarted_at(position.id.index, position.log_time));
+        }
+        Header { node, incarnation, boot, position, identity, configuration, features, users: source.users.clone() }
+    }
+
+    fn path_in(&self, dir: &Path) -> PathBuf {
+        dir.join(format!("{PREFIX}{:016x}", self.position.id.index.0))
+    }
+}
+
 impl Backup {
     /// Reads and verifies a whole file.
     pub fn open(disk: &Disk, path: &Path) -> Result<Backup, SnapshotError> {
@@ -140,6 +191,19 @@ impl Backup {
         &self.path
     }
 
+    /// Deletes the complete snapshots that precede this one in its directory.
+    pub fn delete_older(&self) -> Result<(), SnapshotError> {
+        let Some(dir) = self.path.parent() else { return Ok(()) };
+        // An operator's backup may have the same prefix.
+        let is_older = |path: &PathBuf| *path < self.path && path.as_os_str().len() == self.path.as_os_str().len();
+        let has_index =
+            |path: &PathBuf| path.to_string_lossy().bytes().rev().take(16).all(|byte| byte.is_ascii_hexdigit());
+        for path in offline::newest_first(&self.disk, dir)?.into_iter().filter(is_older).filter(has_index) {
+            self.disk.unlink(&path).map_err(SnapshotError::io("remove", &path))?;
+        }
+        self.disk.sync_dir(dir).map_err(SnapshotError::io("sync", dir))
+    }
+
     /// The metadata from the file's header and footer.
     pub fn summary(&self) -> Summary {
         self.summary
@@ -162,31 +226,17 @@ impl Backup {
 
     /// The starting point of a new cluster of `members` that has this snapshot's state.
     pub fn restore_point(&self, members: &[Member], jump: Jump) -> RestorePoint {
-        let (hash, skipped) = match jump {
+        let hash = match jump {
             // No node has taken this file: it was replayed from an archive. Its bytes may depend on the base, but the
             // chain hash covers everything that has made its state (C-193).
-            Jump::Growing if self.header.incarnation == Incarnation(0) => (
-                fold(self.header.cluster().0, &self.header.position.chain.0.to_le_bytes()),
-                limits::RESTORE_REVISIONS_SKIPPED,
-            ),
-            Jump::Growing => (self.summary.hash, limits::RESTORE_REVISIONS_SKIPPED),
-            // Nodes that differ in the jump must not form a cluster. The history begins at a revision that the backup
-            // lacks, because a watch from its first revision would otherwise miss the changes of that revision.
-            Jump::Fixed(jump) => (fold(self.summary.hash, &jump.to_le_bytes()), jump.max(1)),
+            Jump::Growing if self.header.incarnation == Incarnation(0) => {
+                fold(self.header.cluster().0, &self.header.position.chain.0.to_le_bytes())
+            }
+            Jump::Growing => self.summary.hash,
+            // Nodes that differ in the jump must not form a cluster.
+            Jump::Fixed(jump) => fold(self.summary.hash, &jump.to_le_bytes()),
         };
-        let mark = Incarnation(hash.max(1));
-        let mut members: Vec<Member> =
-            members.iter().map(|member| Member { incarnation: mark, ..member.clone() }).collect();
-        compact::sort(&mut members);
-        let cluster = match jump {
-            Jump::Growing => cluster_of(&members),
-            Jump::Fixed(_) => provisional::with_fixed_jump(cluster_of(&members)),
-        };
-        let Position { id, chain, log_time } = self.header.position;
-        let index = Index(id.index.0 + skipped);
-        let chain = Chain(fold(Chain::origin(cluster).0, &chain.0.to_le_bytes()));
-        let position = Position { id: EntryId { index, ..id }, chain, log_time };
-        RestorePoint { identity: ClusterIdentity { cluster, members }, position, configuration: None }
+        RestorePoint::after(self.header.position, members, hash, jump)
     }
 
     /// Writes the initial snapshot of a node of the new cluster into `dir`. The contents are durable when this returns, but the caller must
@@ -199,23 +249,9 @@ impl Backup {
         dir: &Path,
     ) -> Result<Summary, SnapshotError> {
         assert!(self.log.is_none(), "the log is applied first");
-        let RestorePoint { identity, position, configuration } = restore_point.clone();
-        let path = dir.join(format!("{PREFIX}{:016x}", position.id.index.0));
-        let (node, incarnation, mut features) = (taker.node, taker.incarnation, self.header.features);
-        let is_new_cluster = position.id.index != self.header.position.id.index;
-        if is_new_cluster {
-            features.history = features.history.map(|bounds| bounds.restarted_at(position.id.index, position.log_time));
-        }
-        let header = Header {
-            node,
-            incarnation,
-            boot,
-            position,
-            identity,
-            configuration,
-            features,
-            users: self.header.users.clone(),
-        };
+        let header = restore_point.header(&self.header, taker, boot);
+        let is_new_cluster = header.position.id.index != self.header.position.id.index;
+        let path = restore_point.path_in(dir);
         let mut reader = SnapshotReader::open_start(&self.disk, self.path.clone(), self.summary.bytes)?;
         let mut blocking_writer = BlockingWriter::create(&self.disk, &path, &header)?;
         loop {

@@ -23,10 +23,20 @@ use protocol::message::Capacity;
 
 use crate::compact;
 use crate::disk::{self, Disk, Reserve};
-use crate::limits;
+use crate::{limits, snapshot, wal};
 
 use plan::Volume;
 pub use plan::{default_segment_bytes, Plan, Sizes, Usage};
+
+const LOG_RESERVE: &str = "reserve-log";
+const SNAPSHOT_RESERVE: &str = "reserve-snapshots";
+
+/// Whether a stopped node loses nothing with this file: it is a reserve, a spare segment or an unfinished snapshot.
+pub fn only_holds_space(name: &str) -> bool {
+    [LOG_RESERVE, SNAPSHOT_RESERVE].contains(&name)
+        || name.starts_with(wal::SPARE_PREFIX)
+        || snapshot::is_unfinished(name)
+}
 
 /// The space reserves of a data directory, managed by a single thread.
 #[derive(Debug)]
@@ -63,8 +73,8 @@ impl Space {
         Ok(Space {
             disk: disk.clone(),
             dir: dir.to_owned(),
-            log: reserve("reserve-log")?,
-            snapshots: reserve("reserve-snapshots")?,
+            log: reserve(LOG_RESERVE)?,
+            snapshots: reserve(SNAPSHOT_RESERVE)?,
             capacity: Capacity::Enough,
             inherited: 0,
             reserve_error: None,

@@ -44,6 +44,7 @@ pub use prepare::Preparer;
 pub use reader::{LogReader, ReadResult};
 pub use record::VERSION as LOG_VERSION;
 pub use recovery::Segments;
+pub(crate) use recycle::SPARE_PREFIX;
 
 use meta::MetaFiles;
 use reader::View;
@@ -382,9 +383,7 @@ impl Wal {
 
     /// Hands the segments whose entries are all compacted to the [`Preparer`], which recycles or deletes their files (C-5). Does no I/O.
     pub fn release_covered(&mut self) {
-        let cut = self.view.cut();
-        while self.view.mark_after_oldest().is_some_and(|next| next.follows_only(cut)) {
-            let oldest = self.view.remove_oldest().expect("it has a successor");
+        while let Some(oldest) = self.view.remove_covered(self.view.cut()) {
             self.preparer.recycler().release(oldest, self.view.segment_count());
         }
     }

@@ -1,4 +1,4 @@
-//! Read-only access to the log of a stopped node.
+//! Reads the log of a stopped node.
 #![forbid(unsafe_code)]
 
 use std::path::{Path, PathBuf};
@@ -72,6 +72,18 @@ impl OfflineDirectory {
         };
         let (last, base) = (replayed.tip.last, replayed.tip.base);
         Ok(Some(OfflineLog { last, base, configurations: replayed.configurations, damage, reader }))
+    }
+
+    /// Deletes the segments that a verified snapshot at `snapshot` covers (C-5).
+    pub fn delete_covered(&self, log: OfflineLog, snapshot: Index) -> Result<(), WalError> {
+        while let Some(oldest) = log.reader.view.remove_covered(snapshot) {
+            let path = oldest.path.clone();
+            // A mapped file would keep its blocks.
+            drop(oldest);
+            self.disk.unlink(&path).map_err(WalError::io("remove", &path))?;
+            self.disk.sync_dir(&self.path).map_err(WalError::io("sync", &self.path))?;
+        }
+        Ok(())
     }
 }
 

@@ -62,6 +62,11 @@ impl View {
         self.segments.write().expect("no panic holds it").clear();
     }
 
+    /// Removes the oldest segment from the view, if the log does not need it for any entry after `cut`.
+    pub(super) fn remove_covered(&self, cut: Index) -> Option<Arc<Segment>> {
+        self.mark_after_oldest().filter(|next| next.follows_only(cut)).and_then(|_| self.remove_oldest())
+    }
+
     /// Removes the oldest segment from the view.
     pub(super) fn remove_oldest(&self) -> Option<Arc<Segment>> {
         self.segments.write().expect("no panic holds it").pop_front()

@@ -16,7 +16,7 @@ use engine::wal::WalError;
 use protocol::ClusterId;
 
 use super::damaged::belongs_to_disk_id;
-use super::{begins_with, DataDirectory, State, ASIDE, LOG_FILES};
+use super::{begins_with, DataDirectory, State, ASIDE};
 
 const KEPT: &str = "before-force";
 
@@ -29,8 +29,7 @@ impl DataDirectory {
     /// Removes the files that only hold space, which the new files may need (C-41). A running node makes them again.
     pub(crate) fn release_space(&self) -> Result<(), WalError> {
         let _lock = self.lock()?;
-        let is_spare = |name: &Path| begins_with(name, &[LOG_FILES]) && name.extension() == Some("tmp".as_ref());
-        let holds_space = |name: &&PathBuf| is_spare(name) || begins_with(name, &["reserve-log", "reserve-snapshots"]);
+        let holds_space = |name: &&PathBuf| name.to_str().is_some_and(engine::space::only_holds_space);
         self.list()?.iter().filter(holds_space).try_for_each(|name| self.remove(name))?;
         // Some file systems free the blocks only then.
         Ok(self.sync()?)

@@ -7,12 +7,14 @@ use engine::random::SplitMix64;
 use engine::snapshot::Newest;
 use engine::space::{Sizes, Usage};
 use engine::wal::{Options, Wal};
+use notation::Point;
 use protocol::command::Command;
 use protocol::format::{ClusterIdentity, HardState};
-use protocol::{ClusterId, Entry, EntryKind, Incarnation, Position, Term};
+use protocol::{ClusterId, Entry, EntryKind, Incarnation, Index, Position, Term};
 
 use super::*;
 use crate::data_directory::is_log_or_meta;
+use crate::recover;
 
 const CLUSTER: ClusterId = ClusterId(7);
 
@@ -49,6 +51,10 @@ fn outcome(files: &VirtualDisk, flags: &Flags) -> (u32, Option<usize>) {
 
 /// The disk of node 1 of three, with one key in its log.
 fn member() -> VirtualDisk {
+    member_with(1, b"v")
+}
+
+fn member_with(keys: u64, value: &[u8]) -> VirtualDisk {
     let files = VirtualDisk::new();
     start(&files, &flags("a,b,c")).expect("it starts");
     let options = Options { segment_bytes: 64 << 10, ..Options::new(NodeId(1), 1) };
@@ -56,12 +62,17 @@ fn member() -> VirtualDisk {
     let founders = enrolment::founders(flags("a,b,c").initial_cluster).into_iter();
     let disk_of = |id: NodeId| if id.0 == 1 { found.meta.incarnation } else { Incarnation(9) };
     let members = founders.map(|founder| Member { incarnation: disk_of(founder.id), ..founder }).collect();
-    let mut body = Vec::new();
-    Command::Put { key: b"k", value: b"v" }.encode(&mut body);
-    let entry = Entry::after(&Position::origin(CLUSTER), Term(1), EntryKind::Command, body);
     let hard_state = HardState { term: Term(1), ..HardState::default() };
     wal.push(Some(hard_state), Some(&ClusterIdentity { cluster: CLUSTER, members }), &[]).expect("it fits");
-    wal.commit().and_then(|_| wal.push(None, None, &[entry])).and_then(|()| wal.commit()).expect("the disk works");
+    wal.commit().expect("the disk works");
+    let mut last = Position::origin(CLUSTER);
+    for key in 0..keys {
+        let mut body = Vec::new();
+        Command::Put { key: &key.to_be_bytes(), value }.encode(&mut body);
+        let entry = Entry::after(&last, Term(1), EntryKind::Command, body);
+        last = entry.header.position();
+        wal.push(None, None, &[entry]).and_then(|()| wal.commit()).expect("the disk works");
+    }
     files
 }
 
@@ -132,7 +143,9 @@ fn a_removed_members_keys_can_be_forced_into_a_new_cluster_that_keeps_the_token_
 /// Counterexample: the majority is lost, and the survivor cannot start, because its own empty files fill its disk.
 #[test]
 fn a_forced_cluster_gets_the_space_of_reserves_and_spare_files_c41_c137() {
-    for name in ["reserve-log", "reserve-snapshots", "log-spare-0000000000000009.tmp"] {
+    for name in
+        ["reserve-log", "reserve-snapshots", "log-spare-0000000000000009.tmp", "snapshot-0000000000000009.taking"]
+    {
         let files = member();
         let disk = Disk::virtual_(files.clone());
         disk.create(&dir().join(name)).and_then(|file| file.allocate(1 << 20)).expect("the disk has space");
@@ -141,6 +154,51 @@ fn a_forced_cluster_gets_the_space_of_reserves_and_spare_files_c41_c137() {
         assert_eq!(restored_keys(&files), 1);
         assert!(!paths(&files).iter().any(|path| path.ends_with(name)), "{:?}", paths(&files));
     }
+}
+
+/// A member with 40 keys, and with snapshots after 20 and 38 of them.
+fn member_with_snapshots() -> VirtualDisk {
+    let files = member_with(40, &[7; 16 << 10]);
+    let (disk, saved) = (Disk::virtual_(files.clone()), dir().join("saved"));
+    for index in [20, 38] {
+        recover::save_on(&disk, dir(), &saved, Some(&Point::Revision(Index(index))), 1).expect("it is saved");
+        disk.rename(&saved, &dir().join(format!("snapshot-{index:016x}"))).expect("the disk works");
+    }
+    disk.sync_dir(dir()).expect("the disk works");
+    files
+}
+
+fn has_older_snapshot(files: &VirtualDisk) -> bool {
+    paths(files).iter().any(|path| path.ends_with("snapshot-0000000000000014"))
+}
+
+/// Counterexample: the volume has space for the node's next snapshot, but forcing needs two more copies of the keys.
+#[test]
+fn a_forced_cluster_gets_the_space_of_the_older_snapshot_and_its_log_c41_c137() {
+    let (original, forcing) = (member_with_snapshots(), Flags { forces_new_cluster: true, ..flags("b") });
+    original.set_free_space(Some(0));
+    for operation in 1.. {
+        let files = original.duplicate();
+        files.set_free_space(Some(0));
+        files.crash_at(files.operations() + operation);
+        let has_finished = start(&files, &forcing).is_ok();
+        files.power_cut(operation);
+        start(&files, &forcing).unwrap_or_else(|error| panic!("after operation {operation}: {error:?}"));
+        assert_eq!((restored_keys(&files), has_older_snapshot(&files)), (40, false), "after operation {operation}");
+        if has_finished {
+            files.set_free_space(None);
+            let (disk, kept) = (Disk::virtual_(files), dir().join(format!("before-force-{:016x}", CLUSTER.0)));
+            let saved = recover::save_on(&disk, &kept, Path::new("/node/saved"), None, 1);
+            return assert_eq!(saved.expect("the old files still have the state").summary.keys, 40);
+        }
+    }
+}
+
+#[test]
+fn forcing_keeps_the_older_snapshot_while_there_is_space_c137() {
+    let files = member_with_snapshots();
+    start(&files, &Flags { forces_new_cluster: true, ..flags("b") }).expect("it starts");
+    assert_eq!((restored_keys(&files), has_older_snapshot(&files)), (40, true));
 }
 
 #[test]
@@ -219,8 +277,8 @@ fn forcing_on_a_full_disk_leaves_no_copy_and_asks_for_space_c137() {
     for write in 1.. {
         let files = original.duplicate();
         files.fail_write_full(write);
-        let error = start(&files, &forcing).err().filter(|error| error.text.contains("has changed nothing"));
-        let Some(error) = error else { return assert!(write > 2, "saving and restoring have failed") };
+        let error = start(&files, &forcing).err().filter(|error| error.text.contains("has not changed the state"));
+        let Some(error) = error else { return assert!(write > 2, "the meta files and the snapshot have failed") };
         assert!(!error.text.contains("name a file"), "{error:?}");
         assert_eq!(paths(&files), paths(&original), "{error:?}");
     }

@@ -4,13 +4,12 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use engine::disk::Disk;
-use engine::kv::snapshot::Header;
-use engine::kv::{Restored, Store};
+use engine::kv::Store;
 use engine::replica;
 use engine::snapshot::{self, Backup, Rewound, Summary};
 use notation::{quoted, Dated, Point};
 use protocol::timeline::RevisionAt;
-use protocol::{Index, NodeId};
+use protocol::Index;
 use serde_json::{json, Value};
 
 use super::survivor::Survivor;
@@ -25,9 +24,8 @@ pub struct Saved {
     dir: PathBuf,
     file: PathBuf,
     pub(crate) summary: Summary,
-    pub(crate) node: NodeId,
     /// The damage at which the log ended, if the file ends there too.
-    pub(crate) damage: Option<String>,
+    damage: Option<String>,
     revision: Index,
     /// Set if a time has chosen the revision.
     dated: Option<Dated>,
@@ -74,7 +72,7 @@ pub fn save_on(disk: &Disk, dir: &Path, file: &Path, until: Option<&Point>, boot
         return Err(RecoverError::Until { possible });
     }
     let history = history.filter(|_| revision < certain);
-    let (header, store) = replay(disk, &survivor, if history.is_some() { last } else { revision }, boot)?;
+    let (header, store) = survivor.replay(disk, if history.is_some() { last } else { revision }, boot)?;
     let partial = partial(file);
     let _ = disk.unlink(&partial); // left by an interrupted save
     let written = match history {
@@ -92,7 +90,6 @@ pub fn save_on(disk: &Disk, dir: &Path, file: &Path, until: Option<&Point>, boot
         dir: dir.to_owned(),
         file: file.to_owned(),
         summary,
-        node: header.node,
         damage,
         revision,
         dated,
@@ -105,29 +102,10 @@ fn is_etcd_member(disk: &Disk, data: &Path) -> bool {
     layout::node_dir(data, Layout::Flat).is_ok_and(|dir| DataDirectory::new(disk, &dir).has_enrolment())
 }
 
-/// Returns the snapshot header and the state after applying the entry `until`.
-fn replay(disk: &Disk, survivor: &Survivor, until: Index, boot: u64) -> Result<(Header, Store), RecoverError> {
-    let mut position = survivor.certain();
-    let mut store = load(disk, survivor)?;
-    survivor.uncertain(|entries| {
-        let entries = &entries[..entries.partition_point(|entry| entry.header.id.index <= until)];
-        replica::replay(&mut store, entries).map_err(RecoverError::Impossible)?;
-        position = entries.last().map_or(position, |last| last.header.position());
-        Ok(())
-    })?;
-    let (node, incarnation) = (survivor.meta().node, survivor.meta().incarnation);
-    let (identity, configuration) = (survivor.identity.clone(), survivor.changed());
-    let features = store.features();
-    Ok((
-        Header { node, incarnation, boot, position, identity, configuration, features, users: store.users().clone() },
-        store,
-    ))
-}
-
 /// Finds the revision at a time. The log may have compacted that time later, so it is looked up as soon as it has
 /// passed.
 fn date(disk: &Disk, survivor: &Survivor, seconds: u64) -> Result<Dated, RecoverError> {
-    let mut store = load(disk, survivor)?;
+    let mut store = survivor.load(disk)?;
     let once_passed =
         |store: &Store| store.last_time().filter(|time| *time > seconds).map(|_| store.revision_at(seconds));
     let mut found = once_passed(&store);
@@ -148,13 +126,6 @@ fn date(disk: &Disk, survivor: &Survivor, seconds: u64) -> Result<Dated, Recover
     Dated::of(seconds, found)
         .and_then(|dated| dated.not_after(end, |time| store.revision_at(time)))
         .map_err(RecoverError::Undated)
-}
-
-/// Loads the newest snapshot, at its position in the log.
-fn load(disk: &Disk, survivor: &Survivor) -> Result<Store, RecoverError> {
-    let restored = survivor.snapshot.as_ref().map(|backup| snapshot::load(disk, backup.path())).transpose()?;
-    let position = survivor.certain();
-    Ok(restored.map_or_else(Store::new, |restored| Store::restore(Restored { position, ..restored })))
 }
 
 fn partial(file: &Path) -> PathBuf {

@@ -4,24 +4,27 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use engine::disk::Disk;
-use engine::snapshot::{Backup, Newest};
+use engine::kv::snapshot::Header;
+use engine::kv::{Restored, Store};
+use engine::replica;
+use engine::snapshot::{self, Backup, Newest};
 use engine::wal::{Meta, OfflineDirectory, OfflineLog, WalError};
 use protocol::format::{ClusterIdentity, Member};
 use protocol::roster::Membership;
-use protocol::{Entry, Position};
+use protocol::{Entry, Index, Position};
 
 use super::RecoverError;
 use crate::data_directory::{DataDirectory, State, ASIDE};
 use crate::layout::{self, Layout};
 
-/// A stopped node's data directory, locked and opened read-only.
+/// A stopped node's data directory, which is locked.
 #[derive(Debug)]
-pub(super) struct Survivor {
+pub(crate) struct Survivor {
     pub(super) dir: PathBuf,
     pub(super) identity: ClusterIdentity,
     /// The newest readable snapshot.
     pub(super) snapshot: Option<Backup>,
-    pub(super) log: OfflineLog,
+    pub(crate) log: OfflineLog,
     /// The node will never vote with these files again, even if they are intact: it was removed, or has given them up.
     pub(super) is_retired: bool,
     frozen: OfflineDirectory,
@@ -29,7 +32,7 @@ pub(super) struct Survivor {
 
 impl Survivor {
     /// Reads and verifies the snapshot and the log.
-    pub(super) fn open(disk: &Disk, dir: &Path) -> Result<Survivor, RecoverError> {
+    pub(crate) fn open(disk: &Disk, dir: &Path) -> Result<Survivor, RecoverError> {
         let dir = &layout::node_dir(dir, Layout::Flat).map_err(RecoverError::Unfit)?;
         // A node that is waiting for a new copy keeps its old files in a subdirectory (C-34).
         let aside = dir.join(ASIDE);
@@ -98,6 +101,37 @@ impl Survivor {
     /// Returns the voters as of the last log entry.
     pub(super) fn voters(&self) -> Vec<Member> {
         self.changed().map_or_else(|| self.identity.members.clone(), |changed| changed.voters.clone())
+    }
+
+    /// Loads the newest snapshot, at its position in the log.
+    pub(super) fn load(&self, disk: &Disk) -> Result<Store, RecoverError> {
+        let restored = self.snapshot.as_ref().map(|backup| snapshot::load(disk, backup.path())).transpose()?;
+        let position = self.certain();
+        Ok(restored.map_or_else(Store::new, |restored| Store::restore(Restored { position, ..restored })))
+    }
+
+    /// Returns the snapshot header and the state after applying the entry `until`.
+    pub(crate) fn replay(&self, disk: &Disk, until: Index, boot: u64) -> Result<(Header, Store), RecoverError> {
+        let mut position = self.certain();
+        let mut store = self.load(disk)?;
+        self.uncertain(|entries| {
+            let entries = &entries[..entries.partition_point(|entry| entry.header.id.index <= until)];
+            replica::replay(&mut store, entries).map_err(RecoverError::Impossible)?;
+            position = entries.last().map_or(position, |last| last.header.position());
+            Ok(())
+        })?;
+        let (node, incarnation) = (self.meta().node, self.meta().incarnation);
+        let (identity, configuration) = (self.identity.clone(), self.changed());
+        let (features, users) = (store.features(), store.users().clone());
+        Ok((Header { node, incarnation, boot, position, identity, configuration, features, users }, store))
+    }
+
+    /// Deletes the older snapshots, and the log before the newest one, as a node does that is short of space (C-41).
+    pub(crate) fn yield_space(self) -> Result<(), RecoverError> {
+        let Some(newest) = &self.snapshot else { return Ok(()) };
+        newest.delete_older()?;
+        let covered = self.certain().id.index;
+        Ok(self.frozen.delete_covered(self.log, covered)?)
     }
 
     /// Calls `visit` with batches of the entries that are not known to be committed.
