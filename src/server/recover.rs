@@ -1,6 +1,6 @@
 //! Recovery after the permanent loss of a majority. Finds the most up-to-date surviving data directory, lists its writes that may
-//! be uncommitted, and saves its state as a snapshot file, from which `raftkv snapshot restore` creates a new cluster. The
-//! directories are not modified.
+//! be uncommitted, and saves its state as a snapshot file, from which `raftkv snapshot restore` creates a new cluster. Only
+//! `--force-new-cluster` modifies a directory, to make space.
 
 mod plan;
 mod save;
@@ -117,10 +117,7 @@ impl RecoverError {
     }
 
     /// To be used as `.map_err(RecoverError::io("sync", path))`.
-    pub(crate) fn io<'a>(
-        operation: &'static str,
-        path: &'a std::path::Path,
-    ) -> impl FnOnce(std::io::Error) -> RecoverError + 'a {
+    fn io<'a>(operation: &'static str, path: &'a std::path::Path) -> impl FnOnce(std::io::Error) -> RecoverError + 'a {
         move |source| RecoverError::Disk(Failed::to(operation, path)(source))
     }
 

@@ -52,7 +52,7 @@ pub use fallback::ReadBack;
 pub use foreign::{ForeignKey, ForeignState};
 pub use inspect::{inspect, verify, verify_stream, Report};
 pub use loader::{in_turn, RunBoth, SnapshotLoader};
-pub use offline::{load, restored_member, write, write_into, Newest};
+pub use offline::{keep_only, load, restored_member, write, write_into, Newest};
 pub use past::{Past, Rewound};
 pub use receiver::{Offer, SnapshotReceiver};
 pub(crate) use restore::position_in;
@@ -387,9 +387,9 @@ fn unless_gone(removed: Result<(), SnapshotError>) -> Result<(), SnapshotError> 
 const PREFIX: &str = "snapshot-";
 const TAKING: &str = "taking";
 const RECEIVING: &str = ".receiving";
+const DAMAGED: &str = "damaged";
 
 /// Whether the file is a snapshot that was still being written or received.
 pub(crate) fn is_unfinished(name: &str) -> bool {
     name.starts_with(PREFIX) && (name.ends_with(RECEIVING) || name.rsplit('.').next() == Some(TAKING))
 }
-const DAMAGED: &str = "damaged";

@@ -1,9 +1,9 @@
-//! Offline access to snapshots: finding and loading those of a stopped node without changing them, and writing a new file.
+//! Offline access to snapshots: finding, loading and deleting those of a stopped node, and writing a new file.
 
 use std::path::{Path, PathBuf};
 
 use protocol::format::Member;
-use protocol::ClusterId;
+use protocol::{ClusterId, Index};
 
 use crate::disk::Disk;
 use crate::kv::snapshot::Header;
@@ -11,7 +11,7 @@ use crate::kv::{Restored, Store};
 
 use super::blocking_writer::BlockingWriter;
 use super::output::Output;
-use super::{is_restore_point, Backup, SnapshotError, SnapshotLoader, SnapshotReader, Summary, PREFIX};
+use super::{is_restore_point, Backup, SnapshotError, SnapshotLoader, SnapshotReader, Summary, DAMAGED, PREFIX};
 
 /// The result of searching a directory for its newest intact snapshot.
 #[derive(Debug, Default)]
@@ -53,12 +53,34 @@ pub fn restored_member(disk: &Disk, dir: &Path) -> Option<Member> {
 }
 
 /// The paths of the complete snapshots in `dir`.
-pub(super) fn newest_first(disk: &Disk, dir: &Path) -> Result<Vec<PathBuf>, SnapshotError> {
+fn newest_first(disk: &Disk, dir: &Path) -> Result<Vec<PathBuf>, SnapshotError> {
     let names = disk.list(dir).map_err(SnapshotError::io("list", dir))?;
     let is_whole =
         |name: &&PathBuf| name.extension().is_none() && name.to_str().is_some_and(|name| name.starts_with(PREFIX));
     // Indexes in names have a fixed width, so the names sort in index order.
     Ok(names.iter().filter(is_whole).rev().map(|name| dir.join(name)).collect())
+}
+
+/// Reads `kept` back from the disk, and deletes the node's other snapshots up to the index `last`, also damaged ones.
+/// Returns false and deletes nothing if `kept` is not named like a snapshot of the node. It is then an operator's file.
+pub fn keep_only(disk: &Disk, dir: &Path, kept: &Path, last: Index) -> Result<bool, SnapshotError> {
+    let index_of = |path: &Path| {
+        let digits = path.file_stem()?.to_str()?.strip_prefix(PREFIX).filter(|digits| digits.len() == 16)?;
+        u64::from_str_radix(digits, 16).ok().filter(|_| path.extension().is_none_or(|suffix| suffix == DAMAGED))
+    };
+    if index_of(kept).is_none() {
+        return Ok(false);
+    }
+    // The page cache would hide what the disk has lost.
+    disk.open_to_read(kept).map_err(SnapshotError::io("open", kept))?.uncache();
+    Backup::open(disk, kept)?;
+    for path in disk.list(dir).map_err(SnapshotError::io("list", dir))?.iter().map(|name| dir.join(name)) {
+        if path != kept && index_of(&path).is_some_and(|index| index <= last.0) {
+            disk.unlink(&path).map_err(SnapshotError::io("remove", &path))?;
+        }
+    }
+    disk.sync_dir(dir).map_err(SnapshotError::io("sync", dir))?;
+    Ok(true)
 }
 
 /// Loads a whole snapshot file.
@@ -96,7 +118,7 @@ fn write_to(output: Output, header: &Header, store: &Store) -> Result<Summary, S
     finish_with_keys(blocking_writer, store)
 }
 
-/// Writes all of `store` that is not its history.
+/// Writes the keys and sessions, and finishes the file.
 pub(super) fn finish_with_keys(
     mut blocking_writer: BlockingWriter<'_>,
     store: &Store,

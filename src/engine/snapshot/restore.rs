@@ -55,8 +55,8 @@ pub struct RestorePoint {
 }
 
 impl RestorePoint {
-    /// The starting point of a new cluster of `members` whose state is the one at `source`. Only nodes with the same
-    /// `hash` form a cluster.
+    /// The starting point of a new cluster of `members` that begins with the state at position `source`. Only nodes with
+    /// the same `hash` form a cluster.
     pub fn after(source: Position, members: &[Member], hash: u64, jump: Jump) -> RestorePoint {
         let mark = Incarnation(hash.max(1));
         let mut members: Vec<Member> =
@@ -189,19 +189,6 @@ impl Backup {
 
     pub fn path(&self) -> &Path {
         &self.path
-    }
-
-    /// Deletes the complete snapshots that precede this one in its directory.
-    pub fn delete_older(&self) -> Result<(), SnapshotError> {
-        let Some(dir) = self.path.parent() else { return Ok(()) };
-        // An operator's backup may have the same prefix.
-        let is_older = |path: &PathBuf| *path < self.path && path.as_os_str().len() == self.path.as_os_str().len();
-        let has_index =
-            |path: &PathBuf| path.to_string_lossy().bytes().rev().take(16).all(|byte| byte.is_ascii_hexdigit());
-        for path in offline::newest_first(&self.disk, dir)?.into_iter().filter(is_older).filter(has_index) {
-            self.disk.unlink(&path).map_err(SnapshotError::io("remove", &path))?;
-        }
-        self.disk.sync_dir(dir).map_err(SnapshotError::io("sync", dir))
     }
 
     /// The metadata from the file's header and footer.

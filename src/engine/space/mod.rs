@@ -33,9 +33,7 @@ const SNAPSHOT_RESERVE: &str = "reserve-snapshots";
 
 /// Whether a stopped node loses nothing with this file: it is a reserve, a spare segment or an unfinished snapshot.
 pub fn only_holds_space(name: &str) -> bool {
-    [LOG_RESERVE, SNAPSHOT_RESERVE].contains(&name)
-        || name.starts_with(wal::SPARE_PREFIX)
-        || snapshot::is_unfinished(name)
+    [LOG_RESERVE, SNAPSHOT_RESERVE].contains(&name) || wal::is_spare(name) || snapshot::is_unfinished(name)
 }
 
 /// The space reserves of a data directory, managed by a single thread.

@@ -44,12 +44,16 @@ pub use prepare::Preparer;
 pub use reader::{LogReader, ReadResult};
 pub use record::VERSION as LOG_VERSION;
 pub use recovery::Segments;
-pub(crate) use recycle::SPARE_PREFIX;
 
 use meta::MetaFiles;
 use reader::View;
 use record::Owner;
 use writer::{Group, Start, Writer};
+
+/// Whether the file is meant to become a segment, and is no part of the log yet.
+pub(crate) fn is_spare(name: &str) -> bool {
+    name.starts_with(recycle::SPARE_PREFIX) || name == segment::UNFINISHED_NAME
+}
 
 #[derive(Clone, Debug)]
 pub struct Options {

@@ -34,6 +34,8 @@ pub struct OfflineLog {
     /// The damage at which reading stopped, if any.
     pub damage: Option<WalError>,
     reader: LogReader,
+    /// The older segments that are damaged or precede a damaged one. The log does without them.
+    unused: Vec<PathBuf>,
 }
 
 impl OfflineDirectory {
@@ -71,15 +73,18 @@ impl OfflineDirectory {
             Err(error) => return Err(error),
         };
         let (last, base) = (replayed.tip.last, replayed.tip.base);
-        Ok(Some(OfflineLog { last, base, configurations: replayed.configurations, damage, reader }))
+        let unused = if damage.is_none() { segments.lost } else { Vec::new() };
+        Ok(Some(OfflineLog { last, base, configurations: replayed.configurations, damage, reader, unused }))
     }
 
     /// Deletes the segments that a verified snapshot at `snapshot` covers (C-5).
     pub fn delete_covered(&self, log: OfflineLog, snapshot: Index) -> Result<(), WalError> {
-        while let Some(oldest) = log.reader.view.remove_covered(snapshot) {
-            let path = oldest.path.clone();
-            // A mapped file would keep its blocks.
-            drop(oldest);
+        // A killed process may have left the newest segment unsynced, and it may become the only one.
+        if let Some(newest) = log.reader.view.newest() {
+            self.disk.open(&newest.path).and_then(|file| file.sync()).map_err(WalError::io("sync", &newest.path))?;
+        }
+        let covered = std::iter::from_fn(|| log.reader.view.remove_covered(snapshot));
+        for path in log.unused.into_iter().chain(covered.map(|segment| segment.path.clone())) {
             self.disk.unlink(&path).map_err(WalError::io("remove", &path))?;
             self.disk.sync_dir(&self.path).map_err(WalError::io("sync", &self.path))?;
         }

@@ -17,7 +17,7 @@ use crate::disk::{self, Disk};
 use super::segment::Segment;
 use super::WalError;
 
-pub(crate) const SPARE_PREFIX: &str = "log-spare-";
+pub(super) const SPARE_PREFIX: &str = "log-spare-";
 
 /// The obsolete segments and spare files of one log. All methods may be called from any thread.
 #[derive(Debug)]

@@ -16,7 +16,7 @@ use super::record::{self, Batch, FilePosition, Record, SegmentHeader};
 use super::{WalError, Writes};
 
 /// The file name of a segment that is being prepared. A file with this name is never part of the log.
-const UNFINISHED_NAME: &str = "log-next.tmp";
+pub(super) const UNFINISHED_NAME: &str = "log-next.tmp";
 /// The name of the operation that syncs an unfinished segment. If it fails, the file is discarded.
 pub(super) const SYNC_NEW: &str = "sync the new file";
 /// A new segment is synced each time this many bytes of zeroes have been written, so that the zeroes never delay a sync of the log for long.

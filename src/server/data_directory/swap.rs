@@ -30,7 +30,9 @@ impl DataDirectory {
     pub(crate) fn release_space(&self) -> Result<(), WalError> {
         let _lock = self.lock()?;
         let holds_space = |name: &&PathBuf| name.to_str().is_some_and(engine::space::only_holds_space);
-        self.list()?.iter().filter(holds_space).try_for_each(|name| self.remove(name))?;
+        for directory in [self, &self.subdirectory(ASIDE)] {
+            directory.list()?.iter().filter(holds_space).try_for_each(|name| directory.remove(name))?;
+        }
         // Some file systems free the blocks only then.
         Ok(self.sync()?)
     }

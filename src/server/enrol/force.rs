@@ -7,6 +7,7 @@ use engine::disk::Failed;
 use engine::exit::{self, StartError};
 use engine::kv::snapshot::Header;
 use engine::kv::Store;
+use engine::limits;
 use engine::node::enrolment;
 use engine::replica::{self, Enrolment, Intent};
 use engine::snapshot::{Backup, Jump, RestorePoint};
@@ -19,10 +20,6 @@ use crate::data_directory::{begins_with, DataDirectory, SNAPSHOT_FILES};
 use crate::recover::{RecoverError, Survivor};
 use crate::restore::{self, Origin, RestoreError, RestoredNode};
 
-/// The older snapshot and its log are kept only if this many copies of the state fit beside them: the new cluster's
-/// first snapshot, its next one, and its log.
-const COPIES_NEEDED: u64 = 3;
-
 /// Replaces the node's files. Returns false if it has no data.
 pub(super) fn new_cluster(
     directory: &DataDirectory,
@@ -34,11 +31,27 @@ pub(super) fn new_cluster(
     let staging = directory.staging();
     staging.delete()?; // left by an interrupted attempt
     directory.release_space()?;
-    let loaded = load(directory).map_err(|error| not_forced(&error, &error.hint(), error.code().0))?;
-    let Some((source, store)) = loaded else { return Ok(false) };
-    let restored = write_node(&staging, (&source, &store), own, [random()?, random()?, random()?]);
+    let Some((source, store, survivor)) = load(directory)? else { return Ok(false) };
+    let random = [random()?, random()?, random()?];
     // An unfinished copy would take up space until the next attempt, which may never come.
-    let restored = restored.inspect_err(|_| drop(staging.delete()));
+    let write = || write_node(&staging, (&source, &store), own, random).inspect_err(|_| drop(staging.delete()));
+    let mut restored = write();
+    let is_short = match &restored {
+        // The new cluster also needs space for its next snapshot, its log and the log's reserve.
+        Ok(restored) => {
+            let needed = 2 * (restored.source.bytes + limits::LOG_RESERVE_BYTES);
+            disk.free_space(directory.path()).is_ok_and(|free| free.bytes < needed)
+        }
+        Err(error) => error.is_full(),
+    };
+    if let Some(survivor) = survivor.filter(|_| is_short) {
+        // A failure here does not matter if the new files fit, and they may then be the only good copy.
+        match survivor.yield_space(disk) {
+            Ok(()) => warn!("--force-new-cluster: disk space is short, so no older snapshot is kept"),
+            Err(error) => warn!("--force-new-cluster: cannot free the space of the older snapshot: {error}"),
+        }
+        restored = restored.or_else(|_| write());
+    }
     let restored = restored.map_err(|error| not_forced(&error, &error.hint(), error.code().0))?;
     // The other hosts keep their flags, so the new cluster keeps the token.
     let token = enrolment::read(disk, directory.path())?.and_then(|record| record.token);
@@ -49,34 +62,29 @@ pub(super) fn new_cluster(
     Ok(true)
 }
 
-/// Loads the node's state, including its whole log, and makes space for a copy. Returns `None` if it has no state.
-fn load(directory: &DataDirectory) -> Result<Option<(Header, Store)>, RecoverError> {
+/// Loads the node's state, unless it has none. The survivor is missing if the node has no log.
+fn load(directory: &DataDirectory) -> Result<Option<(Header, Store, Option<Survivor>)>, StartError> {
     let (disk, dir) = (directory.disk(), directory.path());
-    let survivor = match Survivor::open(disk, dir) {
-        Err(RecoverError::NoNode(_) | RecoverError::Empty(_)) => return load_restored(directory),
-        survivor => survivor?,
-    };
-    let (header, store) = survivor.replay(disk, survivor.log.last.id.index, 0)?;
-    if let Some(damage) = &survivor.log.damage {
-        warn!("--force-new-cluster: the writes after this damage are lost: {damage}");
+    match Survivor::open(disk, dir) {
+        Ok(survivor) => {
+            let (header, store) = survivor.replay(disk, survivor.log.last.id.index, 0).map_err(not_recovered)?;
+            if let Some(damage) = &survivor.log.damage {
+                warn!("--force-new-cluster: the writes after this damage are lost: {damage}");
+            }
+            return Ok(Some((header, store, Some(survivor))));
+        }
+        Err(RecoverError::NoNode(_) | RecoverError::Empty(_)) => {}
+        Err(error) => return Err(not_recovered(error)),
     }
-    let free = disk.free_space(dir).map_err(RecoverError::io("measure", dir))?;
-    if free.bytes < COPIES_NEEDED * store.bytes() {
-        survivor.yield_space()?;
-    }
-    Ok(Some((header, store)))
-}
-
-/// A restored directory has only its snapshot until its cluster has a leader. It may have been restored for several
-/// members.
-fn load_restored(directory: &DataDirectory) -> Result<Option<(Header, Store)>, RecoverError> {
-    let (disk, dir) = (directory.disk(), directory.path());
-    let Some(offline) = OfflineDirectory::open(disk, dir)? else { return Ok(None) };
-    let names = directory.list().map_err(RecoverError::Disk)?;
+    // A restored directory has only its snapshot until its cluster has a leader. It may have been restored for several
+    // members.
+    let Some(node) = OfflineDirectory::open(disk, dir)?.map(|offline| offline.meta().node) else { return Ok(None) };
+    let names = directory.list()?;
     let is_snapshot = |name: &&PathBuf| name.extension().is_none() && begins_with(name, &[SNAPSHOT_FILES]);
     let Some(name) = names.iter().rfind(is_snapshot) else { return Ok(None) };
-    let (header, store) = Backup::open(disk, &dir.join(name))?.load(replica::replay, &mut |_| {})?;
-    Ok(Some((Header { node: offline.meta().node, ..header }, store)))
+    let loaded = Backup::open(disk, &dir.join(name)).and_then(|backup| backup.load(replica::replay, &mut |_| {}));
+    let (header, store) = loaded.map_err(|error| not_forced(&error, error.hint(), error.code().0))?;
+    Ok(Some((Header { node, ..header }, store, None)))
 }
 
 /// Writes the durable files of the only member of a new cluster with this state.
@@ -94,6 +102,10 @@ fn write_node(
     staging.sync()?;
     (summary.cluster, summary.position) = (source.cluster(), source.position);
     Ok(RestoredNode { source: summary, cluster: beginning.identity.cluster, origin: Origin::Backup })
+}
+
+fn not_recovered(error: RecoverError) -> StartError {
+    not_forced(&error, &error.hint(), error.code().0)
 }
 
 /// The error for a recovery that has failed with this code of `raftkv recover` or `raftkv snapshot restore`.

@@ -143,9 +143,13 @@ fn a_removed_members_keys_can_be_forced_into_a_new_cluster_that_keeps_the_token_
 /// Counterexample: the majority is lost, and the survivor cannot start, because its own empty files fill its disk.
 #[test]
 fn a_forced_cluster_gets_the_space_of_reserves_and_spare_files_c41_c137() {
-    for name in
-        ["reserve-log", "reserve-snapshots", "log-spare-0000000000000009.tmp", "snapshot-0000000000000009.taking"]
-    {
+    for name in [
+        "reserve-log",
+        "reserve-snapshots",
+        "log-spare-0000000000000009.tmp",
+        "log-next.tmp",
+        "snapshot-0000000000000009.taking",
+    ] {
         let files = member();
         let disk = Disk::virtual_(files.clone());
         disk.create(&dir().join(name)).and_then(|file| file.allocate(1 << 20)).expect("the disk has space");
@@ -195,10 +199,28 @@ fn a_forced_cluster_gets_the_space_of_the_older_snapshot_and_its_log_c41_c137() 
 }
 
 #[test]
-fn forcing_keeps_the_older_snapshot_while_there_is_space_c137() {
+fn forcing_gets_the_space_of_damaged_snapshots_but_deletes_no_file_of_the_operator_c137() {
     let files = member_with_snapshots();
+    let disk = Disk::virtual_(files.clone());
+    let older = dir().join("snapshot-0000000000000014");
+    disk.rename(&older, &older.with_extension("damaged")).expect("the disk works");
+    let others = ["snapshot-0000000000000014.copy", "snapshot-0", "snapshot-00000000000000ff.damaged"];
+    others.iter().for_each(|name| drop(disk.create(&dir().join(name)).expect("the disk has space")));
+    files.set_free_space(Some(0));
     start(&files, &Flags { forces_new_cluster: true, ..flags("b") }).expect("it starts");
-    assert_eq!((restored_keys(&files), has_older_snapshot(&files)), (40, true));
+    let is_kept = |name| paths(&files).iter().any(|path| path.ends_with(name));
+    assert!(others.into_iter().all(is_kept) && !is_kept("snapshot-0000000000000014.damaged"), "{:?}", paths(&files));
+}
+
+#[test]
+fn forcing_keeps_the_older_snapshot_while_there_is_space_c137() {
+    // The lower figure is enough for two snapshots, but not for the new log.
+    for (free, is_kept) in [(1 << 30, true), (4 << 20, false)] {
+        let files = member_with_snapshots();
+        files.set_free_space(Some(free));
+        start(&files, &Flags { forces_new_cluster: true, ..flags("b") }).expect("it starts");
+        assert_eq!((restored_keys(&files), has_older_snapshot(&files)), (40, is_kept));
+    }
 }
 
 #[test]
@@ -274,12 +296,12 @@ fn forcing_on_a_full_disk_leaves_no_copy_and_asks_for_space_c137() {
     let original = member();
     start(&original, &flags("b")).expect("it starts");
     let forcing = Flags { forces_new_cluster: true, ..flags("b") };
-    for write in 1.. {
+    for free in (0..).step_by(4096) {
         let files = original.duplicate();
-        files.fail_write_full(write);
+        files.set_free_space(Some(free));
         let error = start(&files, &forcing).err().filter(|error| error.text.contains("has not changed the state"));
-        let Some(error) = error else { return assert!(write > 2, "the meta files and the snapshot have failed") };
-        assert!(!error.text.contains("name a file"), "{error:?}");
+        let Some(error) = error else { return assert!(free > 8192, "the meta files and the snapshot have failed") };
+        assert!(error.text.contains("free space for a copy"), "{error:?}");
         assert_eq!(paths(&files), paths(&original), "{error:?}");
     }
 }

@@ -126,12 +126,14 @@ impl Survivor {
         Ok((Header { node, incarnation, boot, position, identity, configuration, features, users }, store))
     }
 
-    /// Deletes the older snapshots, and the log before the newest one, as a node does that is short of space (C-41).
-    pub(crate) fn yield_space(self) -> Result<(), RecoverError> {
+    /// Deletes what the state does not need: the other snapshots, and the log before the one in use (C-41).
+    pub(crate) fn yield_space(self, disk: &Disk) -> Result<(), RecoverError> {
         let Some(newest) = &self.snapshot else { return Ok(()) };
-        newest.delete_older()?;
-        let covered = self.certain().id.index;
-        Ok(self.frozen.delete_covered(self.log, covered)?)
+        if snapshot::keep_only(disk, &self.dir, newest.path(), self.log.last.id.index)? {
+            let covered = self.certain().id.index;
+            self.frozen.delete_covered(self.log, covered)?;
+        }
+        Ok(())
     }
 
     /// Calls `visit` with batches of the entries that are not known to be committed.

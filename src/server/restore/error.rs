@@ -112,7 +112,7 @@ impl RestoreError {
         }
     }
 
-    fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         match self {
             RestoreError::Snapshot(error) => error.is_no_space(),
             RestoreError::Meta(error) => error.is_no_space(),

@@ -471,7 +471,7 @@ impl File {
         self.allocate_from(0, bytes)
     }
 
-    /// The same for a file that has blocks before `from`. XFS needs free space for the whole range that is asked for.
+    /// Like [`File::allocate`], but only for `from..to`. XFS needs free space for the whole range that is asked for.
     fn allocate_from(&self, from: u64, to: u64) -> io::Result<()> {
         match &self.inner {
             FileInner::Real(file) => real::allocate(file, from, to),

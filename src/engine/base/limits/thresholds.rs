@@ -38,7 +38,7 @@ pub const RESULTS_SHARE: u64 = 16;
 /// next snapshot on the smallest volume.
 pub const SHORT_DISK_RESULT_BYTES_MAX: u64 = 2 * 1024 * 1024;
 
-/// The free bytes that a reserve leaves to the file system if it cannot have them all.
+/// The free bytes that a growing reserve leaves for the metadata of the file system, which XFS needs.
 pub const METADATA_BYTES: u64 = 1024 * 1024;
 
 /// A node whose disk has kept committed entries from it for this long turns etcd's clients away (C-41). A follower that
