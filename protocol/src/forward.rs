@@ -18,7 +18,7 @@ pub struct Write {
     pub session: SessionId,
     /// The sequence number within the session, or 0.
     pub sequence: Sequence,
-    /// The encoded command.
+    /// The encoded command. From feature level 8 on, a credential may precede it.
     pub body: Bytes,
 }
 

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use protocol::command::{Command, Leases};
 use protocol::users::Rights;
-use protocol::{Index, Sequence, SessionId, UserId};
+use protocol::{EntryId, Index, Sequence, SessionId, UserId};
 
 use super::effects::WriteResult;
 use super::Replica;
@@ -124,6 +124,14 @@ impl Replica {
         }
         let may_be_foreign = || self.known_users.users.is_restricted() || self.store.sessions().is_named_lease(session);
         session != SessionId(0) && user == UserId::ANONYMOUS && self.is_new_leader() && may_be_foreign()
+    }
+
+    /// Whether this leader has applied every entry of its log that may change a password. Its users then have the
+    /// passwords that hold for its next entry (C-62).
+    pub(super) fn knows_passwords(&self) -> bool {
+        let term = self.raft().map(|raft| raft.term());
+        let is_pending = |change: EntryId| Some(change.term) == term && change.index > self.store.applied();
+        self.has_applied_its_term() && !self.password_change.is_some_and(is_pending)
     }
 
     /// Whether this node is the leader, but has not yet applied everything that earlier leaders committed.

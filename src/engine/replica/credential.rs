@@ -1,10 +1,12 @@
-//! The password that a write relies on (C-62).
+//! Lets the leader check that a write's login is still valid (C-62).
 //!
 //! A node checks a login against its own users, which may be out of date, and an entry names only the user. So the
-//! write carries a [`Credential`] as far as the leader, which checks it against the current users.
+//! write carries a [`Credential`] to the leader, which checks it against the current users.
 
 use bytes::{Buf, Bytes};
+use protocol::command::Command;
 use protocol::password::PasswordHash;
+use protocol::users::UserAction;
 use protocol::UserId;
 
 use crate::kv::Users;
@@ -24,7 +26,7 @@ impl Credential {
     /// The user must still have a password, which may have changed.
     pub const ANY_PASSWORD: Credential = Credential(1);
 
-    /// The user must still have this password. The hash has a random salt, so nobody can aim at an equal checksum.
+    /// The user must still have this password. Its hash has a random salt, so equal checksums are a matter of chance.
     pub fn of(password: &PasswordHash) -> Credential {
         Credential(crc32c::crc32c(password.as_bytes()).max(2))
     }
@@ -62,4 +64,14 @@ impl Credential {
         }
         credential
     }
+}
+
+/// Whether the encoded command may change a password. Tokens are frequent, and change none.
+#[inline]
+pub(super) fn may_change_password(command: &[u8]) -> bool {
+    let adds_token = || {
+        let Ok(Command::ChangeUsers(change)) = Command::decode(command) else { return false };
+        matches!(change.action, UserAction::AddToken(_) | UserAction::AddTokenWithTtl(..))
+    };
+    Command::changes_users(command) && !adds_token()
 }

@@ -70,7 +70,7 @@ use std::sync::Arc;
 use protocol::format::{ClusterIdentity, Hello};
 use protocol::message::{Envelope, Message};
 use protocol::roster::Membership;
-use protocol::{ClusterId, Entry, Incarnation, LogTime, NodeId, Position};
+use protocol::{ClusterId, Entry, EntryId, Incarnation, LogTime, NodeId, Position};
 
 pub use access::KnownUsers;
 pub use apply::replay;
@@ -158,6 +158,8 @@ pub struct Replica {
     lease_renewals: LeaseRenewals,
     /// The users that were published last.
     known_users: KnownUsers,
+    /// The last entry that this node has appended as the leader and that may change a password.
+    password_change: Option<EntryId>,
     /// Recent key changes and the io loops that watch them.
     watching: WatchState,
     /// The node is shutting down and no longer accepts a leadership transfer.
@@ -234,6 +236,7 @@ impl Replica {
             trimming: Trimming::default(),
             lease_renewals: LeaseRenewals::default(),
             known_users: KnownUsers::default(),
+            password_change: None,
             watching: WatchState::default(),
             is_stopping: false,
             is_level_held: false,

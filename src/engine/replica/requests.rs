@@ -6,6 +6,7 @@ use protocol::request::ViewId;
 use protocol::users::{TOKEN_TTL_LEVEL, USERS_LEVEL};
 use protocol::{EntryKind, Index, NodeId, UserId};
 
+use super::credential::may_change_password;
 use super::effects::{Completion, Effects, ReplyTo, Request, WriteResult};
 use super::feature_level::Raised;
 use super::pending::Release;
@@ -251,9 +252,8 @@ impl Replica {
             self.not_executed(write.reply_to, Reason::NoSpace, None);
             return None;
         }
-        // Only a leader that has applied the entries of earlier terms knows the current passwords (C-62).
         if write.credential != Credential::NONE && self.leading().is_some() {
-            if self.is_new_leader() {
+            if !self.knows_passwords() {
                 return Some(write);
             }
             if !write.credential.is_valid(write.proposal.user, self.store.users()) {
@@ -305,6 +305,9 @@ impl Replica {
                 self.memory.writes.admission.charge(charge);
                 self.waiting.group_commit.add(id.index);
                 self.pending.push(id, write.reply_to, write.deadline);
+                if may_change_password(&write.proposal.body) {
+                    self.password_change = Some(id);
+                }
             }
             Err(ProposeError::Full) => return Some(write),
             // A leadership transfer is in progress, so the new leader will be known shortly.

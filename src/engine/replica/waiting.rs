@@ -89,6 +89,10 @@ impl WaitingWrites {
         self.bytes
     }
 
+    pub(super) fn first(&self) -> Option<&Waiting> {
+        self.queue.front()
+    }
+
     pub(super) fn pop(&mut self) -> Option<Waiting> {
         let write = self.queue.pop_front();
         self.bytes -= write.as_ref().map_or(0, |write| write.proposal.body.len());

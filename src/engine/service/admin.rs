@@ -143,9 +143,10 @@ impl Service {
             Completion::Called { reply_to, result } => (reply_to, of(result.is_ok())),
             Completion::Led { reply_to, result } => (reply_to, of(result.is_ok())),
             Completion::Relayed { reply_to, result: ForwardResult::Unknown(_) } => (reply_to, unknown),
-            Completion::Relayed { reply_to, result: ForwardResult::NotExecuted(Reason::Denied) } => {
-                (reply_to, Some((AuditResult::Denied, applied)))
-            }
+            Completion::Relayed {
+                reply_to,
+                result: ForwardResult::NotExecuted(Reason::Denied | Reason::LoginFailed),
+            } => (reply_to, Some((AuditResult::Denied, applied))),
             Completion::TransactionResult { reply_to, revision, results, .. } if reply_to.connection == AUDITED => {
                 (reply_to, removed_keys(results).map(|keys| (AuditResult::Removed(keys), *revision)))
             }
@@ -202,7 +203,8 @@ fn audited_result(result: &WriteResult, applied: Index) -> Option<(AuditResult, 
     match *result {
         WriteResult::NotExecuted { reason: Reason::NotLeader | Reason::NoLeader, .. } => None,
         WriteResult::Unknown { .. } => Some((AuditResult::Unknown, applied)),
-        WriteResult::Done(Outcome::Denied, _) | WriteResult::NotExecuted { reason: Reason::Denied, .. } => {
+        WriteResult::Done(Outcome::Denied, _)
+        | WriteResult::NotExecuted { reason: Reason::Denied | Reason::LoginFailed, .. } => {
             Some((AuditResult::Denied, applied))
         }
         WriteResult::Done(outcome, revision) if (Executed { outcome, revision }).answer().effect == Effect::Applied => {

@@ -69,8 +69,8 @@ impl Identity {
         Identity { is_unconfirmed: true, ..self.with_token_for(password) }
     }
 
-    /// The same login, by a token for this password. After a change of the password it can no longer write, but its
-    /// reads and watches go on.
+    /// The login of an etcd token that was issued for this password. After a change of the password it can no longer
+    /// write, but its reads and watches go on.
     pub fn with_token_for(self, password: &PasswordHash) -> Identity {
         Identity { credential: Credential::of(password), ..self }
     }
@@ -88,7 +88,7 @@ impl Identity {
         self.credential.is_valid(self.user, users)
     }
 
-    /// The credential for a write that is made as `user`. The node makes some writes of a connection as itself.
+    /// The credential for a write as `user`. The entry that stores a token is made as [`UserId::LOCAL`], and has none.
     #[inline]
     pub(super) fn credential_as(self, user: UserId) -> Credential {
         if user == self.user {
@@ -99,7 +99,7 @@ impl Identity {
     }
 
     #[inline]
-    pub(super) fn is_unconfirmed(self) -> bool {
+    pub fn is_unconfirmed(self) -> bool {
         self.is_unconfirmed
     }
 }

@@ -264,8 +264,9 @@ impl Service {
         let is_denied = matches!(
             finished,
             Finished::Written(
-                WriteResult::Done(Outcome::Denied, _) | WriteResult::NotExecuted { reason: Reason::Denied, .. }
-            ) | Finished::Forwarded(ForwardResult::NotExecuted(Reason::Denied))
+                WriteResult::Done(Outcome::Denied, _)
+                    | WriteResult::NotExecuted { reason: Reason::Denied | Reason::LoginFailed, .. }
+            ) | Finished::Forwarded(ForwardResult::NotExecuted(Reason::Denied | Reason::LoginFailed))
         );
         if is_denied && !write.is_audited {
             self.audit_denied_write(connection, &write);

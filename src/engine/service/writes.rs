@@ -137,8 +137,8 @@ impl Service {
         audited: Option<Audited>,
     ) -> ReplyTo {
         let Write { body, checksum: body_checksum, session, sequence, route } = write;
-        // A stream of renewals outlasts its token, and a change of the password must not make its leases expire.
         let login = connection.caller.login();
+        // A change of the password must not make the leases of open connections and streams expire.
         let credential = if Command::keeps_leases(body) { Credential::NONE } else { login.credential_as(user) };
         let (sent, body) = if credential == Credential::NONE || route == Route::Redirect {
             let body = self.commands.keep(body);

@@ -73,14 +73,14 @@ impl Call<'_, '_> {
 
     /// Returns the user to record in the connection's log entries. A lagging or just restarted node may not know that user yet, for example
     /// the user named by a client certificate. Before falling back to the user `default`, the node therefore catches up with the log once,
-    /// by obtaining a read permit.
+    /// by obtaining a read permit. That also confirms the login of a client that only writes (C-62).
     #[inline]
     pub(super) fn writer(&mut self) -> Done<UserId> {
         let connection = &mut *self.turn.connection;
         match self.turn.service.writer(connection) {
             Some(UserId::ANONYMOUS) if !self.client.has_caught_up && connection.caller.has_credentials() => {}
-            Some(user) => return Ok(user),
-            None => {}
+            Some(user) if !connection.caller.login().is_unconfirmed() => return Ok(user),
+            _ => {}
         }
         self.permitted()?;
         self.client.has_caught_up = true;

@@ -14,6 +14,7 @@ use crate::kv::{upper_bound, Cost, RemovalCount, REMOVAL_BYTES};
 use crate::limits::thresholds::history_min;
 use crate::limits::{COPIED_COMMAND_BYTES_MAX, SLICE_KEYS};
 use crate::memory::{Admission, Fit, Need};
+use crate::replica::credential::{may_change_password, Credential};
 use crate::replica::waiting::{Waiting, WaitingWrites};
 use crate::replica::ReplyTo;
 use crate::time::Time;
@@ -78,7 +79,12 @@ impl Replica {
     #[cold]
     fn may_pass(&self, write: &Waiting) -> bool {
         let frees = Command::decode(&write.proposal.body).is_ok_and(|command| only_frees(&command));
-        frees && !self.memory.writes.delayed.has_from(write.reply_to)
+        let delayed = &self.memory.writes.delayed;
+        // A write with a credential waits for earlier changes of passwords, so a series of them would starve it (C-62).
+        let would_starve = !self.memory.plan.delays_writes
+            && may_change_password(&write.proposal.body)
+            && delayed.first().is_some_and(|first| first.credential != Credential::NONE);
+        frees && !would_starve && !delayed.has_from(write.reply_to)
     }
 
     pub(in crate::replica) fn delay(&mut self, write: Waiting) {

@@ -145,7 +145,7 @@ impl Queue {
         self.has_leader && route == self.route && self.paused_until.is_none() && self.has_more()
     }
 
-    /// The next write for the leader, with its number and the checksum of its body.
+    /// The next write for the leader, with its number and the checksum of its command.
     pub(super) fn send(&mut self, may_tag: bool) -> Option<(u64, Write, u32)> {
         while self.has_more() {
             let (number, slot) = (self.first + self.next as u64, &mut self.slots[self.next]);

@@ -1,8 +1,10 @@
 //! Forwarded writes and programs between replicas (C-66, C-69).
 
 use protocol::forward::{ForwardResult, Write};
+use protocol::password::PasswordHash;
 use protocol::program::{Instruction, Op, ProgramBuilder, Property, When};
 use protocol::transaction::StepResult;
+use protocol::users::{UserAction, UserChange};
 
 use super::*;
 
@@ -15,10 +17,14 @@ fn program(op: Op<'_>) -> Write {
 
 impl Rig {
     fn relay(&mut self, node: usize, op: Op<'_>) {
-        let (write, deadline) = (program(op), self.now + TIMEOUT);
+        self.relay_write(node, program(op));
+    }
+
+    fn relay_write(&mut self, node: usize, write: Write) {
+        let deadline = self.now + TIMEOUT;
         let request = Request::Relay {
             reply_to: reply_to(0),
-            body_checksum: Entry::checksum(&write.body),
+            body_checksum: Entry::checksum(Credential::split(&write.body).1),
             write,
             deadline,
             waits_for_apply: false,
@@ -81,6 +87,62 @@ fn a_leader_accepts_only_programs_and_only_for_its_term_c69() {
         );
         assert!(effects.append.is_none());
     }
+}
+
+/// Proposes a change of the user `app` at node 0.
+fn change_app(rig: &mut Rig, action: UserAction<'_>) {
+    rig.propose(0, 1, &Command::ChangeUsers(UserChange { name: "app", action }), TIMEOUT);
+}
+
+/// A cluster with the user `app`, who has the first of the two passwords.
+fn with_app() -> (Rig, [PasswordHash; 2]) {
+    let passwords = [1, 2].map(|salt| PasswordHash::with_bcrypt(b"secret", 4, [salt; 16]).expect("a hash"));
+    let mut rig = Rig::led(3);
+    change_app(&mut rig, UserAction::Add(Some(passwords[0].as_bytes())));
+    rig.settled();
+    (rig, passwords)
+}
+
+fn relay_as_app(rig: &mut Rig, node: usize, password: &PasswordHash) {
+    let user = rig.replicas[0].store.users().named("app").expect("it was added").user.id;
+    let body = [&Credential::of(password).prefix()[..], &program(Op::Set(b"value", 0)).body].concat();
+    rig.relay_write(node, Write { user, body: body.into(), ..Write::default() });
+}
+
+/// Counterexample: the leader checks its applied users, which lack a change that is in its log.
+#[test]
+fn a_write_is_checked_against_the_password_that_precedes_it_in_the_log_c62() {
+    for node in [0, 1] {
+        let (mut rig, [old, new]) = with_app();
+        rig.disk_held.extend([0, 1, 2]);
+        change_app(&mut rig, UserAction::SetPassword(Some(new.as_bytes())));
+        relay_as_app(&mut rig, node, &old);
+        relay_as_app(&mut rig, node, &new);
+        rig.pass_ms(20);
+        rig.disk_held.clear();
+        rig.pass_ms(200);
+        let refused =
+            Completion::Relayed { reply_to: reply_to(0), result: ForwardResult::NotExecuted(Reason::LoginFailed) };
+        let mut done = rig.take_done();
+        done.retain(|completion| matches!(completion, Completion::Relayed { .. }));
+        assert_eq!(done, [refused, relayed(StepResult::Created)]);
+    }
+}
+
+#[test]
+fn an_older_leader_gets_a_write_without_its_credential_c62() {
+    let (mut rig, [password, _]) = with_app();
+    let old = protocol::format::Hello { feature_level: 7, ..rig.replicas[0].hello() };
+    rig.replicas[1].step(rig.now, Input::Connected(old));
+    rig.pass_ms(200);
+    relay_as_app(&mut rig, 1, &password);
+    let mut effects = Effects::default();
+    rig.replicas[1].effects(rig.now, &mut effects);
+    let sent = envelopes(&effects).find_map(|envelope| match &envelope.message {
+        Message::Forward { write, .. } => Some(write.body.clone()),
+        _ => None,
+    });
+    assert_eq!(sent, Some(program(Op::Set(b"value", 0)).body));
 }
 
 /// The raft thread decides whether to propose a group before it calls `effects`, so forwarded writes must already be counted (D-42).

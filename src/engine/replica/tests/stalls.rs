@@ -9,7 +9,7 @@ use crate::limits::{DISK_PROBE_MS, SYNC_HUNG_MS, SYNC_OVERDUE_MS};
 use crate::replica::{Change, MemberChange, NotChanged, NotLed};
 
 impl Rig {
-    fn pass_ms(&mut self, ms: u64) {
+    pub(super) fn pass_ms(&mut self, ms: u64) {
         (0..ms / 20).for_each(|_| self.pass(Span::millis(20)));
     }
 

@@ -1,4 +1,4 @@
-//! What clients get from a follower whose state is out of date. The client is at node 1, and node 0 leads.
+//! What clients get from a follower whose state is out of date. That follower is node 1, and node 0 leads.
 
 use engine::limits::thresholds::DISK_WAIT_MS;
 use engine::limits::{DISK_PROBE_MS, SYNC_HUNG_MS};
@@ -26,7 +26,9 @@ fn restricted() -> Player<Raftkv> {
 /// Cuts node 1 off until it holds writes back for the next leader.
 fn cut_off(cluster: &mut MemoryCluster) {
     cluster.nodes[1].is_cut_off = true;
-    cluster.pass(Span::secs(1));
+    while cluster.nodes[1].replica.published().leader().is_some() {
+        cluster.pass(Span::millis(10));
+    }
 }
 
 fn ask(cluster: &mut MemoryCluster, socket: Socket, command: &str) -> String {
@@ -78,17 +80,21 @@ fn the_leader_refuses_a_write_of_a_login_whose_password_was_removed_c62() {
 }
 
 #[test]
-fn the_leader_refuses_a_write_of_a_login_with_a_replaced_password_c62() {
-    let mut client = restricted();
-    cut_off(&mut client.server.cluster);
-    client.play("password app");
-    let cluster = &mut client.server.cluster;
-    let socket = cluster.connect(1, Protocol::Redis(Mode::Plain));
-    assert_eq!(ask(cluster, socket, "AUTH app app"), "+OK\r\n", "the node knows no better");
-    assert_eq!(ask(cluster, socket, "SET app/key 1"), "");
-    cluster.nodes[1].is_cut_off = false;
-    cluster.pass(Span::secs(1));
-    assert!(cluster.receive(socket).starts_with(b"-NOAUTH") && !has_key(cluster, "app/key"));
+fn the_first_write_of_an_unconfirmed_login_confirms_or_ends_it_c62() {
+    for is_replaced in [false, true] {
+        let mut client = restricted();
+        cut_off(&mut client.server.cluster);
+        client.play(if is_replaced { "password app" } else { "password root" });
+        let cluster = &mut client.server.cluster;
+        let socket = cluster.connect(1, Protocol::Redis(Mode::Plain));
+        assert_eq!(ask(cluster, socket, "AUTH app app"), "+OK\r\n", "the node knows no better");
+        assert_eq!(ask(cluster, socket, "SET app/key 1"), "");
+        cluster.nodes[1].is_cut_off = false;
+        cluster.pass(Span::secs(1));
+        assert_eq!((cluster.receive(socket) == b"+OK\r\n", has_key(cluster, "app/key")), (!is_replaced, !is_replaced));
+        client.play("password app");
+        assert_eq!(ask(&mut client.server.cluster, socket, "SET app/key 2") == "+OK\r\n", !is_replaced);
+    }
 }
 
 /// A cluster that has gone on without node 1, whose disk is full.
