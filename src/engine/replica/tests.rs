@@ -51,6 +51,7 @@ struct Rig {
     peaks: SmallMap<usize, u64>,
     /// The user of the proposed writes.
     user: protocol::UserId,
+    credential: Credential,
 }
 
 impl Rig {
@@ -111,6 +112,7 @@ impl Rig {
             notices: Vec::new(),
             peaks: SmallMap::new(),
             user: protocol::UserId::ANONYMOUS,
+            credential: Credential::NONE,
         };
         for from in 0..n as usize {
             let hello = rig.replicas[from].hello();
@@ -221,7 +223,7 @@ impl Rig {
         command.encode(&mut body);
         let request = Request::Propose {
             user: self.user,
-            credential: Credential::NONE,
+            credential: self.credential,
             reply_to: reply_to(request),
             body_checksum: Entry::checksum(&body),
             body: body.into(),

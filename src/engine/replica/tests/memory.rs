@@ -5,8 +5,10 @@ use protocol::forward::Write;
 use protocol::history::{HistoryAction, EVERYTHING};
 use protocol::memory::MemoryReport;
 use protocol::message::Capacity;
+use protocol::password::PasswordHash;
 use protocol::program::{Instruction, Op, ProgramBuilder, When};
 use protocol::transaction::{Action, Step, TransactionBuilder, Ttl};
+use protocol::users::{UserAction, UserChange};
 
 use super::*;
 use crate::kv::Hold;
@@ -88,7 +90,7 @@ impl Rig {
                 session,
                 sequence,
                 user,
-                credential: Credential::NONE,
+                credential: self.credential,
                 deadline,
             }),
         );
@@ -501,6 +503,32 @@ fn another_state_delays_writes_and_measurements_decide_nothing_c94() {
     let published = &rig.replicas[0].published.memory;
     assert!(rig.replicas[0].store.get(b"second").is_some() && published.excess(0) >= 30 * MIB);
     assert_eq!((rig.compacted(0), published.keys_max()), before, "C-94");
+}
+
+/// Counterexample: each change of users passes the delayed write, which then has to wait for it.
+#[test]
+#[cfg_attr(feature = "global-memory", ignore = "needs the sizes that the pool reports")]
+fn changes_of_users_do_not_starve_a_delayed_write_with_a_password_c62() {
+    let mut rig = cluster(&[32 * MIB]);
+    let password = PasswordHash::with_bcrypt(b"secret", 4, [0; 16]).expect("a hash");
+    let add = |name| Command::ChangeUsers(UserChange { name, action: UserAction::Add(Some(password.as_bytes())) });
+    assert!(is_done(rig.execute(&add("app"))));
+    (0..200).for_each(|_| assert!(is_done(rig.put(0, 100_000))));
+    let states = rig.replicas[0].store.mapped();
+    rig.replicas[0].set_process_memory(ProcessMemory { states: states + 12 * MIB, ..ProcessMemory::default() });
+    rig.run_for(10);
+    let app = rig.replicas[0].store.users().named("app").expect("it was added").user.id;
+    (rig.user, rig.credential) = (app, Credential::ANY_PASSWORD);
+    rig.send(1, &Command::Update { key: b"delayed", value: b"" });
+    rig.disk_held.insert(0);
+    rig.send(2, &add("first"));
+    rig.run_for(10);
+    rig.replicas[0].set_process_memory(ProcessMemory { states, ..ProcessMemory::default() });
+    rig.run_for(100);
+    rig.send(3, &add("second"));
+    rig.disk_held.clear();
+    rig.run_for(100);
+    assert_eq!(Vec::from_iter(rig.results().into_iter().map(|(request, _)| request)), [2, 1, 3]);
 }
 
 #[test]
