@@ -4,6 +4,7 @@
 //! own. As in etcd, it waits for every key under the name, whatever its form.
 
 use engine::kv::Found;
+use engine::replica::WriteResult;
 use engine::service::{Refusal, Response};
 use protocol::command::{Command, Operation as Change};
 use protocol::locks;
@@ -234,6 +235,10 @@ impl Waiter {
         check_sizes(context, key, value.unwrap_or_default())?;
         context.check_read(self.prefix.key_range())?;
         let is_new = matches!(operation, Operation::None) && context.pinned.found(key).is_none();
+        // Another call with this lease may create the key before a withdrawal is applied.
+        if matches!(operation, Operation::Written(WriteResult::NotExecuted { .. })) {
+            self.claim = None;
+        }
         let written = run(context, operation, |_, builder| {
             let differs =
                 value.map(|value| Condition { key, fact: CompareTarget::Value(value), is: Comparison::Unequal });
