@@ -82,7 +82,7 @@ impl Recognised {
         }
         let valid = self.valid.filter(|(_, expiry)| *expiry > log_time(context));
         if valid.is_none() || !matches!(work.operation, Operation::None) {
-            work.confirm(context)?;
+            work.confirm_before_login(context)?;
         }
         (valid.is_some() || !users.is_restricted())
             .then_some(valid.map_or(Identity::NONE, |(login, _)| login))

@@ -187,7 +187,7 @@ impl Call {
         }
         self.stalled_since = None;
         context.history()?;
-        self.work.confirm(context)
+        self.work.confirm_before_login(context)
     }
 
     #[inline]

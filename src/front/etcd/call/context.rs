@@ -339,6 +339,14 @@ impl<'a> Context<'a> {
         self.service.scanned(self.connection, visits);
     }
 
+    /// Checks the call's token again after a read, because the users at its arrival may have been out of date (C-92).
+    #[inline]
+    pub fn check_token(&self) -> Result<(), Status> {
+        let users = self.pinned.users();
+        let is_valid = self.connection.caller.login().has_password_in(users) || !users.is_restricted();
+        is_valid.then_some(()).ok_or(Status::INVALID_TOKEN)
+    }
+
     /// Waits until the local state is known to be up to date.
     #[inline]
     pub fn confirm(&mut self, operation: &mut Operation) -> Result<(), Halt> {
@@ -408,6 +416,8 @@ impl<'a> Context<'a> {
             self.read(number, Query::NamedLeases(query), mode)
         };
         match operation.result(start)? {
+            // Any other number is that of a renewal, whose stream outlasts its token.
+            Operation::Leases(found) if number == 0 => Ok(self.check_token().map(|()| *found)?),
             Operation::Leases(found) => Ok(*found),
             other => Err(other.failure()),
         }

@@ -65,9 +65,19 @@ pub enum Task {
 }
 
 impl Work {
-    /// Waits until the local state is known to be up to date, once per call.
+    /// Waits until the local state is known to be up to date, and checks the token against it, once per call.
     #[inline]
     pub fn confirm(&mut self, context: &mut Context<'_>) -> Result<(), Halt> {
+        if !self.is_confirmed {
+            self.confirm_before_login(context)?;
+            context.check_token()?;
+        }
+        Ok(())
+    }
+
+    /// Like [`Work::confirm`], for a call whose token is yet to be checked.
+    #[inline]
+    pub fn confirm_before_login(&mut self, context: &mut Context<'_>) -> Result<(), Halt> {
         if !self.is_confirmed {
             context.confirm(&mut self.operation)?;
             self.is_confirmed = true;

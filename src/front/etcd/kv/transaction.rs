@@ -117,6 +117,7 @@ fn execute(
         }
     };
     let Tree { mut root, bytes: tree_bytes } = tree;
+    context.check_token().or_else(|status| if root.has_changed() { Ok(()) } else { Err(status) })?;
     match root.measure(context, &mut 0) {
         Ok(()) => {
             root.write(context, reply).map_err(Halt::while_replying)?;

@@ -99,6 +99,7 @@ fn confirm(context: &mut Context<'_>, operation: &mut Operation, until: &mut Tim
     };
     match operation.result(start) {
         Ok(_) => {
+            context.check_token()?;
             context.service.authorise(context.connection, Some("snapshot save".to_owned()))?;
             Ok(Save::Taking)
         }

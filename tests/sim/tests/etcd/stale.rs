@@ -41,20 +41,46 @@ fn has_key(cluster: &MemoryCluster, key: &str) -> bool {
     cluster.nodes[0].replica.store().get(key.as_bytes()).is_some()
 }
 
-/// Counterexample: the write is applied when the partition heals, because its entry names only the user.
+/// Counterexample: the token is checked on arrival, and the call is served when the partition heals.
 #[test]
-fn the_leader_refuses_a_write_whose_token_is_for_a_replaced_password_c62() {
-    for is_replaced in [false, true] {
+fn a_call_whose_token_is_for_a_replaced_password_is_refused_c62_c92() {
+    let calls = [
+        "KV/Put key=\"key\"",
+        "KV/Range key=\"key\"",
+        "KV/Txn success{range{key=\"key\"}}",
+        "Lease/LeaseTimeToLive ID=1",
+        "Lease/LeaseLeases",
+        "Lock/Lock name=\"lock\"",
+        "Cluster/MemberRemove ID=3",
+        "Auth/UserList",
+    ];
+    for (call, is_replaced) in calls.into_iter().flat_map(|call| [(call, false), (call, true)]) {
         let mut client = restricted();
-        client.play("Auth/Authenticate name=\"app\" password=\"app\"");
+        client.play("Auth/Authenticate name=\"root\" password=\"root\"");
         cut_off(&mut client.server.cluster);
-        client.play(if is_replaced { "password app" } else { "password root" });
-        assert_eq!(client.play("(app) KV/Put key=\"app/key\""), [""; 0]);
+        client.play(if is_replaced { "password root" } else { "password app" });
+        let before = client.server.cluster.nodes[0].replica.store().applied();
+        assert_eq!(client.play(&format!("(root) {call}")), [""; 0], "{call}");
         client.server.cluster.nodes[1].is_cut_off = false;
-        let expected = if is_replaced { "error 16 etcdserver: invalid auth token" } else { "@2" };
-        assert_eq!(client.play("wait 1"), [expected]);
-        assert_eq!(has_key(&client.server.cluster, "app/key"), !is_replaced);
+        let reply = client.play("wait 1").remove(0);
+        assert_eq!(reply == "error 16 etcdserver: invalid auth token", is_replaced, "{call}: {reply}");
+        assert!(!is_replaced || client.server.cluster.nodes[0].replica.store().applied() == before, "{call}");
     }
+}
+
+/// Counterexample: the call fails and removes its key, which by then belongs to a later call with the same lease.
+#[test]
+fn a_lock_call_that_has_written_nothing_removes_nothing_c91() {
+    let mut client = Player::new(Raftkv::at(1, MemoryCluster::new(3)));
+    client.play("Lease/LeaseGrant TTL=600 ID=1");
+    let cluster = &mut client.server.cluster;
+    cluster.nodes.iter_mut().for_each(|node| node.replica.step(cluster.now, Input::Capacity(Capacity::Removals)));
+    cluster.pass(Span::secs(3));
+    let before = cluster.nodes[0].replica.store().applied();
+    let mut replies = client.play("Lock/Lock name=\"lock\" lease=1");
+    replies.extend(client.play("wait 3"));
+    assert!(replies[0].contains("database space exceeded"), "{replies:?}");
+    assert_eq!(client.server.cluster.nodes[0].replica.store().applied(), before);
 }
 
 #[test]
