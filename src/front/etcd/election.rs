@@ -4,7 +4,6 @@
 //! own. As in etcd, it waits for every key under the name, whatever its form.
 
 use engine::kv::Found;
-use engine::replica::WriteResult;
 use engine::service::{Refusal, Response};
 use protocol::command::{Command, Operation as Change};
 use protocol::locks;
@@ -212,6 +211,11 @@ impl Waiter {
         !self.is_waiting
     }
 
+    /// Notes that the write of the key was refused. Another call with this lease may create the key instead.
+    pub fn drop_claim(&mut self) {
+        self.claim = None;
+    }
+
     /// The command that withdraws a contender whose call has failed or was cancelled, with its user.
     pub fn withdrawal(&self) -> Option<(Vec<u8>, UserId)> {
         let ((key, user), mut command) = (self.claim.as_ref()?, Vec::new());
@@ -235,10 +239,6 @@ impl Waiter {
         check_sizes(context, key, value.unwrap_or_default())?;
         context.check_read(self.prefix.key_range())?;
         let is_new = matches!(operation, Operation::None) && context.pinned.found(key).is_none();
-        // Another call with this lease may create the key before a withdrawal is applied.
-        if matches!(operation, Operation::Written(WriteResult::NotExecuted { .. })) {
-            self.claim = None;
-        }
         let written = run(context, operation, |_, builder| {
             let differs =
                 value.map(|value| Condition { key, fact: CompareTarget::Value(value), is: Comparison::Unequal });

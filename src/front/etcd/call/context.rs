@@ -4,7 +4,7 @@
 //! work the first time and halts the handler. When the handler reaches the same operation again, it gets the result.
 
 use engine::account::{Holder, Reservation, Share, Shortage, PREPAID_BYTES};
-use engine::kv::{History, NamedLeaseQuery, NamedLeases, Pinned};
+use engine::kv::{History, NamedLeaseQuery, NamedLeases, Outcome, Pinned};
 use engine::node::download::BackupPart;
 use engine::random::SplitMix64;
 use engine::replica::{Called, NotLed, WriteResult};
@@ -158,6 +158,16 @@ impl Operation {
                 result => Ok(result),
             },
         }
+    }
+
+    /// Whether this is the result of a write or transaction that has certainly changed nothing, and has no results.
+    #[inline]
+    pub fn is_refused_write(&self) -> bool {
+        use WriteResult::{Done, NotExecuted};
+        matches!(
+            self,
+            Operation::Written(NotExecuted { .. } | Done(Outcome::TransactionRefused { .. } | Outcome::Denied, _))
+        )
     }
 
     /// The error for a result that is not the expected one.
@@ -342,8 +352,7 @@ impl<'a> Context<'a> {
     /// Checks the call's token again after a read, because the users at its arrival may have been out of date (C-92).
     #[inline]
     pub fn check_token(&self) -> Result<(), Status> {
-        let users = self.pinned.users();
-        let is_valid = self.connection.caller.login().has_password_in(users) || !users.is_restricted();
+        let is_valid = self.connection.caller.login().has_password_in(self.pinned.users());
         is_valid.then_some(()).ok_or(Status::INVALID_TOKEN)
     }
 

@@ -89,7 +89,13 @@ impl Work {
     #[inline]
     pub fn respond(&mut self, number: u32, response: Response<'_>) -> bool {
         match &mut self.task {
-            _ if number == 0 => self.operation = Operation::of(response),
+            task if number == 0 => {
+                self.operation = Operation::of(response);
+                match task {
+                    Task::Waiting(waiter) if self.operation.is_refused_write() => waiter.drop_claim(),
+                    _ => {}
+                }
+            }
             Task::Watching(watches) => return watches.respond(number, &response),
             Task::Renewing(renewals) => renewals.respond(number, response),
             Task::Waiting(waiter) => return waiter.respond(&response),

@@ -94,6 +94,10 @@ fn execute(
             if is_new_transaction && !context.service.admits_read(context.connection, bytes) {
                 return Err(Halt::Paused);
             }
+            // The reason for a refusal can reveal the result of a comparison.
+            if work.operation.is_refused_write() {
+                context.check_token()?;
+            }
             let executed = run(context, &mut work.operation, |context, builder| {
                 let mut compiler = Compiler { context, writes: 0, is_linearizable: false };
                 compiler.compile(request, builder)?;

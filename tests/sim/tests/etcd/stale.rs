@@ -48,8 +48,8 @@ fn a_call_whose_token_is_for_a_replaced_password_is_refused_c62_c92() {
         "KV/Put key=\"key\"",
         "KV/Range key=\"key\"",
         "KV/Txn success{range{key=\"key\"}}",
+        "KV/Txn success{range{key=\"key\" revision=1000}}",
         "Lease/LeaseTimeToLive ID=1",
-        "Lease/LeaseLeases",
         "Lock/Lock name=\"lock\"",
         "Cluster/MemberRemove ID=3",
         "Auth/UserList",
@@ -73,6 +73,10 @@ fn a_call_whose_token_is_for_a_replaced_password_is_refused_c62_c92() {
 fn a_lock_call_that_has_written_nothing_removes_nothing_c91() {
     let mut client = Player::new(Raftkv::at(1, MemoryCluster::new(3)));
     client.play("Lease/LeaseGrant TTL=600 ID=1");
+    let before = client.server.cluster.nodes[0].replica.store().applied();
+    assert!(client.play("Lock/Lock name=\"lock\" lease=2")[0].contains("lease not found"));
+    assert_eq!(client.server.cluster.nodes[0].replica.store().applied(), before.next(), "only the refused write");
+
     let cluster = &mut client.server.cluster;
     cluster.nodes.iter_mut().for_each(|node| node.replica.step(cluster.now, Input::Capacity(Capacity::Removals)));
     cluster.pass(Span::secs(3));
