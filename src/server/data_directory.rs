@@ -200,6 +200,12 @@ impl DataDirectory {
         Ok(self.disk.lock_dir(&self.path)?)
     }
 
+    /// Creates the directory if necessary, and returns a handle that keeps it locked while it exists.
+    pub(crate) fn locked(&self) -> Result<DataDirectory, WalError> {
+        self.create()?;
+        Ok(DataDirectory::new(&self.disk.with_lock(&self.path)?, &self.path))
+    }
+
     /// Returns the sorted names of the files. A missing directory has none.
     pub(crate) fn list(&self) -> Result<Vec<PathBuf>, Failed> {
         match self.disk.list(&self.path) {

@@ -89,8 +89,14 @@ pub fn prepare(
     flags: &Flags,
     random: &mut dyn FnMut() -> io::Result<u64>,
 ) -> Result<Place, StartError> {
-    let directory = DataDirectory::new(disk, dir);
+    // A server that started between two of these steps would have its writes replaced by a forced copy.
+    let directory = DataDirectory::new(disk, dir).locked()?;
+    let disk = directory.disk();
+    if matches!(directory.state()?, State::Forcing | State::Forced) {
+        warn!("finishing an interrupted --force-new-cluster: this node becomes the only member of a new cluster");
+    }
     directory.finish_swap()?;
+    directory.staging().delete()?; // left by an attempt that ended before its swap
     let read = || enrolment::read(disk, dir);
     let has_acted = sabotage!(ForcedAgain, read()?.is_some_and(|record| record.is_forced), false);
     let is_force_due = flags.forces_new_cluster && !has_acted;
@@ -122,7 +128,6 @@ pub fn prepare(
         Err(error) if error.is_loss() => Found::Damage,
         Err(error) => return Err(error.into()),
     };
-    let _lock = directory.lock()?;
     let stored = read()?;
     let place = decide(flags, stored.clone(), &found, is_set_aside)?;
     if stored.as_ref() != Some(&place.record) {

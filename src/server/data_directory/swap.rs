@@ -6,7 +6,8 @@
 //! before-force-ID/       the old files, named after their cluster
 //! ```
 //!
-//! Before the first marker nothing has changed. After it, every start under etcd's flags continues the swap.
+//! Before the first marker nothing has changed. After it, every start under etcd's flags continues the swap. The
+//! caller holds the lock from before it reads the old files until the swap has ended.
 
 use std::path::{Path, PathBuf};
 
@@ -28,7 +29,6 @@ impl DataDirectory {
 
     /// Removes the files that only hold space, which the new files may need (C-41). A running node makes them again.
     pub(crate) fn release_space(&self) -> Result<(), WalError> {
-        let _lock = self.lock()?;
         let holds_space = |name: &&PathBuf| name.to_str().is_some_and(engine::space::only_holds_space);
         for directory in [self, &self.subdirectory(ASIDE)] {
             directory.list()?.iter().filter(holds_space).try_for_each(|name| directory.remove(name))?;
@@ -55,8 +55,6 @@ impl DataDirectory {
 
     /// Finishes a swap, if one has begun.
     pub(crate) fn finish_swap(&self) -> Result<(), WalError> {
-        self.create()?;
-        let _lock = self.lock()?;
         if self.state()? == State::Forcing {
             self.move_out()?;
         }

@@ -20,7 +20,7 @@ use crate::data_directory::{begins_with, DataDirectory, SNAPSHOT_FILES};
 use crate::recover::{RecoverError, Survivor};
 use crate::restore::{self, Origin, RestoreError, RestoredNode};
 
-/// Replaces the node's files. Returns false if it has no data.
+/// Replaces the node's files in a [locked](DataDirectory::locked) directory. Returns false if it has no data.
 pub(super) fn new_cluster(
     directory: &DataDirectory,
     own: &str,
@@ -29,7 +29,6 @@ pub(super) fn new_cluster(
     let mut random = || random().map_err(Failed::to("draw", Path::new("a random number")));
     let disk = directory.disk();
     let staging = directory.staging();
-    staging.delete()?; // left by an interrupted attempt
     directory.release_space()?;
     let Some((source, store, survivor)) = load(directory)? else { return Ok(false) };
     let random = [random()?, random()?, random()?];
@@ -110,8 +109,9 @@ fn not_recovered(error: RecoverError) -> StartError {
 
 /// The error for a recovery that has failed with this code of `raftkv recover` or `raftkv snapshot restore`.
 fn not_forced(error: &dyn std::fmt::Display, hint: &str, code: &str) -> StartError {
-    let of_space = "free space for a copy of the keys, and start the node again, or write the state to another \
-                    volume with `raftkv recover save` and restore it";
+    let of_space =
+        "free space for a copy of the keys, for example by removing any before-force-* directory, and start \
+                    the node again, or write the state to another volume with `raftkv recover save` and restore it";
     let hint = if code == "NO_SPACE" { of_space } else { hint };
     let text = format!("--force-new-cluster has not changed the state: {error}; {hint}");
     match code {

@@ -267,6 +267,41 @@ fn forcing_keeps_the_data_and_the_old_files_wherever_the_power_fails_c137() {
     }
 }
 
+/// Counterexample: a supervisor starts the old cluster during the copy, and the next start swaps its writes away.
+#[test]
+fn forcing_keeps_the_directory_locked_c137() {
+    let (files, forcing) = (member(), Flags { forces_new_cluster: true, ..flags("b") });
+    let (disk, mut random, mut draws) = (Disk::virtual_(files.clone()), SplitMix64::new(1), 0);
+    // The second time, the directory has no log, whose reader would hold the lock.
+    for flags in [&forcing, &flags("b"), &forcing] {
+        let mut draw = || {
+            draws += 1;
+            assert!(disk.lock_dir(dir()).is_err());
+            Ok(random.draw())
+        };
+        prepare(&disk, dir(), flags, &mut draw).expect("it starts");
+        disk.lock_dir(dir()).expect("the node can lock it");
+    }
+    assert!(draws > 0);
+}
+
+#[test]
+fn a_start_without_the_flag_deletes_an_interrupted_copy_c41_c137() {
+    let original = member();
+    start(&original, &flags("b")).expect("it starts");
+    for operation in 1.. {
+        let files = original.duplicate();
+        files.crash_at(files.operations() + operation);
+        let has_finished = start(&files, &Flags { forces_new_cluster: true, ..flags("b") }).is_ok();
+        files.power_cut(operation);
+        start(&files, &flags("b")).expect("it starts");
+        assert!(!paths(&files).iter().any(|path| path.starts_with("/node/forced.tmp")), "after operation {operation}");
+        if has_finished {
+            return;
+        }
+    }
+}
+
 #[test]
 fn forcing_acts_once_until_a_start_without_the_flag_c137() {
     let (files, forcing) = (member(), Flags { forces_new_cluster: true, ..flags("b") });

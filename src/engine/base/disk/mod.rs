@@ -47,6 +47,8 @@ pub struct Disk {
     counts: Arc<Counts>,
     /// The reserve from which space is released when the disk is full.
     reserve: Option<Reserve>,
+    /// See [`Disk::with_lock`].
+    held: Option<Arc<(PathBuf, DirLock)>>,
 }
 
 /// The remaining capacity of a file system.
@@ -161,7 +163,7 @@ enum LockInner {
 impl Disk {
     /// Returns a handle to the operating system's files.
     pub fn real() -> Disk {
-        Disk { inner: Inner::Real(real::Files::default()), counts: Arc::default(), reserve: None }
+        Disk { inner: Inner::Real(real::Files::default()), counts: Arc::default(), reserve: None, held: None }
     }
 
     /// Like [`Disk::real`], but creates `dir` if necessary and opens it once, so that paths below it always resolve in that directory
@@ -180,7 +182,7 @@ impl Disk {
 
     /// Returns a handle to the files of a virtual disk.
     pub fn virtual_(disk: VirtualDisk) -> Disk {
-        Disk { inner: Inner::Virtual(disk), counts: Arc::default(), reserve: None }
+        Disk { inner: Inner::Virtual(disk), counts: Arc::default(), reserve: None, held: None }
     }
 
     /// Returns a handle to the same disk that releases space from `reserve` when the disk is full. Files opened through it do the same.
@@ -355,8 +357,17 @@ impl Disk {
         again(again(make(), |reserve| reserve.release(PAGE_BYTES)), Reserve::release_inode)
     }
 
+    /// Returns a handle that keeps `dir` locked until its last clone is dropped. Its [`Disk::lock_dir`] shares that
+    /// lock, so no other process gets the directory between two steps that each lock it.
+    pub fn with_lock(&self, dir: &Path) -> Result<Disk, LockError> {
+        Ok(Disk { held: Some(Arc::new((dir.to_owned(), self.lock_dir(dir)?))), ..self.clone() })
+    }
+
     /// Locks a directory, which must exist, against every other process and handle.
     pub fn lock_dir(&self, dir: &Path) -> Result<DirLock, LockError> {
+        if let Some((_, lock)) = self.held.as_deref().filter(|(held, _)| held == dir) {
+            return Ok(lock.clone());
+        }
         let inner = match &self.inner {
             Inner::Real(files) => LockInner::Real { _lock: files.lock_dir(dir)? },
             Inner::Virtual(disk) => LockInner::Virtual { _lock: disk.lock_dir(dir)? },
