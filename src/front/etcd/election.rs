@@ -143,8 +143,8 @@ fn contend(
     let before = waiter.find(context, Some(own))?;
     context.pinned.found(&key).filter(|found| found.versioned.create_revision == own).ok_or(Status::SESSION_EXPIRED)?;
     if let Some((before, _)) = before {
-        waiter.claim = Some((key, context.user()));
         waiter.wait_for(context, &KeyRange::single(&before).span())?;
+        waiter.claim = Some((key, context.user()));
         return Err(Halt::Wait);
     }
     if waiter.has_waited {
@@ -211,9 +211,11 @@ impl Waiter {
         !self.is_waiting
     }
 
-    /// Notes that the write of the key was refused. Another call with this lease may create the key instead.
-    pub fn drop_claim(&mut self) {
-        self.claim = None;
+    /// Drops the claim if the call has not written the key, which then belongs to another call with this lease.
+    pub fn note_result(&mut self, result: &Operation) {
+        if result.is_refused_write() || matches!(result, Operation::Transaction(executed) if !executed.held) {
+            self.claim = None;
+        }
     }
 
     /// The command that withdraws a contender whose call has failed or was cancelled, with its user.
@@ -285,5 +287,30 @@ impl Waiter {
         context.subscribe(Self::WATCH, &span.from, &span.to)?;
         (self.is_waiting, self.has_waited) = (true, true);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use engine::replica::WriteResult;
+
+    use super::*;
+    use crate::etcd::call::context::{Executed, Results};
+
+    #[test]
+    fn a_call_withdraws_only_a_key_that_it_may_have_written_c91() {
+        let executed = |held| {
+            Operation::Transaction(Executed { held, revision: Index(1), results: Results::Long(Box::default()) })
+        };
+        for (result, may_have_written) in [
+            (executed(true), true),
+            (executed(false), false),
+            (Operation::Written(WriteResult::Unknown { reason: Reason::Deadline }), true),
+            (Operation::Written(WriteResult::NotExecuted { reason: Reason::Overload, leader: None }), false),
+        ] {
+            let mut waiter = Waiter { claim: Some((b"lock/1".to_vec(), UserId::ANONYMOUS)), ..Waiter::default() };
+            waiter.note_result(&result);
+            assert_eq!(waiter.withdrawal().is_some(), may_have_written);
+        }
     }
 }

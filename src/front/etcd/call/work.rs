@@ -91,9 +91,8 @@ impl Work {
         match &mut self.task {
             task if number == 0 => {
                 self.operation = Operation::of(response);
-                match task {
-                    Task::Waiting(waiter) if self.operation.is_refused_write() => waiter.drop_claim(),
-                    _ => {}
+                if let Task::Waiting(waiter) = task {
+                    waiter.note_result(&self.operation);
                 }
             }
             Task::Watching(watches) => return watches.respond(number, &response),
