@@ -96,10 +96,14 @@ pub fn prepare(
         warn!("finishing an interrupted --force-new-cluster: this node becomes the only member of a new cluster");
     }
     directory.finish_swap()?;
-    directory.staging().delete()?; // left by an attempt that ended before its swap
     let read = || enrolment::read(disk, dir);
     let has_acted = sabotage!(ForcedAgain, read()?.is_some_and(|record| record.is_forced), false);
     let is_force_due = flags.forces_new_cluster && !has_acted;
+    // An attempt that ended before its swap may have run as another user, and must not stop an ordinary start.
+    match directory.staging().delete() {
+        Err(error) if !is_force_due => warn!("an interrupted --force-new-cluster has left files; remove them: {error}"),
+        deleted => deleted?,
+    }
     let is_removed = directory.state()? == State::Removed;
     if !is_removed {
         directory.check_usable()?;
