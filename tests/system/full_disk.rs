@@ -335,7 +335,7 @@ fn the_second_snapshot_and_the_history_yield_before_any_write_is_refused_c41() {
         let written = (0..10).map(|_| write()).max();
         cluster.succeed("snapshot take");
         seen += &notes(&cluster, 0);
-        written >= Some(250) && seen.contains("the history beyond")
+        written >= Some(250) && seen.contains("no history beyond")
     });
     // Right after a snapshot, the node has two. The older one yields once the log needs its space.
     wait_until(LONG, "status names the second snapshot", || {
