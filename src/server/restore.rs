@@ -7,6 +7,7 @@
 mod diverged;
 mod error;
 pub mod etcd;
+mod loaded;
 pub mod owner;
 pub mod past;
 mod restored;
@@ -26,6 +27,7 @@ use protocol::NodeId;
 use crate::data_directory::{begins_with, is_node_file, DataDirectory, State, LOG_FILES, SNAPSHOT_FILES};
 
 pub use error::RestoreError;
+pub(crate) use loaded::LoadedState;
 pub use restored::{Origin, RestoredNode};
 
 /// The temporary copy of a streamed backup, kept until it has been verified and rewritten.
@@ -265,7 +267,7 @@ fn make(
 }
 
 /// Writes the meta files of a node that begins with a snapshot, whose state needs the feature level `level`.
-pub(crate) fn write_meta(
+fn write_meta(
     directory: &DataDirectory,
     lock: DirLock,
     node: NodeId,

@@ -23,7 +23,7 @@ use protocol::message::Capacity;
 
 use crate::compact;
 use crate::disk::{self, Disk, Reserve};
-use crate::{limits, snapshot, wal};
+use crate::limits;
 
 use plan::Volume;
 pub use plan::{default_segment_bytes, Plan, Sizes, Usage};
@@ -31,9 +31,9 @@ pub use plan::{default_segment_bytes, Plan, Sizes, Usage};
 const LOG_RESERVE: &str = "reserve-log";
 const SNAPSHOT_RESERVE: &str = "reserve-snapshots";
 
-/// Whether a stopped node loses nothing with this file: it is a reserve, a spare segment or an unfinished snapshot.
-pub fn only_holds_space(name: &str) -> bool {
-    [LOG_RESERVE, SNAPSHOT_RESERVE].contains(&name) || wal::is_spare(name) || snapshot::is_unfinished(name)
+/// Whether this is the name of a reserve file.
+pub(crate) fn is_reserve(name: &str) -> bool {
+    [LOG_RESERVE, SNAPSHOT_RESERVE].contains(&name)
 }
 
 /// The space reserves of a data directory, managed by a single thread.

@@ -12,7 +12,7 @@
 use std::path::{Path, PathBuf};
 
 use engine::disk::Failed;
-use engine::node::{enrolment, text_file};
+use engine::node::{enrolment, only_holds_space, text_file};
 use engine::wal::WalError;
 use protocol::ClusterId;
 
@@ -29,7 +29,7 @@ impl DataDirectory {
 
     /// Removes the files that only hold space, which the new files may need (C-41). A running node makes them again.
     pub(crate) fn release_space(&self) -> Result<(), WalError> {
-        let holds_space = |name: &&PathBuf| name.to_str().is_some_and(engine::space::only_holds_space);
+        let holds_space = |name: &&PathBuf| name.to_str().is_some_and(only_holds_space);
         for directory in [self, &self.subdirectory(ASIDE)] {
             directory.list()?.iter().filter(holds_space).try_for_each(|name| directory.remove(name))?;
         }

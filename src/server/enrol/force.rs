@@ -5,20 +5,17 @@ use std::path::{Path, PathBuf};
 
 use engine::disk::Failed;
 use engine::exit::{self, StartError};
-use engine::kv::snapshot::Header;
-use engine::kv::Store;
 use engine::limits;
 use engine::node::enrolment;
 use engine::replica::{self, Enrolment, Intent};
-use engine::snapshot::{Backup, Jump, RestorePoint};
+use engine::snapshot::Backup;
 use engine::wal::OfflineDirectory;
 use log::warn;
-use protocol::format::Member;
 
 use super::refused;
 use crate::data_directory::{begins_with, DataDirectory, SNAPSHOT_FILES};
 use crate::recover::{RecoverError, Survivor};
-use crate::restore::{self, Origin, RestoreError, RestoredNode};
+use crate::restore::LoadedState;
 
 /// Replaces the node's files in a [locked](DataDirectory::locked) directory. Returns false if it has no data.
 pub(super) fn new_cluster(
@@ -30,10 +27,10 @@ pub(super) fn new_cluster(
     let disk = directory.disk();
     let staging = directory.staging();
     directory.release_space()?;
-    let Some((source, store, survivor)) = load(directory)? else { return Ok(false) };
+    let Some((state, survivor)) = load(directory)? else { return Ok(false) };
     let random = [random()?, random()?, random()?];
     // An unfinished copy would take up space until the next attempt, which may never come.
-    let write = || write_node(&staging, (&source, &store), own, random).inspect_err(|_| drop(staging.delete()));
+    let write = || state.restore_alone(&staging, own, random).inspect_err(|_| drop(staging.delete()));
     let mut restored = write();
     let is_short = match &restored {
         // The new cluster also needs space for its next snapshot, its log and the log's reserve.
@@ -56,13 +53,13 @@ pub(super) fn new_cluster(
     let token = enrolment::read(disk, directory.path())?.and_then(|record| record.token);
     let record = Enrolment { intent: Intent::Restored, is_forced: true, token, ..Enrolment::default() };
     enrolment::write(disk, staging.path(), &record)?;
-    let kept = directory.swap(source.cluster())?;
+    let kept = directory.swap(state.header.cluster())?;
     warn!("--force-new-cluster: {restored}. This node is its only member. The old files are in {}", kept.display());
     Ok(true)
 }
 
 /// Loads the node's state, unless it has none. The survivor is missing if the node has no log.
-fn load(directory: &DataDirectory) -> Result<Option<(Header, Store, Option<Survivor>)>, StartError> {
+fn load(directory: &DataDirectory) -> Result<Option<(LoadedState, Option<Survivor>)>, StartError> {
     let (disk, dir) = (directory.disk(), directory.path());
     match Survivor::open(disk, dir) {
         Ok(survivor) => {
@@ -70,7 +67,7 @@ fn load(directory: &DataDirectory) -> Result<Option<(Header, Store, Option<Survi
             if let Some(damage) = &survivor.log.damage {
                 warn!("--force-new-cluster: the writes after this damage are lost: {damage}");
             }
-            return Ok(Some((header, store, Some(survivor))));
+            return Ok(Some((LoadedState { header, store }, Some(survivor))));
         }
         Err(RecoverError::NoNode(_) | RecoverError::Empty(_)) => {}
         Err(error) => return Err(not_recovered(error)),
@@ -82,25 +79,9 @@ fn load(directory: &DataDirectory) -> Result<Option<(Header, Store, Option<Survi
     let is_snapshot = |name: &&PathBuf| name.extension().is_none() && begins_with(name, &[SNAPSHOT_FILES]);
     let Some(name) = names.iter().rfind(is_snapshot) else { return Ok(None) };
     let loaded = Backup::open(disk, &dir.join(name)).and_then(|backup| backup.load(replica::replay, &mut |_| {}));
-    let (header, store) = loaded.map_err(|error| not_forced(&error, error.hint(), error.code().0))?;
-    Ok(Some((Header { node, ..header }, store, None)))
-}
-
-/// Writes the durable files of the only member of a new cluster with this state.
-fn write_node(
-    staging: &DataDirectory,
-    (source, store): (&Header, &Store),
-    own: &str,
-    [hash, disk_id, boot]: [u64; 3],
-) -> Result<RestoredNode, RestoreError> {
-    let member = Member { id: source.node, peer_address: own.to_owned(), ..Member::default() };
-    let beginning = RestorePoint::after(source.position, &[member], hash, Jump::Growing);
-    staging.create()?;
-    let taker = restore::write_meta(staging, staging.lock()?, source.node, &beginning, source.features.level, disk_id)?;
-    let mut summary = beginning.write(staging.disk(), (source, store), taker, boot, staging.path())?;
-    staging.sync()?;
-    (summary.cluster, summary.position) = (source.cluster(), source.position);
-    Ok(RestoredNode { source: summary, cluster: beginning.identity.cluster, origin: Origin::Backup })
+    let (mut header, store) = loaded.map_err(|error| not_forced(&error, error.hint(), error.code().0))?;
+    header.node = node;
+    Ok(Some((LoadedState { header, store }, None)))
 }
 
 fn not_recovered(error: RecoverError) -> StartError {
