@@ -1,6 +1,6 @@
 //! Recovery after the permanent loss of a majority. Finds the most up-to-date surviving data directory, lists its writes that may
-//! be uncommitted, and saves its state as a snapshot file, from which `raftkv snapshot restore` creates a new cluster. Only
-//! `--force-new-cluster` modifies a directory, to make space.
+//! be uncommitted, and saves its state as a snapshot file, from which `raftkv snapshot restore` creates a new cluster.
+//! Only `--force-new-cluster` modifies a directory, to make space.
 
 mod plan;
 mod save;

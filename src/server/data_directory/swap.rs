@@ -6,7 +6,7 @@
 //! before-force-ID/       the old files, named after their cluster
 //! ```
 //!
-//! Before the first marker nothing has changed. After it, every start under etcd's flags continues the swap. The
+//! Before the first marker the old state is whole. After it, every start under etcd's flags continues the swap. The
 //! caller holds the lock from before it reads the old files until the swap has ended.
 
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! What clients get from a follower whose state is out of date. That follower is node 1, and node 0 leads.
+//! The replies of a follower whose state is out of date. That follower is node 1, and node 0 leads.
 
 use engine::limits::thresholds::DISK_WAIT_MS;
 use engine::limits::{DISK_PROBE_MS, SYNC_HUNG_MS};
