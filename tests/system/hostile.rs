@@ -29,6 +29,13 @@ fn resident_kib(cluster: &Cluster, node: usize) -> u64 {
     line.split_whitespace().nth(1).and_then(|number| number.parse().ok()).expect("a number of KiB")
 }
 
+/// The number of clients that a node has disconnected because others needed their memory.
+fn evicted(cluster: &Cluster, node: usize) -> u64 {
+    let page = http_get(&cluster.ports.admin(node), "/metrics", "");
+    let count = page.lines().find_map(|line| line.strip_prefix("raftkv_clients_evicted_total "));
+    count.and_then(|count| count.parse().ok()).expect("a counter")
+}
+
 fn hostile_bytes() -> Vec<(&'static str, Vec<u8>)> {
     let mut random = 0x9e37_79b9_7f4a_7c15_u64;
     let mut noise = || {
@@ -357,7 +364,11 @@ fn a_client_that_never_reads_costs_bounded_memory() {
     assert!(grown < 200 * 1024, "four clients that never read cost {grown} KiB");
 }
 
-/// The total memory for clients that never read is bounded. Other clients wait only briefly.
+/// The total memory for clients that never read is bounded, and they make way for a client that reads.
+///
+/// The node answers and evicts them in waves of about 50. That work takes as long as the machine's load dictates, so
+/// each wave has its own deadline. `hung_readers_make_way_for_a_client_that_reads_c181` bounds the whole wait in
+/// simulated time.
 #[test]
 fn many_clients_that_never_read_cost_bounded_memory_and_are_disconnected() {
     let cluster =
@@ -369,15 +380,18 @@ fn many_clients_that_never_read_cost_bounded_memory_and_are_disconnected() {
     greedy.iter_mut().for_each(|stream| stream.write_all(&requests).expect("there is room in the socket"));
     // This client is answered once the others are disconnected, and none of its reads is lost.
     let mut reading = greeted(&cluster.ports.client(0));
+    reading.set_read_timeout(None).expect("a socket takes a timeout");
     reading.write_all(&requests).expect("there is room in the socket");
     let reader = std::thread::spawn(move || {
         (0..8).all(|_| read_frame(&mut reading).is_some_and(|answer| summary(&answer).1 == Status::Ok))
     });
     let mut largest = 0;
-    wait_for(LONG, "the patient one is served", || {
-        largest = largest.max(resident_kib(&cluster, 0).saturating_sub(before));
-        reader.is_finished().then_some(())
-    });
+    for goal in (50..).step_by(50).take_while(|_| !reader.is_finished()) {
+        wait_until(LONG, &format!("{goal} clients are evicted, or the one that reads is served"), || {
+            largest = largest.max(resident_kib(&cluster, 0).saturating_sub(before));
+            reader.is_finished() || evicted(&cluster, 0) >= goal
+        });
+    }
     assert!(reader.join().expect("no panic"), "all its answers have come");
     assert!(largest < 350 * 1024, "they cost {largest} KiB");
 }
