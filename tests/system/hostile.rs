@@ -4,7 +4,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::os::unix::process::CommandExt as _;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use protocol::command::Command;
 use protocol::format::{Hello, HelloReply};
@@ -29,11 +29,14 @@ fn resident_kib(cluster: &Cluster, node: usize) -> u64 {
     line.split_whitespace().nth(1).and_then(|number| number.parse().ok()).expect("a number of KiB")
 }
 
-/// The number of clients that a node has disconnected because others needed their memory.
-fn evicted(cluster: &Cluster, node: usize) -> u64 {
-    let page = http_get(&cluster.ports.admin(node), "/metrics", "");
-    let count = page.lines().find_map(|line| line.strip_prefix("raftkv_clients_evicted_total "));
-    count.and_then(|count| count.parse().ok()).expect("a counter")
+/// The longest total time for which one of a node's threads has been runnable without getting a core.
+fn run_delay(cluster: &Cluster, node: usize) -> Duration {
+    let threads = std::fs::read_dir(format!("/proc/{}/task", cluster.pid(node))).expect("the node runs");
+    let nanos = |thread: std::fs::DirEntry| {
+        let statistics = std::fs::read_to_string(thread.path().join("schedstat")).ok()?;
+        statistics.split(' ').nth(1)?.parse().ok()
+    };
+    Duration::from_nanos(threads.flatten().filter_map(nanos).max().unwrap_or(0))
 }
 
 fn hostile_bytes() -> Vec<(&'static str, Vec<u8>)> {
@@ -364,11 +367,7 @@ fn a_client_that_never_reads_costs_bounded_memory() {
     assert!(grown < 200 * 1024, "four clients that never read cost {grown} KiB");
 }
 
-/// The total memory for clients that never read is bounded, and they make way for a client that reads.
-///
-/// The node answers and evicts them in waves of about 50. That work takes as long as the machine's load dictates, so
-/// each wave has its own deadline. `hung_readers_make_way_for_a_client_that_reads_c181` bounds the whole wait in
-/// simulated time.
+/// The total memory for clients that never read is bounded. Other clients wait only briefly.
 #[test]
 fn many_clients_that_never_read_cost_bounded_memory_and_are_disconnected() {
     let cluster =
@@ -386,12 +385,15 @@ fn many_clients_that_never_read_cost_bounded_memory_and_are_disconnected() {
         (0..8).all(|_| read_frame(&mut reading).is_some_and(|answer| summary(&answer).1 == Status::Ok))
     });
     let mut largest = 0;
-    for goal in (50..).step_by(50).take_while(|_| !reader.is_finished()) {
-        wait_until(LONG, &format!("{goal} clients are evicted, or the one that reads is served"), || {
-            largest = largest.max(resident_kib(&cluster, 0).saturating_sub(before));
-            reader.is_finished() || evicted(&cluster, 0) >= goal
-        });
-    }
+    let began = Instant::now();
+    let delay_before = run_delay(&cluster, 0);
+    wait_until(10 * LONG, "the node gets a core", || {
+        // The node needs seconds of processor time for this, so its wait for a core on a busy machine does not count.
+        let waited = (began.elapsed() + delay_before).saturating_sub(run_delay(&cluster, 0));
+        assert!(waited < LONG, "the client that reads has waited {waited:?}");
+        largest = largest.max(resident_kib(&cluster, 0).saturating_sub(before));
+        reader.is_finished()
+    });
     assert!(reader.join().expect("no panic"), "all its answers have come");
     assert!(largest < 350 * 1024, "they cost {largest} KiB");
 }
