@@ -6,10 +6,12 @@ use std::process::ExitCode;
 use archive::Replayed;
 use clap::Subcommand;
 use config::IdentityArgs;
-use engine::snapshot;
+use datadir::restore::past::PastKeys;
+use datadir::restore::{self, etcd, NewNode, RestoreError, Source};
+use datadir::{inspect, recover};
 use notation::Point;
-use raftkv::restore::{self, etcd, past::PastKeys, NewNode, RestoreError, Source};
-use raftkv::{inspect, recover, system};
+use raftkv::system;
+use storage::snapshot;
 
 use crate::refuse;
 

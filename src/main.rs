@@ -21,7 +21,7 @@ use raftkv::system;
 use backups::{open_backup, recover, run_snapshot, RecoverVerb, SnapshotVerb, RECOVER_EXAMPLES, SNAPSHOT_EXAMPLES};
 
 #[global_allocator]
-static ALLOCATOR: engine::pool::Allocator = engine::pool::Allocator;
+static ALLOCATOR: base::pool::Allocator = base::pool::Allocator;
 
 /// A strongly consistent, replicated key-value store on Raft
 #[derive(Parser)]

@@ -6,16 +6,15 @@ use std::hint::black_box;
 use std::path::Path;
 use std::sync::Arc;
 
+use base::disk::{Disk, VirtualDisk};
+use base::mailbox::{link, Parking, ThreadPark};
+use base::metrics::{Measure, Metrics};
+use base::pool::Pool;
+use base::random::SplitMix64;
 use bytes::Bytes;
-use engine::disk::{Disk, VirtualDisk};
-use engine::kv::sessions::Origin;
-use engine::kv::Store;
-use engine::mailbox::{link, Parking, ThreadPark};
-use engine::metrics::{Measure, Metrics};
-use engine::pool::Pool;
-use engine::random::SplitMix64;
-use engine::wal::{Options, Wal};
 use front::resp::{Bounds, Parsed, Parser};
+use kv::sessions::Origin;
+use kv::Store;
 use protocol::command::Command;
 use protocol::format::{ClusterIdentity, Hello, Member};
 use protocol::reply::{Effect, Reason, Reply, ReplyBody, ReplyHeader, Status};
@@ -25,6 +24,7 @@ use protocol::{
     frame, Chain, ClusterId, Entry, EntryHeader, EntryId, EntryKind, Incarnation, Index, LogTime, NodeId, Position,
     RequestId, Sequence, SessionId, Term, UserId,
 };
+use storage::wal::{Options, Wal};
 use support::{grpc, resp, rig};
 
 /// The batch size: commands per entry, items per mailbox batch, and entries per group commit.

@@ -256,7 +256,7 @@ mod tests {
 
     #[test]
     fn the_real_age_reads_our_files_and_we_read_its() {
-        if !support::is_installed_for("age", "age-keygen") {
+        if !testkit::is_installed_for("age", "age-keygen") {
             return;
         }
         let dir = tempfile::tempdir().expect("a directory");

@@ -3,9 +3,9 @@
 use std::fmt;
 use std::process::ExitCode;
 
-use engine::exit;
-use engine::snapshot::SnapshotError;
+use base::exit;
 use notation::Undated;
+use storage::snapshot::SnapshotError;
 
 #[derive(Clone, Debug)]
 pub enum Error {

@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io::{self, Seek as _, Write};
 use std::sync::Arc;
 
-use engine::snapshot::DownloadVerifier;
+use storage::snapshot::DownloadVerifier;
 
 use crate::cluster::{probe, Cluster, Node, Relation};
 use crate::follower::{replay_cost, Archiver, Progress};

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
+use base::disk::{Disk, Temporary};
 use bytes::Bytes;
-use engine::disk::{Disk, Temporary};
-use engine::kv::{Changes, Pinned, Store};
-use engine::snapshot::{self, SnapshotError};
+use kv::{Changes, Pinned, Store};
 use protocol::roster::Membership;
 use protocol::{Entry, EntryKind, Index, Position, FEATURE_LEVEL};
+use storage::snapshot::{self, SnapshotError};
 
 use crate::age::Identity;
 use crate::chunk::{self, Chunk};

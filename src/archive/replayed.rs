@@ -3,13 +3,13 @@
 use std::fmt;
 use std::path::Path;
 
+use base::disk::{Disk, Temporary};
 use cli::ArchiveArgs;
-use engine::disk::{Disk, Temporary};
-use engine::kv::snapshot::Header;
-use engine::snapshot;
+use kv::snapshot::Header;
 use notation::{Dated, Point};
 use protocol::format::ClusterIdentity;
 use protocol::{Incarnation, Index, NodeId};
+use storage::snapshot;
 
 use crate::line::Line;
 use crate::object::LineName;

@@ -6,11 +6,12 @@ use std::process::ExitCode;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use config::EtcdArgs;
-use raftkv::inspect::{self, Totals};
-use raftkv::restore::etcd::{ReadArgs, RestoreArgs, JUMP_MAX};
-use raftkv::restore::RestoreError;
+use datadir::inspect::{self, Totals};
+use datadir::layout;
+use datadir::restore::etcd::{ReadArgs, RestoreArgs, JUMP_MAX};
+use datadir::restore::RestoreError;
 use raftkv::runtime::ETCD_VERSION;
-use raftkv::{layout, system};
+use raftkv::system;
 use serde_json::json;
 
 use crate::refuse;
@@ -132,7 +133,7 @@ fn restore(flags: &Restore) -> ExitCode {
     match layout::restore(
         &flags.file,
         &data,
-        raftkv::restore::NewNode { id, data: node_dir, members },
+        datadir::restore::NewNode { id, data: node_dir, members },
         args,
         system::random,
     ) {

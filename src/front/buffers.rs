@@ -3,8 +3,8 @@
 
 use std::io::{self, ErrorKind};
 
-use engine::limits::{CLIENT_OUT_BYTES_KEPT, CLIENT_OUT_BYTES_MAX};
-use engine::pool::{Buffer, Buffers};
+use base::limits::{CLIENT_OUT_BYTES_KEPT, CLIENT_OUT_BYTES_MAX};
+use base::pool::{Buffer, Buffers};
 
 /// Bytes that were received and are not decoded yet.
 #[derive(Debug, Default)]

@@ -2,10 +2,10 @@
 
 use std::io;
 
+use base::time::Time;
 use engine::node::download::WantedPart;
 use engine::replica::ConnectionId;
 use engine::service::{Call, Caller, Login, Refusal, Tag, Verification};
-use engine::time::Time;
 use health::Vitals;
 use protocol::members::Members;
 use protocol::password::PasswordHash;

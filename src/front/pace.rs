@@ -1,7 +1,7 @@
 //! Decides whether a client that the node waits for is slow (C-181).
 
-use engine::limits::{CLIENT_RATE_MIN, CLIENT_SLOW_AFTER_MS, SWEEP_MS};
-use engine::time::{Span, Time};
+use base::limits::{CLIENT_RATE_MIN, CLIENT_SLOW_AFTER_MS, SWEEP_MS};
+use base::time::{Span, Time};
 
 /// The progress of a connection or of one of its calls, which is sampled at least once per sweep.
 #[derive(Clone, Copy, Debug, Default)]

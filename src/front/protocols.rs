@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use engine::account::Share;
-use engine::kv::Reader;
-use engine::metrics::Recorder;
+use base::account::Share;
+use base::metrics::Recorder;
+use base::time::Time;
 use engine::replica::Published;
 use engine::service::{Connection, Response, Service, Tag};
 use engine::slow::Ending;
-use engine::time::Time;
+use kv::Reader;
 use protocol::Index;
 
 use crate::buffers::{Input, Output};

@@ -15,12 +15,12 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
+use base::bucket::Bucket;
+use base::limits::floods::{RATE_BURST_MS, RATE_DELAY_REPORTED_MS, RATE_LIMITS_MAX};
+use base::time::{Span, Time};
 use diagnostics::{Limit, Subject};
-use engine::bucket::Bucket;
-use engine::limits::floods::{RATE_BURST_MS, RATE_DELAY_REPORTED_MS, RATE_LIMITS_MAX};
 use engine::replica::ConnectionId;
 use engine::service::{Connection, Service};
-use engine::time::{Span, Time};
 use protocol::UserId;
 
 use crate::http::StreamId;

@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Arc;
 
-use engine::kv::Outcome;
 use engine::replica::WriteResult;
+use kv::Outcome;
 use protocol::forward::ForwardResult;
 use protocol::reply::Reason;
 

@@ -5,10 +5,10 @@
 use core::net::IpAddr;
 use std::collections::BTreeMap;
 
-use engine::limits::diagnostics::{SAMPLED_KEY_BYTES_MAX, SAMPLES_MAX, SAMPLING_MS};
-use engine::random::SplitMix64;
+use base::limits::diagnostics::{SAMPLED_KEY_BYTES_MAX, SAMPLES_MAX, SAMPLING_MS};
+use base::random::SplitMix64;
+use base::time::{Span, Time};
 use engine::service::{Connection, Service};
-use engine::time::{Span, Time};
 use protocol::UserId;
 
 use crate::requests::RequestKind;

@@ -9,7 +9,7 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use engine::time::{Span, Time};
+use base::time::{Span, Time};
 use log::{info, warn};
 
 /// The interval between progress checks while the node loads its data.

@@ -10,8 +10,8 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 
-use engine::limits;
-use engine::time::{Span, Time};
+use base::limits;
+use base::time::{Span, Time};
 use rustix::rand::{getrandom, GetRandomFlags};
 use rustix::time::{clock_gettime, ClockId};
 
@@ -233,7 +233,7 @@ pub fn exit_on_signals() {
     extern "C" fn handler(signal: libc::c_int) {
         if signal != libc::SIGHUP {
             // SAFETY: `_exit` is async-signal-safe, and nothing that needs a clean shutdown has been started.
-            unsafe { libc::_exit(engine::exit::OK) }
+            unsafe { libc::_exit(base::exit::OK) }
         }
     }
     let handler: extern "C" fn(libc::c_int) = handler;
@@ -257,7 +257,7 @@ pub fn exit_on_unreadable_map() {
             b"raftkv: a page of the mapped log cannot be read (SIGBUS): the disk failed, or the file was truncated\n";
         crate::logging::flush_in_signal_handler();
         crate::logging::write_stderr_in_signal_handler(WORDS);
-        crate::logging::exit_process_immediately(engine::exit::IO)
+        crate::logging::exit_process_immediately(base::exit::IO)
     }
     let handler: extern "C" fn(libc::c_int) = handler;
     // SAFETY: the handler is a static function with the signature that sigaction requires without SA_SIGINFO. A zeroed

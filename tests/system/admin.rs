@@ -9,10 +9,10 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use support::wait_for;
+use testkit::wait_for;
 
-use crate::harness::raw::connect;
-use crate::harness::{assert_refused, raw, said, wait_until, Cluster, Killed, Setup};
+use crate::harness::raw::{self, connect};
+use crate::harness::{assert_refused, said, wait_until, Cluster, Killed, Setup};
 
 const LONG: Duration = Duration::from_secs(30);
 const MONITORING: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/monitoring");
@@ -227,7 +227,7 @@ fn each_alert_has_a_test_and_all_series_of_alerts_and_plots_exist() {
 
 #[test]
 fn promtool_finds_nothing_wrong() {
-    if !support::is_installed_for("alerts and metrics", "promtool") {
+    if !testkit::is_installed_for("alerts and metrics", "promtool") {
         return;
     }
     let tested = Command::new("promtool").args(["test", "rules"]).args(ALERT_TESTS).current_dir(MONITORING).output();

@@ -176,7 +176,7 @@ fn a_removal_is_found_and_undone_after_the_history_was_compacted_c194() {
 
     // A stop stores the last writes, and the undo has to find these later ones in the node's log.
     kill_process(Pid::from_child(&archiver.0), Signal::TERM).expect("it runs");
-    assert!(support::wait_for(LONG, "the archiver stops", || archiver.0.try_wait().expect("a child")).success());
+    assert!(testkit::wait_for(LONG, "the archiver stops", || archiver.0.try_wait().expect("a child")).success());
     cluster.succeed("put shop/c again");
     cluster.succeed("remove shop/c");
     for backup in [&archive, &file] {

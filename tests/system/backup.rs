@@ -13,7 +13,7 @@ use std::thread::JoinHandle;
 use client::{Client, ScanOptions, Settings};
 use protocol::request::ReadMode;
 use serde_json::Value;
-use support::wait_for;
+use testkit::wait_for;
 
 use crate::harness::load::{Load, PACE};
 use crate::harness::{assert_refused, flip, raftkv, succeeded, text, wait_until, Cluster, Setup, LONG};
@@ -39,7 +39,7 @@ struct Writers {
 impl Writers {
     fn start(cluster: &Cluster) -> Writers {
         let (stop, done) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-        let wanted = Arc::new(AtomicU64::new(support::amount(0, u64::MAX)));
+        let wanted = Arc::new(AtomicU64::new(testkit::amount(0, u64::MAX)));
         let thread = |number: u64| {
             let client = cluster.client(LONG);
             let stop = stop.clone();
@@ -170,7 +170,7 @@ fn check_states(cluster: &Cluster, expected: &State) {
 fn a_backup_under_load_becomes_a_cluster_with_the_state_of_its_revision_c42() {
     let old = Cluster::start("backup-load", 3);
     let writers = Writers::start(&old);
-    writers.wait_for_more(support::amount(KEYS, 1000));
+    writers.wait_for_more(testkit::amount(KEYS, 1000));
     let before = writers.done.load(Ordering::Relaxed);
     let (file, revision) = save(&old, "backup.snap");
     writers.wait_for_more(200);

@@ -42,7 +42,7 @@ fn every_load_is_answered_and_measured() {
     ];
     for load in loads {
         // At the small amount, only the loads with a depth, which excludes a rate, run at full speed.
-        let rate = if load.contains(" -d ") { "" } else { support::amount(" --rate 100", "") };
+        let rate = if load.contains(" -d ") { "" } else { testkit::amount(" --rate 100", "") };
         let report = report(&cluster, &format!("{load}{rate} --duration 1"));
         assert!(report["completed"].as_u64() > Some(0), "{load}: {report}");
         assert_eq!((&report["ok"], &report["failed"]), (&true.into(), &0.into()), "{load}: {report}");
@@ -165,7 +165,7 @@ fn a_comparison_takes_turns_and_writes_a_page() {
 
 /// Returns the names of the databases in `peers` that are installed.
 fn installed(peers: &[(&'static str, &str)]) -> Vec<&'static str> {
-    let is_there = |(peer, program): &&(&str, &str)| support::is_installed_for(&format!("bench of {peer}"), program);
+    let is_there = |(peer, program): &&(&str, &str)| testkit::is_installed_for(&format!("bench of {peer}"), program);
     peers.iter().filter(is_there).map(|(peer, _)| *peer).collect()
 }
 

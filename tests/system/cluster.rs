@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use support::{amount, wait_for};
+use testkit::{amount, wait_for};
 
 use crate::harness::again::in_own_network;
 use crate::harness::load::{parse_export, Load};

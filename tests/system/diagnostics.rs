@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use client::{Client, Settings};
 use serde_json::{json, Value};
-use support::wait_for;
+use testkit::wait_for;
 
 use crate::harness::load::Load;
 use crate::harness::raw::{connect, exchange};
@@ -137,7 +137,7 @@ fn clients_top_and_locks_cover_all_nodes_and_protocols_c93() {
         [&lease["user"], &lease["host"], &lease["first_keys"][0]],
         [&json!("default"), &json!("127.0.0.1"), &holder["key"]]
     );
-    if support::is_installed_for("the lock of etcdctl", "etcdctl") {
+    if testkit::is_installed_for("the lock of etcdctl", "etcdctl") {
         let _etcd = spawn("etcdctl", &["--endpoints", &cluster.ports.etcd(follower), "lock", "of-etcd"]);
         until(&cluster, &["lock", "list"], |locks| {
             locks["locks"][1]["name"] == "of-etcd" && locks["locks"][1]["holder"]["host"] == "127.0.0.1"

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use support::wait_for;
+use testkit::wait_for;
 
 use crate::harness::{wait_until, Cluster, Setup};
 
@@ -165,7 +165,7 @@ fn attach(cluster: &Cluster, node: usize, sync_delay: Duration) -> Child {
 }
 
 fn have_strace() -> bool {
-    support::is_installed_for("the order of syncs and replies", "strace")
+    testkit::is_installed_for("the order of syncs and replies", "strace")
 }
 
 /// Writes `count` keys sequentially to a traced three-node cluster, and checks the traces.
@@ -197,7 +197,7 @@ fn no_reply_leaves_before_two_syncs_that_cover_it() {
     if !have_strace() {
         return;
     }
-    let writes = support::amount(200, 1000);
+    let writes = testkit::amount(200, 1000);
     let report = trace_writes("strace-order", writes, Setup::default(), SYNC_DELAY);
     println!("{} replies, {} before two covering syncs", report.replies, report.early.len());
     assert_eq!(report.replies, writes, "the traces show every reply");

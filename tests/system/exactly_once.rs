@@ -6,14 +6,14 @@ use std::net::TcpStream;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::random::SplitMix64;
 use client::{Client, Number, Settings};
-use engine::random::SplitMix64;
 use protocol::command::Command;
 use protocol::format::{Hello, HelloReply};
 use protocol::reply::{Fate, Reason, Reply, ReplyBody, Status};
 use protocol::request::{Request, RequestHeader};
 use protocol::{RequestId, Sequence, SessionId};
-use support::wait_for;
+use testkit::wait_for;
 
 use crate::harness::raw::{encoded_hello, parsed, read_frame};
 use crate::harness::{wait_until, Cluster, LONG};
@@ -227,7 +227,7 @@ fn sum_of(cluster: &Cluster, key: &str) -> String {
 #[test]
 fn increments_through_copies_and_kills_make_the_exact_sum_t92() {
     const CLIENTS: u64 = 4;
-    let each: u64 = support::amount(600, 12_500);
+    let each: u64 = testkit::amount(600, 12_500);
     let mut cluster = Cluster::start("increments", 3);
     let clients: Vec<_> = (1..=CLIENTS)
         .map(|seed| {
@@ -437,9 +437,9 @@ fn the_librarys_increments_through_kills_are_exact_and_none_is_unknown_c24() {
             })
         })
         .collect();
-    for _ in 0..support::amount(2, 8) {
+    for _ in 0..testkit::amount(2, 8) {
         let before = cluster.applied();
-        wait_until(LONG, "some increments", || cluster.applied() >= before + support::amount(50, 200));
+        wait_until(LONG, "some increments", || cluster.applied() >= before + testkit::amount(50, 200));
         cluster.restart(cluster.wait_for_leader());
     }
     drop(killer);

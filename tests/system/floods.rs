@@ -2,7 +2,7 @@
 
 use serde_json::{json, Value};
 use support::resp::Resp;
-use support::wait_for;
+use testkit::wait_for;
 
 use crate::diagnostics::{get, list, report, run, until};
 use crate::harness::load::Load;

@@ -11,10 +11,10 @@ use std::process::{Command, Output, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
 
-use engine::disk::{Disk, Reserve};
+use base::disk::{Disk, Reserve};
 use protocol::reply::{Effect, Reason};
 use rustix::fs::{fallocate, FallocateFlags};
-use support::wait_for;
+use testkit::wait_for;
 
 use crate::harness::load::Load;
 use crate::harness::raw::{connect, exchange, http_get, GRPC_GREETING};
@@ -86,7 +86,7 @@ fn start(kind: Kind) -> Option<(Cluster, Mounts)> {
     let mounts = Mounts((0..3).map(|node| cluster.data(node)).collect());
     let mounted = unshare_mounts().and_then(|()| mounts.0.iter().try_for_each(|at| kind.mount(at)));
     if let Err(why) = mounted {
-        support::skip(&format!("full disks on {}", kind.name), &why);
+        testkit::skip(&format!("full disks on {}", kind.name), &why);
         return None;
     }
     cluster.start_all();
@@ -245,7 +245,7 @@ fn a_reserve_on_xfs_grows_although_it_is_larger_than_the_free_space_c41() {
     let dir = tempfile::tempdir().expect("a directory");
     let mounts = Mounts(vec![dir.path().join("xfs")]);
     if let Err(why) = unshare_mounts().and_then(|()| XFS.mount(&mounts.0[0])) {
-        return support::skip("a reserve on xfs", &why);
+        return testkit::skip("a reserve on xfs", &why);
     }
     let reserve = Reserve::open(&Disk::real(), mounts.0[0].join("reserve")).expect("it need not exist");
     [160, 170].into_iter().for_each(|mib| reserve.resize(mib << 20).expect("the file system has space"));
@@ -309,7 +309,7 @@ fn start_last_on(name: &str, size: usize, kind: Kind, flags: &[&str]) -> Option<
     let mut cluster = Cluster::prepare(name, size, Setup::with_flags(flags));
     let mounts = Mounts(vec![cluster.data(size - 1)]);
     if let Err(why) = unshare_mounts().and_then(|()| kind.mount(&mounts.0[0])) {
-        support::skip(name, &why);
+        testkit::skip(name, &why);
         return None;
     }
     cluster.start_all();

@@ -1,12 +1,12 @@
 //! History with real processes: the commands for users, restarts and transfers, the size limit, and the removal of a large range.
 
+use base::limits::SLICE_KEYS;
 use client::{
     Action, Event, HistoryAction, Index, RangeRead, ReadMode, Reason, ScanOptions, Start, Step, StepResult,
     TransactionBuilder, Watch, WatchOptions,
 };
-use engine::limits::SLICE_KEYS;
 use serde_json::Value;
-use support::wait_for;
+use testkit::wait_for;
 
 use crate::harness::load::Load;
 use crate::harness::{wait_until, Cluster, Setup, LONG};
@@ -109,7 +109,7 @@ fn the_leader_keeps_history_within_its_limit_and_status_warns_c82() {
 
 #[test]
 fn a_large_range_is_removed_at_one_revision_without_an_election_c85() {
-    let keys = support::amount(4 * SLICE_KEYS as usize, 5_000_000);
+    let keys = testkit::amount(4 * SLICE_KEYS as usize, 5_000_000);
     let cluster = Cluster::start("history-range", 3);
     let mut client = cluster.client(LONG);
     client.change_history(HistoryAction::On).expect("it is turned on");

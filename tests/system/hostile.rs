@@ -8,11 +8,10 @@ use std::time::{Duration, Instant};
 
 use protocol::command::Command;
 use protocol::format::{Hello, HelloReply};
-use protocol::frame;
 use protocol::reply::{Reply, ReplyBody, Status};
 use protocol::request::{ReadMode, Request, RequestHeader, Scan, ViewId};
-use protocol::{Index, RequestId};
-use support::wait_for;
+use protocol::{frame, Index, RequestId};
+use testkit::wait_for;
 
 use crate::harness::load::Load;
 use crate::harness::raw::{

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
-use support::wait_for;
+use testkit::wait_for;
 
 use crate::harness::{assert_refused, succeeded, text, Cluster};
 

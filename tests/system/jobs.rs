@@ -4,7 +4,7 @@ use std::fs;
 use std::io::Write as _;
 use std::process::{Child, Command, Stdio};
 
-use support::wait_for;
+use testkit::wait_for;
 
 use crate::harness::{raftkv, wait_until, Cluster, LONG};
 use crate::locks::{command, read, run_ok, signal, start, wait_exit};

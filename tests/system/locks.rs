@@ -7,8 +7,8 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use engine::random::SplitMix64;
-use support::wait_for;
+use base::random::SplitMix64;
+use testkit::wait_for;
 
 use crate::harness::{raftkv, text, wait_until, Cluster, LONG};
 
@@ -112,7 +112,7 @@ fn a_holder_that_was_stopped_is_refused_by_its_token_c52() {
 /// they lose the lock. With the token as a condition, the counter equals the number of acknowledged writes.
 #[test]
 fn a_guarded_counter_is_right_while_holders_are_stopped_at_random_c52() {
-    let workers = support::amount(6, 16);
+    let workers = testkit::amount(6, 16);
     // Each holder waits between its read and its write, until the test closes its input.
     const SCRIPT: &str = r#"
 trap '' TERM
@@ -127,7 +127,7 @@ echo $? >> codes
 "#;
     let cluster = Cluster::start("jepsen", 3);
     run_ok(&cluster, &["put", "sum", "0"]);
-    let (seed, endpoints) = (support::seed(), cluster.endpoints());
+    let (seed, endpoints) = (testkit::seed(), cluster.endpoints());
     let mut random = SplitMix64::new(seed);
     let finish = |mut worker: Child| {
         drop(worker.stdin.take());
@@ -299,12 +299,12 @@ fn every_node_lists_the_leases() {
     let clients = 16;
     let open_share = |_| {
         let mut client = cluster.client(LONG);
-        let share = 0..engine::limits::LEASES_PER_PAGE / clients;
+        let share = 0..base::limits::LEASES_PER_PAGE / clients;
         std::thread::spawn(move || Vec::from_iter(share.map(|_| client.open_lease(60 * LONG).expect("a session").id.0)))
     };
     let threads = Vec::from_iter((0..clients).map(open_share));
     let opened: BTreeSet<u64> = threads.into_iter().flat_map(|thread| thread.join().expect("it ends")).collect();
-    assert_eq!(opened.len(), engine::limits::LEASES_PER_PAGE, "with the first lease, the list has a second page");
+    assert_eq!(opened.len(), base::limits::LEASES_PER_PAGE, "with the first lease, the list has a second page");
     for node in 0..3 {
         let said = cluster.cli_at(&cluster.ports.client(node), &["session", "list", "-o", "json"]);
         let list: serde_json::Value = serde_json::from_slice(&said.stdout).expect("one object");

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use engine::random::SplitMix64;
+use base::random::SplitMix64;
 use serde_json::Value;
-use support::wait_for;
+use testkit::wait_for;
 
 use crate::harness::load::{parse_export, Ledger, Load};
 use crate::harness::{raftkv, succeeded, wait_until, Cluster, Setup, LONG};
@@ -60,7 +60,7 @@ fn a_node_with_the_settings_of_the_founders_joins_and_is_admitted_c32() {
 fn a_cluster_grows_loses_a_disk_and_shrinks_while_it_is_written_to() {
     let mut cluster = Cluster::start_founders("members", 3, 5);
     let load = Load::paced(&cluster, "k", 16);
-    let writes = support::amount(100, 500);
+    let writes = testkit::amount(100, 500);
     load.wait_for_more(writes, LONG);
     for node in [3, 4] {
         start_waiting(&mut cluster, node);
@@ -135,7 +135,7 @@ fn a_damaged_disk_heals_by_itself_c34() {
     wait_until(LONG, "its data is set aside", || aside.join("log-0000000000000001").exists());
     wait_until(LONG, "it votes again, and nothing of its old data is left", || !aside.exists());
     assert!(has_vote(&cluster, node));
-    let writes = support::amount(100, 500);
+    let writes = testkit::amount(100, 500);
     load.wait_for_more(writes, LONG);
     // After another restart the node uses the new copy.
     cluster.restart(node);
@@ -150,7 +150,7 @@ fn a_damaged_disk_heals_by_itself_c34() {
 #[test]
 fn damage_anywhere_heals_c34() {
     let count = std::env::var("RAFTKV_DAMAGES").ok().and_then(|count| count.parse().ok()).unwrap_or(3);
-    let mut random = SplitMix64::new(support::seed());
+    let mut random = SplitMix64::new(testkit::seed());
     let mut cluster = Cluster::start("anywhere", 3);
     let mut ledger = Ledger::default();
     for round in 0..count {
@@ -231,7 +231,7 @@ fn damage(data: &Path, is_cut: bool, random: &mut SplitMix64) -> String {
 
 #[test]
 fn one_node_grows_one_by_one_and_the_leaders_leave() {
-    let size = support::amount(3, 7);
+    let size = testkit::amount(3, 7);
     let minority = size / 2;
     let mut cluster = Cluster::start_founders("grown", 1, size);
     let load = Load::paced(&cluster, "k", 4);
@@ -279,7 +279,7 @@ fn all_nodes_move_while_the_cluster_is_written_to() {
     let mut cluster = Cluster::start_founders("moved", 3, 6);
     let load = Load::paced(&cluster, "k", 4);
     for node in 0..3 {
-        load.wait_for_more(support::amount(40, 200), LONG);
+        load.wait_for_more(testkit::amount(40, 200), LONG);
         cluster.stop(node, LONG);
         start_moved(&mut cluster, node, node + 1);
         wait_until_moved(&cluster, node);

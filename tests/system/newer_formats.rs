@@ -7,13 +7,13 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::sync::Arc;
 
-use engine::disk::Disk;
-use engine::snapshot::{self, Backup, Summary};
+use base::disk::Disk;
 use protocol::format::{Hello, HelloReply, Purpose};
 use protocol::frame::{self, Frame};
 use protocol::snapshot::{Chunk, Transfer};
 use protocol::FEATURE_LEVEL;
 use serde_json::Value;
+use storage::snapshot::{self, Backup, Summary};
 
 use crate::harness::raw::{read_frame, FRAME_BYTES_MAX};
 use crate::harness::{raftkv, Cluster};

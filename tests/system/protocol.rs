@@ -203,7 +203,7 @@ fn the_pages_client_puts_and_gets() {
     let script = client.replace("(\"127.0.0.1\", 7400)", &format!("(\"127.0.0.1\", {port})"));
     assert_ne!(script, client, "it names its port");
     let Ok(output) = Process::new("python3").arg("-c").arg(script).output() else {
-        return support::skip("the client of the protocol's page", "python3 is not installed");
+        return testkit::skip("the client of the protocol's page", "python3 is not installed");
     };
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     let lines: Vec<&str> = said.lines().collect();

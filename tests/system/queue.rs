@@ -5,7 +5,7 @@ use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
 use client::{Command, Lease, Queue, Request, Settings};
-use support::wait_for;
+use testkit::wait_for;
 
 use crate::harness::{raw, Cluster, LONG};
 

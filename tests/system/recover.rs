@@ -11,7 +11,7 @@ fn a_lost_majority_costs_nothing_that_the_last_node_had() {
     let mut cluster = Cluster::start("recover", 3);
     let ledger = {
         let load = Load::start(&cluster, "k", 16, u64::MAX);
-        load.wait_for_more(support::amount(500, 2_000), LONG);
+        load.wait_for_more(testkit::amount(500, 2_000), LONG);
         load.finish()
     };
     ledger.assert_none_failed();

@@ -2,7 +2,7 @@
 
 use std::process::{Command, Stdio};
 
-use support::{amount, wait_for, Ports};
+use testkit::{amount, wait_for, Ports};
 
 use crate::harness::{raftkv, wait_until, Cluster, Setup, LONG};
 

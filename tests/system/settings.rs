@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
-use support::{wait_for, Ports};
+use testkit::{wait_for, Ports};
 
 use crate::harness::{succeeded, wait_until, Killed};
 
@@ -162,7 +162,7 @@ fn dumps_core(flags: &[&str]) -> bool {
 #[test]
 fn core_dumps_can_be_forbidden() {
     if !dumps_core(&[]) {
-        return support::skip("core dumps", "this system writes none");
+        return testkit::skip("core dumps", "this system writes none");
     }
     assert!(!dumps_core(&["--core-dumps=false"]));
 }

@@ -11,7 +11,7 @@ use protocol::format::{ClusterIdentity, Hello, HelloReply, Purpose};
 use protocol::history::HISTORY_LEVEL;
 use protocol::snapshot::{Fetch, GoneReason, Transfer};
 use protocol::{Chain, ClusterId, EntryId, Incarnation, Index, NodeId, Term};
-use support::wait_for;
+use testkit::wait_for;
 
 use crate::harness::load::{Ledger, Load};
 use crate::harness::raw::{connect, encoded_hello, exchange, parsed, read_frame};
@@ -311,7 +311,7 @@ fn the_files_of_removed_keys_are_freed_and_a_sole_member_regains_its_second_snap
 #[test]
 fn under_constant_load_the_disk_does_not_fill_up() {
     // A log that is never cut must outgrow the bound below.
-    let intervals = support::amount(25, 90);
+    let intervals = testkit::amount(25, 90);
     let cluster = cluster("snapshot-disk", 3, &["--snapshot-log-bytes", "256KiB"]);
     let _updates = updates(&cluster);
     let mut largest = [0; 3];
@@ -406,7 +406,7 @@ fn bad_snapshot_connections_do_not_affect_the_cluster() {
     check(&load.finish(), &cluster);
 }
 
-/// Reads a snapshot's last entry and chain hash from its header (`src/engine/kv/snapshot`).
+/// Reads a snapshot's last entry and chain hash from its header (`src/kv/snapshot`).
 fn position_in(file: &Path) -> (EntryId, Chain) {
     let bytes = std::fs::read(file).expect("a snapshot");
     let number = |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"));

@@ -11,7 +11,7 @@ use crate::harness::{succeeded, wait_until, Cluster, Killed};
 const LONG: Duration = Duration::from_secs(30);
 
 pub fn have_strace() -> bool {
-    support::is_installed_for("pauses of the disk", "strace")
+    testkit::is_installed_for("pauses of the disk", "strace")
 }
 
 /// Holds up each sync of a node for a minute, or until the result is dropped.

@@ -6,8 +6,8 @@
 
 use std::path::Path;
 
-use engine::disk::Disk;
-use engine::kv::Store;
+use base::disk::Disk;
+use kv::Store;
 use protocol::{Entry, EntryHeader};
 
 #[test]
@@ -24,7 +24,7 @@ fn a_log_of_the_last_release_replays_to_the_same_state_c36() {
     let mut replayed = Store::new();
     engine::replica::replay(&mut replayed, &entries).expect("the entries are valid");
 
-    let snapshot = engine::snapshot::load(&Disk::real(), &folder.join("0.3.0.snap")).expect("the snapshot loads");
+    let snapshot = storage::snapshot::load(&Disk::real(), &folder.join("0.3.0.snap")).expect("the snapshot loads");
     let stored = Store::restore(snapshot);
     assert_eq!((replayed.applied(), replayed.digest()), (stored.applied(), stored.digest()));
     assert_eq!(replayed.features(), stored.features());

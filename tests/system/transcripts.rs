@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use rustix::thread::{sched_getaffinity, sched_setaffinity, CpuSet};
-use support::wait_for;
+use testkit::wait_for;
 
 use crate::harness::{wait_until, Cluster, Setup};
 

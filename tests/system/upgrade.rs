@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use support::resp::Resp;
-use support::wait_for;
+use testkit::wait_for;
 
 use crate::harness::load::Load;
 use crate::harness::{Cluster, Setup};
@@ -182,5 +182,5 @@ fn users_leases_deadlines_and_redis_data_survive_an_upgrade_under_load() {
 fn no_restart_and_no_move_gets_a_good_disk_refused_beside_the_second_release_c38() {
     let second = std::env::var("RAFTKV_SECOND_RELEASE").expect("RAFTKV_SECOND_RELEASE names a program");
     let programs = [crate::harness::raftkv(), &second, crate::harness::raftkv()];
-    crate::restarts::restart_again_and_again("upgrade-restarts", programs, support::amount(15, 100));
+    crate::restarts::restart_again_and_again("upgrade-restarts", programs, testkit::amount(15, 100));
 }

@@ -11,7 +11,7 @@ use protocol::request::{Scan, ViewId};
 use protocol::users::Rights;
 use protocol::watch::Watch;
 use protocol::{ClusterId, Group, Incarnation, Index, Kind, NodeId, RequestId, SessionId};
-use support::wait_for;
+use testkit::wait_for;
 
 use crate::harness::raw::{encoded, greeted, http_get, parsed, read_frame};
 use crate::harness::{succeeded, wait_until, Cluster, Killed, Setup};

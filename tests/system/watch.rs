@@ -86,7 +86,7 @@ fn each_watcher_receives_every_change_once_despite_kills_c45() {
             watch(Watch::new(endpoints(&cluster, number), options("k/", start)), Arc::clone(&until))
         })
         .collect();
-    let events = support::amount(3_000, 30_000);
+    let events = testkit::amount(3_000, 30_000);
     let load = Load::paced(&cluster, "k", 16);
     for round in 0..3 {
         load.wait_for_more(events / 10, LONG);

@@ -46,7 +46,7 @@ struct Vector {
 type Described = (&'static str, &'static str, Sample<'static>);
 
 fn path(file: &str) -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../vectors").join(file)
+    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("vectors").join(file)
 }
 
 pub fn hex(bytes: &[u8]) -> String {

@@ -245,7 +245,7 @@ fn restorable(bucket: &Arc<Bucket>, oldest: u64) -> BTreeSet<(LineName, Option<u
 }
 
 fn seeds(small: u64, full: u64) -> impl Iterator<Item = u64> {
-    (0..support::amount(small, full)).map(|n| support::seed().wrapping_mul(1_000_003).wrapping_add(n))
+    (0..testkit::amount(small, full)).map(|n| testkit::seed().wrapping_mul(1_000_003).wrapping_add(n))
 }
 
 /// Names the seed of a failure.

@@ -1,10 +1,10 @@
 //! Schedules that break a simpler rule for lines, bases or retention.
 
-use engine::disk::Disk;
-use engine::snapshot::{Backup, Jump};
+use base::disk::Disk;
 use notation::Point;
 use protocol::command::Command;
 use protocol::log_fetch::LogFetch;
+use storage::snapshot::{Backup, Jump};
 
 use super::world::member;
 use super::*;

@@ -6,10 +6,10 @@ use std::io::{Cursor, Read};
 use std::rc::Rc;
 use std::sync::Mutex;
 
-use engine::disk::{Disk, Temporary};
-use engine::kv::snapshot::Header;
-use engine::kv::Store;
-use engine::random::SplitMix64;
+use base::disk::{Disk, Temporary};
+use base::random::SplitMix64;
+use kv::snapshot::Header;
+use kv::Store;
 use protocol::command::{Command, Operation};
 use protocol::configuration::Configuration;
 use protocol::format::{ClusterIdentity, Member};
@@ -226,7 +226,7 @@ impl World {
             users: self.store.users().clone(),
         };
         let file = Temporary::create(&super::scratch()).expect("a file");
-        engine::snapshot::write_into(&Disk::real(), &file.path, &file.path, &header, &self.store).expect("written");
+        storage::snapshot::write_into(&Disk::real(), &file.path, &file.path, &header, &self.store).expect("written");
         std::fs::read(&file.path).expect("read")
     }
 }

@@ -1,6 +1,6 @@
 //! The past of an archive, which comes from replaying it.
 
-use engine::kv::ViewPinned;
+use kv::ViewPinned;
 use notation::Dated;
 use protocol::timeline::Stamp;
 use protocol::watch::{Change, Happened};

@@ -2,13 +2,13 @@
 
 use std::path::Path;
 
-use engine::disk::Disk;
-use engine::kv::{Store, Timeline, ViewPinned};
+use base::disk::Disk;
 use engine::replica;
-use engine::snapshot::Backup;
+use kv::{Store, Timeline, ViewPinned};
 use notation::Dated;
 use protocol::watch::Change;
 use protocol::{Index, LogTime, UserId};
+use storage::snapshot::Backup;
 
 use super::{Past, VisitChange};
 use crate::Error;

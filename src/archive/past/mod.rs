@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cli::{BackupError, BackupReader, KeyDifference, KeyVersions, ReaderRequest, VisitKey};
 use client::{Entry, Expiry, KeyExpiry, PastKey, Removal, Version};
-use engine::kv::{expiry_at, upper_bound, Versioned, ViewPinned};
+use kv::{expiry_at, upper_bound, Versioned, ViewPinned};
 use notation::Dated;
 use protocol::timeline::{RevisionPage, RevisionSummary, Span, Stamp};
 use protocol::watch::{Change, Happened};

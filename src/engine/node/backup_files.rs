@@ -4,11 +4,10 @@
 
 use std::sync::Arc;
 
+use base::limits;
+use base::time::{Span, Time};
 use protocol::Index;
-
-use crate::limits;
-use crate::snapshot::SnapshotSender;
-use crate::time::{Span, Time};
+use storage::snapshot::SnapshotSender;
 
 /// The open backup files, at most [`limits::BACKUPS_SERVED_MAX`].
 #[derive(Debug, Default)]

@@ -5,10 +5,9 @@
 
 use std::collections::VecDeque;
 
-use crate::compact;
-use crate::limits;
-use crate::random::SplitMix64;
-use crate::time::{Span, Time};
+use base::random::SplitMix64;
+use base::time::{Span, Time};
+use base::{compact, limits};
 
 /// The retry state for connecting to one peer.
 #[derive(Debug)]

@@ -6,15 +6,15 @@
 
 use std::sync::Arc;
 
+use base::limits::SNAPSHOT_CHUNK_BYTES_MAX;
+use kv::snapshot::{Encoder, Header};
+use kv::{Prediction, Users};
 use protocol::format::ClusterIdentity;
 use protocol::{ClusterId, Entry, Index, Position};
+use storage::snapshot::{position_in, prelude, SnapshotError, SnapshotSender, StreamVerifier, Taker, Trailer};
+use storage::wal::{LogReader, ReadResult};
 
 use super::snapshot_worker::Shared;
-use crate::kv::snapshot::{Encoder, Header};
-use crate::kv::{Prediction, Users};
-use crate::limits::SNAPSHOT_CHUNK_BYTES_MAX;
-use crate::snapshot::{position_in, prelude, SnapshotError, SnapshotSender, StreamVerifier, Taker, Trailer};
-use crate::wal::{LogReader, ReadResult};
 
 /// The part of a backup that a client asks for.
 #[derive(Clone, Debug)]

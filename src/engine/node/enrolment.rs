@@ -25,13 +25,13 @@
 use std::io;
 use std::path::Path;
 
+use base::compact;
+use base::disk::{Disk, Failed};
 use log::warn;
 use protocol::format::Member;
 use protocol::{ClusterId, NodeId};
 
 use super::text_file;
-use crate::compact;
-use crate::disk::{Disk, Failed};
 use crate::replica::{Enrolment, Intent, Token};
 
 pub const NAME: &str = "members";
@@ -67,7 +67,7 @@ pub fn read(disk: &Disk, dir: &Path) -> Result<Option<Enrolment>, Failed> {
 fn read_text(disk: &Disk, path: &Path) -> Result<Option<String>, Failed> {
     match text_file::read(disk, path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) if crate::disk::is_unreadable(&error) => Ok(Some(String::new())),
+        Err(error) if base::disk::is_unreadable(&error) => Ok(Some(String::new())),
         text => Ok(Some(text.map_err(Failed::to("read", path))?.unwrap_or_default())),
     }
 }
@@ -134,8 +134,9 @@ fn with_initial(mut record: Enrolment, text: &str) -> Option<Enrolment> {
 
 #[cfg(test)]
 mod tests {
+    use base::disk::VirtualDisk;
+
     use super::*;
-    use crate::disk::VirtualDisk;
 
     #[test]
     fn a_record_is_read_as_it_was_written_and_a_damaged_one_forms_no_cluster_c134() {

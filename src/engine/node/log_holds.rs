@@ -3,12 +3,11 @@
 //! An archiver reports to every node how much it has stored, so that it can go on at any of them. Each report renews a
 //! *hold*. A hold outlasts its connection, so that the archiver has time to reconnect or to restart.
 
+use base::compact::SmallMap;
+use base::limits;
+use base::time::{Span, Time};
 use protocol::log_fetch::{LogFetch, LogPage};
 use protocol::Index;
-
-use crate::compact::SmallMap;
-use crate::limits;
-use crate::time::{Span, Time};
 
 /// The holds, by [`LogFetch::holder`].
 #[derive(Default)]

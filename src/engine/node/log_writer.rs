@@ -1,12 +1,11 @@
 //! The log writer. Queued appends form a group that costs one sync, and messages that depend on the sync are sent after it (C-10). Log files
 //! covered by durable snapshots are then released (C-5). On a full disk the writer waits (C-41); on any other error the process exits (C-6).
 
+use base::limits;
+use base::time::{Span, Time};
 use protocol::{Entry, Position};
-
-use crate::limits;
-use crate::raft::Append;
-use crate::time::{Span, Time};
-use crate::wal::{Preparer, Synced, Wal, WalError, WriteStats};
+use raft::Append;
+use storage::wal::{Preparer, Synced, Wal, WalError, WriteStats};
 
 /// Makes Raft's appends durable, in groups. All methods are called on one thread.
 #[derive(Debug)]
@@ -115,5 +114,61 @@ impl LogWriter {
     /// The underlying log, for inspection.
     pub fn wal(&self) -> &Wal {
         &self.wal
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use base::disk::{Disk, VirtualDisk};
+    use protocol::format::{ClusterIdentity, Member};
+    use protocol::{ClusterId, EntryKind, Incarnation, Index, NodeId, Term};
+    use raft::AppendSequence;
+    use storage::wal::Options;
+
+    use super::*;
+
+    const CLUSTER: ClusterId = ClusterId(77);
+
+    /// Opens the empty log of a sole member, with segments of 20 KiB.
+    fn open(disk: &VirtualDisk) -> Wal {
+        let member = Member {
+            id: NodeId(0),
+            incarnation: Incarnation(1),
+            client_address: "node0:7400".to_owned(),
+            peer_address: "node0:7401".to_owned(),
+        };
+        let options = Options { segment_bytes: 5 * 4096, ..Options::new(member.id, 1) };
+        let (mut wal, _) = Wal::open(&Disk::virtual_(disk.clone()), Path::new("/node"), options).unwrap();
+        wal.push(None, Some(&ClusterIdentity { cluster: CLUSTER, members: vec![member] }), &[]).unwrap();
+        wal.commit().unwrap();
+        wal
+    }
+
+    /// Counterexample: the compaction that would free the space waits for a group that is full, and that waits for space.
+    #[test]
+    fn a_compaction_passes_a_full_group_that_waits_for_space_c41() {
+        let disk = VirtualDisk::new();
+        let mut wal = open(&disk);
+        let entry_after = |last: &Position, bytes| Entry::after(last, Term(1), EntryKind::Command, vec![7; bytes]);
+        let mut last = Position::origin(CLUSTER);
+        for _ in 0..8 {
+            let entry = entry_after(&last, 9_000);
+            last = entry.header.position();
+            wal.push(None, None, &[entry]).unwrap();
+            wal.commit().unwrap();
+        }
+
+        let mut writer = LogWriter::new(wal);
+        writer.limit_group(10_000);
+        disk.set_free_space(Some(0));
+        writer.join(&Append { entries: vec![entry_after(&last, 18_000)], ..Append::empty(AppendSequence(1)) }).unwrap();
+        assert!(writer.commit().is_err_and(|error| error.is_no_space()));
+
+        let mut queued = [Append { compact: Some(last), ..Append::empty(AppendSequence(2)) }];
+        writer.free_space(&mut queued).unwrap();
+        writer.commit().unwrap();
+        assert_eq!((writer.wal().reader().last(), queued[0].compact), (Index(9), None));
     }
 }

@@ -26,5 +26,5 @@ pub mod text_file;
 
 /// Whether a stopped node loses nothing with this file: it is a reserve, a spare segment or an unfinished snapshot.
 pub fn only_holds_space(name: &str) -> bool {
-    crate::space::is_reserve(name) || crate::wal::is_spare(name) || crate::snapshot::is_unfinished(name)
+    storage::space::is_reserve(name) || storage::wal::is_spare(name) || storage::snapshot::is_unfinished(name)
 }

@@ -4,19 +4,19 @@
 use std::fmt;
 use std::sync::Arc;
 
+use base::metrics::Counter;
+use base::time::{Span, Time};
+use base::{limits, sabotage};
+use kv::Restored;
 use log::info;
 use protocol::format::{negotiate, Hello, HelloReply, Purpose};
 use protocol::roster::Membership;
-use protocol::snapshot::{self as wire, Chunk, Transfer};
-use protocol::{Frame, Index, NodeId};
+use protocol::snapshot::{Chunk, Transfer};
+use protocol::{snapshot as wire, Frame, Index, NodeId};
+use storage::snapshot::{Offer, Progress, SnapshotReceiver};
 
 use super::snapshot_worker::Shared;
-use crate::kv::Restored;
-use crate::metrics::Counter;
 use crate::replica::{FetchSnapshot, Input};
-use crate::snapshot::{Offer, Progress, SnapshotReceiver};
-use crate::time::{Span, Time};
-use crate::{limits, raft};
 
 /// The maximum number of outstanding chunk requests, which keep the link busy while the receiver writes.
 const CHUNKS_IN_FLIGHT_MAX: u64 = limits::SNAPSHOT_FETCH_BYTES_MAX / limits::SNAPSHOT_CHUNK_BYTES_MAX as u64;
@@ -252,7 +252,7 @@ impl SnapshotFetcher {
             return Ok(Step::Resuming(receiving, last_request));
         };
         if offset > 0 {
-            crate::mark!("node: transfer resumed");
+            base::mark!("node: transfer resumed");
             shared.recorder.add(Counter::SnapshotBytesKept, offset);
             info!(
                 "{offset} bytes of the snapshot at index {} were kept from an earlier attempt",
@@ -273,7 +273,7 @@ impl SnapshotFetcher {
         // The check must precede the rename, because a start loads the newest snapshot that it finds.
         let is_forked = receiving.configuration().is_some_and(|later| !raft::can_follow(&wanted.settled, later));
         if sabotage!(ForkedSnapshotTaken, is_forked, false) {
-            crate::mark!("node: a snapshot of another history was refused");
+            base::mark!("node: a snapshot of another history was refused");
             shared.inputs.push(Input::SnapshotRefuted(wanted.from));
             return Err("it lacks a membership change that is committed".to_owned());
         }
@@ -302,7 +302,7 @@ impl SnapshotFetcher {
         match stage {
             Ok(Step::Done(None)) => shared.inputs.push(Input::SnapshotStored),
             Ok(Step::Done(Some(restored))) => {
-                crate::mark!("node: snapshot fetched");
+                base::mark!("node: snapshot fetched");
                 shared.inputs.push(Input::SnapshotFetched(Ok((restored, wanted.offer.bytes))));
             }
             Ok(stage) => self.active = Some(Active { wanted, stage, deadline }),

@@ -4,22 +4,22 @@
 
 use std::sync::Arc;
 
+use base::limits;
+use base::metrics::Counter;
+use base::time::{Span, Time};
 use log::warn;
 use protocol::log_fetch::{LogFetch, LogPage};
 use protocol::snapshot::{Chunk, Fetch, Gone, GoneReason, Transfer};
 use protocol::{Chain, Frame, Index, NodeId, Term};
+use storage::snapshot::{Checked, Rechecks, SnapshotSender, Snapshots, Summary};
+use storage::wal::{LogReader, WalError};
 
 use super::backup_files::Backups;
 use super::download::{BackupPart, Download, Ticket, WantedPart};
 use super::log_holds::LogHolds;
 use super::pace::Throttle;
 use super::snapshot_worker::Shared;
-use crate::limits;
-use crate::metrics::Counter;
 use crate::replica::Input;
-use crate::snapshot::{Checked, Rechecks, SnapshotSender, Snapshots, Summary};
-use crate::time::{Span, Time};
-use crate::wal::{LogReader, WalError};
 
 const BUSY: &str = "too many snapshots are being fetched from this node";
 
@@ -281,7 +281,7 @@ impl SnapshotServer {
             self.throttle.spend(now, bytes, &mut shared.pace);
             match end {
                 Some(Checked { member, last, result: Ok(()) }) => {
-                    crate::mark!("node: doubted snapshot is good");
+                    base::mark!("node: doubted snapshot is good");
                     warn!(
                         "node {member} began to fetch the snapshot at index {last} {} times; the file on this node is intact: \
                          is that node's disk full, or failing?",
@@ -289,7 +289,7 @@ impl SnapshotServer {
                     );
                 }
                 Some(Checked { last, result: Err(error), .. }) => {
-                    crate::mark!("node: served snapshot found damaged");
+                    base::mark!("node: served snapshot found damaged");
                     shared.damaged(last, error.to_string());
                 }
                 None => {}

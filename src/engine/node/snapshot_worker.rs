@@ -1,19 +1,19 @@
 //! The worker that writes, fetches and serves a node's snapshot files. Each call to [`SnapshotWorker::step`] reads or writes one block
 //! per task, so the caller can do other work in between.
 
+use base::limits;
+use base::metrics::Recorder;
+use base::time::{Span, Time};
+use kv::{Reader, Retired};
 use log::warn;
 use protocol::Index;
+use storage::snapshot::{Snapshots, Taker};
 
 use super::pace::Pace;
 use super::snapshot_fetcher::SnapshotFetcher;
 use super::snapshot_server::SnapshotServer;
 use super::snapshot_writer::SnapshotWriter;
-use crate::kv::{Reader, Retired};
-use crate::limits;
-use crate::metrics::Recorder;
 use crate::replica::Input;
-use crate::snapshot::{Snapshots, Taker};
-use crate::time::{Span, Time};
 
 /// Options for writing and transferring snapshots.
 #[derive(Clone, Copy, Debug)]

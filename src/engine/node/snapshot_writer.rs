@@ -2,15 +2,15 @@
 //! log syncs and client reads. The limit does not apply while the snapshot holds memory that is needed (C-21), or
 //! while a fetch waits for it (C-41).
 
+use base::metrics::Counter;
+use base::time::{Span, Time};
+use kv::Reader;
 use log::info;
+use storage::snapshot::{IncrementalWriter, Progress, SnapshotError, Summary};
 
 use super::pace::Throttle;
 use super::snapshot_worker::Shared;
-use crate::kv::Reader;
-use crate::metrics::Counter;
 use crate::replica::{Input, NotTaken, SnapshotFile, TakeSnapshot};
-use crate::snapshot::{IncrementalWriter, Progress, SnapshotError, Summary};
-use crate::time::{Span, Time};
 
 /// A snapshot that waits for its rate limit checks this often whether it has become urgent.
 const URGENCY_CHECK: Span = Span::millis(50);
@@ -82,7 +82,7 @@ impl SnapshotWriter {
 /// Records a finished snapshot and removes old ones. The previous snapshot becomes the fallback (C-41).
 fn finished(summary: &Summary, shared: &mut Shared) -> SnapshotFile {
     let Summary { position, bytes, keys, .. } = *summary;
-    crate::mark!("node: snapshot taken");
+    base::mark!("node: snapshot taken");
     shared.recorder.count(Counter::SnapshotsTaken);
     info!("took a snapshot at index {}: {keys} keys, {bytes} bytes", position.id.index);
     shared.prune();

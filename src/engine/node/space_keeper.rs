@@ -1,20 +1,20 @@
 //! Carries out the rule for disk space (C-41): measures the node's files a few times per second, lets the fallback
 //! and the spare files yield, and sends the replica its part of the plan.
 
+use base::time::{Span, Time};
+use base::{disk, limits, sabotage};
 use log::debug;
 use protocol::disk::MemberVolume;
 use protocol::message::Capacity;
 use protocol::Index;
+use raft::{HeldFor, Retention};
+use storage::snapshot::{Progress, ReadBack, SnapshotError};
+use storage::space::{Plan, Sizes, Space, SpaceReport, Usage};
+use storage::wal::{LogReader, Preparer, Wal};
 
 use super::snapshot_worker::{Shared, SnapshotWorker};
 use super::space_record::{Needs, SpaceRecord};
-use crate::raft::{HeldFor, Retention};
 use crate::replica::{Input, SpaceLimits, StateSize};
-use crate::snapshot::{Progress, ReadBack, SnapshotError};
-use crate::space::{Plan, Sizes, Space, SpaceReport, Usage};
-use crate::time::{Span, Time};
-use crate::wal::{LogReader, Preparer, Wal};
-use crate::{disk, limits};
 
 const POLL: Span = Span::millis(limits::SPACE_POLL_MS);
 const BUSY_POLL: Span = Span::millis(limits::SPACE_BUSY_POLL_MS);
@@ -338,7 +338,7 @@ impl SpaceKeeper {
             Ok(Progress::More) => return,
             Ok(Progress::Abandoned) => {}
             Ok(Progress::Done(())) => {
-                crate::mark!("node: fallback yielded");
+                base::mark!("node: fallback yielded");
                 debug!("the snapshot at index {index} was read back, and all other snapshots are removed");
                 self.verified = index;
                 self.limits.retention.verified = index;
@@ -366,7 +366,7 @@ impl SpaceKeeper {
 
     fn fail(&mut self, index: Index, error: &SnapshotError, shared: &mut Shared) {
         if error.is_corruption() || error.is_not_found() {
-            crate::mark!("node: snapshot found damaged when read back");
+            base::mark!("node: snapshot found damaged when read back");
             shared.damaged(index, error.to_string());
         } else {
             self.failure = Some(error.to_string());

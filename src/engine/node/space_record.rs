@@ -12,11 +12,11 @@
 
 use std::path::{Path, PathBuf};
 
+use base::disk::{Disk, Failed};
 use protocol::disk::MemberVolume;
 use protocol::{Incarnation, NodeId};
 
 use super::text_file;
-use crate::disk::{Disk, Failed};
 
 const NAME: &str = "space";
 const HEAD: &str = "raftkv space 1\n";

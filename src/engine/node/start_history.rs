@@ -16,12 +16,12 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use base::disk::{Disk, Failed};
 use log::warn;
 use protocol::format::{Life, Start};
 use protocol::{Incarnation, NodeId};
 
 use super::text_file;
-use crate::disk::{Disk, Failed};
 use crate::replica::Seen;
 
 pub const NAME: &str = "starts";
@@ -111,8 +111,9 @@ fn parse(lines: &str) -> Option<(Life, Vec<Seen>)> {
 
 #[cfg(test)]
 mod tests {
+    use base::disk::VirtualDisk;
+
     use super::*;
-    use crate::disk::VirtualDisk;
 
     const DIR: &str = "/node";
 

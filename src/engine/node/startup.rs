@@ -5,22 +5,20 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use base::disk::Disk;
+use base::exit;
+use base::limits::memory::Budgets;
+use kv::{Prediction, Restored, Store, Users};
 use log::info;
 use protocol::format::ClusterIdentity;
 use protocol::roster::Membership;
 use protocol::{Incarnation, Index, Position};
-
-use crate::disk::Disk;
-use crate::exit;
-use crate::kv::{Prediction, Restored, Store, Users};
-use crate::limits::memory::Budgets;
-use crate::raft;
-use crate::replica::{self, SnapshotFile};
-use crate::snapshot::{self, RunBoth, SnapshotError, Snapshots, Summary};
-use crate::wal::{self, Directory, LogReader, Wal, WalError};
+use storage::snapshot::{self, RunBoth, SnapshotError, Snapshots, Summary};
+use storage::wal::{self, Directory, LogReader, Wal, WalError};
 
 use super::download::entries_after;
 use super::start_history::Starts;
+use crate::replica::{self, SnapshotFile};
 
 /// A node's storage after recovery.
 pub struct Storage {
@@ -221,8 +219,9 @@ impl std::error::Error for StorageError {}
 
 #[cfg(test)]
 mod tests {
+    use base::disk::VirtualDisk;
+
     use super::*;
-    use crate::disk::VirtualDisk;
 
     /// Damaged snapshots are kept forever, so their presence must not be blamed for every later error.
     #[test]

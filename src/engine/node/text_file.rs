@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 
-use crate::disk::{self, Disk, Failed, File, Standbys};
+use base::disk::{self, Disk, Failed, File, Standbys};
 
 /// The maximum size of a valid file.
 const BYTES_MAX: u64 = 64 * 1024;

@@ -3,14 +3,14 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use kv::{Outcome, Users};
 use protocol::command::{Command, Leases};
 use protocol::users::Rights;
 use protocol::{EntryId, Index, Sequence, SessionId, UserId};
+use raft::Proposal;
 
 use super::effects::WriteResult;
 use super::Replica;
-use crate::kv::{Outcome, Users};
-use crate::raft::Proposal;
 
 /// The newest user table that a node knows. Logins, status and administration use this table; reads and writes use the state machine's.
 #[derive(Clone, Debug, Default)]
@@ -147,15 +147,15 @@ impl Replica {
 
 #[cfg(test)]
 mod tests {
+    use base::time::Time;
+    use kv::{Prediction, Store};
     use protocol::format::ClusterIdentity;
     use protocol::users::{UserAction, UserChange};
     use protocol::{ClusterId, Entry, EntryKind, Position, Term};
+    use raft::TermRun;
 
     use super::*;
-    use crate::kv::{Prediction, Store};
-    use crate::raft::{self, TermRun};
     use crate::replica::{Recovered, Settings};
-    use crate::time::Time;
 
     #[test]
     fn a_node_that_restarts_knows_the_users_in_its_log_c59() {

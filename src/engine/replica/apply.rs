@@ -1,20 +1,19 @@
 //! Applies committed entries to the state machine and replies to the clients that wait for them.
 
+use base::time::Time;
+use base::{exit, limits, sabotage};
+use kv::sessions::Origin;
+use kv::{Outcome, Reply, Store};
 use protocol::command::Command;
 use protocol::reply::Reason;
 use protocol::roster::Membership;
 use protocol::{Entry, EntryHeader, EntryKind, Index};
+use raft::{Raft, AFTER_TRANSFER};
 
 use super::effects::{Completion, Effects, Mark, Stop, WriteResult};
 use super::messages::PeerMessage;
 use super::pending::{Committed, Release};
 use super::{Phase, Replica};
-use crate::exit;
-use crate::kv::sessions::Origin;
-use crate::kv::{Outcome, Reply, Store};
-use crate::limits;
-use crate::raft::{Raft, AFTER_TRANSFER};
-use crate::time::Time;
 
 impl Replica {
     /// Processes Raft's `Ready`: moves the I/O work into `effects` and applies the committed entries.

@@ -3,6 +3,10 @@
 
 use std::collections::BTreeSet;
 
+use base::limits;
+use base::limits::thresholds::{RESULTS_SHARE, SHORT_DISK_RESULT_BYTES_MAX};
+use base::time::{Span, Time};
+use kv::Store;
 use protocol::accesses::{Access, AccessKind};
 use protocol::command::Command;
 use protocol::memory::{MemoryReport, MEMORY_REPORT_LEVEL};
@@ -12,13 +16,9 @@ use protocol::roles::AuthChange;
 use protocol::transaction::{Expiry, Ttl};
 use protocol::users::UserAction;
 use protocol::SessionId;
+use raft::{Proposal, Raft};
 
 use super::{ConditionChange, Effects, Phase, Replica};
-use crate::kv::Store;
-use crate::limits;
-use crate::limits::thresholds::{RESULTS_SHARE, SHORT_DISK_RESULT_BYTES_MAX};
-use crate::raft::{Proposal, Raft};
-use crate::time::{Span, Time};
 
 /// A store that has just become full still accepts updates that enlarge a value by this many bytes, such as the
 /// heartbeats of Kubernetes.
@@ -366,7 +366,12 @@ mod tests {
     use protocol::Index;
 
     use super::*;
-    use crate::kv::for_tests::execute;
+
+    fn execute(store: &mut Store, command: &Command<'_>) {
+        let revision = store.applied().next();
+        store.execute(revision, Default::default(), command);
+        store.publish(revision);
+    }
 
     fn store() -> Store {
         let mut store = Store::new();

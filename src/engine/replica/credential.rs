@@ -4,12 +4,11 @@
 //! write carries a [`Credential`] to the leader, which checks it against the current users.
 
 use bytes::{Buf, Bytes};
+use kv::Users;
 use protocol::command::Command;
 use protocol::password::PasswordHash;
 use protocol::users::UserAction;
 use protocol::UserId;
-
-use crate::kv::Users;
 
 /// The feature level that a leader needs to receive a command with a [`Credential::prefix`].
 pub(super) const CREDENTIAL_LEVEL: u32 = 8;

@@ -3,7 +3,10 @@
 use std::sync::Arc;
 use std::vec::Drain;
 
+use base::limits::memory::Budgets;
+use base::time::{Span, Time};
 use bytes::Bytes;
+use kv::{Changes, Contents, Fate, NamedLeaseQuery, NamedLeases, Outcome, Restored, Retired, Users};
 use protocol::format::{ClusterIdentity, Hello, Life, Member, Start};
 use protocol::forward::{ForwardResult, Write};
 use protocol::member_calls::{CallError, MemberCall};
@@ -15,15 +18,12 @@ use protocol::roster::{Description, Membership};
 use protocol::{
     Chain, ClusterId, EntryId, Incarnation, Index, NodeId, Position, RequestId, Sequence, SessionId, UserId,
 };
+use raft::Tuning;
 
-use crate::kv::{Changes, Contents, Fate, NamedLeaseQuery, NamedLeases, Outcome, Restored, Retired, Users};
-use crate::limits::memory::Budgets;
-use crate::raft::{self, Tuning};
 use crate::replica::credential::Credential;
 use crate::replica::enrolment::{Enrolment, InitialFlags};
 use crate::replica::messages::{Control, PeerMessage};
 use crate::replica::recent_changes::RecentChanges;
-use crate::time::{Span, Time};
 
 /// The replica's settings, fixed at startup.
 #[derive(Clone, Debug)]

@@ -1,16 +1,17 @@
 //! Raises the cluster's feature level before the log holds an entry that older versions cannot read (C-36, C-49).
 
+use base::sabotage;
+use base::time::Time;
 use protocol::command::{Command, KEEP_LEASES_LEVEL};
 use protocol::format::Member;
 use protocol::reply::Reason;
 use protocol::roster::Membership;
 use protocol::timeline::STAMPS_LEVEL;
 use protocol::users::{UserAction, UserChange, TOKEN_TTL_LEVEL, USERS_LEVEL};
+use raft::{ChangeRefused, Raft};
 
 use super::effects::NotChanged;
 use super::{Phase, Replica};
-use crate::raft::{ChangeRefused, Raft};
-use crate::time::Time;
 
 /// The level that a cluster with history or the etcd port reaches by itself. A higher level waits for its first use, so
 /// that an upgrade alone does not prevent a downgrade.

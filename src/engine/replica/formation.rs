@@ -19,6 +19,11 @@ mod waiting;
 
 use std::sync::Arc;
 
+use base::compact::{self, SmallMap, SmallSet};
+use base::limits::IDENTITY_RESEND_MS;
+use base::sabotage;
+use base::time::{Span, Time};
+use kv::provisional;
 use protocol::configuration::MEMBERS_LEVEL;
 use protocol::format::{ClusterIdentity, Hello, Member};
 use protocol::message::{Envelope, Message};
@@ -28,10 +33,6 @@ use protocol::{ClusterId, Incarnation, NodeId, Term};
 use super::effects::Settings;
 use super::refusal::Refusal;
 use super::start_records::StartRecords;
-use crate::compact::{self, SmallMap, SmallSet};
-use crate::kv::provisional;
-use crate::limits::IDENTITY_RESEND_MS;
-use crate::time::{Span, Time};
 use callers::Callers;
 use enrolled::Enrolled;
 pub(crate) use hello::{advertised, is_known_by_url};

@@ -7,17 +7,17 @@ mod late;
 
 use std::collections::VecDeque;
 
+use base::limits;
+use base::time::{Span, Time};
+use kv::Outcome;
 use protocol::command::{Command, Leases, LEASES_KEPT_MAX};
 use protocol::message::Capacity;
 use protocol::reply::Reason;
 use protocol::{EntryId, EntryKind, Index, LogTime, SessionId, Term, UserId};
+use raft::Proposal;
 
 use super::effects::{ReplyTo, WriteResult};
 use super::{Phase, Replica};
-use crate::kv::Outcome;
-use crate::limits;
-use crate::raft::Proposal;
-use crate::time::{Span, Time};
 
 /// Pending lease renewals.
 #[derive(Debug)]

@@ -6,16 +6,16 @@
 
 use std::collections::VecDeque;
 
+use base::limits;
+use base::time::{Span, Time};
 use protocol::member_calls::{CallError, Done, MemberBody, MemberCall, MemberMessage};
 use protocol::roster::ROSTER_LEVEL;
 use protocol::{EntryId, NodeId};
+use raft::Raft;
 
 use super::effects::{Called, Change, Completion, MemberChange, NotChanged, ReplyTo};
 use super::roster::{self, Step};
 use super::{Control, Replica};
-use crate::limits;
-use crate::raft::Raft;
-use crate::time::{Span, Time};
 
 #[derive(Debug)]
 pub(super) struct MemberCalls {

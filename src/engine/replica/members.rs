@@ -1,19 +1,18 @@
 //! Membership changes (C-29, C-32, C-33, C-35), both those that an operator requests and those that the leader makes automatically. Each
 //! change is one entry, and the next change waits until that entry is committed.
 
+use base::time::{Span, Time};
+use base::{compact, limits, sabotage};
 use protocol::configuration::{Learner, RemovedDisk, MEMBERS_LEVEL};
 use protocol::format::Member;
 use protocol::roster::Membership;
 use protocol::{EntryId, Incarnation, NodeId};
+use raft::{ChangeRefused, Raft};
 
 use super::effects::{Change, Completion, Effects, MemberChange, NotChanged, ReplyTo};
 use super::formation::Waiting;
 use super::messages::PeerMessage;
 use super::{roster, Phase, Replica};
-use crate::compact;
-use crate::limits;
-use crate::raft::{ChangeRefused, Raft};
-use crate::time::{Span, Time};
 
 /// The state of membership changes in progress.
 #[derive(Clone, Copy, Debug, Default)]

@@ -95,10 +95,11 @@ pub use roster::{awaits_promotion, is_listed_as_learner, peer_addresses};
 pub use stale_disks::REMOVED_FOR_DEPLOYERS;
 pub use waits::{Wait, Waits};
 
-use crate::kv::{provisional, Store};
-use crate::limits;
-use crate::raft::{self, Raft};
-use crate::time::Time;
+use base::limits;
+use base::time::Time;
+use kv::{provisional, Store};
+use raft::Raft;
+
 use capacity::OwnCapacity;
 use clock::Clock;
 use expiry::ExpirySchedule;
@@ -461,7 +462,7 @@ impl Replica {
     }
 
     /// Returns the entry vector of an append or a message for reuse, once its entries are written or sent
-    /// ([`Raft::give_back`](crate::raft::Raft::give_back)).
+    /// ([`Raft::give_back`](raft::Raft::give_back)).
     pub fn give_back(&mut self, entries: Vec<Entry>) {
         if let Phase::Member(raft) = &mut self.phase {
             raft.give_back(entries);

@@ -10,10 +10,10 @@
 
 use std::collections::VecDeque;
 
+use base::time::Time;
 use protocol::{EntryId, Index, Term};
 
 use super::effects::ReplyTo;
-use crate::time::Time;
 
 /// The waiting writes. Slot `i` belongs to index `base + i`; an index that no client waits for has an empty slot.
 #[derive(Debug)]

@@ -5,7 +5,12 @@ mod atomic;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, TryLockError};
 
+use base::account::Account;
+use base::limits;
+use base::time::{Span, Time};
 use health::{Finding, Kind, Voters};
+use kv::sessions::SessionCounts;
+use kv::Deadlines;
 use protocol::disk::{DiskReport, MemberVolume};
 use protocol::format::Member;
 use protocol::history::HistoryStatus;
@@ -26,11 +31,6 @@ use super::read_lease::ReadLease;
 use super::readiness::{self, Facts, Lag};
 use super::stalls::Condition;
 use super::waits::Waits;
-use crate::account::Account;
-use crate::kv::sessions::SessionCounts;
-use crate::kv::Deadlines;
-use crate::time::{Span, Time};
-use crate::{limits, raft};
 use atomic::Packed;
 pub(super) use atomic::Words;
 

@@ -4,12 +4,12 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use base::time::Time;
 use protocol::format::ClusterIdentity;
 use protocol::message::{Envelope, Message, READ_LEASE_LEVEL};
 
 use super::effects::Effects;
 use super::{formation, Phase, Replica};
-use crate::time::Time;
 
 /// How a leader permits linearizable reads: the setting `reads`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

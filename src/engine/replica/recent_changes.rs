@@ -7,14 +7,14 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use base::compact::SmallSet;
+use base::limits;
+use kv::Changes;
 use protocol::message::{Message, WATCHED_LEVEL};
 use protocol::{Index, NodeId};
 
 use super::effects::{Completion, Effects};
 use super::Replica;
-use crate::compact::SmallSet;
-use crate::kv::Changes;
-use crate::limits;
 
 /// The changes after a revision, in blocks, oldest first. Each io loop with watches has its own copy, and the copies share the blocks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

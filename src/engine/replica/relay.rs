@@ -13,7 +13,10 @@ mod queue;
 
 use std::sync::Arc;
 
+use base::limits::forwarding::{FORWARDED_BYTES_MAX, FORWARD_RESULT_BYTES_MAX, WRITE_MS};
+use base::time::{Span, Time};
 use bytes::Bytes;
+use kv::Executed;
 use protocol::command::Command;
 use protocol::forward::{ForwardResult, Write, FORWARD_LEVEL};
 use protocol::history::{HistoryAction, HISTORY_LEVEL};
@@ -21,14 +24,11 @@ use protocol::message::{Envelope, Message};
 use protocol::program::{Op, Property, DATED_LEVEL};
 use protocol::reply::Reason;
 use protocol::{Entry, EntryHeader, EntryKind, Index, NodeId, RequestId, SessionId, Term};
+use raft::Proposal;
 
 use super::credential::{Credential, CREDENTIAL_LEVEL};
 use super::waiting::Waiting;
 use super::{as_of, Completion, ConnectionId, Effects, Phase, Replica, ReplyTo, WriteResult};
-use crate::kv::Executed;
-use crate::limits::forwarding::{FORWARDED_BYTES_MAX, FORWARD_RESULT_BYTES_MAX, WRITE_MS};
-use crate::raft::Proposal;
-use crate::time::{Span, Time};
 use intake::Intake;
 pub(super) use queue::Relayed;
 use queue::{Queue, Route, WAITS_FOR_APPLY};

@@ -1,10 +1,14 @@
 //! Handles requests from the io loops, including their deadlines and replies.
 
+use base::sabotage;
+use base::time::Time;
+use kv::memory_policy::Fit;
 use protocol::command::{self, Command};
 use protocol::reply::Reason;
 use protocol::request::ViewId;
 use protocol::users::{TOKEN_TTL_LEVEL, USERS_LEVEL};
 use protocol::{EntryKind, Index, NodeId, UserId};
+use raft::{Proposal, ProposeError, Raft};
 
 use super::credential::may_change_password;
 use super::effects::{Completion, Effects, ReplyTo, Request, WriteResult};
@@ -14,9 +18,6 @@ use super::reads::Reader;
 use super::relay::{Relayed, RELAY};
 use super::waiting::Waiting;
 use super::{Credential, Hold, Phase, Replica};
-use crate::memory::Fit;
-use crate::raft::{self, Proposal, ProposeError, Raft};
-use crate::time::Time;
 
 impl Replica {
     pub(super) fn request(&mut self, now: Time, request: Request) {

@@ -3,14 +3,13 @@
 
 use core::net::IpAddr;
 
+use base::{compact, limits, sabotage};
 use protocol::configuration::Configuration;
 use protocol::member_calls::{CallError, MemberCall};
 use protocol::roster::{address, peer_address, Description, Listing, Membership, ROSTER_LEVEL};
 use protocol::NodeId;
 
 use super::effects::MemberChange;
-use crate::compact;
-use crate::limits;
 
 /// The leader's action for a call.
 #[derive(Clone, Debug, PartialEq, Eq)]

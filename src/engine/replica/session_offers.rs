@@ -1,16 +1,16 @@
 //! Answers a client's request for a session (C-53). Where possible, the leader saves log entries by offering a session that is good for a
 //! single write. Otherwise it opens an ordinary session.
 
+use base::time::Time;
+use kv::Outcome;
 use protocol::command::{Command, SINGLE_WRITE_LEVEL};
 use protocol::message::Capacity;
 use protocol::EntryKind;
+use raft::Proposal;
 
 use super::effects::WriteResult;
 use super::waiting::Waiting;
 use super::Replica;
-use crate::kv::Outcome;
-use crate::raft::Proposal;
-use crate::time::Time;
 
 /// The leader's choice in reply to [`Command::OfferSession`].
 enum Offer {

@@ -4,7 +4,7 @@
 
 use std::ops::AddAssign;
 
-use crate::time::{Span, Time};
+use base::time::{Span, Time};
 
 /// The cost of replaying an entry, beyond its bytes. An entry is decoded and its key is searched for, whereas a loaded key is only appended.
 const ENTRY_COST: u64 = 512;

@@ -3,9 +3,8 @@
 //! A file is smaller than the memory of the keys and the history, except that it repeats the key in each change. Below
 //! feature level 7, it also repeats the values of the existing keys.
 
+use kv::{HistorySize, Store, StoreMemory};
 use protocol::configuration::RECORDED_LEVEL;
-
-use crate::kv::{HistorySize, Store, StoreMemory};
 
 /// The estimated parts of a snapshot, in bytes.
 #[derive(Clone, Copy, Debug)]

@@ -3,11 +3,15 @@
 
 use std::sync::Arc;
 
+use base::time::{Span, Time};
+use base::{exit, limits};
+use kv::{Contents, Restored};
 use protocol::command::Command;
 use protocol::reply::Reason;
 use protocol::request::ViewId;
 use protocol::roster::Membership;
 use protocol::{Entry, EntryKind, Index, LogTime, Position};
+use raft::{Installed, Proposal, Raft};
 
 use super::effects::{
     Completion, Effects, FetchSnapshot, Mark, NotTaken, ReplyTo, SnapshotFile, SpaceLimits, Stop, TakeSnapshot,
@@ -16,11 +20,6 @@ use super::effects::{
 use super::snapshot_schedule::{load_cost, Replay, Schedule, Threshold};
 use super::snapshot_size::SnapshotSize;
 use super::{Phase, Replica, StateSize};
-use crate::exit;
-use crate::kv::{Contents, Restored};
-use crate::limits;
-use crate::raft::{self, Installed, Proposal, Raft};
-use crate::time::{Span, Time};
 
 /// The newest snapshot, the snapshot in progress, and the clients that wait for one.
 #[derive(Debug, Default)]

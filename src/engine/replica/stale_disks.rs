@@ -1,20 +1,20 @@
 //! Detects stale data directories: copies, restored backups and rollbacks that lack acknowledged data (C-38, C-78). Only a leader may declare
 //! a directory stale because of its start history. `node/links/copy_check.rs` detects copies by address.
 
+use base::time::Time;
+use base::{exit, sabotage};
 use protocol::format::Hello;
 use protocol::message::{Envelope, Message};
 use protocol::reply::Reason;
 use protocol::roster::Membership;
 use protocol::starts::StartReport;
 use protocol::NodeId;
+use raft::Raft;
 
 use super::effects::{Effects, Mark, Seen, Stop};
 use super::formation::{advertised, is_known_by_url};
 use super::refusal::PERMANENT_REFUSAL;
 use super::{Phase, Refusal, Replica};
-use crate::exit;
-use crate::raft::{self, Raft};
-use crate::time::Time;
 
 /// The lowest feature level at which nodes exit on [`Refusal::ShortLog`].
 const SHORT_LOG_LEVEL: u32 = 3;

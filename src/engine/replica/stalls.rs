@@ -6,17 +6,17 @@
 
 use std::collections::VecDeque;
 
+use base::compact::SmallMap;
+use base::time::{Span, Time};
+use base::{limits, sabotage};
 use protocol::disk::{DiskReport, MemberVolume, DISK_REPORT_LEVEL};
 use protocol::format::Member;
 use protocol::message::Capacity;
 use protocol::{Index, NodeId};
+use raft::{lacks_space, Append, AppendSequence, Raft};
 
 use super::volumes::Present;
 use super::{ConditionChange, Control, Effects, Phase, Replica};
-use crate::compact::SmallMap;
-use crate::limits;
-use crate::raft::{lacks_space, Append, AppendSequence, Raft};
-use crate::time::{Span, Time};
 
 const OVERDUE: Span = Span::millis(limits::SYNC_OVERDUE_MS);
 const HUNG: Span = Span::millis(limits::SYNC_HUNG_MS);

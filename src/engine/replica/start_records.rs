@@ -1,6 +1,7 @@
 //! Records each member's latest *run* (process start) that a leader has accepted, in order to detect copied or restored data directories
 //! (C-38). A node must not vote with such a directory, because it lacks everything acknowledged since the copy was made.
 
+use base::sabotage;
 use protocol::configuration::Configuration;
 use protocol::format::{Hello, Life, Start};
 use protocol::NodeId;

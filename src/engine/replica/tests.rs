@@ -1,18 +1,18 @@
 //! Tests with in-memory clusters of replicas. Messages and appends are delivered at once unless a test holds them.
 
+use base::compact::{SmallMap, SmallSet};
+use base::limits::memory::Budgets;
+use base::limits::{VIEWS_MAX, VIEW_IDLE_MS};
+use base::time::Span;
+use kv::{Outcome, Retired};
 use protocol::command::Command;
 use protocol::format::Member;
 use protocol::message::AppendEntries;
 use protocol::reply::Reason;
 use protocol::{Entry, EntryHeader, EntryId, EntryKind, Index, NodeId, RequestId, Round, Sequence, SessionId, Term};
+use raft::Tuning;
 
 use super::*;
-use crate::compact::{SmallMap, SmallSet};
-use crate::kv::{Outcome, Retired};
-use crate::limits::memory::Budgets;
-use crate::limits::{VIEWS_MAX, VIEW_IDLE_MS};
-use crate::raft::Tuning;
-use crate::time::Span;
 
 mod changes;
 mod expiry;

@@ -1,11 +1,11 @@
 //! Leadership transfer, on an operator's request or before this node stops (C-39).
 
+use base::time::Time;
 use protocol::NodeId;
+use raft::Raft;
 
 use super::effects::{Completion, Effects, NotLed, ReplyTo};
 use super::{Phase, Replica};
-use crate::raft::Raft;
-use crate::time::Time;
 
 /// The feature level from which nodes know TIMEOUT_NOW.
 const TRANSFER_LEVEL: u32 = 1;

@@ -6,20 +6,20 @@
 
 use std::collections::VecDeque;
 
+use base::time::{Span, Time};
+use base::{limits, sabotage};
+use kv::memory_policy::{allowed_history, free_for_history};
+use kv::HistoryLimit;
 use protocol::command::Command;
 use protocol::forward::Write;
 use protocol::history::{HistoryAction, HISTORY_LEVEL};
 use protocol::message::{Envelope, Message};
 use protocol::{EntryId, EntryKind, Index, LogTime, UserId};
+use raft::{Proposal, Raft};
 
 use super::feature_level::Raised;
 use super::snapshot_size::history_in_file;
 use super::{Effects, Phase, Replica};
-use crate::kv::HistoryLimit;
-use crate::limits;
-use crate::memory::{allowed_history, free_for_history};
-use crate::raft::{Proposal, Raft};
-use crate::time::{Span, Time};
 
 /// The number of a forwarded compaction. No queued write has it, so the leader's reply is ignored.
 const UNANSWERED: u64 = u64::MAX;
@@ -177,7 +177,7 @@ impl Replica {
         // A removal turns keys into history at once, so only a limit on their sum is still valid after it.
         let allowed = snapshot_max.map(|max| state.history_within(max));
         let Some(allowed) = allowed.filter(|allowed| state.history_bytes > *allowed) else { return Index(0) };
-        crate::mark!("replica: history yielded to the disk");
+        base::mark!("replica: history yielded to the disk");
         self.store.compaction_to_keep(HistoryLimit::Measured(history_in_file(&self.store), with_slack(allowed)))
     }
 
@@ -228,7 +228,7 @@ impl Replica {
         let Some((leader, term)) = self.raft().and_then(|raft| Some((raft.leader()?, raft.term()))) else { return };
         if leader != self.settings.id {
             if self.formation.has_member(leader) && self.formation.supports_level(leader, HISTORY_LEVEL) {
-                crate::mark!("replica: follower asked for a compaction");
+                base::mark!("replica: follower asked for a compaction");
                 let write = Write { user: UserId::LOCAL, body: body.into(), ..Write::default() };
                 let envelope = self.formation.envelope(leader, Message::Forward { number: UNANSWERED, write });
                 effects.messages.push(Envelope { term, ..envelope }.into());
@@ -238,7 +238,7 @@ impl Replica {
         let is_raised = matches!(self.raise_level(now, HISTORY_LEVEL), Ok(Raised::Recorded));
         let is_ready = is_raised && (action != HistoryAction::On || self.log_time_if_wrong(now));
         if let (Phase::Member(raft), true) = (&mut self.phase, is_ready) {
-            crate::mark!("replica: history trimmed");
+            base::mark!("replica: history trimmed");
             let proposal = Proposal { user: UserId::LOCAL, ..Proposal::own(EntryKind::Command, body) };
             self.trimming.last = raft.append_as_leader(now, proposal).ok();
         }

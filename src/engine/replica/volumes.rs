@@ -3,12 +3,11 @@
 //! A connected member reports its own volume. That of an absent one is known from the record of the previous process,
 //! or from another member, and the newest of those figures holds.
 
+use base::compact::SmallMap;
+use base::limits;
+use base::time::{Span, Time};
 use protocol::disk::{DiskReport, MemberVolume};
 use protocol::{Incarnation, NodeId};
-
-use crate::compact::SmallMap;
-use crate::limits;
-use crate::time::{Span, Time};
 
 const REPORT_GRACE: Span = Span::millis(limits::thresholds::REPORT_GRACE_MS);
 

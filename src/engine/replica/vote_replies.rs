@@ -3,11 +3,10 @@
 //! A message is addressed to a node id, but a vote is granted based on the log in one particular data directory. While a reply is unsent, a
 //! process with the same node id and a different disk id must not take over the connection.
 
+use base::compact::SmallMap;
 use protocol::message::{Envelope, Message};
 use protocol::{Incarnation, NodeId};
-
-use crate::compact::SmallMap;
-use crate::raft::{Append, AppendSequence};
+use raft::{Append, AppendSequence};
 
 /// The candidates with an unsent reply.
 #[derive(Debug, Default)]

@@ -7,14 +7,14 @@
 
 use std::collections::VecDeque;
 
+use base::limits;
+use base::time::Time;
 use protocol::Index;
+use raft::Proposal;
 
 use super::effects::ReplyTo;
 use super::group_commit::{GroupCommit, Hold};
 use super::Credential;
-use crate::limits;
-use crate::raft::Proposal;
-use crate::time::Time;
 
 /// A write that was not proposed yet.
 #[derive(Debug)]
@@ -148,10 +148,10 @@ impl WaitingWrites {
 
 #[cfg(test)]
 mod tests {
+    use base::time::Span;
     use protocol::{EntryKind, RequestId, Sequence, SessionId};
 
     use super::*;
-    use crate::time::Span;
 
     const AT: Time = Time(1_000_000_000);
 

@@ -5,6 +5,9 @@
 
 use std::fmt;
 
+use base::limits;
+use base::time::Span;
+use kv::Users;
 use protocol::password::PASSWORD_BYTES_MAX;
 use protocol::reply::{Reason, Role};
 use protocol::users::NAME_BYTES_MAX;
@@ -12,10 +15,7 @@ use protocol::{Index, UserId};
 
 use super::reads::ReadKind;
 use super::{Call, Connection, Identity, Keys, Refusal, Respond, Response, Service, Tag};
-use crate::kv::Users;
-use crate::limits;
 use crate::replica::{ConnectionId, KnownUsers, Standing};
-use crate::time::Span;
 
 /// A name and a password that have to be verified. Hashing is slow, so another thread does it.
 #[derive(Clone)]

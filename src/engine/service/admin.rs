@@ -1,5 +1,6 @@
 //! Administrative requests, and their lines in the audit log (C-64).
 
+use kv::{Executed, Outcome, Users};
 use protocol::command::Command;
 use protocol::forward::ForwardResult;
 use protocol::member_calls::{CallError, MemberCall};
@@ -11,7 +12,6 @@ use protocol::{Index, NodeId, RequestId};
 
 use super::{checks, Call, Connection, Refusal, Service, Tag};
 use crate::audit::{self, AuditResult, Audited};
-use crate::kv::{Executed, Outcome, Users};
 use crate::replica::{Change, Completion, ConnectionId, NotChanged, NotLed, ReplyTo, Request, Standing, WriteResult};
 
 /// The connection id that marks a `ReplyTo` as an alias for an audited request. No real connection has this id.

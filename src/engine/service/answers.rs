@@ -5,7 +5,9 @@
 
 use std::sync::Arc;
 
+use base::limits;
 use bytes::Bytes;
+use kv::{expiry_at, NamedLeases, Outcome, Pinned};
 use protocol::forward::ForwardResult;
 use protocol::member_calls::CallError;
 use protocol::reply::{Effect, OpenLease, Reason};
@@ -18,8 +20,6 @@ use super::reads::{Read, ReadKind};
 use super::transactions::Continue;
 use super::watches::WatchId;
 use super::{Connection, Login, PendingLogin, Refusal, Respond, Response, Service};
-use crate::kv::{expiry_at, NamedLeases, Outcome, Pinned};
-use crate::limits;
 use crate::replica::{
     Called, Completion, ConnectionId, NotChanged, NotLed, ReplyTo, Request, SnapshotFile, WriteResult,
 };
@@ -156,7 +156,7 @@ impl Service {
                 let applied = pinned.applied();
                 assert!(applied >= index, "a read was permitted at {index}, but only {applied} is published");
                 if read.kind.has_output() && !has_capacity || read.is_scan() && !self.may_scan(connection) {
-                    crate::mark!("service: read postponed");
+                    base::mark!("service: read postponed");
                     read.timer.enter(if has_capacity { Phase::Scan } else { Phase::Send }, self.now);
                     read.kind.detach_keys();
                     self.postpone_read(connection, read, index);

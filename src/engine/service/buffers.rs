@@ -4,9 +4,10 @@
 //! The thread measures them after each connection's turn. It keeps and charges them while memory is ample, and
 //! otherwise frees them at once. What remains then are the reads that wait, and those get no further credits.
 
+use base::account::{Share, THREAD_BYTES};
+
 use super::charges::QUEUED_READ_BYTES;
 use super::{Answer, Service};
-use crate::account::{Share, THREAD_BYTES};
 use crate::replica::Request;
 
 /// Buffers up to this size are a part of [`THREAD_BYTES`].

@@ -2,13 +2,13 @@
 
 use core::net::{IpAddr, SocketAddr};
 
+use kv::Users;
 use protocol::accesses::Access;
 use protocol::password::PasswordHash;
 use protocol::users::Rights;
 use protocol::{Index, UserId};
 
 use super::Refusal;
-use crate::kv::Users;
 use crate::replica::Credential;
 
 /// A connection's credentials and the user that they resolve to.

@@ -1,6 +1,9 @@
 //! Charges reads, watches, replies and the results of writes to the clients' account (C-180).
 
+use base::account::{Holder, Share, LIGHT_BYTES, PREPAID_BYTES};
+use base::limits;
 use bytes::Bytes;
+use kv::Pinned;
 use protocol::command::Command;
 use protocol::program::{Instruction, Op, Property};
 use protocol::transaction::{Action, Step, Transaction, RESULTS_BYTES_MAX};
@@ -10,9 +13,6 @@ use super::logs::Submitted;
 use super::reads::{Read, ReadKind};
 use super::window::Weight;
 use super::{Answer, Connection, Service};
-use crate::account::{Holder, Share, LIGHT_BYTES, PREPAID_BYTES};
-use crate::kv::Pinned;
-use crate::limits;
 use crate::replica::ConnectionId;
 
 /// A read whose request has at most this many bytes is charged only with the queue that it is in.

@@ -1,5 +1,7 @@
 //! Validates requests before they are executed.
 
+use base::limits;
+use kv::Reader;
 use protocol::accesses::{Access, AccessKind};
 use protocol::command::Command;
 use protocol::history::HistoryAction;
@@ -9,8 +11,6 @@ use protocol::users::{Rights, UserAction, UserChange};
 use protocol::Incarnation;
 
 use super::{Connection, Refusal, Route, Service, Write};
-use crate::kv::Reader;
-use crate::limits;
 use crate::replica::Standing;
 
 /// The operator's size limits for new data. An existing key can be read, changed and removed even if it exceeds them.

@@ -1,6 +1,8 @@
 //! Reads of the history: a key's versions, the timeline, and the history's extent.
 
+use base::limits;
 use bytes::Bytes;
+use kv::{History, Pinned, Timeline, Users};
 use protocol::history::{HistoryStatus, Versions};
 use protocol::reply::Reason;
 use protocol::timeline::Span;
@@ -9,8 +11,6 @@ use protocol::watch::Change;
 use protocol::{Index, UserId};
 
 use super::{checks, Connection, Keys, Refusal, Response, Service};
-use crate::kv::{self, History, Pinned, Timeline, Users};
-use crate::limits;
 
 /// A read of the history that is answered with one page.
 #[derive(Clone, Copy, Debug)]

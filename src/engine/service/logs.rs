@@ -7,7 +7,11 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
 
+use base::account::Share;
+use base::limits::floods::{LOGGED_KEY_BYTES_MAX, PENDING_REPORT_MS};
+use base::time::{Span, Time};
 use bytes::Bytes;
+use kv::Outcome;
 use protocol::accesses::Access;
 use protocol::command::Command;
 use protocol::forward::ForwardResult;
@@ -18,13 +22,9 @@ use super::answers::Finished;
 use super::reads::Read;
 use super::window::Weight;
 use super::{Connection, Identity, Keys, Response, Service, Tag};
-use crate::account::Share;
 use crate::audit::{AuditLog, AuditResult, Audited};
-use crate::kv::Outcome;
-use crate::limits::floods::{LOGGED_KEY_BYTES_MAX, PENDING_REPORT_MS};
 use crate::replica::WriteResult;
 use crate::slow::{Ending, SlowLog, SlowRequest, Timer};
-use crate::time::{Span, Time};
 
 /// The logs about requests, which all io threads of a node share.
 #[derive(Debug, Default)]

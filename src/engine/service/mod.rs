@@ -40,20 +40,20 @@ mod writes;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use base::account::{Holdings, Ledger};
+use base::bucket::Bucket;
+use base::limits;
+use base::limits::floods::{SLOW_BURST_PER_CONNECTION, SLOW_INTERVAL_PER_CONNECTION_MS};
+use base::limits::memory::Budgets;
+use base::time::{Span, Time};
+use kv::RangeCounts;
 use protocol::{RequestId, SessionId};
 
-use crate::account::{Holdings, Ledger};
 use crate::audit::Audited;
-use crate::bucket::Bucket;
-use crate::kv::RangeCounts;
-use crate::limits;
-use crate::limits::floods::{SLOW_BURST_PER_CONNECTION, SLOW_INTERVAL_PER_CONNECTION_MS};
-use crate::limits::memory::Budgets;
 use crate::node::arena::Arena;
 use crate::node::receipt::{Explained, What};
 use crate::replica::{ConnectionId, KnownUsers, Published, ReplyTo, Request};
 use crate::slow::Timer;
-use crate::time::{Span, Time};
 pub use access::{Login, PendingLogin, Verification};
 pub use answers::Answer;
 pub use caller::{Caller, Identity, Keys};

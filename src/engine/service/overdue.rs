@@ -6,7 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use base::limits;
 use bytes::Bytes;
+use kv::Found;
 use protocol::command::Command;
 use protocol::forward::Write;
 use protocol::transaction::{Condition, Expiry, TransactionBuilder};
@@ -14,8 +16,6 @@ use protocol::{Entry, LogTime, RequestId, UserId};
 
 use super::reads::{Read, ReadKind};
 use super::{Call, Connection, Service};
-use crate::kv::Found;
-use crate::limits;
 use crate::replica::{ConnectionId, Request};
 
 /// The connection id in the `ReplyTo` of the entries that remove overdue keys. No real connection has this id.
@@ -68,7 +68,7 @@ impl Service {
 
     #[cold]
     pub(super) fn await_removal(&mut self, read: Read, keys: impl IntoIterator<Item = Bytes>) {
-        crate::mark!("node: read waited for an overdue key");
+        base::mark!("node: read waited for an overdue key");
         self.reads.next_deadline = self.reads.next_deadline.min(read.deadline);
         self.overdue.keys.extend(keys);
         self.overdue.gathered.push(Read { removes_overdue: false, ..read });

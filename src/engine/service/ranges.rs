@@ -11,9 +11,10 @@ use protocol::transaction::Expiry;
 use protocol::{Index, LogTime};
 
 use super::{Connection, Refusal, Respond, Response, Service, Tag};
-pub use crate::kv::upper_bound;
-use crate::kv::{expiry_at, Pinned, Range, RangeCounts};
-use crate::limits;
+use base::limits;
+pub use kv::upper_bound;
+use kv::{expiry_at, Pinned, Range, RangeCounts};
+
 use crate::replica::Request;
 
 /// The result of [`walk`].

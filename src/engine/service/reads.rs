@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use base::time::Time;
 use bytes::Bytes;
+use kv::{NamedLeaseQuery, Users};
 use protocol::command::Command;
 use protocol::reply::Reason;
 use protocol::request::{ReadMode, Scan, ViewId};
@@ -19,11 +21,9 @@ use super::ranges::PendingScan;
 use super::transactions::PendingTransaction;
 use super::watches::{WatchId, WatchedRange};
 use super::{checks, Answer, Call, Connection, Identity, Keys, Login, Refusal, Service, Tag};
-use crate::kv::{NamedLeaseQuery, Users};
 use crate::node::receipt::{self, What};
 use crate::replica::{ConnectionId, KnownUsers, ReplyTo, Request};
 use crate::slow::Timer;
-use crate::time::Time;
 
 /// The number of empty vectors that are kept for reuse.
 const SPARE_MAX: usize = 8;
@@ -194,7 +194,7 @@ impl Service {
         if awaits_receipt || !self.published.read_lease.permits(now) {
             return Some(Permitted::ByRound(count));
         }
-        crate::mark!("node: read by lease");
+        base::mark!("node: read by lease");
         // The read lease also covers reads that still wait for a round. They go first, so that no read overtakes another.
         while let Some((&token, _)) = self.reads.waiting.first_key_value() {
             self.reads.complete(token, Ok(Index(0)), &mut self.due);

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use kv::NamedLeases;
 use protocol::forward::ForwardResult;
 use protocol::history::{HistoryStatus, Versions};
 use protocol::member_calls::CallError;
@@ -14,7 +15,6 @@ use protocol::watch::Part;
 use protocol::{Index, NodeId};
 
 use super::Tag;
-use crate::kv::NamedLeases;
 use crate::node::download::BackupPart;
 use crate::replica::{Called, NotChanged, NotLed, SnapshotFile, WriteResult};
 
@@ -115,7 +115,7 @@ pub struct Events<'a> {
     pub count: usize,
     /// For [`Query::Revisions`](super::Query::Revisions): the first and the last revision that may have changed the range, if any.
     pub changed: Option<(Index, Index)>,
-    /// The changes, in the encoding of [`crate::kv::Changes`].
+    /// The changes, in the encoding of [`kv::Changes`].
     pub changes: &'a [u8],
     /// Batches with the same serial number are identical, so a front end can encode them once for many watches (C-47).
     pub serial: Option<u64>,

@@ -2,6 +2,7 @@
 
 mod access;
 
+use kv::{Reader, Store};
 use protocol::command::Command;
 use protocol::program::{Instruction, Op, ProgramBuilder, Property, When};
 use protocol::reply::Reason;
@@ -9,7 +10,6 @@ use protocol::request::{ReadMode, Scan, ViewId};
 use protocol::{Entry, Index, Sequence, SessionId};
 
 use super::*;
-use crate::kv::{Reader, Store};
 use crate::replica::{Completion, WriteResult};
 
 const CREDITS: u32 = 8;

@@ -2,16 +2,16 @@
 //!
 //! Most finish in one step on the pinned state. One that visits more keys starts again on a read view, and continues over several iterations.
 
+use base::limits;
+use base::time::Time;
+use kv::{Outcome, Paused, Pinned, Walks};
 use protocol::command::Command;
 use protocol::reply::{Effect, Reason};
 use protocol::request::ViewId;
 use protocol::transaction::{Transaction, RESULTS_BYTES_MAX};
 
 use super::{Refusal, Respond, Response, Service, Tag};
-use crate::kv::{self, Outcome, Paused, Pinned, Walks};
-use crate::limits;
 use crate::replica::{Request, WriteResult};
-use crate::time::Time;
 
 /// This many bytes of a transaction count as a visited key, because each step of a few bytes makes a search.
 const ENCODED_BYTES_PER_KEY: usize = 4;

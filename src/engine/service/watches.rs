@@ -13,15 +13,15 @@ mod delivery;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use base::account::{LIGHT_BYTES, WATCH_BYTES};
+use base::{limits, sabotage};
+use kv::{Changes, Cursor, Gap, Pinned, Users};
 use protocol::reply::Reason;
 use protocol::watch::{self, Part, Start};
 use protocol::{Index, RequestId, UserId};
 
 use super::ranges::{upper_bound, walk};
 use super::{Caller, Identity, Keys, Refusal, Respond, Tag};
-use crate::account::{LIGHT_BYTES, WATCH_BYTES};
-use crate::kv::{Changes, Cursor, Gap, Pinned, Users};
-use crate::limits;
 use crate::replica::{ConnectionId, RecentChanges};
 use batch::{EventBatch, SharedBatch, Sources};
 use by_range::ByRange;

@@ -1,14 +1,13 @@
 //! Submitting writes.
 
+use base::limits;
+use kv::Reader;
 use protocol::command::Command;
-use protocol::forward;
-use protocol::{Sequence, SessionId, UserId};
+use protocol::{forward, Sequence, SessionId, UserId};
 
 use super::logs::Submitted;
 use super::{Call, Connection, Keys, Refusal, Service};
 use crate::audit::{self, Audited};
-use crate::kv::Reader;
-use crate::limits;
 use crate::node::receipt::What;
 use crate::replica::{Credential, ReplyTo, Request};
 

@@ -7,11 +7,11 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use engine::kv::Changes;
-use engine::limits;
-use engine::metrics::Counter;
+use base::limits;
+use base::metrics::Counter;
 use engine::replica::ConnectionId;
 use engine::service::{Answer, Service};
+use kv::Changes;
 
 use super::{Client, Connections};
 use crate::protocols::After;

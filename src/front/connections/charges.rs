@@ -3,12 +3,12 @@
 //! Sent bytes stay charged until the transport reports that they have reached the client. That costs a system call, so
 //! transports are measured only once per sweep, unless memory is getting scarce.
 
-use engine::account::{Ledger, Share, CONNECTION_BYTES, LIGHT_BYTES, PREPAID_BYTES};
-use engine::limits;
-use engine::pool::Buffers;
+use base::account::{Ledger, Share, CONNECTION_BYTES, LIGHT_BYTES, PREPAID_BYTES};
+use base::limits;
+use base::pool::Buffers;
+use base::time::{Span, Time};
 use engine::replica::ConnectionId;
 use engine::service::{Answer, Service};
-use engine::time::{Span, Time};
 
 use super::{Accepted, Client, Connections};
 use crate::protocols::Admission;

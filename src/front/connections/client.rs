@@ -1,9 +1,9 @@
 //! The loop's state for each connection.
 
-use engine::kv::Pinned;
+use base::time::Time;
 use engine::replica::ConnectionId;
 use engine::service::{Answer, Connection, Service};
-use engine::time::Time;
+use kv::Pinned;
 
 use super::charges::Charges;
 use crate::buffers::{Input, Output};

@@ -6,12 +6,11 @@
 
 use std::cmp::Reverse;
 
-use engine::account::{Share, LIGHT_BYTES, PREPAID_BYTES};
-use engine::compact;
-use engine::limits;
-use engine::metrics::Counter;
+use base::account::{Share, LIGHT_BYTES, PREPAID_BYTES};
+use base::metrics::Counter;
+use base::time::{Span, Time};
+use base::{compact, limits};
 use engine::replica::ConnectionId;
-use engine::time::{Span, Time};
 
 use super::{Client, Connections};
 use crate::http::StreamId;

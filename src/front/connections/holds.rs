@@ -3,8 +3,7 @@
 //! The thread cannot know what a change will be needed for before it has received the change. So while it has clients,
 //! it holds every compaction until it has seen it, and then releases what none of them needs.
 
-use engine::kv;
-use engine::time::{Span, Time};
+use base::time::{Span, Time};
 use protocol::Index;
 
 use super::Connections;

@@ -1,8 +1,8 @@
 //! The loop's part in rate limits: it resumes the requests that have waited, and counts bytes (C-142, C-143).
 
-use engine::limits::floods::LIMITED_AFTER_END_MS;
-use engine::pool::Buffers;
-use engine::time::{Span, Time};
+use base::limits::floods::LIMITED_AFTER_END_MS;
+use base::pool::Buffers;
+use base::time::{Span, Time};
 
 use super::{Client, Connections};
 

@@ -2,9 +2,9 @@
 
 use core::net::SocketAddr;
 
-use engine::kv::Users;
+use base::time::Time;
 use engine::replica::ConnectionId;
-use engine::time::Time;
+use kv::Users;
 use protocol::{SessionId, UserId};
 
 use super::{Client, Connections};

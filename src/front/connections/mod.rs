@@ -27,17 +27,17 @@ mod writing;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use engine::account::PREPAID_BYTES;
-use engine::kv::Reader;
-use engine::limits;
-use engine::limits::memory::Budgets;
-use engine::metrics::{Counter, Measure, Recorder};
+use base::account::PREPAID_BYTES;
+use base::limits;
+use base::limits::memory::Budgets;
+use base::metrics::{Counter, Measure, Recorder};
+use base::pool::Buffers;
+use base::time::{Span, Time};
 use engine::node::receipt::Explained;
-use engine::pool::Buffers;
 use engine::replica::{Completion, ConnectionId, Published, Request};
 use engine::service::{Answer, Caller, Connection, RequestLogs, Service};
 use engine::slow::Ending;
-use engine::time::{Span, Time};
+use kv::Reader;
 use protocol::NodeId;
 
 use self::client::{Client, Clients};

@@ -1,10 +1,10 @@
 //! Reads sockets, lets the front ends decode, and pauses the connections that cannot continue.
 
-use engine::limits;
-use engine::metrics::Counter;
+use base::limits;
+use base::metrics::Counter;
+use base::time::Time;
 use engine::replica::ConnectionId;
 use engine::service::Permitted;
-use engine::time::Time;
 use log::debug;
 
 use super::Connections;

@@ -1,11 +1,11 @@
 //! Tests of the connection loop, with native clients on in-memory sockets. Each test plays the part of the replica.
 
-use engine::account::Share;
-use engine::kv::sessions::Origin;
-use engine::kv::Store;
-use engine::metrics::Metrics;
-use engine::pool::Pool;
+use base::account::Share;
+use base::metrics::Metrics;
+use base::pool::Pool;
 use engine::replica::{RecentChanges, WriteResult};
+use kv::sessions::Origin;
+use kv::Store;
 use protocol::command::{Command, Operation};
 use protocol::format::Hello;
 use protocol::reply::{Effect, Reason, Reply, ReplyHeader, Status};
@@ -703,7 +703,7 @@ fn a_lowered_limit_closes_idle_connections_and_not_those_in_use_c181() {
     let writer = rig.client();
     rig.send(writer, &frames(Wire::Write(Command::Put { key: b"key", value: &vec![7; 100_000] }), 1));
     while rig.turn().is_empty() {}
-    rig.front.service().published().clients.set_limit(engine::account::BYTES_MIN);
+    rig.front.service().published().clients.set_limit(base::account::BYTES_MIN);
     rig.host.now = Time(0) + Span::millis(limits::INSPECTION_MS);
     rig.turn();
     rig.turn();

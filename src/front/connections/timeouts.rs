@@ -1,10 +1,9 @@
 //! Closes connections that are too slow, that have not logged in in time (C-62), or that the node cannot serve (C-41).
 
-use engine::compact;
-use engine::limits;
-use engine::metrics::Counter;
+use base::metrics::Counter;
+use base::time::{Span, Time};
+use base::{compact, limits};
 use engine::slow::Ending;
-use engine::time::{Span, Time};
 
 use super::{Client, Connections};
 use crate::protocols::NO_MEMORY;

@@ -1,12 +1,12 @@
 //! Encodes responses and sends them, with one write per connection and iteration.
 
-use engine::account::Share;
-use engine::limits;
-use engine::metrics::Counter;
+use base::account::Share;
+use base::limits;
+use base::metrics::Counter;
+use base::time::{Span, Time};
 use engine::node::download::BackupPart;
 use engine::replica::ConnectionId;
 use engine::service::{Answer, PendingLogin, Refusal, Response, Service, Tag, Verification};
-use engine::time::{Span, Time};
 use log::debug;
 use protocol::password::PasswordHash;
 

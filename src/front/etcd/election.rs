@@ -3,13 +3,12 @@
 //! [`protocol::locks`] describes the keys. Every contender but the first watches the key that was created just before its
 //! own. As in etcd, it waits for every key under the name, whatever its form.
 
-use engine::kv::Found;
 use engine::service::{Refusal, Response};
+use kv::Found;
 use protocol::command::{Command, Operation as Change};
-use protocol::locks;
 use protocol::reply::Reason;
 use protocol::transaction::{CompareTarget, Comparison, Condition, Step, TransactionBuilder, Ttl};
-use protocol::{Index, UserId};
+use protocol::{locks, Index, UserId};
 
 use super::call::context::{Context, Halt, Operation};
 use super::call::reply::{List, Reply};

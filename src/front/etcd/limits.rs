@@ -1,6 +1,6 @@
 //! The limits of the etcd port. Those with a counterpart in etcd have etcd's default.
 
-use engine::limits::STORED_VALUE_BYTES_MAX;
+use base::limits::STORED_VALUE_BYTES_MAX;
 
 /// The largest request that writes.
 pub const WRITE_BYTES_MAX: usize = STORED_VALUE_BYTES_MAX;

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use engine::time::Span;
+use base::time::Span;
 
 use super::methods::{Method, Shape, METHODS};
 

@@ -29,21 +29,20 @@ pub mod wire;
 
 use std::sync::Arc;
 
-use engine::account::{Reservation, Share, PREPAID_BYTES};
-use engine::limits::UNAUTHENTICATED_REQUEST_BYTES_MAX;
-use engine::random::SplitMix64;
+use base::account::{Reservation, Share, PREPAID_BYTES};
+use base::limits::UNAUTHENTICATED_REQUEST_BYTES_MAX;
+use base::random::SplitMix64;
+use base::time::{Span, Time};
 use engine::replica::Published;
 use engine::service::{Connection, Identity, Response, Service, Tag};
 use engine::slow::Ending;
-use engine::time::{Span, Time};
 use protocol::{Index, NodeId};
 
 use crate::http::{Stop, StreamId, Transport};
 use crate::protocols::{Admission, After, Step, Turn};
 use crate::rates::Gate;
 use crate::requests::{Counts, ErrorKind};
-use crate::Protocol;
-use crate::BARRED;
+use crate::{Protocol, BARRED};
 pub use access::Access;
 use access::Entrance;
 pub(crate) use access::Listener;

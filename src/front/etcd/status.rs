@@ -2,9 +2,9 @@
 
 use std::borrow::Cow;
 
-use engine::kv::{self, Executed, Outcome};
 use engine::replica::WriteResult;
 use engine::service::Refusal;
+use kv::{Executed, Outcome};
 use protocol::reply::Reason;
 
 use super::wire::table::Malformed;

@@ -1,6 +1,6 @@
 //! Tests of both transports on bytes.
 
-use engine::random::SplitMix64;
+use base::random::SplitMix64;
 
 use super::http2::{kind, put_frame, END_HEADERS, END_STREAM, FRAME_HEAD_BYTES, PREFACE, TRACKED_STREAMS_MAX};
 use super::*;

@@ -6,8 +6,8 @@ mod requests;
 
 use std::sync::Arc;
 
-use engine::limits;
-use engine::metrics::Counter;
+use base::limits;
+use base::metrics::Counter;
 use engine::replica::Published;
 use engine::service::{Connection, Refusal, Response, Service, Tag, SHORT_READ_BYTES};
 use protocol::command::{Command, LEASES_KEPT_MAX};

@@ -1,9 +1,9 @@
 //! Encodes responses as reply frames. Status 503 means not executed, 504 an unknown outcome, and 302 that another node is the leader.
 
-use engine::kv::{Executed, Outcome};
-use engine::limits;
+use base::limits;
 use engine::replica::{NotChanged, NotLed, Published, SnapshotFile, WriteResult};
 use engine::service::{Events, Refusal, Response};
+use kv::{Executed, Outcome};
 use protocol::reply::{
     Answer, Detail, Effect, LeaderHint, Reason, Reply, ReplyBody, ReplyHeader, SessionTerms, Status, TakenSnapshot,
 };

@@ -1,9 +1,9 @@
 //! Turns request frames into calls of the service.
 
-use engine::kv::Reader;
-use engine::limits;
+use base::limits;
+use base::time::Span;
 use engine::service::{Answer, Call, Connection, PastQuery, Query, Refusal, Response, Route, Service, Write};
-use engine::time::Span;
+use kv::Reader;
 use protocol::command::Command;
 use protocol::reply::{Reason, ReplyBody, Status};
 use protocol::request::{Incoming, LogLevel, Request, RequestHeader};

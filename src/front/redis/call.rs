@@ -1,5 +1,9 @@
 //! One attempt to run a command: its checks, its waits, and the evaluation or proposal of the program that it compiles to.
 
+use base::account::{Share, LIGHT_BYTES, PREPAID_BYTES};
+use base::limits;
+use engine::service::{self, is_overdue, Keys, Route, Tag, Write};
+use engine::slow::Ending;
 use protocol::command::Command;
 use protocol::keys::prefix_end;
 use protocol::program::{Instruction, Op, Property, When, INSTRUCTIONS_MAX};
@@ -8,18 +12,12 @@ use protocol::{Entry, Sequence, SessionId};
 
 use super::compiler::Compiler;
 use super::errors::{self, Done, Halt};
-use super::limits as redis;
 use super::shape::Shape;
 use super::table::{self, Compile, Run};
 use super::timing::FLUSHDB;
-use super::{Awaited, Client, Context, Permit, Scratch, Shared, Step, Taken};
+use super::{limits as redis, Awaited, Client, Context, Permit, Scratch, Shared, Step, Taken};
 use crate::resp::{Arguments, Bounds, Malformed, Parser, Skipper, Writer};
 use crate::RequestKind;
-use engine::account::{Share, LIGHT_BYTES, PREPAID_BYTES};
-use engine::kv;
-use engine::limits;
-use engine::service::{self, is_overdue, Keys, Route, Tag, Write};
-use engine::slow::Ending;
 
 /// A session id and a sequence number. Both are zero for a write outside a session.
 pub(super) type Numbered = (SessionId, Sequence);

@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use base::time::Time;
+
 use super::call::Call;
 use super::compiler::{integer, take, Keyword};
 use super::errors::{self, Done, Halt};
 use super::{locked, Choices};
 use crate::redis::limits::NAME_BYTES_MAX;
 use crate::resp::Arguments;
-use engine::time::Time;
 
 /// The most bytes of a line without its address and names, and with them.
 const BARE_LINE_BYTES_MAX: usize = 96;

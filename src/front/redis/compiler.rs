@@ -1,5 +1,9 @@
 //! Builds the program of one command: prefixes its keys (C-70), checks sizes, and parses expiry times (C-72).
 
+use base::limits::KEY_BYTES_MAX;
+use base::time::Time;
+use engine::replica::Published;
+use engine::service::SizeLimits;
 use protocol::program::{Instruction, Op, ProgramBuilder, Property, Test, When, UNIX_TIME};
 
 use super::call::Call;
@@ -7,11 +11,6 @@ use super::errors::{self, Done, Halt};
 use super::scripts::Loaded;
 use crate::redis::limits::DATABASES;
 use crate::resp::Arguments;
-use engine::kv;
-use engine::limits::KEY_BYTES_MAX;
-use engine::replica::Published;
-use engine::service::SizeLimits;
-use engine::time::Time;
 
 /// The key prefix of each database.
 pub(super) const PREFIXES: [&str; DATABASES as usize] = [

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use engine::account::{Account, Share};
+use base::account::{Account, Share};
 
 use crate::redis::limits::CURSOR_BYTES_MAX;
 

@@ -1,7 +1,7 @@
 //! Limits of the Redis ports.
 
-use engine::limits::forwarding::PROGRAM_READ_BYTES_MAX;
-use engine::limits::{COPIED_COMMAND_BYTES_MAX, POOL_CLASS_BYTES};
+use base::limits::forwarding::PROGRAM_READ_BYTES_MAX;
+use base::limits::{COPIED_COMMAND_BYTES_MAX, POOL_CLASS_BYTES};
 
 /// Default of `redis-leader-wait`, in milliseconds: longer than an election after a crash, shorter than most clients' timeouts.
 pub const LEADER_WAIT_MS: u64 = 1_500;

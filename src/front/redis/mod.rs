@@ -39,6 +39,13 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use base::account::{Reservation, Share, LIGHT_BYTES, PREPAID_BYTES};
+use base::limits::CLIENT_OUT_BYTES_MAX;
+use base::random::SplitMix64;
+use base::time::{Span, Time};
+use engine::service::{Connection, Response, Service};
+use engine::slow::{Phase, Timer};
+use kv::Pinned;
 use protocol::forward::ForwardResult;
 use protocol::program::ProgramBuilder;
 use protocol::reply::Reason;
@@ -51,13 +58,6 @@ use crate::resp::{self, Parsed, Parser, Skipper, Version, Writer};
 use crate::sampler::Sampler;
 use crate::{Protocol, RequestKind};
 use call::Call;
-use engine::account::{Reservation, Share, LIGHT_BYTES, PREPAID_BYTES};
-use engine::kv::Pinned;
-use engine::limits::CLIENT_OUT_BYTES_MAX;
-use engine::random::SplitMix64;
-use engine::service::{Connection, Response, Service};
-use engine::slow::{Phase, Timer};
-use engine::time::{Span, Time};
 use pipeline::Pipeline;
 use shape::Shape;
 

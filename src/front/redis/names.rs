@@ -1,6 +1,6 @@
 //! Charges the names that a connection keeps: its own, its library's, and those of its subscriptions (C-180).
 
-use engine::account::Share;
+use base::account::Share;
 
 use super::call::Call;
 use super::errors::{Done, Halt};

@@ -61,7 +61,7 @@ impl Call<'_, '_> {
         }
         while let Some(bytes) = self.join_next(&window[taken..]) {
             taken += bytes;
-            engine::mark!("redis: a command joined a series");
+            base::mark!("redis: a command joined a series");
         }
         let series = &mut self.scratch.series;
         std::mem::swap(&mut self.scratch.program, &mut series.program);

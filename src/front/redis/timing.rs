@@ -3,10 +3,10 @@
 //! The service times the writes, which leave the buffer when they are submitted. All other commands stay there until
 //! they are answered.
 
-use engine::limits::floods::LIMITED_READ_BYTES;
+use base::limits::floods::LIMITED_READ_BYTES;
+use base::time::Time;
 use engine::service::Described;
 use engine::slow::{Ending, Phase, Timer};
-use engine::time::Time;
 
 use super::call::Call;
 use super::compiler::Keyword;

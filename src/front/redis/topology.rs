@@ -1,5 +1,7 @@
 //! Presents the cluster to Redis clients as one master with replicas, through ROLE, SENTINEL, CLUSTER and MOVED (C-69).
 
+use base::compact;
+use engine::replica::Published;
 use protocol::reply::{MemberStatus, Reason};
 use protocol::NodeId;
 
@@ -8,8 +10,6 @@ use super::compiler::{take, Keyword};
 use super::errors::{self, Done, Halt};
 use super::{Mode, Settings};
 use crate::resp::{slot, Arguments, Writer, SLOTS};
-use engine::compact;
-use engine::replica::Published;
 
 /// The name under which Sentinel clients ask for the leader.
 pub(super) const MASTER_NAME: &str = "raftkv";

@@ -1,20 +1,19 @@
 //! Commands that iterate over a key range in steps of bounded work: SCAN, KEYS, DBSIZE, RANDOMKEY, FLUSHDB, KV.RANGE (C-70, C-73).
 
+use base::account::Shortage;
+use base::limits;
+use engine::service::ranges::{self, upper_bound};
+use kv::Item;
 use protocol::forward::ForwardResult;
+use protocol::keys::prefix_end;
 use protocol::program::{Instruction, Op, When};
 
 use super::call::{Call, Numbered};
 use super::compiler::{integer, take, unsigned, Keyword, PREFIXES};
 use super::errors::{self, Done, Halt};
-use super::limits as redis;
 use super::shape::Shape;
-use super::{locked, Context, Step};
+use super::{limits as redis, locked, Context, Step};
 use crate::resp::{glob, Arguments, Version, Writer};
-use engine::account::Shortage;
-use engine::kv::Item;
-use engine::limits;
-use engine::service::ranges::{self, upper_bound};
-use protocol::keys::prefix_end;
 
 /// An iteration over a key range of one database, with the results collected so far.
 #[derive(Debug, Default)]

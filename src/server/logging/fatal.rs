@@ -5,7 +5,7 @@ use std::mem::MaybeUninit;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use engine::{exit, limits};
+use base::{exit, limits};
 use rustix::event::{poll, PollFd, PollFlags, Timespec};
 
 use super::logger::{Front, Route};

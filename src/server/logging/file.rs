@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::time::UNIX_EPOCH;
 
-use engine::limits;
+use base::limits;
 
 use super::compress::Compressor;
 use super::fatal::write_stderr;

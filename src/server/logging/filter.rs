@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-use engine::limits;
+use base::limits;
 use log::LevelFilter;
 
 use super::names::OWN;

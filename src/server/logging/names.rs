@@ -1,6 +1,6 @@
 //! Logger names. Users filter by `raftkv::raft` and `raftkv::disk`, whichever crate or folder holds that module.
 
-use engine::limits::LOG_NAME_BYTES_MAX;
+use base::limits::LOG_NAME_BYTES_MAX;
 
 use super::record::prefix;
 
@@ -8,13 +8,17 @@ use super::record::prefix;
 pub(super) const OWN: &str = "raftkv";
 
 /// The starts of module paths that differ from the names of their loggers. The first match counts.
-const LOGGERS: [(&str, &str); 6] = [
-    ("raftkv::data_directory::damaged", "raftkv::restore::damaged"),
-    ("raftkv::data_directory", "raftkv::restore::diverged"),
+const LOGGERS: [(&str, &str); 10] = [
     ("raftkv::runtime", "raftkv::server"),
-    ("raftkv_engine::base", OWN),
+    ("raftkv_base", OWN),
+    ("raftkv_datadir::data_directory::damaged", "raftkv::restore::damaged"),
+    ("raftkv_datadir::data_directory", "raftkv::restore::diverged"),
+    ("raftkv_datadir", OWN),
     ("raftkv_engine", OWN),
     ("raftkv_front", OWN),
+    ("raftkv_kv", "raftkv::kv"),
+    ("raftkv_raft", "raftkv::raft"),
+    ("raftkv_storage", OWN),
 ];
 
 /// A buffer for building a logger name from a module path. The buffer lives on the stack, because logging must not allocate.
@@ -52,12 +56,15 @@ mod tests {
     fn loggers_keep_their_names_wherever_their_modules_are() {
         for (path, name) in [
             (module_of::<engine::audit::Audited>(), "raftkv::audit"),
-            (module_of::<engine::raft::Raft>(), "raftkv::raft"),
-            (module_of::<engine::disk::Disk>(), "raftkv::disk"),
+            (module_of::<raft::Raft>(), "raftkv::raft"),
+            (module_of::<base::disk::Disk>(), "raftkv::disk"),
             (module_of::<NameBuffer>(), "raftkv::logging::names"),
             (module_of::<front::redis::Shared>(), "raftkv::redis"),
             (module_of::<crate::runtime::Hooks>(), "raftkv::server"),
-            (module_of::<crate::data_directory::FormerIdentity>(), "raftkv::restore::damaged"),
+            (module_of::<datadir::data_directory::FormerIdentity>(), "raftkv::restore::damaged"),
+            (module_of::<datadir::enrol::Flags>(), "raftkv::enrol"),
+            (module_of::<storage::wal::Wal>(), "raftkv::wal"),
+            (module_of::<kv::Store>(), "raftkv::kv"),
             ("mio::poll", "mio::poll"),
         ] {
             assert_eq!(NameBuffer::new().name_of(path), name);

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use engine::limits;
+use base::limits;
 use log::LevelFilter;
 
 use super::{Filter, Pattern};
@@ -89,7 +89,7 @@ impl Default for Options {
             sinks: vec![Sink::console()],
             pattern: Pattern::default(),
             synchronous: false,
-            queued_lines: engine::limits::LOG_LINES_QUEUED_MAX,
+            queued_lines: base::limits::LOG_LINES_QUEUED_MAX,
         }
     }
 }

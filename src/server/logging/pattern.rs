@@ -4,7 +4,7 @@ use std::fmt;
 use std::io::Write as _;
 use std::str::FromStr;
 
-use engine::limits;
+use base::limits;
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
 

@@ -6,8 +6,8 @@ use std::sync::{Arc, OnceLock};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
+use base::limits;
 use crossbeam_queue::ArrayQueue;
-use engine::limits;
 use rustix::event::{poll, Timespec};
 use rustix::thread::{gettid, Pid};
 

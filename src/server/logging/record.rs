@@ -3,7 +3,7 @@
 use std::fmt::{self, Write as _};
 use std::io;
 
-use engine::limits;
+use base::limits;
 use log::{Level, Record};
 
 /// The header holds the time, the level, the line number, and the lengths of the four names.

@@ -2,12 +2,10 @@
 //! that is already taken gets the suffix `-002` and so on, and compression adds `.gz`. Rotated files are never renumbered, so
 //! neither a restart nor a running compression can mistake one file for another. Files with other names are ignored.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-use engine::compact;
-use engine::limits;
+use base::{compact, limits};
 
 /// The rotated files of one log.
 #[derive(Clone)]

@@ -3,7 +3,7 @@
 use std::io::{self, Write as _};
 use std::sync::atomic::Ordering;
 
-use engine::limits;
+use base::limits;
 use log::{Level, LevelFilter};
 
 use super::file::LogFile;

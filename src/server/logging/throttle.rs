@@ -1,8 +1,8 @@
 //! Rate limiting for recurring messages. The first occurrence is logged at once; later ones are logged with a count, at growing intervals.
 
-use engine::compact::SmallMap;
-use engine::limits;
-use engine::time::{Span, Time};
+use base::compact::SmallMap;
+use base::limits;
+use base::time::{Span, Time};
 use log::{log, Level};
 
 /// The rate limiter for one recurring event.

@@ -4,8 +4,7 @@ use std::io;
 use std::sync::{Arc, Barrier};
 use std::time::Duration;
 
-use engine::limits;
-use engine::seccomp;
+use base::{limits, seccomp};
 use log::Level;
 
 use super::queue::Queue;

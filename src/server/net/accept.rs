@@ -6,9 +6,9 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use engine::limits;
-use engine::mailbox::Receiver;
-use engine::time::{Span, Time};
+use base::limits;
+use base::mailbox::Receiver;
+use base::time::{Span, Time};
 use mio::net::TcpListener;
 use mio::{Interest, Registry, Token};
 

@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use engine::limits;
+use base::limits;
 use socket2::{SockRef, TcpKeepalive};
 
 use crate::net::stream::Stream;

@@ -1,11 +1,10 @@
 //! Binds listening sockets, one for each configured address of a port.
 
-use std::fmt;
-use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::{fmt, io};
 
-use engine::exit::{self, StartError};
-use engine::limits;
+use base::exit::{self, StartError};
+use base::limits;
 use log::info;
 use mio::net::TcpListener;
 use socket2::{Domain, Protocol, Socket, Type};
@@ -148,7 +147,7 @@ fn bind(address: SocketAddr) -> io::Result<TcpListener> {
 mod tests {
     use std::net::TcpStream;
 
-    use engine::time::Time;
+    use base::time::Time;
 
     use super::*;
 

@@ -6,7 +6,7 @@ use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-use engine::limits;
+use base::limits;
 use mio::net::UnixListener;
 use socket2::{Domain, SockAddr, Socket, Type};
 
@@ -56,7 +56,7 @@ fn by_short_path<T>(directory: &Path, act: impl FnOnce(&Path) -> io::Result<T>) 
 mod tests {
     use std::os::unix::net::{UnixListener, UnixStream};
 
-    use engine::time::Time;
+    use base::time::Time;
 
     use super::*;
     use crate::net::accept::Listeners;

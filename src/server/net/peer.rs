@@ -11,13 +11,13 @@ use std::collections::VecDeque;
 use std::io::{self, ErrorKind, IoSlice, Write};
 use std::ops::Range;
 
-use bytes::Bytes;
-use engine::limits::forwarding::FORWARD_RESULT_BYTES_MAX;
-use engine::limits::tls::RECORD_BYTES_MAX;
-use engine::limits::{
+use base::limits::forwarding::FORWARD_RESULT_BYTES_MAX;
+use base::limits::tls::RECORD_BYTES_MAX;
+use base::limits::{
     PEER_BACKLOG_BYTES, PEER_BODY_BY_REFERENCE_BYTES_MIN, PEER_FRAME_BYTES_MAX, PEER_QUEUE_BYTES_MAX,
     PEER_READ_BUFFER_BYTES, PEER_READ_BYTES_PER_TURN,
 };
+use bytes::Bytes;
 use protocol::command::Command;
 use protocol::format::{Hello, HelloReply};
 use protocol::frame::{self, Frame, FrameError};

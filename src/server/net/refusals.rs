@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Mutex;
 
-use engine::time::Time;
+use base::time::Time;
 use log::warn;
 use protocol::format::{HelloReply, Refusal};
 use protocol::reply::Reason;

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Shutdown, SocketAddr};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Duration;
 
-use engine::limits;
+use base::limits;
 pub use front::Received;
 use mio::event::Source;
 use mio::net::{TcpStream, UnixStream};
@@ -305,7 +305,7 @@ mod tests {
         let (server, _) = listener.accept().expect("it connects");
         [&client, &server].into_iter().for_each(|socket| socket.set_nonblocking(true).expect("an option"));
         let mut stream = Stream::from_std(server);
-        stream.bound_buffers(engine::account::BYTES_MIN).expect("the options exist");
+        stream.bound_buffers(base::account::BYTES_MIN).expect("the options exist");
         assert_eq!(socket_memory(stream.as_fd()).expect("the option exists"), [0, 0]);
 
         assert!(fill(&client) > 0 && fill(&mut stream) > 0);

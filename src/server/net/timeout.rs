@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use engine::time::Span;
+use base::time::Span;
 
 /// Converts a limit in milliseconds to a timeout. Builds with debug assertions divide the limit by `TEST_TIMEOUT_DIVISOR`; other
 /// builds never do.

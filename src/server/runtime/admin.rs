@@ -15,11 +15,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use engine::account::Share;
-use engine::limits;
-use engine::metrics::{Counter, Recorder};
+use base::account::Share;
+use base::limits;
+use base::metrics::{Counter, Recorder};
+use base::time::Time;
 use engine::service::Verification;
-use engine::time::Time;
 use log::{debug, info, warn};
 use mio::{Events, Poll};
 use protocol::reply::NodeStatus;

@@ -1,8 +1,8 @@
 //! This program's version, its commit, and the formats that it writes.
 
-use engine::kv::snapshot;
-use engine::wal;
+use kv::snapshot;
 use protocol::reply::Build;
+use storage::wal;
 
 /// Returns the build information that a node's status and `raftkv --version` show.
 pub fn build(commit: &str) -> Build {

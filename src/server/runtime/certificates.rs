@@ -1,13 +1,13 @@
 //! The certificates thread reloads the TLS files when they change. After a CA rotation, a second thread ends the trust
 //! in the old CAs (C-58). That one may block on name servers and other nodes, which must not delay a renewal (C-176).
 
-use std::io::{self};
+use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use base::limits;
 use client::Address;
-use engine::limits;
 use log::{info, warn};
 use protocol::{ClusterId, NodeId};
 

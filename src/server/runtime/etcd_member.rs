@@ -3,9 +3,8 @@
 use std::path::PathBuf;
 
 use client::Address;
+use datadir::enrol::Flags;
 use protocol::roster::Description;
-
-use crate::enrol::Flags;
 
 /// The validated flags of a node that was started as etcd. No list is empty.
 #[derive(Clone, Debug, PartialEq, Eq)]

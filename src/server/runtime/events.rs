@@ -4,10 +4,10 @@
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 
+use base::limits::diagnostics::EVENTS_MAX;
+use base::time::Span;
 use diagnostics::{Event, EventKind, Outage};
-use engine::limits::diagnostics::EVENTS_MAX;
 use engine::replica::Published;
-use engine::time::Span;
 use protocol::configuration::Configuration;
 use protocol::NodeId;
 

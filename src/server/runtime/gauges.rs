@@ -4,9 +4,9 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use engine::compact::SmallMap;
-use engine::limits;
-use engine::time::Time;
+use base::compact::SmallMap;
+use base::limits;
+use base::time::Time;
 use front::RequestCounts;
 use protocol::{Index, NodeId};
 
@@ -89,7 +89,7 @@ impl Gauges {
     /// the process.
     pub(super) fn raft_hung_for(&self, now: Time) -> Option<u64> {
         let silent_ms = now.since(Time(self.raft_turned.load(Ordering::Relaxed))).as_millis();
-        (silent_ms > engine::limits::RAFT_SILENT_MS).then_some(silent_ms / 1000)
+        (silent_ms > base::limits::RAFT_SILENT_MS).then_some(silent_ms / 1000)
     }
 
     /// Publishes the peers' gauges. Peers beyond `MEMBERS_MAX` are ignored.

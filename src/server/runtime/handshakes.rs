@@ -8,12 +8,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use engine::account::Share;
-use engine::limits::{self, tls as bounds};
-use engine::mailbox::{Receiver, Sender};
-use engine::metrics::{Counter, Recorder};
+use base::account::Share;
+use base::limits::{self, tls as bounds};
+use base::mailbox::{Receiver, Sender};
+use base::metrics::{Counter, Recorder};
+use base::time::{Span, Time};
 use engine::node::links::Target;
-use engine::time::{Span, Time};
 use log::debug;
 use mio::{Events, Poll};
 use protocol::reply::Reason;

@@ -8,14 +8,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Arc;
 use std::time::Duration;
 
-use engine::kv::Reader;
-use engine::limits;
-use engine::limits::memory::Budgets;
-use engine::mailbox::{Batch as _, Flush, Receiver, Sender};
-use engine::metrics::Counter;
+use base::limits;
+use base::limits::memory::Budgets;
+use base::mailbox::{Batch as _, Flush, Receiver, Sender};
+use base::metrics::Counter;
+use base::time::{Span, Time};
 use engine::service::SizeLimits;
-use engine::time::{Span, Time};
 use front::{ClientInfo, Connections, Samples};
+use kv::Reader;
 use log::warn;
 use mio::{Events, Poll};
 

@@ -6,9 +6,9 @@
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-use engine::limits;
-use engine::raft::log_pause_max;
-use engine::time::Span;
+use base::limits;
+use base::time::Span;
+use raft::log_pause_max;
 
 /// The grant of a check that cannot measure the disk.
 const UNMEASURED_GRANT_BYTES: u64 = limits::LOG_RESERVE_BYTES / 4;

@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
+use base::limits::memory::{Budgets, SMALL_MEMORY_BYTES};
+use base::limits::thresholds::slack;
+use base::mailbox::Parking;
+use base::time::{Span, Time};
+use base::{exit, pool};
 use diagnostics::MemoryMeter;
-use engine::limits::memory::{Budgets, SMALL_MEMORY_BYTES};
-use engine::limits::thresholds::slack;
-use engine::mailbox::Parking;
 use engine::replica::{ProcessMemory, Published, Replica};
-use engine::time::{Span, Time};
-use engine::{exit, pool};
 
 use super::process::Process;
 use crate::logging::throttle::EventThrottle;

@@ -1,10 +1,10 @@
 //! The table of metrics that are computed on demand, for both `/metrics` and the status. Metrics that threads record themselves are in
-//! [`Counter`] and [`engine::metrics::Measure`].
+//! [`Counter`] and [`base::metrics::Measure`].
 
 use std::sync::atomic::Ordering;
 
-use engine::metrics::Counter;
-use engine::time::Time;
+use base::metrics::Counter;
+use base::time::Time;
 use health::Voters;
 use protocol::reply::Role;
 
@@ -196,11 +196,11 @@ pub(super) const TABLE: &[Row] = &[
     }),
     #[cfg(not(feature = "global-memory"))]
     counter("spans_ready", "Spans of memory that were prefaulted before the state grew into them.", |_, _| {
-        Value::Number(engine::pool::spans_ahead().ready)
+        Value::Number(base::pool::spans_ahead().ready)
     }),
     #[cfg(not(feature = "global-memory"))]
     counter("spans_late", "Spans of memory that the state grew into before they were prefaulted.", |_, _| {
-        Value::Number(engine::pool::spans_ahead().late)
+        Value::Number(base::pool::spans_ahead().late)
     }),
     gauge(
         "bytes_written_per_byte_appended",

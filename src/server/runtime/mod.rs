@@ -17,8 +17,8 @@
 //! main             this file     reloads and stops on a signal
 //! ```
 //!
-//! Threads communicate over one link in each direction ([`engine::mailbox`]). Apart from that they share only published values,
-//! the skip list's readers, the metrics and the memory pool. [`engine::wal`] owns the data directory and documents its contents.
+//! Threads communicate over one link in each direction ([`base::mailbox`]). Apart from that they share only published values,
+//! the skip list's readers, the metrics and the memory pool. [`storage::wal`] owns the data directory and documents its contents.
 #![allow(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -59,19 +59,19 @@ mod wal_loop;
 use std::io;
 use std::sync::Arc;
 
-use engine::exit;
-pub use engine::exit::StartError;
-use engine::limits;
+use base::exit;
+pub use base::exit::StartError;
+use base::limits;
+use base::time::Span;
 use engine::node::snapshot_worker::{SnapshotOptions, SnapshotWorker};
 use engine::node::startup::Storage;
 use engine::replica::readiness::Outset;
 pub use engine::replica::ReadsBy;
 use engine::replica::Replica;
-use engine::snapshot::Taker;
-use engine::time::Span;
 pub use front::etcd::API_VERSION as ETCD_VERSION;
 use log::{info, warn};
 use protocol::reply::NodeStatus;
+use storage::snapshot::Taker;
 
 use crate::logging;
 use crate::net::accept::Listeners;
@@ -230,7 +230,7 @@ fn start(mut config: Config, hooks: &Hooks) -> Result<Server, StartError> {
 
 fn work_done() -> Work {
     let cpu_time = Span(system::cpu_time().iter().map(|time| time.0).sum());
-    Work { cpu_time, syncs: engine::disk::syncs_completed() }
+    Work { cpu_time, syncs: base::disk::syncs_completed() }
 }
 
 fn start_logging(config: &Config) -> Result<(), StartError> {
@@ -297,7 +297,7 @@ fn cannot_start(error: io::Error) -> StartError {
 /// Enables the deliberate bug that `RAFTKV_SABOTAGE` names, to check that tests detect it. Debug builds only.
 #[cfg(debug_assertions)]
 fn arm_sabotage() {
-    use engine::sabotage::{arm_everywhere, Bug};
+    use base::sabotage::{arm_everywhere, Bug};
     let name = std::env::var("RAFTKV_SABOTAGE").unwrap_or_default();
     if let Some(bug) = Bug::named(&name) {
         arm_everywhere(bug);

@@ -6,11 +6,11 @@ use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::{mpsc, Arc};
 
-use engine::limits;
-use engine::mailbox::{Receiver, Sender, ThreadPark};
+use base::limits;
+use base::mailbox::{Receiver, Sender, ThreadPark};
+use base::time::{Span, Time};
 use engine::node::dial::Attempt;
 use engine::node::links::Target;
-use engine::time::{Span, Time};
 use protocol::NodeId;
 
 use super::threads::{spawn, Place};

@@ -6,13 +6,13 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 
+use base::limits;
+use base::time::{Span, Time};
 use engine::audit::{AuditResult, Audited};
-use engine::kv::Users;
-use engine::limits;
 use engine::replica::Published;
 use engine::service::{Caller, Identity, RequestLogs, Verification};
-use engine::time::{Span, Time};
 use front::NewPassword;
+use kv::Users;
 use protocol::password::PasswordHash;
 use protocol::UserId;
 use ring::hmac;
@@ -237,7 +237,7 @@ impl Queue {
 mod tests {
     use std::sync::mpsc::{channel, Receiver};
 
-    use engine::kv::Store;
+    use kv::Store;
     use protocol::command::Command;
     use protocol::users::{UserAction, UserChange};
     use protocol::Index;

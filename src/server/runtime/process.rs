@@ -3,13 +3,14 @@
 use std::io::Write as _;
 use std::sync::{Arc, OnceLock};
 
-use engine::disk::Disk;
-use engine::limits;
-use engine::metrics::{Metrics, Recorder};
-use engine::pool::Pool;
-use engine::random::SplitMix64;
+use base::disk::Disk;
+use base::limits;
+use base::metrics::{Metrics, Recorder};
+use base::pool::Pool;
+use base::random::SplitMix64;
+use base::time::Time;
+use datadir::data_directory::DataDirectory;
 use engine::replica::{Published, Stop};
-use engine::time::Time;
 use front::{etcd, redis, Protocol};
 use health::{Finding, Kind, Probe, Vitals};
 use protocol::members::Members;
@@ -25,7 +26,6 @@ use super::passwords::Passwords;
 use super::settings::{Config, Live};
 use super::slow_disk::SlowDisk;
 use crate::background::{Background, Task};
-use crate::data_directory::DataDirectory;
 use crate::logging;
 use crate::net::hosts::Hosts;
 use crate::net::port::Port;

@@ -9,17 +9,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{mpsc, Arc};
 use std::time::Duration;
 
+use base::limits;
+use base::mailbox::{Batch, Receiver, Sender};
+use base::metrics::{Counter, Measure, Recorder};
+use base::time::Time;
+use datadir::data_directory::{FormerIdentity, State};
 use diagnostics::EventKind;
-use engine::limits;
-use engine::mailbox::{Batch, Receiver, Sender};
-use engine::metrics::{Counter, Measure, Recorder};
 use engine::node::receipt::{Explained, OpenReceipt, Trace, What};
-use engine::raft::{Append, Raft};
 use engine::replica::{
     Completion, ConditionChange, Effect, Effects, Enrolment, Input, Mark, PeerMessage, Published, Replica, Request,
     Stop,
 };
-use engine::time::Time;
 use log::{error, info, warn};
 use mio::{Events, Poll};
 use protocol::format::Member;
@@ -27,6 +27,7 @@ use protocol::message::Message;
 use protocol::reply::Role;
 use protocol::roster::Membership;
 use protocol::{ClusterId, Index, LogTime, NodeId, Term};
+use raft::{Append, Raft};
 
 use super::bulk_worker::Job;
 use super::errands::Inbox;
@@ -36,11 +37,9 @@ use super::peers::Peers;
 use super::process::Process;
 use super::threads::{spawn, Place, Running};
 use super::wal_loop::{Persisted, Queued};
-use crate::data_directory::{FormerIdentity, State};
-use crate::logging;
 use crate::net::sockets::WAKER;
 use crate::supervisor::Watchdog;
-use crate::system;
+use crate::{logging, system};
 
 /// A batch of requests from an io thread.
 #[derive(Default)]

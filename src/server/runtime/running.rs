@@ -3,7 +3,7 @@
 use std::sync::{mpsc, Arc};
 use std::time::Duration;
 
-use engine::limits;
+use base::limits;
 use log::{info, warn};
 
 use super::process::Process;

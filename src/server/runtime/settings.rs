@@ -7,26 +7,25 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicU8, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use base::limits;
+use base::limits::memory::Budgets;
+use base::time::Span;
+use datadir::data_directory::FormerIdentity;
+use datadir::enrol::Place;
 use diagnostics::Limit;
-use engine::limits;
-use engine::limits::memory::Budgets;
 use engine::node::start_history::Starts;
-use engine::raft::Tuning;
 use engine::replica::{self, ReadsBy};
 use engine::service::RequestLogs;
-use engine::time::Span;
 use front::{etcd, redis, RateLimits};
 use protocol::format::{ClusterIdentity, Life, Member};
 use protocol::roster::Description;
 use protocol::{ClusterId, Incarnation, NodeId};
+use raft::Tuning;
 
 use super::EtcdMember;
-use crate::data_directory::FormerIdentity;
-use crate::enrol::Place;
-use crate::logging;
 use crate::net::listen::{Endpoint, ListenAt};
 use crate::net::tls::{Credentials, Files, Mode, Policy, DIALLING_FLAGS};
-use crate::system;
+use crate::{logging, system};
 
 /// A validated configuration. The server does not check it again.
 #[derive(Clone, Debug)]

@@ -6,7 +6,7 @@ use std::io;
 use std::sync::mpsc::{self, Receiver};
 use std::time::Duration;
 
-use engine::{exit, limits};
+use base::{exit, limits};
 use log::warn;
 
 use crate::{logging, system};

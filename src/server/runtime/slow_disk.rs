@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 
-use engine::time::{Span, Time};
+use base::time::{Span, Time};
 use log::warn;
 
 /// The threshold for a slow sync, in milliseconds.

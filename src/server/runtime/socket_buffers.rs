@@ -3,8 +3,8 @@
 use std::io;
 use std::os::fd::AsFd as _;
 
-use engine::limits;
-use engine::limits::memory::SMALL_MEMORY_BYTES;
+use base::limits;
+use base::limits::memory::SMALL_MEMORY_BYTES;
 
 use crate::net::stream::Stream;
 use crate::net::tls::Session;

@@ -9,12 +9,12 @@ use std::net::{IpAddr, ToSocketAddrs as _};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use engine::compact::SmallSet;
-use engine::disk::{Disk, Failed};
-use engine::limits::tls::{SOURCE_ANSWER_MS, SOURCE_LOOKUPS_MAX};
-use engine::mailbox::Parking;
+use base::compact::SmallSet;
+use base::disk::{Disk, Failed};
+use base::limits::tls::{SOURCE_ANSWER_MS, SOURCE_LOOKUPS_MAX};
+use base::mailbox::Parking;
+use base::time::{Span, Time};
 use engine::node::enrolment::INITIAL_NAME;
-use engine::time::{Span, Time};
 
 use crate::logging::lock;
 use crate::system;
@@ -80,7 +80,7 @@ pub(super) fn is_enforced(dir: &Path) -> bool {
 /// Returns true if the node in `dir` has got its place in a cluster under version 0.4.0.
 pub fn is_inherited(dir: &Path) -> bool {
     let is_shown_by_record = || {
-        let record = crate::enrol::peek(dir);
+        let record = datadir::enrol::peek(dir);
         // A forced recovery clears the place, and a damaged record reads as forced. 0.4.0 writes no `initial`.
         record.place.is_some() || record.is_forced && !dir.join(INITIAL_NAME).exists()
     };

@@ -1,22 +1,21 @@
 //! Opens the data directory at startup: first the reserved space, then the node's files ([`engine::node::startup`]). Also restarts the process.
 
-use engine::disk::Disk;
+use base::disk::Disk;
+use base::{exit, limits};
+use datadir::data_directory::{is_log_or_meta, DataDirectory, FormerIdentity};
+use datadir::enrol::{self, Place};
+use datadir::{layout, restore};
 use engine::node::enrolment;
 use engine::node::startup::{self, Storage, StorageError};
 use engine::replica::{Enrolment, Stop};
-use engine::space::{self, Space};
-use engine::wal;
-use engine::{exit, limits};
 use protocol::format::{ClusterIdentity, Member};
 use protocol::Incarnation;
+use storage::space::{self, Space};
+use storage::wal;
 
 use super::process::Process;
 use super::settings::Config;
 use super::{sources, StartError};
-use crate::data_directory::{is_log_or_meta, DataDirectory, FormerIdentity};
-use crate::enrol::{self, Place};
-use crate::layout;
-use crate::restore;
 use crate::system;
 
 /// Runs `second` on a thread of its own, or after `first` if no thread can be started.

@@ -4,8 +4,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::time::{Span, Time};
 use engine::replica::readiness::{Outset, StartSignal};
-use engine::time::{Span, Time};
 use health::{Finding, Kind};
 
 use super::process::Process;

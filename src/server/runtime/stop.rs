@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
 
-use engine::mailbox::Parking;
+use base::mailbox::Parking;
 
 /// The stop flag of one thread. It cannot be reset.
 #[derive(Clone)]

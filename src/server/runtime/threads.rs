@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use engine::mailbox::{link, Batch, Parking, Receiver, Sender, ThreadPark, Wake};
+use base::mailbox::{link, Batch, Parking, Receiver, Sender, ThreadPark, Wake};
 use mio::{Events, Poll, Waker};
 
 use super::stop::StopSwitch;

@@ -6,25 +6,24 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use engine::limits;
-use engine::mailbox::{Parking, Receiver, Sender, ThreadPark};
-use engine::metrics::{Counter, Measure, Recorder};
+use base::limits;
+use base::mailbox::{Parking, Receiver, Sender, ThreadPark};
+use base::metrics::{Counter, Measure, Recorder};
+use base::time::{Span, Time};
 use engine::node::log_writer::LogWriter;
-use engine::raft::{Append, AppendSequence};
-use engine::time::{Span, Time};
-use engine::wal::{Preparer, Wal, WalError, WriteStats, Writes};
 use log::{info, warn};
 use protocol::message::Envelope;
 use protocol::Entry;
+use raft::{Append, AppendSequence};
+use storage::wal::{Preparer, Wal, WalError, WriteStats, Writes};
 
 use super::log_rate::LogRate;
 use super::process::Process;
 use super::slow_disk::SlowDisk;
 use super::threads::{spawn, Place, Running};
 use crate::background::{Background, Task};
-use crate::logging;
 use crate::logging::throttle::EventThrottle;
-use crate::system;
+use crate::{logging, system};
 
 /// An append queued for the wal thread.
 pub(super) struct Queued {
@@ -341,12 +340,12 @@ impl WriteAmplification {
 mod tests {
     use std::path::Path;
 
-    use engine::disk::{Disk, VirtualDisk};
-    use engine::metrics::Metrics;
-    use engine::wal::Options;
+    use base::disk::{Disk, VirtualDisk};
+    use base::metrics::Metrics;
     use protocol::format::{ClusterIdentity, HardState, Member};
     use protocol::message::Message;
     use protocol::{ClusterId, EntryKind, Incarnation, NodeId, Position, Term};
+    use storage::wal::Options;
 
     use super::*;
     use crate::runtime::threads;

@@ -1,6 +1,6 @@
 //! Model checking with membership changes (C-28 to C-30, C-32, C-35).
 
-use engine::time::Span;
+use base::time::Span;
 
 use super::digest::OWN_NAMES;
 use super::members::{Change, Topology};
@@ -144,7 +144,7 @@ fn a_lost_disk_comes_back_after_the_new_one_votes() {
 /// Checks that the model checker finds a counterexample when any one rule is disabled.
 #[cfg(debug_assertions)]
 mod sabotage {
-    use engine::sabotage::Bug;
+    use base::sabotage::Bug;
 
     use super::*;
     use crate::sabotage::counterexample;

@@ -6,7 +6,7 @@
 
 use std::fmt;
 
-use engine::time::{Span, Time};
+use base::time::{Span, Time};
 
 use super::members::DISKS_MAX;
 
@@ -245,8 +245,8 @@ impl Text<'_> {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use engine::raft::AppendSequence;
     use protocol::NodeId;
+    use raft::AppendSequence;
 
     use super::*;
 

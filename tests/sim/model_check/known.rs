@@ -8,10 +8,10 @@ use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 use std::panic::{catch_unwind, AssertUnwindSafe};
 
-use engine::raft::Role;
-use engine::time::Time;
+use base::time::Time;
 use protocol::message::{Envelope, Message};
 use protocol::{Chain, Entry, EntryId};
+use raft::Role;
 
 use super::digest::{digest, fold, text, Digest, Names, Reading, OWN_NAMES};
 use super::letters::{MessageId, MessageSet, MESSAGES_MAX};

@@ -28,7 +28,7 @@ mod shorten;
 mod starts;
 mod world;
 
-use engine::time::Span;
+use base::time::Span;
 
 use digest::{Names, NOTICE, OWN_NAMES};
 use explore::{explore, Explored, Violation};
@@ -64,7 +64,7 @@ fn holds(name: &str, start: Start, narrow: Bounds, wide: &[Bounds]) -> Explored 
     let deep = std::env::var("RAFTKV_MODEL").is_ok_and(|depth| depth == "deep");
     let mut seen = Explored::default();
     let notices = [("at once", Span::ZERO), ("later", NOTICE)];
-    let notices = &notices[..support::amount(1 + usize::from(deep), 2)];
+    let notices = &notices[..testkit::amount(1 + usize::from(deep), 2)];
     for bounds in std::iter::once(&narrow).chain(wide.iter().filter(|_| deep)) {
         for &(told, commit_notice) in notices {
             let found = search(start, *bounds, commit_notice);
@@ -158,7 +158,7 @@ fn the_initial_state_is_as_intended() {
 /// Checks that the model checker finds planted bugs.
 #[cfg(debug_assertions)]
 mod sabotage {
-    use engine::sabotage::{arm, Bug};
+    use base::sabotage::{arm, Bug};
 
     use super::*;
 

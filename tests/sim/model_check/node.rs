@@ -2,13 +2,13 @@
 
 use std::collections::VecDeque;
 
-use engine::raft::{
-    Append, AppendSequence, ChangeRefused, Input, Proposal, Raft, Ready, Recovered, Role, Settings, TermRun, Tuning,
-};
-use engine::time::{Span, Time};
+use base::time::{Span, Time};
 use protocol::format::HardState;
 use protocol::message::Envelope;
 use protocol::{Entry, EntryId, EntryKind, NodeId};
+use raft::{
+    Append, AppendSequence, ChangeRefused, Input, Proposal, Raft, Ready, Recovered, Role, Settings, TermRun, Tuning,
+};
 
 use super::digest::{ELECTION_TIMEOUT, HEARTBEAT, LONG, NOTICE};
 use super::members::{configurations, Change, Topology};

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use engine::time::{Span, Time};
+use base::time::{Span, Time};
 use protocol::message::{Envelope, Message};
 use protocol::EntryId;
 

@@ -3,8 +3,8 @@
 //!
 //! The clients overwrite the ballast in every second period. In the periods between, they either remove it or rest.
 
+use base::time::Span;
 use client::machine::Time;
-use engine::time::Span;
 use protocol::command::{Command, Operation};
 use protocol::transaction::{Step, TransactionBuilder};
 

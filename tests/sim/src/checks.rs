@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use engine::disk::VirtualDisk;
-use engine::kv::Pinned;
+use base::disk::VirtualDisk;
 use engine::node::startup::Storage;
-use engine::wal::{LogReader, ReadResult};
+use kv::Pinned;
 use protocol::message::{Envelope, Message};
 use protocol::roster::Membership;
 use protocol::{Entry, Index, Position};
+use storage::wal::{LogReader, ReadResult};
 
 use crate::connections::Connections;
 use crate::model::Stored;
@@ -81,7 +81,7 @@ impl World {
             Ok(opened) => opened,
             Err(error) => violated("a node finds its disk as it left it", id, format!("{error:?}")),
         };
-        engine::mark!("simulation: promise compared with the disk");
+        base::mark!("simulation: promise compared with the disk");
         let held = recovered.log.hard_state;
         if held.term < envelope.term || (held.term == envelope.term && vote.is_some() && held.vote != vote) {
             violated("I-7: terms and votes are durable when they are told", id, format!("{held:?}, {envelope:?}"));

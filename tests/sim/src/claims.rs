@@ -4,7 +4,7 @@
 //! count is N, the run stops N random voters, and writes must go on. The count is taken from the nodes' published state
 //! by the code that `status`, the dashboard and the metrics use.
 
-use engine::time::Span;
+use base::time::Span;
 use health::Voters;
 use protocol::NodeId;
 

@@ -4,12 +4,12 @@
 
 use std::collections::VecDeque;
 
+use base::compact::{SmallMap, SmallSet};
+use base::limits;
 use client::machine::{
     Action, ConnectionId, EndpointId, Input, Kind, Machine, Number, OperationResult, Settings, Span, Time, Token,
 };
-use engine::compact::{SmallMap, SmallSet};
-use engine::kv::Fate;
-use engine::limits;
+use kv::Fate;
 use protocol::command::Command;
 use protocol::reply::{Effect, Reason, Reply, ReplyBody, ReplyHeader, Status};
 use protocol::request::{Request, RequestHeader};
@@ -497,7 +497,7 @@ impl Client {
             false => self.executed.iter().find(|(number, ..)| number.sequence.0.wrapping_add(age) == newest.sequence.0),
         };
         if let Some((_, request, frame)) = old.cloned() {
-            engine::mark!("simulation: request copied when it was old");
+            base::mark!("simulation: request copied when it was old");
             self.send_late(request, frame, wires);
         }
     }
@@ -563,7 +563,7 @@ impl Client {
             other => violated("answers make sense", 0, format!("{other:?} for {:?}", operation.action())),
         }
         if (status, reason) == (Status::Unknown, Reason::SessionExpired) {
-            engine::mark!("simulation: session expired with a retry under way");
+            base::mark!("simulation: session expired with a retry under way");
         }
         match operation.ask {
             Ask::Encoded(ref encoded_command) => {

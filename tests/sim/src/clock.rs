@@ -1,6 +1,6 @@
 //! A node's monotonic clock. It drifts and periodically stalls, like the clock of a virtual machine that is paused without noticing.
 
-use engine::time::{Span, Time};
+use base::time::{Span, Time};
 
 use crate::profile::Profile;
 use crate::random::Random;

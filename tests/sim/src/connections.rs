@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use engine::kv::Reader;
-use engine::metrics::Metrics;
-use engine::pool::Pool;
+use base::metrics::Metrics;
+use base::pool::Pool;
+use base::time::Time;
 use engine::replica::{Completion, ConnectionId, Published, Request};
 use engine::service::Caller;
-use engine::time::Time;
 use front::{etcd, Accepted, Protocol};
+use kv::Reader;
 use protocol::format::Hello;
 use protocol::{split, Kind};
 use support::memory::{unlimited, MemoryHost};
@@ -231,7 +231,7 @@ impl IoThread {
             let (id, client) = &mut self.locals[position];
             let socket = &mut self.host.sockets[id.slot as usize];
             if socket.is_closed && client.reconnect() {
-                engine::mark!("simulation: etcd client turned away");
+                base::mark!("simulation: etcd client turned away");
                 socket.is_shut_down = true;
                 socket.output.clear();
                 let protocol = client.protocol();

@@ -1,6 +1,6 @@
 //! The clients' accounting of counters, used to check that each increment is applied exactly once, however often it was sent.
 
-use engine::compact::SmallMap;
+use base::compact::SmallMap;
 
 use crate::linearizability::history::{Action, Key};
 use crate::oracle::violated;

@@ -7,15 +7,15 @@
 
 use std::path::Path;
 
-use engine::compact::SmallSet;
-use engine::disk::VirtualDisk;
-use engine::limits::WAITING_KEPT_MS;
+use base::compact::SmallSet;
+use base::disk::VirtualDisk;
+use base::limits::WAITING_KEPT_MS;
+use base::time::{Span, Time};
 use engine::node::startup::Storage;
-use engine::time::{Span, Time};
-use engine::wal;
 use protocol::format::{Life, Member};
 use protocol::roster::Membership;
 use protocol::{ClusterId, Incarnation, Index, NodeId};
+use storage::wal;
 
 use crate::node::{open, Node, DATA};
 use crate::oracle::{violated, Memory};
@@ -143,7 +143,7 @@ impl World {
             return;
         }
         let Some(in_last_write) = node.disk.rot(&Path::new(DATA).join(file), offset, seed) else { return };
-        engine::mark!("simulation: rot");
+        base::mark!("simulation: rot");
         node.damage.harm(file);
         if in_last_write && is_log(file) {
             node.damage.uncovered = Some(node.written());
@@ -163,7 +163,7 @@ impl World {
     pub fn note_written_pages(&mut self, id: u32) {
         let node = &mut self.nodes[id as usize];
         if let Some(path) = node.disk.take_misdirected() {
-            engine::mark!("simulation: page astray");
+            base::mark!("simulation: page astray");
             let file = path.file_name().expect("it is a file's").to_string_lossy().into_owned();
             if crate::verbose() {
                 println!("             a write to {file} of node {id} was misdirected");
@@ -213,7 +213,7 @@ impl World {
         let is_settled = self.oracle.configuration().is_some_and(|members| self.is_settled(&members));
         let Some(node) = self.nodes.iter_mut().find(|node| is_settled && node.damage.lost.is_some()) else { return };
         let (id, LostDisk { disk, memory }) = (node.id, node.damage.lost.take().expect("just seen"));
-        engine::mark!("simulation: a lost disk is back");
+        base::mark!("simulation: a lost disk is back");
         self.crash(id, true, Span::millis(100));
         let node = &mut self.nodes[id as usize];
         let may_be_replaced_until = self.queue.now() + Span::millis(WAITING_KEPT_MS);
@@ -242,7 +242,7 @@ impl World {
         let members = self.oracle.changed.as_ref();
         let votes = |own| members.is_some_and(|members| members.names(NodeId(id), own) && members.is_voter(NodeId(id)));
         if self.has_lost_disk(id) && node.incarnation().is_some_and(votes) {
-            engine::mark!("simulation: a new disk votes");
+            base::mark!("simulation: a new disk votes");
             self.nodes[id as usize].damage = Damage::default();
         }
     }
@@ -258,7 +258,7 @@ impl World {
                 } else {
                     // Models a node that found its data damaged at startup and set it aside. The cluster then sends it a new copy at once
                     // (C-34).
-                    engine::mark!("simulation: damage set aside");
+                    base::mark!("simulation: damage set aside");
                     self.nodes[id as usize].former = former;
                 }
             }
@@ -312,12 +312,12 @@ impl World {
             false => keeps_vote || self.is_outrun(id, starts.own()),
         };
         if recovered.identity.is_some() && is_bearable {
-            engine::mark!("simulation: disk restored from a backup");
+            base::mark!("simulation: disk restored from a backup");
             self.crash(id, true, back_after);
             let node = &mut self.nodes[id as usize];
             (node.disk, node.resumes) = (backup, resumes);
             if resumes {
-                engine::mark!("simulation: machine reverted within a start");
+                base::mark!("simulation: machine reverted within a start");
             }
             self.forgets(id);
             if !keeps_vote {
@@ -350,7 +350,7 @@ impl World {
         if keeps_vote && recovered.log.last.id.index.0 >= self.oracle.durable(id) {
             return;
         }
-        engine::mark!("simulation: the last write of a log is lost");
+        base::mark!("simulation: the last write of a log is lost");
         if keeps_vote && self.others_hold(id) {
             self.forgets(id);
         } else {
@@ -360,7 +360,7 @@ impl World {
 
     /// Handles a node that refused to start on its damaged disk.
     pub fn refused(&mut self, id: u32) {
-        engine::mark!("simulation: damage refused");
+        base::mark!("simulation: damage refused");
         self.nodes[id as usize].damage.out = Some(Out::Off);
         let is_forming = self.oracle.formed.is_none();
         if self.may_replace(id) && (is_forming || self.random.chance(500)) {
@@ -381,7 +381,7 @@ impl World {
     }
 
     fn replace_disk(&mut self, id: u32) {
-        engine::mark!("simulation: disk replaced");
+        base::mark!("simulation: disk replaced");
         let node = &mut self.nodes[id as usize];
         node.disk = VirtualDisk::new();
         node.empty_disk();

@@ -2,12 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
-use engine::compact::SmallMap;
-use engine::limits;
-use engine::snapshot::verify_stream;
-use engine::space::Sizes;
-use engine::time::{Span, Time};
+use base::compact::SmallMap;
+use base::limits;
+use base::time::{Span, Time};
 use protocol::Index;
+use storage::snapshot::verify_stream;
+use storage::space::Sizes;
 
 use crate::node::{Node, DATA};
 use crate::oracle::violated;

@@ -4,9 +4,9 @@
 //! drill stops within five seconds, or when the original's process stops. After that, the other nodes could mistake the copy for the
 //! original at a new address.
 
-use engine::compact::{SmallMap, SmallSet};
+use base::compact::{SmallMap, SmallSet};
+use base::time::{Span, Time};
 use engine::replica::{Effect, Effects, Input};
-use engine::time::{Span, Time};
 
 use crate::network::ConnectionNumber;
 use crate::node::Node;
@@ -74,7 +74,7 @@ impl World {
         copy.own_address = has_own_address.then(|| "drill:7401".to_owned());
         let now = self.queue.now();
         if copy.boot(now, &self.profile).is_ok() && copy.has_cluster() {
-            engine::mark!("simulation: a copy runs beside its original");
+            base::mark!("simulation: a copy runs beside its original");
             self.drills.count = copy.life;
             self.queue.after(TURN_EVERY, Event::DrillTurn { life: copy.life });
             self.drills.running = Some((copy, now + DURATION));
@@ -98,7 +98,7 @@ impl World {
             }
         });
         if is_refused {
-            engine::mark!("simulation: a copy is refused");
+            base::mark!("simulation: a copy is refused");
         }
         match is_over || is_refused {
             true => self.end_drill_of(id),

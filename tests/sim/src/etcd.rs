@@ -1,8 +1,8 @@
 //! An etcd client at each node (C-89 to C-91). It writes, lists and watches a few keys over gRPC, and reads its replies slowly. Every reply
 //! is checked against the log.
 
-use engine::compact::{self, SmallMap};
-use engine::time::{Span, Time};
+use base::compact::{self, SmallMap};
+use base::time::{Span, Time};
 use front::Protocol;
 use support::grpc::{self, Frame, Message};
 
@@ -92,7 +92,7 @@ impl EtcdClient {
             if REFUSALS.iter().any(|text| frame.says(text)) {
                 oracle.never_written(value.clone());
             } else {
-                engine::mark!("simulation: etcd write unknown");
+                base::mark!("simulation: etcd write unknown");
             }
         }
         if is_cancelled {
@@ -192,13 +192,13 @@ impl Call {
                 ("C-89: a Txn takes the right branch", is_right)
             }
             Ask::Put { key, value, if_modified_at } => {
-                engine::mark!("simulation: etcd write answered");
+                base::mark!("simulation: etcd write answered");
                 let has_held = if_modified_at.is_none_or(|expected| modified_at(model, key, revision - 1) == expected);
                 let is_own = model.written_once.get(value) == Some(&revision) && revision > self.floor;
                 ("C-89: a write's header names its revision", has_held && is_own)
             }
             Ask::Range(past) => {
-                engine::mark!("simulation: etcd listing answered");
+                base::mark!("simulation: etcd listing answered");
                 let stored = model.range_at(FROM, past.unwrap_or(revision)).take_while(|(key, _)| &key[..] < TO);
                 let stored = stored.map(|(key, stored)| (stored.revision, key.clone(), stored.value.clone()));
                 ("C-91: a listing shows one revision", stored.eq(reply.all(2).map(|listed| version(&listed))))
@@ -211,7 +211,7 @@ impl Call {
                 compact::sort(&mut changes);
                 *seen = Some(after.max(revision));
                 if !changes.is_empty() {
-                    engine::mark!("simulation: etcd events delivered");
+                    base::mark!("simulation: etcd events delivered");
                 }
                 // Only the reply that confirms the watch can be behind its start, if the store has not reached that yet.
                 let is_in_order = if reply.number(3) == 1 { revision <= after } else { revision >= after };

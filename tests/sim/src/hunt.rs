@@ -7,8 +7,8 @@
 use std::ops::Range;
 use std::sync::Mutex;
 
-use engine::compact::SmallSet;
-use engine::sabotage::{self, Bug};
+use base::compact::SmallSet;
+use base::sabotage::{self, Bug};
 
 use crate::profile::Profile;
 use crate::runs::run;

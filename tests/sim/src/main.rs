@@ -59,8 +59,8 @@ struct Args {
     favoured: Option<u32>,
     /// Bugs to plant. Without --hunt, only the first is enabled. A failure is expected.
     #[cfg(debug_assertions)]
-    #[arg(long, value_delimiter = ',', value_parser = |name: &str| engine::sabotage::Bug::named(name).ok_or("no such bug"))]
-    bug: Vec<engine::sabotage::Bug>,
+    #[arg(long, value_delimiter = ',', value_parser = |name: &str| base::sabotage::Bug::named(name).ok_or("no such bug"))]
+    bug: Vec<base::sabotage::Bug>,
     /// Search fresh seeds for the bugs of tests/sim/bugs.txt, or for those of them that are given with --bug.
     #[cfg(debug_assertions)]
     #[arg(long)]

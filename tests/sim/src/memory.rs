@@ -4,10 +4,10 @@
 //! store gets about as much as it uses: sometimes more, sometimes less. That ends with the other faults, but not while
 //! an entry waits, because every such wait must end by itself (C-95).
 
-use engine::kv::Store;
-use engine::limits::memory::Budgets;
+use base::limits::memory::Budgets;
+use base::time::{Span, Time};
 use engine::replica::Replica;
-use engine::time::{Span, Time};
+use kv::Store;
 use protocol::Index;
 
 use crate::oracle::violated;

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use engine::compact::{self, SmallMap};
-use engine::kv::{Executed, Fate, Outcome, Refusal, Reply};
-use engine::limits;
+use base::compact::{self, SmallMap};
+use base::limits;
+use kv::{Executed, Fate, Outcome, Refusal, Reply};
 use protocol::command::{Command, Operation, SINGLE_WRITE_LEVEL};
 use protocol::entry::{Entry, EntryHeader, EntryKind};
 use protocol::program::{Instruction, Op};

@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
-use engine::compact::SmallSet;
-use engine::time::Span;
+use base::compact::SmallSet;
+use base::time::Span;
 
 use crate::profile::{Profile, KEEP_ALIVE_WAIT};
 use crate::random::Random;

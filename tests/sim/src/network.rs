@@ -2,8 +2,8 @@
 //! without loss: a partition holds bytes back until it heals or the connection times out. A profile can also enable
 //! loss, duplication, reordering, and bytes from an old connection that arrive after a new connection is up.
 
-use engine::compact::{SmallMap, SmallSet};
-use engine::time::{Span, Time};
+use base::compact::{SmallMap, SmallSet};
+use base::time::{Span, Time};
 
 use crate::profile::Profile;
 use crate::queue::Queue;

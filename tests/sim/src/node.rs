@@ -3,24 +3,24 @@
 use std::collections::VecDeque;
 use std::path::Path;
 
-use engine::disk::{Disk, VirtualDisk};
-use engine::exit::{self, StartError};
-use engine::limits::memory::Budgets;
+use base::disk::{Disk, VirtualDisk};
+use base::exit::{self, StartError};
+use base::limits::memory::Budgets;
+use base::time::{Span, Time};
+use datadir::enrol::Flags;
 use engine::node::links::Links;
 use engine::node::log_writer::LogWriter;
 use engine::node::space_keeper::SpaceKeeper;
 use engine::node::start_history::Starts;
 use engine::node::startup::{self, Storage, StorageError};
-use engine::raft::{self, Raft, Tuning};
 use engine::replica::{Input, ReadsBy, Replica, Settings};
-use engine::snapshot::Taker;
-use engine::space::Space;
-use engine::time::{Span, Time};
-use engine::wal::{LogReader, Options, Preparer, WalError};
 use protocol::format::{Life, Member};
 use protocol::message::Capacity;
 use protocol::{ClusterId, Incarnation, LogTime, NodeId, Position};
-use raftkv::enrol::Flags;
+use raft::{Raft, Tuning};
+use storage::snapshot::Taker;
+use storage::space::Space;
+use storage::wal::{LogReader, Options, Preparer, WalError};
 
 use crate::clock::Clock;
 use crate::connections::{Connections, LocalClient};
@@ -285,7 +285,7 @@ impl Node {
         if let Some(mut process) = self.process.take() {
             if self.random.chance(900) {
                 if !process.group.is_empty() {
-                    engine::mark!("simulation: power lost while the log was written");
+                    base::mark!("simulation: power lost while the log was written");
                 }
                 self.disk.crash_at(self.disk.operations() + self.random.pick(&[1, 2, 2, 2, 3, 4, 6]));
                 let _ = process.writer.commit();
@@ -420,13 +420,13 @@ impl Node {
 /// Opens and recovers the storage, as a starting node does.
 pub fn open_with_reserves(space: &Space, options: Options) -> Result<Storage, StorageError> {
     let (log, snapshots) = (space.for_log(), space.for_snapshots());
-    startup::open(&log, &snapshots, Path::new(DATA), options, Budgets::UNLIMITED, engine::snapshot::in_turn)
+    startup::open(&log, &snapshots, Path::new(DATA), options, Budgets::UNLIMITED, storage::snapshot::in_turn)
 }
 
 /// Opens and recovers the storage on a copy of a disk.
 pub fn open(disk: VirtualDisk, options: Options) -> Result<Storage, StorageError> {
     let disk = Disk::virtual_(disk);
-    startup::open(&disk, &disk, Path::new(DATA), options, Budgets::UNLIMITED, engine::snapshot::in_turn)
+    startup::open(&disk, &disk, Path::new(DATA), options, Budgets::UNLIMITED, storage::snapshot::in_turn)
 }
 
 pub fn unopened(error: StorageError) -> StartError {

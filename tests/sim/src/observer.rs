@@ -3,9 +3,9 @@
 //! Some invariants concern one process and its connections, and hold in every run. The [oracle](crate::oracle) needs a
 //! single cluster in which each host's number is its node id. A deployment has neither, and brings its own checks.
 
-use engine::raft::Append;
 use engine::replica::Effects;
 use protocol::message::{AppendEntries, Envelope, Message};
+use raft::Append;
 
 use crate::checks::whole_log;
 use crate::oracle::Held;

@@ -1,7 +1,7 @@
 //! One client operation: its request, its wire encoding, and the checks of its answer.
 
 use client::machine::{Kind, Number, Time};
-use engine::kv::{self, Executed, Fate, Outcome};
+use kv::{Executed, Fate, Outcome};
 use protocol::command::{BatchBuilder, Command, Operation as Change};
 use protocol::reply::{Page, Reply, ReplyBody, Status, Versioned};
 use protocol::request::{ReadMode, Request, RequestHeader, Scan, ViewId};

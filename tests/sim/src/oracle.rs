@@ -2,13 +2,13 @@
 //!
 //! The oracle sees all logs and all messages. It only observes and never passes information to the nodes.
 
-use engine::compact::{SmallMap, SmallSet};
-use engine::raft::{self, Raft};
+use base::compact::{SmallMap, SmallSet};
 use protocol::command::level_of;
 use protocol::format::{ClusterIdentity, Member};
 use protocol::message::{Envelope, Message};
 use protocol::roster::Membership;
 use protocol::{Entry, EntryId, EntryKind, Incarnation, Index, NodeId};
+use raft::Raft;
 
 use crate::linearizability::by_index::Log;
 use crate::linearizability::history::Action;
@@ -152,7 +152,7 @@ impl Oracle {
     pub fn appended(&mut self, node: u32, append: &raft::Append) {
         let seen = self.seen.entry(node).or_default();
         if let Some(base) = append.base {
-            engine::mark!("simulation: log restarted behind a snapshot");
+            base::mark!("simulation: log restarted behind a snapshot");
             seen.log = Held { first: base.id.index.0 + 1, entries: Vec::new() };
             seen.durable = seen.durable.min(base.id.index.0);
         }

@@ -1,8 +1,8 @@
 //! A node's side of its peer connections: the production logic of [`engine::node::links`], run over virtual connections.
 
+use base::time::{Span, Time};
 use engine::node::links::{Answered, Call, LinkAction, Stage};
 use engine::replica::{Control, Input, PeerMessage};
-use engine::time::{Span, Time};
 use protocol::format::{Hello, HelloReply};
 use protocol::message::Envelope;
 use protocol::{split, Frame, Group, NodeId};
@@ -157,7 +157,7 @@ impl World {
             let message = message.expect("nodes understand each other");
             let Some(Stage::Up(from)) = stage else { return };
             if matches!(message, Control::Member(_)) && process.memory.is_short() {
-                engine::mark!("deployment: a member call met scarce memory");
+                base::mark!("deployment: a member call met scarce memory");
             }
             process.replica.step(now, Input::Control { from, message });
         } else if matches!(stage, Some(Stage::Up(_))) || takes_late_bytes {
@@ -190,7 +190,7 @@ impl World {
             LinkAction::Wait => {}
             LinkAction::Up { instead_of: None, .. } => {}
             LinkAction::Up { instead_of: Some(old), .. } => {
-                engine::mark!("simulation: a connection took another one's place");
+                base::mark!("simulation: a connection took another one's place");
                 self.network.close(&mut self.queue, old, false);
             }
             // The simulator sends snapshots over separate connections. This one is an address probe, which the caller closes.

@@ -1,9 +1,9 @@
 //! The three phases of a run: faults are injected, then a quorum is healed while the other nodes stay broken, then all nodes are healed.
 //! A deployment alternates between the first and the last phase, once in each of its steps.
 
-use engine::compact::SmallSet;
-use engine::marks;
-use engine::time::{Span, Time};
+use base::compact::SmallSet;
+use base::marks;
+use base::time::{Span, Time};
 use protocol::NodeId;
 
 use crate::clients::ClientMode;

@@ -1,7 +1,7 @@
 //! The parameters of one run: the enabled fault classes and their rates, drawn from the seed. This is swarm testing: a run with some
 //! classes disabled reaches states that a run with all of them enabled never does.
 
-use engine::time::Span;
+use base::time::Span;
 
 pub use crate::deployment::Action;
 use crate::random::Random;

@@ -2,11 +2,10 @@
 //! without a quorum or on a hung disk (I-20, C-13). Log time follows true time (C-25). Peers never accept a node whose disk was rolled back
 //! to before a restart that they know of (C-38).
 
-use engine::compact::SmallMap;
-use engine::limits;
-use engine::raft;
+use base::compact::SmallMap;
+use base::limits;
+use base::time::{Span, Time};
 use engine::replica::Seen;
-use engine::time::{Span, Time};
 use protocol::message::{Envelope, Message};
 use protocol::{Incarnation, Index, LogTime, NodeId, Term};
 

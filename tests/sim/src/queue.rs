@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use engine::time::{Span, Time};
+use base::time::{Span, Time};
 
 use crate::random::Random;
 use crate::world::START;

@@ -1,6 +1,6 @@
 //! Independent random streams derived from one seed. Each component has its own stream, so a change in one does not affect the others.
 
-use engine::random::SplitMix64;
+use base::random::SplitMix64;
 
 #[derive(Clone, Debug)]
 pub struct Random(SplitMix64);

@@ -1,6 +1,6 @@
 //! Records client requests and replies for the two linearizability checkers, which run at the end of a seed.
 
-use engine::kv::{self, Executed, Outcome};
+use kv::{Executed, Outcome};
 use protocol::command::{Command, Operation};
 use protocol::reply::{Reason, Reply, ReplyBody, Status, Versioned};
 use protocol::transaction::{self, CompareTarget, Comparison, StepResult, TransactionResult};

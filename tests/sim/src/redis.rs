@@ -4,7 +4,7 @@
 
 use std::collections::VecDeque;
 
-use engine::time::{Span, Time};
+use base::time::{Span, Time};
 use front::redis::Mode;
 use front::Protocol;
 use support::resp;
@@ -92,10 +92,10 @@ impl LocalClient for RedisClient {
             match value {
                 Some(value) if is_refused || is_denied => oracle.never_written(value.into_bytes()),
                 Some(_) if reply.starts_with("-ERR outcome unknown") => {
-                    engine::mark!("simulation: Redis write unknown")
+                    base::mark!("simulation: Redis write unknown")
                 }
                 Some(value) if reply == "+OK" => {
-                    engine::mark!("simulation: Redis write answered");
+                    base::mark!("simulation: Redis write answered");
                     let revision = revision_of(&value, node, oracle);
                     let may_share = !self.set_at_floor.is_empty() && !self.set_at_floor.contains(&key);
                     oracle.answered(node, revision, self.floor, !may_share);

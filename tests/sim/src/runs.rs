@@ -9,9 +9,9 @@ use std::process::Command;
 use std::sync::{Once, OnceLock};
 use std::time::{Duration, Instant};
 
-use engine::compact::SmallMap;
-use engine::marks;
-use engine::time::Span;
+use base::compact::SmallMap;
+use base::marks;
+use base::time::Span;
 
 use crate::deployment;
 use crate::profile::Profile;

@@ -6,7 +6,7 @@
 
 use std::fmt;
 
-use engine::time::Span;
+use base::time::Span;
 
 use crate::profile::Profile;
 use crate::schedule::ScheduledFault;

@@ -4,8 +4,8 @@ use std::cell::RefCell;
 use std::fmt;
 use std::str::FromStr;
 
-use engine::compact::SmallSet;
-use engine::time::Span;
+use base::compact::SmallSet;
+use base::time::Span;
 
 use crate::world::{Event, World};
 

@@ -4,9 +4,9 @@
 //! The *need* of a write is one sync of the fastest majority, plus a round trip that carries the largest group of
 //! writes. No commit may take longer than a fixed multiple of it, and the number of terms is bounded.
 
-use engine::compact;
-use engine::limits::PEER_BACKLOG_BYTES;
-use engine::time::{Span, Time};
+use base::compact;
+use base::limits::PEER_BACKLOG_BYTES;
+use base::time::{Span, Time};
 
 use crate::network::SlowLink;
 use crate::node::Node;

@@ -1,12 +1,12 @@
 //! Checks the rules for stale disks: which node may record a peer's restart or make a peer exit, and that a rollback is detected
 //! (C-38, C-78).
 
-use engine::compact::{SmallMap, SmallSet};
-use engine::raft::Raft;
+use base::compact::{SmallMap, SmallSet};
 use engine::replica::Seen;
 use protocol::format::HelloReply;
 use protocol::message::{Envelope, Message};
 use protocol::reply::Reason;
+use raft::Raft;
 
 use crate::network::ConnectionNumber;
 use crate::node::Node;

@@ -1,8 +1,8 @@
 //! Starts and ends the process of a host, and judges whether a failed start or an exit was justified.
 
-use engine::exit;
+use base::exit;
+use base::time::{Span, Time};
 use engine::replica::{Enrolment, Mark, Stop};
-use engine::time::{Span, Time};
 use protocol::NodeId;
 
 use crate::damage::Out;
@@ -46,12 +46,12 @@ impl World {
             Ok(()) if loses_power => return self.crash(id, true, Span::millis(10)),
             Ok(()) => {}
             Err(error) if loses_power && error.exit_code == exit::IO => {
-                engine::mark!("simulation: power lost during a start");
+                base::mark!("simulation: power lost during a start");
                 self.crash(id, true, Span::millis(10));
                 return self.note_interrupted_start(id);
             }
             Err(error) if node.disk_is_full && error.exit_code == exit::IO => {
-                engine::mark!("simulation: no space at a start");
+                base::mark!("simulation: no space at a start");
                 if is_healed || node.random.chance(300) {
                     node.empty_disk();
                 }
@@ -80,7 +80,7 @@ impl World {
         match stop.mark {
             // The process replaces itself, and loads the snapshot that it has stored (C-5).
             Some(Mark::Reload) if self.profile.scarce_memory => {
-                engine::mark!("simulation: restarted to load a snapshot");
+                base::mark!("simulation: restarted to load a snapshot");
                 let back_after = Span::millis(self.random.between(1, 100));
                 self.crash(id, false, back_after);
             }
@@ -95,7 +95,7 @@ impl World {
                         format!("{own:?} {members:?}: {}", stop.text),
                     );
                 }
-                engine::mark!("simulation: removed");
+                base::mark!("simulation: removed");
                 let back_after = Span::millis(self.random.between(10, 5_000));
                 let former = self.former(id).filter(|_| stop.mark == Some(Mark::Replaced));
                 self.start_anew(id, back_after);
@@ -105,11 +105,11 @@ impl World {
                 if self.nodes[id as usize].damage.out != Some(Out::Forgetful) {
                     violated("C-38: only an old disk is refused as one", id, &stop.text);
                 }
-                engine::mark!("simulation: an old disk is refused");
+                base::mark!("simulation: an old disk is refused");
                 self.switch_off(id);
             }
             _ if self.profile.beyond => {
-                engine::mark!("simulation: stopped beyond the promise");
+                base::mark!("simulation: stopped beyond the promise");
                 self.switch_off(id);
             }
             _ => violated("no node reaches an impossible state", id, format!("exit {}: {}", stop.exit_code, stop.text)),

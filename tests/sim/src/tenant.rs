@@ -4,8 +4,8 @@
 //! administrators.
 
 use client::machine::{ConnectionId, EndpointId, Time};
-use engine::kv::{self, Outcome};
 use engine::service::Caller;
+use kv::Outcome;
 use protocol::command::Command;
 use protocol::reply::{Effect, Reason, Reply, Status};
 use protocol::request::{ReadMode, Request, RequestHeader, Scan};

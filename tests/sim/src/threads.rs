@@ -1,11 +1,10 @@
 //! The raft thread and the wal thread of a simulated process. They run the production logic, driven by events.
 
-use engine::exit;
+use base::exit;
+use base::time::{Span, Time};
 use engine::node::log_reads;
-use engine::raft;
 use engine::replica::{Effect, Input, Mark, Stop};
-use engine::time::{Span, Time};
-use engine::wal::WalError;
+use storage::wal::WalError;
 
 use crate::oracle::violated;
 use crate::phases::Phase;
@@ -144,7 +143,7 @@ impl World {
                 Ok(()) => {}
                 // The append replaces entries, and the data before them is corrupt. The process exits when this sync completes.
                 Err(error) if node.damage.harmed && error.exit_code() == exit::REFUSED => {
-                    engine::mark!("simulation: rot found by a read");
+                    base::mark!("simulation: rot found by a read");
                 }
                 Err(error) => violated("what is queued fits the log", id, error),
             }
@@ -169,7 +168,7 @@ impl World {
         match process.commit_group(is_quiet).and_then(|()| process.prepare_segment(steps)) {
             Ok(()) => {}
             Err(error) if error.is_no_space() && node.disk_is_full => {
-                engine::mark!("simulation: no space for the log");
+                base::mark!("simulation: no space for the log");
                 // C-41: the disk is full, so the appends wait and more join them. Segments covered by snapshots are removed. Sometimes space
                 // is freed.
                 let joined = process.writer.free_space(&mut process.appends).and_then(|()| process.join_group());
@@ -186,7 +185,7 @@ impl World {
             }
             // C-6: a failed sync stops the process, and the next process must not trust the page cache.
             Err(WalError::Disk(_)) if node.disk_fails => {
-                engine::mark!("simulation: sync failed");
+                base::mark!("simulation: sync failed");
                 return self.crash(id, false, Span::millis(100));
             }
             // The wal read corrupt data, during this commit or earlier.
@@ -214,7 +213,7 @@ impl World {
         match log_reads::read(&node.running().log_reader, wanted) {
             Ok(read) => self.input(id, Input::LogRead(read)),
             Err(error) if node.damage.harmed && error.exit_code() == exit::REFUSED => {
-                engine::mark!("simulation: rot found by a read");
+                base::mark!("simulation: rot found by a read");
                 self.crash(id, false, Span::millis(100));
             }
             Err(error) => violated("a healthy disk can be read", id, error),

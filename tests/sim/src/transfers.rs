@@ -2,20 +2,20 @@
 
 use std::collections::VecDeque;
 
-use engine::compact::SmallMap;
-use engine::kv::{Reader, Retired};
-use engine::metrics::Metrics;
+use base::compact::SmallMap;
+use base::metrics::Metrics;
+use base::time::{Span, Time};
 use engine::node::greeting::greet_node;
 use engine::node::snapshot_fetcher::Wanted;
 use engine::node::snapshot_server;
 use engine::node::snapshot_worker::{SnapshotOptions, SnapshotWorker};
 use engine::node::space_keeper::SpaceKeeper;
 use engine::replica::{Enrolment, FetchSnapshot, Input, NotTaken, Published, TakeSnapshot};
-use engine::snapshot::{Snapshots, Taker};
-use engine::time::{Span, Time};
+use kv::{Reader, Retired};
 use protocol::format::{Hello, HelloReply};
 use protocol::message::Capacity;
 use protocol::split;
+use storage::snapshot::{Snapshots, Taker};
 
 use crate::connections::FRAME_BYTES_MAX;
 use crate::network::{ConnectionNumber, Delivery, Packet, Thread};
@@ -266,7 +266,7 @@ impl World {
     fn send_transfer(&mut self, from: u32, connection: ConnectionNumber, frames: Vec<u8>) {
         let Some(to) = self.network.peer(from, connection).filter(|_| !frames.is_empty()) else { return };
         if !self.network.are_healed(from, to) && self.random.chance(CUTS) {
-            engine::mark!("simulation: transfer cut");
+            base::mark!("simulation: transfer cut");
             return self.network.close(&mut self.queue, connection, true);
         }
         self.network.send(&mut self.queue, from, connection, frames, Delivery::Reliable);

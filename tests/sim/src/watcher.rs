@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use base::compact::SmallMap;
 use client::machine::{ConnectionId, EndpointId, Time};
-use engine::compact::SmallMap;
 use protocol::frame::{split, Frame};
 use protocol::kind::Kind;
 use protocol::reply::{Reason, Reply, Status, Versioned};

@@ -1,7 +1,7 @@
 //! Connections between clients and nodes.
 
+use base::time::{Span, Time};
 use client::machine::ConnectionId as ClientConnection;
-use engine::time::{Span, Time};
 
 use crate::clients::{Client, Wire};
 use crate::connections::{Outgoing, Socket};

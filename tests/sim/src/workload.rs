@@ -1,6 +1,6 @@
 //! Generates client operations: a random mix of reads and writes on a few keys, or mostly increments.
 
-use engine::compact::SmallMap;
+use base::compact::SmallMap;
 
 use crate::ends::{expiring_key, EXPIRING_PREFIX};
 use crate::linearizability::history::{Action, Key, Value};

@@ -3,9 +3,8 @@
 use std::cell::Cell;
 use std::hash::Hash;
 
-use engine::raft;
+use base::time::{Span, Time};
 use engine::replica::{Change, Effects, Input, MemberChange};
-use engine::time::{Span, Time};
 use protocol::format::Member;
 use protocol::message::Capacity;
 use protocol::NodeId;
@@ -288,7 +287,7 @@ impl World {
         if let Some(change) = change {
             let is_made = process.replica.change_members(local, &Change { change, is_rehearsal: false }).is_ok();
             if is_made {
-                engine::mark!("simulation: members changed");
+                base::mark!("simulation: members changed");
             }
             self.note_creation(own);
             self.wake(own, now + Span(1));

@@ -1,7 +1,7 @@
 //! The number of tolerated failures that a steady report claims is true.
 
 use raftkv_sim::claims::{run, Case, Fault};
-use support::amount;
+use testkit::amount;
 
 fn with_hung_disk(seed: u64, nodes: u32, is_idle: bool) -> Case {
     Case { seed, nodes, is_idle, faults: vec![Fault::HungDisk] }
@@ -19,7 +19,7 @@ fn writes_go_on_after_as_many_failures_as_status_tolerates_c175() {
 #[test]
 #[cfg(debug_assertions)]
 fn a_claim_that_counts_on_a_hung_disk_is_refuted_c175() {
-    use engine::sabotage::{arm, Bug};
+    use base::sabotage::{arm, Bug};
 
     for (bug, is_idle) in [(Bug::StallUnnoticed, false), (Bug::StallUnnoticed, true)] {
         arm(Some(bug));

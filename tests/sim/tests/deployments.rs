@@ -2,7 +2,7 @@
 
 use raftkv_sim::profile::{Action, Profile};
 use raftkv_sim::runs;
-use support::amount;
+use testkit::amount;
 
 #[test]
 fn a_deployer_gets_the_cluster_that_it_wants() {
@@ -35,7 +35,7 @@ fn member_calls_meet_scarce_memory() {
 #[test]
 #[cfg(debug_assertions)]
 fn sabotage_of_deployments_is_found() {
-    use engine::sabotage::Bug;
+    use base::sabotage::Bug;
     use raftkv_sim::profile::Action::*;
     // Each search begins at a seed that finds its bug. If a change moves that seed, the favoured actions keep it short.
     let searches: [(Bug, &str, &[Action], u64); 17] = [

@@ -4,7 +4,7 @@ macro_rules! targets {
     ($($target:ident: $cases:literal,)*) => {$(
         #[test]
         fn $target() {
-            support::fuzz::replay(stringify!($target), support::fuzz::$target, support::amount($cases / 4, $cases));
+            support::fuzz::replay(stringify!($target), support::fuzz::$target, testkit::amount($cases / 4, $cases));
         }
     )*};
 }

@@ -6,7 +6,6 @@ mod etcd;
 mod floods;
 mod fuzz;
 mod linearizability;
-mod raft;
 mod redis;
 mod seeds;
 mod slowness;

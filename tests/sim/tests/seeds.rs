@@ -1,11 +1,11 @@
 //! Runs the simulator on fixed seeds and on scenarios that were minimised from failures.
 
 #[cfg(debug_assertions)]
-use engine::time::Span;
+use base::time::Span;
 use raftkv_sim::profile::{self, Profile};
 use raftkv_sim::runs::{self, run_all, run_scheduled, Plan};
 use raftkv_sim::scenario::Scenario;
-use support::amount;
+use testkit::amount;
 
 fn number(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
@@ -100,7 +100,7 @@ fn a_recorded_schedule_makes_the_same_run() {
 /// violate the invariant that `bugs.txt` names.
 #[test]
 fn scenarios_and_their_sabotage() {
-    let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
+    let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
     let mut count = 0;
     for item in std::fs::read_dir(folder).expect("there are scenarios") {
         let path = item.expect("the folder can be listed").path();
@@ -121,11 +121,11 @@ fn scenarios_and_their_sabotage() {
 mod sabotage {
     use std::path::Path;
 
-    use engine::sabotage::Bug;
-
-    use super::*;
+    use base::sabotage::Bug;
     use raftkv_sim::hunt;
     use raftkv_sim::shrink::{invariant, shrink};
+
+    use super::*;
 
     /// Asserts that `bug` makes one of the profiles violate the `expected` invariant, and that this profile passes
     /// without the bug. Returns the profile.
@@ -156,12 +156,14 @@ mod sabotage {
     #[test]
     fn every_planted_bug_is_armed_by_some_test() {
         let package = Path::new(env!("CARGO_MANIFEST_DIR"));
-        let simulations = sources(package) + &sources(&package.join("../model_check"));
-        let system_tests = sources(&package.join("../../system"));
+        let simulations = sources(&package.join("tests")) + &sources(&package.join("model_check"));
+        let scripted = sources(&package.join("../../src/raft/tests"));
+        let system_tests = sources(&package.join("../system"));
         let targets = hunt::targets();
         for bug in Bug::ALL {
             let is_armed = targets.iter().any(|target| target.bug == *bug)
                 || simulations.contains(&format!("Bug::{bug:?},"))
+                || scripted.contains(&format!("Bug::{bug:?})"))
                 || system_tests.contains(&format!("{:?}", bug.name()));
             assert!(is_armed, "no test arms {bug:?}: add it to bugs.txt, or remove it");
         }

@@ -1,9 +1,9 @@
 //! Runs the simulator with lasting slowness, which checks the progress and the number of elections meanwhile.
 
-use engine::time::Span;
+use base::time::Span;
 use raftkv_sim::profile::Profile;
 use raftkv_sim::runs::{self, run_all, Plan};
-use support::amount;
+use testkit::amount;
 
 /// Runs a cluster in which all nodes are slow. The simulator's election timeout is half a second.
 fn run(nodes: u32, slow_down: impl Fn(Profile) -> Profile) {
@@ -59,7 +59,7 @@ fn rounds_do_not_wait_for_a_whole_window_c12() {
 #[cfg(debug_assertions)]
 fn without_pacing_rounds_wait_for_a_whole_window_c12() {
     let profiles = (0..3).map(outrun_link);
-    raftkv_sim::hunt::find(engine::sabotage::Bug::NoPacing, "C-12", profiles).unwrap_or_else(|line| panic!("{line}"));
+    raftkv_sim::hunt::find(base::sabotage::Bug::NoPacing, "C-12", profiles).unwrap_or_else(|line| panic!("{line}"));
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn writes_go_on_during_any_slowness_c16() {
 #[test]
 #[cfg(debug_assertions)]
 fn without_the_backoff_distant_nodes_never_keep_a_leader_c16() {
-    use engine::sabotage::Bug;
+    use base::sabotage::Bug;
 
     let distant = |seed| Profile { link_delay: Span::millis(750), ..Profile::before_slowness(seed, 3) };
     let profiles = (0..5).map(distant).map(Profile::with_time_for_slowness);

@@ -1,7 +1,7 @@
 //! The times of revisions in a cluster whose log time falls behind the wall clock.
 
+use base::time::{Span, Time};
 use engine::replica::{Input, ReplyTo, Request};
-use engine::time::{Span, Time};
 use protocol::command::Command;
 use protocol::timeline::{RevisionAt, CLOCK_CORRECTION_LEVEL, STAMPS_LEVEL};
 use protocol::{LogTime, NodeId};

@@ -5,21 +5,21 @@
 
 use std::sync::Arc;
 
-use engine::kv::Store;
-use engine::limits::memory::Budgets;
-use engine::metrics::Metrics;
+use base::limits::memory::Budgets;
+use base::metrics::Metrics;
+use base::pool::Pool;
+use base::time::{Span, Time};
 use engine::node::download::BackupPart;
-use engine::pool::Pool;
-use engine::raft::{self, Tuning};
 use engine::replica::{
     self, ConnectionId, Effect, Effects, Input, PeerMessage, Recovered, Replica, ReplyTo, Request, SnapshotFile,
 };
 use engine::service::{Caller, RequestLogs};
-use engine::time::{Span, Time};
 use front::{etcd, Accepted, Connections, Protocol, RateLimits, Settings};
+use kv::Store;
 use protocol::command::Command;
 use protocol::format::{ClusterIdentity, Member};
 use protocol::{ClusterId, Entry, Incarnation, LogTime, NodeId, UserId};
+use raft::Tuning;
 
 use crate::memory::{unlimited, MemoryHost, MemorySocket};
 use crate::rig::WALL_CLOCK_MS;

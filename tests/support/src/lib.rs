@@ -6,57 +6,5 @@ pub mod cluster;
 pub mod fuzz;
 pub mod grpc;
 pub mod memory;
-mod ports;
 pub mod resp;
 pub mod rig;
-
-use std::io::Write as _;
-use std::time::{Duration, Instant};
-
-pub use ports::Ports;
-
-/// Polls `ready` until it returns a value, and panics after `limit`. The pause grows with the time waited, and with the
-/// time that a poll takes, because a poll may start a process.
-pub fn wait_for<T>(limit: Duration, what: &str, mut ready: impl FnMut() -> Option<T>) -> T {
-    let start = Instant::now();
-    loop {
-        let polled = Instant::now();
-        if let Some(found) = ready() {
-            return found;
-        }
-        let waited = start.elapsed();
-        assert!(waited < limit, "waited {limit:?} for: {what}");
-        let pause = (waited / 4).max(2 * polled.elapsed());
-        std::thread::park_timeout(pause.clamp(Duration::from_millis(5), Duration::from_millis(200)));
-    }
-}
-
-/// The amount of work for a test: `small` by default, `full` with `RAFTKV_AMOUNT=full`, as `.ci/long` sets it.
-pub fn amount<T>(small: T, full: T) -> T {
-    if std::env::var_os("RAFTKV_AMOUNT").is_some_and(|amount| amount == "full") {
-        full
-    } else {
-        small
-    }
-}
-
-/// The seed for randomised tests. The property tests use the same seed: fixed in `.cargo/config.toml`, fresh in `.ci/long`.
-pub fn seed() -> u64 {
-    std::env::var("PROPTEST_RNG_SEED").map_or(1, |seed| seed.parse().expect("PROPTEST_RNG_SEED is a number"))
-}
-
-/// Reports that `check` cannot run on this machine. The gate fails on such a line, unless `.ci/steps` allows it.
-pub fn skip(check: &str, reason: &str) {
-    // The test harness would swallow the output of `eprintln!`, because the test passes.
-    std::io::stderr().write_all(format!("SKIPPED {check}: {reason}\n").as_bytes()).expect("standard error is open");
-}
-
-/// Returns whether `program` is installed. If it is not, reports that `check` is skipped.
-pub fn is_installed_for(check: &str, program: &str) -> bool {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let is_installed = std::env::split_paths(&path).any(|folder| folder.join(program).is_file());
-    if !is_installed {
-        skip(check, &format!("{program} is not installed"));
-    }
-    is_installed
-}

@@ -7,10 +7,10 @@ use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read};
 use std::sync::Arc;
 
-use engine::limits::memory::Budgets;
+use base::limits::memory::Budgets;
+use base::time::{Span, Time};
 use engine::replica::{ConnectionId, Published};
 use engine::service::{Caller, Identity, Login, Refusal, Tag, Verification};
-use engine::time::{Span, Time};
 use front::{redis, BackupRead, Closed, Host, NewPassword, Queued, Received, Settings};
 use health::Vitals;
 use protocol::members::Members;
@@ -28,7 +28,7 @@ pub fn unlimited(credits: u32) -> Settings {
         io_loop: 0,
         credits,
         budgets: Budgets::UNLIMITED,
-        unsent_bytes_max: engine::limits::CLIENT_OUT_BYTES_MAX,
+        unsent_bytes_max: base::limits::CLIENT_OUT_BYTES_MAX,
         input_timeout: YEAR,
         login_timeout: YEAR,
         redis: Arc::new(redis::Shared::new(redis, Time(0), 0)),

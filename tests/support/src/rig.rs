@@ -3,15 +3,15 @@
 
 use std::sync::Arc;
 
-use engine::kv::sessions::Origin;
-use engine::kv::{Executed, Outcome, Reply, Store};
-use engine::metrics::Metrics;
-use engine::pool::Pool;
+use base::metrics::Metrics;
+use base::pool::Pool;
+use base::time::{Span, Time};
 use engine::replica::{Completion, Credential, Published, Request, WriteResult};
 use engine::service::{Caller, SizeLimits};
-use engine::time::{Span, Time};
 use front::redis::Mode;
 use front::{Accepted, Connections, Protocol, Settings};
+use kv::sessions::Origin;
+use kv::{Executed, Outcome, Reply, Store};
 use protocol::command::Command;
 use protocol::forward::{ForwardResult, Write};
 use protocol::history::HistoryAction;

@@ -4,10 +4,10 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use engine::account::{Account, Capacity, Share, BYTES_MIN, PREPAID_BYTES, THREAD_BYTES};
-use engine::limits::{CLIENT_SLOW_AFTER_MS, STORED_VALUE_BYTES_MAX};
+use base::account::{Account, Capacity, Share, BYTES_MIN, PREPAID_BYTES, THREAD_BYTES};
+use base::limits::{CLIENT_SLOW_AFTER_MS, STORED_VALUE_BYTES_MAX};
+use base::time::Span;
 use engine::service::Caller;
-use engine::time::Span;
 use front::redis::Mode;
 use front::{Protocol, Queued};
 use protocol::command::{Command, Operation};
@@ -163,7 +163,7 @@ fn connections_are_charged_and_refused_in_their_protocols_way_c180() {
     for protocol in [Protocol::Native, REDIS, Protocol::Etcd] {
         let mut node = Node::new();
         let mut sockets = Vec::new();
-        while node.account.free(Share::Connections) >= engine::account::CONNECTION_BYTES {
+        while node.account.free(Share::Connections) >= base::account::CONNECTION_BYTES {
             sockets.push(connect(&mut node.cluster, protocol));
         }
         assert!(sockets.len() as u64 >= Capacity::of(BYTES_MIN).connections);

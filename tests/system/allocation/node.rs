@@ -4,14 +4,14 @@
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
+use base::limits::floods::{SLOW_BURST_PER_CONNECTION, SLOW_INTERVAL_PER_CONNECTION_MS};
+use base::limits::RAFT_TAIL_BYTES_MAX;
 use client::{Client, Completion, Pipeline, Settings, Submission, Token};
-use engine::limits::floods::{SLOW_BURST_PER_CONNECTION, SLOW_INTERVAL_PER_CONNECTION_MS};
-use engine::limits::RAFT_TAIL_BYTES_MAX;
 use protocol::command::Command;
 use protocol::reply::NodeStatus;
 use protocol::request::Request;
-use support::amount;
 use support::resp::Resp;
+use testkit::amount;
 
 use super::counting::{self, Calls, Counts, COUNTS, HOT};
 use crate::harness::{again, Cluster, Setup};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use client::{Client, Denial, Election, Event, Lease, Queue, Settings, Start, Watch, WatchOptions};
-use support::Ports;
+use testkit::Ports;
 
 use super::{Shell, SECRET};
 use crate::harness::LONG;

@@ -7,7 +7,7 @@ use client::{
     Access, Cause, Client, Denial, Effect, Error, FetchError, Reason, ReplyBody, Request, Settings, SnapshotFetch,
     Status, Submission, Token, Watch, WatchOptions,
 };
-use support::Ports;
+use testkit::Ports;
 
 use super::scripted::{encrypted, plain, serve, Script};
 use super::{Shell, SECRET};

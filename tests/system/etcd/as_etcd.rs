@@ -8,7 +8,7 @@ use protocol::format::{Hello, Member, Purpose};
 use protocol::NodeId;
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use serde_json::{json, Value};
-use support::wait_for;
+use testkit::wait_for;
 
 use super::deployed::{plain, request, secure, Deployed};
 use super::{b64, pairs, Gateway, LONG};
@@ -196,7 +196,7 @@ fn every_command_finds_a_members_files_and_etcd_refuses_them_c123() {
     let mut real = Command::new("timeout");
     real.args(["60", "etcd"]).args(flags.split_whitespace()).current_dir(&deployed.cluster.dir);
     match said(real.output().expect("it runs")) {
-        (127, _) => support::skip("etcd", "etcd is not installed"),
+        (127, _) => testkit::skip("etcd", "etcd is not installed"),
         (code, text) => assert!(code != 124 && text.contains("member/snap/db"), "{code}: {text}"),
     }
     for verb in ["status", "restore --skip-hash-check"] {

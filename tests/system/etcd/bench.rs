@@ -10,7 +10,7 @@ use std::sync::Arc;
 use front::etcd::messages::{Event, KeyValue, WatchResponse};
 use rustix::process::{kill_process, Pid, Signal};
 use serde_json::{json, Value};
-use support::wait_for;
+use testkit::wait_for;
 
 use super::{b64, int, pairs, revision, start, Gateway, LONG};
 use crate::harness::{interruptible, raftkv, wait_until, Cluster, Setup};

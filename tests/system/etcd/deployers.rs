@@ -7,7 +7,7 @@ use std::process::Command;
 
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use serde_json::{json, Value};
-use support::wait_for;
+use testkit::wait_for;
 
 use super::deployed::{request, secure, Deployed};
 use super::{b64, pairs, Gateway, LONG};
@@ -172,7 +172,7 @@ fn an_answer_at_a_host_that_the_certificate_lacks_does_not_lock_the_member_out_c
 #[test]
 fn debians_unit_starts_a_cluster_with_the_drop_in_of_the_manual() {
     let Ok(unit) = fs::read_to_string("/lib/systemd/system/etcd.service") else {
-        return support::skip("etcd-unit", "the package etcd-server is not installed");
+        return testkit::skip("etcd-unit", "the package etcd-server is not installed");
     };
     let page = include_str!("../../../docs/operating/in-place-of-etcd.md");
     let drop_in = page.split("```ini").nth(1).and_then(|rest| rest.split("```").next()).expect("a drop-in");

@@ -25,7 +25,7 @@ fn said(cluster: &Cluster, node: usize, line: &str) -> String {
 
 #[test]
 fn etcdctl_writes_watches_locks_and_saves_a_snapshot_that_can_be_restored() {
-    if !support::is_installed_for("the commands of etcdctl", "etcdctl") {
+    if !testkit::is_installed_for("the commands of etcdctl", "etcdctl") {
         return;
     }
     let cluster = start("etcdctl", 3, Setup::default());
@@ -47,5 +47,5 @@ fn etcdctl_writes_watches_locks_and_saves_a_snapshot_that_can_be_restored() {
     start_all(&mut restored);
     assert!(said(&restored, 0, "get k m") == format!("k 2 large {large}"));
     let has_level = || Gateway::connect(&restored, 0).raw("GET /metrics", "", "").1.contains("raftkv_feature_level 7");
-    support::wait_for(super::LONG, "the feature level of history", || has_level().then_some(()));
+    testkit::wait_for(super::LONG, "the feature level of history", || has_level().then_some(()));
 }

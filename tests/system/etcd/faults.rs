@@ -10,7 +10,7 @@ use crate::harness::{wait_until, Setup};
 #[test]
 fn no_write_at_a_surviving_node_fails_or_is_repeated_when_the_leader_is_killed_c89() {
     let mut cluster = start("etcd-kills", 3, Setup::default());
-    for round in 0..support::amount(2, 20) {
+    for round in 0..testkit::amount(2, 20) {
         let (leader, key) = (cluster.wait_for_leader(), format!("k{round}"));
         let survivors = [1, 2].map(|offset| (leader + offset) % 3);
         let (writes, is_done) = (AtomicI64::new(0), AtomicBool::new(false));

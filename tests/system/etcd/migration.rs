@@ -3,8 +3,8 @@
 use std::os::unix::fs::FileExt as _;
 use std::process::Command;
 
+use datadir::restore::etcd::{read_buckets, Hash};
 use flate2::read::GzDecoder;
-use raftkv::restore::etcd::{read_buckets, Hash};
 use serde_json::{json, Value};
 
 use super::clients::Grpc;
@@ -152,9 +152,9 @@ fn a_damaged_snapshot_of_etcd_is_refused() {
 /// A copy of a member's file has no hash, so any damage reaches the parser.
 #[test]
 fn no_damage_to_a_file_of_etcd_causes_a_panic() {
-    let (mut random, mut bytes) = (engine::random::SplitMix64::new(support::seed()), MEMBER_FILE.to_vec());
+    let (mut random, mut bytes) = (base::random::SplitMix64::new(testkit::seed()), MEMBER_FILE.to_vec());
     let mut refused = 0;
-    for _ in 0..support::amount(500, 100_000) {
+    for _ in 0..testkit::amount(500, 100_000) {
         // Most of a file's structure is at the starts of its pages.
         let at = (random.below(bytes.len() as u64 / 4096) * 4096 + random.below(96)) as usize;
         let before = std::mem::replace(&mut bytes[at], random.draw() as u8);
@@ -184,7 +184,7 @@ fn a_damaged_snapshot_is_not_saved_and_the_next_attempt_takes_a_new_one() {
     let file = std::fs::File::options().write(true).open(newest.expect("a snapshot")).expect("it opens");
     file.write_all_at(b"w", file.metadata().expect("its size").len() - 500).expect("written");
     assert!(save().says("is damaged"));
-    support::wait_for(super::LONG, "a new snapshot is saved", || save().is_ok().then_some(()));
+    testkit::wait_for(super::LONG, "a new snapshot is saved", || save().is_ok().then_some(()));
 }
 
 #[test]
@@ -192,5 +192,5 @@ fn a_changed_snapshot_of_etcd_is_refused_or_becomes_a_valid_backup() {
     let target = |data: &[u8]| {
         support::fuzz::etcd_snapshot(data, |file, bytes| read_buckets(file, bytes, Hash::Ignored).ok());
     };
-    support::fuzz::replay("etcd_snapshot", target, support::amount(500, 20_000));
+    support::fuzz::replay("etcd_snapshot", target, testkit::amount(500, 20_000));
 }

@@ -23,7 +23,7 @@ mod users;
 
 use base64::prelude::{Engine as _, BASE64_STANDARD};
 use serde_json::Value;
-use support::wait_for;
+use testkit::wait_for;
 
 use crate::harness::{Cluster, Setup, LONG};
 use clients::Gateway;

@@ -4,7 +4,7 @@ use std::io::{ErrorKind, Read as _, Write as _};
 use std::os::unix::net::UnixDatagram;
 
 use serde_json::json;
-use support::wait_for;
+use testkit::wait_for;
 
 use super::deployed::{plain, request, Deployed};
 use super::{int, Gateway, LONG};

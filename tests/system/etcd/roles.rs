@@ -43,7 +43,7 @@ fn what_a_follower_is_told_holds_at_all_ports_and_after_a_restart_c112() {
     etcd.log_in("app", "canary-app");
     let denied = etcd.try_call("auth/user/changepw", json!({ "name": "root", "password": "canary-mine" }));
     assert_eq!(denied, Err("etcdserver: permission denied".to_owned()));
-    let log = support::wait_for(LONG, "the audit log has the denial", || {
+    let log = testkit::wait_for(LONG, "the audit log has the denial", || {
         let log = std::fs::read_to_string(cluster.log_path(follower)).ok();
         log.filter(|log| log.contains(r#"action="user password root" result=denied"#))
     });

@@ -72,7 +72,7 @@ fn one_stream_has_watches_with_filters_progress_and_compaction_c91() {
     );
 
     let elsewhere = etcd.put("z", "");
-    let progress = support::wait_for(LONG, "progress reaches the last write", || {
+    let progress = testkit::wait_for(LONG, "progress reaches the last write", || {
         watch.send_chunk(r#"{"progress_request":{}}"#);
         Some(watch.result()).filter(|progress| revision(progress) == elsewhere)
     });

@@ -2,7 +2,7 @@
 
 use base64::prelude::{Engine as _, BASE64_STANDARD};
 use serde_json::{json, Value};
-use support::wait_for;
+use testkit::wait_for;
 
 use super::{b64, int, pairs, start, start_all, start_node, Gateway, LONG};
 use crate::backup::restore;
@@ -90,7 +90,7 @@ fn a_restarted_survivor_without_a_snapshot_sends_the_writes_that_it_has_not_appl
     // `etcdutl snapshot status` counts the log, or the best backup could seem to be the oldest.
     let path = cluster.dir.join("survivor.db");
     std::fs::write(&path, &file).expect("a file");
-    let totals = raftkv::inspect::totals(&path).expect("an intact file");
+    let totals = datadir::inspect::totals(&path).expect("an intact file");
     assert!(totals.revision >= written && totals.log_entries > 0, "{totals:?}");
     let mut cluster = restored("etcd-survivor-restarted-new", &file);
     assert_eq!(pairs(&all_keys(&cluster, 2)), "k=acknowledged");

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use serde_json::{json, Value};
-use support::wait_for;
+use testkit::wait_for;
 
 use super::deployed::Deployed;
 use super::{b64, int, pairs, revision, wait_until_ready, Gateway, LONG};

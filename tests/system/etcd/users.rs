@@ -88,5 +88,5 @@ fn a_compaction_is_audited_c64() {
     let is_audited =
         |line: &str| line.contains("user=default") && line.contains("compact") && line.contains("result=done");
     let log = || cluster.log(0);
-    support::wait_for(super::LONG, "the audit line", || log().lines().any(is_audited).then_some(()));
+    testkit::wait_for(super::LONG, "the audit line", || log().lines().any(is_audited).then_some(()));
 }

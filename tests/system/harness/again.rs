@@ -32,7 +32,7 @@ fn must_pass(command: &mut Command) {
     let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert!(output.status.success() && said.contains(" 1 passed"), "{said}");
     for (check, reason) in said.lines().filter_map(|line| line.split_once("SKIPPED ")?.1.split_once(": ")) {
-        support::skip(check, reason);
+        testkit::skip(check, reason);
     }
 }
 
@@ -60,7 +60,7 @@ pub fn in_own_network(setup: &str) -> bool {
     };
     match in_namespaces("true").output() {
         Ok(output) if output.status.success() => must_pass(&mut in_namespaces(r#"exec "$0" "$@""#)),
-        _ => support::skip("network namespaces", &format!("a test needs unshare, ip, and the right to run `{setup}`")),
+        _ => testkit::skip("network namespaces", &format!("a test needs unshare, ip, and the right to run `{setup}`")),
     }
     false
 }

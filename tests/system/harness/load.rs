@@ -71,7 +71,7 @@ impl Load {
 
     /// Like [`Load::paced`], with TLS or a login.
     pub fn paced_with(cluster: &Cluster, access: Access, prefix: &str, depth: usize) -> Load {
-        Load::spawn(cluster, access, prefix, depth, u64::MAX, support::amount(0, u64::MAX))
+        Load::spawn(cluster, access, prefix, depth, u64::MAX, testkit::amount(0, u64::MAX))
     }
 
     fn spawn(cluster: &Cluster, access: Access, prefix: &str, depth: usize, count: u64, wanted: u64) -> Load {
@@ -91,7 +91,7 @@ impl Load {
     pub fn wait_for_more(&self, n: u64, limit: Duration) -> Duration {
         let (start, before) = (Instant::now(), self.acknowledged());
         self.shared.wanted.fetch_max(before + n, Ordering::Release);
-        support::wait_for(limit, "acknowledged writes", || (self.acknowledged() >= before + n).then_some(()));
+        testkit::wait_for(limit, "acknowledged writes", || (self.acknowledged() >= before + n).then_some(()));
         start.elapsed()
     }
 

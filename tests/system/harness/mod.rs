@@ -15,9 +15,9 @@ pub use process::{assert_refused, said, succeeded, text, Killed};
 /// The deadline of a wait that is expected to end, with a margin for a busy machine.
 pub const LONG: Duration = Duration::from_secs(60);
 
-/// Like [`support::wait_for`], for a condition.
+/// Like [`testkit::wait_for`], for a condition.
 pub fn wait_until(limit: Duration, what: &str, mut holds: impl FnMut() -> bool) {
-    support::wait_for(limit, what, || holds().then_some(()));
+    testkit::wait_for(limit, what, || holds().then_some(()));
 }
 
 /// Flips one bit in the middle of a file.

@@ -4,8 +4,8 @@
 use std::io::Write as _;
 use std::process::Stdio;
 
-use engine::limits::LOG_LINES_QUEUED_MAX;
-use support::{amount, wait_for};
+use base::limits::LOG_LINES_QUEUED_MAX;
+use testkit::{amount, wait_for};
 
 use crate::harness::{again, wait_until, Cluster, Setup, LONG};
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use log::info;
 use raftkv::logging::{self, Options, Sink};
-use support::wait_for;
+use testkit::wait_for;
 
 use crate::harness::again::{again, role};
 use crate::harness::Killed;

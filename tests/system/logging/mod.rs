@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use support::wait_for;
+use testkit::wait_for;
 
 use crate::harness::raw::{connect, exchange};
 use crate::harness::{text, wait_until, Cluster, Setup};
@@ -56,7 +56,7 @@ fn sighup_reopens_the_log_files() {
 /// Checks the order of system calls: the compressed copy is synced and renamed, the directory is synced, and only then is the original removed.
 #[test]
 fn a_rotated_file_is_removed_only_after_its_compressed_copy_is_durable() {
-    if !support::is_installed_for("the order of a compression's syncs", "strace") {
+    if !testkit::is_installed_for("the order of a compression's syncs", "strace") {
         return;
     }
     let name = "log-gzip-order";

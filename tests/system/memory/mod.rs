@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use client::{HistoryAction, Request, Submission, Token, Ttl};
 use protocol::roles::AuthChange;
-use support::wait_for;
+use testkit::wait_for;
 
 use self::generated::Metrics;
 use self::keys::{client, ledger, Group};

@@ -6,11 +6,11 @@ use std::num::NonZeroU64;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use base::limits::memory::{Budgets, Shape};
+use base::random::SplitMix64;
 use client::{
     Client, Error, Event, HistoryAction, Index, NodeId, Reason, ScanOptions, Start, Status, Ttl, Watch, WatchOptions,
 };
-use engine::limits::memory::{Budgets, Shape};
-use engine::random::SplitMix64;
 
 use super::keys::{client, ledger, Group, TIMEOUT};
 use super::{start_watchers, start_with_flags_within, third_release};
@@ -137,7 +137,7 @@ fn run(plan: Plan) {
 impl Run {
     fn start(plan: Plan) -> Run {
         let cluster = Cluster::prepare("pressure", 3, Setup::default());
-        let random = SplitMix64::new(support::seed());
+        let random = SplitMix64::new(testkit::seed());
         let mut run = Run { plan, client: client(&cluster), cluster, random, groups: Vec::new(), names: 0 };
         (0..3).for_each(|node| run.start_node(node));
         run.cluster.wait_caught_up();

@@ -1,13 +1,14 @@
 //! Redis clients use every node while leaders are killed and replaced. Their history must be linearizable.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
 
-use engine::random::SplitMix64;
+use base::random::SplitMix64;
 use sim::linearizability::history::{Action, Answer, Found, History, Text};
 use sim::linearizability::wgl::{self, SearchResult};
 use support::resp::Resp;
-use support::wait_for;
+use testkit::wait_for;
 
 use super::servers::{lead, start, start_node, TIMEOUT};
 use crate::harness::wait_until;
@@ -31,7 +32,7 @@ fn histories_are_linearizable_across_kills_and_transfers_c69() {
         std::thread::spawn(move || run.client(number, port))
     };
     let clients: Vec<_> = (0..6).map(spawn).collect();
-    for _ in 0..support::amount(2, 6) {
+    for _ in 0..testkit::amount(2, 6) {
         run.progress();
         let leader = cluster.wait_for_leader();
         cluster.kill(leader);
@@ -48,7 +49,7 @@ fn histories_are_linearizable_across_kills_and_transfers_c69() {
 
 impl Run {
     fn progress(&self) {
-        let goal = self.answered.load(Relaxed) + support::amount(200, 500);
+        let goal = self.answered.load(Relaxed) + testkit::amount(200, 500);
         wait_until(TIMEOUT, "clients get on", || self.answered.load(Relaxed) >= goal);
     }
 

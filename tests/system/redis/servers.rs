@@ -5,9 +5,8 @@ use std::net::Shutdown;
 use std::time::Duration;
 
 use protocol::users::Rights;
-use support::resp::assert_replies;
-use support::resp::Resp;
-use support::wait_for;
+use support::resp::{assert_replies, Resp};
+use testkit::wait_for;
 
 use crate::harness::{wait_until, Cluster, Setup};
 

@@ -1,8 +1,6 @@
 //! Imitates the parts of systemd that a node can observe: the system call filter, the user, the umask and the notification socket.
 
 use std::ffi::CString;
-use std::fs;
-use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixDatagram;
@@ -10,8 +8,9 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::time::Duration;
+use std::{fs, io};
 
-use support::wait_for;
+use testkit::wait_for;
 
 use super::unit::Filter;
 

@@ -10,16 +10,15 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use support::Ports;
 use syscalls::Sysno;
+use testkit::Ports;
 
+use crate::harness::succeeded;
 use launcher::Service;
 use unit::{Filter, Unit};
 
-use crate::harness::succeeded;
-
 fn is_possible() -> bool {
-    support::is_installed_for("the systemd unit", "systemd-analyze")
+    testkit::is_installed_for("the systemd unit", "systemd-analyze")
 }
 
 fn shipped_unit() -> Unit {
@@ -100,11 +99,11 @@ fn the_unit_file_matches_the_nodes_behaviour() {
     assert_eq!([unit.value("Type"), unit.value("NotifyAccess")], ["notify", "main"]);
     let is_prevented =
         |code: &i32| unit.value("RestartPreventExitStatus").split(' ').any(|word| word == code.to_string());
-    use engine::exit::{BUSY, IMPOSSIBLE, IO, REFUSED, USAGE};
+    use base::exit::{BUSY, IMPOSSIBLE, IO, REFUSED, USAGE};
     assert!([USAGE, IMPOSSIBLE, REFUSED].iter().all(is_prevented), "a restart does not mend these");
     assert!(![BUSY, IO].iter().any(is_prevented), "these may pass");
     let watchdog: u64 = unit.value("WatchdogSec").trim_end_matches('s').parse().expect("seconds");
-    assert_eq!(watchdog * 1000, engine::limits::RAFT_SILENT_MS, "as /livez");
+    assert_eq!(watchdog * 1000, base::limits::RAFT_SILENT_MS, "as /livez");
 }
 
 /// Fills in the values that the comments in the shipped settings file ask for.
@@ -170,7 +169,7 @@ fn a_file_size_limit_is_an_ordinary_error() {
     let serve = ["serve", "--id", "0", "--peers", &peers, "--data", data.to_str().expect("text")];
     let output = limited(1 << 19, &serve).output().expect("it runs");
     let words = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert_eq!(output.status.code(), Some(engine::exit::IO), "{words}");
+    assert_eq!(output.status.code(), Some(base::exit::IO), "{words}");
     assert!(words.contains("log-next.tmp: File too large"), "{words}");
 
     let file = fs::File::create(dir.path().join("raftkv.toml")).expect("a file");

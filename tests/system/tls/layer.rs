@@ -9,7 +9,7 @@ use raftkv::net::port::Port;
 use raftkv::net::stream::{Origin, Received, Stream};
 use raftkv::net::tls::{self, Credentials, Session};
 use rcgen::SanType;
-use support::wait_for;
+use testkit::wait_for;
 
 use super::pki::{ca_params, client_config, node_params, openssl, params, server_config, Identity};
 use super::{bad, until, LONG};

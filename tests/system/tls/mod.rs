@@ -15,12 +15,11 @@ use std::net::TcpStream;
 use protocol::format::{Hello, HelloReply};
 use protocol::reply::Reason;
 use rustls::{ClientConnection, StreamOwned};
-use support::wait_for;
-
-use crate::harness::{wait_until, Cluster, Setup, LONG};
-use pki::Identity;
+use testkit::wait_for;
 
 use crate::harness::raw::{encoded_hello, parsed};
+use crate::harness::{wait_until, Cluster, Setup, LONG};
+use pki::Identity;
 
 /// Prepares a cluster whose nodes and client have certificates from the CA `ca`, without starting it.
 pub fn prepare(name: &str, size: usize, ca: &Identity, flags: &[&str]) -> Cluster {

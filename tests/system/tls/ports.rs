@@ -6,7 +6,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::time::Instant;
 
-use engine::limits::tls::{CLIENT_HANDSHAKES_MAX, HANDSHAKE_MS, PEER_HANDSHAKES_MAX};
+use base::limits::tls::{CLIENT_HANDSHAKES_MAX, HANDSHAKE_MS, PEER_HANDSHAKES_MAX};
 use protocol::reply::Reason;
 use protocol::request::Request;
 

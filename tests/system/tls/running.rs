@@ -65,7 +65,7 @@ fn renew(cluster: &Cluster, node: usize, ca: &Identity) {
 
 #[test]
 fn rotations_and_a_new_ca_without_a_failed_request_c58() {
-    let rotations_per_ca = support::amount(2, 10);
+    let rotations_per_ca = testkit::amount(2, 10);
     let [old, new, clients] = [(); 3].map(|()| Identity::ca());
     let both = format!("{}{}", old.pem, new.pem);
     let cluster = prepare("tls-rotate", 3, &old, &["--tls-client-ca=DIR/clients"]);

@@ -1,7 +1,7 @@
 //! Undos and restores from backups, from the directories of stopped nodes and from snapshots of etcd.
 
 use client::{HistoryAction, Ttl};
-use support::wait_for;
+use testkit::wait_for;
 
 use super::Scene;
 use crate::harness::{Cluster, LONG};

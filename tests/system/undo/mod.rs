@@ -14,7 +14,7 @@ use client::{
     Client, Expiry, HistoryAction, Index, Operation, Rights, ScanOptions, Settings, Step, TransactionBuilder, Ttl,
 };
 use serde_json::{json, Value};
-use support::wait_for;
+use testkit::wait_for;
 
 use crate::backup::restore_with;
 use crate::harness::{raftkv, succeeded, text, wait_until, Cluster, Setup, LONG};

@@ -8,15 +8,15 @@
 //! A member may have several peer URLs, and a name several IP addresses. One answer settles a check, but the original
 //! counts as gone only after a whole [`Pass`] over all of them (C-176).
 
+use base::time::{Span, Time};
+use base::{limits, sabotage};
 use protocol::format::{Hello, HelloReply, Member, Refusal, Start};
 use protocol::reply::Reason;
 use protocol::{Index, NodeId, Term};
 
 use super::{Connection, LinkAction, Links, Route, Stage, Target};
-use crate::limits;
 use crate::node::greeting::refused_as;
 use crate::replica::{self, Replica};
-use crate::time::{Span, Time};
 
 /// The check of whether one process runs on a member's original data directory or on a copy.
 #[derive(Debug)]

@@ -1,12 +1,11 @@
 //! Tests of peer connections without sockets, from the view of node 1 in a cluster of three.
 
+use kv::Store;
 use protocol::format::{ClusterIdentity, Life, Start};
 use protocol::message::{Envelope, Message, SnapshotOffer};
 use protocol::{Chain, ClusterId, EntryId, Incarnation, Index, Term};
 
 use super::*;
-use crate::kv::Store;
-use crate::raft;
 use crate::replica::{Effects, Recovered, Seen, Settings};
 
 /// A connection of node 1.

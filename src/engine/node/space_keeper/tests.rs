@@ -1,5 +1,9 @@
 use std::path::Path;
 
+use base::disk::{Disk, VirtualDisk};
+use base::metrics::Metrics;
+use kv::snapshot::Header;
+use kv::{Contents, Store};
 use protocol::command::Command;
 use protocol::disk::MemberVolume;
 use protocol::format::{ClusterIdentity, Member};
@@ -7,16 +11,12 @@ use protocol::log_fetch::{LogFetch, LogPage};
 use protocol::request::ViewId;
 use protocol::snapshot::{Fetch, Transfer};
 use protocol::{Chain, ClusterId, EntryId, Incarnation, NodeId, Position, Term};
+use storage::snapshot::{self, Snapshots, Taker};
+use storage::wal::Options;
 
 use super::*;
-use crate::disk::{Disk, VirtualDisk};
-use crate::kv::snapshot::Header;
-use crate::kv::{Contents, Store};
-use crate::metrics::Metrics;
 use crate::node::snapshot_worker::SnapshotOptions;
 use crate::replica::TakeSnapshot;
-use crate::snapshot::{self, Snapshots, Taker};
-use crate::wal::Options;
 
 const DIR: &str = "/data";
 const SIZES: Sizes = Sizes { segment: 4_096, snapshot_log: 4_096, log_reserve: 4_096 };

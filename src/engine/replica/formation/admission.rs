@@ -14,6 +14,7 @@
 //! | the peer | this node's backup, damaged data or settings lead to another cluster | admitted |
 //! | neither | one of them joins, or they differ in their founders or their backup | admitted |
 
+use base::{compact, sabotage};
 use health::{peers_difference, Peer};
 use protocol::configuration::MEMBERS_LEVEL;
 use protocol::format::{Hello, Member};
@@ -22,7 +23,6 @@ use protocol::ClusterId;
 
 use super::hello::{is_known_by_url, mark, Caller};
 use super::{Formation, NEW};
-use crate::compact;
 use crate::replica::Refusal;
 
 impl Formation {

@@ -1,16 +1,16 @@
 //! Remembers the calls and answers of other clusters, carries out what [`claims::decide`] makes of a call, and words
 //! that for the operator.
 
+use base::compact::SmallMap;
+use base::time::{Span, Time};
+use base::{limits, sabotage};
 use protocol::format::{Hello, Member};
 use protocol::{ClusterId, NodeId};
 
 use super::claims::{self, Decision, Own, Stage, Why};
 use super::hello::{mark, Caller};
 use super::{names, Formation, NEW};
-use crate::compact::SmallMap;
-use crate::limits;
 use crate::replica::{Effects, Intent, Mark, Refusal, Stop};
-use crate::time::{Span, Time};
 
 /// How long a call counts. A refused node calls about once a second.
 const CALL_KEPT: Span = Span::millis(limits::WAITING_KEPT_MS);
@@ -108,7 +108,7 @@ impl Formation {
                 if self.take_place(&caller, id) {
                     let next = id.map_or("this node forms no cluster".to_owned(), |id| format!("joining as node {id}"));
                     let text = format!("{claim}: {next}");
-                    effects.stop = Some(Stop { exit_code: crate::exit::TRY_AGAIN, text, mark: Some(Mark::Enrolled) });
+                    effects.stop = Some(Stop { exit_code: base::exit::TRY_AGAIN, text, mark: Some(Mark::Enrolled) });
                 }
                 return true;
             }

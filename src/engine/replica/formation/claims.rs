@@ -29,6 +29,7 @@
 
 use core::net::SocketAddr;
 
+use base::sabotage;
 use protocol::format::Member;
 use protocol::{ClusterId, NodeId};
 

@@ -1,6 +1,7 @@
 //! Decides which runs (process starts) of connected peers are recorded in the start history, and which are reported to
 //! other nodes (C-38).
 
+use base::sabotage;
 use health::NO_CURRENT_MAJORITY;
 use protocol::format::Hello;
 use protocol::starts::{StartReport, START_REPORT_LEVEL};

@@ -3,8 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
+use base::random::SplitMix64;
+
 use super::*;
-use crate::random::SplitMix64;
 
 const COMMIT_US: u64 = 500;
 
@@ -127,7 +128,7 @@ fn a_single_client_never_waits() {
 
 #[test]
 fn writes_at_their_own_pace_are_hardly_ever_delayed() {
-    for per_second in [200, 1_000, 2_000, 5_000, 20_000, 100_000].into_iter().take(crate::amount(4, 6)) {
+    for per_second in [200, 1_000, 2_000, 5_000, 20_000, 100_000].into_iter().take(testkit::amount(4, 6)) {
         let tally = Leader::default().open_loop(per_second);
         assert!(tally.delayed * 50 < tally.group_commit, "{per_second}: {tally:?}");
     }
@@ -136,7 +137,7 @@ fn writes_at_their_own_pace_are_hardly_ever_delayed() {
 #[test]
 fn no_mix_of_near_distant_and_occasional_writers_loses_much() {
     let mut losers = Vec::new();
-    let mut is_tried = (0..).map(|mix| mix % crate::amount(23, 1) == 0);
+    let mut is_tried = (0..).map(|mix| mix % testkit::amount(23, 1) == 0);
     for clients in [1, 2, 8, 32, 200] {
         for round_trip_us in [50, 400, 700, 900, 1_500, 5_000] {
             for per_second in [0, 30, 300, 3_000].into_iter().filter(|_| is_tried.next() == Some(true)) {

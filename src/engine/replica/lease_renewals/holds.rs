@@ -8,13 +8,13 @@
 
 use std::collections::VecDeque;
 
+use base::limits;
+use base::time::{Span, Time};
 use protocol::{LogTime, SessionId};
 
 use super::late::do_successors_extend;
 use super::LeaseRenewals;
-use crate::limits;
 use crate::replica::{Phase, Replica};
-use crate::time::{Span, Time};
 
 /// Ceilings of log time, each with the number below which all requests must have completed for it to end. Both
 /// ascend, so the first ceiling is the one in force.

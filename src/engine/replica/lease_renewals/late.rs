@@ -10,19 +10,19 @@
 
 use std::collections::BTreeMap;
 
+use base::limits;
+use base::time::{Span, Time};
+use kv::{Outcome, Store};
 use protocol::configuration::RECORDED_LEVEL;
 use protocol::disk::DISK_REPORT_LEVEL;
 use protocol::reply::Reason;
 use protocol::{Index, LogTime, SessionId};
+use raft::Raft;
 
 use super::{InFlight, LeaseRenewals, RenewalRequest};
-use crate::kv::{Outcome, Store};
-use crate::limits;
-use crate::raft::Raft;
 use crate::replica::reads::Reader;
 use crate::replica::relay::{forwarding_node, RELAY};
 use crate::replica::{Phase, Replica, WriteResult};
-use crate::time::{Span, Time};
 
 /// etcd's clients are told a TTL in seconds, and take 0 for a lease that has expired.
 const SHORTEST_TTL_MS: u64 = 1_000;

@@ -3,21 +3,21 @@
 //! Delayed writes have a queue of their own, so that removals can pass them. No write passes an earlier one of its
 //! connection.
 
+use base::limits::thresholds::history_min;
+use base::limits::{COPIED_COMMAND_BYTES_MAX, SLICE_KEYS};
+use base::time::Time;
 use bytes::Bytes;
+use kv::memory_policy::{Admission, Fit, Need};
+use kv::{upper_bound, Cost, RemovalCount, REMOVAL_BYTES};
 use protocol::accesses::AccessKind;
 use protocol::command::Command;
 use protocol::reply::Reason;
 use protocol::Index;
 
 use super::Replica;
-use crate::kv::{upper_bound, Cost, RemovalCount, REMOVAL_BYTES};
-use crate::limits::thresholds::history_min;
-use crate::limits::{COPIED_COMMAND_BYTES_MAX, SLICE_KEYS};
-use crate::memory::{Admission, Fit, Need};
 use crate::replica::credential::{may_change_password, Credential};
 use crate::replica::waiting::{Waiting, WaitingWrites};
 use crate::replica::ReplyTo;
-use crate::time::Time;
 
 /// The most memory that one byte of a command adds, if the command copies nothing and removes no range.
 const GROWTH_FACTOR: u64 = 16;
@@ -88,7 +88,7 @@ impl Replica {
     }
 
     pub(in crate::replica) fn delay(&mut self, write: Waiting) {
-        crate::mark!("replica: write waits for memory");
+        base::mark!("replica: write waits for memory");
         self.memory.counts.delayed_writes += 1;
         self.memory.writes.delayed.push_blocked(write);
     }

@@ -1,15 +1,15 @@
 //! The members' reports of their memory (C-98). Every node reports to every other, so a new leader knows them all.
 
+use base::compact::SmallMap;
+use base::limits::thresholds::REPORT_GRACE_MS;
+use base::time::{Span, Time};
+use kv::memory_policy::{self, is_clearly_less, Reported};
 use protocol::format::Member;
 use protocol::memory::{MemoryReport, MEMORY_REPORT_LEVEL};
 use protocol::NodeId;
 
 use super::{Effects, Replica};
-use crate::compact::SmallMap;
-use crate::limits::thresholds::REPORT_GRACE_MS;
-use crate::memory::{self, is_clearly_less, Reported};
 use crate::replica::Control;
-use crate::time::{Span, Time};
 
 /// From this feature level on, a node's reports follow from its accounts instead of measurements.
 const ACCOUNTS_LEVEL: u32 = 8;
@@ -43,7 +43,7 @@ impl Replica {
             let reported = *self.memory.reports.received.get(&member.id)?;
             Some(Reported { is_connected: self.formation.is_disk_connected(member), ..reported })
         });
-        memory::smallest(self.memory.plan.own, members, &self.memory.readings.store)
+        memory_policy::smallest(self.memory.plan.own, members, &self.memory.readings.store)
     }
 
     pub(in crate::replica) fn memory_reported(&mut self, from: NodeId, report: MemoryReport) {

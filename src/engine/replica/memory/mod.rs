@@ -1,5 +1,5 @@
 //! Connects the replica to the memory planner (C-94 to C-99): once per batch it takes the readings, and carries out the
-//! plan. The decisions are all in [`crate::memory`].
+//! plan. The decisions are all in [`kv::memory_policy`].
 
 mod admission;
 mod members;
@@ -12,14 +12,15 @@ use protocol::Index;
 use self::admission::Writes;
 use self::members::Reports;
 pub use self::published::{MemoryCounts, PublishedMemory};
+use base::exit;
+use base::limits::memory::Budgets;
+use base::limits::thresholds::{usable, URGENT_MS, URGENT_ROUNDS};
+use base::time::{Span, Time};
+use kv::memory_policy::{Entries, Moves, Plan, Planner, Readings};
+use kv::UNCOUNTED_BYTES;
+use raft::Raft;
+
 use super::{Effects, Phase, Replica, Stop};
-use crate::exit;
-use crate::kv::UNCOUNTED_BYTES;
-use crate::limits::memory::Budgets;
-use crate::limits::thresholds::{usable, URGENT_MS, URGENT_ROUNDS};
-use crate::memory::{Entries, Moves, Plan, Planner, Readings};
-use crate::raft::Raft;
-use crate::time::{Span, Time};
 
 /// What only the owner of the process knows about its memory, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -220,7 +221,7 @@ impl Replica {
             let Readings { store, step, .. } = self.memory.readings;
             effects.stop = Some(self.out_of_memory("its data", store.pages() + store.reserve + step + rest));
         } else if self.do_entries_wait() {
-            crate::mark!("replica: entries wait for memory");
+            base::mark!("replica: entries wait for memory");
         }
     }
 

@@ -1,9 +1,9 @@
 //! The memory ledger, as any thread may read it for status and metrics (C-94).
 
 use health::{Finding, Kind};
+use kv::StoreMemory;
 use protocol::NodeId;
 
-use crate::kv::StoreMemory;
 use crate::replica::published::Words;
 use crate::replica::Replica;
 
@@ -27,7 +27,7 @@ pub struct PublishedMemory {
     /// The memory of this node, the limit of its keys, the id and the memory of a larger member or 0, and the memory
     /// that this node once had if it is full in less, or 0.
     limits: Words<5>,
-    /// The sizes of the accounts, in the order of [`Budgets::accounts`](crate::limits::memory::Budgets::accounts).
+    /// The sizes of the accounts, in the order of [`Budgets::accounts`](base::limits::memory::Budgets::accounts).
     accounts: Words<3>,
     /// The measured memory beyond the charges to *State*, what a password's hash may take of *State*, and the part
     /// `buffers`.

@@ -4,13 +4,13 @@
 use std::fmt::Debug;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use kv::sessions::SessionCounts;
+use kv::Deadlines;
 use protocol::message::Capacity;
 use protocol::reply::Role;
 use protocol::{Index, LogTime, NodeId, Term};
 
 use super::StateSize;
-use crate::kv::sessions::SessionCounts;
-use crate::kv::Deadlines;
 
 /// Numbers that one thread sets and any thread gets.
 #[derive(Debug)]

@@ -7,14 +7,14 @@
 
 use std::collections::VecDeque;
 
+use base::account::LIGHT_BYTES;
+use base::compact::SmallMap;
+use base::time::Time;
 use protocol::transaction::RESULTS_BYTES_MAX;
 use protocol::{NodeId, RequestId};
 
-use crate::account::LIGHT_BYTES;
-use crate::compact::SmallMap;
 use crate::replica::waiting::Waiting;
 use crate::replica::ReplyTo;
-use crate::time::Time;
 
 #[derive(Debug, Default)]
 pub(super) struct Intake {

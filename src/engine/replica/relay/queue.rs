@@ -7,16 +7,17 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use base::limits::forwarding as limits;
+use base::sabotage;
+use base::time::{Span, Time};
 use bytes::Bytes;
+use kv::Outcome;
 use protocol::command::Command;
 use protocol::forward::{ForwardResult, Write};
 use protocol::reply::Reason;
 use protocol::{EntryHeader, NodeId, Sequence, SessionId, Term};
 
-use crate::kv::Outcome;
-use crate::limits::forwarding as limits;
 use crate::replica::{Completion, Credential, ReplyTo, WriteResult};
-use crate::time::{Span, Time};
 
 /// A tag is the write's number with this bit set. It is stored as the sequence number of an entry that has no session.
 const TAGGED: u64 = 1 << 62;
@@ -185,7 +186,7 @@ impl Queue {
             header.id.term > route.term,
             header.id.term >= route.term && header.sequence.0 == 0
         ) {
-            crate::mark!("relay: tagged writes settled by a later term");
+            base::mark!("relay: tagged writes settled by a later term");
             return self.settle_all(true, || State::Waiting);
         }
         let is_tag = header.session == SessionId(0) && header.sequence.0 & TAGGED != 0 && header.id.term == route.term;

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
+use base::compact::SmallMap;
+use base::limits;
+use base::random::SplitMix64;
 use protocol::configuration::Configuration;
 use protocol::format::Member;
 use protocol::roster::Membership;
 use protocol::{Incarnation, NodeId};
 
-use crate::compact::SmallMap;
-use crate::limits;
-use crate::random::SplitMix64;
 use crate::replica::members::changed;
 use crate::replica::{MemberChange, NotChanged};
 
@@ -117,7 +117,7 @@ fn port(member: &Member) -> u64 {
 #[test]
 fn random_changes_are_those_of_a_small_model_c29() {
     let (mut random, mut made, mut refused) = (SplitMix64::new(29), 0, 0);
-    let (sequences, each_min) = crate::amount((800, 6_000), (4_000, 30_000));
+    let (sequences, each_min) = testkit::amount((800, 6_000), (4_000, 30_000));
     for _ in 0..sequences {
         let founders = (0..1 + random.below(5) as u32).map(|id| member(id, 1, 7400));
         let founders = Configuration { voters: founders.collect(), ..Configuration::default() };

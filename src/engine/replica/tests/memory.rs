@@ -1,5 +1,7 @@
 //! Nodes with little memory: what waits, what is refused, and what is kept (C-94 to C-99).
 
+use base::limits::thresholds::REPORT_GRACE_MS;
+use kv::Hold;
 use protocol::command::Operation;
 use protocol::forward::Write;
 use protocol::history::{HistoryAction, EVERYTHING};
@@ -11,8 +13,6 @@ use protocol::transaction::{Action, Step, TransactionBuilder, Ttl};
 use protocol::users::{UserAction, UserChange};
 
 use super::*;
-use crate::kv::Hold;
-use crate::limits::thresholds::REPORT_GRACE_MS;
 
 mod large_entries;
 mod reclaiming;

@@ -163,7 +163,7 @@ fn forwarded_writes_take_part_in_group_commit() {
 fn a_leader_refuses_forwarded_writes_while_too_many_wait_c94() {
     let mut rig = Rig::led(3);
     let budgets = *rig.replicas[0].budgets();
-    rig.replicas[0].set_budgets(crate::limits::memory::Budgets { relayed: 1 << 20, ..budgets });
+    rig.replicas[0].set_budgets(base::limits::memory::Budgets { relayed: 1 << 20, ..budgets });
     let term = rig.replicas[0].published().term();
     let write = program(Op::Set(&vec![7; 1_000_000], 0));
     for number in 0..40 {

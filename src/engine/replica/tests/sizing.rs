@@ -1,12 +1,11 @@
 //! Checks the manual's formula for the memory that a node needs (C-94).
 
+use base::limits::memory::{Budgets, Shape, LAST_SPANS_BYTES};
+use base::limits::thresholds::MARGIN_BYTES;
+use kv::sessions::Origin;
+use kv::{Store, StoreMemory, MOVE_RESERVE_BYTES, UNCOUNTED_BYTES};
 use protocol::command::{Command, Operation};
 use protocol::transaction::{Step, TransactionBuilder, Ttl};
-
-use crate::kv::sessions::Origin;
-use crate::kv::{Store, StoreMemory, MOVE_RESERVE_BYTES, UNCOUNTED_BYTES};
-use crate::limits::memory::{Budgets, Shape, LAST_SPANS_BYTES};
-use crate::limits::thresholds::MARGIN_BYTES;
 
 const MANUAL: &str = include_str!("../../../../docs/operating/memory.md");
 const KEY_BYTES: usize = 24;

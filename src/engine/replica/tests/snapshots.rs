@@ -1,13 +1,13 @@
 //! Snapshot scheduling, contents, requests and installation.
 
+use base::limits;
+use kv::{Builder, Restored};
 use protocol::message::SnapshotOffer;
 use protocol::reply::{Item, Versioned};
 use protocol::users::{Rights, UserAction, UserChange};
 use protocol::{Chain, Position};
 
 use super::*;
-use crate::kv::{Builder, Restored};
-use crate::limits;
 
 /// A cluster of `n` nodes, led by node 0, that takes a snapshot after `snapshot_log_bytes_min` bytes of entries.
 fn led_with(n: u32, snapshot_log_bytes_min: u64) -> Rig {

@@ -1,12 +1,12 @@
 //! Permissions that change while a request is in flight.
 
+use kv::sessions::Origin;
 use protocol::password::PasswordHash;
 use protocol::users::{Rights, UserAction, UserChange};
 use protocol::watch::{Start, Watch};
 use protocol::UserId;
 
 use super::*;
-use crate::kv::sessions::Origin;
 use crate::replica::{Credential, RecentChanges, WriteResult};
 
 const DENIED: [(u64, Seen); 1] = [(1, Seen::Refused(Reason::Denied))];

@@ -3,13 +3,13 @@
 
 use std::sync::Arc;
 
+use base::{limits, sabotage};
+use kv::{Cursor, LoggedChange, Pinned, RecordedChange, Revised};
 use protocol::reply::{Item, Versioned};
 use protocol::watch::{Change, Happened, Part};
 use protocol::Index;
 
 use super::{Hit, WatchId, WatchedRange};
-use crate::kv::{Cursor, LoggedChange, Pinned, RecordedChange, Revised};
-use crate::limits;
 use crate::replica::RecentChanges;
 use crate::service::{Events, Respond, Response};
 
@@ -163,7 +163,7 @@ impl EventBatch {
         let up_to = sources.recent.up_to().min(sources.pinned.applied());
         let end = self.fill(history.changes_of([&range.from, &range.to], from, up_to)?, from, up_to, range, wants);
         *sources.scanned += self.visited;
-        crate::mark!("service: watch served from the history");
+        base::mark!("service: watch served from the history");
         Some(end)
     }
 

@@ -2,18 +2,18 @@
 
 use std::sync::Arc;
 
+use base::account::Share;
+use base::limits;
+use base::time::{Span, Time};
+use kv::{Changes, Pinned};
 use protocol::reply::Reason;
 use protocol::watch::Start;
 use protocol::Index;
 
 use super::{Next, WatchId, WatchedRange};
-use crate::account::Share;
-use crate::kv::{Changes, Pinned};
-use crate::limits;
 use crate::replica::{RecentChanges, Request};
 use crate::service::answers::Due;
 use crate::service::{Answer, Connection, Identity, Refusal, Respond, Response, Service, Tag};
-use crate::time::{Span, Time};
 
 /// The state of a periodic check, made with a read permit, that this node has not missed any committed change.
 #[derive(Debug, Default)]

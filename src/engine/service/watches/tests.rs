@@ -1,12 +1,12 @@
 //! Tests of watches against a real store, with the test acting as the replica.
 
+use kv::{Reader, Store};
 use protocol::command::Command;
 use protocol::history::HistoryAction;
 use protocol::transaction::{Action, Step, TransactionBuilder};
 use protocol::watch::{Change, Happened, Watch};
 
 use super::*;
-use crate::kv::{Reader, Store};
 use crate::service::Response;
 
 /// A store, its change history, and the watches of one io loop.

@@ -2,8 +2,8 @@
 //!
 //! etcd checks the caller first, then the request, and then the state. The calls here keep that order (C-112).
 
-use engine::kv::{Outcome, UsersRefusal};
 use engine::replica::WriteResult;
+use kv::{Outcome, UsersRefusal};
 use protocol::command::Command;
 use protocol::reply::Reason;
 use protocol::roles::AuthChange;

@@ -1,9 +1,9 @@
 //! The conditions under which a call may begin and continue: its deadline, a leader, a login, and memory for its
 //! request.
 
-use engine::account::{Share, LIGHT_BYTES, PREPAID_BYTES};
+use base::account::{Share, LIGHT_BYTES, PREPAID_BYTES};
+use base::time::{Span, Time};
 use engine::service::{Call as ServiceCall, Identity};
-use engine::time::{Span, Time};
 
 use super::context::{Context, Halt, Operation};
 use super::inbox::Inbox;

@@ -8,8 +8,8 @@
 //! | a larger request, as a whole | `Requests` | it waits before its client gets the window |
 //! | a piece of its reply, a sort, a conversion | `Replies` | it waits |
 
-use engine::account::{Holder, Ledger, Share, LIGHT_BYTES, PREPAID_BYTES};
-use engine::time::Time;
+use base::account::{Holder, Ledger, Share, LIGHT_BYTES, PREPAID_BYTES};
+use base::time::Time;
 
 use super::work::Task;
 use super::Call;

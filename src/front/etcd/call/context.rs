@@ -3,13 +3,13 @@
 //! A call's handler is an ordinary function that is run again whenever something has happened. An operation such as [`Context::write`] starts its
 //! work the first time and halts the handler. When the handler reaches the same operation again, it gets the result.
 
-use engine::account::{Holder, Reservation, Share, Shortage, PREPAID_BYTES};
-use engine::kv::{History, NamedLeaseQuery, NamedLeases, Outcome, Pinned};
+use base::account::{Holder, Reservation, Share, Shortage, PREPAID_BYTES};
+use base::random::SplitMix64;
+use base::time::{Span, Time};
 use engine::node::download::BackupPart;
-use engine::random::SplitMix64;
 use engine::replica::{Called, NotLed, WriteResult};
 use engine::service::{Call, Connection, Query, Refusal, Response, Route, Service, Tag, Write};
-use engine::time::{Span, Time};
+use kv::{History, NamedLeaseQuery, NamedLeases, Outcome, Pinned};
 use protocol::command::Command;
 use protocol::forward::ForwardResult;
 use protocol::member_calls::CallError;

@@ -1,6 +1,6 @@
 //! The headers of a request that matter to a call.
 
-use engine::time::Span;
+use base::time::Span;
 
 use crate::etcd::access::Entrance;
 use crate::etcd::methods::{Method, Shape, OPTIONS};

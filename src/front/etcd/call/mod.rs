@@ -11,10 +11,10 @@ pub mod reply;
 mod timing;
 pub mod work;
 
-use engine::account::{Reservation, Share, Shortage, LIGHT_BYTES};
+use base::account::{Reservation, Share, Shortage, LIGHT_BYTES};
+use base::time::Time;
 use engine::service::Identity;
 use engine::slow::{Ending, Timer};
-use engine::time::Time;
 use protocol::Index;
 
 use self::charges::Charges;

@@ -2,10 +2,10 @@
 
 use std::collections::VecDeque;
 
-use engine::account::Holder;
+use base::account::Holder;
+use base::time::Time;
 use engine::service::{Response, Tag};
 use engine::slow::Timer;
-use engine::time::Time;
 
 use super::admission::Sweep;
 use super::charges::{check_new, exhausted};

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use base::time::{Span, Time};
 use engine::replica::ConnectionId;
 use engine::service::{Call as ServiceCall, Caller, Connection, Route, Service, Tag, Write};
-use engine::time::{Span, Time};
 use protocol::{Entry, UserId};
 
 use super::charges::BARE_CALL_BYTES;

@@ -2,9 +2,9 @@
 //!
 //! A call waits on its own, so the connection's other calls, such as renewals of leases, pass it.
 
+use base::time::Time;
 use engine::service::{Connection, Described, Identity, Service};
 use engine::slow::{Ending, Phase, Timer};
-use engine::time::Time;
 use protocol::Index;
 
 use super::charges::check_waiting;

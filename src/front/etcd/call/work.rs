@@ -1,7 +1,7 @@
 //! The state of a call between two runs of its handler.
 
+use base::time::Time;
 use engine::service::Response;
-use engine::time::Time;
 use protocol::password::PasswordHash;
 use protocol::Index;
 

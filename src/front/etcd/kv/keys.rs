@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
-use engine::kv::Found;
 use engine::service::Keys;
+use kv::Found;
 
 use crate::etcd::messages::KeyValue;
 use crate::etcd::wire::{Encode, Sink};

@@ -1,8 +1,8 @@
 //! The keys of a range at fixed revisions, filtered, sorted and limited as a `RangeRequest` says. All work is done in bounded steps.
 
-use engine::account::Shortage;
-use engine::kv::{upper_bound, Found, Item};
+use base::account::Shortage;
 use engine::service::ranges::walk;
+use kv::{upper_bound, Found, Item};
 use protocol::Index;
 
 use super::keys::{KeyRange, Span, StoredKey};
@@ -20,7 +20,7 @@ use crate::etcd::wire::{json, Sink};
 /// A sort claims its memory in steps of this size, and needs no claim below it.
 const CLAIM_STEP_BYTES: usize = 16 * 1024;
 // The search of a lock holds two keys at most, and so never pauses.
-const _: () = assert!(3 * engine::limits::KEY_BYTES_MAX <= CLAIM_STEP_BYTES);
+const _: () = assert!(3 * base::limits::KEY_BYTES_MAX <= CLAIM_STEP_BYTES);
 /// Copying this many bytes for a sort counts like visiting a key.
 const SORTED_BYTES_PER_VISIT: usize = 1024;
 
@@ -374,7 +374,7 @@ impl Listing {
                 continue;
             }
             let (span, revision) = &self.parts[self.position.0];
-            let revision = engine::sabotage!(PiecesShowPresent, *revision, context.revision());
+            let revision = base::sabotage!(PiecesShowPresent, *revision, context.revision());
             let range = history.at(revision)?.range(&self.position.1, upper_bound(&span.to));
             let walked = walk(range, VISITS_PER_STEP, |Item { key, versioned }, ends| {
                 let (fits, found) = (out.len() < end, Found { versioned, ends });

@@ -6,10 +6,10 @@ pub mod outcome;
 mod sorted;
 pub mod transaction;
 
-use engine::account::PREPAID_BYTES;
-use engine::kv::{Found, Outcome, Refusal};
+use base::account::PREPAID_BYTES;
 use engine::replica::WriteResult;
 use engine::service::is_overdue;
+use kv::{Found, Outcome, Refusal};
 use protocol::command::Command;
 use protocol::history::HistoryAction;
 use protocol::Index;

@@ -3,7 +3,7 @@
 //! No key is written twice. An operation therefore sees each key either as the transaction has left it, if an earlier operation wrote it, or else
 //! as it was one revision before. Both states are in the history, so replies of any size bypass the Raft thread.
 
-use engine::account::Share;
+use base::account::Share;
 use protocol::transaction::{Results, StepResult};
 use protocol::Index;
 

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use engine::account::{Share, PREPAID_BYTES};
-use engine::limits::KEY_BYTES_MAX;
+use base::account::{Share, PREPAID_BYTES};
+use base::limits::KEY_BYTES_MAX;
 use engine::service::{Query, Route};
 use protocol::command::{Command, Operation as Change};
 use protocol::request::ReadMode;

@@ -2,10 +2,10 @@
 
 use std::collections::VecDeque;
 
-use engine::account::{Ledger, Share};
-use engine::kv::NamedLeaseQuery;
+use base::account::{Ledger, Share};
+use base::time::Time;
 use engine::service::{Response, Route};
-use engine::time::Time;
+use kv::NamedLeaseQuery;
 use protocol::command::Command;
 use protocol::forward::ForwardResult;
 use protocol::reply::{OpenLease, Reason};

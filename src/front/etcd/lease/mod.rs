@@ -2,10 +2,10 @@
 
 pub mod keep_alive;
 
-use engine::account::Shortage;
-use engine::kv::{NamedLeaseQuery, Outcome};
-use engine::limits::{KEY_BYTES_MAX, LEASES_PER_PAGE, NAMED_LEASE_MS_MAX};
+use base::account::Shortage;
+use base::limits::{KEY_BYTES_MAX, LEASES_PER_PAGE, NAMED_LEASE_MS_MAX};
 use engine::replica::WriteResult;
+use kv::{NamedLeaseQuery, Outcome};
 use protocol::command::Command;
 use protocol::request::ReadMode;
 use protocol::SessionId;

@@ -1,10 +1,10 @@
 //! The Snapshot call, which sends a snapshot of this node in raftkv's format (C-42).
 
-use engine::kv::Users;
-use engine::limits::SNAPSHOT_CHUNK_BYTES_MAX;
+use base::limits::SNAPSHOT_CHUNK_BYTES_MAX;
+use base::time::{Span, Time};
 use engine::node::download::{BackupPart, WantedPart};
 use engine::service::Call;
-use engine::time::{Span, Time};
+use kv::Users;
 use protocol::reply::{Reason, Role};
 
 use crate::etcd::call::context::{Context, Halt, Operation};

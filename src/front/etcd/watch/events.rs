@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use engine::kv::{Cursor, History, LoggedChange};
+use kv::{Cursor, History, LoggedChange};
 use protocol::Index;
 
 use crate::etcd::call::context::{Context, Halt};

@@ -8,10 +8,10 @@ pub mod events;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use engine::kv::Cursor;
-use engine::limits::{FAR_BEHIND_REVISIONS, SWEEP_MS};
+use base::limits::{FAR_BEHIND_REVISIONS, SWEEP_MS};
+use base::time::{Span, Time};
 use engine::service::{Refusal, Response};
-use engine::time::{Span, Time};
+use kv::Cursor;
 use protocol::reply::Reason;
 use protocol::Index;
 
@@ -316,12 +316,7 @@ impl Watches {
             let revision = if events.bytes > 0 { events.last.min(events.end.revision) } else { events.end.revision };
             self.announced = self.announced.max(revision);
             watch.notify_at = next_notification(context);
-            begin(
-                context,
-                engine::sabotage!(WatchHeaderRunsAhead, revision, context.pinned.applied()),
-                watch.id,
-                reply,
-            );
+            begin(context, base::sabotage!(WatchHeaderRunsAhead, revision, context.pinned.applied()), watch.id, reply);
             WatchResponse::write(&mut reply.bytes).fragment(events.end.is_inside_revision());
             reply.append(context, List::Events(Box::new(events)))?;
         }

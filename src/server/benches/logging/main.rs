@@ -11,8 +11,9 @@ mod burst;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use testkit::Ports;
+
 use burst::{Server, ROLE};
-use support::Ports;
 
 /// Number of puts per background load in one round.
 const PUTS: usize = 1_000;
@@ -79,7 +80,7 @@ fn beside(server: &mut Server, work: &str) -> [u128; 2] {
 /// Waits until the log queue is drained.
 fn settle(server: &mut Server) {
     let mut before = 0;
-    support::wait_for(Duration::from_secs(60), "the log is written", || {
+    testkit::wait_for(Duration::from_secs(60), "the log is written", || {
         let now = server.counter("log_lines");
         let is_same = now == before;
         before = now;

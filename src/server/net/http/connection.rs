@@ -3,8 +3,8 @@
 
 use std::io::{self, Write as _};
 
-use engine::limits;
-use engine::time::{Span, Time};
+use base::limits;
+use base::time::{Span, Time};
 
 use super::{parse, Answer, Parsed, Request};
 use crate::net::sockets::Socket;

@@ -4,8 +4,8 @@ mod connection;
 
 use std::fmt;
 
+use base::limits;
 use base64::prelude::{Engine as _, BASE64_STANDARD};
-use engine::limits;
 use front::http::{BadHead, Framing, NamedHost, RequestHead};
 
 pub use connection::{Connection, Turn};

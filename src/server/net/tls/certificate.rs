@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-use engine::compact;
-use engine::limits::tls::EXPIRY_WARNING_S;
+use base::compact;
+use base::limits::tls::EXPIRY_WARNING_S;
 use jiff::Timestamp;
 use rustls::pki_types::CertificateDer;
 use x509_parser::prelude::{FromDer as _, GeneralName, GeneralSubtree, NameConstraints, X509Certificate};

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::{fmt, io};
 
-use engine::limits::tls::CA_CERTIFICATES_MAX;
+use base::limits::tls::CA_CERTIFICATES_MAX;
 use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::crypto::ring::kx_group;
 use rustls::crypto::CryptoProvider;

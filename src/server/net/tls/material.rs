@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::slice;
 use std::sync::Arc;
 
-use engine::compact;
-use engine::limits::tls::{CA_CERTIFICATES_MAX, CHAIN_BYTES_MAX};
+use base::compact;
+use base::limits::tls::{CA_CERTIFICATES_MAX, CHAIN_BYTES_MAX};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, UnixTime};
 use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, Error, InconsistentKeys};

@@ -8,7 +8,7 @@ use std::io::{self, ErrorKind, IoSlice, Read as _, Write as _};
 use std::sync::Arc;
 use std::{fmt, mem};
 
-use engine::limits::tls::{CHUNK_BYTES, HANDSHAKE_BYTES_MAX, RECORD_BYTES_MAX};
+use base::limits::tls::{CHUNK_BYTES, HANDSHAKE_BYTES_MAX, RECORD_BYTES_MAX};
 use mio::net::TcpStream;
 use rustls::client::UnbufferedClientConnection;
 use rustls::pki_types::{CertificateDer, ServerName};

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use engine::metrics::{Counter, Measure};
+use base::metrics::{Counter, Measure};
 use front::etcd::{member_id, API_VERSION};
 use front::ErrorKind;
 use protocol::reply::Role;

@@ -1,8 +1,8 @@
 //! Authentication for every page but the probes. The pages are open while the user `default` has all permissions. Otherwise they need the
 //! certificate or password of a user, and any user will do (C-63).
 
+use base::time::Time;
 use engine::service::{Caller, Identity, Verification};
-use engine::time::Time;
 use front::BARRED;
 use protocol::UserId;
 

@@ -3,8 +3,8 @@
 use std::fmt::{Display, Write as _};
 use std::time::Duration;
 
-use engine::metrics::{CoarseHistogram, Counter, Measure, Metrics, Unit};
-use engine::time::{Span, Time};
+use base::metrics::{CoarseHistogram, Counter, Measure, Metrics, Unit};
+use base::time::{Span, Time};
 use protocol::reply::Build;
 
 use super::super::metrics_table::{Kind, Value, TABLE};

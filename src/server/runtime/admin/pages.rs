@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use base::time::Time;
 use engine::service::Caller;
-use engine::time::Time;
 use health::{Finding, Kind, Question};
 use protocol::reply::NodeStatus;
 
@@ -101,8 +101,8 @@ fn health_answer(result: Result<(), Finding>) -> Answer {
 
 #[cfg(test)]
 mod tests {
-    use engine::limits;
-    use engine::time::Span;
+    use base::limits;
+    use base::time::Span;
 
     use super::*;
     use crate::runtime::gauges::Gauges;

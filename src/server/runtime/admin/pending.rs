@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use engine::mailbox::Parking;
+use base::mailbox::Parking;
 
 use crate::net::sockets::Key;
 

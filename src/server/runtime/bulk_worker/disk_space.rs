@@ -3,14 +3,14 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use engine::limits;
+use base::limits;
+use base::time::Time;
 use engine::node::snapshot_worker::SnapshotWorker;
 use engine::node::space_keeper::{SpaceKeeper, Yielded};
-use engine::space::{Sizes, Space, SpaceReport};
-use engine::time::Time;
-use engine::wal::Wal;
 use log::{info, warn};
 use protocol::message::Capacity;
+use storage::space::{Sizes, Space, SpaceReport};
+use storage::wal::Wal;
 
 use super::standbys::StandbyKeeper;
 use crate::background::Task;

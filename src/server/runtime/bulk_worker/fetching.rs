@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use base::time::Time;
 use engine::node::snapshot_fetcher::Wanted;
 use engine::node::snapshot_worker::SnapshotWorker;
-use engine::time::Time;
 use log::{debug, Level};
 use mio::event::Event;
 use mio::{Interest, Registry, Token};

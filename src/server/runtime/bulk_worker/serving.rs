@@ -5,21 +5,21 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
+use base::account::Charge;
+use base::limits;
+use base::time::Time;
 use bytes::Bytes;
-use engine::account::Charge;
-use engine::limits;
 use engine::node::download::{BackupPart, WantedPart};
 use engine::node::snapshot_worker::SnapshotWorker;
 use engine::node::{log_reads, snapshot_server};
 use engine::replica::Published;
 use engine::service::Caller;
-use engine::time::Time;
-use engine::wal::LogReader;
 use log::{warn, Level};
 use mio::event::Event;
 use mio::Registry;
 use protocol::log_fetch::{LogFetch, LogPage};
 use protocol::NodeId;
+use storage::wal::LogReader;
 
 use crate::logging::throttle::LogThrottle;
 use crate::net::accept::Listeners;

@@ -1,11 +1,11 @@
 //! Keeps the standby files ready for a start on a full disk (C-41).
 
-use engine::disk::{Disk, Reserve, Standbys};
+use base::disk::{Disk, Reserve, Standbys};
+use base::time::{Span, Time};
 use engine::node::{start_history, text_file};
-use engine::space::Space;
-use engine::time::{Span, Time};
-use engine::wal::Wal;
 use log::warn;
+use storage::space::Space;
+use storage::wal::Wal;
 
 /// A start may have used up a file, and a backup can link to one at any time.
 const CHECK_INTERVAL: Span = Span::secs(1);

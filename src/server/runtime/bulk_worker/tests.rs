@@ -4,19 +4,19 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::sync::Arc;
 
+use base::disk::{Disk, VirtualDisk};
+use base::limits;
+use base::metrics::Metrics;
 use client::{FetchError, SnapshotFetch};
-use engine::disk::{Disk, VirtualDisk};
-use engine::kv::{Contents, Store};
-use engine::limits;
-use engine::metrics::Metrics;
 use engine::node::snapshot_fetcher::Wanted;
 use engine::node::snapshot_worker::SnapshotOptions;
 use engine::replica::FetchSnapshot;
-use engine::snapshot::{self, Progress, Snapshots, Summary, Taker};
+use kv::{Contents, Store};
 use protocol::command::Command;
 use protocol::format::{ClusterIdentity, Hello, HelloReply, Purpose};
 use protocol::snapshot::GoneReason;
 use protocol::{Chain, ClusterId, EntryId, Incarnation, Index, LogTime, NodeId, Position, Term};
+use storage::snapshot::{self, Progress, Snapshots, Summary, Taker};
 
 use super::*;
 use crate::net::peer::PeerConnection;

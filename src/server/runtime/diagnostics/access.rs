@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use diagnostics::{Order, Query};
 use engine::audit::{AuditResult, Audited};
-use engine::kv::Users;
 use engine::service::{Caller, Keys, Refusal};
+use kv::Users;
 use protocol::reply::{Reason, Role};
 use protocol::timeline::Stamp;
 use protocol::UserId;

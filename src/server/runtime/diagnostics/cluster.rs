@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use base::account::Charge;
+use base::metrics::Measure;
 use diagnostics::{
     judge_outages, Clients, Fitness, FromJson, Machine, Missing, NodeDetails, NodeOverview, Ordered, Overview,
     PeerDistance, Problem, Query, SlowRequests, ToJson, Top,
 };
-use engine::account::Charge;
-use engine::kv::Reader;
-use engine::metrics::Measure;
 use engine::service::{Caller, Refusal};
 use health::{Finding, Kind, Voters};
+use kv::Reader;
 use protocol::members::{Members, Vote};
 use protocol::reply::{Reason, Role};
 use protocol::users::DEFAULT_NAME;

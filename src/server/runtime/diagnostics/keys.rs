@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
+use base::limits::diagnostics::{
+    COUNTS_MAX, COUNT_IDLE_MS, COUNT_PAUSE_US, COUNT_STEP_MS, DEPTH_MAX, KEYS_PER_PIN, PAGE_BYTES,
+};
+use base::time::{Span, Time};
 use diagnostics::{
     Folder, KeyDetails, KeyEntry, KeyPage, ObjectText, Query, Text, ToJson, Usage, UsageCounter, Version,
 };
-use engine::kv::{Found, Pinned, Reader, Timeline};
-use engine::limits::diagnostics::{
-    COUNTS_MAX, COUNT_IDLE_MS, COUNT_PAUSE_US, COUNT_STEP_MS, DEPTH_MAX, KEYS_PER_PIN, PAGE_BYTES,
-};
 use engine::service::Refusal;
-use engine::time::{Span, Time};
+use kv::{Found, Pinned, Reader, Timeline};
 use notation::{Object, Secrets};
 use protocol::keys::prefix_end;
 use protocol::reply::Reason;

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use base::limits::diagnostics::{LEASE_SEARCH_MS, LEASE_VISITS_PER_STEP, PAGE_BYTES};
+use base::time::{Span, Time};
 use diagnostics::{Contender, Lease, LeasePage, Lock, Locks, Text};
-use engine::kv::Reader;
-use engine::limits::diagnostics::{LEASE_SEARCH_MS, LEASE_VISITS_PER_STEP, PAGE_BYTES};
 use engine::replica::Replica;
 use engine::service::Refusal;
-use engine::time::{Span, Time};
+use kv::Reader;
 use protocol::locks::{self, LockKey};
 use protocol::reply::{OpenLease, Reason};
 use protocol::{SessionId, UserId};

@@ -20,12 +20,12 @@ mod timeline;
 use std::io;
 use std::sync::{Arc, Mutex, OnceLock};
 
+use base::limits::diagnostics::QUERIES_WAITING_MAX;
 use crossbeam_channel::{bounded, Receiver, Sender};
 use diagnostics::{Activity, Query};
-use engine::kv::Reader;
-use engine::limits::diagnostics::QUERIES_WAITING_MAX;
 use engine::replica::Replica;
 use engine::service::{Caller, Refusal};
+use kv::Reader;
 use protocol::reply::Reason;
 
 use super::errands::Errands;

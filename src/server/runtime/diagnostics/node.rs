@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::PoisonError;
 
+use base::compact;
+use base::limits::diagnostics::{CLIENT_GROUPS_MAX, HOLDERS_MAX, SAMPLING_PERIOD_MS};
+use base::time::Span;
 use diagnostics::{Activity, BusyClient, ClientGroup, ClientId, Clients, HotKey, NodeDetails, Query, ToJson};
-use engine::compact;
-use engine::limits::diagnostics::{CLIENT_GROUPS_MAX, HOLDERS_MAX, SAMPLING_PERIOD_MS};
 use engine::service::Refusal;
-use engine::time::Span;
 use front::{ClientInfo, Protocol, RequestKind};
 use protocol::reply::Reason;
 

@@ -3,11 +3,11 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use base::limits::floods::RATE_LIMITS_MAX;
 use diagnostics::{ClientId, Limit, NodeOrdered, Order, Selection, SlowRequest, SlowRequests, Subject};
-use engine::kv::Users;
-use engine::limits::floods::RATE_LIMITS_MAX;
 use engine::service::Refusal;
 use front::ClientInfo;
+use kv::Users;
 use log::info;
 use protocol::reply::Reason;
 

@@ -8,14 +8,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{bounded, Receiver, RecvTimeoutError, Sender, TryRecvError};
-use diagnostics::Query;
-use engine::account::Charge;
-use engine::compact::{self, SmallMap};
-use engine::limits::diagnostics::{
+use base::account::Charge;
+use base::compact::{self, SmallMap};
+use base::limits::diagnostics::{
     NODE_REPORT_BYTES_MAX, PEER_IDLE_MS, PEER_TIMEOUT_MS, PEER_WAIT_MS, REPORT_EXPANSION, THREAD_STACK_BYTES,
 };
-use engine::limits::{MEMBERS_MAX, PEER_READ_BUFFER_BYTES};
+use base::limits::{MEMBERS_MAX, PEER_READ_BUFFER_BYTES};
+use crossbeam_channel::{bounded, Receiver, RecvTimeoutError, Sender, TryRecvError};
+use diagnostics::Query;
 use engine::service::Refusal;
 use log::debug;
 use protocol::format::{Hello, HelloReply, Purpose};

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use base::limits::diagnostics::{COUNT_PAUSE_US, COUNT_STEP_MS};
+use base::time;
 use diagnostics::{Revision, RevisionList};
-use engine::kv::{Reader, Timeline};
-use engine::limits::diagnostics::{COUNT_PAUSE_US, COUNT_STEP_MS};
 use engine::service::Refusal;
-use engine::time;
+use kv::{Reader, Timeline};
 use protocol::keys::prefix_end;
 use protocol::timeline::{RevisionSummary, Span};
 use protocol::Index;

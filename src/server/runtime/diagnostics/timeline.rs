@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use base::limits::diagnostics::{TIMELINE_MS, TIMELINE_STEP_MS};
+use base::metrics::{Distribution, Measure};
+use base::time::{Span, Time};
 use diagnostics::{Percentiles, Sample, WriteStages};
-use engine::limits::diagnostics::{TIMELINE_MS, TIMELINE_STEP_MS};
-use engine::metrics::{Distribution, Measure};
-use engine::time::{Span, Time};
 
 use crate::runtime::gauges::ByLabels;
 use crate::runtime::process::Process;

@@ -4,14 +4,14 @@ use std::io::{self, Write as _};
 use std::sync::atomic::Ordering;
 use std::sync::Arc;
 
-use engine::account::TLS_BYTES;
-use engine::limits;
-use engine::mailbox::{Parking, Sender};
-use engine::metrics::{Counter, Recorder};
+use base::account::TLS_BYTES;
+use base::limits;
+use base::mailbox::{Parking, Sender};
+use base::metrics::{Counter, Recorder};
+use base::time::Time;
 use engine::node::download::BackupPart;
 use engine::replica::ConnectionId;
 use engine::service::{Caller, Login, PendingLogin, Refusal, Tag, Verification};
-use engine::time::Time;
 use front::{Accepted, BackupRead, Closed, Connections, Host, NewPassword, Queued, Received};
 use health::Vitals;
 use log::info;
@@ -30,13 +30,12 @@ use crate::net::refusals::Cause;
 use crate::net::sockets::Sockets;
 use crate::net::stream::{Origin, Stream};
 use crate::net::tls::Session;
-use crate::runtime::admin;
 use crate::runtime::bulk_worker::{Download, PartRequest};
 use crate::runtime::diagnostics::Reported;
 use crate::runtime::passwords::{caller_of, Attempt};
 use crate::runtime::process::Process;
-use crate::runtime::socket_buffers;
 use crate::runtime::threads::Place;
+use crate::runtime::{admin, socket_buffers};
 use crate::{logging, system};
 
 /// The result of work that another thread has done for a connection.

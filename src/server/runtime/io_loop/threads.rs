@@ -3,8 +3,8 @@
 use std::io;
 use std::sync::Arc;
 
-use engine::kv::Reader;
-use engine::mailbox::Receiver;
+use base::mailbox::Receiver;
+use kv::Reader;
 use mio::Poll;
 
 use super::{IoHost, IoLoop, Source};

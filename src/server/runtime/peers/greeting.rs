@@ -1,10 +1,10 @@
 //! Encodes and decodes the HELLO exchange between nodes. [`engine::node::links`] makes the decisions.
 
+use base::limits;
+use base::time::Time;
 use client::Address;
-use engine::limits;
 use engine::node::links::{Answered, Stage, Target};
 use engine::replica::Replica;
-use engine::time::Time;
 use protocol::format::{Hello, HelloReply, Purpose, Refusal};
 use protocol::{frame, Frame};
 

@@ -3,7 +3,7 @@
 //! Followers exchange no messages, so silence counts only while this node keeps asking. A message only sets a flag, and
 //! the clock is read at intervals.
 
-use engine::time::{Span, Time};
+use base::time::{Span, Time};
 use protocol::message::Message;
 
 /// The interval at which [`Silence::check`] is called.

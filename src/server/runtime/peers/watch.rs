@@ -1,7 +1,7 @@
 //! Measures replication latency to one peer. Samples one append at a time, from being queued until the peer reports it durable.
 
-use engine::metrics::{Measure, Recorder};
-use engine::time::Time;
+use base::metrics::{Measure, Recorder};
+use base::time::Time;
 use protocol::message::{Envelope, Message};
 use protocol::{Index, Round, Term};
 

@@ -2,13 +2,13 @@
 
 use std::net::SocketAddr;
 
+use base::metrics::Counter;
+use base::time::Time;
 use diagnostics::EventKind;
-use engine::kv::Retired;
-use engine::metrics::Counter;
 use engine::node::dial::Dial;
 use engine::node::snapshot_fetcher::Wanted;
 use engine::replica::{FetchSnapshot, Input};
-use engine::time::Time;
+use kv::Retired;
 use log::info;
 use protocol::NodeId;
 

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use engine::compact::{SmallMap, SmallSet};
-use engine::exit;
-use engine::limits::SOLE_FOUNDER_LISTENS_MS;
+use base::compact::{SmallMap, SmallSet};
+use base::exit;
+use base::limits::SOLE_FOUNDER_LISTENS_MS;
+use base::time::{Span, Time};
 use engine::replica::{awaits_promotion, Stop};
-use engine::time::{Span, Time};
 use protocol::format::{Hello, Member};
 use protocol::roster::Membership;
 use protocol::{ClusterId, Incarnation, NodeId, Term};
@@ -77,14 +77,14 @@ impl World {
         node.history.has_intent |= !node.has_cluster() && node.flags.as_ref().is_some_and(|flags| flags.is_existing);
         node.history.is_claim_unstored = false;
         if node.history.rolled_back.take_if(|stale| *stale != incarnation).is_some() {
-            engine::mark!("deployment: a stale directory was set aside");
+            base::mark!("deployment: a stale directory was set aside");
         }
     }
 
     pub fn note_interrupted_start(&self, host: u32) {
         let files = self.nodes[host as usize].disk.files();
         if files.iter().any(|(path, _)| path.ends_with("FORCING") || path.ends_with("FORCED")) {
-            engine::mark!("deployment: a forced swap was interrupted");
+            base::mark!("deployment: a forced swap was interrupted");
         }
     }
 

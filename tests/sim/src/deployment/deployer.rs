@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use engine::compact::{SmallMap, SmallSet};
-use engine::disk::VirtualDisk;
+use base::compact::{SmallMap, SmallSet};
+use base::disk::VirtualDisk;
+use base::time::{Span, Time};
+use datadir::data_directory::ASIDE;
+use datadir::enrol::Flags;
 use engine::replica::{awaits_promotion, Called, Completion, Input, ReplyTo, Request, WriteResult};
-use engine::time::{Span, Time};
 use protocol::command::Command;
 use protocol::member_calls::{CallError, MemberCall};
 use protocol::roster::Membership;
 use protocol::{Entry, NodeId, RequestId, UserId};
-use raftkv::data_directory::ASIDE;
-use raftkv::enrol::Flags;
 
 use super::live_copies::LiveCopies;
 use super::startup::dir;
@@ -154,7 +154,7 @@ impl World {
             }
             Step::Outage(member, flags) if self.deployer.has_written_since_faults => self.install(member, flags),
             Step::Stuck { best, rolled_back } if self.advises_force(best) => {
-                engine::mark!("deployment: a rollback cost the majority");
+                base::mark!("deployment: a rollback cost the majority");
                 self.deployer.kept = self.deployer.acknowledged.len();
                 self.deployer.has_written_since_faults = false;
                 let step = self.force(best);
@@ -180,7 +180,7 @@ impl World {
 
     /// Does what a rolling replacement does as soon as the new member reports ready.
     fn stop_other_than(&mut self, host: u32) -> Step {
-        engine::mark!("deployment: a member stopped once another was ready");
+        base::mark!("deployment: a member stopped once another was ready");
         let others = Vec::from_iter(self.deployer.wanted.keys().copied().filter(|other| *other != host));
         let member = self.random.pick(&others);
         self.deployer.has_written_since_faults = false;
@@ -323,7 +323,7 @@ impl World {
             }
             Action::RetryRemoval => {
                 self.deployer.call = Some(MemberCall::Remove(*self.deployer.removed.last()?));
-                engine::mark!("deployment: a removal was retried late");
+                base::mark!("deployment: a removal was retried late");
                 Step::Settle
             }
             Action::Rebuild if members.len() > 1 => self.rebuild(&members),
@@ -405,7 +405,7 @@ impl World {
     }
 
     fn damage(&mut self, host: u32) -> Step {
-        engine::mark!("deployment: a damaged node rejoined");
+        base::mark!("deployment: a damaged node rejoined");
         self.restart(host);
         ["meta-a", "meta-b"].iter().for_each(|name| self.nodes[host as usize].disk.flip_bits(&dir().join(name), 30, 1));
         self.mislead(host);
@@ -418,7 +418,7 @@ impl World {
         flags.initial_cluster.push(flags.own.clone());
         let rank = flags.initial_cluster.iter().filter(|address| **address < flags.own).count();
         let member = host_at(&membership.member(NodeId(rank as u32))?.peer_address);
-        engine::mark!("deployment: a stray had a member's rank");
+        base::mark!("deployment: a stray had a member's rank");
         self.stop_strangers();
         self.clear_host(stray);
         self.install(stray, flags);
@@ -508,7 +508,7 @@ impl World {
     /// Does what the message of a node that has formed a second cluster tells the operator to do.
     fn rejoin_second_clusters(&mut self) {
         for host in self.hosts_where(|node| node.history.is_claimed) {
-            engine::mark!("deployment: a second cluster stopped serving");
+            base::mark!("deployment: a second cluster stopped serving");
             self.replace_directory(host);
         }
     }
@@ -595,13 +595,13 @@ impl World {
             }
             (MemberCall::Remove(id), result @ (Ok(_) | Err(CallError::NotFound))) => {
                 if result.is_ok() && self.is_being_removed(host) {
-                    engine::mark!("deployment: a node removed itself");
+                    base::mark!("deployment: a node removed itself");
                 }
                 self.deployer.removed.push(*id);
             }
             (MemberCall::Promote(_), Ok(_) | Err(CallError::NotLearner)) => {}
             (_, Err(CallError::Unknown)) => {
-                engine::mark!("deployment: a call had an unknown outcome");
+                base::mark!("deployment: a call had an unknown outcome");
                 self.deployer.call = Some(call);
             }
             (_, Err(CallError::NoLeader | CallError::Busy | CallError::Unhealthy | CallError::NotInSync)) => {

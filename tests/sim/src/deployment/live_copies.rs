@@ -3,9 +3,9 @@
 //! Such a copy elects itself, and its start history may be complete. It acknowledges writes until it meets the others.
 //! They must keep their own history, and the deployer must get its cluster back.
 
-use engine::compact::SmallMap;
-use engine::disk::VirtualDisk;
-use engine::time::Span;
+use base::compact::SmallMap;
+use base::disk::VirtualDisk;
+use base::time::Span;
 use protocol::roster::Membership;
 use protocol::{Incarnation, Index, RequestId};
 
@@ -60,7 +60,7 @@ impl World {
             [best] => Step::Stuck { best, rolled_back: host },
             _ => Step::Settle,
         };
-        engine::mark!("deployment: a sole voter came back");
+        base::mark!("deployment: a sole voter came back");
         self.note_held_writes(host);
         for member in self.deployer.wanted.clone().into_keys() {
             if member == host || self.random.chance(700) {

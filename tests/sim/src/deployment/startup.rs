@@ -2,17 +2,17 @@
 
 use std::path::Path;
 
-use engine::exit::StartError;
+use base::exit::StartError;
+use base::time::Span;
+use datadir::data_directory::{DataDirectory, FormerIdentity};
+use datadir::enrol::{self, Place};
 use engine::node::enrolment;
 use engine::node::startup::Storage;
 use engine::replica::{Enrolment, Mark, Settings, Stop};
-use engine::space::Space;
-use engine::time::Span;
-use engine::wal::Options;
 use protocol::format::ClusterIdentity;
 use protocol::roster::Description;
-use raftkv::data_directory::{DataDirectory, FormerIdentity};
-use raftkv::enrol::{self, Place};
+use storage::space::Space;
+use storage::wal::Options;
 
 use super::peer_url;
 use crate::node::{open_with_reserves, unopened, Node, DATA};
@@ -52,7 +52,7 @@ impl Node {
     pub fn enrolled_settings(&self, settings: Settings, place: &Place, beginning: Option<ClusterIdentity>) -> Settings {
         let formation = match beginning {
             Some(beginning) if beginning.members.len() > 1 => beginning,
-            Some(beginning) => raftkv::restore::formation(dir(), &place.members, &beginning).expect("it is alone"),
+            Some(beginning) => datadir::restore::formation(dir(), &place.members, &beginning).expect("it is alone"),
             None => ClusterIdentity { cluster: settings.cluster_if_formed, members: place.members.clone() },
         };
         Settings {
@@ -101,7 +101,7 @@ impl World {
         let may_fail = node.disk_is_full || node.disk_fails;
         let stored: Result<(), StartError> = match stop.mark {
             Some(Mark::Enrolled) => {
-                engine::mark!("deployment: a node was told its id");
+                base::mark!("deployment: a node was told its id");
                 enrolment::write(&files, dir(), record.expect("the record has changed")).map_err(Into::into)
             }
             Some(Mark::Replaced) => {

@@ -6,14 +6,14 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use engine::compact::{self, SmallMap};
+use base::compact::{self, SmallMap};
+use base::time::{Span, Time};
+use datadir::enrol::Flags;
+use datadir::recover;
+use datadir::restore::etcd::RestoreArgs;
+use datadir::restore::{self, NewNode, Source};
 use engine::node::enrolment;
-use engine::time::{Span, Time};
 use protocol::roster::Membership;
-use raftkv::enrol::Flags;
-use raftkv::recover;
-use raftkv::restore::etcd::RestoreArgs;
-use raftkv::restore::{self, NewNode, Source};
 
 use super::deployer::Step;
 use super::peer_address;
@@ -75,7 +75,7 @@ impl World {
         for (host, (flags, token)) in strangers.hosts.clone() {
             let is_harmless = !yields || token != own_token;
             if is_harmless && self.random.chance(800) {
-                engine::mark!("deployment: a stranger ran");
+                base::mark!("deployment: a stranger ran");
                 self.install(host, flags);
             } else {
                 self.uninstall(host);
@@ -121,7 +121,7 @@ impl World {
         self.deployer.kept = 0;
         let has_new_token = self.random.chance(600);
         if has_new_token {
-            engine::mark!("deployment: a cluster was rebuilt host by host");
+            base::mark!("deployment: a cluster was rebuilt host by host");
             self.deployer.strangers.token += 1;
         } else {
             self.stop_strangers();
@@ -137,7 +137,7 @@ impl World {
     /// Restores a backup of `source` on the hosts of all members but one, which is started empty and alone.
     pub(super) fn restore_some(&mut self, source: u32, members: &[u32]) -> Step {
         let copy = self.nodes[source as usize].disk.duplicate();
-        let files = engine::disk::Disk::virtual_(copy.clone());
+        let files = base::disk::Disk::virtual_(copy.clone());
         files.create_dir(Path::new(BACKUPS)).expect("the disk works");
         recover::save_on(&files, dir(), Path::new(SAVED), None, self.random.next()).expect("a member has data");
         let backup = copy.contents(Path::new(SAVED)).expect("it was saved");
@@ -150,7 +150,7 @@ impl World {
         let alone = Flags { initial_cluster: vec![peer_address(skipped)], ..self.flags(skipped) };
         self.install_later(Span::secs(2), skipped, alone);
         self.deployer.faults_until += Span::secs(8);
-        engine::mark!("deployment: a restore was skipped");
+        base::mark!("deployment: a restore was skipped");
         Step::Restore { skipped, backup }
     }
 

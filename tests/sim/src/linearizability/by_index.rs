@@ -12,7 +12,7 @@
 
 use std::collections::BTreeMap;
 
-use engine::compact::{self, SmallMap};
+use base::compact::{self, SmallMap};
 
 use super::history::{
     Action, Answer, Condition, Found, History, Key, Lease, Moment, Operation, Outcome, Step, Ttl, Value,

@@ -5,7 +5,7 @@ use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use engine::compact;
+use base::compact;
 
 pub type Key = Text;
 pub type Value = Text;

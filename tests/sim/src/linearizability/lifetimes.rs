@@ -9,7 +9,7 @@
 
 use std::collections::BTreeSet;
 
-use engine::compact::{self, SmallMap, SmallSet};
+use base::compact::{self, SmallMap, SmallSet};
 
 use super::history::{Action, Answer, Condition, Key, Lease, Moment, Operation, Outcome, Step, Ttl};
 use super::wgl::{self, SearchResult, State};

@@ -15,7 +15,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use engine::compact::{self, SmallMap};
+use base::compact::{self, SmallMap};
 use fixedbitset::FixedBitSet;
 
 use super::history::{Action, Answer, History, Key, Moment, Operation, Outcome, Value};

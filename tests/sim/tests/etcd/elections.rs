@@ -1,9 +1,9 @@
 //! The etcd port during elections and without a majority. The client is at node 1, and node 0 leads at first.
 
-use engine::account::Share;
-use engine::kv::NamedLeaseQuery;
+use base::account::Share;
+use base::time::Span;
 use engine::replica::{Input, ReplyTo, Request};
-use engine::time::Span;
+use kv::NamedLeaseQuery;
 use protocol::command::Command;
 use protocol::{LogTime, NodeId};
 use support::cluster::{MemoryCluster, NO_IO_LOOP};

@@ -1,7 +1,7 @@
 //! The etcd port under many calls at once.
 
-use engine::account::Share;
-use engine::time::Span;
+use base::account::Share;
+use base::time::Span;
 use front::Protocol;
 use protocol::command::{Command, Operation};
 use protocol::transaction::{Step, TransactionBuilder};

@@ -1,7 +1,7 @@
 //! The Cluster service in states that no transcript can reach: at a follower, without a majority, and through the
 //! gateway.
 
-use engine::time::Span;
+use base::time::Span;
 use front::Protocol;
 use protocol::NodeId;
 use serde_json::{json, Value as Json};

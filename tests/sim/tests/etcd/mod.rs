@@ -50,7 +50,7 @@ const NEWER_ETCD: &str = "etcd 3.6";
 
 /// The path, the text and the steps of each transcript.
 fn transcripts() -> Vec<(PathBuf, String, Vec<Step>)> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("etcd/transcripts");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/etcd/transcripts");
     let read = |path: PathBuf| {
         let text = fs::read_to_string(&path).expect("a transcript is text");
         let steps = script::parse(&text);

@@ -1,8 +1,8 @@
 //! The probes of the etcd port, in states that no transcript can reach.
 
-use engine::limits::{DISK_PROBE_MS, SYNC_HUNG_MS};
+use base::limits::{DISK_PROBE_MS, SYNC_HUNG_MS};
+use base::time::Span;
 use engine::service::Caller;
-use engine::time::Span;
 use front::Protocol;
 use protocol::{ClusterId, Incarnation, NodeId};
 use support::cluster::{MemoryCluster, Socket};

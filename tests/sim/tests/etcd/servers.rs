@@ -5,14 +5,14 @@ use std::net::TcpStream;
 use std::process::{Child, Command as Program, Stdio};
 use std::time::Duration;
 
-use engine::kv::{History, Reader};
-use engine::time::Span;
+use base::time::Span;
 use front::Protocol;
+use kv::{History, Reader};
 use protocol::command::Command;
 use protocol::password::PasswordHash;
 use protocol::users::{Rights, UserAction, UserChange, DEFAULT_NAME};
 use support::cluster::{self, MemoryCluster};
-use support::{wait_for, Ports};
+use testkit::{wait_for, Ports};
 
 /// The number of a connection.
 pub type Socket = usize;

@@ -1,9 +1,9 @@
 //! The replies of a follower whose state is out of date. That follower is node 1, and node 0 leads.
 
-use engine::limits::thresholds::DISK_WAIT_MS;
-use engine::limits::{DISK_PROBE_MS, SYNC_HUNG_MS};
+use base::limits::thresholds::DISK_WAIT_MS;
+use base::limits::{DISK_PROBE_MS, SYNC_HUNG_MS};
+use base::time::Span;
 use engine::replica::Input;
-use engine::time::Span;
 use front::redis::Mode;
 use front::Protocol;
 use protocol::command::Command;

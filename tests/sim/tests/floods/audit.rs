@@ -1,7 +1,7 @@
 //! Denials and removals of ranges in the audit log.
 
-use engine::limits::floods::AUDIT_LINES_BURST;
-use engine::time::Span;
+use base::limits::floods::AUDIT_LINES_BURST;
+use base::time::Span;
 use protocol::transaction::{Action, Condition, Step, TransactionBuilder};
 
 use super::*;

@@ -129,7 +129,7 @@ fn cluster() -> MemoryCluster {
         change(name, UserAction::Grant(rights, prefix.as_bytes()));
     }
     change("default", UserAction::Revoke(Rights::ALL, b""));
-    cluster.pass(engine::time::Span::millis(200));
+    cluster.pass(base::time::Span::millis(200));
     // The first cluster of the process installs the logger.
     let _ = log::set_logger(&ThreadLog).map(|()| log::set_max_level(log::LevelFilter::Info));
     LINES.set(Some(Vec::new()));

@@ -1,7 +1,7 @@
 //! Rate limits.
 
+use base::time::Span;
 use diagnostics::{Limit, Subject};
-use engine::time::Span;
 use protocol::command::Leases;
 use protocol::watch::Watch;
 use support::cluster::Node;

@@ -1,11 +1,11 @@
 //! The log of slow requests.
 
+use base::account::{Ledger, Share};
+use base::limits::floods::{SLOW_BURST_PER_CONNECTION, SLOW_LINES_BURST, SLOW_REQUESTS_KEPT};
+use base::time::Span;
 use diagnostics::{SlowRequest, SlowRequests};
-use engine::account::{Ledger, Share};
-use engine::limits::floods::{SLOW_BURST_PER_CONNECTION, SLOW_LINES_BURST, SLOW_REQUESTS_KEPT};
 use engine::replica::Wait;
 use engine::slow::{cluster_stage, Ending};
-use engine::time::Span;
 use protocol::watch::Watch;
 
 use super::*;

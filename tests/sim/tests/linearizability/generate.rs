@@ -1,6 +1,6 @@
 //! Generates linearizable histories from a reference store, which executes each operation at one point between invocation and reply.
 
-use engine::random::SplitMix64;
+use base::random::SplitMix64;
 use raftkv_sim::linearizability::by_index::{Log, Model};
 use raftkv_sim::linearizability::history::{Action, Answer, Condition, Found, History, Key, Lease, Step, Ttl, Value};
 

@@ -35,7 +35,7 @@ fn claimed_log(history: &History) -> Log {
 
 #[test]
 fn histories_with_known_results() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("linearizability/histories");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/linearizability/histories");
     let mut counts = [0, 0];
     for item in std::fs::read_dir(folder).expect("the histories are committed") {
         let path = item.expect("the folder can be listed").path();
@@ -102,7 +102,7 @@ fn both_accept_what_was_executed_in_order() {
 #[test]
 fn mutated_histories_are_rejected() {
     let (mut swapped, mut dropped, mut missed) = (0, 0, Vec::new());
-    let (seeds, each_min) = support::amount((15, 50), (60, 200));
+    let (seeds, each_min) = testkit::amount((15, 50), (60, 200));
     for seed in 0..seeds {
         let Generated { history, log } = generate::generate(seed, &Shape::unique_values());
         for (mutated, kind) in mutations::provably_illegal(seed, &history) {
@@ -122,7 +122,7 @@ fn mutated_histories_are_rejected() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: support::amount(400, 4_000), failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: testkit::amount(400, 4_000), failure_persistence: None, ..ProptestConfig::default() })]
 
     /// The search agrees with brute force on tiny histories, both valid and invalid.
     #[test]
@@ -199,7 +199,7 @@ fn both_checkers_accept_expiring_keys() {
 #[test]
 fn the_search_agrees_with_brute_force_on_expiring_keys() {
     let mut counts = [0, 0];
-    let seeds = support::amount(1_500, 6_000);
+    let seeds = testkit::amount(1_500, 6_000);
     for seed in 0..seeds {
         let Generated { mut history, log } = generate::generate(seed, &Shape::expiring(2, 10, 2));
         mutations::disturb_expiry(seed, &mut history);
@@ -224,7 +224,7 @@ fn the_search_agrees_with_brute_force_on_expiring_keys() {
 #[test]
 fn a_settled_history_takes_few_steps_for_each_operation() {
     const OPERATIONS: usize = 2_000;
-    for seed in 0..support::amount(4, 10) {
+    for seed in 0..testkit::amount(4, 10) {
         let Generated { history, log } = generate::generate(seed, &Shape::expiring(32, OPERATIONS, 6));
         assert_eq!(by_index::check(&history, &log), Ok(()), "seed {seed}");
         let settled = by_index::settled(&history, &log).expect("it has passed the check");

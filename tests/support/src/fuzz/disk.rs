@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use engine::disk::{Disk, VirtualDisk};
-use engine::kv::snapshot::Decoder;
-use engine::wal::{Options, Wal};
+use base::disk::{Disk, VirtualDisk};
+use kv::snapshot::Decoder;
 use protocol::format::{ClusterIdentity, HardState, Member};
 use protocol::{Chain, ClusterId, Entry, EntryId, EntryKind, Incarnation, Index, LogTime, NodeId, Position, Term};
+use storage::wal::{Options, Wal};
 
 use super::Input;
 

@@ -4,8 +4,8 @@ use std::io;
 use std::path::Path;
 use std::sync::LazyLock;
 
-use engine::disk::{Disk, VirtualDisk};
-use engine::snapshot::ForeignState;
+use base::disk::{Disk, VirtualDisk};
+use storage::snapshot::ForeignState;
 
 use super::Input;
 
@@ -46,7 +46,7 @@ pub fn etcd_snapshot(data: &[u8], read: Reader) {
     let backup = Path::new("/node/backup");
     let summary = state.write(&disk, backup).expect("an accepted state can be written");
     assert_eq!(summary.keys, state.keys.len() as u64);
-    engine::snapshot::load(&disk, backup).expect("the backup loads");
+    storage::snapshot::load(&disk, backup).expect("the backup loads");
 }
 
 fn patched(input: &mut Input<'_>) -> Vec<u8> {

@@ -1,13 +1,13 @@
 //! Fuzzes Raft with messages that no correct node would send: from unknown nodes, with arbitrary terms and indexes. The messages are
 //! well formed, because the codec rejects all others.
 
-use engine::raft::{AppendSequence, Input as RaftInput, Proposal, Raft, Ready, Recovered, Settings, Tuning};
-use engine::time::{Span, Time};
+use base::time::{Span, Time};
 use protocol::format::{ClusterIdentity, Member};
 use protocol::message::{AppendEntries, AppendReply, Envelope, Message, RejectHint, SnapshotOffer};
 use protocol::{
     Chain, ClusterId, Entry, EntryId, EntryKind, Incarnation, Index, LogTime, NodeId, Position, Round, Term,
 };
+use raft::{AppendSequence, Input as RaftInput, Proposal, Raft, Ready, Recovered, Settings, Tuning};
 
 use super::Input;
 

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use engine::random::SplitMix64;
+use base::random::SplitMix64;
 
 /// Generates a plausible input: random bytes mixed with small numbers, 0x00 and 0xff.
 fn input(random: &mut SplitMix64) -> Vec<u8> {
@@ -23,7 +23,7 @@ pub fn replay(name: &str, target: fn(&[u8]), cases: usize) {
     let files = std::fs::read_dir(&folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
     let corpus: Vec<_> = files.map(|file| std::fs::read(file.expect("a file").path()).expect("an input")).collect();
     assert!(!corpus.is_empty(), "{name} has a corpus");
-    let mut random = SplitMix64::new(crate::seed());
+    let mut random = SplitMix64::new(testkit::seed());
     for input in corpus.into_iter().chain((0..cases).map(|_| input(&mut random))) {
         assert!(std::panic::catch_unwind(|| target(&input)).is_ok(), "{name} fails on {input:?}");
     }

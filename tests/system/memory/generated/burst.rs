@@ -5,8 +5,8 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use engine::limits::STORED_VALUE_BYTES_MAX;
-use engine::random::SplitMix64;
+use base::limits::STORED_VALUE_BYTES_MAX;
+use base::random::SplitMix64;
 use protocol::SessionId;
 use rustix::event::{poll, PollFd, PollFlags, Timespec};
 use rustls::{ClientConfig, ClientConnection};

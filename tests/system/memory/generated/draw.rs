@@ -1,7 +1,7 @@
 //! The random arguments of requests: keys, ranges, values, counts, leases and revisions.
 
-use engine::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use engine::random::SplitMix64;
+use base::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use base::random::SplitMix64;
 
 /// The store is filled with one class of keys for each of these sizes of values.
 pub const CLASS_VALUE_BYTES: [usize; 5] = [0, 100, 5_000, 100_000, VALUE_BYTES_MAX - 4_096];

@@ -24,13 +24,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use base::random::SplitMix64;
 use client::{Client, HistoryAction, NodeId, Reason};
-use engine::random::SplitMix64;
 use protocol::format::Hello;
 use protocol::request::Request;
 use protocol::SessionId;
 use rustls::ClientConfig;
-use support::Ports;
+use testkit::Ports;
 
 pub use self::audit::anonymous_bytes;
 use self::audit::Audit;
@@ -91,7 +91,7 @@ struct Stop<'a>(&'a Load);
 fn no_load_takes_a_node_over_its_memory_c94() {
     let setting = |name, default| std::env::var(name).map_or(default, |text| text.parse().expect("a number"));
     let time = Duration::from_secs(setting("SECONDS_PER_SEED", 120));
-    (support::seed()..).take(setting("SEEDS", 20) as usize).for_each(|seed| run(seed, time, None));
+    (testkit::seed()..).take(setting("SEEDS", 20) as usize).for_each(|seed| run(seed, time, None));
 }
 
 #[test]
@@ -200,7 +200,7 @@ impl Nodes {
         let cluster = crate::tls::prepare("generated", 3, ca, &["--tls=accept", "--election-timeout=5s", &redis_wait]);
         let create = |node: usize| Cgroup::create(&format!("{}-{node}", cluster.ports.base), memory[node]);
         let groups = (0..3).map(create).collect::<Result<_, _>>();
-        let groups = groups.map_err(|error| support::skip("memory cgroups", &error.to_string())).ok()?;
+        let groups = groups.map_err(|error| testkit::skip("memory cgroups", &error.to_string())).ok()?;
         let mut nodes =
             Nodes { cluster, groups, memory, io_threads, bug, audits: Default::default(), is_victim_down: false };
         nodes.cluster.client_flags.clear();

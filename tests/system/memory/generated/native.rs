@@ -183,7 +183,7 @@ fn fill_program(program: &mut ProgramBuilder, draw: &mut Draw<'_>, is_dated: boo
             _ if is_dated => Op::Expire(UNIX_TIME + (1 << 42)),
             0 => Op::Get(Property::Value),
             1 => Op::Set(&value, ttl),
-            2 => Op::Append(&value, engine::limits::VALUE_BYTES_MAX as u64),
+            2 => Op::Append(&value, base::limits::VALUE_BYTES_MAX as u64),
             3 => Op::Expire(ttl),
             _ => Op::Rename(super::draw::ALL_KEYS[0]),
         };

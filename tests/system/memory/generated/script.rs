@@ -6,7 +6,7 @@ use front::etcd::Route;
 use protocol::format::Hello;
 use protocol::SessionId;
 use support::grpc::{self, Message, DATA, END_HEADERS, HEADERS, SETTINGS, WINDOW_UPDATE};
-use support::Ports;
+use testkit::Ports;
 
 use super::draw::Draw;
 use super::{etcd, native, redis};

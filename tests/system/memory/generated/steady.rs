@@ -14,7 +14,7 @@ use protocol::watch::{Change, Events, Happened, Watch};
 use protocol::SessionId;
 use support::grpc::{self, Frame, Message};
 use support::resp::Resp;
-use support::Ports;
+use testkit::Ports;
 
 use crate::harness::raw::{connect, encoded, greeted, parsed, read_frame};
 

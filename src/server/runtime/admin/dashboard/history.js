@@ -1,7 +1,7 @@
 // @ts-check
 // The view of the history: the revisions that have changed a prefix, newest first, each with the command that undoes it.
 
-// These are the reports in `src/reports/diagnostics/keys.rs`.
+// These are the reports in `src/diagnostics/keys.rs`.
 /** @typedef {{revision: number, time: ?number, author: ?string, created: number, changed: number, removed: number, prefix: Bytes, can_be_undone: boolean}} Revision */
 /** @typedef {{revisions: ?Revision[], next: ?number}} RevisionList */
 

@@ -1,7 +1,7 @@
 // @ts-check
 // The view of keys: a folder with its subfolders and keys, or one key with its value and history. A list never shows values.
 
-// These are the reports in `src/reports/diagnostics/keys.rs`.
+// These are the reports in `src/diagnostics/keys.rs`.
 /** @typedef {{prefix: Bytes, keys: number, bytes: number, has_more: boolean}} Folder */
 /** @typedef {{key: Bytes, value_bytes: number, revision: number, create_revision: number, version: number, left_ms: ?number, lease: ?number}} KeyEntry */
 /** @typedef {{folders: Folder[], keys: KeyEntry[], next: ?Bytes}} KeyPage */

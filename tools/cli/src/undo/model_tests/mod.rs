@@ -537,8 +537,8 @@ fn random_undos_beside_writers_do_no_harm_c154() {
     // Each plan is synced, which costs nothing in memory.
     let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect("a directory");
     let mut findings = Findings::default();
-    let first = support::seed().wrapping_mul(1_000_000) >> 1;
-    for seed in first..first + support::amount(100, 5_000) {
+    let first = testkit::seed().wrapping_mul(1_000_000) >> 1;
+    for seed in first..first + testkit::amount(100, 5_000) {
         let world = World::new(seed);
         let dir = tempfile::tempdir_in(&dir).expect("a directory");
         Model { world, dir: dir.path(), plans: BTreeMap::new(), typed: Vec::new(), findings: &mut findings, seed }

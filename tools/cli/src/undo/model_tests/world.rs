@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use base::random::SplitMix64;
 use client::{
     Action, ClusterId, Command, Effect, Entry, Error, Expiry, HistoryAction, HistoryStatus, Index, Operation, Reason,
     RevisionAt, RevisionSummary, Rights, Sequence, SessionId, Span, Status, Step, TransactionBuilder, Ttl, UserId,
 };
-use engine::kv::sessions::Origin;
-use engine::kv::{expiry_at, upper_bound, Outcome, Refusal, Reply, Store, Timeline};
-use engine::random::SplitMix64;
+use kv::sessions::Origin;
+use kv::{expiry_at, upper_bound, Outcome, Refusal, Reply, Store, Timeline};
 use protocol::keys::prefix_end;
 use protocol::users::{UserAction, UserChange};
 use protocol::LogTime;

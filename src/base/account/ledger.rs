@@ -1,0 +1,385 @@
+//! One io thread's view of the account, and the charges of its connections.
+//!
+//! A holder first asks whether more bytes are admitted, then allocates them, and counts what it really holds. A holder
+//! that was denied asks again in every iteration. The queue of waiters is rebuilt from these attempts, so a waiter that
+//! has gone away, or that now waits for something else, blocks nobody.
+
+use std::sync::atomic::Ordering;
+use std::sync::Arc;
+
+use super::{Account, Share, Waiter, LIGHT_BYTES, PREPAID_BYTES, SHARES};
+use crate::sabotage;
+
+/// A change of this many bytes is reported to the other threads at once, and not only at the end of the iteration.
+const UNREPORTED_BYTES_MAX: usize = 2 * LIGHT_BYTES;
+
+/// The charges of one io thread.
+#[derive(Debug)]
+pub struct Ledger {
+    account: Arc<Account>,
+    /// The key of this ledger's waiters in the account.
+    id: u64,
+    /// The size of the account, as last seen.
+    limit: usize,
+    balances: [Balance; SHARES],
+    /// Some balance has a waiter.
+    has_waiters: bool,
+    /// The account lists a waiter of this ledger.
+    is_listed: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Balance {
+    ceiling: isize,
+    reserve: isize,
+    /// The bytes left below the ceiling. They are negative while the reserve is in use.
+    free: isize,
+    unreported: isize,
+    /// The oldest waiter of all threads.
+    first: Waiter,
+    /// The oldest waiter that this thread has denied in this iteration.
+    denied: Waiter,
+}
+
+/// The charges of one connection.
+#[derive(Debug, Default)]
+pub struct Holdings {
+    bytes: [usize; SHARES],
+    /// The connection's place in the queue of each share, with the largest charge that was denied.
+    places: [Waiter; SHARES],
+}
+
+/// A connection that charges its thread's ledger.
+pub struct Holder<'a> {
+    pub ledger: &'a mut Ledger,
+    pub holdings: &'a mut Holdings,
+}
+
+/// Memory of [`Share::Replies`] for a reply that must be collected before any of it is sent.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Reservation {
+    reserved: usize,
+    /// The part of the reserved bytes that is in use.
+    claimed: usize,
+    /// The bytes that the next attempt reserves at once.
+    wanted: usize,
+    /// The first claim has been denied.
+    is_awaited: bool,
+}
+
+/// The reason why [`Holder::claim`] has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shortage {
+    /// The claim must be made again in the next iteration.
+    Waits,
+    /// The earlier claims are released too, because their holder may not wait with them. It must drop what it has
+    /// collected, and begin again.
+    Lost,
+    /// The claims exceed this many bytes, which is the most that one reply can ever have.
+    TooLarge(usize),
+}
+
+impl Ledger {
+    pub fn new(account: Arc<Account>) -> Ledger {
+        let id = account.next_ticket();
+        let balances = Default::default();
+        let mut ledger = Ledger { account, id, limit: 0, balances, has_waiters: false, is_listed: false };
+        ledger.exchange();
+        ledger
+    }
+
+    pub fn account(&self) -> &Arc<Account> {
+        &self.account
+    }
+
+    /// Reports this thread's charges, and learns the limit and the charges of the other threads.
+    #[inline]
+    pub fn exchange(&mut self) {
+        if self.account.available() != self.limit {
+            self.resize();
+        }
+        for share in Share::ALL {
+            self.exchange_share(share);
+        }
+    }
+
+    /// Ends an iteration, in which every waiter of this thread has tried again.
+    #[inline]
+    pub fn end_turn(&mut self) {
+        self.exchange();
+        if self.has_waiters || self.account.has_waiters.load(Ordering::Relaxed) {
+            self.exchange_waiters();
+        }
+    }
+
+    /// Whether a waiter of this thread holds back other charges. The thread must not sleep for long meanwhile.
+    pub fn has_waiter(&self) -> bool {
+        self.is_listed
+    }
+
+    /// Changes a charge from `counted` to `held` bytes, whether or not they fit.
+    #[inline]
+    pub fn count(&mut self, share: Share, counted: &mut usize, held: usize) {
+        self.add(share, held.wrapping_sub(std::mem::replace(counted, held)).cast_signed());
+    }
+
+    /// Releases all charges of a connection.
+    pub fn release(&mut self, holdings: &mut Holdings) {
+        for share in Share::ALL {
+            self.count(share, &mut holdings.bytes[share as usize], 0);
+        }
+    }
+
+    /// The bytes that any holder may take now: those below the ceiling that the oldest waiter does not need.
+    #[inline]
+    pub fn free(&self, share: Share) -> usize {
+        let balance = &self.balances[share as usize];
+        (balance.free - balance.first.bytes.cast_signed()).max(0).cast_unsigned()
+    }
+
+    /// The further bytes that a holder of `held` bytes may take now.
+    #[inline]
+    pub fn allowance(&self, share: Share, held: usize) -> usize {
+        match self.free(share) {
+            free if free >= LIGHT_BYTES => free,
+            free => free.max(self.light_allowance(share, held)),
+        }
+    }
+
+    /// Whether `bytes` fit if the reserve is used too. That is for a holder that must finish in order to release
+    /// memory.
+    pub fn fits_reserve(&self, share: Share, bytes: usize) -> bool {
+        let balance = &self.balances[share as usize];
+        bytes.cast_signed() <= balance.free + balance.reserve
+    }
+
+    /// The size of a share's reserve.
+    pub fn reserve(&self, share: Share) -> usize {
+        self.balances[share as usize].reserve.cast_unsigned()
+    }
+
+    /// Whether half of the share would still be free after `bytes` more and the charge of the oldest waiter. Memory
+    /// that only saves time is taken and kept only then.
+    #[inline]
+    pub fn is_ample(&self, share: Share, bytes: usize) -> bool {
+        let balance = &self.balances[share as usize];
+        2 * (balance.free - (balance.first.bytes + bytes).cast_signed()) >= balance.ceiling - balance.reserve
+    }
+
+    /// Whether charges to the share wait or are refused, unless their holders have little.
+    #[inline]
+    pub fn is_short(&self, share: Share) -> bool {
+        self.lacking(share) > 0
+    }
+
+    /// The bytes that must be released until the share is no longer short.
+    #[inline]
+    pub fn lacking(&self, share: Share) -> usize {
+        let balance = &self.balances[share as usize];
+        (balance.first.bytes.max(LIGHT_BYTES).cast_signed() - balance.free).max(0).cast_unsigned()
+    }
+
+    /// Whether a charge waits for the share, or half of its reserve is gone.
+    pub fn is_contended(&self, share: Share) -> bool {
+        let balance = &self.balances[share as usize];
+        balance.first != Waiter::NONE || balance.free < -balance.reserve / 2
+    }
+
+    /// The bytes by which all charges together exceed the account and its tolerance.
+    #[inline]
+    pub fn overdraft(&self) -> usize {
+        match self.used().saturating_sub(self.limit) {
+            0 => 0,
+            excess => excess.saturating_sub(self.account.tolerance.load(Ordering::Relaxed)),
+        }
+    }
+
+    /// The bytes that [`Share::Unasked`] may still take by choice. They stay well short of an overdraft.
+    pub fn unused(&self) -> usize {
+        (self.limit / 4 * 3 + self.account.tolerance.load(Ordering::Relaxed) / 2).saturating_sub(self.used())
+    }
+
+    /// The largest charge that can ever be admitted.
+    pub fn largest(&self, share: Share) -> usize {
+        share.largest(self.limit)
+    }
+
+    /// The bytes that a share may hold while its largest charge is admitted.
+    pub fn beside_largest(&self, share: Share) -> usize {
+        share.ceiling(self.limit) - share.largest(self.limit)
+    }
+
+    #[inline]
+    fn used(&self) -> usize {
+        self.balances.iter().map(|balance| balance.ceiling - balance.free).sum::<isize>().cast_unsigned()
+    }
+
+    fn light_allowance(&self, share: Share, held: usize) -> usize {
+        let balance = &self.balances[share as usize];
+        let of_reserve = (balance.free + balance.reserve).max(0).cast_unsigned();
+        LIGHT_BYTES.saturating_sub(held).min(of_reserve).max(PREPAID_BYTES.saturating_sub(held))
+    }
+
+    #[inline]
+    fn add(&mut self, share: Share, change: isize) {
+        let change = sabotage!(RepliesNotCharged, change, if share == Share::Replies { 0 } else { change });
+        let balance = &mut self.balances[share as usize];
+        balance.free -= change;
+        balance.unreported += change;
+        if balance.unreported.unsigned_abs() > UNREPORTED_BYTES_MAX {
+            self.exchange_share(share);
+        }
+    }
+
+    #[inline]
+    fn exchange_share(&mut self, share: Share) {
+        let balance = &mut self.balances[share as usize];
+        let used = &self.account.used[share as usize];
+        if balance.unreported != 0 {
+            used.fetch_add(std::mem::take(&mut balance.unreported).cast_unsigned(), Ordering::Relaxed);
+        }
+        balance.free = balance.ceiling - used.load(Ordering::Relaxed).cast_signed();
+    }
+
+    #[cold]
+    fn resize(&mut self) {
+        self.limit = self.account.available();
+        for (share, balance) in Share::ALL.into_iter().zip(&mut self.balances) {
+            balance.ceiling = share.ceiling(self.limit).cast_signed();
+            balance.reserve = share.reserve(self.limit).cast_signed();
+        }
+    }
+
+    #[cold]
+    fn exchange_waiters(&mut self) {
+        let denied = self.balances.each_mut().map(|balance| std::mem::take(&mut balance.denied));
+        let mut waiters = self.account.waiters();
+        self.is_listed = denied != [Waiter::NONE; SHARES];
+        if self.is_listed {
+            waiters.insert(self.id, denied);
+        } else {
+            waiters.remove(&self.id);
+        }
+        for (number, balance) in self.balances.iter_mut().enumerate() {
+            balance.first = waiters.values().map(|of_ledger| of_ledger[number]).min().unwrap_or_default();
+        }
+        self.has_waiters = !waiters.is_empty();
+        self.account.has_waiters.store(self.has_waiters, Ordering::Relaxed);
+    }
+}
+
+impl Holdings {
+    #[inline]
+    pub fn of(&self, share: Share) -> usize {
+        self.bytes[share as usize]
+    }
+}
+
+impl Holder<'_> {
+    /// Changes one of the connection's charges from `counted` to `held` bytes, whether or not they fit.
+    #[inline]
+    pub fn count(&mut self, share: Share, counted: &mut usize, held: usize) {
+        if *counted != held {
+            let change = held.wrapping_sub(std::mem::replace(counted, held));
+            let total = &mut self.holdings.bytes[share as usize];
+            *total = total.wrapping_add(change);
+            self.ledger.add(share, change.cast_signed());
+        }
+    }
+
+    /// Whether the connection may take `bytes` more now. This is for charges that are refused if they do not fit.
+    #[inline]
+    pub fn fits(&self, share: Share, bytes: usize) -> bool {
+        bytes <= self.ledger.allowance(share, self.holdings.of(share))
+    }
+
+    /// Whether a holder of `held` bytes may take `bytes` more now. If not, the connection has a place in the queue, and
+    /// must ask again in the next iteration. A charge above [`Ledger::largest`] is admitted once it has the share
+    /// alone.
+    #[inline]
+    pub fn admits(&mut self, share: Share, held: usize, bytes: usize) -> bool {
+        let is_small = bytes <= UNREPORTED_BYTES_MAX;
+        is_small && bytes <= self.ledger.allowance(share, held) || self.admits_in_order(share, bytes)
+    }
+
+    #[cold]
+    fn admits_in_order(&mut self, share: Share, bytes: usize) -> bool {
+        let bytes = bytes.min(self.ledger.largest(share));
+        self.ledger.exchange_share(share);
+        let balance = &mut self.ledger.balances[share as usize];
+        let place = &mut self.holdings.places[share as usize];
+        // A connection's smaller charges must not use up the place of its larger one.
+        let is_first =
+            place.ticket < balance.first.ticket || place.ticket == balance.first.ticket && bytes >= balance.first.bytes;
+        let ahead = if is_first { 0 } else { balance.first.bytes };
+        if (bytes + ahead).cast_signed() <= balance.free {
+            if is_first && place.ticket == balance.first.ticket {
+                balance.first = balance.denied;
+            }
+            if is_first || bytes >= place.bytes {
+                *place = Waiter::NONE;
+            }
+            return true;
+        }
+        if *place == Waiter::NONE {
+            place.ticket = self.ledger.account.next_ticket();
+        }
+        place.bytes = place.bytes.max(bytes);
+        let waiter = Waiter { ticket: place.ticket, bytes };
+        for oldest in [&mut balance.first, &mut balance.denied] {
+            if waiter.ticket < oldest.ticket {
+                *oldest = waiter;
+            }
+        }
+        self.ledger.has_waiters = true;
+        false
+    }
+
+    /// Makes sure that a reply that is being collected may have `claimed` bytes in all.
+    pub fn claim(&mut self, reservation: &mut Reservation, claimed: usize) -> Result<(), Shortage> {
+        let largest = self.ledger.largest(Share::Replies);
+        if claimed > largest {
+            return Err(Shortage::TooLarge(largest));
+        }
+        if reservation.reserved == 0 {
+            let wanted = reservation.wanted.clamp(claimed, largest);
+            reservation.is_awaited = !self.admits(Share::Replies, self.holdings.of(Share::Replies), wanted);
+            if reservation.is_awaited {
+                return Err(Shortage::Waits);
+            }
+            self.count(Share::Replies, &mut reservation.reserved, wanted);
+        } else if claimed > reservation.reserved {
+            if !self.fits(Share::Replies, claimed - reservation.reserved) {
+                self.end_reservation(reservation);
+                // Doubling bounds the work of all attempts by twice that of the last one.
+                reservation.wanted = 2 * claimed;
+                return Err(Shortage::Lost);
+            }
+            self.count(Share::Replies, &mut reservation.reserved, claimed);
+        }
+        reservation.claimed = reservation.claimed.max(claimed);
+        Ok(())
+    }
+
+    #[inline]
+    pub fn end_reservation(&mut self, reservation: &mut Reservation) {
+        self.count(Share::Replies, &mut reservation.reserved, 0);
+        *reservation = Reservation::default();
+    }
+}
+
+impl Reservation {
+    pub fn is_awaited(&self) -> bool {
+        self.is_awaited
+    }
+
+    /// The largest claim so far.
+    pub fn claimed(&self) -> usize {
+        self.claimed
+    }
+
+    #[inline]
+    pub fn bytes(&self) -> usize {
+        self.reserved
+    }
+}

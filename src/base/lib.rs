@@ -1,0 +1,16 @@
+//! Building blocks that are independent of Raft and of the key-value store.
+
+pub mod account;
+pub mod bucket;
+pub mod compact;
+pub mod disk;
+pub mod exit;
+pub mod limits;
+pub mod mailbox;
+pub mod marks;
+pub mod metrics;
+pub mod pool;
+pub mod random;
+pub mod sabotage;
+pub mod seccomp;
+pub mod time;

@@ -1,0 +1,279 @@
+//! The value types of settings, their bounds, and the errors that report them. The `notation` crate defines the syntax.
+
+use std::fmt;
+
+use base::limits::{self, SizeLimits};
+use clap::builder::TypedValueParser;
+use notation::{items, plain, truth, variable_or_flag, Millis, Notation, ParseError, Size};
+use protocol::password::BCRYPT_COSTS;
+use raftkv::runtime::ReadsBy;
+
+/// The value of the `id` setting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Id {
+    Number(u32),
+    /// The number that ends the first label of the host name, as in the pod name `raftkv-2`.
+    OfHostName,
+}
+
+/// A list of `HOST:PORT`, or `off`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Listen {
+    /// Do not listen.
+    Off,
+    /// Listen on these addresses.
+    At(String),
+}
+
+/// The minimum and maximum of a setting.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Bounds {
+    pub(super) min: u64,
+    pub(super) max: u64,
+    unit: Unit,
+}
+
+/// The unit of a bounded setting.
+#[derive(Clone, Copy, Debug)]
+enum Unit {
+    Bytes,
+    Millis,
+    /// A count, printed with this suffix. The suffix is empty for plain numbers.
+    Count(&'static str),
+}
+
+impl Bounds {
+    /// Returns the bounds of the setting `key`, if it has any.
+    pub(super) fn of(key: &str) -> Option<Bounds> {
+        let things = |min: u64, max: u64, name| Some(Bounds { min, max, unit: Unit::Count(name) });
+        let bytes = |limits: SizeLimits| Some(Bounds { min: limits.min, max: limits.max, unit: Unit::Bytes });
+        match key {
+            "id" => things(0, limits::NODE_ID_MAX.into(), ""),
+            "io-threads" => things(1, limits::IO_THREADS_MAX.into(), " threads"),
+            "credits" => things(limits::CREDITS_MIN.into(), limits::CREDITS_MAX.into(), " requests"),
+            "bcrypt-cost" => things((*BCRYPT_COSTS.start()).into(), (*BCRYPT_COSTS.end()).into(), ""),
+            "election-timeout" | "heartbeat" => {
+                Some(Bounds { min: 1, max: limits::ELECTION_TIMEOUT_MS_MAX, unit: Unit::Millis })
+            }
+            // This also limits how long a read waits for its read permit, even while there is a leader.
+            "redis-leader-wait" => Some(Bounds { min: 100, max: limits::REQUEST_DEADLINE_MS_MAX, unit: Unit::Millis }),
+            "slow-request" => Some(Bounds { min: 0, max: 3_600_000, unit: Unit::Millis }),
+            "etcd-progress-interval" => Some(Bounds { min: 1_000, max: 3_600_000, unit: Unit::Millis }),
+            "etcd-operations-max" => things(1, protocol::transaction::STEPS_MAX as u64, " operations"),
+            "etcd-request-bytes-max" => {
+                Some(Bounds { min: 1, max: front::etcd::limits::WRITE_BYTES_MAX as u64, unit: Unit::Bytes })
+            }
+            "history-min-age" => Some(Bounds { min: 0, max: 365 * 24 * 3_600_000, unit: Unit::Millis }),
+            "replace-lost-disk" => Some(Bounds {
+                min: limits::REPLACE_LOST_DISK_MS_MIN,
+                max: limits::REPLACE_LOST_DISK_MS_MAX,
+                unit: Unit::Millis,
+            }),
+            "segment-bytes" => bytes(limits::SEGMENT_BYTES),
+            "key-bytes-max" => bytes(limits::KEY_BYTES),
+            "value-bytes-max" => bytes(limits::VALUE_BYTES),
+            "client-bytes" => bytes(limits::memory::CLIENT_BYTES),
+            "pool-bytes" => bytes(limits::POOL_BYTES),
+            "state-bytes-max" => bytes(limits::STATE_BYTES),
+            "history-bytes-max" => bytes(limits::HISTORY_BYTES),
+            "snapshot-log-bytes" => bytes(limits::SNAPSHOT_LOG_BYTES),
+            "snapshot-bytes-per-second" => bytes(limits::SNAPSHOT_BYTES_PER_SECOND),
+            _ => None,
+        }
+    }
+}
+
+impl fmt::Display for Bounds {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Bounds { min, max, unit } = *self;
+        match unit {
+            Unit::Bytes => write!(f, "from {} to {}", Size(min), Size(max)),
+            Unit::Millis => write!(f, "from {} to {}", Millis(min), Millis(max)),
+            Unit::Count(name) => write!(f, "from {min} to {max}{name}"),
+        }
+    }
+}
+
+/// Parses the value of the setting `key`. An error gives the cause and the valid values.
+pub(super) fn read<T: Notation>(key: &str, text: &str) -> Result<T, String> {
+    T::read(text).map_err(|misread| match (misread, Bounds::of(key)) {
+        (ParseError::Shape(words), _) => words,
+        (ParseError::Range, Some(bounds)) => format!("{} is out of bounds; it must be {bounds}", text.trim()),
+        (ParseError::Range, None) => format!("{} is out of range", text.trim()),
+    })
+}
+
+/// Returns a clap parser that applies [`read`] to a flag or its environment variable.
+pub(super) fn reader<T: Notation + Clone + Send + Sync + 'static>(
+    key: &'static str,
+) -> impl TypedValueParser<Value = T> {
+    variable_or_flag(move |text, _| read(key, text))
+}
+
+/// A list of `HOST:PORT` addresses, in any supported list syntax.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Addresses(pub Vec<String>);
+
+/// A list of names, in any supported list syntax, or `none`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Names(pub Vec<String>);
+
+/// A timeout that can be disabled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OptionalTimeout {
+    /// The timeout never expires.
+    Never,
+    /// The timeout expires after this time.
+    For(Millis),
+}
+
+/// A rate in bytes per second, or `None` for `auto`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Rate(pub Option<Size>);
+
+impl Notation for Rate {
+    fn read(text: &str) -> Result<Self, ParseError> {
+        match plain(text).eq_ignore_ascii_case("auto") {
+            true => Ok(Rate(None)),
+            false => Size::read(text).map(|size| Rate(Some(size))).map_err(|error| match error {
+                ParseError::Shape(words) => ParseError::Shape(format!("{words}, or `auto`")),
+                other => other,
+            }),
+        }
+    }
+
+    fn show(&self) -> String {
+        self.0.map_or_else(|| "auto".to_owned(), |size| size.show())
+    }
+}
+
+/// Whether the cluster's feature level may rise.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClusterLevel {
+    /// The level rises when a request needs it.
+    Auto,
+    /// The level stays unchanged.
+    Hold,
+}
+
+impl Notation for ClusterLevel {
+    fn read(text: &str) -> Result<Self, ParseError> {
+        match plain(text).to_ascii_lowercase().as_str() {
+            "auto" => Ok(ClusterLevel::Auto),
+            "hold" => Ok(ClusterLevel::Hold),
+            other => Err(ParseError::Shape(format!("`{other}` is neither `auto` nor `hold`"))),
+        }
+    }
+
+    fn show(&self) -> String {
+        match self {
+            ClusterLevel::Auto => "auto".to_owned(),
+            ClusterLevel::Hold => "hold".to_owned(),
+        }
+    }
+}
+
+/// The value of the `reads` setting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Reads(pub ReadsBy);
+
+impl Notation for Reads {
+    fn read(text: &str) -> Result<Self, ParseError> {
+        match plain(text).to_ascii_lowercase().as_str() {
+            "auto" => Ok(Reads(ReadsBy::Auto)),
+            "round" => Ok(Reads(ReadsBy::Round)),
+            "lease" => Ok(Reads(ReadsBy::Lease)),
+            other => Err(ParseError::Shape(format!("`{other}` is none of `auto`, `round` and `lease`"))),
+        }
+    }
+
+    fn show(&self) -> String {
+        match self.0 {
+            ReadsBy::Auto => "auto".to_owned(),
+            ReadsBy::Round => "round".to_owned(),
+            ReadsBy::Lease => "lease".to_owned(),
+        }
+    }
+}
+
+impl Notation for Names {
+    const IS_LIST: bool = true;
+
+    fn read(text: &str) -> Result<Self, ParseError> {
+        let text = plain(text);
+        Ok(Names(items(&text).into_iter().filter(|name| *name != "none").map(str::to_owned).collect()))
+    }
+
+    fn show(&self) -> String {
+        if self.0.is_empty() {
+            return "none".to_owned();
+        }
+        self.0.join(",")
+    }
+}
+
+impl Notation for Addresses {
+    const IS_LIST: bool = true;
+
+    fn read(text: &str) -> Result<Self, ParseError> {
+        let text = plain(text);
+        let addresses = items(&text);
+        let wrong = addresses.iter().find_map(|address| client::check_address(address).err());
+        match (wrong, addresses.is_empty()) {
+            (Some(why), _) => Err(ParseError::Shape(why)),
+            (None, true) => {
+                Err(ParseError::Shape("no address; write HOST:PORT,... for example 10.0.0.1:7401".to_owned()))
+            }
+            (None, false) => Ok(Addresses(addresses.into_iter().map(str::to_owned).collect())),
+        }
+    }
+
+    fn show(&self) -> String {
+        self.0.join(",")
+    }
+}
+
+impl Notation for OptionalTimeout {
+    fn read(text: &str) -> Result<Self, ParseError> {
+        match plain(text).to_ascii_lowercase().as_str() {
+            "never" | "off" => Ok(OptionalTimeout::Never),
+            _ => Millis::read(text).map(OptionalTimeout::For),
+        }
+    }
+
+    fn show(&self) -> String {
+        match self {
+            OptionalTimeout::Never => "never".to_owned(),
+            OptionalTimeout::For(time) => time.show(),
+        }
+    }
+}
+
+impl Notation for Id {
+    fn read(text: &str) -> Result<Self, ParseError> {
+        match plain(text).eq_ignore_ascii_case("hostname") {
+            true => Ok(Id::OfHostName),
+            false => u32::read(text).map(Id::Number),
+        }
+    }
+
+    fn show(&self) -> String {
+        match self {
+            Id::Number(id) => id.show(),
+            Id::OfHostName => "hostname".to_owned(),
+        }
+    }
+}
+
+impl Notation for Listen {
+    fn read(text: &str) -> Result<Self, ParseError> {
+        Ok(if truth(text) == Ok(false) { Listen::Off } else { Listen::At(text.to_owned()) })
+    }
+
+    fn show(&self) -> String {
+        match self {
+            Listen::Off => "off".to_owned(),
+            Listen::At(address) => address.clone(),
+        }
+    }
+}

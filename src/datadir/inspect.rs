@@ -1,0 +1,142 @@
+//! `snapshot inspect` and `snapshot verify`.
+
+use std::io::{self, Write as _};
+use std::path::Path;
+
+use base::disk::{Disk, Failed};
+use jiff::Timestamp;
+use notation::{full_time, rfc_3339};
+use ring::digest::{Context, SHA256};
+use serde_json::{json, Value};
+use storage::snapshot::{self, Past, Report, SnapshotError};
+
+use crate::restore::etcd::{self, ReadArgs};
+use crate::restore::{RestoreError, Source};
+
+/// Prints a snapshot file's metadata or the reason why the file is unusable. Returns the exit code, which is 9 for a damaged file.
+/// A pipe is always read to the end.
+pub fn run(file: &Path, reads_all: bool, args: ReadArgs, as_json: bool) -> u8 {
+    let (source, of_etcd) = match Source::open(file).map_err(SnapshotError::Disk) {
+        Ok(Source::Stream(stream)) => match etcd::refuse_stream(stream) {
+            Ok(stream) => (Ok(Source::Stream(stream)), Ok(None)),
+            Err(error) => return refuse(error.code(), &error.to_string(), &error.hint(), as_json),
+        },
+        source => (source, etcd::summarise(&Disk::real(), file, args)),
+    };
+    match of_etcd {
+        Ok(None) => {}
+        Ok(Some((summary, [first, last]))) if as_json => {
+            let history =
+                json!({ "first_revision": first.0, "last_revision": last.0, "first_time": null, "last_time": null });
+            return print(&json!({ "ok": true, "etcd": summary.json(), "history": history }).to_string());
+        }
+        Ok(Some((summary, [first, last]))) if !reads_all => {
+            return print(&format!("{summary}\nhistory: revisions {first} to {last}"))
+        }
+        Ok(Some((summary, _))) => return print(&summary.to_string()),
+        Err(error) => return refuse(error.code(), &error.to_string(), &error.hint(), as_json),
+    }
+    let report = source.and_then(|source| match source {
+        Source::Stream(stream) => snapshot::verify_stream(stream, file),
+        Source::File(_) if reads_all => snapshot::verify(file),
+        Source::File(_) => snapshot::inspect(file),
+    });
+    let error = match report {
+        Ok(report) if as_json => return print(&object(&report).to_string()),
+        Ok(report) => return print(&format!("{}{}{report}", dates(&report, file), history(&report))),
+        Err(error) => error,
+    };
+    refuse(error.code(), &error.to_string(), error.hint(), as_json)
+}
+
+/// The figures of a file that `etcdutl snapshot status` shows.
+#[derive(Clone, Copy, Debug)]
+pub struct Totals {
+    /// The start of the SHA-256 of the whole file. It is not the number that etcd's tools compute.
+    pub hash: u32,
+    /// The revision up to which a restore has the writes. Operators choose among the survivors' backups by it.
+    pub revision: u64,
+    pub keys: u64,
+    /// The number of log entries that follow the snapshot. `keys` lacks their changes.
+    pub log_entries: u64,
+    pub bytes: u64,
+}
+
+/// Verifies a snapshot of etcd or of raftkv. Like etcd's tools, this accepts a member's own `db`, which has no hash.
+pub fn totals(path: &Path) -> Result<Totals, RestoreError> {
+    let disk = Disk::real();
+    let of_etcd = match etcd::read(&disk, path, ReadArgs::default()) {
+        Err(RestoreError::EtcdWithoutHash(_)) => etcd::read(&disk, path, ReadArgs { skip_hash_check: true }),
+        read => read,
+    };
+    let (revision, keys, log_entries) = match of_etcd? {
+        Some(state) => (state.revision.0, state.keys.len() as u64, 0),
+        None => {
+            let report = snapshot::verify(path)?;
+            let summary = report.summary();
+            let last = report.log().map_or(summary.position, |log| log.last);
+            (last.id.index.0, summary.keys, report.log().map_or(0, |log| log.entries))
+        }
+    };
+    let hash = || {
+        let file = disk.open_to_read(path)?;
+        let (bytes, mut digest, mut buffer) = (file.size()?, Context::new(&SHA256), vec![0; 1 << 20]);
+        for offset in (0..bytes).step_by(buffer.len()) {
+            buffer.truncate((bytes - offset).min(buffer.len() as u64) as usize);
+            file.read_at(offset, &mut buffer)?;
+            digest.update(&buffer);
+        }
+        let start = *digest.finish().as_ref().first_chunk().expect("a digest has 32 bytes");
+        Ok(Totals { hash: u32::from_be_bytes(start), revision, keys, log_entries, bytes })
+    };
+    hash().map_err(|error| RestoreError::Disk(Failed::to("read", path)(error)))
+}
+
+fn refuse((name, exit): (&str, u8), what: &str, hint: &str, as_json: bool) -> u8 {
+    match as_json {
+        false => eprintln!("error[{name}]: {what}\nhint: {hint}"),
+        true => eprintln!("{}", json!({ "ok": false, "code": name, "exit": exit, "message": what, "hint": hint })),
+    }
+    exit
+}
+
+fn object(report: &Report) -> Value {
+    let mut object = report.json();
+    let span = |past: &Past| {
+        let (first_time, last_time) = past.times().map(|(first, last)| (rfc_3339(first), rfc_3339(last))).unzip();
+        json!({ "first_revision": past.first.0, "last_revision": past.last.0, "first_time": first_time, "last_time": last_time })
+    };
+    object["history"] = report.past().map(span).into();
+    object
+}
+
+/// Formats the revisions and times at which the snapshot can be read.
+fn history(report: &Report) -> String {
+    let Some(past) = report.past() else { return String::new() };
+    let times =
+        past.times().map(|(first, last)| format!("             from {} to {}\n", full_time(first), full_time(last)));
+    format!("history      revisions {} to {}\n{}", past.first, past.last, times.unwrap_or_default())
+}
+
+/// Formats the earliest and latest dates at which the snapshot can have been taken. The earliest is its last entry's timestamp, from a clock
+/// that stops while the cluster is down (C-25). The latest is the file's modification time, which for a copy is the time of copying.
+fn dates(report: &Report, file: &Path) -> String {
+    let logged = i64::try_from(report.log_time().0).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
+    let modified = file.metadata().ok().filter(|file| file.is_file()).and_then(|file| file.modified().ok());
+    let lines = [
+        ("last write  ", logged, " (cluster time, which lags by any downtime)"),
+        ("file date   ", modified.and_then(|time| time.try_into().ok()), ""),
+    ];
+    let line = |(name, time, note): (&str, Option<Timestamp>, &str)| {
+        Some(format!("{name} {}{note}\n", time?.strftime("%Y-%m-%d %H:%M:%S UTC")))
+    };
+    lines.into_iter().filter_map(line).collect()
+}
+
+/// Prints `text` and returns the exit code. A closed pipe, as with `head`, is not an error.
+fn print(text: &str) -> u8 {
+    match writeln!(io::stdout(), "{text}") {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => 1,
+        _ => 0,
+    }
+}

@@ -1,0 +1,175 @@
+//! Recovery after the permanent loss of a majority. Finds the most up-to-date surviving data directory, lists its writes that may
+//! be uncommitted, and saves its state as a snapshot file, from which `raftkv snapshot restore` creates a new cluster.
+//! Only `--force-new-cluster` modifies a directory, to make space.
+
+mod plan;
+mod save;
+mod survivor;
+#[cfg(test)]
+mod tests;
+
+use std::fmt;
+use std::path::PathBuf;
+
+use base::disk::Failed;
+use notation::Undated;
+use protocol::{ClusterId, Index};
+use storage::snapshot::SnapshotError;
+use storage::wal::WalError;
+
+pub use plan::{plan, Plan};
+pub use save::{save, save_on, Saved};
+pub(crate) use survivor::Survivor;
+
+/// An error from reading a data directory or writing the snapshot file.
+#[derive(Debug)]
+pub enum RecoverError {
+    /// The directory contains no node data.
+    NoNode(PathBuf),
+    /// The node belongs to no cluster yet, or nothing was ever written.
+    Empty(PathBuf),
+    /// The directory is marked as unusable, for example because the node diverged or was rolled back. The text gives
+    /// the reason.
+    Unfit(String),
+    /// A server is running in the directory.
+    InUse(PathBuf),
+    /// The directories belong to different clusters.
+    OtherCluster {
+        /// The directory that differs from the others.
+        dir: PathBuf,
+        /// The cluster of that directory.
+        cluster: ClusterId,
+        /// The cluster of the other directories.
+        expected: ClusterId,
+    },
+    /// Two directories belong to the same node.
+    Twice(PathBuf, PathBuf),
+    /// `--until` is out of range.
+    Until {
+        /// The valid range: from the oldest revision in the newest snapshot's history to the last entry.
+        possible: (Index, Index),
+    },
+    /// `--until` is a time that stands for no revision.
+    Undated(Undated),
+    /// The output file's name could be mistaken for one of a node's own files.
+    Name(PathBuf),
+    /// The output is named like a directory or like standard output.
+    NotAFile(PathBuf),
+    Exists(PathBuf),
+    /// An error in the meta files or the log.
+    Log(WalError),
+    /// An error in reading or writing a snapshot.
+    Snapshot(SnapshotError),
+    /// An I/O error on another file.
+    Disk(Failed),
+    /// A log entry cannot be applied.
+    Impossible(String),
+}
+
+impl RecoverError {
+    /// Returns the machine-readable error code and the exit code.
+    pub fn code(&self) -> (&'static str, u8) {
+        match self {
+            RecoverError::NoNode(_) => ("NO_NODE", 2),
+            RecoverError::Empty(_) => ("NOTHING_THERE", 9),
+            RecoverError::Unfit(_) => ("UNFIT", 9),
+            RecoverError::InUse(_) => ("IN_USE", 4),
+            RecoverError::OtherCluster { .. } => ("OTHER_CLUSTER", 2),
+            RecoverError::Twice(..) => ("TWICE", 2),
+            RecoverError::Until { .. } | RecoverError::Name(_) | RecoverError::NotAFile(_) => ("USAGE", 2),
+            RecoverError::Undated(undated) => (undated.name, undated.exit),
+            RecoverError::Exists(_) => ("EXISTS", 4),
+            RecoverError::Log(WalError::Refused { .. }) => ("DAMAGED", 9),
+            RecoverError::Log(error) if error.is_loss() => ("DAMAGED", 9),
+            RecoverError::Log(WalError::Newer { .. }) => base::exit::NEWER_FORMAT,
+            RecoverError::Snapshot(error) => error.code(),
+            RecoverError::Impossible(_) => ("DAMAGED", 9),
+            _ if self.is_full() => ("NO_SPACE", 8),
+            _ => ("LOCAL", 1),
+        }
+    }
+
+    /// Returns the remedy to show to the operator.
+    pub fn hint(&self) -> String {
+        match self {
+            RecoverError::NoNode(_) => "give the directory from the node's `data` setting".to_owned(),
+            RecoverError::Empty(_) | RecoverError::Unfit(_) => "use the directories of the other nodes".to_owned(),
+            RecoverError::InUse(_) => "stop the server: its data directory must not change during recovery".to_owned(),
+            RecoverError::OtherCluster { .. } => "give directories of only one cluster".to_owned(),
+            RecoverError::Twice(..) => "one of them is a copy: give the one that the node used last".to_owned(),
+            RecoverError::Until { possible: (first, last) } => format!("--until takes {first} to {last}"),
+            RecoverError::Undated(undated) => undated.hint.clone(),
+            RecoverError::Exists(_) | RecoverError::Name(_) => "name another file".to_owned(),
+            RecoverError::NotAFile(_) => "name a new file, such as recovered.snap".to_owned(),
+            _ if self.code() == base::exit::NEWER_FORMAT => base::exit::NEWER_FORMAT_HINT.to_owned(),
+            _ if self.is_full() => "free some space, or name a file on another disk".to_owned(),
+            RecoverError::Disk(_)
+            | RecoverError::Log(WalError::Disk(_))
+            | RecoverError::Snapshot(SnapshotError::Disk(_)) => {
+                "see the system's message; root can open every node's directory, but one on a read-only file system \
+                 must be copied first"
+                    .to_owned()
+            }
+            _ => "use the directories of the other nodes; if none is left, run `raftkv snapshot restore` on the \
+                  newest snapshot-* file in this directory; writes after that snapshot are lost"
+                .to_owned(),
+        }
+    }
+
+    /// To be used as `.map_err(RecoverError::io("sync", path))`.
+    fn io<'a>(operation: &'static str, path: &'a std::path::Path) -> impl FnOnce(std::io::Error) -> RecoverError + 'a {
+        move |source| RecoverError::Disk(Failed::to(operation, path)(source))
+    }
+
+    fn is_full(&self) -> bool {
+        match self {
+            RecoverError::Snapshot(error) => error.is_no_space(),
+            RecoverError::Disk(failed) => failed.is_full(),
+            _ => false,
+        }
+    }
+}
+
+impl From<WalError> for RecoverError {
+    fn from(error: WalError) -> Self {
+        match error {
+            WalError::Locked { dir } => RecoverError::InUse(dir),
+            error => RecoverError::Log(error),
+        }
+    }
+}
+
+impl From<SnapshotError> for RecoverError {
+    fn from(error: SnapshotError) -> Self {
+        RecoverError::Snapshot(error)
+    }
+}
+
+impl fmt::Display for RecoverError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            RecoverError::NoNode(dir) => write!(f, "no node has its data in {}", dir.display()),
+            RecoverError::Empty(dir) => write!(f, "the node in {} has never received any data", dir.display()),
+            RecoverError::Unfit(why) | RecoverError::Impossible(why) => f.write_str(why),
+            RecoverError::InUse(dir) => write!(f, "a server is running in {}", dir.display()),
+            RecoverError::OtherCluster { dir, cluster, expected } => {
+                write!(f, "{} belongs to cluster {:016x}, the others to {:016x}", dir.display(), cluster.0, expected.0)
+            }
+            RecoverError::Twice(one, other) => {
+                write!(f, "{} and {} belong to the same node", one.display(), other.display())
+            }
+            RecoverError::Until { possible: (first, last) } => {
+                write!(f, "the state can be saved only at revisions {first} to {last}")
+            }
+            RecoverError::Undated(undated) => f.write_str(&undated.what),
+            RecoverError::Exists(file) => write!(f, "{} exists", file.display()),
+            RecoverError::Name(file) => write!(f, "the name {} is reserved for a node's own files", file.display()),
+            RecoverError::NotAFile(file) => write!(f, "`{}` does not name a file", file.display()),
+            RecoverError::Log(error) => error.fmt(f),
+            RecoverError::Snapshot(error) => error.fmt(f),
+            RecoverError::Disk(failed) => failed.fmt(f),
+        }
+    }
+}
+
+impl std::error::Error for RecoverError {}

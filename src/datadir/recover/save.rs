@@ -1,0 +1,169 @@
+//! Saves a stopped node's state, including its whole log, as a snapshot file.
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+use base::disk::Disk;
+use engine::replica;
+use kv::Store;
+use notation::{quoted, Dated, Point};
+use protocol::timeline::RevisionAt;
+use protocol::Index;
+use serde_json::{json, Value};
+use storage::snapshot::{self, Backup, Rewound, Summary};
+
+use super::survivor::Survivor;
+use super::RecoverError;
+use crate::data_directory::{is_node_file, DataDirectory};
+use crate::layout::{self, Layout};
+use crate::restore::past;
+
+/// A summary of the saved snapshot.
+#[derive(Debug)]
+pub struct Saved {
+    dir: PathBuf,
+    file: PathBuf,
+    pub(crate) summary: Summary,
+    /// The damage at which the log ended, if the file ends there too.
+    damage: Option<String>,
+    revision: Index,
+    /// Set if a time has chosen the revision.
+    dated: Option<Dated>,
+    /// Set if the revision is before the node's newest snapshot.
+    rewound: Option<Rewound>,
+    /// The node has run under etcd's flags, so it has no settings file.
+    is_etcd_member: bool,
+}
+
+/// Replays the log in `dir` on top of its newest snapshot, up to the entry `until` or to the end, and writes the state to `file`.
+/// An earlier revision comes from that snapshot's history (C-156). The file appears only when it is complete. `boot`
+/// must be a random number.
+pub fn save(dir: &Path, file: &Path, until: Option<&Point>, boot: u64) -> Result<Saved, RecoverError> {
+    save_on(&Disk::real(), dir, file, until, boot)
+}
+
+pub fn save_on(disk: &Disk, dir: &Path, file: &Path, until: Option<&Point>, boot: u64) -> Result<Saved, RecoverError> {
+    let (folder, name) = (file.parent().filter(|folder| *folder != Path::new("")), file.file_name());
+    let (folder, name) = (folder.unwrap_or(Path::new(".")), Path::new(name.unwrap_or_default()));
+    let ends_with_name = file.as_os_str().as_encoded_bytes().ends_with(name.as_os_str().as_encoded_bytes());
+    if !ends_with_name || name == Path::new("") || file == Path::new("-") {
+        return Err(RecoverError::NotAFile(file.to_owned()));
+    }
+    let names = disk.list(folder).map_err(RecoverError::io("list", folder))?;
+    if names.iter().any(|there| there == name) {
+        return Err(RecoverError::Exists(file.to_owned()));
+    }
+    if is_node_file(name) {
+        return Err(RecoverError::Name(file.to_owned()));
+    }
+    let survivor = Survivor::open(disk, dir)?;
+    let (certain, last) = (survivor.certain().id.index, survivor.log.last.id.index);
+    // The position of a restored snapshot is provisional, and its history is empty.
+    let history = survivor.snapshot.as_ref().filter(|backup| backup.past().last == certain);
+    let possible = (history.map_or(certain, |backup| backup.past().first).max(Index(1)), last);
+    let (revision, dated) = match until {
+        None => (last, None),
+        Some(Point::Revision(revision)) => (*revision, None),
+        Some(Point::Time { seconds, .. }) => {
+            date(disk, &survivor, *seconds).map(|dated| (dated.revision, Some(dated)))?
+        }
+    };
+    if revision < possible.0 || revision > possible.1 {
+        return Err(RecoverError::Until { possible });
+    }
+    let history = history.filter(|_| revision < certain);
+    let (header, store) = survivor.replay(disk, if history.is_some() { last } else { revision }, boot)?;
+    let partial = partial(file);
+    let _ = disk.unlink(&partial); // left by an interrupted save
+    let written = match history {
+        None => snapshot::write(disk, &partial, &header, &store).map(|summary| (summary, None)),
+        Some(backup) => backup
+            .rewind_with(revision, &header, store.capture_sessions().iter(), &partial)
+            .and_then(|rewound| Ok((Backup::open(disk, &partial)?.summary(), Some(rewound)))),
+    };
+    let (summary, rewound) = written.inspect_err(|_| drop(disk.unlink(&partial)))?;
+    let renamed = disk.rename(&partial, file).inspect_err(|_| drop(disk.unlink(&partial)));
+    renamed.map_err(RecoverError::io("create", file))?;
+    disk.sync_dir(folder).map_err(RecoverError::io("sync", folder))?;
+    let damage = survivor.log.damage.as_ref().filter(|_| revision == last).map(ToString::to_string);
+    Ok(Saved {
+        dir: dir.to_owned(),
+        file: file.to_owned(),
+        summary,
+        damage,
+        revision,
+        dated,
+        rewound,
+        is_etcd_member: is_etcd_member(disk, dir),
+    })
+}
+
+fn is_etcd_member(disk: &Disk, data: &Path) -> bool {
+    layout::node_dir(data, Layout::Flat).is_ok_and(|dir| DataDirectory::new(disk, &dir).has_enrolment())
+}
+
+/// Finds the revision at a time. The log may have compacted that time later, so it is looked up as soon as it has
+/// passed.
+fn date(disk: &Disk, survivor: &Survivor, seconds: u64) -> Result<Dated, RecoverError> {
+    let mut store = survivor.load(disk)?;
+    let once_passed =
+        |store: &Store| store.last_time().filter(|time| *time > seconds).map(|_| store.revision_at(seconds));
+    let mut found = once_passed(&store);
+    survivor.uncertain(|entries| {
+        for entry in entries.chunks(1) {
+            replica::replay(&mut store, entry).map_err(RecoverError::Impossible)?;
+            // A clock that is set back passes the time once more.
+            let has_passed = store.last_time().is_some_and(|time| time > seconds);
+            found = found.filter(|_| has_passed).or_else(|| once_passed(&store));
+        }
+        Ok(())
+    })?;
+    let found = match store.revision_at(seconds) {
+        ambiguous @ RevisionAt::Ambiguous { .. } => ambiguous,
+        at_end => found.unwrap_or(at_end),
+    };
+    let end = store.time_at(survivor.log.last.log_time);
+    Dated::of(seconds, found)
+        .and_then(|dated| dated.not_after(end, |time| store.revision_at(time)))
+        .map_err(RecoverError::Undated)
+}
+
+fn partial(file: &Path) -> PathBuf {
+    let mut name = file.as_os_str().to_owned();
+    name.push(".partial");
+    name.into()
+}
+
+impl Saved {
+    pub fn json(&self) -> Value {
+        let Summary { position, keys, sessions, bytes, .. } = self.summary;
+        json!({
+            "ok": true, "file": self.file, "directory": self.dir, "revision": self.revision.0, "keys": keys,
+            "sessions": sessions, "bytes": bytes, "damage": self.damage,
+            "rewound": self.rewound.map(|rewound| past::json(rewound, position.id.index)),
+        })
+    }
+}
+
+impl fmt::Display for Saved {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Summary { position, keys, bytes, .. } = self.summary;
+        let file = self.file.display();
+        self.dated.iter().try_for_each(|dated| writeln!(f, "{dated}"))?;
+        writeln!(f, "saved {keys} keys as of revision {}: {bytes} bytes in {file}", self.revision)?;
+        self.rewound.iter().try_for_each(|rewound| writeln!(f, "{}", past::describe(*rewound, position.id.index)))?;
+        if let Some(damage) = &self.damage {
+            writeln!(f, "warning: the file lacks any writes that follow this damage: {damage}")?;
+        }
+        let file = quoted(&file.to_string());
+        if self.is_etcd_member {
+            return write!(
+                f,
+                "create a new cluster from it, on each host, with an etcdutl that links to raftkv:\n  \
+                 etcdutl snapshot restore {file} --data-dir NEW-DIR --name NAME \\\n    \
+                 --initial-cluster LIST --initial-advertise-peer-urls URL"
+            );
+        }
+        write!(f, "create a new cluster from it: raftkv snapshot restore {file} --config raftkv.toml")
+    }
+}

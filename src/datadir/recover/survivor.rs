@@ -1,0 +1,152 @@
+//! One surviving data directory.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use base::disk::Disk;
+use engine::replica;
+use kv::snapshot::Header;
+use kv::{Restored, Store};
+use protocol::format::{ClusterIdentity, Member};
+use protocol::roster::Membership;
+use protocol::{Entry, Index, Position};
+use storage::snapshot::{self, Backup, Newest};
+use storage::wal::{Meta, OfflineDirectory, OfflineLog, WalError};
+
+use super::RecoverError;
+use crate::data_directory::{DataDirectory, State, ASIDE};
+use crate::layout::{self, Layout};
+
+/// A stopped node's data directory, which is locked.
+#[derive(Debug)]
+pub(crate) struct Survivor {
+    pub(super) dir: PathBuf,
+    pub(super) identity: ClusterIdentity,
+    /// The newest readable snapshot.
+    pub(super) snapshot: Option<Backup>,
+    pub(crate) log: OfflineLog,
+    /// The node will never vote with these files again, even if they are intact: it was removed, or has given them up.
+    pub(super) is_retired: bool,
+    frozen: OfflineDirectory,
+}
+
+impl Survivor {
+    /// Reads and verifies the snapshot and the log.
+    pub(crate) fn open(disk: &Disk, dir: &Path) -> Result<Survivor, RecoverError> {
+        let dir = &layout::node_dir(dir, Layout::Flat).map_err(RecoverError::Unfit)?;
+        // A node that is waiting for a new copy keeps its old files in a subdirectory (C-34).
+        let aside = dir.join(ASIDE);
+        let own = Self::open_at(disk, dir);
+        if disk.list(&aside).unwrap_or_default().is_empty() {
+            return own;
+        }
+        let open_old = || Self::open_at(disk, &aside).map(|old| Survivor { is_retired: true, ..old });
+        match own {
+            Err(RecoverError::Empty(_) | RecoverError::NoNode(_)) => open_old(),
+            // The leader may have been lost before the new copy had caught up with the old files.
+            Ok(new) => {
+                let is_ahead =
+                    |old: &Survivor| old.identity.cluster == new.identity.cluster && old.log.last.id > new.log.last.id;
+                Ok(open_old().ok().filter(is_ahead).unwrap_or(new))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    fn open_at(disk: &Disk, dir: &Path) -> Result<Survivor, RecoverError> {
+        let frozen = OfflineDirectory::open(disk, dir)?.ok_or_else(|| RecoverError::NoNode(dir.to_owned()))?;
+        let directory = DataDirectory::new(disk, dir);
+        let state = directory.state().map_err(RecoverError::Disk)?;
+        // A removed node must not vote again, but its log is as good as that of a node that was stopped at the time.
+        if state != State::Removed {
+            directory.check_usable().map_err(|error| RecoverError::Unfit(error.to_string()))?;
+        }
+        let empty = || RecoverError::Empty(dir.to_owned());
+        let identity = frozen.meta().identity.clone().ok_or_else(empty)?;
+        let newest = Newest::find(disk, dir, identity.cluster)?;
+        let position = newest.found.as_ref().and_then(|backup| backup.position_in(identity.cluster));
+        let log = match (frozen.log(position), newest.damaged.into_iter().next()) {
+            // The log does not reach back to a readable snapshot, so the damaged snapshot is the real cause.
+            (Err(WalError::Uncovered { .. }), Some(damaged)) => return Err(damaged.into()),
+            (log, _) => log?.ok_or_else(empty)?,
+        };
+        if log.last.id.index.0 == 0 {
+            return Err(empty());
+        }
+        let is_retired = matches!(state, State::Removed | State::Damaged);
+        Ok(Survivor { dir: dir.to_owned(), identity, snapshot: newest.found, log, is_retired, frozen })
+    }
+
+    /// Whether the node would vote with these files if it were started.
+    pub(super) fn can_vote(&self) -> bool {
+        !self.is_retired && self.log.damage.is_none()
+    }
+
+    pub(super) fn meta(&self) -> &Meta {
+        self.frozen.meta()
+    }
+
+    /// Returns the position up to which entries are known to be committed. Later entries may be committed too.
+    pub(super) fn certain(&self) -> Position {
+        self.snapshot.as_ref().and_then(|backup| backup.position_in(self.identity.cluster)).unwrap_or(self.log.base)
+    }
+
+    /// Returns the latest membership configuration, or `None` if the membership has never changed.
+    pub(super) fn changed(&self) -> Option<Arc<Membership>> {
+        let last = self.log.configurations.last();
+        let of_log = last.map(|(_, configuration)| Arc::new(configuration.clone()));
+        of_log.or_else(|| self.snapshot.as_ref()?.configuration())
+    }
+
+    /// Returns the voters as of the last log entry.
+    pub(super) fn voters(&self) -> Vec<Member> {
+        self.changed().map_or_else(|| self.identity.members.clone(), |changed| changed.voters.clone())
+    }
+
+    /// Loads the newest snapshot, at its position in the log.
+    pub(super) fn load(&self, disk: &Disk) -> Result<Store, RecoverError> {
+        let restored = self.snapshot.as_ref().map(|backup| snapshot::load(disk, backup.path())).transpose()?;
+        let position = self.certain();
+        Ok(restored.map_or_else(Store::new, |restored| Store::restore(Restored { position, ..restored })))
+    }
+
+    /// Returns the snapshot header and the state after applying the entry `until`.
+    pub(crate) fn replay(&self, disk: &Disk, until: Index, boot: u64) -> Result<(Header, Store), RecoverError> {
+        let mut position = self.certain();
+        let mut store = self.load(disk)?;
+        self.uncertain(|entries| {
+            let entries = &entries[..entries.partition_point(|entry| entry.header.id.index <= until)];
+            replica::replay(&mut store, entries).map_err(RecoverError::Impossible)?;
+            position = entries.last().map_or(position, |last| last.header.position());
+            Ok(())
+        })?;
+        let (node, incarnation) = (self.meta().node, self.meta().incarnation);
+        let (identity, configuration) = (self.identity.clone(), self.changed());
+        let (features, users) = (store.features(), store.users().clone());
+        Ok((Header { node, incarnation, boot, position, identity, configuration, features, users }, store))
+    }
+
+    /// Deletes what the state does not need: the other snapshots, and the log before the one in use (C-41).
+    pub(crate) fn yield_space(self, disk: &Disk) -> Result<(), RecoverError> {
+        let Some(newest) = &self.snapshot else { return Ok(()) };
+        if snapshot::keep_only(disk, &self.dir, newest.path(), self.log.last.id.index)? {
+            let covered = self.certain().id.index;
+            self.frozen.delete_covered(self.log, covered)?;
+        }
+        Ok(())
+    }
+
+    /// Calls `visit` with batches of the entries that are not known to be committed.
+    pub(super) fn uncertain(
+        &self,
+        mut visit: impl FnMut(&[Entry]) -> Result<(), RecoverError>,
+    ) -> Result<(), RecoverError> {
+        let mut position = self.certain();
+        loop {
+            let entries = self.log.entries_after(position)?;
+            let Some(last) = entries.last() else { return Ok(()) };
+            position = last.header.position();
+            visit(&entries)?;
+        }
+    }
+}

@@ -1,0 +1,211 @@
+//! Tests of recovery after a lost majority.
+
+use std::path::{Path, PathBuf};
+
+use base::disk::{Disk, VirtualDisk};
+use kv::Store;
+use protocol::command::Command;
+use protocol::format::{ClusterIdentity, HardState, Member};
+use protocol::{ClusterId, Entry, EntryKind, Incarnation, Index, NodeId, Position, Term};
+use storage::snapshot;
+use storage::wal::{Options, Wal};
+
+use super::plan::plan_on;
+use super::save::save_on;
+use super::survivor::Survivor;
+use super::*;
+use crate::data_directory::{DataDirectory, State};
+
+const CLUSTER: ClusterId = ClusterId(5);
+
+fn identity() -> ClusterIdentity {
+    let member = |id: u32| Member {
+        id: NodeId(id),
+        incarnation: Incarnation(u64::from(id) + 100),
+        client_address: format!("h{id}:1"),
+        peer_address: format!("h{id}:2"),
+    };
+    ClusterIdentity { cluster: CLUSTER, members: (0..3).map(member).collect() }
+}
+
+/// Creates the data directory of a stopped node whose log has one update of the key `k` for each element of `terms`.
+fn node(disk: &Disk, id: u32, terms: &[u64]) -> PathBuf {
+    node_in(identity(), disk, id, terms)
+}
+
+fn node_in(mut identity: ClusterIdentity, disk: &Disk, id: u32, terms: &[u64]) -> PathBuf {
+    let dir = PathBuf::from(format!("/node-{id}"));
+    let (mut wal, found) = Wal::open(disk, &dir, Options::new(NodeId(id), u64::from(id) + 1)).expect("a log");
+    identity.members[id as usize].incarnation = found.meta.incarnation;
+    let hard_state = HardState { term: Term(9), ..HardState::default() };
+    wal.push(Some(hard_state), Some(&identity), &[]).expect("it is new");
+    wal.commit().expect("there is space");
+    let mut before = Position::origin(CLUSTER);
+    for term in terms {
+        let value = format!("{term}");
+        let mut body = Vec::new();
+        Command::Update { key: b"k", value: value.as_bytes() }.encode(&mut body);
+        let entry = Entry::after(&before, Term(*term), EntryKind::Command, body);
+        before = entry.header.position();
+        wal.push(None, None, &[entry]).expect("it follows");
+    }
+    wal.commit().expect("there is space");
+    dir
+}
+
+fn disk() -> Disk {
+    Disk::virtual_(VirtualDisk::new())
+}
+
+/// Returns the value and revision of `k` in a saved file.
+fn value(disk: &Disk, file: &Path) -> (Vec<u8>, Index) {
+    let store = Store::restore(snapshot::load(disk, file).expect("it is whole"));
+    let found = store.get(b"k").expect("it was written");
+    (found.value.to_vec(), found.revision)
+}
+
+/// The longer log may belong to a deposed leader.
+#[test]
+fn the_last_term_counts_before_the_length() {
+    let disk = disk();
+    let dirs = [node(&disk, 0, &[1, 1, 1, 1, 1]), node(&disk, 1, &[1, 1, 2])];
+    let plan = plan_on(&disk, &dirs[..]).expect("both can be read");
+    assert!(plan.json()["use"] == "/node-1" && plan.json()["last_index"] == 3, "{plan}");
+    let plan = plan_on(&disk, &[node(&disk, 2, &[1, 2, 2, 2])]).expect("it can be read");
+    assert!(!plan.is_majority() && plan.to_string().contains("recover save /node-2"), "{plan}");
+}
+
+/// Each directory's member list has a wrong disk id for the other node, so only the chosen directory counts as a surviving voter.
+#[test]
+fn a_node_with_another_disk_id_does_not_count_towards_the_majority() {
+    let disk = disk();
+    let dirs = [node(&disk, 0, &[1, 1]), node(&disk, 1, &[1, 1, 1])];
+    let plan = plan_on(&disk, &dirs[..]).expect("both can be read");
+    assert_eq!(plan.json()["present"], serde_json::json!([1]), "{plan}");
+}
+
+/// The log of a node that was rolled back has no damage, but starting the node does not bring its vote back.
+#[test]
+fn a_node_that_has_given_up_its_files_does_not_count_towards_the_majority() {
+    for state in [State::Unmarked, State::Damaged, State::Rejoins, State::Removed] {
+        let disk = disk();
+        let first = node(&disk, 0, &[1, 1]);
+        let identity = Survivor::open(&disk, &first).expect("it can be read").identity;
+        let second = node_in(identity, &disk, 1, &[1, 1, 1]);
+        let directory = DataDirectory::new(&disk, &first);
+        match state {
+            State::Unmarked => {}
+            State::Rejoins => assert!(directory.set_aside("it was rolled back").is_ok()),
+            marked => assert!(directory.create_marker(marked).is_ok()),
+        }
+        let plan = plan_on(&disk, &[first, second]).expect("both can be read");
+        assert_eq!(plan.is_majority(), state == State::Unmarked, "{state:?}: {plan}");
+        assert_eq!(plan.to_string().contains("it cannot vote"), state != State::Unmarked, "{state:?}: {plan}");
+    }
+}
+
+#[test]
+fn the_files_that_were_set_aside_are_used_until_the_new_copy_has_caught_up() {
+    for (new_terms, newest) in [(&[1][..], "2"), (&[1, 1, 2, 3], "3")] {
+        let disk = disk();
+        let dir = node(&disk, 0, &[1, 1, 2]);
+        DataDirectory::new(&disk, &dir).set_aside("it was rolled back").expect("there is space");
+        node(&disk, 0, new_terms);
+        let file = Path::new("/out/saved.snap");
+        save_on(&disk, &dir, file, None, 1).expect("it can be read");
+        assert_eq!(value(&disk, file).0, newest.as_bytes());
+    }
+}
+
+#[test]
+fn an_output_that_cannot_be_written_is_not_blamed_on_the_data() {
+    let disk = disk();
+    let dir = node(&disk, 0, &[1]);
+    for file in ["/out/", "/out/.", "/out/..", "-"] {
+        let refused = save_on(&disk, &dir, Path::new(file), None, 1);
+        assert!(matches!(refused, Err(RecoverError::NotAFile(_))), "{file}: {refused:?}");
+    }
+    let denied = Failed::to("create", Path::new("/out/all.snap.partial"))(std::io::ErrorKind::PermissionDenied.into());
+    let hint = RecoverError::Snapshot(denied.into()).hint();
+    assert!(hint.starts_with("see the system's message"), "{hint}");
+}
+
+#[test]
+fn the_whole_log_is_saved_or_a_part_of_it_and_the_directory_stays() {
+    let disk = disk();
+    let dir = node(&disk, 0, &[1, 1, 2, 3]);
+    let names = disk.list(&dir).expect("it is there");
+    let file = Path::new("/out/all.snap");
+    let saved = save_on(&disk, &dir, file, None, 1).expect("it can be read");
+    assert!(saved.json()["revision"] == 4, "{saved}");
+    assert_eq!(value(&disk, file), (b"3".to_vec(), Index(4)));
+    assert!(matches!(save_on(&disk, &dir, file, None, 1), Err(RecoverError::Exists(_))));
+    let part = Path::new("/out/part.snap");
+    save_on(&disk, &dir, part, Some(&notation::Point::Revision(Index(2))), 1).expect("it can be read");
+    assert_eq!(value(&disk, part), (b"1".to_vec(), Index(2)));
+    for until in [0, 5] {
+        let refused =
+            save_on(&disk, &dir, Path::new("/out/none.snap"), Some(&notation::Point::Revision(Index(until))), 1);
+        assert!(matches!(refused, Err(RecoverError::Until { possible: (Index(1), Index(4)) })), "{refused:?}");
+    }
+    assert_eq!(disk.list(&dir).expect("it is there"), names);
+    assert_eq!(disk.list(Path::new("/out")).expect("it is there").len(), 2, "nothing half-done is left");
+
+    // Replaying from a snapshot gives the same state as replaying from the beginning.
+    let own = dir.join("snapshot-0000000000000002");
+    assert!(matches!(
+        save_on(&disk, &dir, &own, Some(&notation::Point::Revision(Index(2))), 1),
+        Err(RecoverError::Name(_))
+    ));
+    let from = disk.open(part).expect("it is there");
+    let mut bytes = vec![0; from.size().expect("it can be read") as usize];
+    from.read_at(0, &mut bytes).expect("it can be read");
+    disk.create(&own).expect("it is new").write_at(0, &bytes).expect("there is space");
+    let again = Path::new("/out/again.snap");
+    save_on(&disk, &dir, again, None, 1).expect("it can be read");
+    assert_eq!(value(&disk, again), (b"3".to_vec(), Index(4)));
+    let plan = plan_on(&disk, &[dir]).expect("it can be read").json();
+    assert!(plan["certain_index"] == 2 && plan["uncertain_writes"] == 2, "{plan}");
+}
+
+/// A damaged log is usable up to the damage, even after a restarted node has moved the log aside.
+#[test]
+fn what_is_before_the_damage_can_be_saved() {
+    let disk = disk();
+    let dir = node(&disk, 0, &[1, 1, 2, 3]);
+    // Opening the log again records that it was synced up to its end.
+    drop(Wal::open(&disk, &dir, Options::new(NodeId(0), 9)).expect("a log"));
+    let log = disk.open(&dir.join("log-0000000000000001")).expect("it is there");
+    let mut bytes = vec![0; log.size().expect("it can be read") as usize];
+    log.read_at(0, &mut bytes).expect("it can be read");
+    let last = bytes.windows(4).rposition(|four| four == b"rkvE").expect("an entry");
+    log.write_at(last as u64 + 20, &[!bytes[last + 20]]).expect("there is space");
+    let plan = plan_on(&disk, std::slice::from_ref(&dir)).expect("it can be read");
+    assert!(plan.json()["last_index"] == 3 && plan.to_string().contains("what follows is lost"), "{plan}");
+
+    for name in disk.list(&dir).expect("it is there") {
+        disk.move_to(&dir.join(name), &dir.join("damaged")).expect("it is there");
+    }
+    drop(Wal::open(&disk, &dir, Options::new(NodeId(0), 10)).expect("a new disk"));
+    let file = Path::new("/out/saved.snap");
+    let saved = save_on(&disk, &dir, file, None, 1).expect("it can be read");
+    assert_eq!(value(&disk, file), (b"2".to_vec(), Index(3)));
+    assert!(saved.json()["damage"].is_string() && saved.to_string().contains("warning: the file lacks"), "{saved}");
+}
+
+#[test]
+fn what_cannot_be_used_is_named() {
+    let disk = disk();
+    let good = node(&disk, 0, &[1, 1]);
+    let damaged = node(&disk, 1, &[1, 1]);
+    disk.open(&damaged.join("log-0000000000000001")).and_then(|file| file.write_at(0, b"x")).expect("it is there");
+    let plan = plan_on(&disk, &[damaged.clone(), good.clone()]).expect("one can be read");
+    assert_eq!(plan.json()["use"], "/node-0");
+    assert!(plan.to_string().contains("damaged"), "{plan}");
+    assert!(matches!(plan_on(&disk, &[damaged]), Err(RecoverError::Log(_))));
+    assert!(matches!(plan_on(&disk, &["/none".into()]), Err(RecoverError::NoNode(_))));
+    assert!(matches!(plan_on(&disk, &[good.clone(), good.clone()]), Err(RecoverError::Twice(..))));
+    let lock = disk.lock_dir(&good).expect("nobody has it");
+    assert!(matches!(plan_on(&disk, &[good]), Err(RecoverError::InUse(_))));
+    drop(lock);
+}

@@ -1,0 +1,186 @@
+//! The errors of a restore, with their exit codes and remedies.
+
+use std::path::{Path, PathBuf};
+use std::{fmt, io};
+
+use base::disk::Failed;
+use notation::Undated;
+use protocol::ClusterId;
+use storage::snapshot::SnapshotError;
+use storage::wal::WalError;
+
+/// An error from a restore. Any partial output has been removed, or is marked so that a server refuses to start on it.
+#[derive(Debug)]
+pub enum RestoreError {
+    /// The backup is unusable, or the snapshot cannot be written.
+    Snapshot(SnapshotError),
+    /// The meta files cannot be written.
+    Meta(WalError),
+    /// The directory already contains this file of a node.
+    HasData(PathBuf),
+    /// The node has diverged (C-43), but the backup is from another cluster.
+    OtherCluster(ClusterId),
+    /// The node has diverged, but the backup is older than the node's own snapshot at this path.
+    TooOld(PathBuf),
+    /// A server or another restore is using the directory.
+    InUse(PathBuf),
+    /// The file is in etcd's format, but damaged.
+    EtcdDamaged(String),
+    /// The file is in etcd's format, but does not end with a hash.
+    EtcdWithoutHash(PathBuf),
+    /// The file is the text that a member has as `member/snap/db`.
+    Placeholder(PathBuf),
+    /// `--bump-revision` was given for a backup of raftkv.
+    NotEtcd,
+    /// The node has diverged, and the backup has entries that may be uncommitted.
+    Uncertain,
+    /// The snapshot of etcd exceeds a limit, or has a user or role that cannot be kept.
+    EtcdUnsupported(String),
+    /// A snapshot of etcd was given as a pipe.
+    EtcdStream,
+    /// The backup of an undo was given as a pipe.
+    Stream,
+    /// The file does not have the revision or the time that was asked for.
+    Point(Undated),
+    /// Any other I/O error.
+    Disk(Failed),
+}
+
+impl RestoreError {
+    /// To be used as `.map_err(RestoreError::io("sync", path))`.
+    pub(super) fn io<'a>(operation: &'static str, path: &'a Path) -> impl FnOnce(io::Error) -> RestoreError + 'a {
+        move |source| RestoreError::Disk(Failed::to(operation, path)(source))
+    }
+
+    /// Returns the machine-readable error code and the exit code.
+    pub fn code(&self) -> (&'static str, u8) {
+        match self {
+            RestoreError::Snapshot(error) => error.code(),
+            RestoreError::EtcdDamaged(_) | RestoreError::EtcdWithoutHash(_) => ("DAMAGED", 9),
+            RestoreError::EtcdUnsupported(_) => ("TOO_LARGE", 2),
+            RestoreError::EtcdStream | RestoreError::Stream | RestoreError::NotEtcd | RestoreError::Placeholder(_) => {
+                ("USAGE", 2)
+            }
+            RestoreError::Point(undated) => (undated.name, undated.exit),
+            RestoreError::Uncertain => ("UNCERTAIN", 4),
+            RestoreError::HasData(_) => ("HAS_DATA", 4),
+            RestoreError::OtherCluster(_) => ("OTHER_CLUSTER", 4),
+            RestoreError::TooOld(_) => ("TOO_OLD", 4),
+            RestoreError::InUse(_) => ("IN_USE", 4),
+            RestoreError::Meta(WalError::Newer { .. }) => base::exit::NEWER_FORMAT,
+            _ if self.is_full() => ("NO_SPACE", 8),
+            _ => ("LOCAL", 1),
+        }
+    }
+
+    /// Returns the remedy to show to the operator.
+    pub fn hint(&self) -> String {
+        match self {
+            // A saved backup is readable by its owner only.
+            RestoreError::Snapshot(SnapshotError::Disk(failed))
+                if failed.source.kind() == io::ErrorKind::PermissionDenied =>
+            {
+                "restore it as root: the node's files will belong to the owner of their directory".to_owned()
+            }
+            RestoreError::Snapshot(error) => error.hint().to_owned(),
+            RestoreError::HasData(_) => {
+                "name an empty or a new directory; to replace that node's data permanently, move its directory away"
+                    .to_owned()
+            }
+            RestoreError::OtherCluster(_) | RestoreError::TooOld(_) | RestoreError::Uncertain => {
+                "take a new snapshot from the cluster's other nodes with `raftkv snapshot save`".to_owned()
+            }
+            RestoreError::EtcdDamaged(_) => "take a new snapshot with `etcdctl snapshot save`".to_owned(),
+            RestoreError::EtcdWithoutHash(_) => {
+                "take a snapshot with `etcdctl snapshot save`; if this file is all that is left, add --skip-hash-check"
+                    .to_owned()
+            }
+            RestoreError::Placeholder(_) => {
+                "save the stopped member with `raftkv recover save DATA-DIR FILE` and use that file, or start it with \
+                 --force-new-cluster. For backups, use `etcdctl snapshot save`"
+                    .to_owned()
+            }
+            RestoreError::NotEtcd => "leave it out: the revisions jump far enough by themselves".to_owned(),
+            RestoreError::EtcdUnsupported(_) => "change or remove that in etcd, and take a new snapshot".to_owned(),
+            RestoreError::EtcdStream | RestoreError::Stream => "save it to a file, and name that file".to_owned(),
+            RestoreError::Point(undated) => undated.hint.clone(),
+            RestoreError::InUse(_) => "stop the server, or name another directory".to_owned(),
+            RestoreError::Meta(WalError::Newer { .. }) => base::exit::NEWER_FORMAT_HINT.to_owned(),
+            _ if self.is_full() => "free some space, or name a directory on another disk".to_owned(),
+            _ => "see the system's message above".to_owned(),
+        }
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        match self {
+            RestoreError::Snapshot(error) => error.is_no_space(),
+            RestoreError::Meta(error) => error.is_no_space(),
+            RestoreError::Disk(failed) => failed.is_full(),
+            _ => false,
+        }
+    }
+}
+
+impl From<Failed> for RestoreError {
+    fn from(failed: Failed) -> Self {
+        RestoreError::Disk(failed)
+    }
+}
+
+impl From<SnapshotError> for RestoreError {
+    fn from(error: SnapshotError) -> Self {
+        RestoreError::Snapshot(error)
+    }
+}
+
+impl From<WalError> for RestoreError {
+    fn from(error: WalError) -> Self {
+        match error {
+            WalError::Locked { dir } => RestoreError::InUse(dir),
+            error => RestoreError::Meta(error),
+        }
+    }
+}
+
+impl fmt::Display for RestoreError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            RestoreError::Snapshot(error) => error.fmt(f),
+            RestoreError::Meta(error) => error.fmt(f),
+            RestoreError::HasData(file) => {
+                write!(f, "the directory already contains a node's data: {}", file.display())
+            }
+            RestoreError::OtherCluster(cluster) => {
+                write!(f, "cannot replace the node's state: this snapshot is from another cluster, {:016x}", cluster.0)
+            }
+            RestoreError::TooOld(own) => {
+                write!(f, "cannot replace the node's state: this snapshot is older than {}", own.display())
+            }
+            RestoreError::InUse(dir) => write!(f, "{} is in use by a running server or restore", dir.display()),
+            RestoreError::EtcdDamaged(text) | RestoreError::EtcdUnsupported(text) => f.write_str(text),
+            RestoreError::EtcdWithoutHash(file) => write!(
+                f,
+                "{} does not end with a SHA-256: it is a damaged snapshot, or a member's own file, which may lack \
+                 acknowledged writes",
+                file.display()
+            ),
+            RestoreError::Placeholder(file) => {
+                write!(f, "{} has no data: a member that runs raftkv keeps its data in member/raftkv", file.display())
+            }
+            RestoreError::NotEtcd => {
+                f.write_str("--bump-revision is for snapshots of etcd, but this is a backup of raftkv")
+            }
+            RestoreError::Uncertain => {
+                f.write_str("cannot replace the node's state: this backup is from a node that had no majority")
+            }
+            RestoreError::EtcdStream => {
+                f.write_str("the input is a snapshot of etcd, which cannot be read from a pipe")
+            }
+            RestoreError::Stream => f.write_str("the backup is read twice, so it cannot come from a pipe"),
+            RestoreError::Point(undated) => f.write_str(&undated.what),
+            RestoreError::Disk(failed) => failed.fmt(f),
+        }
+    }
+}
+
+impl std::error::Error for RestoreError {}

@@ -1,0 +1,182 @@
+//! Recognises and reads a snapshot of etcd, for `snapshot restore`, `inspect` and `verify`. [`convert`] writes one.
+
+mod bolt;
+mod buckets;
+pub mod convert;
+pub(crate) mod placeholder;
+mod users;
+
+use std::fmt;
+use std::io::{Cursor, IsTerminal as _, Read, Write as _};
+use std::path::Path;
+
+use base::disk::{Disk, File};
+use base::limits::RESTORE_ETCD_REVISIONS_SKIPPED;
+use notation::Point;
+use protocol::Index;
+use serde_json::{json, Value};
+use storage::snapshot::ForeignState;
+
+use super::{past, RestoreError};
+pub use bolt::Hash;
+use bolt::{is_bolt, ReadError, RECOGNISED_BY};
+pub use buckets::read as read_buckets;
+
+/// Progress is shown each time this many more bytes have been read.
+const PROGRESS_BYTES: u64 = 64 << 20;
+
+/// The largest jump of the revisions. With any revision that etcd can reach, the sum fits a signed number of 64 bits.
+pub const JUMP_MAX: u64 = 1_000_000_000_000_000_000;
+
+/// The option of all commands that read a snapshot of etcd.
+#[derive(clap::Args, Clone, Copy, Debug, Default)]
+pub struct ReadArgs {
+    /// Accept a file of etcd without a valid SHA-256, such as a member's own `db`; it may lack writes or be damaged
+    #[arg(long)]
+    pub skip_hash_check: bool,
+}
+
+/// The options for restoring a snapshot of etcd.
+#[derive(clap::Args, Clone, Copy, Debug, Default)]
+pub struct RestoreArgs {
+    /// For a snapshot of etcd: the number of revisions to skip; 0 only for the first restore from a stopped etcd
+    /// [default: 1000000000]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(..=JUMP_MAX))]
+    pub bump_revision: Option<u64>,
+    #[command(flatten)]
+    pub read: ReadArgs,
+}
+
+/// The contents of a snapshot of etcd, for people.
+#[derive(Clone, Debug)]
+pub struct EtcdSummary {
+    revision: u64,
+    keys: usize,
+    leases: usize,
+    users: usize,
+    roles: usize,
+    needs_login: bool,
+    is_hash_checked: bool,
+}
+
+impl RestoreArgs {
+    pub fn jump(self) -> u64 {
+        self.bump_revision.unwrap_or(RESTORE_ETCD_REVISIONS_SKIPPED)
+    }
+}
+
+/// Opens the file, if it is in etcd's format.
+pub fn open(disk: &Disk, path: &Path) -> Option<File> {
+    let mut start = [0; RECOGNISED_BY];
+    disk.open_to_read(path).ok().filter(|file| file.read_at(0, &mut start).is_ok() && is_bolt(&start))
+}
+
+/// Reads and checks the whole file. Returns `None` if it is not in etcd's format, or cannot be opened.
+pub fn read(disk: &Disk, path: &Path, args: ReadArgs) -> Result<Option<ForeignState>, RestoreError> {
+    read_at(disk, path, args, None).map(|read| read.map(|(state, _)| state))
+}
+
+/// Like [`read`], but returns a summary, and the revisions at which the file can be read.
+pub fn summarise(disk: &Disk, path: &Path, args: ReadArgs) -> Result<Option<(EtcdSummary, [Index; 2])>, RestoreError> {
+    let Some(file) = open(disk, path) else { return placeholder::refuse(disk, path).map(|()| None) };
+    let (state, first) = read_file(&file, path, args, Index(u64::MAX))?;
+    Ok(Some((EtcdSummary::of(&state, args), [first, state.revision])))
+}
+
+/// Like [`read`], but the keys are those at a point of the file's history, whose revision is returned too (C-156). The
+/// state keeps the file's last revision, its leases and its users.
+pub(super) fn read_at(
+    disk: &Disk,
+    path: &Path,
+    args: ReadArgs,
+    at: Option<&Point>,
+) -> Result<Option<(ForeignState, Index)>, RestoreError> {
+    let Some(file) = open(disk, path) else { return placeholder::refuse(disk, path).map(|()| None) };
+    let until = match at {
+        None => None,
+        Some(Point::Revision(revision)) => Some(*revision),
+        Some(Point::Time { .. }) => return Err(past::no_times_in_etcd()),
+    };
+    let (state, first) = read_file(&file, path, args, until.unwrap_or(Index(u64::MAX)))?;
+    let revision = until.unwrap_or(state.revision);
+    if !(first..=state.revision).contains(&revision) {
+        return Err(past::not_in_file(revision, first, state.revision));
+    }
+    Ok(Some((state, revision)))
+}
+
+fn read_file(file: &File, path: &Path, args: ReadArgs, until: Index) -> Result<(ForeignState, Index), RestoreError> {
+    let (bytes, mut read, shows_progress) =
+        (file.size().map_err(RestoreError::io("read", path))?, 0, std::io::stderr().is_terminal());
+    let mut read_at = |offset, buffer: &mut [u8]| {
+        let before = read;
+        read += buffer.len() as u64;
+        // The file is read twice: for its hash, and for its keys.
+        if shows_progress && read / PROGRESS_BYTES > before / PROGRESS_BYTES {
+            let _ = write!(std::io::stderr(), "reading the snapshot of etcd: {} %\r", (50 * read / bytes).min(99));
+        }
+        file.read_at(offset, buffer)
+    };
+    let hash = if args.skip_hash_check { Hash::Ignored } else { Hash::Required };
+    buckets::read_until(&mut read_at, bytes, hash, until).map_err(|error| match error {
+        ReadError::NoHash => RestoreError::EtcdWithoutHash(path.to_owned()),
+        ReadError::Io(error) => RestoreError::io("read", path)(error),
+        ReadError::Damaged(0, why) => RestoreError::EtcdDamaged(format!("{} is damaged: {why}", path.display())),
+        ReadError::Damaged(offset, why) => {
+            RestoreError::EtcdDamaged(format!("{} is damaged at byte {offset}: {why}", path.display()))
+        }
+        ReadError::Unsupported(why) => {
+            RestoreError::EtcdUnsupported(format!("{} cannot be restored: {why}", path.display()))
+        }
+    })
+}
+
+/// Refuses a snapshot of etcd that arrives as a stream, because its pages are read out of order. Returns any other stream whole.
+pub fn refuse_stream(mut stream: Box<dyn Read>) -> Result<Box<dyn Read>, RestoreError> {
+    let mut start = Vec::new();
+    (&mut stream)
+        .take(RECOGNISED_BY as u64)
+        .read_to_end(&mut start)
+        .map_err(RestoreError::io("read", Path::new("the input")))?;
+    if is_bolt(&start) {
+        return Err(RestoreError::EtcdStream);
+    }
+    Ok(Box::new(Cursor::new(start).chain(stream)))
+}
+
+impl EtcdSummary {
+    pub fn of(state: &ForeignState, args: ReadArgs) -> EtcdSummary {
+        EtcdSummary {
+            revision: state.revision.0,
+            keys: state.keys.len(),
+            leases: state.leases.len(),
+            users: state.users.table().accounts.len() - 1,
+            roles: state.users.roles().iter().filter(|role| !role.is_implicit).count(),
+            needs_login: state.users.is_restricted(),
+            is_hash_checked: !args.skip_hash_check,
+        }
+    }
+
+    pub fn json(&self) -> Value {
+        // Scripts may run the released field `user_commands`, for which nothing is left to do.
+        json!({
+            "revision": self.revision, "keys": self.keys, "leases": self.leases, "users": self.users,
+            "roles": self.roles, "authentication": self.needs_login, "user_commands": [], "hash_checked": self.is_hash_checked,
+        })
+    }
+}
+
+impl fmt::Display for EtcdSummary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "a snapshot of etcd at revision {}; keys: {}, leases: {}", self.revision, self.keys, self.leases)?;
+        if self.users + self.roles > 0 {
+            let state = if self.needs_login { "on" } else { "off" };
+            write!(f, "\nusers: {}, roles: {}; authentication is {state}", self.users, self.roles)?;
+        }
+        if !self.is_hash_checked {
+            write!(f, "\nwarning: no SHA-256 was checked, so the file may be damaged. A member's own file")?;
+            write!(f, "\nalso lacks the writes that are only in etcd's log, unless etcd stopped cleanly.")?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,129 @@
+//! Reads the users and roles of a snapshot of etcd (C-113). Whatever cannot be kept is refused by its name, because a
+//! cluster without it would admit too many clients, or too few.
+
+use base::limits::{ROLES_MAX, ROLES_PER_USER_MAX, USERS_BYTES_MAX, USERS_MAX};
+use front::etcd::messages::{self, UserAddOptions};
+use kv::Users;
+use protocol::password::{PasswordHash, BCRYPT_COSTS};
+use protocol::roles::{KeyRange, Permission, Role, ROOT_NAME};
+use protocol::users::{is_name, Account, User, UserTable, DEFAULT_NAME, NAME_BYTES_MAX};
+use protocol::{Index, UserId};
+
+use super::bolt::{File, ReadError};
+
+pub(super) fn read(file: &mut File<'_>) -> Result<Users, ReadError> {
+    let mut is_enabled = false;
+    file.bucket("auth", &mut |name, value| {
+        is_enabled |= name == b"authEnabled" && value == [1];
+        Ok(())
+    })?;
+    let mut roles = Vec::new();
+    file.bucket("authRoles", &mut |name, record| {
+        check_count(roles.len(), ROLES_MAX, "roles")?;
+        roles.push(read_role(name, record)?);
+        Ok(())
+    })?;
+    if !roles.is_sorted_by(|first, second| first.name < second.name) {
+        return Err(ReadError::Damaged(0, "the roles are out of order"));
+    }
+    let initial = Users::default();
+    let mut table = UserTable { revision: Index(1), ..initial.table().clone() };
+    file.bucket("authUsers", &mut |name, record| {
+        check_count(table.accounts.len() - 1, USERS_MAX - 1, "users")?;
+        add_user(&mut table, &mut roles, name, record)
+    })?;
+    if !is_enabled && roles.is_empty() && table.accounts.len() == 1 {
+        return Ok(initial);
+    }
+    if is_enabled {
+        table.accounts[0].user.grants.clear();
+    }
+    let too_large = || format!("its users and roles take more than {} KiB", USERS_BYTES_MAX / 1024);
+    let users = Users::of(table, roles).ok_or_else(|| ReadError::Unsupported(too_large()))?;
+    let has_root = users.named(ROOT_NAME).is_some_and(|root| users.is_root(root.user.id));
+    if is_enabled && !has_root {
+        return Err(ReadError::Damaged(0, "authentication is on, but there is no user root with the role root"));
+    }
+    Ok(users)
+}
+
+fn read_role(name: &[u8], record: &[u8]) -> Result<Role, ReadError> {
+    let mut role = Role::new(checked_name("role", name)?);
+    for permission in messages::Role::decode(record)?.key_permission.iter() {
+        let permission = messages::Permission::decode(permission)?;
+        let keys = KeyRange { key: permission.key.to_vec(), end: permission.range_end.to_vec() };
+        if !keys.is_within_limit() {
+            return Err(refusal("role", name, "has a permission whose key or end is longer than 4 KiB"));
+        }
+        // A permission of an unknown type allows nothing in etcd.
+        role.permissions.extend(permission.perm_type.map(|kind| Permission { rights: kind.rights(), keys }));
+    }
+    // etcd can list a range twice, and then grants the rights of both.
+    role.permissions
+        .sort_by(|first, second| (&first.keys.key, &first.keys.end).cmp(&(&second.keys.key, &second.keys.end)));
+    role.permissions.dedup_by(|later, earlier| {
+        let is_same = later.keys == earlier.keys;
+        if is_same {
+            earlier.rights = earlier.rights.with(later.rights);
+        }
+        is_same
+    });
+    Ok(role)
+}
+
+fn add_user(table: &mut UserTable, roles: &mut Vec<Role>, name: &[u8], record: &[u8]) -> Result<(), ReadError> {
+    let record = messages::User::decode(record)?;
+    let text = checked_name("user", name)?;
+    if text == DEFAULT_NAME {
+        return Err(refusal("user", name, "has the name that raftkv gives to clients without a login"));
+    }
+    if table.accounts[1..].last().is_some_and(|last| *last.user.name >= *text) {
+        return Err(ReadError::Damaged(0, "the users are out of order"));
+    }
+    if record.roles.count > ROLES_PER_USER_MAX {
+        return Err(refusal("user", name, &format!("has more than {ROLES_PER_USER_MAX} roles")));
+    }
+    let has_password =
+        !record.password.is_empty() && !UserAddOptions::decode(record.options.unwrap_or_default())?.no_password;
+    let password = str::from_utf8(record.password).ok().and_then(PasswordHash::from_bcrypt).filter(|_| has_password);
+    if has_password && password.is_none() {
+        let why = format!("has a password that is no bcrypt hash with a cost of at most {}", BCRYPT_COSTS.end());
+        return Err(refusal("user", name, &why));
+    }
+    let id = table.next;
+    table.next = UserId(id.0 + 1);
+    table
+        .accounts
+        .push(Account { user: User { id, name: text.to_owned(), has_password, grants: Vec::new() }, password });
+    record.roles.iter().for_each(|role| grant(roles, role, id));
+    Ok(())
+}
+
+/// Gives a role to the newest user. Of the roles that were never added, only `root` allows anything.
+fn grant(roles: &mut Vec<Role>, name: &[u8], user: UserId) {
+    let place = match roles.binary_search_by_key(&name, |role| role.name.as_bytes()) {
+        Ok(place) => place,
+        Err(place) if name == ROOT_NAME.as_bytes() => {
+            roles.insert(place, Role::new(ROOT_NAME));
+            roles[place].is_implicit = true;
+            place
+        }
+        Err(_) => return,
+    };
+    if !roles[place].is_held_by(user) {
+        roles[place].users.push(user);
+    }
+}
+
+fn checked_name<'a>(of: &str, name: &'a [u8]) -> Result<&'a str, ReadError> {
+    let why = || format!("needs a name of 1 to {NAME_BYTES_MAX} characters from A-Z a-z 0-9 . _ - @ : / +");
+    str::from_utf8(name).ok().filter(|name| is_name(name)).ok_or_else(|| refusal(of, name, &why()))
+}
+
+fn check_count(before: usize, most: usize, what: &str) -> Result<(), ReadError> {
+    (before < most).then_some(()).ok_or_else(|| ReadError::Unsupported(format!("it has more than {most} {what}")))
+}
+
+fn refusal(of: &str, name: &[u8], why: &str) -> ReadError {
+    ReadError::Unsupported(format!("the {of} `{}` {why}", name[..name.len().min(NAME_BYTES_MAX)].escape_ascii()))
+}

@@ -1,0 +1,265 @@
+//! The memory that applying a command allocates (C-95). The size of a request says little about that: a step of a few
+//! bytes that appends to a value, renames it or changes its TTL copies the whole value.
+
+use std::collections::BTreeMap;
+
+use base::limits::forwarding::{FRACTION_BYTES_MAX, PROGRAM_COPIED_BYTES_MAX};
+use base::limits::{KEYS_EXPIRED_PER_ENTRY, STORED_VALUE_BYTES_MAX};
+use protocol::accesses::AccessKind;
+use protocol::command::Command;
+use protocol::transaction::{Action, Step};
+use protocol::SessionId;
+
+use super::transaction::Paused;
+use super::{expiry_bytes, write_bytes_max, Store, REMOVAL_BYTES, RESULT_BYTES_MAX, SESSION_BYTES};
+
+/// No step allocates more while no snapshot is open. The largest is a program that copies all that it may, and has the
+/// most instructions.
+const STEP_BYTES_MAX: u64 = 3 * PROGRAM_COPIED_BYTES_MAX as u64;
+
+/// The most that a command allocates, apart from the removal of ranges.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Cost {
+    /// The bytes for the keys as they are now.
+    pub bytes: u64,
+    /// The bytes if earlier entries have made every value that it copies as long as a value can be.
+    pub bytes_max: u64,
+    pub removes_ranges: bool,
+    /// The number of ranges that the command compares, reads or removes.
+    pub ranges: u64,
+}
+
+/// The memory that the steps of a transaction may take before it pauses.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Grant {
+    left: u64,
+    /// The memory needed by the step at which the transaction has paused, or 0.
+    wanted: u64,
+}
+
+impl Default for Grant {
+    fn default() -> Grant {
+        Grant { left: u64::MAX, wanted: 0 }
+    }
+}
+
+impl Grant {
+    /// Charges a step before it is applied.
+    #[inline]
+    pub(super) fn take(&mut self, bytes: u64) -> Result<(), Paused> {
+        let Some(left) = self.left.checked_sub(bytes) else {
+            self.wanted = bytes;
+            return Err(Paused);
+        };
+        self.left = left;
+        Ok(())
+    }
+}
+
+impl Store {
+    /// Lets the next slice of an entry in `session` allocate `free` bytes. If its first step needs more, returns that
+    /// amount, and the entry must wait. Later steps that do not fit pause the entry.
+    #[inline]
+    pub fn grant(&mut self, command: Option<&Command<'_>>, session: SessionId, free: u64) -> Result<(), u64> {
+        if free < STEP_BYTES_MAX || self.copy_bytes_max(1) > 0 {
+            let needed = self.next_step_bytes(command, session);
+            if needed > free {
+                return Err(needed);
+            }
+            // A slice of removals is as long as the memory allows.
+            self.allowance = self.allowance.min((free / REMOVAL_BYTES).max(1));
+        }
+        self.grant = Grant { left: free, wanted: 0 };
+        Ok(())
+    }
+
+    /// The memory of the sessions that are not leases, with their results.
+    pub fn result_bytes(&self) -> u64 {
+        let all = self.sessions.memory().rows + self.sessions.memory_of_singles().rows;
+        (all as u64).saturating_sub(self.sessions.counts().leases * SESSION_BYTES)
+    }
+
+    /// Whether a snapshot shares the sessions, so that changing one copies a part of their table.
+    #[inline]
+    pub fn are_sessions_shared(&self) -> bool {
+        self.sessions.is_captured()
+    }
+
+    fn next_step_bytes(&self, command: Option<&Command<'_>>, session: SessionId) -> u64 {
+        let for_keys = match command {
+            // A trim frees memory, so it must never wait for any.
+            Some(Command::History(_)) => return 0,
+            None => 0,
+            _ if self.is_unfinished() => self.grant.wanted.max(REMOVAL_BYTES),
+            Some(Command::RemoveEnded) => self.keys.min(KEYS_EXPIRED_PER_ENTRY as u64) * REMOVAL_BYTES,
+            // A transaction charges its own steps, but a single update takes a shorter path.
+            Some(Command::Transaction(transaction)) => {
+                let only = transaction.then().next().filter(|_| transaction.then_count() == 1);
+                only.map_or(0, |step| step_bytes(&step, |_| 0))
+            }
+            Some(command) => self.cost(command).bytes,
+        };
+        let changed_sessions = match command {
+            // A new leader's first entry extends the leases.
+            None => self.slice_keys,
+            Some(Command::KeepLeases(leases)) => leases.count() as u64,
+            Some(Command::RemoveEnded) => KEYS_EXPIRED_PER_ENTRY as u64,
+            Some(_) => 1,
+        };
+        let for_result = if session == SessionId(0) { 0 } else { RESULT_BYTES_MAX };
+        for_keys + for_result + self.copy_bytes_max(changed_sessions)
+    }
+
+    /// Returns the most that `command` allocates, whichever of its steps run.
+    #[inline]
+    pub fn cost(&self, command: &Command<'_>) -> Cost {
+        let mut cost = Cost { bytes: SESSION_BYTES, ..Cost::default() };
+        let mut writes = 0;
+        let mut copies = 0;
+        for access in command.accesses() {
+            cost.ranges += u64::from(access.to.is_some());
+            if !access.kind.writes() {
+                continue;
+            }
+            cost.removes_ranges |= access.to.is_some();
+            cost.bytes += match access.kind {
+                AccessKind::Remove => REMOVAL_BYTES,
+                _ => write_bytes(access.key.len(), access.value.len()),
+            };
+            writes += 1;
+            copies += usize::from(matches!(access.kind, AccessKind::Copy | AccessKind::SetTtl));
+        }
+        let copied_max = match command {
+            Command::Program(_) => PROGRAM_COPIED_BYTES_MAX.min(copies * STORED_VALUE_BYTES_MAX),
+            _ => copies * STORED_VALUE_BYTES_MAX,
+        };
+        let copied = if copies == 0 { 0 } else { self.copied_bytes(command, writes > 1).min(copied_max) };
+        Cost { bytes: cost.bytes + with_waste(copied), bytes_max: cost.bytes + with_waste(copied_max), ..cost }
+    }
+
+    /// The bytes of the values that `command` copies. With `has_several` writes, one may copy what another has written.
+    fn copied_bytes(&self, command: &Command<'_>, has_several: bool) -> usize {
+        let mut longest: BTreeMap<&[u8], usize> = BTreeMap::new();
+        let mut copied = 0;
+        // The length of the value that the last access has renamed. The next access is to its new key.
+        let mut renamed = 0;
+        for access in command.accesses().filter(|access| access.kind.writes()) {
+            let stored = || self.get(access.key).map_or(0, |found| found.value.len());
+            let before = longest.get(access.key).copied().unwrap_or_else(stored);
+            let after = match access.kind {
+                AccessKind::Copy | AccessKind::SetTtl => {
+                    copied += before;
+                    before + access.value.len()
+                }
+                _ => before.max(access.value.len()).max(renamed),
+            };
+            renamed = if access.kind == AccessKind::Copy && access.value.is_empty() { before } else { 0 };
+            if has_several {
+                longest.insert(access.key, after);
+            }
+        }
+        copied
+    }
+}
+
+/// Returns the bytes that a step of a transaction allocates. `stored` returns the length of a key's value.
+#[inline]
+pub(super) fn step_bytes(step: &Step<'_>, stored: impl FnOnce(&[u8]) -> usize) -> u64 {
+    match step.action {
+        Action::Change(operation) => write_bytes(operation.key().len(), operation.value().len()),
+        Action::Keep { key } => write_bytes(key.len(), stored(key)),
+        _ => 0,
+    }
+}
+
+/// Returns the bytes that a write allocates: a node, a version that may hold a number, a record of the change, and an
+/// expiry with its reserve.
+#[inline]
+fn write_bytes(key_bytes: usize, value_bytes: usize) -> u64 {
+    write_bytes_max(key_bytes, value_bytes.max(FRACTION_BYTES_MAX)) + expiry_bytes(key_bytes) + REMOVAL_BYTES
+}
+
+/// Adds the most that a block wastes in its size class and its span.
+#[inline]
+fn with_waste(bytes: usize) -> u64 {
+    (bytes + bytes / 5) as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::command::Operation;
+    use protocol::program::{Instruction, Op, ProgramBuilder, When};
+    use protocol::transaction::{TransactionBuilder, Ttl};
+    use protocol::Index;
+
+    use super::*;
+    use crate::sessions::Origin;
+
+    const VALUE: &[u8] = &[7; 100_000];
+
+    fn store() -> Store {
+        let mut store = Store::new();
+        for (revision, key) in (1..).zip([b"a", b"b", b"c"]) {
+            store.apply(Index(revision), &Command::Put { key, value: VALUE });
+        }
+        store.publish(Index(3));
+        store
+    }
+
+    fn keep(key: &[u8]) -> Step<'_> {
+        Step::new(Action::Keep { key }).with_ttl(Ttl::For(1_000))
+    }
+
+    fn assert_bounded(command: &Command<'_>) {
+        let mut store = store();
+        let cost = store.cost(command);
+        let before = store.bytes();
+        store.execute(Index(4), Origin::default(), command);
+        let allocated = store.bytes() - before;
+        assert!(allocated <= cost.bytes && cost.bytes <= cost.bytes_max, "C-95: {allocated} bytes for {cost:?}");
+        assert!(cost.bytes <= 2 * allocated + 4_000, "{allocated} bytes for {cost:?}");
+    }
+
+    #[test]
+    fn a_cost_bounds_what_a_command_allocates_c95() {
+        let programs: [&[(&[u8], Op<'_>)]; 5] = [
+            &[(b"a", Op::Append(b"more", u64::MAX))],
+            &[(b"a", Op::Expire(5)), (b"b", Op::Expire(5))],
+            &[(b"a", Op::Rename(b"new")), (b"new", Op::Expire(5))],
+            &[(b"new", Op::Set(VALUE, 5)), (b"new", Op::Append(b"more", u64::MAX))],
+            &[(b"new", Op::Add(i64::MIN)), (b"a", Op::Remove)],
+        ];
+        for instructions in programs {
+            let mut builder = ProgramBuilder::default();
+            for &(key, op) in instructions {
+                builder.push(Instruction { key, op, when: When::Always, reports: true });
+            }
+            assert_bounded(&Command::Program(builder.program().expect("a program")));
+        }
+        let mut builder = TransactionBuilder::default();
+        let steps = [Step::change(Operation::Update { key: b"new", value: VALUE }), keep(b"new"), keep(b"a")];
+        assert!(steps.into_iter().all(|step| builder.then(step)));
+        assert_bounded(&Command::Transaction(builder.transaction()));
+    }
+
+    #[test]
+    fn a_transaction_pauses_before_a_step_that_does_not_fit_c95() {
+        let mut builder = TransactionBuilder::default();
+        assert!([b"a", b"b", b"c"].into_iter().all(|key| builder.then(keep(key))));
+        let command = Command::Transaction(builder.transaction());
+        let mut unlimited = store();
+        let expected = unlimited.execute(Index(4), Origin::default(), &command);
+
+        let mut store = store();
+        for is_last in [false, false, true] {
+            let before = store.bytes();
+            assert_eq!(store.grant(Some(&command), SessionId(0), 150_000), Ok(()));
+            assert_eq!(store.execute_slice(Index(4), Origin::default(), &command), is_last.then_some(expected));
+            assert!((100_000..150_000).contains(&(store.bytes() - before)), "C-95: one step fits");
+            assert!(
+                is_last || store.grant(Some(&command), SessionId(0), 100_000).is_err_and(|needed| needed < 150_000)
+            );
+        }
+        assert_eq!((store.digest(), store.level()), (unlimited.digest(), 0), "memory never changes a result");
+    }
+}

@@ -1,0 +1,281 @@
+//! The encoding of a session as a snapshot record.
+//!
+//! | size | field |
+//! |---|---|
+//! | 8 | id |
+//! | 8 | last use, log time |
+//! | 8 | highest sequence |
+//! | 4 | number of results |
+//! | 40 each | results, by sequence: sequence (8), revision (8), outcome (1), flag (1), position (1), why (1), reserved (4), number (8), revision found (8) |
+//!
+//! The record continues for leases, sessions of logged-in users, and sessions with transaction results (from version 3):
+//!
+//! | size | field |
+//! |---|---|
+//! | 4 | a lease's TTL in milliseconds, or 0; all bits are set for a named lease (version 5) |
+//! | 4 | user; 0 in version 3 |
+//! | 4 | number of transactions |
+//! | 8, 8 | only for a named lease: its name, and its TTL in milliseconds, with bit 63 set if an election has extended it (version 6) |
+//! | 12 + n each | in order of execution: sequence (8), bytes (4), results as in a reply |
+//!
+//! A single-write session (version 3) has the highest bit of its id set, and one result. One record with that bit has no result. Its id is
+//! the `floor`: single writes at or below that id are refused unless their result is still stored (see `singles.rs`).
+
+use std::fmt;
+
+use base::pool::{CountedHeap, CowVec};
+use protocol::{Index, LogTime, Sequence, SessionId, UserId};
+
+use super::{Kept, Lease, Session, WINDOW};
+use crate::outcome::{Executed, Outcome, Refusal};
+use crate::{digest, UsersRefusal};
+
+const HEAD_BYTES: usize = 28;
+const RESULT_BYTES: usize = 40;
+/// Size of the extension header that follows the results and precedes the transaction results.
+const MORE_BYTES: usize = 12;
+const STEP_RESULTS_HEAD_BYTES: usize = 12;
+/// The value of the TTL field that marks a named lease.
+const NAMED: u32 = u32::MAX;
+const NAMED_BYTES: usize = 16;
+
+/// An invalid session record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SessionError {
+    /// A description of the defect.
+    pub what: &'static str,
+}
+
+impl fmt::Display for SessionError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "invalid session record: {}", self.what)
+    }
+}
+
+impl std::error::Error for SessionError {}
+
+impl Session {
+    /// Bytes that [`Session::encode`] appends.
+    pub fn encoded_len(&self) -> usize {
+        let more = match self.has_more() {
+            true => MORE_BYTES + self.step_results.len() * STEP_RESULTS_HEAD_BYTES + self.step_results.bytes(),
+            false => 0,
+        };
+        let named = if self.lease_name() == 0 { 0 } else { NAMED_BYTES };
+        HEAD_BYTES + self.kept_results().count() * RESULT_BYTES + more + named
+    }
+
+    pub(super) fn has_more(&self) -> bool {
+        self.is_lease() || self.user != UserId::ANONYMOUS || self.step_results.len() > 0
+    }
+
+    /// Appends the session's record to `out`.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        let count = u32::try_from(self.kept_results().count()).expect("not more than the window");
+        out.extend_from_slice(&self.id.0.to_le_bytes());
+        out.extend_from_slice(&self.last_use.0.to_le_bytes());
+        out.extend_from_slice(&self.highest.0.to_le_bytes());
+        out.extend_from_slice(&count.to_le_bytes());
+        for kept in self.kept_results() {
+            kept.encode(out);
+        }
+        if self.has_more() {
+            let (name, ttl_ms) = (self.lease_name(), self.lease.map_or(0, Lease::word));
+            out.extend_from_slice(&(if name == 0 { ttl_ms as u32 } else { NAMED }).to_le_bytes());
+            out.extend_from_slice(&self.user.0.to_le_bytes());
+            out.extend_from_slice(&(self.step_results.len() as u32).to_le_bytes());
+            if name != 0 {
+                out.extend([name, ttl_ms].into_iter().flat_map(u64::to_le_bytes));
+            }
+            for (sequence, results) in self.step_results.iter() {
+                out.extend_from_slice(&sequence.0.to_le_bytes());
+                out.extend_from_slice(&(results.len() as u32).to_le_bytes());
+                out.extend_from_slice(results);
+            }
+        }
+    }
+
+    /// Decodes one record. Fails on trailing bytes and on any content that a valid session cannot have.
+    /// The results are in the global allocator until a store loads the session.
+    pub fn decode(bytes: &[u8]) -> Result<Self, SessionError> {
+        let wrong = |what| SessionError { what };
+        let heap = &CountedHeap::default();
+        let (head, mut rest) = bytes.split_at_checked(HEAD_BYTES).ok_or(wrong("truncated header"))?;
+        let count = u32::from_le_bytes(head[24..28].try_into().expect("four bytes")) as usize;
+        let mut session = Session::new(SessionId(u64_at(head, 0)), LogTime(u64_at(head, 8)));
+        let kept = count.checked_mul(RESULT_BYTES).and_then(|bytes| rest.split_at_checked(bytes));
+        let (kept, more) = kept.filter(|_| session.id.0 != 0).ok_or(wrong("bad id or length"))?;
+        rest = kept;
+        while let Some((result, after)) = rest.split_at_checked(RESULT_BYTES) {
+            let kept = Kept::decode(result).ok_or(wrong("malformed result"))?;
+            if kept.sequence <= session.highest || kept.executed.revision.0 == 0 {
+                return Err(wrong("results out of order"));
+            }
+            session.keep(heap, kept.sequence, kept.executed);
+            rest = after;
+        }
+        let highest = Sequence(u64_at(head, 16));
+        if session.highest != highest || session.kept_results().count() != count {
+            return Err(wrong("result outside the window"));
+        }
+        if !more.is_empty() {
+            session.decode_more(heap, more).ok_or(wrong("bad TTL or transaction results"))?;
+        }
+        if session.id.is_single() {
+            if count > 1 || session.is_lease() {
+                return Err(wrong("single write with a TTL or several results"));
+            }
+            let result = session.kept_results().next().copied();
+            session.results = CowVec::from_slice(heap, result.as_slice());
+        }
+        Ok(session)
+    }
+
+    /// Decodes the extension that follows the results. Returns `None` if [`Session::encode`] could not have written it.
+    fn decode_more(&mut self, heap: &CountedHeap, more: &[u8]) -> Option<()> {
+        let (head, mut rest) = more.split_at_checked(MORE_BYTES)?;
+        let (mut name, mut ttl_ms) = (0, u64::from(u32::from_le_bytes(head[..4].try_into().ok()?)));
+        if ttl_ms == u64::from(NAMED) {
+            let (named, after) = rest.split_at_checked(NAMED_BYTES).filter(|(named, _)| u64_at(named, 0) != 0)?;
+            (name, ttl_ms, rest) = (u64_at(named, 0), u64_at(named, 8), after);
+        }
+        if ttl_ms != 0 || name != 0 {
+            self.lease = Some(Lease::from_word(ttl_ms, name)?);
+        }
+        self.user = UserId(u32::from_le_bytes(head[4..8].try_into().ok()?));
+        for _ in 0..u32::from_le_bytes(head[8..].try_into().ok()?) {
+            let (head, after) = rest.split_at_checked(STEP_RESULTS_HEAD_BYTES)?;
+            let (results, after) = after.split_at_checked(u32::from_le_bytes(head[8..].try_into().ok()?) as usize)?;
+            let before = self.step_results.len();
+            let sequence = Sequence(u64_at(head, 0));
+            self.step_results.keep(heap, sequence, results);
+            if self.step_results.len() != before + 1 || protocol::transaction::Results::decode(results).is_err() {
+                return None;
+            }
+            rest = after;
+        }
+        (rest.is_empty() && self.has_more()).then_some(())
+    }
+
+    /// The results within the window, ordered by sequence number.
+    pub(super) fn kept_results(&self) -> impl Iterator<Item = &Kept> {
+        let oldest_slot = self.highest.0 % WINDOW + 1;
+        let (newer, older) = self.results.split_at((oldest_slot as usize).min(self.results.len()));
+        let in_order = older.iter().chain(newer);
+        in_order.filter(|kept| !self.has_forgotten(kept.sequence))
+    }
+}
+
+impl Kept {
+    /// The result's contribution to the state digest. `number` and `found` are combined in one word, because at least one of them is 0.
+    pub(super) fn hash(&self) -> u64 {
+        let (code, number, found) = self.outcome();
+        digest::hash([self.sequence.0, self.executed.revision.0, u32::from_le_bytes(code).into(), number | found])
+    }
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        let (code, number, found) = self.outcome();
+        out.extend_from_slice(&self.sequence.0.to_le_bytes());
+        out.extend_from_slice(&self.executed.revision.0.to_le_bytes());
+        out.extend_from_slice(&code);
+        out.extend_from_slice(&[0; 4]);
+        out.extend_from_slice(&number.to_le_bytes());
+        out.extend_from_slice(&found.to_le_bytes());
+    }
+
+    /// The encoded outcome: the four code bytes (outcome, flag, position, why), the number, and the revision found.
+    #[inline(always)]
+    fn outcome(&self) -> ([u8; 4], u64, u64) {
+        let refused = |outcome, position, refusal| match refusal {
+            Refusal::OwnerEnded => ([outcome, 0, position, 6], 0, 0),
+            Refusal::OwnsTooMany => ([outcome, 0, position, 7], 0, 0),
+            Refusal::ResultsTooLarge => ([outcome, 0, position, 8], 0, 0),
+            Refusal::Compacted => ([outcome, 0, position, 9], 0, 0),
+            Refusal::FutureRevision => ([outcome, 0, position, 10], 0, 0),
+            Refusal::HistoryOff => ([outcome, 0, position, 11], 0, 0),
+            Refusal::Exists => ([outcome, 0, position, 1], 0, 0),
+            Refusal::NotFound => ([outcome, 0, position, 2], 0, 0),
+            Refusal::Mismatch(found) => ([outcome, 0, position, 3], 0, found.0),
+            Refusal::NotANumber => ([outcome, 0, position, 4], 0, 0),
+            Refusal::Overflow => ([outcome, 0, position, 5], 0, 0),
+        };
+        match self.executed.outcome {
+            Outcome::Created => ([1, 0, 0, 0], 0, 0),
+            Outcome::Updated => ([2, 0, 0, 0], 0, 0),
+            Outcome::Removed => ([3, 0, 0, 0], 0, 0),
+            Outcome::Number { sum, created } => ([4, u8::from(created), 0, 0], sum.cast_unsigned(), 0),
+            Outcome::BatchApplied => ([5, 0, 0, 0], 0, 0),
+            Outcome::Exists => refused(6, 0, Refusal::Exists),
+            Outcome::NotFound => refused(6, 0, Refusal::NotFound),
+            Outcome::Mismatch(found) => refused(6, 0, Refusal::Mismatch(found)),
+            Outcome::NotANumber => refused(6, 0, Refusal::NotANumber),
+            Outcome::Overflow => refused(6, 0, Refusal::Overflow),
+            Outcome::BatchRefused { position, why } => refused(7, position, why),
+            Outcome::Never => ([8, 0, 0, 0], 0, 0),
+            Outcome::TransactionResult { held } => ([9, u8::from(held), 0, 0], 0, 0),
+            Outcome::TransactionRefused { position, why } => {
+                let (code, _, found) = refused(10, 0, why);
+                (code, position.into(), found)
+            }
+            Outcome::Denied => ([11, 0, 0, 0], 0, 0),
+            Outcome::UsersRefused(why) => ([12, 0, 0, why as u8], 0, 0),
+            Outcome::HistoryRefused(why) => refused(13, 0, why),
+            Outcome::SessionOpened
+            | Outcome::SessionOffered
+            | Outcome::LeaseOpened { .. }
+            | Outcome::Ended
+            | Outcome::SessionClosed
+            | Outcome::SessionKept
+            | Outcome::SessionsFull
+            | Outcome::SessionExpired
+            | Outcome::Forgotten => unreachable!("sessions store only the outcomes of operations"),
+        }
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let [outcome, flag, position, why] = bytes[16..20].try_into().ok()?;
+        let found = Index(u64_at(bytes, 32));
+        let refusal = || {
+            Some(match why {
+                1 => Refusal::Exists,
+                2 => Refusal::NotFound,
+                3 => Refusal::Mismatch(found),
+                4 => Refusal::NotANumber,
+                5 => Refusal::Overflow,
+                6 => Refusal::OwnerEnded,
+                7 => Refusal::OwnsTooMany,
+                8 => Refusal::ResultsTooLarge,
+                9 => Refusal::Compacted,
+                10 => Refusal::FutureRevision,
+                11 => Refusal::HistoryOff,
+                _ => return None,
+            })
+        };
+        let outcome = match outcome {
+            1 => Outcome::Created,
+            2 => Outcome::Updated,
+            3 => Outcome::Removed,
+            4 => Outcome::Number { sum: u64_at(bytes, 24).cast_signed(), created: flag != 0 },
+            5 => Outcome::BatchApplied,
+            6 if why <= 5 => refusal()?.into(),
+            7 => Outcome::BatchRefused { position, why: refusal()? },
+            8 => Outcome::Never,
+            9 => Outcome::TransactionResult { held: flag != 0 },
+            10 => Outcome::TransactionRefused { position: u64_at(bytes, 24).try_into().ok()?, why: refusal()? },
+            11 => Outcome::Denied,
+            13 if why >= 9 => Outcome::HistoryRefused(refusal()?),
+            12 => Outcome::UsersRefused(UsersRefusal::ALL.into_iter().find(|refusal| *refusal as u8 == why)?),
+            _ => return None,
+        };
+        let executed = Executed { outcome, revision: Index(u64_at(bytes, 8)) };
+        let kept = Self { sequence: Sequence(u64_at(bytes, 0)), executed };
+        // The encoding is canonical: unused bytes must be zero.
+        let mut again = Vec::with_capacity(RESULT_BYTES);
+        kept.encode(&mut again);
+        (again == bytes).then_some(kept)
+    }
+}
+
+fn u64_at(bytes: &[u8], at: usize) -> u64 {
+    u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
+}

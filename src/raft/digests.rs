@@ -1,0 +1,265 @@
+//! Divergence detection (C-43). The leader asks the voters for the digest of their state at one index. The digest of the majority counts as
+//! correct, and a node with a different digest stops.
+//!
+//! The exchange is piggybacked on replication messages. Each digest carries the version of the algorithm that computed it, and a node
+//! ignores versions that it does not know. Releases that predate digests send 0 in these fields:
+//!
+//! ```text
+//!  leader    AppendEntries  index, request    to voters that have not answered, until a majority agrees
+//!  follower  AppendReply    index, digest     in every second reply; the others report capacity in the same field
+//!  leader    AppendEntries  index, result     to all, until the next comparison
+//! ```
+
+use std::collections::VecDeque;
+
+use base::limits;
+use base::time::{Span, Time};
+use protocol::message::{AppendEntries, AppendReply};
+use protocol::{Index, NodeId};
+
+use super::{quorum, Raft, Role, Stop};
+
+/// The version of the digest definition (docs/internals/peer-protocol.md), stored in the upper bits of a digest field.
+const DEFINITION: u64 = 1 << DIGEST_BITS;
+/// The width of a digest. The value 0 is a request for a digest.
+const DIGEST_BITS: u32 = 48;
+/// How long the leader waits for a majority to agree before it may start the next comparison.
+const TIMEOUT: Span = Span::secs(10);
+
+/// The digest of a state machine, as nodes compare it; never 0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Digest(u64);
+
+/// This node's recent digests, and the results of comparing them with the majority's.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Digests {
+    /// This node's most recent digests, oldest first. All nodes compute digests at the same log indexes.
+    own: VecDeque<(Index, Digest)>,
+    /// The majority's digest, at an index that this node may not have applied yet.
+    agreed: Option<(Index, Digest)>,
+    /// The last index at which this node's state is known to equal the majority's.
+    equal: Index,
+    /// The index at which this node's state was found to differ from the majority's.
+    diverged: Option<Index>,
+    /// Comparisons in which nodes differed and no majority agreed.
+    undecided: u64,
+    warnings: Vec<String>,
+}
+
+/// A leader's comparison at one index.
+#[derive(Clone, Debug)]
+pub(super) struct Comparison {
+    index: Index,
+    answers: Vec<(NodeId, Digest)>,
+    agreed: Option<Digest>,
+    /// The earliest time at which the next comparison may start.
+    deadline: Time,
+}
+
+impl Digest {
+    /// Reduces the state machine's 64-bit hash to a digest.
+    pub fn new(state: u64) -> Self {
+        Self((state >> (64 - DIGEST_BITS)).max(1))
+    }
+
+    /// The digest as a 48-bit number.
+    pub fn number(self) -> u64 {
+        self.0
+    }
+
+    /// Decodes a message field. Returns `None` for a request, or for a digest definition that this version does not know.
+    fn of_field(field: u64) -> Option<Self> {
+        Some(Self(field ^ DEFINITION)).filter(|digest| (1..DEFINITION).contains(&digest.0))
+    }
+
+    fn field(self) -> u64 {
+        DEFINITION | self.0
+    }
+}
+
+impl Digests {
+    fn own_at(&self, index: Index) -> Option<Digest> {
+        self.own.iter().find(|(at, _)| *at == index).map(|(_, digest)| *digest)
+    }
+}
+
+impl Comparison {
+    /// The digest that a majority of `voters` has reported, if any.
+    fn majority(&self, voters: usize) -> Option<Digest> {
+        let count = |digest: Digest| self.answers.iter().filter(|(_, answer)| *answer == digest).count();
+        self.answers.iter().map(|(_, digest)| *digest).find(|digest| count(*digest) >= quorum::majority(voters))
+    }
+
+    fn has_answered(&self, node: NodeId) -> bool {
+        self.answers.iter().any(|(answered, _)| *answered == node)
+    }
+
+    fn differs(&self) -> bool {
+        self.answers.windows(2).any(|pair| pair[0].1 != pair[1].1)
+    }
+
+    fn list(&self) -> String {
+        let answers = self.answers.iter().map(|(node, digest)| format!("node {node} has {:012x}", digest.0));
+        answers.collect::<Vec<_>>().join(", ")
+    }
+}
+
+impl Raft {
+    /// Records the state machine's digest after the entry at `index`. Call this at each index at which all nodes compute a digest.
+    pub fn keep_digest(&mut self, index: Index, digest: Digest) {
+        let own = &mut self.digests.own;
+        if own.len() == limits::DIGESTS_KEPT {
+            own.pop_front();
+        }
+        own.push_back((index, digest));
+        self.compare_with_majority();
+    }
+
+    /// Discards this node's digests, because a snapshot has replaced the state.
+    pub(super) fn forget_digests(&mut self) {
+        self.digests.own.clear();
+    }
+
+    /// The last index at which this node's state is known to equal a majority's, or 0 if no comparison has matched since the node started.
+    pub fn equal_index(&self) -> Index {
+        self.digests.equal
+    }
+
+    /// The index at which this node's state was found to differ from the majority's. The node stops in that case.
+    pub fn diverged_index(&self) -> Option<Index> {
+        self.digests.diverged
+    }
+
+    /// Stops the node, which must not start again until its state is replaced (C-43).
+    pub(super) fn halt_diverged(&mut self, index: Index, text: String) {
+        self.digests.diverged = Some(index);
+        self.stop.get_or_insert(Stop(text));
+    }
+
+    /// The number of comparisons led by this node in which the digests differed and no majority agreed.
+    pub fn undecided_comparisons(&self) -> u64 {
+        self.digests.undecided
+    }
+
+    /// Drains the operator warnings that comparisons have produced.
+    pub fn take_warnings(&mut self) -> std::vec::Drain<'_, String> {
+        self.digests.warnings.drain(..)
+    }
+
+    /// Leader: starts a comparison at the index of its newest digest, once the previous comparison has finished.
+    pub(super) fn compare_if_due(&mut self, now: Time) {
+        let Some(&(index, own)) = self.digests.own.back() else { return };
+        let voters = self.configuration().voters.len();
+        let Role::Leader(leader) = &mut self.role else { return };
+        if voters == 1 {
+            self.digests.equal = index; // a majority by itself
+            return;
+        }
+        let last = leader.comparison.as_ref();
+        if last.is_some_and(|last| index <= last.index || now < last.deadline) {
+            return;
+        }
+        let next = Comparison { index, answers: vec![(self.settings.id, own)], agreed: None, deadline: now + TIMEOUT };
+        if let Some(last) = leader.comparison.replace(next) {
+            // Not all voters answered, so `digest_answered` has not warned about this comparison.
+            let is_open = last.agreed.is_none() && last.answers.len() < voters;
+            if is_open && last.differs() {
+                self.warn_undecided(&last);
+            }
+        }
+    }
+
+    /// Leader: the digest fields of an AppendEntries for `peer`.
+    pub(super) fn digest_for(&self, peer: NodeId) -> (Index, u64) {
+        let Role::Leader(leader) = &self.role else { return (Index(0), 0) };
+        let votes = self.configuration().is_voter(peer);
+        match &leader.comparison {
+            Some(Comparison { index, agreed: Some(agreed), .. }) => (*index, agreed.field()),
+            Some(comparison) if votes && !comparison.has_answered(peer) => (comparison.index, DEFINITION),
+            _ => (Index(0), 0),
+        }
+    }
+
+    /// Leader: handles the digest in a follower's reply.
+    pub(super) fn digest_answered(&mut self, now: Time, from: NodeId, reply: &AppendReply) {
+        let (voters, heartbeat) = (self.configuration().voters.len(), self.settings.tuning.heartbeat);
+        // A learner does not count: it may have copied its state from the diverged node.
+        if !self.configuration().is_voter(from) {
+            return;
+        }
+        let Role::Leader(leader) = &mut self.role else { return };
+        let Some(comparison) = leader.comparison.as_mut().filter(|asked| asked.index == reply.digest_index) else {
+            return;
+        };
+        let Some(digest) = Digest::of_field(reply.digest).filter(|_| !comparison.has_answered(from)) else { return };
+        comparison.answers.push((from, digest));
+        if let (None, Some(agreed)) = (comparison.agreed, comparison.majority(voters)) {
+            comparison.agreed = Some(agreed);
+            // Two heartbeats are enough to deliver the result to every connected peer.
+            comparison.deadline = now + heartbeat.times(2);
+            self.digests.agreed = Some((reply.digest_index, agreed));
+            self.compare_with_majority();
+        } else if comparison.agreed.is_none() && comparison.answers.len() == voters {
+            let undecided = comparison.clone();
+            self.warn_undecided(&undecided);
+        }
+    }
+
+    /// Follower: handles the digest fields of an AppendEntries, which hold a request or the majority's digest.
+    pub(super) fn receive_digest(&mut self, append: &AppendEntries) {
+        let Role::Follower(follower) = &mut self.role else { return };
+        let (index, agreed) = (append.digest_index, Digest::of_field(append.digest));
+        follower.asked = if append.digest == DEFINITION { index } else { Index(0) };
+        // Keep a pending result until this node reaches its index. If newer results replaced it, a lagging node would never compare.
+        if let (Some(agreed), None) = (agreed, self.digests.agreed) {
+            if index > self.digests.equal {
+                self.digests.agreed = Some((index, agreed));
+                self.compare_with_majority();
+            }
+        }
+    }
+
+    /// Follower: the digest that the leader requested. Returns `None` if this node lacks that digest, or if the previous reply carried a digest.
+    pub(super) fn digest_to_report(&mut self) -> Option<(Index, u64)> {
+        let Role::Follower(follower) = &mut self.role else { return None };
+        let own = self.digests.own_at(follower.asked).filter(|_| !follower.reported_digest);
+        follower.reported_digest = own.is_some();
+        own.map(|own| (follower.asked, own.field()))
+    }
+
+    /// Stops this node if its digest differs from the majority's. A minority cannot stop a node, so a healthy cluster keeps running.
+    fn compare_with_majority(&mut self) {
+        let Some((index, agreed)) = self.digests.agreed else { return };
+        let newest = self.digests.own.back().map_or(Index(0), |(newest, _)| *newest);
+        match self.digests.own_at(index) {
+            None if newest <= index => return,
+            // The state was restored from a snapshot after that index.
+            None => {}
+            Some(own) if own == agreed => self.digests.equal = self.digests.equal.max(index),
+            Some(own) => {
+                let equal = match self.digests.equal {
+                    Index(0) => "it was not compared before".to_owned(),
+                    equal => format!("at index {equal} they were equal"),
+                };
+                let text = format!(
+                    "the state of this node differs from that of the majority at index {index} ({:012x}, not {:012x}; {equal}): \
+                     it has applied a write incorrectly, or its memory or disk is damaged. The other nodes continue without it",
+                    own.0, agreed.0
+                );
+                self.halt_diverged(index, text);
+            }
+        }
+        self.digests.agreed = None;
+    }
+
+    /// Warns about a comparison without a majority. The correct state is unknown, so no node is stopped.
+    fn warn_undecided(&mut self, comparison: &Comparison) {
+        self.digests.undecided += 1;
+        self.digests.warnings.push(format!(
+            "the states of the nodes differ at index {}, and no majority agrees: {}. No node is stopped; compare them with \
+             `raftkv verify`",
+            comparison.index,
+            comparison.list()
+        ));
+    }
+}

@@ -1,0 +1,570 @@
+//! Log replication: sending entries as a leader, accepting them as a follower, and committing them (paper sections 5.3 and 5.4).
+
+use base::sabotage;
+use base::time::{Span, Time};
+use protocol::message::{AppendEntries, AppendReply, Message, RejectHint};
+use protocol::{
+    Chain, Entry, EntryHeader, EntryId, EntryKind, Incarnation, Index, NodeId, Position, Round, Sequence, Term,
+};
+
+use super::progress::{Progress, State};
+use super::ready::{LogRead, LogReadResult, Proposal, ProposeError, ReadLog, ReadPurpose};
+use super::{membership, quorum, Follower, Raft, Role};
+
+/// The size of an entry excluding its body, in bytes.
+pub(super) const HEADER_BYTES: usize = 64;
+
+/// The sequence number of a no-op before which no client was cut off, as when a leader's predecessor has handed over.
+pub const AFTER_TRANSFER: Sequence = Sequence(1);
+
+impl Raft {
+    /// Appends an entry to the leader's log, and sets its log time (C-25) and chain value (C-8).
+    ///
+    /// This passes the windows of [`Raft::takes_entries`], which clients can keep full. It is therefore only for kinds
+    /// of which one entry is in flight at a time: no-ops, configurations and compactions (C-26).
+    pub fn append_as_leader(&mut self, now: Time, proposal: Proposal) -> Result<EntryId, ProposeError> {
+        let leader_known = self.leader();
+        let term = self.hard_state.term;
+        let Role::Leader(leader) = &mut self.role else {
+            return Err(ProposeError::NotLeader { leader: leader_known });
+        };
+        let bytes = HEADER_BYTES + proposal.body.len();
+        if leader.transfer.is_some() {
+            return Err(ProposeError::Full);
+        }
+        let id = EntryId { term, index: self.log.last().index.next() };
+        let mut header = EntryHeader {
+            id,
+            log_time: leader.clock.advance(now).max(self.log.end().log_time),
+            session: proposal.session,
+            sequence: proposal.sequence,
+            user: proposal.user,
+            kind: proposal.kind,
+            flags: 0,
+            body_len: u32::try_from(proposal.body.len()).expect("a body fits its limit"),
+            body_checksum: proposal.body_checksum,
+            chain: Chain(0),
+        };
+        header.chain = header.chain_after(self.log.end().chain);
+        leader.uncommitted_bytes += bytes;
+        leader.uncommitted.push_back((id.index, bytes));
+        self.log.push(Entry { header, body: proposal.body });
+        Ok(id)
+    }
+
+    /// Whether a proposal would be appended now.
+    #[inline]
+    pub fn takes_entries(&self) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        // Entries committed by the followers stay in memory until this node's disk has them, so the larger backlog
+        // counts.
+        let undurable = self.log.undurable_bytes();
+        leader.uncommitted_bytes.max(undurable) < self.settings.tuning.uncommitted_bytes_max
+            && undurable < self.undurable_bytes_max
+            && leader.transfer.is_none()
+    }
+
+    pub(super) fn append_noop(&mut self, now: Time, is_transfer: bool) {
+        let sequence = if is_transfer { AFTER_TRANSFER } else { Sequence(0) };
+        self.append_as_leader(now, Proposal { sequence, ..Proposal::own(EntryKind::Noop, Vec::new()) })
+            .expect("a new leader is not handing over");
+    }
+
+    /// Leader: builds at most one AppendEntries per peer, based on that peer's progress.
+    pub(super) fn replicate(&mut self, now: Time) {
+        if !self.is_leader() {
+            return;
+        }
+        self.begin_round_if_due(now);
+        self.update_capacities(now);
+        self.compare_if_due(now);
+        let members = self.followers().count();
+        for position in 0..members {
+            let Role::Leader(leader) = &mut self.role else { unreachable!("nothing here ends the leadership") };
+            let mut progress =
+                std::mem::replace(&mut leader.peers[position], Progress::new(NodeId(0), Incarnation(0), Index(0), now));
+            self.replicate_to(now, &mut progress);
+            progress.end_commit_notice(now, self.commit, self.settings.tuning.heartbeat);
+            let Role::Leader(leader) = &mut self.role else { unreachable!("nothing here ends the leadership") };
+            leader.peers[position] = progress;
+        }
+    }
+
+    fn replicate_to(&mut self, now: Time, progress: &mut Progress) {
+        let Role::Leader(leader) = &self.role else { return };
+        let (round, heartbeat_round) = (leader.round, leader.heartbeat_round);
+        if progress.next.previous() < self.base_for(progress) && !matches!(progress.state, State::Snapshot { .. }) {
+            self.need_snapshot(now, progress);
+        }
+        let round_due = progress.sent_round < round;
+        let is_heartbeat_due = progress.sent_round < heartbeat_round;
+        let is_paused = self.is_paused(progress) || self.withholds_entries();
+        let notice_due = progress.commit_notice_due(now, self.commit, self.settings.tuning.commit_notice);
+        let message = match &progress.state {
+            State::Probe { outstanding, .. } => {
+                let first = outstanding.is_none();
+                let repeat = outstanding.is_some_and(|sent| sent < heartbeat_round);
+                let probe = if first || repeat { self.checked(progress, first && !is_paused) } else { None };
+                // While the probe is in flight or waits for a log read, heartbeats keep the follower from campaigning (C-12).
+                probe.or_else(|| round_due.then(|| self.heartbeat(progress)))
+            }
+            State::Snapshot { .. } => {
+                self.offer_snapshot(progress);
+                round_due.then(|| self.heartbeat(progress))
+            }
+            State::Replicate(window) => {
+                let full = window.is_full(self.settings.tuning.inflight_messages_max, self.window_bytes(progress));
+                let may_send = !full && !is_paused && !progress.pacing.is_backlogged();
+                let lacks = may_send && progress.next <= self.log.last().index;
+                let must_send = round_due || notice_due;
+                let entries = if lacks { self.checked(progress, true) } else { None };
+                // An AppendEntries without entries still checks the previous entry, so a lost message is detected.
+                entries
+                    .or_else(|| if must_send { self.checked(progress, false) } else { None })
+                    .or_else(|| round_due.then(|| self.heartbeat(progress)))
+            }
+        };
+        let Some(mut message) = message else { return };
+        (message.digest_index, message.digest) = self.digest_for(progress.id);
+        (progress.sent_round, progress.sent_commit) = (round, progress.sent_commit.max(message.commit));
+        if !message.heartbeat {
+            self.note_sent(now, progress, &message);
+        }
+        if is_heartbeat_due {
+            progress.pacing.time_round(now, round);
+        }
+        self.send(progress.id, Message::AppendEntries(message));
+    }
+
+    /// Advances the follower's progress past the entries of an AppendEntries that is not a heartbeat.
+    fn note_sent(&self, now: Time, progress: &mut Progress, message: &AppendEntries) {
+        let last = message.entries.last().map(|entry| (entry.header.id, entry.header.chain));
+        let sent_to = last.map_or(message.previous.index, |(id, _)| id.index);
+        progress.sent = last.or(Some((message.previous, message.previous_chain)));
+        let bytes = message.entries.iter().map(|entry| HEADER_BYTES + entry.body.len()).sum();
+        if bytes > 0 {
+            progress.pacing.sent(now, message.round, sent_to, bytes);
+        }
+        match &mut progress.state {
+            State::Probe { outstanding, sent_to: probed } => {
+                *outstanding = Some(message.round);
+                *probed = (*probed).max(sent_to);
+            }
+            State::Replicate(window) => {
+                if !message.entries.is_empty() {
+                    window.add(sent_to, bytes);
+                    progress.next = sent_to.next();
+                    while progress.fetched.front().is_some_and(|entry| entry.header.id.index <= sent_to) {
+                        progress.fetched.pop_front();
+                    }
+                }
+            }
+            State::Snapshot { .. } => unreachable!("it is sent heartbeats only"),
+        }
+    }
+
+    fn heartbeat(&self, progress: &Progress) -> AppendEntries {
+        AppendEntries { heartbeat: true, commit: self.commit.min(progress.matched), ..self.empty_append() }
+    }
+
+    fn empty_append(&self) -> AppendEntries {
+        let Role::Leader(leader) = &self.role else { unreachable!("only a leader appends") };
+        AppendEntries {
+            round: leader.round,
+            lease_span_us: if leader.read_lease.asks_in(leader.round) { self.lease_span().as_micros() } else { 0 },
+            heartbeat: false,
+            previous: EntryId::default(),
+            previous_chain: Chain::default(),
+            commit: self.commit,
+            digest_index: Index(0),
+            digest: 0,
+            entries: Vec::new(),
+        }
+    }
+
+    fn need_snapshot(&self, now: Time, progress: &mut Progress) {
+        let newest = self.snapshots.newest().map_or(self.log.base().id.index, |newest| newest.last.index);
+        progress.need_snapshot(now, newest);
+    }
+
+    /// Builds an AppendEntries that carries Raft's consistency check, which heartbeats omit. Returns `None` and requests a log read if the
+    /// required entries are not in memory.
+    fn checked(&mut self, progress: &mut Progress, with_entries: bool) -> Option<AppendEntries> {
+        let previous = self.log.id_at(progress.next.previous()).expect("next is at most one past the end");
+        let sent = progress.sent.filter(|(id, _)| *id == previous).map(|(_, chain)| chain);
+        let fetched = progress.fetched.front().filter(|entry| entry.header.id == previous);
+        let chain = self.log.chain_at(previous.index).or(sent).or(fetched.map(|entry| entry.header.chain));
+        let Some(previous_chain) = chain else {
+            // Start the read at the previous entry, whose header holds the chain value.
+            self.fetch(progress, previous.index, None);
+            return None;
+        };
+        let mut append = AppendEntries { previous, previous_chain, ..self.empty_append() };
+        if with_entries && progress.next <= self.log.last().index {
+            append.entries = self.entries_for(progress);
+            if append.entries.is_empty() {
+                self.give_back(append.entries);
+                // Remember the chain value, because the next read replaces the entry that it came from.
+                progress.sent = Some((previous, previous_chain));
+                self.fetch(progress, progress.next, Some(previous_chain));
+                return None;
+            }
+        }
+        Some(append)
+    }
+
+    /// The entries for one message, starting at the follower's `next`. They come from the in-memory tail or from an earlier log read.
+    fn entries_for(&mut self, progress: &Progress) -> Vec<Entry> {
+        let (mut entries, mut bytes) = (self.spare(), 0);
+        let mut next = progress.next;
+        let mut take = |entry: &Entry| {
+            let size = HEADER_BYTES + entry.body.len();
+            let fits = entries.is_empty() || bytes + size <= self.settings.tuning.append_bytes_max;
+            if fits {
+                bytes += size;
+                entries.push(entry.clone());
+            }
+            fits
+        };
+        while let Some(entry) = self.log.entry(next) {
+            if !take(entry) {
+                return entries;
+            }
+            next = next.next();
+        }
+        if next == progress.next {
+            for entry in progress.fetched.iter().filter(|entry| entry.header.id.index >= progress.next) {
+                if !take(entry) {
+                    break;
+                }
+            }
+        }
+        entries
+    }
+
+    fn fetch(&mut self, progress: &mut Progress, from: Index, previous_chain: Option<Chain>) {
+        if progress.fetching {
+            return;
+        }
+        progress.fetching = true;
+        let bytes_max = self.settings.tuning.append_bytes_max + self.settings.tuning.read_bytes_max;
+        self.request_log_read(ReadPurpose::Peer(progress.id), from, bytes_max, previous_chain);
+    }
+
+    pub(super) fn request_log_read(
+        &mut self,
+        purpose: ReadPurpose,
+        from: Index,
+        bytes_max: usize,
+        previous_chain: Option<Chain>,
+    ) {
+        let previous = self.log.id_at(from.previous()).expect("old entries begin behind the base");
+        let previous_chain = previous_chain.or_else(|| self.log.chain_at(previous.index));
+        let term = self.hard_state.term;
+        self.log_reads.push(ReadLog { purpose, term, from, bytes_max, previous, previous_chain });
+    }
+
+    /// Handles the result of reading old entries from the log (C-9).
+    pub(super) fn log_read(&mut self, read: LogRead) {
+        let LogRead { purpose, term, from, result } = read;
+        let current = term == self.hard_state.term;
+        let entries = match result {
+            LogReadResult::Entries(entries) => entries,
+            // The log may have been rewritten since the read was requested in an older term.
+            LogReadResult::Compacted | LogReadResult::Mismatch if !current => Vec::new(),
+            // The log was compacted or replaced by a snapshot meanwhile. A follower that now needs a snapshot is detected before the next
+            // message, and the next entry to apply lies after the snapshot. The entry right after the base is requested again: the reader may
+            // have seen the previous entry disappear before it saw that entry become the base.
+            LogReadResult::Compacted if from <= self.log.base().id.index.next() => Vec::new(),
+            result => return self.halt(format!("old entries from {from} for {purpose:?} cannot be read: {result:?}")),
+        };
+        match purpose {
+            ReadPurpose::Apply => self.old_entries_to_apply(entries),
+            ReadPurpose::Peer(peer) => {
+                let Role::Leader(leader) = &mut self.role else { return };
+                let Some(progress) = leader.progress(peer).filter(|_| current) else { return };
+                progress.fetched(entries);
+            }
+        }
+    }
+
+    /// Leader: handles a follower's AppendReply.
+    pub(super) fn append_answered(&mut self, now: Time, from: NodeId, reply: AppendReply) {
+        let (last, log) = (self.log.last(), &self.log);
+        let Some(base) = self.progress_of(from).map(|peer| self.base_for(peer)) else { return };
+        let span = self.lease_span();
+        let Role::Leader(leader) = &mut self.role else { return };
+        let (round, promised_until) = (leader.round, leader.read_lease.reliable_until(&reply, span));
+        let is_sole_voter = leader.voters().next().is_none();
+        let Some(progress) = leader.progress(from) else { return };
+        if reply.round > round || reply.matched > last.index {
+            // The reply acknowledges a round or an entry that this process never sent.
+            // A learner may have followed a rolled-back node, so a leader of several voters believes only those (C-38).
+            let is_believed = progress.votes || is_sole_voter;
+            if sabotage!(RollbackIgnored, reply.matched > last.index && is_believed, false) {
+                leader.outrun_by = Some(from);
+            }
+            return;
+        }
+        progress.contacted = now;
+        progress.sync_time = Span::micros(reply.sync_us.into());
+        if reply.digest_index == Index(0) {
+            progress.capacity = Some(reply.capacity());
+        }
+        progress.echoed = progress.echoed.max(reply.round);
+        progress.promised_until = progress.promised_until.max(promised_until);
+        progress.is_rolled_back |= progress.is_rollback(&reply);
+        let news = progress.acknowledge(now, reply.matched, base);
+        progress.pacing.answered(now, progress.echoed, progress.matched, self.settings.tuning.heartbeat);
+        progress.lag.update(now, progress.matched, self.commit);
+        if news {
+            progress.matched_in = round;
+        }
+        if let Some(RejectHint { rejected, hint }) = reply.reject {
+            let current = match &progress.state {
+                State::Probe { outstanding, .. } => outstanding.is_some() && rejected == progress.next.previous(),
+                State::Replicate(_) => rejected > progress.matched,
+                State::Snapshot { .. } => false,
+            };
+            if current {
+                let common = log.last_at_most(hint.index, hint.term);
+                progress.probe(common.index.next().min(rejected.max(Index(1))));
+            }
+        }
+        if news {
+            self.commit_by_quorum();
+        }
+        self.confirm_reads();
+        self.digest_answered(now, from, &reply);
+    }
+
+    /// Leader: commits up to the highest index that is durable on a majority, if that entry is of the current term (paper section 5.4.2).
+    pub(super) fn commit_by_quorum(&mut self) {
+        let durable = sabotage!(LeaderCountsUnsynced, self.log.durable(), self.log.last().index);
+        let Role::Leader(leader) = &mut self.role else { return };
+        let on_majority = quorum::committed_with(durable, leader.voters().map(|peer| peer.matched));
+        let own_term_from = sabotage!(OldTermByCounting, leader.term_start, Index(0));
+        if on_majority < own_term_from || on_majority <= self.commit {
+            return;
+        }
+        assert!(
+            on_majority < leader.term_start || self.log.term_at(on_majority) == Some(self.hard_state.term),
+            "behind the term's start, entries are of the term"
+        );
+        self.commit_up_to(on_majority);
+    }
+
+    /// Leader: whether too few followers have acknowledged new entries, so that syncing the leader's own log would not commit anything.
+    pub fn waits_for_followers(&self) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        let last = self.log.last().index;
+        let on_majority = quorum::committed_with(last, leader.voters().map(|peer| peer.matched));
+        last > self.commit && on_majority <= self.commit && !self.withholds_entries()
+    }
+
+    /// Leader: sends the commit index to `node` without the usual delay, because a client there waits for it. Returns whether a message is due.
+    pub fn announce_commit(&mut self, node: NodeId) -> bool {
+        let Role::Leader(leader) = &mut self.role else { return false };
+        leader.peers.iter_mut().find(|peer| peer.id == node).map(|peer| peer.commit_notice_at = Time(0)).is_some()
+    }
+
+    /// Sets the commit index to `index`. On a leader, this frees capacity for new proposals.
+    pub(super) fn commit_up_to(&mut self, index: Index) {
+        if index > self.log.durable() {
+            base::mark!("raft: committed by the others before the own sync");
+        }
+        self.commit = index;
+        let Role::Leader(leader) = &mut self.role else { return };
+        while leader.uncommitted.front().is_some_and(|(uncommitted, _)| *uncommitted <= index) {
+            let (_, bytes) = leader.uncommitted.pop_front().expect("looked at");
+            leader.uncommitted_bytes -= bytes;
+        }
+    }
+
+    /// Recognises `from` as the leader of the current term. Returns false and stops this node if the term already has a different leader.
+    pub(super) fn accept_leader(&mut self, now: Time, from: NodeId) -> bool {
+        match &self.role {
+            Role::Leader(_) => {
+                self.halt(format!("node {from} also leads term {}", self.hard_state.term));
+                return false;
+            }
+            Role::Follower(Follower { leader: Some(leader), .. }) if *leader != from => {
+                self.halt(format!("nodes {leader} and {from} both lead term {}", self.hard_state.term));
+                return false;
+            }
+            Role::Follower(Follower { leader: Some(_), .. }) => self.reset_leader_timers(now),
+            Role::Follower(Follower { leader: None, .. }) => {
+                // The leader of this term has reconnected, so the verified match index remains valid.
+                let Role::Follower(follower) = &mut self.role else { unreachable!("just matched") };
+                follower.leader = Some(from);
+                self.reset_leader_timers(now);
+            }
+            Role::PreCandidate(_) | Role::Candidate(_) => self.follow(now, self.hard_state.term, Some(from)),
+        }
+        true
+    }
+
+    /// Follower: handles an AppendEntries from the leader of the current term.
+    pub(super) fn append_entries(&mut self, now: Time, from: NodeId, append: AppendEntries) {
+        self.follow_append(now, from, &append);
+        self.give_back(append.entries);
+    }
+
+    fn follow_append(&mut self, now: Time, from: NodeId, append: &AppendEntries) {
+        if !self.accept_leader(now, from) {
+            return;
+        }
+        self.receive_digest(append);
+        if !append.heartbeat {
+            match self.accept(now, append) {
+                Accepted::Matched(index) => self.note_matched(index),
+                Accepted::Rejected(hint) => {
+                    let Role::Follower(follower) = &mut self.role else { unreachable!("follows since above") };
+                    follower.reject = Some(hint);
+                }
+                Accepted::Refused => return,
+                Accepted::Impossible(what) => return self.halt(what),
+            }
+        }
+        let Role::Follower(follower) = &mut self.role else { unreachable!("follows since above") };
+        follower.has_timeout_now = false; // the leader is still leading
+        if !append.heartbeat {
+            (follower.leader_commit, follower.needs_snapshot) = (append.commit, false);
+        }
+        if append.round > follower.round {
+            follower.round = append.round;
+            follower.asked_span_us = follower.asked_span_us.max(append.lease_span_us);
+        }
+        // Never beyond what was verified against this leader (C-11, T-37).
+        let verified = sabotage!(CommitUnclamped, follower.matched, self.log.last().index);
+        self.commit = self.commit.max(append.commit.min(verified));
+        self.heard_commit = self.heard_commit.max(append.commit);
+        self.end_backoff_if_settled();
+        if append.lease_span_us > 0 {
+            self.store_lease_span();
+        }
+    }
+
+    pub(super) fn note_matched(&mut self, index: Index) {
+        let Role::Follower(follower) = &mut self.role else { unreachable!("only a follower accepts") };
+        follower.matched = follower.matched.max(index);
+        follower.reject = None;
+    }
+
+    /// Checks the previous entry, verifies the chain of all entries, and appends those that the log lacks. All checks run before the log is
+    /// changed.
+    fn accept(&mut self, now: Time, append: &AppendEntries) -> Accepted {
+        let previous = append.previous;
+        match self.log.term_at(previous.index) {
+            Some(term) if term == previous.term => {}
+            // Entries before the base are committed, as are all entries up to the commit index, so the leader's log matches that far.
+            None if previous.index < self.log.base().id.index => return Accepted::Matched(self.commit),
+            _ if previous.index <= self.commit => {
+                return Accepted::Impossible(format!("the leader's entry {previous:?} differs from a committed one"));
+            }
+            _ => {
+                let hint = self.log.last_at_most(previous.index, previous.term);
+                return Accepted::Rejected(RejectHint { rejected: previous.index, hint });
+            }
+        }
+        if self.log.chain_at(previous.index).is_some_and(|chain| chain != append.previous_chain) {
+            return Accepted::Impossible(format!("chains differ at {previous:?}: one of the logs is damaged"));
+        }
+        if !continues(append, self.hard_state.term) || !membership::are_valid(&append.entries) {
+            return Accepted::Refused;
+        }
+        match sabotage!(StaleAppendTruncates, self.first_new_entry(append), Ok(0)) {
+            Err(what) => Accepted::Impossible(what),
+            Ok(news) => {
+                self.take(now, append, news);
+                Accepted::Matched(Index(previous.index.0 + append.entries.len() as u64))
+            }
+        }
+    }
+
+    /// The position in `append.entries` of the first entry that the log lacks or that conflicts with it.
+    fn first_new_entry(&self, append: &AppendEntries) -> Result<usize, String> {
+        for (position, entry) in append.entries.iter().enumerate() {
+            let id = entry.header.id;
+            match self.log.term_at(id.index) {
+                Some(term) if term == id.term => {
+                    if self.log.chain_at(id.index).is_some_and(|chain| chain != entry.header.chain) {
+                        return Err(format!("chains differ at {id:?}: one of the logs is damaged"));
+                    }
+                }
+                Some(_) if id.index <= self.commit => return Err(format!("{id:?} would replace a committed entry")),
+                _ => return Ok(position),
+            }
+        }
+        Ok(append.entries.len())
+    }
+
+    /// Replaces conflicting entries and appends the rest. A stale message has no new entries and truncates nothing (T-35).
+    fn take(&mut self, now: Time, append: &AppendEntries, news: usize) {
+        let Some(first) = append.entries.get(news) else { return };
+        let before = news.checked_sub(1).map(|position| &append.entries[position].header);
+        if first.header.id.index <= self.log.last().index {
+            let previous =
+                Position { id: append.previous, chain: append.previous_chain, log_time: first.header.log_time };
+            self.log.truncate_after(before.map_or(previous, EntryHeader::position));
+        }
+        for entry in &append.entries[news..] {
+            self.log.push(entry.clone());
+        }
+        self.take_configurations(now, first.header.id.index.previous(), &append.entries[news..]);
+    }
+
+    /// Follower: builds at most one reply from its current state. The reply requires only the term to be durable (C-12).
+    pub(super) fn reply_to_leader(&mut self, now: Time) {
+        if self.durable_hard_state.term != self.hard_state.term {
+            return;
+        }
+        let durable = sabotage!(AckBeforeSync, self.log.durable(), self.log.last().index);
+        let (queue_us, sync_us) = self.disk_us;
+        let Role::Follower(follower) = &mut self.role else { return };
+        let Some(leader) = follower.leader else { return };
+        let matched = sabotage!(MatchAboveMatched, durable.min(follower.matched), durable);
+        let has_news = (follower.round, matched) != (follower.reported_round, follower.reported_matched);
+        if !std::mem::take(&mut follower.repeats_reply) && !has_news && follower.reject.is_none() {
+            return;
+        }
+        (follower.reported_round, follower.reported_matched) = (follower.round, matched);
+        let (round, reject) = (follower.round, follower.reject.take());
+        let asked_span_us = std::mem::take(&mut follower.asked_span_us);
+        let lease_span_us = self.promise(now, asked_span_us);
+        let (digest_index, digest) = self.digest_to_report().unwrap_or((Index(0), self.capacities.own as u64));
+        let reply = AppendReply { round, lease_span_us, matched, reject, digest_index, digest, queue_us, sync_us };
+        self.send(leader, Message::AppendReply(reply));
+    }
+
+    /// Sends an empty reply, from which the leader of an older term learns the current term (T-06, T-21).
+    pub(super) fn send_newer_term(&mut self, to: NodeId) {
+        let reply = AppendReply { round: Round(0), ..AppendReply::default() };
+        self.send(to, Message::AppendReply(reply));
+    }
+}
+
+/// The result of handling a non-heartbeat AppendEntries on a follower.
+enum Accepted {
+    /// The log matches the leader's up to this index.
+    Matched(Index),
+    /// The previous entry does not match.
+    Rejected(RejectHint),
+    /// No correct leader sends such a message. The message is dropped and the log is unchanged.
+    Refused,
+    /// A safety property is violated, and the node must stop.
+    Impossible(String),
+}
+
+/// Whether the entries are a valid continuation of the previous entry: there is no gap, the terms never decrease and never exceed the leader's
+/// term, and each chain value follows from the one before (C-8).
+fn continues(append: &AppendEntries, leader_term: Term) -> bool {
+    let (mut before, mut chain) = (append.previous, append.previous_chain);
+    append.entries.iter().all(|entry| {
+        let id = entry.header.id;
+        let fits = id.index == before.index.next() && id.term >= before.term && id.term <= leader_term;
+        let whole = fits && entry.header.chain == entry.header.chain_after(chain);
+        (before, chain) = (id, entry.header.chain);
+        whole
+    })
+}

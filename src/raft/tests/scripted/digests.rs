@@ -1,0 +1,168 @@
+//! Tests for detecting replicas whose states differ (C-43). Each test defines a node's state by the digest that it hands to the core.
+
+use protocol::message::{Capacity, Message};
+use protocol::{Index, NodeId};
+use raftkv_raft::Digest;
+
+use super::net::Net;
+use super::node::{ET, HB};
+
+/// A number of seconds that exceeds the timeout of a comparison.
+const PAST_COMPARISON_TIMEOUT_SECS: u64 = 11;
+
+/// Gives a node a digest for `index`, derived from the number `state`.
+fn keep(net: &mut Net, id: u32, index: u64, state: u64) {
+    net.call(id, |raft, _| raft.keep_digest(Index(index), Digest::new(state << 32)));
+}
+
+fn keep_all(net: &mut Net, index: u64, states: &[u64]) {
+    (0..).zip(states).for_each(|(id, state)| keep(net, id, index, *state));
+}
+
+fn equal(net: &Net) -> Vec<u64> {
+    net.ids().map(|id| net.raft(id).equal_index().0).collect()
+}
+
+fn stopped(net: &Net) -> Vec<u32> {
+    net.ids().filter(|id| net.node(*id).stop.is_some()).collect()
+}
+
+fn warnings(net: &mut Net, id: u32) -> Vec<String> {
+    net.raft_mut(id).take_warnings().collect()
+}
+
+#[test]
+fn equal_nodes_learn_that_they_are_c43() {
+    let mut net = Net::led(5);
+    keep_all(&mut net, 64, &[7; 5]);
+    net.run(HB.times(4));
+    assert_eq!(equal(&net), [64; 5]);
+    keep_all(&mut net, 128, &[8; 5]);
+    net.run(HB.times(4));
+    assert_eq!((equal(&net), stopped(&net)), (vec![128; 5], vec![]));
+}
+
+#[test]
+fn a_node_that_differs_from_the_majority_stops_and_names_the_index_c43() {
+    for wrong in 0..3 {
+        let mut net = Net::led(3);
+        keep_all(&mut net, 64, &[7; 3]);
+        net.run(HB.times(4));
+        let mut states = [8; 3];
+        states[wrong as usize] = 9;
+        keep_all(&mut net, 128, &states);
+        net.run(HB.times(4));
+        assert_eq!((stopped(&net), net.raft(wrong).diverged_index()), (vec![wrong], Some(Index(128))));
+        let text = net.node(wrong).stop.as_ref().expect("it stopped");
+        assert!(text.contains("at index 128 (") && text.contains("at index 64 they were equal"), "{text}");
+        // The majority continues even if the stopped node was its leader.
+        net.crash(wrong);
+        net.run(ET.times(4));
+        let leader = net.leader().expect("a majority is left");
+        net.propose(leader, "x").expect("it leads");
+        net.run(HB.times(2));
+        assert_eq!((net.commit(leader), stopped(&net)), (net.last_index(leader).0, vec![wrong]));
+    }
+}
+
+#[test]
+fn without_a_majority_nobody_is_stopped_c43() {
+    // All three report different digests, so the result is known at once.
+    let mut net = Net::led(3);
+    keep_all(&mut net, 64, &[7, 8, 9]);
+    net.run(HB.times(4));
+    assert_eq!((stopped(&net), net.raft(0).undecided_comparisons()), (vec![], 1));
+    let said = warnings(&mut net, 0);
+    assert!(said.len() == 1 && said[0].contains("differ at index 64") && said[0].contains("node 2 has"), "{said:?}");
+
+    // Two differ and the third is silent. The warning comes with the next comparison, after the timeout.
+    let mut net = Net::led(3);
+    net.crash(2);
+    keep(&mut net, 0, 64, 7);
+    keep(&mut net, 1, 64, 8);
+    net.run(HB.times(4));
+    assert!(warnings(&mut net, 0).is_empty());
+    keep(&mut net, 0, 128, 7);
+    keep(&mut net, 1, 128, 8);
+    net.run(base::time::Span::secs(PAST_COMPARISON_TIMEOUT_SECS));
+    assert_eq!((stopped(&net), warnings(&mut net, 0).len()), (vec![], 1));
+    // The third node's digest breaks the tie.
+    net.restart(2);
+    keep(&mut net, 2, 128, 8);
+    net.run(HB.times(4));
+    assert_eq!(stopped(&net), [0]);
+}
+
+#[test]
+fn a_lagging_node_is_compared_once_it_catches_up_c43() {
+    let mut net = Net::led(3);
+    for index in [64, 128, 192] {
+        keep(&mut net, 0, index, index);
+        keep(&mut net, 1, index, index);
+        net.run(HB.times(4));
+    }
+    assert_eq!(equal(&net), [192, 192, 0]);
+    keep(&mut net, 2, 64, 1);
+    assert_eq!(stopped(&net), [2], "by the first verdict that it heard");
+}
+
+/// A node is not compared at indexes that it skipped by installing another node's snapshot.
+#[test]
+fn only_the_own_state_is_compared_c43() {
+    let mut net = Net::led(3);
+    keep(&mut net, 0, 64, 7);
+    keep(&mut net, 1, 64, 7);
+    net.run(HB.times(4));
+    // This node's state came from a snapshot, so its first digest is for an index after the one that was compared.
+    keep(&mut net, 2, 128, 8);
+    assert!(stopped(&net).is_empty());
+}
+
+/// Versions without state digests send 0 in the digest fields. For their sake, a reply that reports free space carries no digest index.
+#[test]
+fn older_versions_are_left_alone_c43() {
+    let has_digest = |message: &Message| match message {
+        Message::AppendEntries(append) => append.digest_index > Index(0),
+        Message::AppendReply(reply) => reply.digest_index > Index(0),
+        _ => false,
+    };
+    // The leader runs an old version, so it keeps no digests and requests none.
+    let mut net = Net::led(3);
+    keep(&mut net, 1, 64, 7);
+    keep(&mut net, 2, 64, 8);
+    net.run(HB.times(4));
+    assert!(!net.sent.iter().any(|envelope| has_digest(&envelope.message)));
+    // Two of three nodes run an old version and never answer, and one node is not a majority.
+    let mut net = Net::led(3);
+    for index in [64, 128] {
+        keep(&mut net, 0, index, 7);
+        net.run(base::time::Span::secs(PAST_COMPARISON_TIMEOUT_SECS));
+    }
+    assert_eq!((equal(&net), stopped(&net), warnings(&mut net, 0).len()), (vec![0; 3], vec![], 0));
+}
+
+#[test]
+fn a_follower_reports_its_free_space_as_well_as_its_digest_c43() {
+    let mut net = Net::led(3);
+    keep(&mut net, 0, 64, 7);
+    keep(&mut net, 1, 64, 8);
+    net.crash(2);
+    net.run(HB);
+    // No majority agrees yet: node 1 has answered, and the leader keeps asking node 2.
+    net.raft_mut(1).set_capacity(Capacity::Removals);
+    net.run(ET.times(2));
+    assert_eq!(
+        net.raft(0).capacity(),
+        Capacity::Removals,
+        "node 2 is silent, so node 1 and the leader are the majority"
+    );
+    let mut replies = net.sent.iter().filter(|envelope| envelope.from == NodeId(1)).filter_map(|envelope| {
+        if let Message::AppendReply(reply) = &envelope.message {
+            Some(*reply)
+        } else {
+            None
+        }
+    });
+    assert!(replies.clone().any(|reply| reply.digest_index == Index(64) && reply.capacity() == Capacity::Enough));
+    assert!(replies.any(|reply| reply.capacity() == Capacity::Removals));
+}

@@ -1,0 +1,161 @@
+//! Errors of snapshot operations.
+
+use std::path::{Path, PathBuf};
+use std::{fmt, io};
+
+use base::disk::Failed;
+use base::exit;
+use kv::snapshot::{Damaged, NewerFormat, Reason};
+use protocol::{ClusterId, Index};
+
+/// An error in taking, receiving or loading a snapshot. None of these errors affects the state machine or the log.
+#[derive(Debug)]
+pub enum SnapshotError {
+    /// A file operation failed. A failed sync is not retried, and the file is discarded (C-6).
+    Disk(Failed),
+    /// The file is not a valid snapshot.
+    Damaged { path: PathBuf, damaged: Damaged },
+    /// The file is from a newer raftkv. It may be intact, so it is never set aside.
+    Newer { path: PathBuf, format: NewerFormat },
+    /// The snapshot belongs to another cluster.
+    Foreign { path: PathBuf, cluster: ClusterId, expected: ClusterId },
+    /// The received snapshot does not match the offer.
+    NotAsOffered {
+        /// The property that differs.
+        what: &'static str,
+    },
+    /// There is no such snapshot, or it was replaced by newer ones.
+    Missing,
+    /// The keys do not fit into the `memory` of the process, which needs `missing` bytes more.
+    TooLarge { index: Index, memory: u64, missing: u64 },
+}
+
+impl SnapshotError {
+    /// The exit code to use if this error prevents a server from starting.
+    pub fn exit_code(&self) -> i32 {
+        match self {
+            SnapshotError::Disk(_) => exit::IO,
+            SnapshotError::Damaged { .. }
+            | SnapshotError::Newer { .. }
+            | SnapshotError::Foreign { .. }
+            | SnapshotError::TooLarge { .. } => exit::REFUSED,
+            SnapshotError::NotAsOffered { .. } | SnapshotError::Missing => exit::IMPOSSIBLE,
+        }
+    }
+
+    /// The machine-readable error code and the exit code of a command that fails with this error.
+    pub fn code(&self) -> (&'static str, u8) {
+        match self {
+            SnapshotError::Damaged { .. } | SnapshotError::Foreign { .. } => ("DAMAGED", 9),
+            SnapshotError::Newer { .. } => exit::NEWER_FORMAT,
+            _ if self.is_no_space() => ("NO_SPACE", 8),
+            _ => ("LOCAL", 1),
+        }
+    }
+
+    /// Advice for a user who passed the file on the command line.
+    pub fn hint(&self) -> &'static str {
+        let damaged = match self {
+            SnapshotError::Damaged { damaged, .. } => damaged,
+            SnapshotError::Newer { .. } => return exit::NEWER_FORMAT_HINT,
+            _ => return "see the system's message above",
+        };
+        match damaged.reason {
+            Reason::Compressed("gzip") => {
+                "decompress it first: `gunzip FILE`, or `gunzip -c FILE | raftkv snapshot restore -`"
+            }
+            Reason::Compressed(_) => "decompress it first",
+            Reason::NotASnapshot => {
+                "`raftkv snapshot save` writes such files, and `raftkv import` reads what `export` wrote"
+            }
+            Reason::Truncated => {
+                "if the file was copied, copy it again; otherwise try an older snapshot, or one from another node"
+            }
+            _ => "try an older snapshot, or one from another node",
+        }
+    }
+
+    /// Whether the disk was full.
+    pub fn is_no_space(&self) -> bool {
+        matches!(self, SnapshotError::Disk(failed) if failed.is_full())
+    }
+
+    /// Whether the file is damaged or unreadable, in which case another snapshot may be usable.
+    pub fn is_corruption(&self) -> bool {
+        match self {
+            SnapshotError::Damaged { .. } => true,
+            SnapshotError::Disk(failed) => failed.operation == READ && !failed.is_full(),
+            _ => false,
+        }
+    }
+
+    /// Whether a file is missing, for example because an operator has removed it.
+    pub fn is_not_found(&self) -> bool {
+        matches!(self, SnapshotError::Disk(failed) if failed.source.kind() == io::ErrorKind::NotFound)
+    }
+
+    /// To be used as `.map_err(SnapshotError::io("sync", path))`.
+    pub(super) fn io<'a>(operation: &'static str, path: &'a Path) -> impl FnOnce(io::Error) -> SnapshotError + 'a {
+        move |source| SnapshotError::Disk(Failed::to(operation, path)(source))
+    }
+
+    /// Classifies an error of the decoder.
+    pub(super) fn damaged(path: &Path, damaged: Damaged) -> SnapshotError {
+        let path = path.to_owned();
+        match damaged.reason {
+            Reason::Newer(format) => SnapshotError::Newer { path, format },
+            _ => SnapshotError::Damaged { path, damaged },
+        }
+    }
+}
+
+/// The name of the read operation, which is the one that fails on bad sectors.
+pub(super) const READ: &str = "read";
+
+impl fmt::Display for SnapshotError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            SnapshotError::Disk(failed) => failed.fmt(f),
+            SnapshotError::Damaged { path, damaged } => {
+                write!(f, "{} is not a good snapshot: {damaged}", path.display())
+            }
+            SnapshotError::Newer { path, format } => {
+                write!(f, "{} was written by a newer raftkv: {format}", path.display())
+            }
+            SnapshotError::Foreign { path, cluster, expected } => write!(
+                f,
+                "{} is a snapshot of cluster {:016x}, not of {:016x}: it does not belong here",
+                path.display(),
+                cluster.0,
+                expected.0
+            ),
+            SnapshotError::NotAsOffered { what } => {
+                write!(f, "the {what} of the received snapshot does not match the offer")
+            }
+            SnapshotError::Missing => write!(f, "there is no such snapshot anymore"),
+            SnapshotError::TooLarge { index, memory, missing } => write!(
+                f,
+                "this node cannot hold the snapshot at index {index} in its {} MiB of memory: start it with at least {} MiB more. Its \
+                 data directory is intact",
+                memory >> 20,
+                missing >> 20
+            ),
+        }
+    }
+}
+
+impl From<Failed> for SnapshotError {
+    fn from(failed: Failed) -> Self {
+        SnapshotError::Disk(failed)
+    }
+}
+
+impl std::error::Error for SnapshotError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        match self {
+            SnapshotError::Disk(failed) => Some(failed),
+            SnapshotError::Damaged { damaged, .. } => Some(damaged),
+            _ => None,
+        }
+    }
+}

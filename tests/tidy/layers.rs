@@ -1,0 +1,126 @@
+//! Checks the rules of the layers that cargo cannot enforce: the order of the modules inside a crate, which code is
+//! pure, and where `unsafe` may stand. The manifests decide which crate may use which.
+
+use crate::sources::{is_word, shipped, Line};
+
+/// The layers inside a crate, from the lowest. A module may import only from the layers before its own.
+const LAYERS: &[(&str, &[&[&str]])] = &[
+    (
+        "src/base/",
+        &[
+            &["account", "limits", "marks", "random", "seccomp", "time"],
+            &["bucket", "disk", "mailbox", "metrics", "pool"],
+            &["exit"],
+        ],
+    ),
+    ("src/storage/", &[&["limits"], &["snapshot", "space", "wal"]]),
+    ("src/engine/", &[&["limits"], &["audit", "replica"], &["node", "slow"], &["service"]]),
+    ("src/datadir/", &[&["data_directory", "limits"], &["restore"], &["inspect", "layout"], &["recover"], &["enrol"]]),
+    ("src/server/", &[&["background", "limits", "supervisor"], &["logging"], &["net", "system"], &["runtime"]]),
+];
+
+/// The modules that belong to no layer: a crate's root, and the planted bugs, which any module may use.
+const UNLAYERED: &[&str] = &["lib", "sabotage"];
+
+/// The code that uses no thread, clock, socket or file, and so may name nothing in [`IMPURE`].
+const PURE: &[&str] = &[
+    "protocol/",
+    "src/base/limits",
+    "src/base/random.rs",
+    "src/engine/",
+    "src/front/",
+    "src/health/",
+    "src/kv/",
+    "src/raft/",
+    "src/storage/wal/record.rs",
+];
+const IMPURE: &[&str] =
+    &["std::fs", "std::net", "std::time::Instant", "std::time::SystemTime", "std::thread", "std::env"];
+
+/// The paths that may hold `unsafe`, and why.
+const UNSAFE: &[(&str, &str)] = &[
+    ("src/base/disk/", "maps, mincore, O_DIRECT alignment"),
+    ("src/base/mailbox", "batches that change owner"),
+    ("src/base/pool/", "slabs"),
+    ("src/base/seccomp.rs", "a child process that tries a call"),
+    ("src/kv/", "the skip list"),
+    ("src/storage/wal/segment.rs", "the mapped segment"),
+    ("src/server/system.rs", "signals, socket options"),
+    ("src/server/logging/", "signals"),
+    ("src/notation/environment.rs", "removing variables before there are threads"),
+    ("tools/cli/src/", "child processes, terminals"),
+    ("bench/generator/src/", "storage measurements, signals, CPU times"),
+    ("bench/src/stores/program.rs", "child processes"),
+];
+
+/// Fails with all shipped lines under `paths` that break a rule.
+#[track_caller]
+fn assert_no_line(paths: &[&str], rule: &str, breaks_rule: impl Fn(&Line) -> bool) {
+    let lines = paths.iter().flat_map(|path| shipped(path));
+    let wrong: Vec<String> = lines.filter(|line| breaks_rule(line)).map(Line::to_string).collect();
+    assert!(wrong.is_empty(), "{rule}:\n{}", wrong.join("\n"));
+}
+
+fn first_word(text: &str) -> &str {
+    text.trim_start().split(|c| !is_word(c)).next().unwrap_or_default()
+}
+
+/// The modules of its own crate that a line names, as `crate::a` or `crate::{a, b}`.
+fn imported_modules(code: &str) -> Vec<&str> {
+    let mut modules = Vec::new();
+    for path in code.split("crate::").skip(1) {
+        match path.strip_prefix('{') {
+            Some(list) => modules.extend(list.split(',').map(first_word)),
+            None => modules.push(first_word(path)),
+        }
+    }
+    modules
+}
+
+#[test]
+fn no_module_imports_upward_or_sideways() {
+    for (folder, layers) in LAYERS {
+        let layer_of = |module: &str| layers.iter().position(|layer| layer.contains(&module));
+        assert_no_line(&[folder], "a module may import only from lower layers", |line| {
+            let module = first_word(&line.file[folder.len()..]);
+            if UNLAYERED.contains(&module) {
+                return false;
+            }
+            let own = layer_of(module).unwrap_or_else(|| panic!("add {folder}{module} to LAYERS"));
+            imported_modules(&line.code).into_iter().any(|other| other != module && layer_of(other) >= Some(own))
+        });
+    }
+}
+
+#[test]
+fn the_import_check_sees_each_form_of_import() {
+    assert_eq!(imported_modules("use crate::runtime::Io;"), ["runtime"]);
+    assert_eq!(imported_modules("use crate::{wal::Wal, space};"), ["wal", "space"]);
+    assert_eq!(imported_modules("crate::net::dial(crate::limits::PORT)"), ["net", "limits"]);
+}
+
+#[test]
+fn pure_modules_have_no_clock_thread_socket_or_file() {
+    assert_no_line(PURE, "pure code takes time and I/O as arguments", |line| line.names_any(IMPURE));
+}
+
+#[test]
+fn the_engine_names_no_client_protocol() {
+    let crates = ["src/base/", "src/raft/", "src/kv/", "src/storage/", "src/engine/"];
+    let names = ["redis", "Redis", "RESP", "RequestHeader", "ReplyBody", "ReplyHeader", "Incoming", "request::Request"];
+    assert_no_line(&crates, "client protocols belong in `front`", |line| line.names_any(&names));
+}
+
+#[test]
+fn only_the_engine_decides_who_may_read_c61() {
+    assert_no_line(&["src/front/", "src/server/"], "ask `Caller::may_read`", |line| line.names_any(&["Rights::READ"]));
+}
+
+#[test]
+fn unsafe_stays_in_the_modules_that_need_it() {
+    assert_no_line(&[""], "`unsafe` may stand only in the paths of UNSAFE", |line| {
+        // etcd has a flag `unsafe-no-fsync`.
+        let is_unsafe = line.code.split(|c| !is_word(c) && c != '-').any(|word| word == "unsafe");
+        is_unsafe && !UNSAFE.iter().any(|(path, _)| line.file.starts_with(path))
+    });
+}
