@@ -6,6 +6,7 @@
 mod commands;
 mod etcd;
 mod identity;
+pub mod limits;
 mod listen;
 mod logging;
 mod machine;
@@ -20,9 +21,9 @@ mod value;
 use std::fmt;
 use std::time::{Duration, Instant};
 
+use base::exit;
 use base::limits::memory::Budgets;
 use base::time::Span;
-use base::{exit, limits};
 use notation::{conflict, plain};
 pub use notation::{Millis, Peers, Size};
 use protocol::format::Member;
@@ -144,7 +145,7 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
     let memory = diagnostics::memory_limit();
     // The standard library takes the CPU affinity and the control group's quota into account.
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let io_threads = settings.io_threads.unwrap_or_else(|| limits::memory::default_io_threads(cores, memory));
+    let io_threads = settings.io_threads.unwrap_or_else(|| base::limits::memory::default_io_threads(cores, memory));
     let snapshot_rate = settings.snapshot_bytes_per_second.and_then(|rate| rate.0);
     let tls = tls::load(typed, id, &members, &mut warnings)?;
     let redis = listen::redis(typed, &mut warnings)?;
@@ -153,9 +154,9 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
     let bcrypt_cost = settings.bcrypt_cost.unwrap_or(front::etcd::limits::BCRYPT_COST);
     let operations = settings.etcd_operations_max.unwrap_or(front::etcd::limits::OPERATIONS_MAX as u32);
     let request = settings.etcd_request_bytes_max.unwrap_or(Size(front::etcd::limits::WRITE_BYTES_MAX as u64));
-    let pool_bytes = size(typed, "pool-bytes", settings.pool_bytes, limits::POOL_BYTES)?;
-    let client_bytes = size(typed, "client-bytes", settings.client_bytes, limits::memory::CLIENT_BYTES)?;
-    let shape = limits::memory::Shape { io_threads, client_bytes: settings.client_bytes.map(|_| client_bytes) };
+    let pool_bytes = size(typed, "pool-bytes", settings.pool_bytes, base::limits::POOL_BYTES)?;
+    let client_bytes = size(typed, "client-bytes", settings.client_bytes, base::limits::memory::CLIENT_BYTES)?;
+    let shape = base::limits::memory::Shape { io_threads, client_bytes: settings.client_bytes.map(|_| client_bytes) };
     let budgets = memory.map_or(Budgets { shape, ..Budgets::UNLIMITED }, |memory| Budgets::within(memory, shape));
     let credits = settings.credits.unwrap_or(budgets.credits);
     let sized_by_memory = [
@@ -169,15 +170,15 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
         warnings.push(format!("{name} is more than half of the memory; clients get {mib} MiB"));
     }
     let state_bytes_max = Some(quota(typed, budgets.state, &mut warnings));
-    let state_bytes_max = size(typed, "state-bytes-max", state_bytes_max, limits::STATE_BYTES)?;
+    let state_bytes_max = size(typed, "state-bytes-max", state_bytes_max, base::limits::STATE_BYTES)?;
     let state_bytes_range = match settings.state_bytes_max {
         None => 0..=u64::MAX,
         Some(Size(quota)) if typed.is_etcds("state-bytes-max") => 0..=quota,
         Some(_) => state_bytes_max..=state_bytes_max,
     };
     let history_bytes_max =
-        settings.history_bytes_max.or(Some(Size((state_bytes_max / 4).min(limits::HISTORY_BYTES.default))));
-    let history_bytes_max = size(typed, "history-bytes-max", history_bytes_max, limits::HISTORY_BYTES)?;
+        settings.history_bytes_max.or(Some(Size((state_bytes_max / 4).min(engine::limits::HISTORY_BYTES.default))));
+    let history_bytes_max = size(typed, "history-bytes-max", history_bytes_max, engine::limits::HISTORY_BYTES)?;
     // An explicit size is a hard limit, unless an age is set too.
     let default_age = Millis(if settings.history_bytes_max.is_some() { 0 } else { limits::HISTORY_MIN_AGE_MS });
     let history_min_age = settings.history_min_age.unwrap_or(default_age);
@@ -231,7 +232,12 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
         history_bytes_max,
         history_min_age: Span::millis(bounded(typed, "history-min-age", history_min_age, history_min_age.0)?.0),
         archives: settings.archives.clone().map_or_else(Vec::new, |names| names.0),
-        snapshot_log_bytes: size(typed, "snapshot-log-bytes", settings.snapshot_log_bytes, limits::SNAPSHOT_LOG_BYTES)?,
+        snapshot_log_bytes: size(
+            typed,
+            "snapshot-log-bytes",
+            settings.snapshot_log_bytes,
+            base::limits::SNAPSHOT_LOG_BYTES,
+        )?,
         snapshot_bytes_per_second: snapshot_rate
             .map(|rate| bounded(typed, "snapshot-bytes-per-second", rate, rate.0).map(|Size(bytes)| bytes))
             .transpose()?,
@@ -310,16 +316,20 @@ fn members(id: NodeId, typed: &MergedSettings, warnings: &mut Vec<String>) -> Re
 
 fn check_members(id: NodeId, typed: &MergedSettings, members: &[Member]) -> Result<(), ConfigError> {
     let peers = if typed.settings.peers.is_some() { typed.name("peers") } else { "this node".to_owned() };
-    if members.len() > limits::MEMBERS_MAX {
-        return refuse(format!("{peers} names {} members; the maximum is {}", members.len(), limits::MEMBERS_MAX));
+    if members.len() > base::limits::MEMBERS_MAX {
+        return refuse(format!(
+            "{peers} names {} members; the maximum is {}",
+            members.len(),
+            base::limits::MEMBERS_MAX
+        ));
     }
     // The usual flags for a single etcd in a container advertise the wildcard address.
     let is_single_etcd = typed.etcd.is_some() && members.len() == 1;
     if let Some(what) = conflict(members).filter(|_| !is_single_etcd) {
         return refuse(format!("{peers} {what}"));
     }
-    if let Some(far) = members.iter().find(|member| member.id.0 > limits::NODE_ID_MAX) {
-        return refuse(format!("node {} is beyond the highest possible id, {}", far.id, limits::NODE_ID_MAX));
+    if let Some(far) = members.iter().find(|member| member.id.0 > engine::limits::NODE_ID_MAX) {
+        return refuse(format!("node {} is beyond the highest possible id, {}", far.id, engine::limits::NODE_ID_MAX));
     }
     if !members.iter().any(|member| member.id == id) {
         let named: Vec<String> = members.iter().map(|member| member.id.to_string()).collect();
@@ -351,7 +361,7 @@ fn check_advertised(
 /// Checks the election timeout against the heartbeat interval and the longest request deadline. Returns the election timeout and
 /// the heartbeat interval.
 fn timeouts(typed: &MergedSettings, warnings: &mut Vec<String>) -> Result<(Span, Span), ConfigError> {
-    let (default_election, default_heartbeat) = (limits::ELECTION_TIMEOUT_MIN_MS, limits::HEARTBEAT_MS);
+    let (default_election, default_heartbeat) = (base::limits::ELECTION_TIMEOUT_MIN_MS, base::limits::HEARTBEAT_MS);
     let election = typed.settings.election_timeout.unwrap_or(Millis(default_election));
     let heartbeat = typed.settings.heartbeat.unwrap_or(Millis(default_heartbeat));
     bounded(typed, "heartbeat", heartbeat, heartbeat.0)?;
@@ -365,7 +375,7 @@ fn timeouts(typed: &MergedSettings, warnings: &mut Vec<String>) -> Result<(Span,
             Millis(heartbeat.0 * 3)
         ));
     }
-    let deadline = Millis(limits::REQUEST_DEADLINE_MS_MAX);
+    let deadline = Millis(engine::limits::REQUEST_DEADLINE_MS_MAX);
     if election.0 * 2 > deadline.0 {
         warnings.push(format!(
             "{} {election}: replacing an unresponsive leader can take twice this time, which exceeds the longest request deadline ({deadline})",
@@ -387,13 +397,13 @@ fn replace_lost_after(typed: &MergedSettings) -> Result<Option<Span>, ConfigErro
 fn requests(typed: &MergedSettings) -> Result<RequestConfig, ConfigError> {
     let settings = &typed.settings;
     let slow_after =
-        match settings.slow_request.unwrap_or(OptionalTimeout::For(Millis(limits::floods::SLOW_REQUEST_MS))) {
+        match settings.slow_request.unwrap_or(OptionalTimeout::For(Millis(engine::limits::SLOW_REQUEST_MS))) {
             OptionalTimeout::Never => None,
             OptionalTimeout::For(time) => Some(Span::millis(bounded(typed, "slow-request", time, time.0)?.0)),
         };
     let rate_limits = settings.client_limits.clone().unwrap_or_default().0;
-    if rate_limits.len() > limits::floods::RATE_LIMITS_MAX {
-        let (name, most) = (typed.name("client-limits"), limits::floods::RATE_LIMITS_MAX);
+    if rate_limits.len() > front::limits::RATE_LIMITS_MAX {
+        let (name, most) = (typed.name("client-limits"), front::limits::RATE_LIMITS_MAX);
         return refuse(format!(
             "{name} has more than {most} limits; `user=*` and `address=*` cover many clients at once"
         ));
@@ -403,16 +413,16 @@ fn requests(typed: &MergedSettings) -> Result<RequestConfig, ConfigError> {
 
 /// Returns the segment size, rounded up to whole pages. A segment must hold the largest entry plus the headers.
 fn segment_bytes(typed: &MergedSettings, key_bytes_max: usize, value_bytes_max: usize) -> Result<u64, ConfigError> {
-    let bytes = size(typed, "segment-bytes", typed.settings.segment_bytes, limits::SEGMENT_BYTES)?;
+    let bytes = size(typed, "segment-bytes", typed.settings.segment_bytes, base::limits::SEGMENT_BYTES)?;
     let bytes = bytes.next_multiple_of(4096);
-    let least = limits::segment_bytes_min(key_bytes_max, value_bytes_max);
+    let least = base::limits::segment_bytes_min(key_bytes_max, value_bytes_max);
     if bytes < least {
         return refuse(format!(
             "{} {} cannot hold the largest entry; it must be at least {}: the longest key, the longest value and {}",
             typed.name("segment-bytes"),
             Size(bytes),
             Size(least),
-            Size(limits::SEGMENT_BYTES.min)
+            Size(base::limits::SEGMENT_BYTES.min)
         ));
     }
     Ok(bytes)
@@ -422,7 +432,7 @@ fn size(
     typed: &MergedSettings,
     key: &str,
     given: Option<Size>,
-    limits: limits::SizeLimits,
+    limits: base::limits::SizeLimits,
 ) -> Result<u64, ConfigError> {
     let size = given.unwrap_or(Size(limits.default));
     bounded(typed, key, size, size.0).map(|Size(bytes)| bytes)

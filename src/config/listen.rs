@@ -2,7 +2,6 @@
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
-use base::limits;
 use base::time::Span;
 use client::Address;
 use notation::{items, plain, Millis};
@@ -15,6 +14,7 @@ use raftkv::runtime::{AdminListen, RedisConfig};
 use super::machine::{find_routes, is_local, look_up, Route};
 use super::source::MergedSettings;
 use super::{bounded, refuse, tls, ConfigError, Listen, Settings};
+use crate::limits;
 
 pub(super) struct ListenAddresses {
     pub(super) client: ListenAt,

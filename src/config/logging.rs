@@ -4,7 +4,6 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use base::limits;
 use log::LevelFilter;
 use notation::{plain, unquoted, Notation, ParseError, Size};
 use protocol::NodeId;
@@ -12,6 +11,7 @@ use raftkv::logging::{parse_level, FilterError, Form, Options, Output, PatternEr
 
 use super::source::MergedSettings;
 use super::{paths, refuse, ConfigError};
+use crate::limits;
 
 /// A list of sinks and their options, separated by commas or semicolons. Each sink starts with `console` or `file=PATH`, optionally
 /// followed by `level=LEVEL` and `json`. Files also accept `rotate=SIZE`, `rotate=hour`, `rotate=day`, `keep=N` and `gzip`.
@@ -171,7 +171,7 @@ impl fmt::Display for LogSinks {
                 Rotation::Hour => f.write_str(",rotate=hour")?,
                 Rotation::Day => f.write_str(",rotate=day")?,
             }
-            if *keep != limits::LOG_FILES_KEPT {
+            if *keep != raftkv::limits::LOG_FILES_KEPT {
                 write!(f, ",keep={keep}")?;
             }
             if *compress {
@@ -205,7 +205,7 @@ mod tests {
         assert_eq!(sinks.len(), 3);
         assert_eq!(sinks[0], Sink { level: LevelFilter::Warn, ..Sink::console() });
         assert_eq!(sinks[1].output, file("a-7.log", Rotation::Size(1 << 20), 3, true));
-        assert_eq!(sinks[2].output, file("b.log", Rotation::Day, limits::LOG_FILES_KEPT, false));
+        assert_eq!(sinks[2].output, file("b.log", Rotation::Day, raftkv::limits::LOG_FILES_KEPT, false));
         assert_eq!((sinks[2].level, sinks[2].form), (LevelFilter::Debug, Form::Json));
         let list = "log-sinks = [\"console,level=warn\", \"file=a-{id}.log,rotate=1MiB,keep=3,gzip\", \
                     \"file=b.log,level=debug,json,rotate=day\"]";

@@ -89,7 +89,7 @@ fn ask_each<'a, T: Send + 'static>(
     let mut timeout = Duration::MAX;
     while let Ok((position, answer)) = receiver.recv_timeout(timeout) {
         if suffices(&answer) {
-            timeout = Duration::from_millis(base::limits::PEER_LOOKUP_MS);
+            timeout = Duration::from_millis(raftkv::limits::PEER_LOOKUP_MS);
         }
         answers.insert(position, answer);
     }

@@ -263,8 +263,8 @@ fn an_even_number_of_members_is_warned_about() {
 fn one_node_needs_no_peers() {
     let config = typed(&["--id", "2", "--data", "d"]).expect("valid");
     assert_eq!(config.members.len(), 1);
-    assert_eq!(config.listen_client.to_string(), format!("127.0.0.1:{}", limits::BASE_PORT + 20));
-    assert_eq!(config.listen_peer.to_string(), format!("127.0.0.1:{}", limits::BASE_PORT + 21));
+    assert_eq!(config.listen_client.to_string(), format!("127.0.0.1:{}", crate::limits::BASE_PORT + 20));
+    assert_eq!(config.listen_peer.to_string(), format!("127.0.0.1:{}", crate::limits::BASE_PORT + 21));
 }
 
 /// An out-of-range error states the bounds, however large the value is and whichever source it came from.

@@ -2,11 +2,13 @@
 
 use std::fmt;
 
-use base::limits::{self, SizeLimits};
+use base::limits::SizeLimits;
 use clap::builder::TypedValueParser;
 use notation::{items, plain, truth, variable_or_flag, Millis, Notation, ParseError, Size};
 use protocol::password::BCRYPT_COSTS;
 use raftkv::runtime::ReadsBy;
+
+use crate::limits;
 
 /// The value of the `id` setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,15 +50,17 @@ impl Bounds {
         let things = |min: u64, max: u64, name| Some(Bounds { min, max, unit: Unit::Count(name) });
         let bytes = |limits: SizeLimits| Some(Bounds { min: limits.min, max: limits.max, unit: Unit::Bytes });
         match key {
-            "id" => things(0, limits::NODE_ID_MAX.into(), ""),
-            "io-threads" => things(1, limits::IO_THREADS_MAX.into(), " threads"),
+            "id" => things(0, engine::limits::NODE_ID_MAX.into(), ""),
+            "io-threads" => things(1, base::limits::IO_THREADS_MAX.into(), " threads"),
             "credits" => things(limits::CREDITS_MIN.into(), limits::CREDITS_MAX.into(), " requests"),
             "bcrypt-cost" => things((*BCRYPT_COSTS.start()).into(), (*BCRYPT_COSTS.end()).into(), ""),
             "election-timeout" | "heartbeat" => {
                 Some(Bounds { min: 1, max: limits::ELECTION_TIMEOUT_MS_MAX, unit: Unit::Millis })
             }
             // This also limits how long a read waits for its read permit, even while there is a leader.
-            "redis-leader-wait" => Some(Bounds { min: 100, max: limits::REQUEST_DEADLINE_MS_MAX, unit: Unit::Millis }),
+            "redis-leader-wait" => {
+                Some(Bounds { min: 100, max: engine::limits::REQUEST_DEADLINE_MS_MAX, unit: Unit::Millis })
+            }
             "slow-request" => Some(Bounds { min: 0, max: 3_600_000, unit: Unit::Millis }),
             "etcd-progress-interval" => Some(Bounds { min: 1_000, max: 3_600_000, unit: Unit::Millis }),
             "etcd-operations-max" => things(1, protocol::transaction::STEPS_MAX as u64, " operations"),
@@ -69,15 +73,15 @@ impl Bounds {
                 max: limits::REPLACE_LOST_DISK_MS_MAX,
                 unit: Unit::Millis,
             }),
-            "segment-bytes" => bytes(limits::SEGMENT_BYTES),
+            "segment-bytes" => bytes(base::limits::SEGMENT_BYTES),
             "key-bytes-max" => bytes(limits::KEY_BYTES),
             "value-bytes-max" => bytes(limits::VALUE_BYTES),
-            "client-bytes" => bytes(limits::memory::CLIENT_BYTES),
-            "pool-bytes" => bytes(limits::POOL_BYTES),
-            "state-bytes-max" => bytes(limits::STATE_BYTES),
-            "history-bytes-max" => bytes(limits::HISTORY_BYTES),
-            "snapshot-log-bytes" => bytes(limits::SNAPSHOT_LOG_BYTES),
-            "snapshot-bytes-per-second" => bytes(limits::SNAPSHOT_BYTES_PER_SECOND),
+            "client-bytes" => bytes(base::limits::memory::CLIENT_BYTES),
+            "pool-bytes" => bytes(base::limits::POOL_BYTES),
+            "state-bytes-max" => bytes(base::limits::STATE_BYTES),
+            "history-bytes-max" => bytes(engine::limits::HISTORY_BYTES),
+            "snapshot-log-bytes" => bytes(base::limits::SNAPSHOT_LOG_BYTES),
+            "snapshot-bytes-per-second" => bytes(engine::limits::SNAPSHOT_BYTES_PER_SECOND),
             _ => None,
         }
     }

@@ -14,9 +14,9 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use base::disk::{Disk, Failed};
-use base::limits::RESTORE_REVISIONS_SKIPPED;
 use notation::quoted;
 use rustix::fs::{flock, FlockOperation};
+use storage::limits::RESTORE_REVISIONS_SKIPPED;
 
 use crate::data_directory::is_sign_of_node;
 use crate::restore::etcd::{self, placeholder, RestoreArgs};

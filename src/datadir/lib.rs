@@ -7,5 +7,6 @@ pub mod data_directory;
 pub mod enrol;
 pub mod inspect;
 pub mod layout;
+pub mod limits;
 pub mod recover;
 pub mod restore;

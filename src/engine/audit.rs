@@ -7,11 +7,12 @@ use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use base::bucket::Bucket;
-use base::limits::floods::{AUDIT_LINES_BURST, AUDIT_LINES_INTERVAL_MS, LOGGED_KEY_BYTES_MAX};
 use base::time::{Span, Time};
 use protocol::accesses::{Access, AccessKind};
 use protocol::command::Command;
 use protocol::Index;
+
+use crate::limits::{AUDIT_LINES_BURST, AUDIT_LINES_INTERVAL_MS, LOGGED_KEY_BYTES_MAX};
 
 /// An audited action whose result is not known yet.
 #[derive(Debug)]

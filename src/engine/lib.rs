@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 pub mod audit;
+pub mod limits;
 pub mod node;
 pub mod replica;
 pub mod service;

@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use base::bucket::Bucket;
-use base::limits::floods::{SLOW_LINES_BURST, SLOW_LINES_INTERVAL_MS, SLOW_REQUESTS_KEPT, SLOW_REQUEST_MS};
 use base::time::{Span, Time};
 
 use crate::audit::{Quoted, Who};
+use crate::limits::{SLOW_LINES_BURST, SLOW_LINES_INTERVAL_MS, SLOW_REQUESTS_KEPT, SLOW_REQUEST_MS};
 use crate::replica::{Wait, Waits};
 
 /// The activity of a request, as its io thread sees it.

@@ -3,8 +3,9 @@
 
 use std::io::{self, ErrorKind};
 
-use base::limits::{CLIENT_OUT_BYTES_KEPT, CLIENT_OUT_BYTES_MAX};
 use base::pool::{Buffer, Buffers};
+
+use crate::limits::{CLIENT_OUT_BYTES_KEPT, CLIENT_OUT_BYTES_MAX};
 
 /// Bytes that were received and are not decoded yet.
 #[derive(Debug, Default)]

@@ -15,6 +15,7 @@ mod connections;
 pub mod etcd;
 mod host;
 pub mod http;
+pub mod limits;
 #[cfg(test)]
 #[path = "../../tests/support/src/memory.rs"]
 mod memory;

@@ -1,7 +1,8 @@
 //! Decides whether a client that the node waits for is slow (C-181).
 
-use base::limits::{CLIENT_RATE_MIN, CLIENT_SLOW_AFTER_MS, SWEEP_MS};
 use base::time::{Span, Time};
+
+use crate::limits::{CLIENT_RATE_MIN, CLIENT_SLOW_AFTER_MS, SWEEP_MS};
 
 /// The progress of a connection or of one of its calls, which is sampled at least once per sweep.
 #[derive(Clone, Copy, Debug, Default)]

@@ -16,7 +16,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use base::bucket::Bucket;
-use base::limits::floods::{RATE_BURST_MS, RATE_DELAY_REPORTED_MS, RATE_LIMITS_MAX};
 use base::time::{Span, Time};
 use diagnostics::{Limit, Subject};
 use engine::replica::ConnectionId;
@@ -24,6 +23,7 @@ use engine::service::{Connection, Service};
 use protocol::UserId;
 
 use crate::http::StreamId;
+use crate::limits::{RATE_BURST_MS, RATE_DELAY_REPORTED_MS, RATE_LIMITS_MAX};
 
 /// The limits of a node.
 #[derive(Debug, Default)]

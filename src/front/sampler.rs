@@ -5,12 +5,12 @@
 use core::net::IpAddr;
 use std::collections::BTreeMap;
 
-use base::limits::diagnostics::{SAMPLED_KEY_BYTES_MAX, SAMPLES_MAX, SAMPLING_MS};
 use base::random::SplitMix64;
 use base::time::{Span, Time};
 use engine::service::{Connection, Service};
 use protocol::UserId;
 
+use crate::limits::{SAMPLED_KEY_BYTES_MAX, SAMPLES_MAX, SAMPLING_MS};
 use crate::requests::RequestKind;
 use crate::Protocol;
 

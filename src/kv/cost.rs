@@ -3,8 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use base::limits::forwarding::{FRACTION_BYTES_MAX, PROGRAM_COPIED_BYTES_MAX};
-use base::limits::{KEYS_EXPIRED_PER_ENTRY, STORED_VALUE_BYTES_MAX};
+use base::limits::STORED_VALUE_BYTES_MAX;
 use protocol::accesses::AccessKind;
 use protocol::command::Command;
 use protocol::transaction::{Action, Step};
@@ -12,6 +11,7 @@ use protocol::SessionId;
 
 use super::transaction::Paused;
 use super::{expiry_bytes, write_bytes_max, Store, REMOVAL_BYTES, RESULT_BYTES_MAX, SESSION_BYTES};
+use crate::limits::{FRACTION_BYTES_MAX, KEYS_EXPIRED_PER_ENTRY, PROGRAM_COPIED_BYTES_MAX};
 
 /// No step allocates more while no snapshot is open. The largest is a program that copies all that it may, and has the
 /// most instructions.

@@ -213,12 +213,12 @@ impl Store {
     /// Removes expired keys and leases in deadline order, up to the limit for one entry (C-50).
     fn remove_expired(&mut self, revision: Index, log_time: LogTime) -> Outcome {
         let mut applying = Applying::new(&mut self.list, &mut self.expiries, revision, log_time);
-        let mut left = base::limits::KEYS_EXPIRED_PER_ENTRY - applying.remove_expired();
+        let mut left = crate::limits::KEYS_EXPIRED_PER_ENTRY - applying.remove_expired();
         let keys = applying.keys;
         self.count(keys);
         while let Some(lease) = self.sessions.overdue_lease(log_time) {
             // All keys of a lease are removed at one revision (C-52). A lease with more keys than the limit gets an entry of its own.
-            let owned = self.expiries.owned_by(lease).unwrap_or(0).clamp(1, base::limits::KEYS_EXPIRED_PER_ENTRY);
+            let owned = self.expiries.owned_by(lease).unwrap_or(0).clamp(1, crate::limits::KEYS_EXPIRED_PER_ENTRY);
             if owned > left {
                 break;
             }

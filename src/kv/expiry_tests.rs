@@ -54,7 +54,7 @@ fn refused(position: u16, why: Refusal) -> Outcome {
 #[test]
 fn one_entry_removes_a_bounded_number_of_keys_c50() {
     let mut log = Log::default();
-    let count = base::limits::KEYS_EXPIRED_PER_ENTRY as u64 + 10;
+    let count = crate::limits::KEYS_EXPIRED_PER_ENTRY as u64 + 10;
     for number in 0..count {
         log.put(&number.to_be_bytes(), Ttl::For(10));
     }
@@ -150,7 +150,7 @@ fn using_a_lease_keeps_its_keys_c52() {
 fn a_lease_owns_a_bounded_number_of_keys_c52() {
     let mut log = Log::default();
     let session = log.lease(10_000);
-    let max = base::limits::KEYS_PER_LEASE_MAX as u64;
+    let max = crate::limits::KEYS_PER_LEASE_MAX as u64;
     let keys: Vec<[u8; 8]> = (0..=max).map(u64::to_be_bytes).collect();
     let own = |key| Step::change(Operation::Update { key, value: b"v" }).with_ttl(Ttl::With(session));
     let all: Vec<Step<'_>> = keys.iter().map(|key| own(key)).collect();

@@ -28,6 +28,7 @@ mod for_tests;
 mod history;
 #[cfg(all(test, not(loom)))]
 mod history_tests;
+pub mod limits;
 #[cfg(all(test, loom))]
 mod loom_tests;
 mod memory;
@@ -205,7 +206,7 @@ impl Store {
         };
         let user = if self.users.is_admin(user) { UserId::LOCAL } else { user };
         let is_visible = move |(id, ..): &(SessionId, u64, LogTime)| self.may_see_lease(user, *id);
-        self.sessions.leases_after(user, after).filter(is_visible).take(base::limits::LEASES_PER_PAGE).map(lease)
+        self.sessions.leases_after(user, after).filter(is_visible).take(crate::limits::LEASES_PER_PAGE).map(lease)
     }
 
     /// The user who opened a lease, its name or 0, and its keys in ascending order.
@@ -214,7 +215,7 @@ impl Store {
         (self.sessions.owner(lease, protocol::Sequence(0)).unwrap_or(UserId::ANONYMOUS), name, keys)
     }
 
-    /// Prefetches up to [`base::limits::WARM_KEYS`] keys that the next commands will look up, to reduce cache misses. Has no visible
+    /// Prefetches up to [`crate::limits::WARM_KEYS`] keys that the next commands will look up, to reduce cache misses. Has no visible
     /// effect.
     pub fn warm<'k>(&mut self, keys: impl Iterator<Item = &'k [u8]>) {
         self.list.warm(keys);
@@ -266,7 +267,7 @@ impl Store {
         self.expiries
             .deadlines()
             .take_while(|time| *time <= log_time)
-            .nth(base::limits::KEYS_EXPIRED_PER_ENTRY)
+            .nth(crate::limits::KEYS_EXPIRED_PER_ENTRY)
             .is_some()
     }
 
@@ -297,7 +298,7 @@ impl Store {
 
     /// Frees a bounded number of old versions (C-20), as [`Store::publish`] does. Call this while there are no writes.
     pub fn reclaim(&mut self) {
-        self.list.reclaim(base::limits::RECLAIM_IDLE_STEPS);
+        self.list.reclaim(crate::limits::RECLAIM_IDLE_STEPS);
     }
 
     /// Whether some old versions still have to be freed, not counting those that open views hold. If so, call [`Store::reclaim`] again later.
@@ -344,7 +345,7 @@ impl Store {
         self.list.found(key).map(|found| found.ends)
     }
 
-    /// Creates a reader for another thread. The reader may outlive the store. Panics beyond [`base::limits::READERS_MAX`] readers.
+    /// Creates a reader for another thread. The reader may outlive the store. Panics beyond [`crate::limits::READERS_MAX`] readers.
     pub fn reader(&self) -> Reader {
         self.list.reader().expect("READERS_MAX counts all threads that read")
     }
@@ -391,7 +392,7 @@ impl Store {
         let level = built.level;
         let Tables { heap: table_heap, expiries, sessions } = built.take_tables();
         let stamps = std::mem::take(&mut built.stamps);
-        let (list, slice_keys) = (skiplist::Writer::over(built), base::limits::SLICE_KEYS);
+        let (list, slice_keys) = (skiplist::Writer::over(built), crate::limits::SLICE_KEYS);
         let mut store = Self {
             list,
             keys,
@@ -413,7 +414,7 @@ impl Store {
         store
     }
 
-    /// Sets how many bytes of old versions a client view may hold. This lets tests reach [`base::limits::VIEW_BYTES_MAX`] with little
+    /// Sets how many bytes of old versions a client view may hold. This lets tests reach [`crate::limits::VIEW_BYTES_MAX`] with little
     /// memory.
     pub fn set_view_bytes_max(&mut self, bytes: usize) {
         self.list.set_view_bytes_max(bytes);

@@ -1,12 +1,12 @@
 //! Looks up named leases by their names (C-87).
 
-use base::limits;
 use protocol::reply::OpenLease;
 use protocol::transaction::Ttl;
 use protocol::users::Rights;
 use protocol::{LogTime, SessionId, UserId};
 
 use super::Store;
+use crate::limits;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NamedLeaseQuery {

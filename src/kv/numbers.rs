@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use base::limits::forwarding::FRACTION_BYTES_MAX;
+use crate::limits::FRACTION_BYTES_MAX;
 
 const PLACES: u32 = 17;
 

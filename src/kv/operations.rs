@@ -1,6 +1,5 @@
 //! Applies single operations to keys. Batches and transactions are in the module `transaction`.
 
-use base::limits;
 use protocol::command::{self, Command, Operation};
 use protocol::transaction::{Expiry, Ttl};
 use protocol::{Index, LogTime};
@@ -12,6 +11,7 @@ use super::outcome::{Outcome, Refusal};
 use super::skiplist::Writer;
 use super::transaction::{Progress, Results};
 use super::Versioned;
+use crate::limits;
 
 const _: () = assert!(limits::BATCH_OPERATIONS_MAX == command::BATCH_OPERATIONS_MAX);
 

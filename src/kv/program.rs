@@ -3,8 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use base::limits::forwarding::{FRACTION_BYTES_MAX, PROGRAM_COPIED_BYTES_MAX, PROGRAM_READ_BYTES_MAX};
-use base::limits::{VALUE_BYTES_MAX, WARM_KEYS};
+use base::limits::VALUE_BYTES_MAX;
 use protocol::command::Operation;
 use protocol::forward::ForwardResult;
 use protocol::program::{Instruction, Op, Program, Property, Test, When};
@@ -16,6 +15,7 @@ use super::numbers::{integer, Fraction};
 use super::operations::{Applying, Decimal, Found, Lifetime, Write, Written};
 use super::outcome::{Executed, Outcome, Refusal};
 use super::transaction::Results;
+use crate::limits::{FRACTION_BYTES_MAX, PROGRAM_COPIED_BYTES_MAX, PROGRAM_READ_BYTES_MAX, WARM_KEYS};
 
 /// The outcome of a skipped instruction and of a failed test.
 const SKIPPED: Outcome = Outcome::Mismatch(Index(0));

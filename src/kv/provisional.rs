@@ -14,10 +14,10 @@
 //!
 //! Earlier versions form the cluster with the provisional id, and its log begins at the provisional position.
 
-use base::limits::RESTORE_REVISIONS_PER_MS;
 use protocol::{Chain, ClusterId, EntryId, Index, LogTime, Position};
 
 use super::snapshot::fold;
+use crate::limits::RESTORE_REVISIONS_PER_MS;
 
 /// The lowest feature level at which the initial members accept a randomly chosen cluster id.
 pub const DRAWN_ID_LEVEL: u32 = 5;

@@ -146,7 +146,7 @@ fn a_list_that_is_replaced_stays_whole_for_its_pins_and_no_longer() {
 
 #[test]
 fn a_replaced_list_is_freed_in_bounded_steps() {
-    let steps = base::limits::REPLACED_LIST_STEPS;
+    let steps = crate::limits::REPLACED_LIST_STEPS;
     let mut store = Store::new();
     for number in 0..3 * steps as u64 {
         execute(&mut store, &update(&number.to_be_bytes(), b"value"));

@@ -17,7 +17,7 @@ mod step_results;
 use std::sync::Arc;
 
 use base::pool::{CountedHeap, CowVec};
-use base::{limits, sabotage};
+use base::sabotage;
 use protocol::{Index, LogTime, Sequence, SessionId, UserId};
 
 use super::digest;
@@ -25,6 +25,7 @@ use super::expiries::OWNER_BYTES;
 use super::outcome::{Executed, Fate, Outcome};
 use super::table::{Key, Movable, Row, Table, TableMemory};
 use super::transaction::Results;
+use crate::limits;
 
 pub use captured::CapturedSessions;
 pub(super) use leases::Lease;

@@ -23,10 +23,10 @@ mod tests;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use base::limits::CLOCK_JUMP_SECONDS_MIN;
 use protocol::{Index, LogTime, UserId};
 
 use super::digest;
+use crate::limits::CLOCK_JUMP_SECONDS_MIN;
 pub(super) use recorder::{Recorder, SharedStamps};
 
 /// The author of the entries by which a leader removes expired keys and leases. Users never reach this id.

@@ -5,10 +5,10 @@ mod real {
     pub(crate) use std::sync::atomic::{fence, AtomicBool, AtomicPtr, AtomicU64, AtomicUsize, Ordering};
     pub(crate) use std::sync::Arc;
 
-    pub(crate) const READERS: usize = base::limits::READERS_MAX;
-    pub(crate) const CLIENT_VIEWS: usize = base::limits::VIEWS_MAX;
+    pub(crate) const READERS: usize = crate::limits::READERS_MAX;
+    pub(crate) const CLIENT_VIEWS: usize = crate::limits::VIEWS_MAX;
     /// Maximum number of views, including snapshot views.
-    pub(crate) const VIEWS: usize = CLIENT_VIEWS + base::limits::SNAPSHOT_VIEWS_MAX;
+    pub(crate) const VIEWS: usize = CLIENT_VIEWS + crate::limits::SNAPSHOT_VIEWS_MAX;
     /// Levels of the skip list. A quarter of each level's nodes also appear on the next level, so 16 levels are enough for 4^16 keys.
     pub(crate) const LEVELS: usize = 16;
     /// Nodes taller than this (one in sixteen) are added to the writer's search index (`Fingers`).

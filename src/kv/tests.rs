@@ -75,7 +75,7 @@ fn a_pin_holds_old_versions_back_and_no_longer() {
     while store.backlog() > 0 {
         let before = store.bytes();
         store.publish(store.applied().next());
-        assert!(before - store.bytes() <= 200 * base::limits::RECLAIM_STEPS as u64, "in bounded steps");
+        assert!(before - store.bytes() <= 200 * crate::limits::RECLAIM_STEPS as u64, "in bounded steps");
     }
     assert_eq!(store.bytes(), bytes);
     assert_eq!(reader.pin().get(b"a").map(|found| found.version), Some(MANY + 1));
@@ -222,8 +222,9 @@ fn a_view_that_holds_too_much_is_abandoned() {
 fn views_are_few_and_their_ids_are_not_reused() {
     let mut store = Store::new();
     let mut reader = store.reader();
-    let first: Vec<ViewId> = std::iter::from_fn(|| store.open_view(7).ok()).take(base::limits::VIEWS_MAX + 1).collect();
-    assert_eq!(first.len(), base::limits::VIEWS_MAX);
+    let first: Vec<ViewId> =
+        std::iter::from_fn(|| store.open_view(7).ok()).take(crate::limits::VIEWS_MAX + 1).collect();
+    assert_eq!(first.len(), crate::limits::VIEWS_MAX);
     assert_eq!(store.open_view(7), Err(ViewsFull));
     let pinned = reader.pin();
     assert!(store.close_view(first[3]));
@@ -280,7 +281,7 @@ fn store_and_readers_may_go_in_any_order() {
 fn reader_slots_are_given_back() {
     let mut store = Store::new();
     for round in 1..=3 {
-        let readers: Vec<Reader> = (0..base::limits::READERS_MAX).map(|_| store.reader()).collect();
+        let readers: Vec<Reader> = (0..crate::limits::READERS_MAX).map(|_| store.reader()).collect();
         execute(&mut store, &update(b"a", b"1"));
         assert!(readers.into_iter().all(|mut reader| reader.pin().applied() == Index(round)));
     }

@@ -1,7 +1,6 @@
 //! The reads of the history's timeline: who made a revision and when, what it did, and how two revisions differ. Each
 //! page takes bounded work, and holds nothing afterwards (C-84).
 
-use base::limits::{PAGE_BYTES_MAX, PAGE_VISITED_KEYS_MAX};
 use protocol::reply::KeyExpiry;
 use protocol::timeline::{
     Difference, DifferencePage, KeyState, RevisionAt, RevisionPage, RevisionSummary, Span, Stamp,
@@ -13,6 +12,7 @@ use protocol::{Index, LogTime, SessionId, UserId};
 
 use super::stamps::LEADER;
 use super::{Found, History, LoggedChange, Pinned, Refusal};
+use crate::limits::{PAGE_BYTES_MAX, PAGE_VISITED_KEYS_MAX};
 
 /// A search for a revision or a key counts as this many visited changes.
 const SEARCH_COST: u64 = 8;

@@ -13,7 +13,6 @@ mod tokens;
 
 use std::sync::Arc;
 
-use base::limits;
 use protocol::command::Command;
 use protocol::keys::ends_within_prefix;
 use protocol::roles::{Permission, Role, ROOT_NAME};
@@ -21,6 +20,7 @@ use protocol::users::{Account, Grant, Rights, User, UserList, UserTable, DEFAULT
 use protocol::{Index, UserId};
 
 use super::digest;
+use crate::limits;
 use changes::Draft;
 pub use changes::UsersRefusal;
 use permissions::Permissions;

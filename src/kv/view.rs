@@ -10,12 +10,12 @@
 //! 3. *Draining.* No reader uses the view. In bounded steps, its versions are passed to another view that needs them, or are
 //!    unlinked and retired like any other version. Its place in the table is then free.
 
-use base::limits;
 use protocol::request::ViewId;
 use protocol::Index;
 
 use super::fifo::Fifo;
 use super::sync::{AtomicU64, Ordering, CLIENT_VIEWS, VIEWS};
+use crate::limits;
 
 /// No view can be opened, because [`limits::VIEWS_MAX`] views ([`limits::SNAPSHOT_VIEWS_MAX`] for snapshots) are open or still closing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,13 +3,13 @@
 
 use std::cmp::Reverse;
 
-use base::limits;
 use base::time::Time;
 use protocol::message::Capacity;
 use protocol::Index;
 
 use super::progress::Progress;
 use super::{quorum, Raft, Role};
+use crate::limits;
 
 /// The capacity of this node and, on a leader, of a majority.
 #[derive(Clone, Copy, Debug)]

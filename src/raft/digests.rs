@@ -12,12 +12,12 @@
 
 use std::collections::VecDeque;
 
-use base::limits;
 use base::time::{Span, Time};
 use protocol::message::{AppendEntries, AppendReply};
 use protocol::{Index, NodeId};
 
 use super::{quorum, Raft, Role, Stop};
+use crate::limits;
 
 /// The version of the digest definition (docs/internals/peer-protocol.md), stored in the upper bits of a digest field.
 const DEFINITION: u64 = 1 << DIGEST_BITS;

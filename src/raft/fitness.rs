@@ -16,8 +16,8 @@
 
 use std::cmp::Reverse;
 
+use base::compact;
 use base::time::{Span, Time};
-use base::{compact, limits};
 use protocol::disk::DiskReport;
 use protocol::format::Member;
 use protocol::message::Capacity;
@@ -26,6 +26,7 @@ use protocol::{Index, NodeId};
 
 use super::progress::Progress;
 use super::{quorum, Raft, Role};
+use crate::limits;
 
 /// A write that needed a follower with this lag would outlast its client's timeout.
 const LAG_MAX: Span = Span::millis(limits::SYNC_HUNG_MS);
@@ -87,7 +88,7 @@ impl Raft {
     /// The largest snapshot that fits on the disks of a majority of the voters, if that is limited (C-41). A voter
     /// that is not connected has space for none.
     pub fn snapshot_max_of_majority(&self) -> Option<u64> {
-        let mut sizes = [None; limits::MEMBERS_MAX];
+        let mut sizes = [None; base::limits::MEMBERS_MAX];
         let voters = &self.configuration().voters;
         for (size, voter) in sizes.iter_mut().zip(voters) {
             *size = self.report_of(voter.id).map(|report| report.snapshot_max_now.unwrap_or(u64::MAX));

@@ -14,6 +14,7 @@ mod contact;
 mod digests;
 mod election;
 mod fitness;
+pub mod limits;
 mod log;
 mod membership;
 mod memory_usage;
@@ -36,8 +37,8 @@ mod transfer;
 use std::collections::VecDeque;
 
 use base::compact::SmallSet;
+use base::sabotage;
 use base::time::{Span, Time};
-use base::{limits, sabotage};
 use protocol::format::HardState;
 use protocol::message::{Envelope, Message};
 use protocol::{Entry, EntryId, Index, LogTime, NodeId, Position, Round, Term};

@@ -7,10 +7,11 @@
 
 use std::collections::VecDeque;
 
-use base::limits::PEER_BACKLOG_BYTES;
 use base::sabotage;
 use base::time::{Span, Time};
 use protocol::{Index, Round};
+
+use crate::limits::PEER_BACKLOG_BYTES;
 
 /// The allowance rises to at most this multiple of the bytes that were measured. A shaped link lets a short burst pass
 /// at full speed, so a few bytes prove little.
@@ -115,9 +116,10 @@ impl Pacing {
 
 #[cfg(test)]
 mod tests {
-    use base::limits::{PEER_APPEND_BYTES_MAX as MESSAGE, PEER_INFLIGHT_BYTES_MAX as WINDOW};
+    use base::limits::PEER_APPEND_BYTES_MAX as MESSAGE;
 
     use super::*;
+    use crate::limits::PEER_INFLIGHT_BYTES_MAX as WINDOW;
 
     /// Sends full messages for 20 s over a link of `rate` bytes per millisecond. Returns the bytes that were delivered,
     /// and the longest wait of a heartbeat.

@@ -8,12 +8,12 @@
 //!
 //! Clocks need not be synchronised, because each node only measures a duration on its own clock.
 
-use base::limits;
 use base::time::{Span, Time};
 use protocol::message::AppendReply;
 use protocol::Round;
 
 use super::{quorum, Raft, Role};
+use crate::limits;
 
 /// How many times per lease span the leader may ask followers to renew their promise not to vote. The leader remembers only this many
 /// requests, because the promises for older requests have already expired.

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use base::limits;
 use base::time::Span;
 use bytes::Bytes;
 use protocol::format::{ClusterIdentity, HardState};
@@ -12,6 +11,8 @@ use protocol::{
     Chain, ClusterId, Entry, EntryId, EntryKind, Incarnation, Index, NodeId, Position, Sequence, SessionId, Term,
     UserId,
 };
+
+use crate::limits;
 
 /// This node's identity and tuning parameters.
 #[derive(Clone, Debug)]
@@ -55,15 +56,15 @@ pub struct Tuning {
 impl Default for Tuning {
     fn default() -> Self {
         Self {
-            election_timeout_min: Span::millis(limits::ELECTION_TIMEOUT_MIN_MS),
-            heartbeat: Span::millis(limits::HEARTBEAT_MS),
+            election_timeout_min: Span::millis(base::limits::ELECTION_TIMEOUT_MIN_MS),
+            heartbeat: Span::millis(base::limits::HEARTBEAT_MS),
             commit_notice: Span::micros(limits::COMMIT_NOTICE_US),
-            append_bytes_max: limits::PEER_APPEND_BYTES_MAX,
-            read_bytes_max: limits::PEER_APPEND_BYTES_MAX,
+            append_bytes_max: base::limits::PEER_APPEND_BYTES_MAX,
+            read_bytes_max: base::limits::PEER_APPEND_BYTES_MAX,
             inflight_bytes_max: limits::PEER_INFLIGHT_BYTES_MAX,
             inflight_messages_max: limits::PEER_INFLIGHT_MESSAGES_MAX,
-            tail_bytes_max: limits::RAFT_TAIL_BYTES_MAX,
-            uncommitted_bytes_max: limits::RAFT_UNCOMMITTED_BYTES_MAX,
+            tail_bytes_max: base::limits::RAFT_TAIL_BYTES_MAX,
+            uncommitted_bytes_max: base::limits::RAFT_UNCOMMITTED_BYTES_MAX,
             snapshot_timeout: Span::millis(limits::SNAPSHOT_TRANSFER_TIMEOUT_MS),
         }
     }

@@ -8,8 +8,8 @@
 
 use std::sync::Arc;
 
+use base::sabotage;
 use base::time::Time;
-use base::{limits, sabotage};
 use protocol::configuration::RemovedDisk;
 use protocol::message::{AppendReply, Envelope, Message};
 use protocol::roster::Membership;
@@ -17,6 +17,7 @@ use protocol::{Chain, EntryId, Index, NodeId, Round, Term};
 
 use super::progress::Progress;
 use super::{Raft, Role};
+use crate::limits;
 
 /// The round of the reply to a leader that lacks settled entries. Earlier versions ignore a round that they never
 /// began.

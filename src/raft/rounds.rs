@@ -3,13 +3,14 @@
 
 use std::collections::VecDeque;
 
+use base::sabotage;
 use base::time::{Span, Time};
-use base::{limits, sabotage};
 use protocol::message::Message;
 use protocol::{Index, LogTime, NodeId, Round};
 
 use super::ready::{ReadRefused, ReadState};
 use super::{quorum, Follower, Leader, Raft, Role};
+use crate::limits;
 
 /// The origin of a request for a read index.
 #[derive(Clone, Copy, Debug)]

@@ -1,11 +1,11 @@
 //! A leader gives up its role because of its disk only if that helps (C-13): if a majority of the other voters could
 //! make the progress that it cannot make. A sole member, and a leader whose peers are as slow, therefore lead on.
 
-use base::limits;
 use base::time::{Span, Time};
 
 use super::progress::Progress;
 use super::{Raft, Role};
+use crate::limits;
 
 /// A peer's disk counts as faster if this many of its syncs fit into the leader's wait. Equal disks differ by up to
 /// three, because a group with a hard state has three syncs.

@@ -4,7 +4,6 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use base::limits;
 use base::time::{Span, Time};
 use protocol::message::{Message, SnapshotOffer};
 use protocol::roster::Membership;
@@ -13,6 +12,7 @@ use protocol::{Index, NodeId, Position};
 use super::progress::{Progress, State};
 use super::ready::{FetchSnapshot, Installed};
 use super::{Raft, Role};
+use crate::limits;
 
 /// This node's snapshots, and the state of its snapshot fetch.
 #[derive(Clone, Debug, Default)]

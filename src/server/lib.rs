@@ -3,6 +3,7 @@
 //! See `docs/internals/architecture.md` for an overview.
 
 pub mod background;
+pub mod limits;
 pub mod logging;
 pub mod net;
 pub mod runtime;

@@ -10,10 +10,11 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 
-use base::limits;
 use base::time::{Span, Time};
 use rustix::rand::{getrandom, GetRandomFlags};
 use rustix::time::{clock_gettime, ClockId};
+
+use crate::limits;
 
 /// Returns the current time on a monotonic clock that keeps running while the machine is suspended (C-14, C-25).
 pub fn now() -> Time {

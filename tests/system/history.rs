@@ -1,10 +1,10 @@
 //! History with real processes: the commands for users, restarts and transfers, the size limit, and the removal of a large range.
 
-use base::limits::SLICE_KEYS;
 use client::{
     Action, Event, HistoryAction, Index, RangeRead, ReadMode, Reason, ScanOptions, Start, Step, StepResult,
     TransactionBuilder, Watch, WatchOptions,
 };
+use kv::limits::SLICE_KEYS;
 use serde_json::Value;
 use testkit::wait_for;
 

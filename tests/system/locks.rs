@@ -299,12 +299,12 @@ fn every_node_lists_the_leases() {
     let clients = 16;
     let open_share = |_| {
         let mut client = cluster.client(LONG);
-        let share = 0..base::limits::LEASES_PER_PAGE / clients;
+        let share = 0..kv::limits::LEASES_PER_PAGE / clients;
         std::thread::spawn(move || Vec::from_iter(share.map(|_| client.open_lease(60 * LONG).expect("a session").id.0)))
     };
     let threads = Vec::from_iter((0..clients).map(open_share));
     let opened: BTreeSet<u64> = threads.into_iter().flat_map(|thread| thread.join().expect("it ends")).collect();
-    assert_eq!(opened.len(), base::limits::LEASES_PER_PAGE, "with the first lease, the list has a second page");
+    assert_eq!(opened.len(), kv::limits::LEASES_PER_PAGE, "with the first lease, the list has a second page");
     for node in 0..3 {
         let said = cluster.cli_at(&cluster.ports.client(node), &["session", "list", "-o", "json"]);
         let list: serde_json::Value = serde_json::from_slice(&said.stdout).expect("one object");

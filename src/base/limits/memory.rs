@@ -188,7 +188,7 @@ impl Budgets {
         let io_threads = if shape.io_threads == 0 { 1 } else { shape.io_threads as u64 };
         let least = MIB as usize;
         let batch = bounded(memory / 256 / io_threads, BATCH_BYTES_MIN, IO_BATCH_BYTES_MAX);
-        let relayed = bounded(memory / 128, least, forwarding::RELAYED_BYTES_MAX);
+        let relayed = bounded(memory / 128, least, RELAYED_BYTES_MAX);
         let credits = memory / 128 / CREDIT_BYTES / io_threads;
         Budgets {
             memory,

@@ -1,11 +1,10 @@
 //! Translates etcd's flags for its log.
 
-use base::limits;
 use raftkv::logging::{Form, Output, Rotation, Sink};
 use serde::Deserialize;
 
 use super::{go, Translation};
-use crate::{ConfigError, LogSinks};
+use crate::{limits, ConfigError, LogSinks};
 
 /// The part of `--log-rotation-config-json` that raftkv has. As in etcd, 0 stands for the default.
 #[derive(Default, Deserialize)]

@@ -3,10 +3,11 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Component, Path, PathBuf};
 
-use base::limits::{DESCRIPTION_BYTES_MAX, MEMBERS_MAX};
+use base::limits::MEMBERS_MAX;
 use client::Address;
 use datadir::enrol::{self, Enrolment, Flags, Token};
 use datadir::layout::{self, Layout};
+use engine::limits::DESCRIPTION_BYTES_MAX;
 use engine::node::enrolment;
 use notation::Peers;
 use protocol::roster;

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 
 use base::disk::Failed;
 use base::exit::{self, StartError};
-use base::limits;
 use engine::node::enrolment;
 use engine::replica::{self, Enrolment, Intent};
 use log::warn;
+use storage::limits;
 use storage::snapshot::Backup;
 use storage::wal::OfflineDirectory;
 

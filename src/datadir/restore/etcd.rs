@@ -11,13 +11,13 @@ use std::io::{Cursor, IsTerminal as _, Read, Write as _};
 use std::path::Path;
 
 use base::disk::{Disk, File};
-use base::limits::RESTORE_ETCD_REVISIONS_SKIPPED;
 use notation::Point;
 use protocol::Index;
 use serde_json::{json, Value};
 use storage::snapshot::ForeignState;
 
 use super::{past, RestoreError};
+use crate::limits::RESTORE_ETCD_REVISIONS_SKIPPED;
 pub use bolt::Hash;
 use bolt::{is_bolt, ReadError, RECOGNISED_BY};
 pub use buckets::read as read_buckets;

@@ -5,12 +5,12 @@ use std::io::Cursor;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 
 use base::disk::VirtualDisk;
-use base::limits;
 use kv::sessions::Origin;
 use kv::{Contents, Restored, Store};
 use protocol::command::Command;
 use protocol::format::HardState;
 use protocol::{Chain, ClusterId, EntryId, Incarnation, Index, LogTime, Position, Sequence, SessionId, Term};
+use storage::limits;
 use storage::snapshot::{self, Progress, SnapshotError, Snapshots};
 use storage::wal::Wal;
 

@@ -2,8 +2,9 @@
 
 use std::collections::VecDeque;
 
-use base::limits::{ARENA_BODY_BYTES_MAX, ARENA_BYTES};
 use bytes::{Bytes, BytesMut};
+
+use crate::limits::{ARENA_BODY_BYTES_MAX, ARENA_BYTES};
 
 /// The number of oldest blocks checked for reuse before a new one is allocated. The oldest blocks usually become free first.
 const REUSE_CANDIDATES: usize = 4;

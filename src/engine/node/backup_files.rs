@@ -4,10 +4,11 @@
 
 use std::sync::Arc;
 
-use base::limits;
 use base::time::{Span, Time};
 use protocol::Index;
 use storage::snapshot::SnapshotSender;
+
+use crate::limits;
 
 /// The open backup files, at most [`limits::BACKUPS_SERVED_MAX`].
 #[derive(Debug, Default)]

@@ -5,9 +5,11 @@
 
 use std::collections::VecDeque;
 
+use base::compact;
 use base::random::SplitMix64;
 use base::time::{Span, Time};
-use base::{compact, limits};
+
+use crate::limits;
 
 /// The retry state for connecting to one peer.
 #[derive(Debug)]

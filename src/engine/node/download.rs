@@ -6,7 +6,6 @@
 
 use std::sync::Arc;
 
-use base::limits::SNAPSHOT_CHUNK_BYTES_MAX;
 use kv::snapshot::{Encoder, Header};
 use kv::{Prediction, Users};
 use protocol::format::ClusterIdentity;
@@ -15,6 +14,7 @@ use storage::snapshot::{position_in, prelude, SnapshotError, SnapshotSender, Str
 use storage::wal::{LogReader, ReadResult};
 
 use super::snapshot_worker::Shared;
+use crate::limits::SNAPSHOT_CHUNK_BYTES_MAX;
 
 /// The part of a backup that a client asks for.
 #[derive(Clone, Debug)]

@@ -16,14 +16,15 @@ mod copy_check;
 use std::fmt;
 
 use base::compact::{self, SmallMap};
+use base::sabotage;
 use base::time::{Span, Time};
-use base::{limits, sabotage};
 use protocol::format::{Hello, HelloReply, Member, Purpose, Refusal};
 use protocol::reply::Reason;
 use protocol::NodeId;
 
 use super::dial::{Attempt, Dial};
 use super::greeting::{check_answer, greet_node, refused_as, take_cluster, with_cluster};
+use crate::limits;
 use crate::replica::{self, advertised, is_known_by_url, Input, Replica};
 use address_check::AddressCheck;
 use copy_check::{CopyCheck, Pass, Probed};

@@ -4,10 +4,11 @@
 //! *hold*. A hold outlasts its connection, so that the archiver has time to reconnect or to restart.
 
 use base::compact::SmallMap;
-use base::limits;
 use base::time::{Span, Time};
 use protocol::log_fetch::{LogFetch, LogPage};
 use protocol::Index;
+
+use crate::limits;
 
 /// The holds, by [`LogFetch::holder`].
 #[derive(Default)]

@@ -1,12 +1,12 @@
 //! Reads old entries from disk after Raft has evicted them from memory, to send them to lagging followers or to apply them (C-9).
 //! An archiver reads committed entries too (C-190).
 
-use base::limits;
 use base::time::Time;
 use protocol::log_fetch::{LogFetch, LogPage};
 use raft::{LogRead, LogReadResult, ReadLog};
 use storage::wal::{LogReader, ReadResult, WalError};
 
+use crate::limits;
 use crate::replica::Published;
 
 /// Reads the entries that Raft has requested. If the preceding entry is not the expected one, Raft decides whether that is an error,

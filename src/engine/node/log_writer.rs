@@ -1,11 +1,12 @@
 //! The log writer. Queued appends form a group that costs one sync, and messages that depend on the sync are sent after it (C-10). Log files
 //! covered by durable snapshots are then released (C-5). On a full disk the writer waits (C-41); on any other error the process exits (C-6).
 
-use base::limits;
 use base::time::{Span, Time};
 use protocol::{Entry, Position};
 use raft::Append;
 use storage::wal::{Preparer, Synced, Wal, WalError, WriteStats};
+
+use crate::limits;
 
 /// Makes Raft's appends durable, in groups. All methods are called on one thread.
 #[derive(Debug)]
@@ -25,13 +26,13 @@ pub struct LogWriter {
 
 impl LogWriter {
     pub fn new(wal: Wal) -> LogWriter {
-        let bytes_max = limits::WAL_GROUP_BYTES_MAX;
+        let bytes_max = base::limits::WAL_GROUP_BYTES_MAX;
         LogWriter { wal, bytes: 0, bytes_max, compact: None, restarts: false, has_probe: false }
     }
 
     /// Sets the size at which a group is full, within the fixed limit. An empty group is never full.
     pub fn limit_group(&mut self, bytes_max: usize) {
-        self.bytes_max = bytes_max.clamp(1, limits::WAL_GROUP_BYTES_MAX);
+        self.bytes_max = bytes_max.clamp(1, base::limits::WAL_GROUP_BYTES_MAX);
     }
 
     /// Adds an append to the group without writing it. An error means that an invariant of the log was violated.

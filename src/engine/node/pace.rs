@@ -3,9 +3,10 @@
 //! Unless the operator sets a fixed rate, the rate adapts once per measuring window. It rises while the log's syncs are about as fast as they
 //! were before the work began, and halves when they are slower. It never falls so low that the log outruns the snapshot.
 
-use base::limits;
 use base::time::{Span, Time};
 use storage::space::Plan;
+
+use crate::limits;
 
 const WINDOW: Span = Span::millis(50);
 /// The mean sync may take this much longer during snapshot work, in percent, before the rate is halved.

@@ -1,13 +1,14 @@
 //! Builds a receipt (a timing breakdown) for a request that asks for one, by tracing the request from its arrival to its reply. One request
 //! is traced at a time. While no request is traced, the cost is one `Option` check per batch, and the clock is not read.
 
+use base::compact;
 use base::time::{Span, Time};
-use base::{compact, limits};
 use protocol::message::{Envelope, Message};
 use protocol::receipt::{MemberTimes, Receipt, Stage};
 use protocol::{EntryId, NodeId};
 use raft::{Append, AppendSequence};
 
+use crate::limits;
 use crate::replica::{Completion, ReplyTo};
 
 /// A request that asks for a receipt, as passed from an io thread to the raft thread.

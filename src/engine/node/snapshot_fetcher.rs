@@ -5,8 +5,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use base::metrics::Counter;
+use base::sabotage;
 use base::time::{Span, Time};
-use base::{limits, sabotage};
 use kv::Restored;
 use log::info;
 use protocol::format::{negotiate, Hello, HelloReply, Purpose};
@@ -16,6 +16,7 @@ use protocol::{snapshot as wire, Frame, Index, NodeId};
 use storage::snapshot::{Offer, Progress, SnapshotReceiver};
 
 use super::snapshot_worker::Shared;
+use crate::limits;
 use crate::replica::{FetchSnapshot, Input};
 
 /// The maximum number of outstanding chunk requests, which keep the link busy while the receiver writes.

@@ -4,7 +4,6 @@
 
 use std::sync::Arc;
 
-use base::limits;
 use base::metrics::Counter;
 use base::time::{Span, Time};
 use log::warn;
@@ -19,6 +18,7 @@ use super::download::{BackupPart, Download, Ticket, WantedPart};
 use super::log_holds::LogHolds;
 use super::pace::Throttle;
 use super::snapshot_worker::Shared;
+use crate::limits;
 use crate::replica::Input;
 
 const BUSY: &str = "too many snapshots are being fetched from this node";
@@ -285,7 +285,7 @@ impl SnapshotServer {
                     warn!(
                         "node {member} began to fetch the snapshot at index {last} {} times; the file on this node is intact: \
                          is that node's disk full, or failing?",
-                        limits::SNAPSHOT_FETCH_STARTS_MAX
+                        storage::limits::SNAPSHOT_FETCH_STARTS_MAX
                     );
                 }
                 Some(Checked { last, result: Err(error), .. }) => {

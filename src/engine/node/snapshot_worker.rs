@@ -1,7 +1,6 @@
 //! The worker that writes, fetches and serves a node's snapshot files. Each call to [`SnapshotWorker::step`] reads or writes one block
 //! per task, so the caller can do other work in between.
 
-use base::limits;
 use base::metrics::Recorder;
 use base::time::{Span, Time};
 use kv::{Reader, Retired};
@@ -13,6 +12,7 @@ use super::pace::Pace;
 use super::snapshot_fetcher::SnapshotFetcher;
 use super::snapshot_server::SnapshotServer;
 use super::snapshot_writer::SnapshotWriter;
+use crate::limits;
 use crate::replica::Input;
 
 /// Options for writing and transferring snapshots.

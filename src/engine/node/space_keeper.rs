@@ -2,7 +2,7 @@
 //! and the spare files yield, and sends the replica its part of the plan.
 
 use base::time::{Span, Time};
-use base::{disk, limits, sabotage};
+use base::{disk, sabotage};
 use log::debug;
 use protocol::disk::MemberVolume;
 use protocol::message::Capacity;
@@ -14,12 +14,14 @@ use storage::wal::{LogReader, Preparer, Wal};
 
 use super::snapshot_worker::{Shared, SnapshotWorker};
 use super::space_record::{Needs, SpaceRecord};
+use crate::limits;
 use crate::replica::{Input, SpaceLimits, StateSize};
 
 const POLL: Span = Span::millis(limits::SPACE_POLL_MS);
 const BUSY_POLL: Span = Span::millis(limits::SPACE_BUSY_POLL_MS);
 /// At a higher rate, the log takes the largest group of writes in less than the longest pause.
-const NARROWING_RATE_MAX: u64 = limits::RAFT_UNCOMMITTED_BYTES_MAX as u64 * 1_000 / limits::LOG_PAUSE_MS_MAX;
+const NARROWING_RATE_MAX: u64 =
+    base::limits::RAFT_UNCOMMITTED_BYTES_MAX as u64 * 1_000 / raft::limits::LOG_PAUSE_MS_MAX;
 
 /// Keeps a node's files within the rule. It runs on the thread of the [`SnapshotWorker`].
 pub struct SpaceKeeper {

@@ -1,7 +1,7 @@
 //! Applies committed entries to the state machine and replies to the clients that wait for them.
 
 use base::time::Time;
-use base::{exit, limits, sabotage};
+use base::{exit, sabotage};
 use kv::sessions::Origin;
 use kv::{Outcome, Reply, Store};
 use protocol::command::Command;
@@ -14,6 +14,7 @@ use super::effects::{Completion, Effects, Mark, Stop, WriteResult};
 use super::messages::PeerMessage;
 use super::pending::{Committed, Release};
 use super::{Phase, Replica};
+use crate::limits;
 
 impl Replica {
     /// Processes Raft's `Ready`: moves the I/O work into `effects` and applies the committed entries.
@@ -67,8 +68,8 @@ impl Replica {
         let mut count = 0;
         // No snapshot or trim can begin while an entry is partly applied, so they get their turn after each such entry.
         let (mut applied, was_unfinished) = (self.store.applied(), self.store.is_unfinished());
-        'batch: for some in entries.chunks(limits::WARM_KEYS) {
-            let commands: [Option<Command<'_>>; limits::WARM_KEYS] =
+        'batch: for some in entries.chunks(kv::limits::WARM_KEYS) {
+            let commands: [Option<Command<'_>>; kv::limits::WARM_KEYS] =
                 std::array::from_fn(|position| some.get(position).and_then(command));
             self.store.warm(commands.iter().flatten().filter_map(first_key));
             for (entry, command) in some.iter().zip(&commands) {

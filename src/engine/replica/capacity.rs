@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use base::limits;
 use base::limits::thresholds::{RESULTS_SHARE, SHORT_DISK_RESULT_BYTES_MAX};
 use base::time::{Span, Time};
 use kv::Store;
@@ -19,6 +18,7 @@ use protocol::SessionId;
 use raft::{Proposal, Raft};
 
 use super::{ConditionChange, Effects, Phase, Replica};
+use crate::limits;
 
 /// A store that has just become full still accepts updates that enlarge a value by this many bytes, such as the
 /// heartbeats of Kubernetes.

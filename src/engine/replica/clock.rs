@@ -6,9 +6,9 @@
 //! From feature level 7, the state machine dates its revisions by the offset. The leader then makes sure that the offset
 //! in the log is right before it appends a write (C-150).
 
-use base::limits::{CLOCK_JUMP_SECONDS_MIN, CLOCK_OFFSET_ERROR_MS_MAX};
 use base::time::Time;
 use bytes::Bytes;
+use kv::limits::CLOCK_JUMP_SECONDS_MIN;
 use protocol::command::Command;
 use protocol::timeline::{CLOCK_CORRECTION_LEVEL, STAMPS_LEVEL};
 use protocol::{Entry, EntryHeader, LogTime, Sequence, Term};
@@ -16,6 +16,7 @@ use raft::Proposal;
 
 use super::waiting::Waiting;
 use super::{Phase, Replica};
+use crate::limits::CLOCK_OFFSET_ERROR_MS_MAX;
 
 /// The wall clock, and the offsets that the log holds. An offset is the wall clock minus log time, in milliseconds.
 #[derive(Debug, Default)]

@@ -2,11 +2,11 @@
 
 use std::sync::atomic::{fence, AtomicU64, Ordering};
 
-use base::limits;
 use protocol::Index;
 use raft::{Digest, Raft};
 
 use super::{Phase, Replica};
+use crate::limits;
 
 const _: () = assert!(limits::DIGEST_INTERVAL.is_power_of_two());
 

@@ -1,7 +1,6 @@
 //! Expiry of keys and leases. The leader appends an entry to remove them when they are due (C-50). While any expiry is pending, it also
 //! logs the time periodically (C-51).
 
-use base::limits;
 use base::time::{Span, Time};
 use protocol::command::Command;
 use protocol::{EntryId, EntryKind, LogTime, Sequence};
@@ -9,6 +8,7 @@ use raft::{Proposal, Raft};
 
 use super::feature_level::Raised;
 use super::{Phase, Replica};
+use crate::limits;
 
 /// The leader's schedule for entries that remove expired keys and leases.
 #[derive(Clone, Copy, Debug)]

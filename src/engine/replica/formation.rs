@@ -20,7 +20,6 @@ mod waiting;
 use std::sync::Arc;
 
 use base::compact::{self, SmallMap, SmallSet};
-use base::limits::IDENTITY_RESEND_MS;
 use base::sabotage;
 use base::time::{Span, Time};
 use kv::provisional;
@@ -33,6 +32,7 @@ use protocol::{ClusterId, Incarnation, NodeId, Term};
 use super::effects::Settings;
 use super::refusal::Refusal;
 use super::start_records::StartRecords;
+use crate::limits::IDENTITY_RESEND_MS;
 use callers::Callers;
 use enrolled::Enrolled;
 pub(crate) use hello::{advertised, is_known_by_url};

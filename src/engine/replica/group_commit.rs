@@ -17,9 +17,10 @@
 
 use std::collections::VecDeque;
 
-use base::limits;
 use base::time::{Span, Time};
 use protocol::Index;
+
+use crate::limits;
 
 const WAIT_MAX: Span = Span::micros(limits::PROPOSALS_WAIT_US);
 /// The limit on waiting for more writes after a commit, as a multiple of that commit's duration. If the previous wait collected all expected

@@ -7,7 +7,6 @@ mod late;
 
 use std::collections::VecDeque;
 
-use base::limits;
 use base::time::{Span, Time};
 use kv::Outcome;
 use protocol::command::{Command, Leases, LEASES_KEPT_MAX};
@@ -18,6 +17,7 @@ use raft::Proposal;
 
 use super::effects::{ReplyTo, WriteResult};
 use super::{Phase, Replica};
+use crate::limits;
 
 /// Pending lease renewals.
 #[derive(Debug)]

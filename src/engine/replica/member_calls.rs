@@ -6,7 +6,6 @@
 
 use std::collections::VecDeque;
 
-use base::limits;
 use base::time::{Span, Time};
 use protocol::member_calls::{CallError, Done, MemberBody, MemberCall, MemberMessage};
 use protocol::roster::ROSTER_LEVEL;
@@ -16,6 +15,7 @@ use raft::Raft;
 use super::effects::{Called, Change, Completion, MemberChange, NotChanged, ReplyTo};
 use super::roster::{self, Step};
 use super::{Control, Replica};
+use crate::limits;
 
 #[derive(Debug)]
 pub(super) struct MemberCalls {

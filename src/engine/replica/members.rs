@@ -2,7 +2,7 @@
 //! change is one entry, and the next change waits until that entry is committed.
 
 use base::time::{Span, Time};
-use base::{compact, limits, sabotage};
+use base::{compact, sabotage};
 use protocol::configuration::{Learner, RemovedDisk, MEMBERS_LEVEL};
 use protocol::format::Member;
 use protocol::roster::Membership;
@@ -13,6 +13,7 @@ use super::effects::{Change, Completion, Effects, MemberChange, NotChanged, Repl
 use super::formation::Waiting;
 use super::messages::PeerMessage;
 use super::{roster, Phase, Replica};
+use crate::limits;
 
 /// The state of membership changes in progress.
 #[derive(Clone, Copy, Debug, Default)]
@@ -204,7 +205,7 @@ impl Replica {
 
     /// A waiting node that may be admitted without an operator's request. A node with data was a member before, and is left to the operator.
     fn new_node(&self, now: Time, configuration: &Membership) -> Option<Member> {
-        let may_admit = self.settings.admits_new_nodes && configuration.places() < limits::MEMBERS_MAX;
+        let may_admit = self.settings.admits_new_nodes && configuration.places() < base::limits::MEMBERS_MAX;
         let is_new = |waiting: &&Waiting| {
             !waiting.has_data
                 && waiting.is_joining
@@ -257,7 +258,7 @@ impl Replica {
         let (Some(raft), Some(identity)) = (self.raft(), self.formation.identity()) else {
             return Err(NotChanged::Forming);
         };
-        if identity.encoded_len() + next.encoded_len() > limits::SNAPSHOT_IDENTITY_BYTES_MAX {
+        if identity.encoded_len() + next.encoded_len() > kv::limits::SNAPSHOT_IDENTITY_BYTES_MAX {
             return Err(NotChanged::TooLarge);
         }
         let current = raft.configuration();
@@ -439,7 +440,7 @@ pub fn changed(current: &Membership, change: &MemberChange) -> Result<Option<Mem
     }
     match next.places() {
         0 => Err(NotChanged::NoQuorum),
-        members if members > limits::MEMBERS_MAX => Err(NotChanged::TooMany),
+        members if members > base::limits::MEMBERS_MAX => Err(NotChanged::TooMany),
         _ if next.voters.is_empty() => Err(NotChanged::NoQuorum),
         _ => Ok(Some(next)),
     }
@@ -455,7 +456,7 @@ fn remove_member(configuration: &mut Membership, node: NodeId, is_final: bool) {
     if is_final {
         settle(configuration, node);
     }
-    let surplus = configuration.removed.len().saturating_sub(limits::REMOVED_DISKS_KEPT);
+    let surplus = configuration.removed.len().saturating_sub(raft::limits::REMOVED_DISKS_KEPT);
     configuration.removed.drain(..surplus);
 }
 

@@ -95,11 +95,11 @@ pub use roster::{awaits_promotion, is_listed_as_learner, peer_addresses};
 pub use stale_disks::REMOVED_FOR_DEPLOYERS;
 pub use waits::{Wait, Waits};
 
-use base::limits;
 use base::time::Time;
 use kv::{provisional, Store};
 use raft::Raft;
 
+use crate::limits;
 use capacity::OwnCapacity;
 use clock::Clock;
 use expiry::ExpirySchedule;

@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicI64, AtomicU64, AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, TryLockError};
 
 use base::account::Account;
-use base::limits;
 use base::time::{Span, Time};
 use health::{Finding, Kind, Voters};
 use kv::sessions::SessionCounts;
@@ -31,6 +30,7 @@ use super::read_lease::ReadLease;
 use super::readiness::{self, Facts, Lag};
 use super::stalls::Condition;
 use super::waits::Waits;
+use crate::limits;
 use atomic::Packed;
 pub(super) use atomic::Words;
 
@@ -225,7 +225,7 @@ impl StateSize {
 
     /// The limit on a snapshot for a member that reports this size for its volume. Some history stays for watches.
     pub(super) fn max_on(&self, volume_max: u64) -> u64 {
-        volume_max.max(self.keys_bytes() + self.keys_bytes() / limits::HISTORY_KEPT_SHARE)
+        volume_max.max(self.keys_bytes() + self.keys_bytes() / storage::limits::HISTORY_KEPT_SHARE)
     }
 
     /// Whether the history has the size that `snapshot_max` allows. Between two compactions, it is a little off.

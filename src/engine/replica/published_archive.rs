@@ -4,11 +4,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use base::compact::SmallMap;
-use base::limits::{ARCHIVES_MAX, ARCHIVE_NAME_BYTES_MAX};
 use base::time::{Span, Time};
 use health::{Finding, Kind};
 use protocol::log_fetch::LogFetch;
 use protocol::Index;
+
+use crate::limits::{ARCHIVES_MAX, ARCHIVE_NAME_BYTES_MAX};
 
 /// A gap never closes, so its warning ends after this time. Operators who look once a day still see it.
 const GAP_WARNING: Span = Span::secs(24 * 3_600);

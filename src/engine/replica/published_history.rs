@@ -1,12 +1,12 @@
 //! The extent of the history, as any thread may read it for status and metrics.
 
-use base::limits;
 use health::{Finding, Kind};
 use kv::{Bounds, Jump, Store};
 use protocol::history::HistoryStatus;
 use protocol::{Index, LogTime};
 
 use super::published::Words;
+use crate::limits;
 
 /// Two of these numbers may be from different moments.
 #[derive(Debug, Default)]

@@ -12,13 +12,13 @@
 //! | has no place, but a cluster lists it, no member answers it, or a call at its peer port has just failed | none |
 //! | listens as a sole founder, has no leader, is sidelined, or serves no clients | none |
 
-use base::limits;
 use base::time::Span;
 use health::{Finding, Kind};
 use protocol::Index;
 use raft::Raft;
 
 use super::Settings;
+use crate::limits;
 
 pub(super) const AWAITS_MEMORY: &str = "committed entries wait for memory on this node";
 

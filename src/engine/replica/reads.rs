@@ -4,10 +4,11 @@
 
 use std::collections::BTreeMap;
 
-use base::limits::READ_RETRY_MS;
 use base::time::{Span, Time};
 use protocol::reply::Reason;
 use protocol::{Index, NodeId};
+
+use crate::limits::READ_RETRY_MS;
 
 /// An entry that takes this long to apply can be the reason why a permit is late.
 const LARGE_ENTRY: Span = Span::secs(1);

@@ -1,10 +1,11 @@
 //! Frees old key versions while no entries are applied (C-20). Otherwise an idle store would keep them after their read view has closed.
 //! A large backlog, which the removal of a range or a compaction can leave, is also freed between entries.
 
-use base::limits;
 use base::time::{Span, Time};
 use kv::Store;
 use protocol::Index;
+
+use crate::limits;
 
 /// The timer for freeing old versions in an idle store.
 #[derive(Debug)]

@@ -13,7 +13,6 @@ mod queue;
 
 use std::sync::Arc;
 
-use base::limits::forwarding::{FORWARDED_BYTES_MAX, FORWARD_RESULT_BYTES_MAX, WRITE_MS};
 use base::time::{Span, Time};
 use bytes::Bytes;
 use kv::Executed;
@@ -29,6 +28,7 @@ use raft::Proposal;
 use super::credential::{Credential, CREDENTIAL_LEVEL};
 use super::waiting::Waiting;
 use super::{as_of, Completion, ConnectionId, Effects, Phase, Replica, ReplyTo, WriteResult};
+use crate::limits::{FORWARDED_BYTES_MAX, FORWARD_RESULT_BYTES_MAX, WRITE_MS};
 use intake::Intake;
 pub(super) use queue::Relayed;
 use queue::{Queue, Route, WAITS_FOR_APPLY};

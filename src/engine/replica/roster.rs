@@ -3,13 +3,14 @@
 
 use core::net::IpAddr;
 
-use base::{compact, limits, sabotage};
+use base::{compact, sabotage};
 use protocol::configuration::Configuration;
 use protocol::member_calls::{CallError, MemberCall};
 use protocol::roster::{address, peer_address, Description, Listing, Membership, ROSTER_LEVEL};
 use protocol::NodeId;
 
 use super::effects::MemberChange;
+use crate::limits;
 
 /// The leader's action for a call.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -137,7 +138,7 @@ fn add(next: &mut Membership, urls: &[String], is_learner: bool, learners_max: u
     if !is_learner && voters > 2 && 2 * started <= voters {
         return Err(CallError::NotEnoughStarted);
     }
-    if next.places() >= limits::MEMBERS_MAX {
+    if next.places() >= base::limits::MEMBERS_MAX {
         return Err(CallError::TooManyMembers);
     }
     next.roster.next_id = next_id;

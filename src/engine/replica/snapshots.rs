@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
+use base::exit;
 use base::time::{Span, Time};
-use base::{exit, limits};
 use kv::{Contents, Restored};
 use protocol::command::Command;
 use protocol::reply::Reason;
@@ -20,6 +20,7 @@ use super::effects::{
 use super::snapshot_schedule::{load_cost, Replay, Schedule, Threshold};
 use super::snapshot_size::SnapshotSize;
 use super::{Phase, Replica, StateSize};
+use crate::limits;
 
 /// The newest snapshot, the snapshot in progress, and the clients that wait for one.
 #[derive(Debug, Default)]

@@ -7,8 +7,8 @@
 use std::collections::VecDeque;
 
 use base::compact::SmallMap;
+use base::sabotage;
 use base::time::{Span, Time};
-use base::{limits, sabotage};
 use protocol::disk::{DiskReport, MemberVolume, DISK_REPORT_LEVEL};
 use protocol::format::Member;
 use protocol::message::Capacity;
@@ -17,9 +17,10 @@ use raft::{lacks_space, Append, AppendSequence, Raft};
 
 use super::volumes::Present;
 use super::{ConditionChange, Control, Effects, Phase, Replica};
+use crate::limits;
 
 const OVERDUE: Span = Span::millis(limits::SYNC_OVERDUE_MS);
-const HUNG: Span = Span::millis(limits::SYNC_HUNG_MS);
+const HUNG: Span = Span::millis(raft::limits::SYNC_HUNG_MS);
 const PROBE_AFTER: Span = Span::millis(limits::DISK_PROBE_MS);
 /// Not zero, because appends that complete at the same time are taken to have shared a sync.
 const PROBE_AFTER_HANG: Span = Span::millis(1);
@@ -157,7 +158,8 @@ impl Stalls {
 
     /// See [`Published::has_fallen_behind`](super::Published::has_fallen_behind).
     pub(super) fn has_fallen_behind(&self, now: Time) -> bool {
-        self.disk_wait.is_some_and(|(since, _)| now.since(since) >= Span::millis(limits::thresholds::DISK_WAIT_MS))
+        self.disk_wait
+            .is_some_and(|(since, _)| now.since(since) >= Span::millis(base::limits::thresholds::DISK_WAIT_MS))
     }
 
     /// A disk that hung once has probably recovered, so it may prove that at once. One that stays slow is left idle

@@ -2,8 +2,8 @@
 
 use base::compact::{SmallMap, SmallSet};
 use base::limits::memory::Budgets;
-use base::limits::{VIEWS_MAX, VIEW_IDLE_MS};
 use base::time::Span;
+use kv::limits::VIEWS_MAX;
 use kv::{Outcome, Retired};
 use protocol::command::Command;
 use protocol::format::Member;
@@ -13,6 +13,7 @@ use protocol::{Entry, EntryHeader, EntryId, EntryKind, Index, NodeId, RequestId,
 use raft::Tuning;
 
 use super::*;
+use crate::limits::VIEW_IDLE_MS;
 
 mod changes;
 mod expiry;
@@ -530,7 +531,7 @@ fn a_write_that_has_waited_until_its_deadline_does_not_come_into_the_log_c26() {
     rig.write(0, 1, TIMEOUT);
     rig.settle();
     rig.write(0, 2, Span::millis(1)); // waits for the first one to be committed
-    rig.now += Span::micros(limits::PROPOSALS_WAIT_US);
+    rig.now += Span::micros(crate::limits::PROPOSALS_WAIT_US);
     assert!(rig.replicas[0].propose_waiting(rig.now), "it is their turn");
     rig.pass(Span::ZERO);
     let refused = WriteResult::NotExecuted { reason: Reason::Deadline, leader: None };

@@ -6,8 +6,8 @@
 
 use std::collections::VecDeque;
 
+use base::sabotage;
 use base::time::{Span, Time};
-use base::{limits, sabotage};
 use kv::memory_policy::{allowed_history, free_for_history};
 use kv::HistoryLimit;
 use protocol::command::Command;
@@ -20,6 +20,7 @@ use raft::{Proposal, Raft};
 use super::feature_level::Raised;
 use super::snapshot_size::history_in_file;
 use super::{Effects, Phase, Replica};
+use crate::limits;
 
 /// The number of a forwarded compaction. No queued write has it, so the leader's reply is ignored.
 const UNANSWERED: u64 = u64::MAX;

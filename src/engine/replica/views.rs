@@ -1,9 +1,11 @@
 //! Idle timeouts of the read views that clients have open for paged scans (C-21). The state machine pins the data; this module only tracks
 //! the time.
 
-use base::limits::{VIEWS_MAX, VIEW_IDLE_MS};
 use base::time::{Span, Time};
+use kv::limits::VIEWS_MAX;
 use protocol::request::ViewId;
+
+use crate::limits::VIEW_IDLE_MS;
 
 /// The open views; at most [`VIEWS_MAX`].
 #[derive(Debug, Default)]

@@ -7,7 +7,6 @@
 
 use std::collections::VecDeque;
 
-use base::limits;
 use base::time::Time;
 use protocol::Index;
 use raft::Proposal;
@@ -15,6 +14,7 @@ use raft::Proposal;
 use super::effects::ReplyTo;
 use super::group_commit::{GroupCommit, Hold};
 use super::Credential;
+use crate::limits;
 
 /// A write that was not proposed yet.
 #[derive(Debug)]

@@ -6,11 +6,11 @@
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-use base::limits::floods::WAITS_KEPT;
 use base::time::{Span, Time};
 use protocol::Index;
 
 use super::Numbers;
+use crate::limits::WAITS_KEPT;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wait {

@@ -5,7 +5,6 @@
 
 use std::fmt;
 
-use base::limits;
 use base::time::Span;
 use kv::Users;
 use protocol::password::PASSWORD_BYTES_MAX;
@@ -15,6 +14,7 @@ use protocol::{Index, UserId};
 
 use super::reads::ReadKind;
 use super::{Call, Connection, Identity, Keys, Refusal, Respond, Response, Service, Tag};
+use crate::limits;
 use crate::replica::{ConnectionId, KnownUsers, Standing};
 
 /// A name and a password that have to be verified. Hashing is slow, so another thread does it.

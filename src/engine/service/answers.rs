@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use base::limits;
 use bytes::Bytes;
 use kv::{expiry_at, NamedLeases, Outcome, Pinned};
 use protocol::forward::ForwardResult;
@@ -20,6 +19,7 @@ use super::reads::{Read, ReadKind};
 use super::transactions::Continue;
 use super::watches::WatchId;
 use super::{Connection, Login, PendingLogin, Refusal, Respond, Response, Service};
+use crate::limits;
 use crate::replica::{
     Called, Completion, ConnectionId, NotChanged, NotLed, ReplyTo, Request, SnapshotFile, WriteResult,
 };

@@ -1,9 +1,8 @@
 //! Charges reads, watches, replies and the results of writes to the clients' account (C-180).
 
 use base::account::{Holder, Share, LIGHT_BYTES, PREPAID_BYTES};
-use base::limits;
 use bytes::Bytes;
-use kv::Pinned;
+use kv::{limits, Pinned};
 use protocol::command::Command;
 use protocol::program::{Instruction, Op, Property};
 use protocol::transaction::{Action, Step, Transaction, RESULTS_BYTES_MAX};
@@ -242,7 +241,9 @@ fn result_bytes(transaction: Transaction<'_>, value_len: &mut dyn FnMut(&[u8]) -
     let of_step = |step: Step<'_>| match step.action {
         Action::Get { key } => value_len(key),
         Action::ReadRange(range) if range.count_only => 0,
-        Action::ReadRange(range) if range.keys_only && range.limit > 0 => range.limit as usize * limits::KEY_BYTES_MAX,
+        Action::ReadRange(range) if range.keys_only && range.limit > 0 => {
+            range.limit as usize * base::limits::KEY_BYTES_MAX
+        }
         Action::ReadRange(_) => RESULTS_BYTES_MAX,
         Action::Nested(nested) => result_bytes(nested, &mut *value_len),
         _ => 0,

@@ -1,6 +1,5 @@
 //! Validates requests before they are executed.
 
-use base::limits;
 use kv::Reader;
 use protocol::accesses::{Access, AccessKind};
 use protocol::command::Command;
@@ -11,6 +10,7 @@ use protocol::users::{Rights, UserAction, UserChange};
 use protocol::Incarnation;
 
 use super::{Connection, Refusal, Route, Service, Write};
+use crate::limits;
 use crate::replica::Standing;
 
 /// The operator's size limits for new data. An existing key can be read, changed and removed even if it exceeds them.
@@ -22,13 +22,13 @@ pub struct SizeLimits {
 
 impl SizeLimits {
     pub const LARGEST: SizeLimits =
-        SizeLimits { key_bytes_max: limits::KEY_BYTES_MAX, value_bytes_max: limits::VALUE_BYTES_MAX };
+        SizeLimits { key_bytes_max: base::limits::KEY_BYTES_MAX, value_bytes_max: base::limits::VALUE_BYTES_MAX };
 
     /// The longest value in an extended transaction, such as that of an etcd client or of an import. Every member can
     /// store it, because such a transaction needs feature level 6. A lowered `value-bytes-max` applies here too.
     pub fn extended_value_bytes_max(self) -> usize {
         match self.value_bytes_max {
-            limits::VALUE_BYTES_MAX => limits::STORED_VALUE_BYTES_MAX,
+            base::limits::VALUE_BYTES_MAX => base::limits::STORED_VALUE_BYTES_MAX,
             lowered => lowered,
         }
     }
@@ -63,7 +63,7 @@ impl Service {
             }
             has_long_key |= self.sizes.exceeds_key_limit(&access);
         }
-        if bytes > limits::KEY_BYTES_MAX + value_bytes_max {
+        if bytes > base::limits::KEY_BYTES_MAX + value_bytes_max {
             return Err(Refusal::invalid(Reason::ValueTooLarge, "the request is longer than one key and one value"));
         }
         if has_long_key {
@@ -105,7 +105,7 @@ impl Service {
 pub(super) fn check_key(key: &[u8]) -> Result<(), Refusal> {
     match key.len() {
         0 => Err(Refusal::invalid(Reason::EmptyKey, "a key has at least one byte")),
-        1..=limits::KEY_BYTES_MAX => Ok(()),
+        1..=base::limits::KEY_BYTES_MAX => Ok(()),
         _ => Err(Refusal::invalid(Reason::KeyTooLarge, "the key is longer than this server accepts")),
     }
 }
@@ -117,7 +117,7 @@ pub(super) fn check_access(access: &Access<'_>) -> Result<(), Refusal> {
 
 /// Checks the bounds of a range. A bound may be a key followed by a zero byte, which is the smallest key after it.
 pub(super) fn check_range(from: &[u8], to: &[u8]) -> Result<(), Refusal> {
-    if [from, to].iter().any(|bound| bound.strip_suffix(&[0]).unwrap_or(bound).len() > limits::KEY_BYTES_MAX) {
+    if [from, to].iter().any(|bound| bound.strip_suffix(&[0]).unwrap_or(bound).len() > base::limits::KEY_BYTES_MAX) {
         return Err(Refusal::invalid(Reason::KeyTooLarge, "the range's keys are longer than any key"));
     }
     Ok(())
@@ -166,10 +166,10 @@ fn check_command(command: &Command<'_>, write: &Write<'_>) -> Result<(), Refusal
             | ChangeUsers(UserChange { action: UserAction::AddToken(_) | UserAction::AddTokenWithTtl(..), .. }),
             ..,
         ) => return Err(Refusal::invalid(Reason::UnknownKind, "clients do not send this command")),
-        (OpenLease { ttl_ms }, ..) if !limits::LEASE_MS.contains(ttl_ms) => {
+        (OpenLease { ttl_ms }, ..) if !kv::limits::LEASE_MS.contains(ttl_ms) => {
             "the time to live of a lease must be from 2 seconds to 24 hours"
         }
-        (OpenNamedLease { ttl_ms, .. }, ..) if *ttl_ms > limits::NAMED_LEASE_MS_MAX => {
+        (OpenNamedLease { ttl_ms, .. }, ..) if *ttl_ms > kv::limits::NAMED_LEASE_MS_MAX => {
             "the time to live of a named lease must be at most 9,000,000,000 seconds"
         }
         _ => return Ok(()),

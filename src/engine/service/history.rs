@@ -1,8 +1,7 @@
 //! Reads of the history: a key's versions, the timeline, and the history's extent.
 
-use base::limits;
 use bytes::Bytes;
-use kv::{History, Pinned, Timeline, Users};
+use kv::{limits, History, Pinned, Timeline, Users};
 use protocol::history::{HistoryStatus, Versions};
 use protocol::reply::Reason;
 use protocol::timeline::Span;

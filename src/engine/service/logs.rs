@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
 
 use base::account::Share;
-use base::limits::floods::{LOGGED_KEY_BYTES_MAX, PENDING_REPORT_MS};
 use base::time::{Span, Time};
 use bytes::Bytes;
 use kv::Outcome;
@@ -23,6 +22,7 @@ use super::reads::Read;
 use super::window::Weight;
 use super::{Connection, Identity, Keys, Response, Service, Tag};
 use crate::audit::{AuditLog, AuditResult, Audited};
+use crate::limits::{LOGGED_KEY_BYTES_MAX, PENDING_REPORT_MS};
 use crate::replica::WriteResult;
 use crate::slow::{Ending, SlowLog, SlowRequest, Timer};
 

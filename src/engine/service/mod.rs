@@ -42,14 +42,13 @@ use std::sync::Arc;
 
 use base::account::{Holdings, Ledger};
 use base::bucket::Bucket;
-use base::limits;
-use base::limits::floods::{SLOW_BURST_PER_CONNECTION, SLOW_INTERVAL_PER_CONNECTION_MS};
 use base::limits::memory::Budgets;
 use base::time::{Span, Time};
 use kv::RangeCounts;
 use protocol::{RequestId, SessionId};
 
 use crate::audit::Audited;
+use crate::limits::{self, SLOW_BURST_PER_CONNECTION, SLOW_INTERVAL_PER_CONNECTION_MS};
 use crate::node::arena::Arena;
 use crate::node::receipt::{Explained, What};
 use crate::replica::{ConnectionId, KnownUsers, Published, ReplyTo, Request};
@@ -428,7 +427,7 @@ impl Connection {
     /// Records that the client has opened or renewed a lease, so that operators can see whose lease it is.
     pub fn note_lease(&mut self, lease: SessionId) {
         self.leases.retain(|other| *other != lease);
-        self.leases.truncate(limits::diagnostics::LEASES_PER_CONNECTION_MAX - 1);
+        self.leases.truncate(limits::LEASES_PER_CONNECTION_MAX - 1);
         self.leases.insert(0, lease);
     }
 

@@ -6,7 +6,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base::limits;
 use bytes::Bytes;
 use kv::Found;
 use protocol::command::Command;
@@ -16,6 +15,7 @@ use protocol::{Entry, LogTime, RequestId, UserId};
 
 use super::reads::{Read, ReadKind};
 use super::{Call, Connection, Service};
+use crate::limits;
 use crate::replica::{ConnectionId, Request};
 
 /// The connection id in the `ReplyTo` of the entries that remove overdue keys. No real connection has this id.

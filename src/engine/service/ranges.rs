@@ -5,13 +5,13 @@
 //! revision needs no view, because the history keeps that revision.
 
 use bytes::Bytes;
+use kv::limits;
 use protocol::reply::{Item, KeyExpiry, Page, Reason};
 use protocol::request::{Scan, ViewId};
 use protocol::transaction::Expiry;
 use protocol::{Index, LogTime};
 
 use super::{Connection, Refusal, Respond, Response, Service, Tag};
-use base::limits;
 pub use kv::upper_bound;
 use kv::{expiry_at, Pinned, Range, RangeCounts};
 

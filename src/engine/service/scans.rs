@@ -7,9 +7,8 @@
 //! its clients, commands, users and roles. A request of a few bytes buys as much work as a step of a scan, or more.
 //! Reports have a budget of the same kind for themselves, so that an operator does not wait for a flood of scans.
 
-use base::limits::{SCANNED_KEYS_PER_ROUND, SCANNED_KEYS_PER_TURN};
-
 use super::{Connection, Service};
+use crate::limits::{SCANNED_KEYS_PER_ROUND, SCANNED_KEYS_PER_TURN};
 
 /// Formatting one row of a report takes as long as visiting this many keys.
 const KEYS_PER_ROW: u64 = 8;

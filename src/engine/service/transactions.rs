@@ -2,7 +2,6 @@
 //!
 //! Most finish in one step on the pinned state. One that visits more keys starts again on a read view, and continues over several iterations.
 
-use base::limits;
 use base::time::Time;
 use kv::{Outcome, Paused, Pinned, Walks};
 use protocol::command::Command;
@@ -11,6 +10,7 @@ use protocol::request::ViewId;
 use protocol::transaction::{Transaction, RESULTS_BYTES_MAX};
 
 use super::{Refusal, Respond, Response, Service, Tag};
+use crate::limits;
 use crate::replica::{Request, WriteResult};
 
 /// This many bytes of a transaction count as a visited key, because each step of a few bytes makes a search.
@@ -65,7 +65,7 @@ impl Service {
         let Command::Transaction(transaction) = decode(&pending.encoded) else {
             unreachable!("a transaction was encoded")
         };
-        let mut allowance = limits::PAGE_VISITED_KEYS_MAX;
+        let mut allowance = kv::limits::PAGE_VISITED_KEYS_MAX;
         // A view that holds too many old versions is closed. The transaction then starts again.
         let state = pending.view.map_or(Some(pinned.current()), |view| pinned.at_view(view));
         let read = state.map(|state| {
@@ -82,7 +82,7 @@ impl Service {
             _ => 0,
         };
         let other_work = pending.encoded.len() / ENCODED_BYTES_PER_KEY + result_bytes / limits::VISITED_KEY_BYTES;
-        self.scans.visited += limits::PAGE_VISITED_KEYS_MAX - allowance + other_work as u64;
+        self.scans.visited += kv::limits::PAGE_VISITED_KEYS_MAX - allowance + other_work as u64;
         match (read, pending.view) {
             (Some((Ok((Outcome::TransactionResult { held }, results)), revision)), _) => {
                 respond(tag, Response::Transaction { held, revision, results: &results, effect: Effect::None });

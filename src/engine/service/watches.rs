@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use base::account::{LIGHT_BYTES, WATCH_BYTES};
-use base::{limits, sabotage};
+use base::sabotage;
 use kv::{Changes, Cursor, Gap, Pinned, Users};
 use protocol::reply::Reason;
 use protocol::watch::{self, Part, Start};
@@ -22,6 +22,7 @@ use protocol::{Index, RequestId, UserId};
 
 use super::ranges::{upper_bound, walk};
 use super::{Caller, Identity, Keys, Refusal, Respond, Tag};
+use crate::limits;
 use crate::replica::{ConnectionId, RecentChanges};
 use batch::{EventBatch, SharedBatch, Sources};
 use by_range::ByRange;
@@ -515,7 +516,8 @@ impl Watch {
         let Some(from) = reading.next.take() else { return Some(Next::Wait) };
         let mut batch = EventBatch::default();
         let keys = pinned.range(&from, upper_bound(&self.range.to));
-        let walked = walk(keys, limits::PAGE_VISITED_KEYS_MAX, |item, _| batch.push_item(&item, self.range.keys_only));
+        let walked =
+            walk(keys, kv::limits::PAGE_VISITED_KEYS_MAX, |item, _| batch.push_item(&item, self.range.keys_only));
         *sources.scanned += walked.visited;
         reading.next = walked.resume.map(Into::into);
         batch.send(id, if is_first { Part::First } else { Part::More }, pinned.applied(), respond);

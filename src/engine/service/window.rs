@@ -14,8 +14,6 @@
 //! Programs that return values all count as uses of one key. That costs no throughput, because forwarding sends even
 //! fewer of them at once, and any other forwarded write would wait after the rest.
 
-use base::limits::forwarding::FORWARD_OVERHEAD_BYTES;
-use base::limits::{LIGHT_WRITE_BYTES_MAX, VISITED_KEY_BYTES};
 use kv::Pinned;
 use protocol::accesses::{Access, AccessKind};
 use protocol::command::Command;
@@ -24,6 +22,7 @@ use protocol::program::{Op, Property};
 use super::dependents::{is_dependent, Dependents, USES_MAX};
 use super::ranges::upper_bound;
 use super::{Connection, Service};
+use crate::limits::{FORWARD_OVERHEAD_BYTES, LIGHT_WRITE_BYTES_MAX, VISITED_KEY_BYTES};
 
 /// A range is weighed by visiting this many keys at most. A longer one weighs as much as the whole window.
 const WEIGHED_KEYS_MAX: u64 = 1024;

@@ -1,6 +1,5 @@
 //! Submitting writes.
 
-use base::limits;
 use kv::Reader;
 use protocol::command::Command;
 use protocol::{forward, Sequence, SessionId, UserId};
@@ -8,6 +7,7 @@ use protocol::{forward, Sequence, SessionId, UserId};
 use super::logs::Submitted;
 use super::{Call, Connection, Keys, Refusal, Service};
 use crate::audit::{self, Audited};
+use crate::limits;
 use crate::node::receipt::What;
 use crate::replica::{Credential, ReplyTo, Request};
 
@@ -60,7 +60,7 @@ impl Service {
         self.check_write(connection, command, &write, reader)?;
         let user = self.writer(connection).ok_or_else(|| self.refuse_while_catching_up())?;
         if let Command::KeepLeases(leases) = command {
-            leases.take(limits::diagnostics::LEASES_PER_CONNECTION_MAX).for_each(|lease| connection.note_lease(lease));
+            leases.take(limits::LEASES_PER_CONNECTION_MAX).for_each(|lease| connection.note_lease(lease));
         }
         let reply_to = self.submit_audited(connection, call, user, write, Some(command));
         // The replica does not trace these commands.

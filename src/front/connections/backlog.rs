@@ -7,7 +7,6 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use base::limits;
 use base::metrics::Counter;
 use engine::replica::ConnectionId;
 use engine::service::{Answer, Service};
@@ -15,7 +14,7 @@ use kv::Changes;
 
 use super::{Client, Connections};
 use crate::protocols::After;
-use crate::Host;
+use crate::{limits, Host};
 
 /// The watches and connections that have output to produce. The changes themselves stay in the store's history until they are sent (C-47).
 #[derive(Default)]

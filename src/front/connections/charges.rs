@@ -4,7 +4,6 @@
 //! transports are measured only once per sweep, unless memory is getting scarce.
 
 use base::account::{Ledger, Share, CONNECTION_BYTES, LIGHT_BYTES, PREPAID_BYTES};
-use base::limits;
 use base::pool::Buffers;
 use base::time::{Span, Time};
 use engine::replica::ConnectionId;
@@ -12,7 +11,7 @@ use engine::service::{Answer, Service};
 
 use super::{Accepted, Client, Connections};
 use crate::protocols::Admission;
-use crate::Host;
+use crate::{limits, Host};
 
 /// How often in a row a transport is measured while it holds output. That outlasts a delayed acknowledgement.
 const MEASUREMENTS_MAX: u8 = 16;
@@ -195,7 +194,7 @@ impl Client {
         // A rate limit reads little ahead too, because the rest stays in memory while the connection waits.
         let ahead = match self.charges.buffer_use {
             BufferUse::ReadAhead if !self.meter.is_limited() => return Some(usize::MAX),
-            BufferUse::ReadAhead => limits::floods::LIMITED_READ_BYTES,
+            BufferUse::ReadAhead => limits::LIMITED_READ_BYTES,
             BufferUse::Request | BufferUse::Borrowed => PREPAID_BYTES,
         };
         Some(needed.saturating_sub(self.input.untaken().len()).max(ahead))

@@ -7,16 +7,16 @@
 use std::cmp::Reverse;
 
 use base::account::{Share, LIGHT_BYTES, PREPAID_BYTES};
+use base::compact;
 use base::metrics::Counter;
 use base::time::{Span, Time};
-use base::{compact, limits};
 use engine::replica::ConnectionId;
 
 use super::{Client, Connections};
 use crate::http::StreamId;
 use crate::pace::Pace;
 use crate::protocols::State;
-use crate::Host;
+use crate::{limits, Host};
 
 /// The shares of which a slow client can hold more than a healthy one.
 const CONTESTED: [Share; 4] = [Share::Calls, Share::Requests, Share::Replies, Share::Unasked];
@@ -94,7 +94,7 @@ impl Connections {
     fn close_surplus_connections(&mut self, host: &mut dyn Host) {
         let Connections { service, clients, .. } = self;
         // Under a constant limit, only the reserve and the handshakes of clients that will be refused exceed the share.
-        let of_handshakes = limits::tls::SURPLUS_HANDSHAKES_MAX * limits::tls::HANDSHAKE_MEMORY_BYTES;
+        let of_handshakes = limits::SURPLUS_HANDSHAKES_MAX * limits::HANDSHAKE_MEMORY_BYTES;
         let usual = LIGHT_BYTES + of_handshakes + 4 * service.ledger.reserve(Share::Connections);
         if service.ledger.lacking(Share::Connections) <= usual {
             return;

@@ -1,10 +1,10 @@
 //! The loop's part in rate limits: it resumes the requests that have waited, and counts bytes (C-142, C-143).
 
-use base::limits::floods::LIMITED_AFTER_END_MS;
 use base::pool::Buffers;
 use base::time::{Span, Time};
 
 use super::{Client, Connections};
+use crate::limits::LIMITED_AFTER_END_MS;
 
 impl Connections {
     #[inline]

@@ -28,7 +28,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use base::account::PREPAID_BYTES;
-use base::limits;
 use base::limits::memory::Budgets;
 use base::metrics::{Counter, Measure, Recorder};
 use base::pool::Buffers;
@@ -44,7 +43,7 @@ use self::client::{Client, Clients};
 use crate::protocols::{Admission, FrontEnds};
 use crate::rates::{Limiter, RateLimits};
 use crate::sampler::Sampler;
-use crate::{etcd, redis, Closed, Host, Protocol, RequestCounts};
+use crate::{etcd, limits, redis, Closed, Host, Protocol, RequestCounts};
 use backlog::Backlog;
 use charges::Unmeasured;
 use eviction::Inspections;
@@ -178,7 +177,7 @@ impl Connections {
         let Accepted { id, protocol, caller, needs_restricted_default } = accepted;
         let (mut connection, mut greeting) = (Connection::new(id, caller), Vec::new());
         self.opened += 1;
-        connection.number = self.opened * u64::from(limits::IO_THREADS_MAX) + u64::from(self.settings.io_loop);
+        connection.number = self.opened * u64::from(base::limits::IO_THREADS_MAX) + u64::from(self.settings.io_loop);
         connection.protocol = protocol.name();
         let is_barred = needs_restricted_default && !self.service.known_users().users.is_restricted();
         let (state, after) = self.front_ends.open(now, protocol, &connection, admission, is_barred, &mut greeting);

@@ -1,6 +1,5 @@
 //! Reads sockets, lets the front ends decode, and pauses the connections that cannot continue.
 
-use base::limits;
 use base::metrics::Counter;
 use base::time::Time;
 use engine::replica::ConnectionId;
@@ -10,7 +9,7 @@ use log::debug;
 use super::Connections;
 use crate::protocols::{Step, Turn};
 use crate::rates::Gate;
-use crate::{Closed, Host, Received};
+use crate::{limits, Closed, Host, Received};
 
 impl Connections {
     /// Serves the readable connections. Any that become readable meanwhile wait for the next iteration.

@@ -1,13 +1,13 @@
 //! Closes connections that are too slow, that have not logged in in time (C-62), or that the node cannot serve (C-41).
 
+use base::compact;
 use base::metrics::Counter;
 use base::time::{Span, Time};
-use base::{compact, limits};
 use engine::slow::Ending;
 
 use super::{Client, Connections};
 use crate::protocols::NO_MEMORY;
-use crate::{Host, BARRED};
+use crate::{limits, Host, BARRED};
 
 const NO_LOGIN: &str = "this cluster needs a login, and the connection has had none";
 const LEFT_BEHIND: &str = "this node has fallen behind on a full or hung disk, so use another one";

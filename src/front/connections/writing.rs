@@ -1,7 +1,6 @@
 //! Encodes responses and sends them, with one write per connection and iteration.
 
 use base::account::Share;
-use base::limits;
 use base::metrics::Counter;
 use base::time::{Span, Time};
 use engine::node::download::BackupPart;
@@ -12,7 +11,7 @@ use protocol::password::PasswordHash;
 
 use super::{Client, Connections};
 use crate::protocols::After;
-use crate::{BackupRead, Host};
+use crate::{limits, BackupRead, Host};
 
 /// The connections that may have something to send, each at most once.
 #[derive(Default)]
@@ -75,8 +74,8 @@ impl Connections {
         let pinned = self.reader.pin();
         let mut answers = due.drain(..);
         for position in 0.. {
-            if position % limits::WARM_KEYS_KEPT == 0 {
-                pinned.warm(answers.as_slice().iter().take(limits::WARM_KEYS_KEPT).filter_map(Answer::key));
+            if position % kv::limits::WARM_KEYS_KEPT == 0 {
+                pinned.warm(answers.as_slice().iter().take(kv::limits::WARM_KEYS_KEPT).filter_map(Answer::key));
             }
             let Some(answer) = answers.next() else { break };
             let Some(client) = clients.get_mut(answer.connection()) else {

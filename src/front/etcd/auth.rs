@@ -16,11 +16,11 @@ pub mod users;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use base::limits::TOKEN_MS;
 use base::time::Time;
 use base64::prelude::{Engine as _, BASE64_URL_SAFE_NO_PAD};
 use engine::replica::WriteResult;
 use engine::service::{Identity, Route};
+use kv::limits::TOKEN_MS;
 use kv::Outcome;
 use protocol::command::Command;
 use protocol::reply::Reason;

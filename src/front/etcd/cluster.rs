@@ -140,7 +140,7 @@ fn urls<'a>(given: impl Iterator<Item = &'a [u8]>) -> Result<Vec<String>, Status
     let mut bytes = 0;
     for url in given {
         bytes += url.len();
-        if bytes > base::limits::DESCRIPTION_BYTES_MAX {
+        if bytes > engine::limits::DESCRIPTION_BYTES_MAX {
             return Err(Status::URLS_TOO_LONG);
         }
         let url = std::str::from_utf8(url).ok().map(str::trim).filter(|url| address(url).is_some());

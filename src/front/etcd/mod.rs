@@ -30,7 +30,6 @@ pub mod wire;
 use std::sync::Arc;
 
 use base::account::{Reservation, Share, PREPAID_BYTES};
-use base::limits::UNAUTHENTICATED_REQUEST_BYTES_MAX;
 use base::random::SplitMix64;
 use base::time::{Span, Time};
 use engine::replica::Published;
@@ -39,6 +38,7 @@ use engine::slow::Ending;
 use protocol::{Index, NodeId};
 
 use crate::http::{Stop, StreamId, Transport};
+use crate::limits::UNAUTHENTICATED_REQUEST_BYTES_MAX;
 use crate::protocols::{Admission, After, Step, Turn};
 use crate::rates::Gate;
 use crate::requests::{Counts, ErrorKind};

@@ -6,7 +6,6 @@ mod requests;
 
 use std::sync::Arc;
 
-use base::limits;
 use base::metrics::Counter;
 use engine::replica::Published;
 use engine::service::{Connection, Refusal, Response, Service, Tag, SHORT_READ_BYTES};
@@ -20,7 +19,7 @@ use protocol::{Kind, NodeId, RequestId};
 use crate::protocols::{After, Step, Turn};
 use crate::rates::Pass;
 use crate::requests::Counts;
-use crate::{Host, RequestKind};
+use crate::{limits, Host, RequestKind};
 pub use replies::write_body;
 
 /// The position of a frame's kind.
@@ -160,7 +159,7 @@ impl FrontEnd {
             None | Some(Some(Kind::Write)) => turn.service.sizes().extended_value_bytes_max(),
             Some(_) => turn.service.sizes().value_bytes_max,
         };
-        let mut bytes_max = frame::client_frame_bytes_max(limits::KEY_BYTES_MAX, value_bytes_max);
+        let mut bytes_max = frame::client_frame_bytes_max(base::limits::KEY_BYTES_MAX, value_bytes_max);
         if turn.service.must_log_in(turn.connection) {
             bytes_max = bytes_max.min(limits::UNAUTHENTICATED_REQUEST_BYTES_MAX);
         }

@@ -1,6 +1,5 @@
 //! Encodes responses as reply frames. Status 503 means not executed, 504 an unknown outcome, and 302 that another node is the leader.
 
-use base::limits;
 use engine::replica::{NotChanged, NotLed, Published, SnapshotFile, WriteResult};
 use engine::service::{Events, Refusal, Response};
 use kv::{Executed, Outcome};
@@ -12,7 +11,7 @@ use protocol::{watch, Index, NodeId, RequestId, SessionId};
 
 use super::FrontEnd;
 use crate::requests::ErrorKind;
-use crate::{Host, RequestKind};
+use crate::{limits, Host, RequestKind};
 
 /// A reply whose body is empty or only a message.
 struct Plain<'a> {
@@ -111,7 +110,7 @@ impl FrontEnd {
         let (last, frame) = &mut self.shared_events;
         if serial.is_some() && serial != *last {
             *last = serial;
-            frame.clear(limits::WATCH_FRAME_BYTES * 2);
+            frame.clear(engine::limits::WATCH_FRAME_BYTES * 2);
         } else if serial.is_some() && changes.len() >= limits::WATCH_REPEATED_BYTES_MIN {
             if frame.is_empty() {
                 frame.set(revision, part, count, changes);
@@ -162,10 +161,10 @@ fn write(out: &mut Vec<u8>, request: RequestId, result: &WriteResult, published:
 #[inline]
 pub fn write_body(executed: Executed) -> ReplyBody<'static> {
     let session = |id, ttl_ms, window| ReplyBody::Session(SessionTerms { id, ttl_ms, window });
-    let (id, window) = (SessionId(executed.revision.0), limits::SESSION_WINDOW as u32);
+    let (id, window) = (SessionId(executed.revision.0), kv::limits::SESSION_WINDOW as u32);
     match (executed.outcome, executed.answer().detail) {
-        (Outcome::SessionOpened, _) => session(id, limits::SESSION_TTL_MS, window),
-        (Outcome::SessionOffered, _) => session(SessionId::single(executed.revision), limits::SESSION_TTL_MS, 1),
+        (Outcome::SessionOpened, _) => session(id, kv::limits::SESSION_TTL_MS, window),
+        (Outcome::SessionOffered, _) => session(SessionId::single(executed.revision), kv::limits::SESSION_TTL_MS, 1),
         (Outcome::LeaseOpened { ttl_ms }, _) => session(id, ttl_ms, window),
         (Outcome::Denied, _) => ReplyBody::Message(
             "the user lacks a permission that the request needs (on a key, or admin), or the session belongs to another user",

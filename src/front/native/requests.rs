@@ -1,7 +1,7 @@
 //! Turns request frames into calls of the service.
 
-use base::limits;
 use base::time::Span;
+use engine::limits;
 use engine::service::{Answer, Call, Connection, PastQuery, Query, Refusal, Response, Route, Service, Write};
 use kv::Reader;
 use protocol::command::Command;

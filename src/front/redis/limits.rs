@@ -1,7 +1,8 @@
 //! Limits of the Redis ports.
 
-use base::limits::forwarding::PROGRAM_READ_BYTES_MAX;
-use base::limits::{COPIED_COMMAND_BYTES_MAX, POOL_CLASS_BYTES};
+use base::limits::POOL_CLASS_BYTES;
+use engine::limits::COPIED_COMMAND_BYTES_MAX;
+use kv::limits::PROGRAM_READ_BYTES_MAX;
 
 /// Default of `redis-leader-wait`, in milliseconds: longer than an election after a crash, shorter than most clients' timeouts.
 pub const LEADER_WAIT_MS: u64 = 1_500;

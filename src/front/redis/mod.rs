@@ -40,7 +40,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use base::account::{Reservation, Share, LIGHT_BYTES, PREPAID_BYTES};
-use base::limits::CLIENT_OUT_BYTES_MAX;
 use base::random::SplitMix64;
 use base::time::{Span, Time};
 use engine::service::{Connection, Response, Service};
@@ -51,6 +50,7 @@ use protocol::program::ProgramBuilder;
 use protocol::reply::Reason;
 use protocol::NodeId;
 
+use crate::limits::CLIENT_OUT_BYTES_MAX;
 use crate::protocols::{After, Step, Turn};
 use crate::rates::{Gate, Pass};
 use crate::requests::{Counts, ErrorKind};

@@ -3,7 +3,6 @@
 //! The service times the writes, which leave the buffer when they are submitted. All other commands stay there until
 //! they are answered.
 
-use base::limits::floods::LIMITED_READ_BYTES;
 use base::time::Time;
 use engine::service::Described;
 use engine::slow::{Ending, Phase, Timer};
@@ -12,6 +11,7 @@ use super::call::Call;
 use super::compiler::Keyword;
 use super::table::{Command, Run};
 use super::{Client, Permit, Step};
+use crate::limits::LIMITED_READ_BYTES;
 use crate::resp::{Arguments, Malformed, Parsed};
 use crate::RequestKind;
 

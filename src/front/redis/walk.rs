@@ -1,9 +1,8 @@
 //! Commands that iterate over a key range in steps of bounded work: SCAN, KEYS, DBSIZE, RANDOMKEY, FLUSHDB, KV.RANGE (C-70, C-73).
 
 use base::account::Shortage;
-use base::limits;
 use engine::service::ranges::{self, upper_bound};
-use kv::Item;
+use kv::{limits, Item};
 use protocol::forward::ForwardResult;
 use protocol::keys::prefix_end;
 use protocol::program::{Instruction, Op, When};
@@ -44,7 +43,7 @@ impl Walk {
 
     /// Starts a walk over the keys of the selected database that can match `pattern`, or resumes the command's unfinished walk.
     fn matching(call: &mut Call<'_, '_>, pattern: &[u8]) -> Done<Walk> {
-        if pattern.len() > limits::KEY_BYTES_MAX {
+        if pattern.len() > base::limits::KEY_BYTES_MAX {
             return Err(Halt::failed("ERR the pattern is longer than any key"));
         }
         let mut from = call.prefix().to_vec();
@@ -212,7 +211,7 @@ pub(super) fn flushdb(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> 
             halt
         }
     })?;
-    let (start, bytes_max) = (walk.next.clone(), call.program_bytes_max() - 2 * limits::KEY_BYTES_MAX);
+    let (start, bytes_max) = (walk.next.clone(), call.program_bytes_max() - 2 * base::limits::KEY_BYTES_MAX);
     let program = &mut call.scratch.program;
     program.clear();
     walk.step(call.turn, b"*", |_, item| {

@@ -4,7 +4,6 @@ mod memory;
 mod resume;
 mod stored_once;
 
-use base::limits;
 use protocol::command::{Command, Operation};
 use protocol::configuration::RECORDED_LEVEL;
 use protocol::history::{HistoryAction, EVERYTHING, HISTORY_LEVEL};
@@ -14,6 +13,7 @@ use protocol::Sequence;
 use super::for_tests::{execute, of_steps, reloaded, transact, Taking, HELD, REMOVE_ALL};
 use super::sessions::Origin;
 use super::*;
+use crate::limits;
 
 fn with_history() -> Store {
     let mut store = Store::new();

@@ -13,12 +13,12 @@
 
 use base::limits::memory::Budgets;
 use base::limits::thresholds::*;
-use base::limits::HELD_HISTORY_BYTES_MAX;
 use base::time::{Span, Time};
 use protocol::memory::MemoryReport;
 use protocol::Index;
 
 use super::defragmentation::{Defragmentation, Moves};
+use crate::limits::HELD_HISTORY_BYTES_MAX;
 use crate::{ReaderLimits, StoreMemory};
 
 /// The charges to *State* at the start of a batch, in bytes. All are counted, and none is a measurement.

@@ -2,7 +2,6 @@
 
 mod allocator;
 
-use base::limits::{KEYS_EXPIRED_PER_ENTRY, SESSION_TTL_MS};
 use base::pool::SPAN_BYTES;
 use protocol::command::{Command, Operation};
 use protocol::roles::{KeyRange, Permission, Role};
@@ -13,6 +12,7 @@ use self::allocator::global_bytes;
 use super::for_tests::{execute_as, of_steps, reloaded, HELD};
 use super::sessions::Origin;
 use super::*;
+use crate::limits::{KEYS_EXPIRED_PER_ENTRY, SESSION_TTL_MS};
 
 /// The items of each kind. One in [`SURVIVES`] outlives the others.
 const ITEMS: u64 = 5_000;
@@ -78,7 +78,7 @@ impl Filled {
     /// Removes all items that have expired by `log_time`.
     fn expire(&mut self, log_time: u64) {
         let origin = Origin { log_time: LogTime(log_time), ..Origin::default() };
-        let per_entry = KEYS_EXPIRED_PER_ENTRY.min(base::limits::SINGLES_EXPIRED_PER_ENTRY) as u64;
+        let per_entry = KEYS_EXPIRED_PER_ENTRY.min(crate::limits::SINGLES_EXPIRED_PER_ENTRY) as u64;
         for _ in 0..=ITEMS / per_entry {
             execute_as(&mut self.store, origin, &Command::RemoveEnded);
         }

@@ -39,7 +39,7 @@ impl Sessions {
         if !self.is_captured() {
             return 0;
         }
-        let singles = sessions.saturating_add(base::limits::SINGLES_EXPIRED_PER_ENTRY);
+        let singles = sessions.saturating_add(crate::limits::SINGLES_EXPIRED_PER_ENTRY);
         self.open.copy_bytes_max(sessions) + self.singles.kept().copy_bytes_max(singles)
     }
 }

@@ -3,10 +3,11 @@
 //! A lease must not disappear before its keys do, so ordinary entries do not expire it. An overdue lease is removed by a dedicated
 //! entry (C-50), or by the next request sent in its session.
 
-use base::{limits, sabotage};
+use base::sabotage;
 use protocol::{LogTime, SessionId, UserId};
 
 use super::{is_shared, number_of, Origin, Session, Sessions};
+use crate::limits;
 
 const EXTENDED_BIT: u32 = 63;
 

@@ -5,11 +5,11 @@
 //! result, called the `floor`. A write that has no stored result and an id at or below the `floor` is refused, because it may be a late
 //! retry of a write whose result was evicted.
 
-use base::limits;
 use base::pool::{CountedHeap, CowVec};
 use protocol::{Index, LogTime, SessionId, UserId};
 
 use super::{Kept, Number, Origin, Session};
+use crate::limits;
 use crate::outcome::{Executed, Fate, Outcome};
 use crate::table::{Movable, Table, TableMemory};
 use crate::transaction::Results;

@@ -1,11 +1,11 @@
 //! The step results of a session's recent transactions, which are kept for retries (C-48).
 
 use base::pool::{CountedHeap, CowVec};
-use base::{limits, sabotage};
+use base::sabotage;
 use protocol::Sequence;
 
-use crate::digest;
 use crate::transaction::Results;
+use crate::{digest, limits};
 
 /// Transaction results, oldest first, limited to [`limits::SESSION_RESULTS_BYTES_MAX`] in total.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use super::*;
 use crate::for_tests::{append, reload_sessions, round_trip};
 use crate::{Refusal, Reply, Store};
 
-const TTL: u64 = limits::SESSION_TTL_MS;
+const TTL: u64 = crate::limits::SESSION_TTL_MS;
 
 /// A store, and the next entry's index and log time.
 struct Log {
@@ -169,12 +169,12 @@ fn a_request_reported_as_never_executed_is_refused_later_c24() {
 #[test]
 fn the_session_table_is_bounded_and_closed_sessions_are_freed() {
     let mut log = Log::new();
-    for _ in 0..2 * limits::SESSIONS_MAX {
+    for _ in 0..2 * crate::limits::SESSIONS_MAX {
         let session = log.open();
         log.entry(session, 0, Command::CloseSession);
     }
     assert_eq!(log.store.bytes(), 0);
-    for _ in 0..limits::SESSIONS_MAX {
+    for _ in 0..crate::limits::SESSIONS_MAX {
         log.open();
     }
     assert_eq!(log.entry(SessionId(0), 0, Command::OpenSession), log.now(Outcome::SessionsFull));

@@ -55,7 +55,6 @@ pub(super) use ledger::REMOVAL_BYTES;
 pub use reader::{Pinned, Range, Reader, ViewPinned, WithExpiry};
 pub use replaced::ReplacedList;
 
-use base::limits;
 use protocol::request::ViewId;
 use protocol::{Index, LogTime};
 
@@ -78,6 +77,7 @@ use super::sync::{Arc, FINGER_HEIGHT, LEVELS};
 use super::tables::Tables;
 use super::users::RecentUsers;
 use super::view::{Purpose, Views, ViewsFull};
+use crate::limits;
 
 /// The single writer. Makes all changes to the list, and tracks which nodes and versions may be unlinked and freed.
 pub(super) struct Writer {
@@ -197,7 +197,7 @@ impl Writer {
             cycle: None,
             noted: None,
             are_values_wanted: false,
-            noted_revision_bytes_max: limits::RECORDED_REVISION_BYTES_MAX,
+            noted_revision_bytes_max: base::limits::RECORDED_REVISION_BYTES_MAX,
             cause: Cause::default(),
         }
     }

@@ -219,7 +219,7 @@ impl Pinned<'_> {
     }
 
     /// Searches for these keys in an interleaved way. Lookups that follow in the same order need no search of their own
-    /// for the first [`WARM_KEYS_KEPT`](base::limits::WARM_KEYS_KEPT) keys. Any others find their paths in the cache.
+    /// for the first [`WARM_KEYS_KEPT`](crate::limits::WARM_KEYS_KEPT) keys. Any others find their paths in the cache.
     pub fn warm<'k>(&self, mut keys: impl Iterator<Item = &'k [u8]>) {
         let State { list, head, .. } = self.state;
         self.warmed.clear();

@@ -2,10 +2,9 @@
 
 use std::fmt;
 
-use base::limits;
-
 use super::list::WholeList;
 use super::shared::Shared;
+use crate::limits;
 use crate::sync::{fence, Arc, Ordering};
 use crate::tables::Tables;
 

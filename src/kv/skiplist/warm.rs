@@ -8,9 +8,8 @@ use std::array;
 use std::cell::Cell;
 use std::ptr::NonNull;
 
-use base::limits;
-
 use super::node::{Node, NodeRef, Wanted};
+use crate::limits;
 
 /// Number of searches that are interleaved.
 pub(super) const LANES: usize = limits::WARM_KEYS;

@@ -3,7 +3,6 @@
 use std::mem;
 use std::sync::Arc;
 
-use base::limits;
 use byteorder::{ByteOrder, LittleEndian};
 use bytes::Buf;
 use protocol::configuration::RECORDED_LEVEL;
@@ -26,7 +25,7 @@ use super::{
     VERSION_WITH_CONFIGURATION, VERSION_WITH_EXPIRY, VERSION_WITH_HISTORY, VERSION_WITH_USERS,
 };
 use crate::users::Tokens;
-use crate::{Features, Found, Session, StampRecord, Users, Versioned};
+use crate::{limits, Features, Found, Session, StampRecord, Users, Versioned};
 
 /// Decodes and validates one file. Pass the next [`Decoder::wants`] bytes of the file to [`Decoder::take`] until `wants` returns 0. After
 /// an error, the decoder is positioned before the invalid header or block.
@@ -316,7 +315,7 @@ impl Decoder {
             return Err(Reason::Field("expiry of a key"));
         }
         let Versioned { value, revision, create_revision, version } = versioned;
-        if key.len() > limits::KEY_BYTES_MAX || value.len() > limits::STORED_VALUE_BYTES_MAX {
+        if key.len() > base::limits::KEY_BYTES_MAX || value.len() > base::limits::STORED_VALUE_BYTES_MAX {
             return Err(Reason::Length("length of a key or value"));
         }
         if create_revision == Index(0) || create_revision > revision || revision > self.position.id.index {
@@ -334,12 +333,13 @@ impl Decoder {
         for change in &mut changes {
             match change.what {
                 Happened::Written(versioned) => self.check(change.key, Found { versioned, ends: change.ends })?,
-                _ if change.key.len() > limits::KEY_BYTES_MAX => {
+                _ if change.key.len() > base::limits::KEY_BYTES_MAX => {
                     return Err(Reason::Length("length of a key or value"))
                 }
                 _ => {}
             }
-            let may_omit = |bytes| self.features.level >= RECORDED_LEVEL && bytes <= limits::STORED_VALUE_BYTES_MAX;
+            let may_omit =
+                |bytes| self.features.level >= RECORDED_LEVEL && bytes <= base::limits::STORED_VALUE_BYTES_MAX;
             if change.omitted.is_some_and(|omitted| !may_omit(omitted.bytes as usize)) {
                 return Err(Reason::Length("length of a key or value"));
             }

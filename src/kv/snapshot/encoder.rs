@@ -2,7 +2,6 @@
 
 use std::borrow::Borrow;
 
-use base::limits;
 use byteorder::{ByteOrder, LittleEndian};
 use bytes::BufMut;
 use protocol::configuration::RECORDED_LEVEL;
@@ -19,7 +18,7 @@ use super::{
     FOOTER_BYTES, HEADER_FIXED_BYTES, HEAD_BYTES, MAGIC, VERSION_WITH_CONFIGURATION, VERSION_WITH_EXPIRY,
     VERSION_WITH_HISTORY, VERSION_WITH_LEVEL, VERSION_WITH_USERS,
 };
-use crate::{Item, KeyChange, Session, StampRecord};
+use crate::{limits, Item, KeyChange, Session, StampRecord};
 
 /// Encodes one file: the header, the changes of the history, items in ascending order, sessions, and the footer. The encoder does no I/O. Each call appends the next
 /// part of the file to a buffer.
@@ -102,7 +101,7 @@ impl Encoder {
         self.block(Kind::Changes, changes, out, |change, out| put_change(out, change))
     }
 
-    /// Appends a block with as many items as fit, up to [`limits::SNAPSHOT_BLOCK_KEYS`] items and about [`limits::SNAPSHOT_BLOCK_BYTES`]
+    /// Appends a block with as many items as fit, up to [`limits::SNAPSHOT_BLOCK_KEYS`] items and about [`base::limits::SNAPSHOT_BLOCK_BYTES`]
     /// bytes. Returns the number of items. If there are none, appends no block and returns 0.
     pub fn items<'a>(&mut self, items: &mut impl Iterator<Item = (Item<'a>, Expiry)>, out: &mut Vec<u8>) -> usize {
         let written = self.block(Kind::Items, items, out, |(item, ends), out| put_item(out, item, ends));
@@ -149,7 +148,8 @@ impl Encoder {
         let start = out.len();
         out.resize(start + HEAD_BYTES, 0);
         let mut count = 0;
-        while count < limits::SNAPSHOT_BLOCK_KEYS && out.len() - start - HEAD_BYTES < limits::SNAPSHOT_BLOCK_BYTES {
+        while count < limits::SNAPSHOT_BLOCK_KEYS && out.len() - start - HEAD_BYTES < base::limits::SNAPSHOT_BLOCK_BYTES
+        {
             let Some(record) = records.next() else { break };
             put(record, out);
             count += 1;

@@ -24,7 +24,7 @@
 //! Older programs must be able to tell a newer format from damage, and to check its transfer (`framing.rs`). So every
 //! version keeps the first 20 bytes, the heads of the blocks, the place of the hash in the footer, and the way in which
 //! checksums and the hash are computed. The header has at least 89 and at most 88 +
-//! [`limits::SNAPSHOT_IDENTITY_BYTES_MAX`] bytes. A new feature level needs no new version, unless it changes the bytes
+//! [`crate::limits::SNAPSHOT_IDENTITY_BYTES_MAX`] bytes. A new feature level needs no new version, unless it changes the bytes
 //! that precede the level in the block of users.
 //!
 //! Every block begins with a head. The block's checksum is seeded with the header's checksum and the block's number, so that reordered

@@ -126,7 +126,7 @@ proptest! {
     ) {
         let mut items: BTreeMap<Vec<u8>, Value> = items;
         if let Some(shorter) = huge {
-            items.insert(vec![5; limits::KEY_BYTES_MAX], (vec![6; limits::STORED_VALUE_BYTES_MAX - shorter], 1_000, 1, 1));
+            items.insert(vec![5; base::limits::KEY_BYTES_MAX], (vec![6; base::limits::STORED_VALUE_BYTES_MAX - shorter], 1_000, 1, 1));
         }
         let sessions = some_sessions(count);
         let bytes = encode(items.iter().map(|(key, value)| item(key, value)), &sessions);
@@ -281,10 +281,10 @@ fn forgeries_with_good_checksums_are_refused() {
     refused(&[(b"a", &(Vec::new(), 5, 0, 1))], Reason::Field("revision"));
     refused(&[(b"a", &(Vec::new(), 5, 5, 0))], Reason::Field("version"));
     let length = Reason::Length("length of a key or value");
-    refused(&[(&[1; limits::KEY_BYTES_MAX + 1], &good)], length);
-    refused(&[(b"a", &(vec![0; limits::STORED_VALUE_BYTES_MAX + 1], 5, 5, 1))], length);
+    refused(&[(&[1; base::limits::KEY_BYTES_MAX + 1], &good)], length);
+    refused(&[(b"a", &(vec![0; base::limits::STORED_VALUE_BYTES_MAX + 1], 5, 5, 1))], length);
     // Keys out of order across a block boundary.
-    let keys: Vec<[u8; 4]> = (1..=limits::SNAPSHOT_BLOCK_KEYS as u32).chain([7]).map(u32::to_be_bytes).collect();
+    let keys: Vec<[u8; 4]> = (1..=crate::limits::SNAPSHOT_BLOCK_KEYS as u32).chain([7]).map(u32::to_be_bytes).collect();
     let items: Vec<(&[u8], &Value)> = keys.iter().map(|key| (&key[..], &good)).collect();
     refused(&items, Reason::OutOfOrder);
 }

@@ -12,11 +12,11 @@
 
 use std::ops::Range;
 
-use base::limits::CLOCK_JUMP_SECONDS_MIN;
 use protocol::timeline::RevisionAt;
 use protocol::{Index, LogTime};
 
 use super::{reading, Jump, Run, Stamps};
+use crate::limits::CLOCK_JUMP_SECONDS_MIN;
 
 /// Clocks that are less than this many seconds apart agree.
 const APART_SECONDS_MIN: i64 = CLOCK_JUMP_SECONDS_MIN as i64;

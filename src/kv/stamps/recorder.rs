@@ -3,12 +3,12 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use base::limits::CLOCK_JUMP_SECONDS_MIN;
 use protocol::command::Command;
 use protocol::timeline::{RevisionAt, CLOCK_CORRECTION_LEVEL, STAMPS_LEVEL};
 use protocol::{Index, LogTime, Sequence, UserId};
 
 use super::{reading, Jump, Run, Stamps, LEADER, SET_BACK_SECONDS_MIN};
+use crate::limits::CLOCK_JUMP_SECONDS_MIN;
 use crate::sessions::Origin;
 use crate::{digest, Store};
 

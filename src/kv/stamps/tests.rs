@@ -1,6 +1,5 @@
 //! Tests of the times and authors in a store, and of the timeline that shows them.
 
-use base::limits::PAGE_VISITED_KEYS_MAX;
 use base::random::SplitMix64;
 use protocol::command::{Command, Operation};
 use protocol::history::HistoryAction;
@@ -10,6 +9,7 @@ use protocol::users::{Rights, UserAction, UserChange};
 use protocol::{Index, LogTime, Sequence, UserId};
 
 use crate::for_tests::append;
+use crate::limits::PAGE_VISITED_KEYS_MAX;
 use crate::sessions::Origin;
 use crate::{Refusal, Store, Timeline};
 

@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 
-use base::limits;
 use protocol::transaction::{
     Action, CompareTarget, Comparison, Condition, RangeRead, Step, StepResult, Transaction, RESULTS_BYTES_MAX,
 };
@@ -13,6 +12,7 @@ use protocol::{Index, LogTime, SessionId};
 use super::ranges::{upper_bound, Overlay, RangeCounts, Walk, Walks};
 use super::{branch, chosen_steps, Keys, Paused};
 use crate::expiries::Expiries;
+use crate::limits;
 use crate::operations::{decide, Draft, Found, Lifetime, Write, Written};
 use crate::outcome::{Outcome, Refusal};
 

@@ -216,7 +216,7 @@ impl Applying<'_> {
         for item in range.by_ref() {
             bytes.extend_from_slice(item.key);
             ends.push(bytes.len());
-            if bytes.len() >= base::limits::SLICE_KEY_BYTES {
+            if bytes.len() >= crate::limits::SLICE_KEY_BYTES {
                 break;
             }
         }

@@ -3,14 +3,13 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use base::limits;
 use protocol::reply::{Item, Versioned};
 use protocol::transaction::{RangeItemsBuilder, RangeRead, RESULTS_BYTES_MAX};
 use protocol::Index;
 
 use super::Paused;
 use crate::operations::{Draft, Found};
-use crate::Range;
+use crate::{limits, Range};
 
 /// The search for the start of a range counts as this many visited keys.
 const SEARCH_COST: u64 = 16;

@@ -1,6 +1,6 @@
 //! Changes to the user table. Each change produces a new table or is refused as a whole.
 
-use base::{limits, sabotage};
+use base::sabotage;
 use protocol::command::Command;
 use protocol::password::PasswordHash;
 use protocol::roles::{AuthChange, Role};
@@ -8,7 +8,7 @@ use protocol::users::{Account, Grant, Rights, User, UserAction, UserChange, User
 use protocol::{Index, LogTime, UserId};
 
 use super::{Tokens, Users};
-use crate::Outcome;
+use crate::{limits, Outcome};
 
 /// A copy of the tables that a change modifies, before the limits are checked.
 pub(super) struct Draft {

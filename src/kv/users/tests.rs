@@ -2,7 +2,6 @@
 
 mod roles;
 
-use base::limits;
 use proptest::prelude::*;
 use protocol::command::{BatchBuilder, Command, Operation};
 use protocol::password::PasswordHash;
@@ -14,7 +13,7 @@ use protocol::{Index, Sequence, SessionId, UserId};
 use super::{covers, UsersRefusal};
 use crate::for_tests::{execute_as, round_trip};
 use crate::sessions::Origin;
-use crate::{NamedLeaseQuery, Outcome, Store};
+use crate::{limits, NamedLeaseQuery, Outcome, Store};
 
 const ROOT: UserId = UserId(2);
 const ANN: UserId = UserId(3);

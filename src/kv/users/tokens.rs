@@ -1,8 +1,9 @@
 //! The hashes of login tokens (C-92). They are replicated with the users, so that every node accepts a token that one node has issued.
 
-use base::limits;
 use bytes::{Buf, BufMut};
 use protocol::{LogTime, UserId};
+
+use crate::limits;
 
 const TOKEN_BYTES: usize = 44;
 

@@ -5,11 +5,12 @@ use std::mem::MaybeUninit;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use base::{exit, limits};
+use base::exit;
 use rustix::event::{poll, PollFd, PollFlags, Timespec};
 
 use super::logger::{Front, Route};
 use super::FRONT;
+use crate::limits;
 
 /// How long an exiting process waits for a stalled server log. A busy disk or CPU can stall logging for several hundred milliseconds.
 const LOG_STALL: Duration = Duration::from_secs(1);

@@ -9,8 +9,6 @@ use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::time::UNIX_EPOCH;
 
-use base::limits;
-
 use super::compress::Compressor;
 use super::fatal::write_stderr;
 use super::options::Rotation;
@@ -18,6 +16,7 @@ use super::rotated::Rotated;
 use super::sinks::{lines, NANOS_PER_MS};
 use super::{BACKGROUND, COUNTERS};
 use crate::background::Task;
+use crate::limits;
 
 const NANOS_PER_HOUR: u64 = 3_600_000 * NANOS_PER_MS;
 

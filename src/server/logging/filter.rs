@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-use base::limits;
 use log::LevelFilter;
 
 use super::names::OWN;
+use crate::limits;
 
 /// Log levels by logger name. The longest matching prefix wins, and the empty name matches every logger.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -161,7 +161,7 @@ pub fn reopen() {
 }
 
 /// Waits until all earlier lines are written, including any pending report of repeated lines. Returns false if the writer makes no
-/// progress for `stall_timeout`, or if the whole wait exceeds [`base::limits::LOG_FLUSH_MS_MAX`].
+/// progress for `stall_timeout`, or if the whole wait exceeds [`crate::limits::LOG_FLUSH_MS_MAX`].
 pub fn flush(stall_timeout: Duration) -> bool {
     match FRONT.get().map(Front::route) {
         Some(Route::Queues(queues)) => queues.flush(stall_timeout),

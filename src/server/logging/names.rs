@@ -1,8 +1,7 @@
 //! Logger names. Users filter by `raftkv::raft` and `raftkv::disk`, whichever crate or folder holds that module.
 
-use base::limits::LOG_NAME_BYTES_MAX;
-
 use super::record::prefix;
+use crate::limits::LOG_NAME_BYTES_MAX;
 
 /// The common prefix of our logger names.
 pub(super) const OWN: &str = "raftkv";

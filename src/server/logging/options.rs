@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
-use base::limits;
 use log::LevelFilter;
 
 use super::{Filter, Pattern};
+use crate::limits;
 
 /// Logging options. The default writes level info to standard error, asynchronously and with the default pattern.
 #[derive(Clone, Debug, PartialEq)]

@@ -4,11 +4,11 @@ use std::fmt;
 use std::io::Write as _;
 use std::str::FromStr;
 
-use base::limits;
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
 
 use super::record::Line;
+use crate::limits;
 
 /// The layout of a line: text, strftime codes, and `%{level}`, `%{thread}`, `%{file}`, `%{line}`, `%{module}`,
 /// `%{logger}`, `%{message}`. A field may have a minimum width, as in `%{level:5}`.

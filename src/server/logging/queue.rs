@@ -6,17 +6,17 @@ use std::sync::{Arc, OnceLock};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
-use base::limits;
 use crossbeam_queue::ArrayQueue;
 use rustix::event::{poll, Timespec};
 use rustix::thread::{gettid, Pid};
 
 use super::COUNTERS;
+use crate::limits;
 
 /// One line, encoded by [`super::record::encode`]. Short lines are stored inline, so that queueing them does not
 /// allocate.
 pub(super) enum Slot {
-    Short { len: u16, bytes: [u8; limits::LOG_SHORT_LINE_BYTES] },
+    Short { len: u16, bytes: [u8; base::limits::LOG_SHORT_LINE_BYTES] },
     Long(Box<[u8]>),
 }
 
@@ -25,7 +25,7 @@ impl Slot {
         if !is_short(line) {
             return Slot::Long(line.into());
         }
-        let mut bytes = [0; limits::LOG_SHORT_LINE_BYTES];
+        let mut bytes = [0; base::limits::LOG_SHORT_LINE_BYTES];
         bytes[..line.len()].copy_from_slice(line);
         Slot::Short { len: line.len() as u16, bytes }
     }
@@ -39,7 +39,7 @@ impl Slot {
 }
 
 fn is_short(line: &[u8]) -> bool {
-    line.len() <= limits::LOG_SHORT_LINE_BYTES
+    line.len() <= base::limits::LOG_SHORT_LINE_BYTES
 }
 
 /// The queues of all sinks.
@@ -127,7 +127,7 @@ impl Queue {
 
     /// Counts the memory that a line needs beyond its slot. Returns false if that does not fit.
     fn reserve(&self, line: &[u8]) -> bool {
-        let bytes_max = self.slots.capacity() * limits::LOG_SHORT_LINE_BYTES;
+        let bytes_max = self.slots.capacity() * base::limits::LOG_SHORT_LINE_BYTES;
         let add = |bytes: usize| Some(bytes + line.len()).filter(|sum| *sum <= bytes_max);
         is_short(line) || self.long_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok()
     }
@@ -244,7 +244,7 @@ mod tests {
     fn long_lines_for_a_sink_that_hangs_take_no_more_memory_than_the_slots() {
         let queue = Queue::new(100);
         for _ in 0..2 {
-            (0..100).for_each(|_| queue.push(&[b'x'; 8 * limits::LOG_SHORT_LINE_BYTES]));
+            (0..100).for_each(|_| queue.push(&[b'x'; 8 * base::limits::LOG_SHORT_LINE_BYTES]));
             queue.push(b"short");
             assert_eq!(std::iter::from_fn(|| queue.pop()).count(), 12 + 1);
             assert_eq!(queue.take_dropped(), 88);

@@ -3,8 +3,9 @@
 use std::fmt::{self, Write as _};
 use std::io;
 
-use base::limits;
 use log::{Level, Record};
+
+use crate::limits;
 
 /// The header holds the time, the level, the line number, and the lengths of the four names.
 const HEAD_BYTES: usize = 8 + 1 + 4 + 4;

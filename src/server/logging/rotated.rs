@@ -5,7 +5,9 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use base::{compact, limits};
+use base::compact;
+
+use crate::limits;
 
 /// The rotated files of one log.
 #[derive(Clone)]

@@ -3,7 +3,6 @@
 use std::io::{self, Write as _};
 use std::sync::atomic::Ordering;
 
-use base::limits;
 use log::{Level, LevelFilter};
 
 use super::file::LogFile;
@@ -11,6 +10,7 @@ use super::options::{Form, Output, Sink};
 use super::pattern::{self, Pattern};
 use super::record::Line;
 use super::COUNTERS;
+use crate::limits;
 
 pub(super) const NANOS_PER_MS: u64 = 1_000_000;
 

@@ -1,9 +1,10 @@
 //! Rate limiting for recurring messages. The first occurrence is logged at once; later ones are logged with a count, at growing intervals.
 
 use base::compact::SmallMap;
-use base::limits;
 use base::time::{Span, Time};
 use log::{log, Level};
+
+use crate::limits;
 
 /// The rate limiter for one recurring event.
 #[derive(Debug, Default)]

@@ -4,12 +4,13 @@ use std::io;
 use std::sync::{Arc, Barrier};
 use std::time::Duration;
 
-use base::{limits, seccomp};
+use base::seccomp;
 use log::Level;
 
 use super::queue::Queue;
 use super::record::Line;
 use super::sinks::Sinks;
+use crate::limits;
 
 /// Starts a writer thread and waits until it has registered with the queue, so that a flush works even if the process
 /// exits immediately.

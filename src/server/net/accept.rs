@@ -6,7 +6,6 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use base::limits;
 use base::mailbox::Receiver;
 use base::time::{Span, Time};
 use mio::net::TcpListener;
@@ -15,6 +14,7 @@ use mio::{Interest, Registry, Token};
 use super::local::LocalListener;
 use super::port::Port;
 use super::stream::Stream;
+use crate::limits;
 
 /// Errors of accept(2) that affect only the pending connection, which has already failed. See "Error handling" in the man page.
 const PER_CONNECTION_ERRORS: [i32; 9] = [

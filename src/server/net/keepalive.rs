@@ -3,9 +3,9 @@
 use std::io;
 use std::time::Duration;
 
-use base::limits;
 use socket2::{SockRef, TcpKeepalive};
 
+use crate::limits;
 use crate::net::stream::Stream;
 
 /// The keepalive options of a socket. Applying them also sets `TCP_NODELAY`.
@@ -33,7 +33,7 @@ impl Keepalive {
     /// The options for peer connections that carry Raft messages.
     pub const PEER: Keepalive = Keepalive::between_nodes(limits::PEER_SILENCE_MS);
     /// The options for peer connections that carry a snapshot.
-    pub const SNAPSHOT: Keepalive = Keepalive::between_nodes(limits::SNAPSHOT_IDLE_MS);
+    pub const SNAPSHOT: Keepalive = Keepalive::between_nodes(engine::limits::SNAPSHOT_IDLE_MS);
 
     const fn between_nodes(user_timeout_ms: u64) -> Keepalive {
         Keepalive {

@@ -4,13 +4,13 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::{fmt, io};
 
 use base::exit::{self, StartError};
-use base::limits;
 use log::info;
 use mio::net::TcpListener;
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::accept::Listeners;
 use super::port::Port;
+use crate::limits;
 
 /// The configured listen addresses of one port.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

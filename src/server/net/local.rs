@@ -6,9 +6,10 @@ use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-use base::limits;
 use mio::net::UnixListener;
 use socket2::{Domain, SockAddr, Socket, Type};
+
+use crate::limits;
 
 /// The socket's name in the data directory.
 pub const NAME: &str = "raftkv.sock";

@@ -11,18 +11,19 @@ use std::collections::VecDeque;
 use std::io::{self, ErrorKind, IoSlice, Write};
 use std::ops::Range;
 
-use base::limits::forwarding::FORWARD_RESULT_BYTES_MAX;
-use base::limits::tls::RECORD_BYTES_MAX;
-use base::limits::{
-    PEER_BACKLOG_BYTES, PEER_BODY_BY_REFERENCE_BYTES_MIN, PEER_FRAME_BYTES_MAX, PEER_QUEUE_BYTES_MAX,
-    PEER_READ_BUFFER_BYTES, PEER_READ_BYTES_PER_TURN,
-};
+use base::limits::PEER_FRAME_BYTES_MAX;
 use bytes::Bytes;
+use engine::limits::FORWARD_RESULT_BYTES_MAX;
 use protocol::command::Command;
 use protocol::format::{Hello, HelloReply};
 use protocol::frame::{self, Frame, FrameError};
 use protocol::message::{Envelope, Message};
+use raft::limits::PEER_BACKLOG_BYTES;
 
+use crate::limits::tls::RECORD_BYTES_MAX;
+use crate::limits::{
+    PEER_BODY_BY_REFERENCE_BYTES_MIN, PEER_QUEUE_BYTES_MAX, PEER_READ_BUFFER_BYTES, PEER_READ_BYTES_PER_TURN,
+};
 use crate::net::stream::{Received, Stream};
 
 /// The maximum number of slices in one vectored write.

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Shutdown, SocketAddr};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Duration;
 
-use base::limits;
+use crate::limits;
 pub use front::Received;
 use mio::event::Source;
 use mio::net::{TcpStream, UnixStream};

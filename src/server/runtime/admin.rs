@@ -16,7 +16,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::account::Share;
-use base::limits;
 use base::metrics::{Counter, Recorder};
 use base::time::Time;
 use engine::service::Verification;
@@ -33,7 +32,7 @@ use crate::net::http::{Answer, Connection, Turn};
 use crate::net::listen::joined;
 use crate::net::port::Port;
 use crate::net::sockets::{Key, Socket as _, Sockets};
-use crate::system;
+use crate::{limits, system};
 use pages::Pages;
 use pending::Pending;
 

@@ -6,7 +6,6 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use base::limits;
 use client::Address;
 use log::{info, warn};
 use protocol::{ClusterId, NodeId};
@@ -20,7 +19,7 @@ use crate::net::blocking::Blocking;
 use crate::net::port::Port;
 use crate::net::stream::{Remote, Stream};
 use crate::net::tls::{self, Contents, Credentials, FileError, Files};
-use crate::system;
+use crate::{limits, system};
 
 /// The credentials in use, shared by all threads that perform TLS handshakes.
 pub(super) struct Certificates {
@@ -237,7 +236,7 @@ fn renew(credentials: &Credentials, files: &Files, hosts: &CertifiedHosts) -> Re
 /// Whether the node at `addresses` presents a certificate from a current CA.
 fn is_renewed(credentials: &Credentials, addresses: &[String]) -> bool {
     let dial = |address| credentials.dial(Stream::dial(address)?);
-    let connection = Blocking::connect(addresses, dial, Duration::from_millis(limits::PEER_GREETING_MS));
+    let connection = Blocking::connect(addresses, dial, Duration::from_millis(engine::limits::PEER_GREETING_MS));
     connection.is_ok_and(|mut connection| {
         connection.stream().tls().is_some_and(|session| credentials.is_current(session.chain()))
     })

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::limits::diagnostics::{QUERIES_WAITING_MAX, THREAD_WAIT_MS};
 use base::mailbox::Parking;
 use crossbeam_channel::{bounded, Receiver, Sender};
+
+use crate::limits::diagnostics::{QUERIES_WAITING_MAX, THREAD_WAIT_MS};
 
 type Errand<T> = Box<dyn FnOnce(&mut T) + Send>;
 

@@ -4,13 +4,13 @@
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 
-use base::limits::diagnostics::EVENTS_MAX;
 use base::time::Span;
 use diagnostics::{Event, EventKind, Outage};
 use engine::replica::Published;
 use protocol::configuration::Configuration;
 use protocol::NodeId;
 
+use crate::limits::diagnostics::EVENTS_MAX;
 use crate::system;
 
 /// Events are rare, and the lock is held only to copy them.

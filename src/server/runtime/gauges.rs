@@ -89,7 +89,7 @@ impl Gauges {
     /// the process.
     pub(super) fn raft_hung_for(&self, now: Time) -> Option<u64> {
         let silent_ms = now.since(Time(self.raft_turned.load(Ordering::Relaxed))).as_millis();
-        (silent_ms > base::limits::RAFT_SILENT_MS).then_some(silent_ms / 1000)
+        (silent_ms > crate::limits::RAFT_SILENT_MS).then_some(silent_ms / 1000)
     }
 
     /// Publishes the peers' gauges. Peers beyond `MEMBERS_MAX` are ignored.

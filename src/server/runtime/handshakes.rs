@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::account::Share;
-use base::limits::{self, tls as bounds};
 use base::mailbox::{Receiver, Sender};
 use base::metrics::{Counter, Recorder};
 use base::time::{Span, Time};
@@ -30,7 +29,7 @@ use crate::net::sockets::{Key, Ready, Socket, Sockets};
 use crate::net::stream::{read_once, Received, Remote, Stream};
 use crate::net::timeout::timeout;
 use crate::net::tls::{self, Mode};
-use crate::system;
+use crate::{limits, system};
 
 /// The reason for refusing a caller whose certificate has other hosts than its own (C-127).
 const UNCOVERED: &str = "its certificate does not cover the address that it calls from";
@@ -137,7 +136,7 @@ impl Socket for Pending {
 
 impl HandshakeLoop {
     fn run(mut self) {
-        let mut events = Events::with_capacity(4 * bounds::ACCEPTS_PER_TURN);
+        let mut events = Events::with_capacity(4 * limits::tls::ACCEPTS_PER_TURN);
         loop {
             self.sleep(&mut events);
             let polled = system::now();
@@ -165,7 +164,7 @@ impl HandshakeLoop {
 
     fn sleep(&mut self, events: &mut Events) {
         let now = system::now();
-        let capacity = if self.capacity() == 0 { now + Span::millis(bounds::CAPACITY_POLL_MS) } else { now };
+        let capacity = if self.capacity() == 0 { now + Span::millis(limits::tls::CAPACITY_POLL_MS) } else { now };
         let accepts = self.pending.listeners.due().max(capacity);
         let next = self.pending.iter().map(|(_, pending)| pending.deadline).fold(accepts, Time::min);
         let has_output = || self.opened.can_flush() || self.called.can_flush();
@@ -181,14 +180,14 @@ impl HandshakeLoop {
     /// The maximum number of connections that are in a handshake or queued for the listening thread.
     fn share(&self) -> usize {
         match self.port {
-            Port::Peers => bounds::PEER_HANDSHAKES_MAX,
-            Port::Admin => bounds::ADMIN_HANDSHAKES_MAX,
+            Port::Peers => limits::tls::PEER_HANDSHAKES_MAX,
+            Port::Admin => limits::tls::ADMIN_HANDSHAKES_MAX,
             _ => {
                 let files = self.process.clients_max.saturating_sub(self.process.gauges.clients_open());
                 // The other half of the free memory is for the connections that these handshakes become.
                 let bytes = (self.process.published.clients.free(Share::Connections) + self.charged) / 2;
-                let affordable = files.min(bytes / bounds::HANDSHAKE_MEMORY_BYTES);
-                bounds::CLIENT_HANDSHAKES_MAX.min(affordable + bounds::SURPLUS_HANDSHAKES_MAX)
+                let affordable = files.min(bytes / front::limits::HANDSHAKE_MEMORY_BYTES);
+                limits::tls::CLIENT_HANDSHAKES_MAX.min(affordable + front::limits::SURPLUS_HANDSHAKES_MAX)
             }
         }
     }
@@ -196,7 +195,7 @@ impl HandshakeLoop {
     /// Charges the handshakes of clients to their account (C-180). The other ports have few, within a fixed bound.
     fn count(&mut self) {
         if self.port == Port::Clients {
-            let bytes = self.pending.len() * bounds::HANDSHAKE_MEMORY_BYTES;
+            let bytes = self.pending.len() * front::limits::HANDSHAKE_MEMORY_BYTES;
             self.process.published.clients.count(Share::Connections, &mut self.charged, bytes);
         }
     }
@@ -228,7 +227,7 @@ impl HandshakeLoop {
     }
 
     fn accept(&mut self, now: Time) {
-        for _ in 0..self.capacity().min(bounds::ACCEPTS_PER_TURN) {
+        for _ in 0..self.capacity().min(limits::tls::ACCEPTS_PER_TURN) {
             let mut stream = match self.pending.listeners.accept_one(now) {
                 Ok(Some(stream)) => stream,
                 Ok(None) => return,
@@ -245,7 +244,7 @@ impl HandshakeLoop {
                     self.close(key);
                 }
             }
-            let deadline = now + timeout(bounds::HANDSHAKE_MS);
+            let deadline = now + timeout(limits::tls::HANDSHAKE_MS);
             self.insert(Pending {
                 stream,
                 stage: Stage::Silent,
@@ -258,7 +257,7 @@ impl HandshakeLoop {
     }
 
     fn dial(&mut self, now: Time) {
-        let deadline = now + Span::millis(limits::PEER_GREETING_MS);
+        let deadline = now + Span::millis(engine::limits::PEER_GREETING_MS);
         let calls = self.calls.take().map(|mut batch| std::mem::take(&mut *batch));
         for (target, address) in calls.unwrap_or_default() {
             match self.certificates.dial(address) {
@@ -290,7 +289,7 @@ impl HandshakeLoop {
         if !*is_connected {
             // The first event of a dialled socket ends the TCP handshake. The TLS handshake takes another round trip.
             *is_connected = true;
-            *deadline = *last_event + Span::millis(limits::PEER_GREETING_MS);
+            *deadline = *last_event + Span::millis(engine::limits::PEER_GREETING_MS);
         }
         match stage {
             Stage::Silent => match is_tls(stream) {
@@ -347,7 +346,7 @@ impl HandshakeLoop {
                 source.address,
                 remedy(port)
             )),
-            None if self.tolerated.len() < bounds::SOURCE_LOOKUPS_MAX => self.tolerated.push((port, source)),
+            None if self.tolerated.len() < limits::tls::SOURCE_LOOKUPS_MAX => self.tolerated.push((port, source)),
             None => {}
         }
     }
@@ -414,7 +413,7 @@ impl HandshakeLoop {
     fn linger(&mut self, key: Key) {
         let pending = &mut self.pending[key];
         pending.stage = Stage::Refused;
-        pending.deadline = pending.deadline.min(system::now() + Span::millis(bounds::LINGER_MS));
+        pending.deadline = pending.deadline.min(system::now() + Span::millis(limits::tls::LINGER_MS));
         match pending.stream.finish() {
             Ok(()) => self.discard_input(key),
             Err(_) => self.close(key),
@@ -423,7 +422,7 @@ impl HandshakeLoop {
 
     fn discard_input(&mut self, key: Key) {
         let Some(socket) = self.pending[key].stream.tcp() else { return };
-        let mut input = [0; bounds::HANDSHAKE_BYTES_MAX];
+        let mut input = [0; front::limits::HANDSHAKE_BYTES_MAX];
         // The second read detects an end of file that arrived with the input.
         if (0..2).any(|_| matches!(read_once(socket, &mut input), Ok(Received::End) | Err(_))) {
             self.close(key);
@@ -433,13 +432,13 @@ impl HandshakeLoop {
     /// Lets the handshakes of silent clients time out early, if others wait for their memory or their files. There may
     /// be space for only a few handshakes, and as many clients that hang would keep all new ones out (C-181).
     fn make_way(&mut self, now: Time) {
-        let is_short = self.port == Port::Clients && self.share() < bounds::CLIENT_HANDSHAKES_MAX;
+        let is_short = self.port == Port::Clients && self.share() < limits::tls::CLIENT_HANDSHAKES_MAX;
         if !is_short || self.capacity() > 0 || self.pending.listeners.due() > now {
             return;
         }
         let is_slow = |(_, pending): &(Key, &Pending)| {
             let awaits_client = matches!(pending.stage, Stage::Silent | Stage::Accepting);
-            awaits_client && pending.last_event + Span::millis(limits::CLIENT_SLOW_AFTER_MS) <= now
+            awaits_client && pending.last_event + Span::millis(front::limits::CLIENT_SLOW_AFTER_MS) <= now
         };
         for key in self.pending.iter().filter(is_slow).map(|(key, _)| key).collect::<Vec<_>>() {
             self.pending[key].deadline = now;

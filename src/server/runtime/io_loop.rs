@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::limits;
 use base::limits::memory::Budgets;
 use base::mailbox::{Batch as _, Flush, Receiver, Sender};
 use base::metrics::Counter;
@@ -31,7 +30,7 @@ use crate::net::refusals::Cause;
 use crate::net::sockets::{Ready, WAKER};
 use crate::net::stream::Stream;
 use crate::net::timeout::timeout;
-use crate::system;
+use crate::{limits, system};
 use host::{Finished, IoHost};
 pub(super) use threads::{spawn_all, IoThreads};
 
@@ -73,7 +72,7 @@ impl IoLoop {
             io_loop: host.number,
             credits: process.config.credits,
             budgets: process.config.budgets,
-            unsent_bytes_max: limits::CLIENT_OUT_BYTES_MAX,
+            unsent_bytes_max: front::limits::CLIENT_OUT_BYTES_MAX,
             input_timeout: timeout(limits::CLIENT_TIMEOUT_MS),
             login_timeout: timeout(limits::UNAUTHENTICATED_TIMEOUT_MS),
             redis: process.redis.clone(),

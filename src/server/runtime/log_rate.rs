@@ -6,9 +6,9 @@
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-use base::limits;
 use base::time::Span;
 use raft::log_pause_max;
+use storage::limits;
 
 /// The grant of a check that cannot measure the disk.
 const UNMEASURED_GRANT_BYTES: u64 = limits::LOG_RESERVE_BYTES / 4;
@@ -80,7 +80,7 @@ mod tests {
             || [1_000, 50_000, 16_000_000].map(|bytes| rate.pause_after(bytes, Span::millis(2)).as_millis());
         assert_eq!(pauses_ms(), [0, 0, 0]);
         rate.limit(Some(1_000_000));
-        assert_eq!(pauses_ms(), [0, 48, limits::LOG_PAUSE_MS_MAX]);
+        assert_eq!(pauses_ms(), [0, 48, raft::limits::LOG_PAUSE_MS_MAX]);
         rate.limit(None);
         assert_eq!(pauses_ms(), [0, 0, 0]);
     }

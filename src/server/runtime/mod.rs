@@ -61,8 +61,8 @@ use std::sync::Arc;
 
 use base::exit;
 pub use base::exit::StartError;
-use base::limits;
 use base::time::Span;
+use engine::limits;
 use engine::node::snapshot_worker::{SnapshotOptions, SnapshotWorker};
 use engine::node::startup::Storage;
 use engine::replica::readiness::Outset;

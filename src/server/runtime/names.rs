@@ -6,7 +6,6 @@ use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::{mpsc, Arc};
 
-use base::limits;
 use base::mailbox::{Receiver, Sender, ThreadPark};
 use base::time::{Span, Time};
 use engine::node::dial::Attempt;
@@ -14,7 +13,7 @@ use engine::node::links::Target;
 use protocol::NodeId;
 
 use super::threads::{spawn, Place};
-use crate::system;
+use crate::{limits, system};
 
 /// The reason for a name lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

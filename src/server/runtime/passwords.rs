@@ -6,7 +6,6 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 
-use base::limits;
 use base::time::{Span, Time};
 use engine::audit::{AuditResult, Audited};
 use engine::replica::Published;
@@ -21,7 +20,7 @@ use super::memory;
 use super::process::Process;
 use crate::logging::lock;
 use crate::net::stream::{Origin, Remote, Stream};
-use crate::system;
+use crate::{limits, system};
 
 /// State shared by the passwords thread and the threads that request verifications.
 pub(super) struct Passwords {
@@ -182,7 +181,7 @@ impl Passwords {
         };
         if let (true, Some(account)) = (is_match && own.is_some(), account) {
             let mut recognised = lock(&self.recognised);
-            if recognised.len() >= 2 * limits::USERS_MAX {
+            if recognised.len() >= 2 * kv::limits::USERS_MAX {
                 recognised.clear(); // most entries belong to passwords that have since changed
             }
             recognised.insert(hash, hmac::sign(&self.key, &attempt.password));

@@ -11,7 +11,6 @@ use std::sync::Arc;
 
 use base::account::Share;
 use base::compact::SmallMap;
-use base::limits;
 use base::metrics::{Counter, Recorder};
 use base::time::{Span, Time};
 use engine::node::arena::Arena;
@@ -39,7 +38,7 @@ use crate::net::refusals::Cause;
 use crate::net::sockets::{Key, Ready, Socket, Sockets};
 use crate::net::stream::Stream;
 use crate::net::tls;
-use crate::system;
+use crate::{limits, system};
 use greeting::refusal_in;
 use silence::Change;
 use watch::Watch;
@@ -252,7 +251,7 @@ impl Peers {
             self.answer(now, key, answered, replica);
         }
         if now >= self.settles {
-            self.settles = now + Span::millis(limits::SWEEP_MS);
+            self.settles = now + Span::millis(front::limits::SWEEP_MS);
             self.arena.settle();
             self.connections.iter_mut().for_each(|(_, connection)| connection.socket.settle());
         }
@@ -605,7 +604,7 @@ fn take_messages(
     let malformed = |error: FrameError| PeerError::Malformed(error.to_string());
     let unreadable =
         |error: &DecodeError| PeerError::Malformed(format!("node {peer} sent a malformed message: {error}"));
-    while let Some(frame) = socket.next_frame(limits::PEER_FRAME_BYTES_MAX).map_err(malformed)? {
+    while let Some(frame) = socket.next_frame(base::limits::PEER_FRAME_BYTES_MAX).map_err(malformed)? {
         recorder.count(Counter::PeerFrames);
         if let Some(message) = Control::decode(&frame) {
             let message = message.map_err(|error| unreadable(&error))?;

@@ -4,7 +4,6 @@ use std::io::Write as _;
 use std::sync::{Arc, OnceLock};
 
 use base::disk::Disk;
-use base::limits;
 use base::metrics::{Metrics, Recorder};
 use base::pool::Pool;
 use base::random::SplitMix64;
@@ -26,11 +25,11 @@ use super::passwords::Passwords;
 use super::settings::{Config, Live};
 use super::slow_disk::SlowDisk;
 use crate::background::{Background, Task};
-use crate::logging;
 use crate::net::hosts::Hosts;
 use crate::net::port::Port;
 use crate::net::refusals::Cause;
 use crate::net::stream::{Origin, Remote, Stream};
+use crate::{limits, logging};
 
 /// Process-wide state, shared by all threads.
 pub(super) struct Process {

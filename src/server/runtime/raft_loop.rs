@@ -9,7 +9,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{mpsc, Arc};
 use std::time::Duration;
 
-use base::limits;
 use base::mailbox::{Batch, Receiver, Sender};
 use base::metrics::{Counter, Measure, Recorder};
 use base::time::Time;
@@ -39,7 +38,7 @@ use super::threads::{spawn, Place, Running};
 use super::wal_loop::{Persisted, Queued};
 use crate::net::sockets::WAKER;
 use crate::supervisor::Watchdog;
-use crate::{logging, system};
+use crate::{limits, logging, system};
 
 /// A batch of requests from an io thread.
 #[derive(Default)]
@@ -125,8 +124,10 @@ impl Requests {
             _ => None,
         };
         let bytes = self.requests.iter().map(bytes).sum::<Option<usize>>()?;
-        let writes =
-            self.requests.len().max(bytes / (limits::PROPOSALS_WAITING_BYTES_MAX / limits::PROPOSALS_WAITING_MAX));
+        let writes = self
+            .requests
+            .len()
+            .max(bytes / (engine::limits::PROPOSALS_WAITING_BYTES_MAX / engine::limits::PROPOSALS_WAITING_MAX));
         (self.explained.is_none() && bytes < limits::PROPOSALS_DEFERRED_BYTES_MAX).then_some(writes)
     }
 

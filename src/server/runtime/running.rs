@@ -3,14 +3,13 @@
 use std::sync::{mpsc, Arc};
 use std::time::Duration;
 
-use base::limits;
 use log::{info, warn};
 
 use super::process::Process;
 use super::settings::{Config, RELOADABLE};
 use super::threads::{end, Running};
-use crate::logging;
 use crate::supervisor::Supervisor;
+use crate::{limits, logging};
 
 /// The server's threads, and the state that the main thread needs to manage them.
 pub(super) struct Server {
@@ -65,7 +64,7 @@ impl Server {
 
 /// Refuses settings whose reloadable part does not fit what the server was started with.
 fn check_reload(started: &Config, new: &Config) -> Result<(), &'static str> {
-    if started.segment_bytes < limits::segment_bytes_min(new.key_bytes_max, new.value_bytes_max) {
+    if started.segment_bytes < base::limits::segment_bytes_min(new.key_bytes_max, new.value_bytes_max) {
         return Err("the largest entry would not fit in a segment of the size that this server was started with");
     }
     // Under etcd's flags, these files decide which listeners use TLS, and whether clients need certificates (C-121).

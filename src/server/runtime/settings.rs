@@ -7,7 +7,6 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicU8, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use base::limits;
 use base::limits::memory::Budgets;
 use base::time::Span;
 use datadir::data_directory::FormerIdentity;
@@ -25,7 +24,7 @@ use raft::Tuning;
 use super::EtcdMember;
 use crate::net::listen::{Endpoint, ListenAt};
 use crate::net::tls::{Credentials, Files, Mode, Policy, DIALLING_FLAGS};
-use crate::{logging, system};
+use crate::{limits, logging, system};
 
 /// A validated configuration. The server does not check it again.
 #[derive(Clone, Debug)]
@@ -243,7 +242,7 @@ impl Config {
                 read_bytes_max: self.budgets.entries,
                 tail_bytes_max: self.budgets.tail,
                 uncommitted_bytes_max: self.budgets.uncommitted,
-                inflight_bytes_max: self.budgets.uncommitted.min(limits::PEER_INFLIGHT_BYTES_MAX),
+                inflight_bytes_max: self.budgets.uncommitted.min(raft::limits::PEER_INFLIGHT_BYTES_MAX),
                 ..Tuning::default()
             },
             budgets: self.budgets,

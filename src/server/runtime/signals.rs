@@ -6,10 +6,10 @@ use std::io;
 use std::sync::mpsc::{self, Receiver};
 use std::time::Duration;
 
-use base::{exit, limits};
+use base::exit;
 use log::warn;
 
-use crate::{logging, system};
+use crate::{limits, logging, system};
 
 /// The time for the last line of the server log, which may be on the disk that hangs.
 const LAST_LINE: Duration = Duration::from_secs(1);

@@ -3,12 +3,11 @@
 use std::io;
 use std::os::fd::AsFd as _;
 
-use base::limits;
 use base::limits::memory::SMALL_MEMORY_BYTES;
 
 use crate::net::stream::Stream;
 use crate::net::tls::Session;
-use crate::system;
+use crate::{limits, system};
 
 /// Returns the memory of the input and of the output that the kernel and the TLS session hold.
 pub(super) fn held(stream: &Stream) -> [usize; 2] {

@@ -11,11 +11,11 @@ use std::sync::{Arc, Mutex};
 
 use base::compact::SmallSet;
 use base::disk::{Disk, Failed};
-use base::limits::tls::{SOURCE_ANSWER_MS, SOURCE_LOOKUPS_MAX};
 use base::mailbox::Parking;
 use base::time::{Span, Time};
 use engine::node::enrolment::INITIAL_NAME;
 
+use crate::limits::tls::{SOURCE_ANSWER_MS, SOURCE_LOOKUPS_MAX};
 use crate::logging::lock;
 use crate::system;
 

@@ -6,7 +6,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::limits;
 use base::mailbox::{Parking, Receiver, Sender, ThreadPark};
 use base::metrics::{Counter, Measure, Recorder};
 use base::time::{Span, Time};
@@ -23,7 +22,7 @@ use super::slow_disk::SlowDisk;
 use super::threads::{spawn, Place, Running};
 use crate::background::{Background, Task};
 use crate::logging::throttle::EventThrottle;
-use crate::{logging, system};
+use crate::{limits, logging, system};
 
 /// An append queued for the wal thread.
 pub(super) struct Queued {
@@ -325,7 +324,7 @@ impl WriteAmplification {
         let appended = stats.appended_bytes - self.counted.appended_bytes;
         self.counted = stats;
         recorder.add(Counter::BytesWritten, written);
-        let expected = appended + syncs * limits::DISK_BYTES_PER_SYNC;
+        let expected = appended + syncs * storage::limits::DISK_BYTES_PER_SYNC;
         if syncs >= 16 && written > expected * 4 && !self.warned {
             self.warned = true;
             warn!(
@@ -373,7 +372,7 @@ mod tests {
     ) -> WalLoop {
         WalLoop {
             slow_disk: Arc::default(),
-            log_rate: Arc::new(LogRate::new(Span::millis(limits::ELECTION_TIMEOUT_MIN_MS))),
+            log_rate: Arc::new(LogRate::new(Span::millis(base::limits::ELECTION_TIMEOUT_MIN_MS))),
             pauses: EventThrottle::default(),
             last_sync: Span::ZERO,
             writer: LogWriter::new(wal),

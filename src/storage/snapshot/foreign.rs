@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use base::disk::Disk;
-use base::limits::named_leases_max;
+use kv::limits::named_leases_max;
 use kv::sessions::Origin;
 use kv::snapshot::Header;
 use kv::{Bounds, Features, Item, Store, Users, Versioned};

@@ -35,13 +35,14 @@ mod writer;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
+use base::compact;
 use base::disk::Disk;
 use base::limits::memory::Budgets;
-use base::{compact, limits};
 use kv::snapshot::Header;
 use kv::{provisional, Restored};
 use protocol::{ClusterId, Index, Position};
 
+use crate::limits;
 use reader::SnapshotReader;
 
 pub use backup_file::{prelude, read_stream, LogTail, Trailer};

@@ -4,9 +4,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use base::disk::{self, Disk, File, Pages};
-use base::limits;
 
 use super::SnapshotError;
+use crate::limits;
 
 #[derive(Debug)]
 pub(super) struct Output {

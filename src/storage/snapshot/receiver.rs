@@ -4,7 +4,6 @@ use std::mem;
 use std::path::{Path, PathBuf};
 
 use base::disk::{Disk, File};
-use base::limits;
 use kv::snapshot::{Damaged, Piece};
 use kv::Restored;
 use protocol::roster::Membership;
@@ -14,6 +13,7 @@ use super::loader::PartialState;
 use super::reader::SnapshotReader;
 use super::verifier::StreamVerifier;
 use super::{Progress, SnapshotError, Snapshots, Summary, PREFIX, RECEIVING};
+use crate::limits;
 
 /// How many more bytes a key takes in memory than in a snapshot file, rounded up.
 const KEY_OVERHEAD_BYTES: u64 = 64;

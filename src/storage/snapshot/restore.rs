@@ -7,8 +7,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use base::compact;
 use base::disk::Disk;
-use base::{compact, limits};
 use kv::snapshot::{fold, Damaged, Header, Piece, Reason};
 use kv::{provisional, Restored, Store};
 use protocol::format::{ClusterIdentity, Member};
@@ -20,6 +20,7 @@ use super::blocking_writer::BlockingWriter;
 use super::loader::PartialState;
 use super::reader::SnapshotReader;
 use super::{offline, LogTail, Past, SnapshotError, Summary, Taker, PREFIX};
+use crate::limits;
 
 /// A fully verified snapshot file of any cluster.
 #[derive(Debug)]

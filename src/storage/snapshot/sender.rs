@@ -4,13 +4,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use base::disk::File;
-use base::limits;
 use kv::snapshot::Piece;
 use protocol::{Index, NodeId};
 
 use super::error::READ;
 use super::reader::SnapshotReader;
 use super::{SnapshotError, Snapshots, Summary};
+use crate::limits;
 
 /// Detects a member that keeps fetching a snapshot from the first byte. Interrupted transfers resume, so starting over means that either
 /// this node's file is damaged, or the member's disk is full or failing. This node verifies its file to find out which.

@@ -19,10 +19,11 @@ mod tests;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use base::compact;
 use base::disk::{self, Disk, Reserve};
-use base::{compact, limits};
 use protocol::message::Capacity;
 
+use crate::limits;
 use plan::Volume;
 pub use plan::{default_segment_bytes, Plan, Sizes, Usage};
 
@@ -171,7 +172,7 @@ fn adjust(reserve: &Reserve, wanted: u64, free: u64) -> io::Result<u64> {
     }
     let more = (wanted - has).min(free).min(limits::RESERVE_STEP_BYTES);
     // XFS needs some of the free blocks for the file's metadata, and so refuses to allocate them all.
-    let with_slack = free.checked_sub(limits::thresholds::METADATA_BYTES).filter(|less| (1..more).contains(less));
+    let with_slack = free.checked_sub(base::limits::thresholds::METADATA_BYTES).filter(|less| (1..more).contains(less));
     for more in [more].into_iter().chain(with_slack) {
         match reserve.resize(has + more) {
             Ok(()) => return Ok(free - more),

@@ -21,8 +21,9 @@
 //! The log cannot be compacted before the next snapshot is complete, however long that takes. Meanwhile it is slowed
 //! down as its space runs out, so that writes are delayed instead of refused.
 
-use base::limits;
 use protocol::message::Capacity;
+
+use crate::limits;
 
 /// The settings that the rule depends on, in bytes.
 #[derive(Clone, Copy, Debug)]
@@ -369,7 +370,7 @@ impl Budget<'_> {
 /// The default size of a segment on a volume of `total` bytes. The rule needs several segments in the log's space.
 pub fn default_segment_bytes(total: u64) -> u64 {
     let share = (total / limits::SEGMENTS_PER_VOLUME).next_power_of_two();
-    share.clamp(limits::SEGMENT_SMALL_BYTES, limits::SEGMENT_BYTES.default)
+    share.clamp(limits::SEGMENT_SMALL_BYTES, base::limits::SEGMENT_BYTES.default)
 }
 
 /// Rounds the size of a reserve up, so that its file is not resized for every few writes.

@@ -7,9 +7,9 @@ const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
 const DIR: &str = "/data";
 const DEFAULTS: Sizes = Sizes {
-    segment: limits::SEGMENT_BYTES.default,
-    snapshot_log: limits::SNAPSHOT_LOG_BYTES.default,
-    log_reserve: limits::LOG_RESERVE_BYTES,
+    segment: base::limits::SEGMENT_BYTES.default,
+    snapshot_log: base::limits::SNAPSHOT_LOG_BYTES.default,
+    log_reserve: crate::limits::LOG_RESERVE_BYTES,
 };
 
 /// A disk that also holds a file of another process.
@@ -100,7 +100,7 @@ fn capacity_falls_with_the_log_reserve_and_returns_with_free_space_c41() {
     assert!(file.write_at(8 * MIB, &[1; MIB as usize]).is_err(), "the rest is for the next start");
     rig.space = Space::open(&Disk::virtual_(rig.disk.clone()), Path::new(DIR)).expect("a good disk");
     let segment = rig.space.for_log().create(Path::new("/data/segment")).expect("a name");
-    segment.write_at(0, &[1; limits::SEGMENT_URGENT_BYTES as usize]).expect("out of the reserve");
+    segment.write_at(0, &[1; crate::limits::SEGMENT_URGENT_BYTES as usize]).expect("out of the reserve");
     rig.check(&Usage::default());
     rig.leave(10 * MIB);
     assert_eq!(rig.check(&Usage::default()).plan.capacity, Capacity::NoGrowth, "a little is not enough");

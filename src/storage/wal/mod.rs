@@ -14,12 +14,14 @@ use std::sync::Arc;
 
 use base::disk::{self, DirLock, Disk, PAGE_BYTES};
 use base::random::SplitMix64;
-use base::{limits, sabotage};
+use base::sabotage;
 use protocol::configuration::MEMBERS_LEVEL;
 use protocol::format::{ClusterIdentity, HardState};
 use protocol::message::READ_LEASE_LEVEL;
 use protocol::roster::Membership;
 use protocol::{ClusterId, Entry, EntryId, EntryKind, Incarnation, Index, NodeId, Position, Term};
+
+use crate::limits;
 
 mod error;
 mod index;
@@ -177,7 +179,7 @@ impl Options {
     /// The default options for `node`. `random` must come from the system's entropy source.
     pub fn new(node: NodeId, random: u64) -> Options {
         Options {
-            segment_bytes: limits::SEGMENT_BYTES.default,
+            segment_bytes: base::limits::SEGMENT_BYTES.default,
             writes: Writes::Direct,
             tail_bytes: limits::RECOVERED_TAIL_BYTES,
             node,

@@ -10,13 +10,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use base::disk::{Disk, File, Pages, Standbys, PAGE_BYTES};
-use base::limits;
 use base::random::SplitMix64;
 
 use super::record::{Owner, SegmentHeader, BATCH_BYTES, RECORDS_AT};
 use super::recycle::Recycler;
 use super::segment::{self, Active, Segment, Unfinished, SYNC_NEW};
 use super::{Options, WalError, Writes};
+use crate::limits;
 
 /// Prepares the next segment and recycles obsolete ones, from any thread.
 #[derive(Clone, Debug)]

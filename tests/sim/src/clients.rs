@@ -5,11 +5,10 @@
 use std::collections::VecDeque;
 
 use base::compact::{SmallMap, SmallSet};
-use base::limits;
 use client::machine::{
     Action, ConnectionId, EndpointId, Input, Kind, Machine, Number, OperationResult, Settings, Span, Time, Token,
 };
-use kv::Fate;
+use kv::{limits, Fate};
 use protocol::command::Command;
 use protocol::reply::{Effect, Reason, Reply, ReplyBody, ReplyHeader, Status};
 use protocol::request::{Request, RequestHeader};

@@ -9,8 +9,8 @@ use std::path::Path;
 
 use base::compact::SmallSet;
 use base::disk::VirtualDisk;
-use base::limits::WAITING_KEPT_MS;
 use base::time::{Span, Time};
+use engine::limits::WAITING_KEPT_MS;
 use engine::node::startup::Storage;
 use protocol::format::{Life, Member};
 use protocol::roster::Membership;

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use base::compact::SmallMap;
-use base::limits;
 use base::time::{Span, Time};
+use engine::limits;
 use protocol::Index;
 use storage::snapshot::verify_stream;
 use storage::space::Sizes;

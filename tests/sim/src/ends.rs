@@ -19,7 +19,7 @@ const KEYS: u64 = 6;
 const LEASES_MAX: usize = 3;
 /// A late renewal is sent up to this many nanoseconds before or after the end of its lease's TTL. It is about the time
 /// for which an expired lease waits for its removal.
-const LATE_SPREAD: u64 = base::limits::KEYS_EXPIRED_WAIT_MS * 1_000_000;
+const LATE_SPREAD: u64 = engine::limits::KEYS_EXPIRED_WAIT_MS * 1_000_000;
 
 /// An encoded transaction or lease command.
 #[derive(Clone, Debug)]

@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use base::compact::{self, SmallMap};
-use base::limits;
-use kv::{Executed, Fate, Outcome, Refusal, Reply};
+use kv::{limits, Executed, Fate, Outcome, Refusal, Reply};
 use protocol::command::{Command, Operation, SINGLE_WRITE_LEVEL};
 use protocol::entry::{Entry, EntryHeader, EntryKind};
 use protocol::program::{Instruction, Op};

@@ -5,8 +5,8 @@
 //! writes. No commit may take longer than a fixed multiple of it, and the number of terms is bounded.
 
 use base::compact;
-use base::limits::PEER_BACKLOG_BYTES;
 use base::time::{Span, Time};
+use raft::limits::PEER_BACKLOG_BYTES;
 
 use crate::network::SlowLink;
 use crate::node::Node;

@@ -28,7 +28,7 @@ pub fn unlimited(credits: u32) -> Settings {
         io_loop: 0,
         credits,
         budgets: Budgets::UNLIMITED,
-        unsent_bytes_max: base::limits::CLIENT_OUT_BYTES_MAX,
+        unsent_bytes_max: front::limits::CLIENT_OUT_BYTES_MAX,
         input_timeout: YEAR,
         login_timeout: YEAR,
         redis: Arc::new(redis::Shared::new(redis, Time(0), 0)),

@@ -5,9 +5,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use base::account::{Account, Capacity, Share, BYTES_MIN, PREPAID_BYTES, THREAD_BYTES};
-use base::limits::{CLIENT_SLOW_AFTER_MS, STORED_VALUE_BYTES_MAX};
+use base::limits::STORED_VALUE_BYTES_MAX;
 use base::time::Span;
 use engine::service::Caller;
+use front::limits::CLIENT_SLOW_AFTER_MS;
 use front::redis::Mode;
 use front::{Protocol, Queued};
 use protocol::command::{Command, Operation};

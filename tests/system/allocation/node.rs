@@ -4,9 +4,9 @@
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-use base::limits::floods::{SLOW_BURST_PER_CONNECTION, SLOW_INTERVAL_PER_CONNECTION_MS};
 use base::limits::RAFT_TAIL_BYTES_MAX;
 use client::{Client, Completion, Pipeline, Settings, Submission, Token};
+use engine::limits::{SLOW_BURST_PER_CONNECTION, SLOW_INTERVAL_PER_CONNECTION_MS};
 use protocol::command::Command;
 use protocol::reply::NodeStatus;
 use protocol::request::Request;

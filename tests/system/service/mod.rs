@@ -103,7 +103,7 @@ fn the_unit_file_matches_the_nodes_behaviour() {
     assert!([USAGE, IMPOSSIBLE, REFUSED].iter().all(is_prevented), "a restart does not mend these");
     assert!(![BUSY, IO].iter().any(is_prevented), "these may pass");
     let watchdog: u64 = unit.value("WatchdogSec").trim_end_matches('s').parse().expect("seconds");
-    assert_eq!(watchdog * 1000, base::limits::RAFT_SILENT_MS, "as /livez");
+    assert_eq!(watchdog * 1000, raftkv::limits::RAFT_SILENT_MS, "as /livez");
 }
 
 /// Fills in the values that the comments in the shipped settings file ask for.

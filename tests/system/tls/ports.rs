@@ -6,9 +6,9 @@ use std::net::{SocketAddr, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::time::Instant;
 
-use base::limits::tls::{CLIENT_HANDSHAKES_MAX, HANDSHAKE_MS, PEER_HANDSHAKES_MAX};
 use protocol::reply::Reason;
 use protocol::request::Request;
+use raftkv::limits::tls::{CLIENT_HANDSHAKES_MAX, HANDSHAKE_MS, PEER_HANDSHAKES_MAX};
 
 use super::pki::{node_params, Identity};
 use super::{

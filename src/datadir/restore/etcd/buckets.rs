@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use base::limits::{named_leases_max, KEY_BYTES_MAX, STORED_VALUE_BYTES_MAX};
+use base::limits::{KEY_BYTES_MAX, STORED_VALUE_BYTES_MAX};
 use front::etcd::messages::{KeyValue, StoredLease};
 use front::etcd::wire::table::Malformed;
+use kv::limits::named_leases_max;
 use protocol::Index;
 use storage::snapshot::{ForeignKey, ForeignState};
 

@@ -14,7 +14,6 @@ use std::io::{self, IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use base::disk::{Disk, File};
-use base::limits::RESTORE_ETCD_REVISIONS_SKIPPED;
 use engine::replica;
 use front::etcd::messages::KeyValue;
 use kv::{Found, Pinned};
@@ -24,6 +23,7 @@ use storage::snapshot::Backup;
 
 use super::bolt::{Bucket, Writer};
 use super::JUMP_MAX;
+use crate::limits::RESTORE_ETCD_REVISIONS_SKIPPED;
 use crate::restore::RestoreError;
 use auth::Auth;
 pub use error::ConvertError;

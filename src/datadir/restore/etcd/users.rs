@@ -1,8 +1,8 @@
 //! Reads the users and roles of a snapshot of etcd (C-113). Whatever cannot be kept is refused by its name, because a
 //! cluster without it would admit too many clients, or too few.
 
-use base::limits::{ROLES_MAX, ROLES_PER_USER_MAX, USERS_BYTES_MAX, USERS_MAX};
 use front::etcd::messages::{self, UserAddOptions};
+use kv::limits::{ROLES_MAX, ROLES_PER_USER_MAX, USERS_BYTES_MAX, USERS_MAX};
 use kv::Users;
 use protocol::password::{PasswordHash, BCRYPT_COSTS};
 use protocol::roles::{KeyRange, Permission, Role, ROOT_NAME};

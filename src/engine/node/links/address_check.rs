@@ -3,12 +3,12 @@
 //! Such a member works as long as it dials the others. But nobody can fetch a snapshot from it, it cannot rejoin after
 //! losing its data, and it cannot connect with a second member of its kind.
 
-use base::limits;
 use base::time::{Span, Time};
 use protocol::format::{Hello, HelloReply, Member};
 use protocol::NodeId;
 
 use super::{LinkAction, Links, Target};
+use crate::limits;
 use crate::replica::{is_known_by_url, Input, Replica};
 
 /// The check of one connected member. It begins anew when the member's addresses change.

@@ -8,13 +8,14 @@
 //! A member may have several peer URLs, and a name several IP addresses. One answer settles a check, but the original
 //! counts as gone only after a whole [`Pass`] over all of them (C-176).
 
+use base::sabotage;
 use base::time::{Span, Time};
-use base::{limits, sabotage};
 use protocol::format::{Hello, HelloReply, Member, Refusal, Start};
 use protocol::reply::Reason;
 use protocol::{Index, NodeId, Term};
 
 use super::{Connection, LinkAction, Links, Route, Stage, Target};
+use crate::limits;
 use crate::node::greeting::refused_as;
 use crate::replica::{self, Replica};
 

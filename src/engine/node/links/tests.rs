@@ -100,8 +100,8 @@ fn the_higher_id_dials_first_and_the_other_one_later() {
 
 #[test]
 fn the_greeting_of_a_call_or_a_probe_has_its_own_deadline() {
-    let step = Span::millis(limits::PEER_GREETING_MS);
-    let round_trip = Span::millis(limits::PEER_GREETING_MS * 2 / 3);
+    let step = Span::millis(crate::limits::PEER_GREETING_MS);
+    let round_trip = Span::millis(crate::limits::PEER_GREETING_MS * 2 / 3);
     for target in [Target::Node(NodeId(0)), Target::Join(0), Target::Original(NodeId(2))] {
         let Rig { mut links, replica, now, .. } = Rig::new();
         links.dialled(now, 1, target);
@@ -189,7 +189,7 @@ fn a_caller_that_keeps_refusing_this_node_does_not_put_off_its_own_call_c32() {
     for _ in 0..10 {
         let (key, _) = rig.accept(rig.hello(2, 1));
         rig.links.turned_away(rig.now, key, &Refusal::new(Reason::None, "no member"), &mut rig.replica);
-        rig.now += Span::millis(limits::PEER_REFUSED_RETRY_MS / 2);
+        rig.now += Span::millis(crate::limits::PEER_REFUSED_RETRY_MS / 2);
         calls.extend(rig.calls());
     }
     assert!(calls.contains(&Target::Node(NodeId(2))), "{calls:?}");
@@ -202,7 +202,7 @@ fn a_snapshot_is_also_fetched_at_the_address_that_was_dialled() {
     let (Member { id: from, incarnation, .. }, term) = (member(0), Term(1));
     let offer = SnapshotOffer { last: EntryId { term, index: Index(10) }, chain: Chain(77), bytes: 4711 };
     let fail_to_fetch = |_| {
-        rig.now += Span::millis(limits::SNAPSHOT_RETRY_MS_MAX);
+        rig.now += Span::millis(raft::limits::SNAPSHOT_RETRY_MS_MAX);
         let message = Message::InstallSnapshot(offer);
         let envelope = Envelope { cluster: ClusterId(7), incarnation, from, to: NodeId(1), term, message };
         rig.replica.step(rig.now, Input::Peer(envelope));

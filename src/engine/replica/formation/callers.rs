@@ -2,14 +2,15 @@
 //! that for the operator.
 
 use base::compact::SmallMap;
+use base::sabotage;
 use base::time::{Span, Time};
-use base::{limits, sabotage};
 use protocol::format::{Hello, Member};
 use protocol::{ClusterId, NodeId};
 
 use super::claims::{self, Decision, Own, Stage, Why};
 use super::hello::{mark, Caller};
 use super::{names, Formation, NEW};
+use crate::limits;
 use crate::replica::{Effects, Intent, Mark, Refusal, Stop};
 
 /// How long a call counts. A refused node calls about once a second.

@@ -1,12 +1,13 @@
 //! Formation under etcd's flags, where a node is known by its peer address and not by an id (C-130, C-134).
 
+use base::sabotage;
 use base::time::{Span, Time};
-use base::{limits, sabotage};
 use protocol::format::{Hello, Member};
 use protocol::{ClusterId, NodeId};
 
 use super::hello::Caller;
 use super::{Formation, NEW};
+use crate::limits;
 use crate::replica::refusal::NOT_ADDED;
 use crate::replica::{Enrolment, InitialFlags, Intent, Refusal, Token};
 

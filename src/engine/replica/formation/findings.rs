@@ -1,12 +1,12 @@
 //! Describes the state of formation to the operator: what a node waits for, the findings for the status, and warnings
 //! about the `peers` setting.
 
-use base::limits::SOLE_FOUNDER_LISTENS_MS;
 use health::{Finding, Kind};
 use protocol::format::Member;
 use protocol::roster::Listing;
 
 use super::Formation;
+use crate::limits::SOLE_FOUNDER_LISTENS_MS;
 use crate::replica::InitialFlags;
 
 /// The way out for a node that would never form a cluster, although its operator wants a new one.

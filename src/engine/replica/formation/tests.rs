@@ -230,7 +230,7 @@ fn a_founder_takes_no_identity_while_another_cluster_claims_it_c40() {
     let identity = zero.create(None).expect("all are connected");
     let offer = envelope(&identity, 0, 20, 1);
     assert_eq!(one.offered(&offer, &identity), Err("another cluster lists this node"));
-    assert!(one.unblock_if_due(NOW + Span::millis(base::limits::WAITING_KEPT_MS)));
+    assert!(one.unblock_if_due(NOW + Span::millis(crate::limits::WAITING_KEPT_MS)));
     assert_eq!(one.offered(&offer, &identity), Ok(identity), "the calls have ended");
 }
 
@@ -492,8 +492,8 @@ fn the_recent_answers_at_the_addresses_in_the_settings_choose_the_cluster_c32() 
     let other = ("a:2", Some(8));
     assert!(!admits_after(&[other], 0));
     assert!(!admits_after(&[other, ("b:2", Some(0))], 0), "a node without a cluster changes nothing");
-    assert!(!admits_after(&[other], 6 * base::limits::PEER_GREETING_MS), "the name has six silent addresses");
-    assert!(admits_after(&[other], base::limits::ANSWER_KEPT_MS), "the other cluster has been stopped");
+    assert!(!admits_after(&[other], 6 * crate::limits::PEER_GREETING_MS), "the name has six silent addresses");
+    assert!(admits_after(&[other], crate::limits::ANSWER_KEPT_MS), "the other cluster has been stopped");
     assert!(admits_after(&[other, ("a:2", Some(0))], 0), "its node has been emptied");
     assert!(admits_after(&[other, ("b:2", Some(7))], 0), "one address is outdated");
     assert!(admits_after(&[other, ("b:2", None)], 0), "a node of 0.4.0 may belong to the caller's cluster");

@@ -1,7 +1,7 @@
 //! The list of nodes that are not members with their current data directories, but could be admitted (C-32, C-33,
 //! C-131).
 
-use base::limits::{ADDRESS_BYTES_MAX, MEMBERS_MAX, WAITING_KEPT_MS};
+use base::limits::MEMBERS_MAX;
 use base::sabotage;
 use base::time::{Span, Time};
 use protocol::configuration::MEMBERS_LEVEL;
@@ -11,6 +11,7 @@ use protocol::{ClusterId, Incarnation, NodeId};
 
 use super::hello::{advertised, is_known_by_url, Caller};
 use super::{Formation, NEW};
+use crate::limits::{ADDRESS_BYTES_MAX, WAITING_KEPT_MS};
 
 /// A node that is not a member with its current data directory, but could be admitted.
 #[derive(Clone, Debug, PartialEq, Eq)]

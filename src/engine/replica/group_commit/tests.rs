@@ -201,7 +201,7 @@ fn in_flight() -> GroupCommit {
 
 #[test]
 fn writes_wait_for_the_whole_group_but_not_long_and_not_once_they_are_many() {
-    let (mut group_commit, many) = (in_flight(), limits::PROPOSALS_WAITING_MAX);
+    let (mut group_commit, many) = (in_flight(), crate::limits::PROPOSALS_WAITING_MAX);
     group_commit.update(at(1), Index(3), 1);
     assert_eq!(group_commit.hold(at(1), many - 1), Some(Hold { until: at(0) + WAIT_MAX, missing: 1 }));
     assert_eq!((group_commit.hold(at(1), many), group_commit.hold(at(0) + WAIT_MAX, 1)), (None, None));

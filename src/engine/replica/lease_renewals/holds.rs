@@ -8,12 +8,12 @@
 
 use std::collections::VecDeque;
 
-use base::limits;
 use base::time::{Span, Time};
 use protocol::{LogTime, SessionId};
 
 use super::late::do_successors_extend;
 use super::LeaseRenewals;
+use crate::limits;
 use crate::replica::{Phase, Replica};
 
 /// Ceilings of log time, each with the number below which all requests must have completed for it to end. Both

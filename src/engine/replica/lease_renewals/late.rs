@@ -10,7 +10,6 @@
 
 use std::collections::BTreeMap;
 
-use base::limits;
 use base::time::{Span, Time};
 use kv::{Outcome, Store};
 use protocol::configuration::RECORDED_LEVEL;
@@ -20,6 +19,7 @@ use protocol::{Index, LogTime, SessionId};
 use raft::Raft;
 
 use super::{InFlight, LeaseRenewals, RenewalRequest};
+use crate::limits;
 use crate::replica::reads::Reader;
 use crate::replica::relay::{forwarding_node, RELAY};
 use crate::replica::{Phase, Replica, WriteResult};
@@ -105,7 +105,7 @@ impl Replica {
         self.hold_log_time(now, self.lease_renewals.late.asked);
         let token = self.lease_renewals.next_number;
         self.lease_renewals.late.asked = token;
-        let deadline = now + Span::millis(limits::forwarding::WRITE_MS);
+        let deadline = now + Span::millis(limits::WRITE_MS);
         self.reads.add(now, Reader { io_loop: RELAY, token }, deadline, false);
     }
 

@@ -4,9 +4,9 @@
 //! connection.
 
 use base::limits::thresholds::history_min;
-use base::limits::{COPIED_COMMAND_BYTES_MAX, SLICE_KEYS};
 use base::time::Time;
 use bytes::Bytes;
+use kv::limits::SLICE_KEYS;
 use kv::memory_policy::{Admission, Fit, Need};
 use kv::{upper_bound, Cost, RemovalCount, REMOVAL_BYTES};
 use protocol::accesses::AccessKind;
@@ -15,6 +15,7 @@ use protocol::reply::Reason;
 use protocol::Index;
 
 use super::Replica;
+use crate::limits::COPIED_COMMAND_BYTES_MAX;
 use crate::replica::credential::{may_change_password, Credential};
 use crate::replica::waiting::{Waiting, WaitingWrites};
 use crate::replica::ReplyTo;

@@ -7,7 +7,6 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use base::limits::forwarding as limits;
 use base::sabotage;
 use base::time::{Span, Time};
 use bytes::Bytes;
@@ -17,6 +16,7 @@ use protocol::forward::{ForwardResult, Write};
 use protocol::reply::Reason;
 use protocol::{EntryHeader, NodeId, Sequence, SessionId, Term};
 
+use crate::limits;
 use crate::replica::{Completion, Credential, ReplyTo, WriteResult};
 
 /// A tag is the write's number with this bit set. It is stored as the sequence number of an entry that has no session.
@@ -451,7 +451,7 @@ mod tests {
     fn a_silent_leader_is_sent_one_window() {
         let (mut queue, window) =
             (Queue::new(0, limits::FORWARDED_BYTES_MAX), limits::FORWARDED_BYTES_MAX / limits::FORWARD_OVERHEAD_BYTES);
-        while queue.bytes() < limits::RELAYED_BYTES_MAX {
+        while queue.bytes() < base::limits::RELAYED_BYTES_MAX {
             push(&mut queue);
         }
         assert_eq!(sent(&mut queue, Time(0), OLD).len(), window);

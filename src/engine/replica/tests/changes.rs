@@ -14,7 +14,7 @@ use crate::replica::members::changed;
 use crate::replica::{MemberChange, NotChanged};
 
 /// The length of a sequence of changes, short enough that no removed disk id is forgotten.
-const LENGTH: usize = limits::REMOVED_DISKS_KEPT;
+const LENGTH: usize = raft::limits::REMOVED_DISKS_KEPT;
 
 /// A member in the model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

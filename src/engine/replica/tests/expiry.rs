@@ -195,7 +195,7 @@ fn a_follower_refuses_renewals_at_once_c44() {
 fn keys_that_expire_together_are_removed_by_one_entry_c50() {
     let mut rig = Rig::led(3);
     rig.write_lasting(b"a", 1_000);
-    rig.write_lasting(b"b", 1_000 + limits::KEYS_EXPIRED_WAIT_MS / 2);
+    rig.write_lasting(b"b", 1_000 + crate::limits::KEYS_EXPIRED_WAIT_MS / 2);
     let written = rig.applied();
     rig.wait(Span::millis(900));
     assert!(rig.replicas.iter().all(|replica| replica.store().keys() == 2));
@@ -211,7 +211,7 @@ fn keys_that_expire_together_are_removed_by_one_entry_c50() {
 fn a_backlog_allows_two_removals_in_flight_but_never_three_c50() {
     for (entries, in_flight) in [(1, 1), (3, 2)] {
         let mut rig = Rig::led(3);
-        (0..entries * limits::KEYS_EXPIRED_PER_ENTRY).for_each(|key| rig.write_lasting(&key.to_be_bytes(), 50));
+        (0..entries * kv::limits::KEYS_EXPIRED_PER_ENTRY).for_each(|key| rig.write_lasting(&key.to_be_bytes(), 50));
         let written = rig.applied().0;
         rig.cut.insert(0);
         rig.wait(Span::millis(150));

@@ -1,12 +1,12 @@
 //! Renewals of leases while the disks pause (C-179).
 
-use base::limits::RENEWAL_LATE_MS;
 use protocol::command::Leases;
 use protocol::configuration::RECORDED_LEVEL;
 use protocol::forward::{ForwardResult, Write};
 use protocol::transaction::StepResult;
 
 use super::*;
+use crate::limits::RENEWAL_LATE_MS;
 
 const STEP: Span = Span::millis(50);
 

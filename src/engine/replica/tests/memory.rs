@@ -433,7 +433,7 @@ fn a_node_that_has_shed_history_sleeps_until_it_can_retry_a_snapshot_c99() {
     rig.replicas[2].step(rig.now, Input::SnapshotTaken(Err(NotTaken::NoSpace("full".to_owned()))));
     rig.cut.insert(2);
     assert!(rig.replicas[2].store.shed_history(0));
-    rig.run_for(limits::SNAPSHOT_RETAKE_MS + 100);
+    rig.run_for(crate::limits::SNAPSHOT_RETAKE_MS + 100);
     assert!(rig.takes.is_empty() && rig.replicas[2].next_deadline() > rig.now, "C-99: a busy loop");
     rig.cut.clear();
     rig.run_for(3_000);

@@ -13,7 +13,7 @@ impl Rig {
     fn gets_lease(&mut self) -> bool {
         for _ in 0..2 {
             self.replicas[0].published.read_lease.want();
-            self.pass(Span::millis(limits::READ_LEASE_SPAN_MS));
+            self.pass(Span::millis(raft::limits::READ_LEASE_SPAN_MS));
         }
         self.has_lease(0)
     }

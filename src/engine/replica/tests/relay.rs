@@ -61,7 +61,7 @@ fn small_entries_that_copy_large_values_are_applied_in_bounded_batches_c66() {
         while answered.len() < 30 {
             replica.effects(rig.now, &mut effects);
             assert!((1..=9).contains(&effects.completions.len()) && effects.more, "{}", effects.completions.len());
-            assert!(replica.store().bytes() < 3 * limits::APPLIED_BYTES_MAX);
+            assert!(replica.store().bytes() < 3 * crate::limits::APPLIED_BYTES_MAX);
             answered.extend(effects.completions.drain(..).map(|(_, completion)| completion));
         }
         assert!(answered

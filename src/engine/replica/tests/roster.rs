@@ -45,11 +45,11 @@ fn add(membership: &mut Membership, host: u32, is_learner: bool) -> Result<NodeI
 fn an_id_is_used_again_only_when_all_have_been_used_c130() {
     let mut membership = founders(3);
     call(&mut membership, &MemberCall::Remove(NodeId(2))).expect("a member");
-    let ids = (0..2 * limits::NODE_ID_MAX).map(|_| {
+    let ids = (0..2 * crate::limits::NODE_ID_MAX).map(|_| {
         let id = add(&mut membership, 9, false).expect("its URL is free");
         call(&mut membership, &MemberCall::Remove(id)).expect("a reservation").0
     });
-    let wanted = (3..=limits::NODE_ID_MAX).chain(2..=limits::NODE_ID_MAX).chain(2..5);
+    let wanted = (3..=crate::limits::NODE_ID_MAX).chain(2..=crate::limits::NODE_ID_MAX).chain(2..5);
     assert_eq!(Vec::from_iter(ids), Vec::from_iter(wanted));
 }
 

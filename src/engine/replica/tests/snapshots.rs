@@ -1,6 +1,5 @@
 //! Snapshot scheduling, contents, requests and installation.
 
-use base::limits;
 use kv::{Builder, Restored};
 use protocol::message::SnapshotOffer;
 use protocol::reply::{Item, Versioned};
@@ -8,6 +7,7 @@ use protocol::users::{Rights, UserAction, UserChange};
 use protocol::{Chain, Position};
 
 use super::*;
+use crate::limits;
 
 /// A cluster of `n` nodes, led by node 0, that takes a snapshot after `snapshot_log_bytes_min` bytes of entries.
 fn led_with(n: u32, snapshot_log_bytes_min: u64) -> Rig {
@@ -501,7 +501,7 @@ fn with_a_follower_far_behind() -> Rig {
             rig.snapshot_taken(node, Ok(file(take.contents.position)));
         }
     }
-    for _ in 0..limits::SNAPSHOT_TRANSFER_TIMEOUT_MS / 20 {
+    for _ in 0..raft::limits::SNAPSHOT_TRANSFER_TIMEOUT_MS / 20 {
         rig.pass(Span::millis(20));
     }
     rig.cut.clear();
@@ -510,7 +510,7 @@ fn with_a_follower_far_behind() -> Rig {
 
 /// Lets time pass until a node begins a fetch, or for twice the longest pause between two attempts.
 fn next_fetch(rig: &mut Rig) -> Option<(usize, FetchSnapshot)> {
-    (0..limits::SNAPSHOT_RETRY_MS_MAX / 10).find_map(|_| {
+    (0..raft::limits::SNAPSHOT_RETRY_MS_MAX / 10).find_map(|_| {
         rig.pass(Span::millis(20));
         rig.fetches.pop()
     })

@@ -1,11 +1,12 @@
 //! The consequences of a stalled disk, and of all else that keeps a member from carrying writes (C-175).
 
 use base::limits::thresholds::DISK_WAIT_MS;
-use base::limits::{DISK_PROBE_MS, SYNC_HUNG_MS, SYNC_OVERDUE_MS};
 use health::Kind;
 use protocol::message::{Capacity, Envelope, Message};
+use raft::limits::SYNC_HUNG_MS;
 
 use super::*;
+use crate::limits::{DISK_PROBE_MS, SYNC_OVERDUE_MS};
 use crate::replica::{Change, MemberChange, NotChanged, NotLed};
 
 impl Rig {

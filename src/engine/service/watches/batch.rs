@@ -3,13 +3,14 @@
 
 use std::sync::Arc;
 
-use base::{limits, sabotage};
+use base::sabotage;
 use kv::{Cursor, LoggedChange, Pinned, RecordedChange, Revised};
 use protocol::reply::{Item, Versioned};
 use protocol::watch::{Change, Happened, Part};
 use protocol::Index;
 
 use super::{Hit, WatchId, WatchedRange};
+use crate::limits;
 use crate::replica::RecentChanges;
 use crate::service::{Events, Respond, Response};
 
@@ -186,7 +187,7 @@ impl EventBatch {
                 visited = self.visited;
                 bytes = self.encoded.len();
             }
-            let is_too_large = self.visited - visited >= limits::PAGE_VISITED_KEYS_MAX
+            let is_too_large = self.visited - visited >= kv::limits::PAGE_VISITED_KEYS_MAX
                 || self.encoded.len() - bytes >= limits::WATCH_REVISION_BYTES_MAX;
             if is_too_large {
                 return false;
@@ -211,7 +212,7 @@ impl EventBatch {
 
     /// Adds a current key of the range, unless the page is full.
     pub(super) fn push_item(&mut self, item: &Item<'_>, keys_only: bool) -> bool {
-        let fits = self.encoded.len() < limits::PAGE_BYTES_MAX;
+        let fits = self.encoded.len() < kv::limits::PAGE_BYTES_MAX;
         if fits {
             self.push(item.key, Happened::Written(shown(item.versioned, keys_only)));
         }
@@ -227,7 +228,7 @@ impl EventBatch {
     }
 
     fn is_full(&self) -> bool {
-        self.encoded.len() >= limits::WATCH_FRAME_BYTES || self.visited >= limits::PAGE_VISITED_KEYS_MAX
+        self.encoded.len() >= limits::WATCH_FRAME_BYTES || self.visited >= kv::limits::PAGE_VISITED_KEYS_MAX
     }
 
     fn clear(&mut self) {

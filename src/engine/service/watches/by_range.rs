@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use base::limits;
 use kv::Changes;
 use protocol::keys::prefix_end;
 
 use super::{WatchId, WatchedRange};
+use crate::limits;
 
 /// Watches grouped by range. Most ranges are a single key or a prefix.
 #[derive(Debug, Default)]

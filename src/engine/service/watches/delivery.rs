@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use base::account::Share;
-use base::limits;
 use base::time::{Span, Time};
 use kv::{Changes, Pinned};
 use protocol::reply::Reason;
@@ -11,6 +10,7 @@ use protocol::watch::Start;
 use protocol::Index;
 
 use super::{Next, WatchId, WatchedRange};
+use crate::limits;
 use crate::replica::{RecentChanges, Request};
 use crate::service::answers::Due;
 use crate::service::{Answer, Connection, Identity, Refusal, Respond, Response, Service, Tag};

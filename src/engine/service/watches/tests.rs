@@ -382,7 +382,7 @@ fn removal_of_range(history: HistoryAction, count: usize, key_bytes: usize) -> V
 #[test]
 fn a_very_large_revision_is_split_and_completed_by_its_last_frame_c88() {
     let parts = |frames: Vec<Seen>| frames.into_iter().map(|frame| frame.0).collect::<Vec<_>>();
-    let (many, split) = (2 * limits::PAGE_VISITED_KEYS_MAX as usize + 1, [Part::More, Part::More, Part::Changes]);
+    let (many, split) = (2 * kv::limits::PAGE_VISITED_KEYS_MAX as usize + 1, [Part::More, Part::More, Part::Changes]);
     assert_eq!(parts(removal_of_range(HistoryAction::Off, many, 5)), split);
     // These keys exceed what the buffer records of one revision.
     assert_eq!(parts(removal_of_range(HistoryAction::On, 2_500, 4_000)), split);

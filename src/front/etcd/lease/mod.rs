@@ -3,8 +3,9 @@
 pub mod keep_alive;
 
 use base::account::Shortage;
-use base::limits::{KEY_BYTES_MAX, LEASES_PER_PAGE, NAMED_LEASE_MS_MAX};
+use base::limits::KEY_BYTES_MAX;
 use engine::replica::WriteResult;
+use kv::limits::{LEASES_PER_PAGE, NAMED_LEASE_MS_MAX};
 use kv::{NamedLeaseQuery, Outcome};
 use protocol::command::Command;
 use protocol::request::ReadMode;

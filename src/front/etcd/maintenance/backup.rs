@@ -1,7 +1,7 @@
 //! The Snapshot call, which sends a snapshot of this node in raftkv's format (C-42).
 
-use base::limits::SNAPSHOT_CHUNK_BYTES_MAX;
 use base::time::{Span, Time};
+use engine::limits::SNAPSHOT_CHUNK_BYTES_MAX;
 use engine::node::download::{BackupPart, WantedPart};
 use engine::service::Call;
 use kv::Users;

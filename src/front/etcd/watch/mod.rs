@@ -8,8 +8,8 @@ pub mod events;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use base::limits::{FAR_BEHIND_REVISIONS, SWEEP_MS};
 use base::time::{Span, Time};
+use engine::limits::FAR_BEHIND_REVISIONS;
 use engine::service::{Refusal, Response};
 use kv::Cursor;
 use protocol::reply::Reason;
@@ -21,6 +21,7 @@ use crate::etcd::call::reply::{List, Reply};
 use crate::etcd::kv::keys::KeyRange;
 use crate::etcd::messages::{self, WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse};
 use crate::etcd::status::{Code, Status};
+use crate::limits::SWEEP_MS;
 
 /// The id in replies that are about the whole stream, or about a watch that was refused.
 const NO_WATCH: i64 = -1;

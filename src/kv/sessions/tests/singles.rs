@@ -90,8 +90,8 @@ fn ids_from_before_the_level_or_from_the_future_are_refused_c53() {
 fn the_table_is_bounded_and_evicted_writes_are_not_executed_again_c53() {
     let mut log = Log::raised();
     let first = log.offer();
-    for kept in 0..=limits::SINGLES_MAX {
-        assert_eq!(log.store.sessions().has_capacity_for_single(), kept < limits::SINGLES_MAX / 4 * 3);
+    for kept in 0..=crate::limits::SINGLES_MAX {
+        assert_eq!(log.store.sessions().has_capacity_for_single(), kept < crate::limits::SINGLES_MAX / 4 * 3);
         assert!(!log.is_refused(log.offer(), 7));
     }
     assert!(log.is_refused(first, 7));
@@ -99,7 +99,7 @@ fn the_table_is_bounded_and_evicted_writes_are_not_executed_again_c53() {
     log.open();
     assert_eq!(
         log.store.capture_sessions().iter().count(),
-        limits::SINGLES_MAX - limits::SINGLES_EXPIRED_PER_ENTRY + 2
+        crate::limits::SINGLES_MAX - crate::limits::SINGLES_EXPIRED_PER_ENTRY + 2
     );
 }
 
@@ -117,7 +117,7 @@ fn a_copy_of_a_transaction_gets_the_first_results_and_their_bytes_are_bounded_c5
     log.entry(SessionId(0), 0, Command::Put { key: b"k", value: &[0; 16_000] });
     log.reload();
     assert_eq!(read(&mut log, id), Some(first));
-    for _ in 0..=limits::SINGLES_RESULTS_BYTES_MAX / 16_000 {
+    for _ in 0..=crate::limits::SINGLES_RESULTS_BYTES_MAX / 16_000 {
         let id = log.offer();
         read(&mut log, id);
     }

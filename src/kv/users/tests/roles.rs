@@ -148,15 +148,15 @@ fn roles_are_bounded_in_number_and_size() {
         roles.iter_mut().for_each(|role| role.users = holders.to_vec());
         Users::of(users.table().clone(), roles).is_some()
     };
-    assert!(fit(limits::ROLES_MAX, &[]) && !fit(limits::ROLES_MAX + 1, &[]));
-    assert!(fit(limits::ROLES_PER_USER_MAX, &[ANN, BOB]) && !fit(limits::ROLES_PER_USER_MAX + 1, &[ANN]));
+    assert!(fit(crate::limits::ROLES_MAX, &[]) && !fit(crate::limits::ROLES_MAX + 1, &[]));
+    assert!(fit(crate::limits::ROLES_PER_USER_MAX, &[ANN, BOB]) && !fit(crate::limits::ROLES_PER_USER_MAX + 1, &[ANN]));
     assert!(!fit(1, &[UserId(9)]), "there is no such user");
 
     let mut log = Log::with_roles();
     log.auth(ROOT, AddRole { role: "web" });
     let mut grant = |byte| {
-        let key = &[byte; limits::KEY_BYTES_MAX];
-        log.auth(ROOT, GrantPermission { role: "web", rights: BOTH, key, end: &[255; limits::KEY_BYTES_MAX] })
+        let key = &[byte; base::limits::KEY_BYTES_MAX];
+        log.auth(ROOT, GrantPermission { role: "web", rights: BOTH, key, end: &[255; base::limits::KEY_BYTES_MAX] })
     };
     let refusal = (1..255).map(&mut grant).enumerate().find(|(_, outcome)| *outcome != Outcome::Updated);
     assert_eq!(refusal, Some((95, UsersRefusal::TooMany.into())));

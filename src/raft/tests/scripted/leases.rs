@@ -1,10 +1,9 @@
 //! Tests for read leases. A read lease depends on *promises*: followers promise the leader not to vote for a given time (C-14).
 
-use base::limits;
 use base::time::{Span, Time};
 use protocol::message::{AppendEntries, AppendReply, Message};
 use protocol::{Index, Round};
-use raftkv_raft::Input;
+use raftkv_raft::{limits, Input};
 
 use super::members::change;
 use super::net::Net;

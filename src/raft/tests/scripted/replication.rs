@@ -358,7 +358,7 @@ fn entries_stay_in_memory_only_while_a_follower_lacks_them() {
     const SPARE: usize = 1_000;
     for loses_leader in [false, true] {
         let mut net = Net::led_tuned(3, |settings| {
-            settings.tuning.tail_bytes_max = SPARE * base::limits::RAFT_TAIL_SPARE_SHARE;
+            settings.tuning.tail_bytes_max = SPARE * raftkv_raft::limits::RAFT_TAIL_SPARE_SHARE;
         });
         let held = |net: &Net, node| net.raft(node).memory_usage().tail_bytes;
         net.crash(2);

@@ -1,10 +1,9 @@
 //! T-81 to T-89: snapshots, log compaction, and restarts from snapshots.
 
-use base::limits;
 use base::time::Span;
 use protocol::message::{Envelope, Message};
 use protocol::{Index, NodeId, Term};
-use raftkv_raft::{HeldFor, Input, Installed, LogRead, LogReadResult, ReadPurpose, Retention};
+use raftkv_raft::{limits, HeldFor, Input, Installed, LogRead, LogReadResult, ReadPurpose, Retention};
 
 use super::net::Net;
 use super::node::{heartbeat, id, members, rejection, reply, settings, Image, Snapshot, ET, HB};

@@ -3,10 +3,10 @@
 
 use std::io::{self, Write as _};
 
-use base::limits;
 use base::time::{Span, Time};
 
 use super::{parse, Answer, Parsed, Request};
+use crate::limits;
 use crate::net::sockets::Socket;
 use crate::net::stream::{read_once, Received, Stream};
 use crate::net::timeout::timeout;

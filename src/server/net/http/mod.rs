@@ -4,9 +4,10 @@ mod connection;
 
 use std::fmt;
 
-use base::limits;
 use base64::prelude::{Engine as _, BASE64_STANDARD};
 use front::http::{BadHead, Framing, NamedHost, RequestHead};
+
+use crate::limits;
 
 pub use connection::{Connection, Turn};
 

@@ -3,10 +3,11 @@
 use std::net::IpAddr;
 
 use base::compact;
-use base::limits::tls::EXPIRY_WARNING_S;
 use jiff::Timestamp;
 use rustls::pki_types::CertificateDer;
 use x509_parser::prelude::{FromDer as _, GeneralName, GeneralSubtree, NameConstraints, X509Certificate};
+
+use crate::limits::tls::EXPIRY_WARNING_S;
 
 /// The validity period of a certificate, in seconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

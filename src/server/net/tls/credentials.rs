@@ -7,7 +7,6 @@
 use std::sync::Arc;
 use std::{fmt, io};
 
-use base::limits::tls::CA_CERTIFICATES_MAX;
 use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::crypto::ring::kx_group;
 use rustls::crypto::CryptoProvider;
@@ -22,6 +21,7 @@ use super::material::{read_crls, read_revocations, Identity, Material};
 use super::revocations::Revocations;
 use super::verifier::{dialling_hint, hint, ClientVerifier, NodeVerifier, Trust, PROVIDER};
 use super::{certificate, Files, Mode, NodeRule, Policy, Session};
+use crate::limits::tls::CA_CERTIFICATES_MAX;
 use crate::net::port::Port;
 use crate::net::stream::{Remote, Stream};
 

@@ -6,7 +6,6 @@ use std::slice;
 use std::sync::Arc;
 
 use base::compact;
-use base::limits::tls::{CA_CERTIFICATES_MAX, CHAIN_BYTES_MAX};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, UnixTime};
 use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, Error, InconsistentKeys};
@@ -17,6 +16,7 @@ use super::pem::{FileError, PemFile};
 use super::revocations::Revocations;
 use super::verifier::{NodeVerifier, Trust, PROVIDER};
 use super::{ec_key, errors, go_chain, AllowedNames, Files, KeyPair, NodeRule, DIALLING_FLAGS};
+use crate::limits::tls::{CA_CERTIFICATES_MAX, CHAIN_BYTES_MAX};
 
 /// The contents of all TLS files. Comparing contents detects every kind of change: in place, by rename, or through a symlink.
 #[derive(PartialEq, Eq)]

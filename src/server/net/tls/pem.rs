@@ -5,9 +5,10 @@ use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
-use base::limits::tls::FILE_BYTES_MAX;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{PrivateKeyDer, UnixTime};
+
+use crate::limits::tls::FILE_BYTES_MAX;
 
 /// An error in a TLS file. It never quotes the contents, which may be a private key.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use std::io::{self, ErrorKind, IoSlice, Read as _, Write as _};
 use std::sync::Arc;
 use std::{fmt, mem};
 
-use base::limits::tls::{CHUNK_BYTES, HANDSHAKE_BYTES_MAX, RECORD_BYTES_MAX};
+use front::limits::HANDSHAKE_BYTES_MAX;
 use mio::net::TcpStream;
 use rustls::client::UnbufferedClientConnection;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -17,6 +17,7 @@ use rustls::unbuffered::{ConnectionState, EncodeError, EncodeTlsData, Unbuffered
 use rustls::{ClientConfig, CommonState, ServerConfig};
 
 use super::certificate;
+use crate::limits::tls::{CHUNK_BYTES, RECORD_BYTES_MAX};
 use crate::net::stream::{read_once, Received};
 
 thread_local! {

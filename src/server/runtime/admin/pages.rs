@@ -101,7 +101,6 @@ fn health_answer(result: Result<(), Finding>) -> Answer {
 
 #[cfg(test)]
 mod tests {
-    use base::limits;
     use base::time::Span;
 
     use super::*;
@@ -110,9 +109,9 @@ mod tests {
     #[test]
     fn alive_until_the_raft_thread_is_silent_for_too_long() {
         let gauges = Gauges::new(Time(0), 1, 16);
-        let silent = Time(0) + Span::millis(limits::RAFT_SILENT_MS);
+        let silent = Time(0) + Span::millis(crate::limits::RAFT_SILENT_MS);
         assert_eq!(gauges.raft_hung_for(silent), None);
-        assert_eq!(gauges.raft_hung_for(silent + Span::millis(1)), Some(limits::RAFT_SILENT_MS / 1000));
+        assert_eq!(gauges.raft_hung_for(silent + Span::millis(1)), Some(crate::limits::RAFT_SILENT_MS / 1000));
         gauges.set_raft_turned(silent);
         assert_eq!(gauges.raft_hung_for(silent + Span::millis(1)), None);
     }

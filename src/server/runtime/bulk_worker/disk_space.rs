@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use base::limits;
 use base::time::Time;
 use engine::node::snapshot_worker::SnapshotWorker;
 use engine::node::space_keeper::{SpaceKeeper, Yielded};
 use log::{info, warn};
 use protocol::message::Capacity;
+use storage::limits;
 use storage::space::{Sizes, Space, SpaceReport};
 use storage::wal::Wal;
 

@@ -6,7 +6,6 @@ use std::io;
 use std::sync::Arc;
 
 use base::account::Charge;
-use base::limits;
 use base::time::Time;
 use bytes::Bytes;
 use engine::node::download::{BackupPart, WantedPart};
@@ -27,7 +26,7 @@ use crate::net::keepalive::Keepalive;
 use crate::net::peer::{PeerConnection, Turn};
 use crate::net::sockets::{Key, Socket, Sockets};
 use crate::net::stream::Stream;
-use crate::system;
+use crate::{limits, system};
 
 /// The connections that are being served a snapshot.
 pub(crate) struct Serving {
@@ -186,7 +185,7 @@ impl Served {
         }
         let mut turn = None;
         loop {
-            if let Some(frame) = self.socket.next_frame(limits::SNAPSHOT_FRAME_BYTES_MAX).map_err(text)? {
+            if let Some(frame) = self.socket.next_frame(engine::limits::SNAPSHOT_FRAME_BYTES_MAX).map_err(text)? {
                 self.has_asked |= frame.number() != LogFetch::NUMBER;
                 self.requester.check()?;
                 let mut output = Vec::new();

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use base::disk::{Disk, VirtualDisk};
-use base::limits;
 use base::metrics::Metrics;
 use client::{FetchError, SnapshotFetch};
+use engine::limits;
 use engine::node::snapshot_fetcher::Wanted;
 use engine::node::snapshot_worker::SnapshotOptions;
 use engine::replica::FetchSnapshot;

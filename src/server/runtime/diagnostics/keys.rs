@@ -2,9 +2,6 @@
 
 use std::sync::Arc;
 
-use base::limits::diagnostics::{
-    COUNTS_MAX, COUNT_IDLE_MS, COUNT_PAUSE_US, COUNT_STEP_MS, DEPTH_MAX, KEYS_PER_PIN, PAGE_BYTES,
-};
 use base::time::{Span, Time};
 use diagnostics::{
     Folder, KeyDetails, KeyEntry, KeyPage, ObjectText, Query, Text, ToJson, Usage, UsageCounter, Version,
@@ -21,6 +18,9 @@ use protocol::{Index, LogTime, UserId};
 
 use super::access::Asker;
 use super::{revisions, Reported};
+use crate::limits::diagnostics::{
+    COUNTS_MAX, COUNT_IDLE_MS, COUNT_PAUSE_US, COUNT_STEP_MS, DEPTH_MAX, KEYS_PER_PIN, PAGE_BYTES,
+};
 use crate::runtime::process::Process;
 use crate::system;
 

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use base::limits::diagnostics::{LEASE_SEARCH_MS, LEASE_VISITS_PER_STEP, PAGE_BYTES};
 use base::time::{Span, Time};
 use diagnostics::{Contender, Lease, LeasePage, Lock, Locks, Text};
 use engine::replica::Replica;
@@ -14,6 +13,7 @@ use protocol::{SessionId, UserId};
 
 use super::access::Asker;
 use super::thread_is_busy;
+use crate::limits::diagnostics::{LEASE_SEARCH_MS, LEASE_VISITS_PER_STEP, PAGE_BYTES};
 use crate::runtime::process::Process;
 use crate::system;
 

@@ -20,7 +20,6 @@ mod timeline;
 use std::io;
 use std::sync::{Arc, Mutex, OnceLock};
 
-use base::limits::diagnostics::QUERIES_WAITING_MAX;
 use crossbeam_channel::{bounded, Receiver, Sender};
 use diagnostics::{Activity, Query};
 use engine::replica::Replica;
@@ -32,6 +31,7 @@ use super::errands::Errands;
 use super::events::Conditions;
 use super::io_loop::IoLoop;
 use super::process::Process;
+use crate::limits::diagnostics::QUERIES_WAITING_MAX;
 pub(super) use access::audit;
 use access::Asker;
 pub(super) use peers::{answer, is_query};

@@ -5,7 +5,6 @@ use std::net::IpAddr;
 use std::sync::PoisonError;
 
 use base::compact;
-use base::limits::diagnostics::{CLIENT_GROUPS_MAX, HOLDERS_MAX, SAMPLING_PERIOD_MS};
 use base::time::Span;
 use diagnostics::{Activity, BusyClient, ClientGroup, ClientId, Clients, HotKey, NodeDetails, Query, ToJson};
 use engine::service::Refusal;
@@ -14,6 +13,7 @@ use protocol::reply::Reason;
 
 use super::timeline::Sampler;
 use super::{orders, thread_is_busy, Reported};
+use crate::limits::diagnostics::{CLIENT_GROUPS_MAX, HOLDERS_MAX, SAMPLING_PERIOD_MS};
 use crate::runtime::io_loop::IoLoop;
 use crate::runtime::process::Process;
 use crate::system;

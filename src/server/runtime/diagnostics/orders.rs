@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use base::limits::floods::RATE_LIMITS_MAX;
 use diagnostics::{ClientId, Limit, NodeOrdered, Order, Selection, SlowRequest, SlowRequests, Subject};
 use engine::service::Refusal;
+use front::limits::RATE_LIMITS_MAX;
 use front::ClientInfo;
 use kv::Users;
 use log::info;

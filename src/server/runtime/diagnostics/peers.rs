@@ -10,10 +10,7 @@ use std::time::{Duration, Instant};
 
 use base::account::Charge;
 use base::compact::{self, SmallMap};
-use base::limits::diagnostics::{
-    NODE_REPORT_BYTES_MAX, PEER_IDLE_MS, PEER_TIMEOUT_MS, PEER_WAIT_MS, REPORT_EXPANSION, THREAD_STACK_BYTES,
-};
-use base::limits::{MEMBERS_MAX, PEER_READ_BUFFER_BYTES};
+use base::limits::MEMBERS_MAX;
 use crossbeam_channel::{bounded, Receiver, RecvTimeoutError, Sender, TryRecvError};
 use diagnostics::Query;
 use engine::service::Refusal;
@@ -24,6 +21,10 @@ use protocol::request::{Request, RequestHeader};
 use protocol::{frame, Group, Index, NodeId, RequestId};
 
 use super::node;
+use crate::limits::diagnostics::{
+    NODE_REPORT_BYTES_MAX, PEER_IDLE_MS, PEER_TIMEOUT_MS, PEER_WAIT_MS, REPORT_EXPANSION, THREAD_STACK_BYTES,
+};
+use crate::limits::PEER_READ_BUFFER_BYTES;
 use crate::net::blocking::Blocking;
 use crate::net::peer::PeerConnection;
 use crate::net::stream::Stream;

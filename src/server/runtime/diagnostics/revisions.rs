@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use base::limits::diagnostics::{COUNT_PAUSE_US, COUNT_STEP_MS};
 use base::time;
 use diagnostics::{Revision, RevisionList};
 use engine::service::Refusal;
@@ -12,6 +11,7 @@ use protocol::timeline::{RevisionSummary, Span};
 use protocol::Index;
 
 use super::access::Asker;
+use crate::limits::diagnostics::{COUNT_PAUSE_US, COUNT_STEP_MS};
 use crate::system;
 
 const REVISIONS_PER_PAGE: usize = 100;

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use base::limits::diagnostics::{TIMELINE_MS, TIMELINE_STEP_MS};
 use base::metrics::{Distribution, Measure};
 use base::time::{Span, Time};
 use diagnostics::{Percentiles, Sample, WriteStages};
 
+use crate::limits::diagnostics::{TIMELINE_MS, TIMELINE_STEP_MS};
 use crate::runtime::gauges::ByLabels;
 use crate::runtime::process::Process;
 use crate::system;

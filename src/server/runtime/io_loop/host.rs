@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 use std::sync::Arc;
 
 use base::account::TLS_BYTES;
-use base::limits;
 use base::mailbox::{Parking, Sender};
 use base::metrics::{Counter, Recorder};
 use base::time::Time;
@@ -36,7 +35,7 @@ use crate::runtime::passwords::{caller_of, Attempt};
 use crate::runtime::process::Process;
 use crate::runtime::threads::Place;
 use crate::runtime::{admin, socket_buffers};
-use crate::{logging, system};
+use crate::{limits, logging, system};
 
 /// The result of work that another thread has done for a connection.
 pub(super) enum Finished {

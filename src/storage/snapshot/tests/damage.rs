@@ -330,7 +330,7 @@ fn a_suspect_file_is_verified_before_it_counts_as_damaged() {
     let (member, last) = (NodeId(2), second.position.id.index);
     let mut rechecks = Rechecks::default();
     let mut recheck = |snapshots: &Snapshots| {
-        for _ in 1..base::limits::SNAPSHOT_FETCH_STARTS_MAX {
+        for _ in 1..crate::limits::SNAPSHOT_FETCH_STARTS_MAX {
             rechecks.begun(snapshots, member, last);
             assert!(!rechecks.is_checking());
         }

@@ -209,7 +209,7 @@ fn omitted_values_do_not_take_a_load_far_beyond_its_memory_c99() {
 
 #[test]
 fn a_foreign_state_keeps_more_leases_than_level_6_allows() {
-    let leases = base::limits::named_leases_max(protocol::history::HISTORY_LEVEL) as u64 + 1;
+    let leases = kv::limits::named_leases_max(protocol::history::HISTORY_LEVEL) as u64 + 1;
     let state = ForeignState { leases: (1..=leases).map(|name| (name, 60_000)).collect(), ..ForeignState::default() };
     let rig = Rig::new();
     rig.open().expect("an empty directory");

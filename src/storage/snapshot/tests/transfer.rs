@@ -110,7 +110,7 @@ fn the_state_is_loaded_as_it_arrives_unless_it_does_not_fit() {
 fn sessions_count_while_their_snapshot_is_loaded_c185() {
     let mut rig = Rig::new();
     let mut snapshots = rig.open().expect("an empty directory");
-    let last_slot = Sequence(base::limits::SESSION_WINDOW as u64 - 1);
+    let last_slot = Sequence(kv::limits::SESSION_WINDOW as u64 - 1);
     for _ in 0..100 {
         rig.write(Command::OpenSession);
         rig.write(Command::QueryOutcome { session: SessionId(rig.store.applied().0), sequence: last_slot });

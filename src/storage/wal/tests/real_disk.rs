@@ -107,7 +107,7 @@ fn an_append_writes_about_a_piece_of_the_fill() {
         return; // a file system without accounting (tmpfs)
     }
     let per_sync = (after_bytes - before_bytes) / (after.syncs - before.syncs);
-    assert!(per_sync <= limits::DISK_BYTES_PER_SYNC + 4096, "{per_sync} bytes per sync");
+    assert!(per_sync <= crate::limits::DISK_BYTES_PER_SYNC + 4096, "{per_sync} bytes per sync");
 }
 
 /// Mostly small entries with a few large ones, then only large ones, for which segments are allocated without being filled.

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use base::compact::{SmallMap, SmallSet};
 use base::exit;
-use base::limits::SOLE_FOUNDER_LISTENS_MS;
 use base::time::{Span, Time};
+use engine::limits::SOLE_FOUNDER_LISTENS_MS;
 use engine::replica::{awaits_promotion, Stop};
 use protocol::format::{Hello, Member};
 use protocol::roster::Membership;

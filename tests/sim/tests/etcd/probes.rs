@@ -1,10 +1,11 @@
 //! The probes of the etcd port, in states that no transcript can reach.
 
-use base::limits::{DISK_PROBE_MS, SYNC_HUNG_MS};
 use base::time::Span;
+use engine::limits::DISK_PROBE_MS;
 use engine::service::Caller;
 use front::Protocol;
 use protocol::{ClusterId, Incarnation, NodeId};
+use raft::limits::SYNC_HUNG_MS;
 use support::cluster::{MemoryCluster, Socket};
 
 use super::servers::{Raftkv, Server};

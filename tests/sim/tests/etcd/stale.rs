@@ -1,14 +1,15 @@
 //! The replies of a follower whose state is out of date. That follower is node 1, and node 0 leads.
 
 use base::limits::thresholds::DISK_WAIT_MS;
-use base::limits::{DISK_PROBE_MS, SYNC_HUNG_MS};
 use base::time::Span;
+use engine::limits::DISK_PROBE_MS;
 use engine::replica::Input;
 use front::redis::Mode;
 use front::Protocol;
 use protocol::command::Command;
 use protocol::message::Capacity;
 use protocol::users::{UserAction, UserChange};
+use raft::limits::SYNC_HUNG_MS;
 use support::cluster::{MemoryCluster, Socket};
 use support::resp;
 

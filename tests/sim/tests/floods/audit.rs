@@ -1,7 +1,7 @@
 //! Denials and removals of ranges in the audit log.
 
-use base::limits::floods::AUDIT_LINES_BURST;
 use base::time::Span;
+use engine::limits::AUDIT_LINES_BURST;
 use protocol::transaction::{Action, Condition, Step, TransactionBuilder};
 
 use super::*;

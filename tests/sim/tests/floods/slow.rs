@@ -1,9 +1,9 @@
 //! The log of slow requests.
 
 use base::account::{Ledger, Share};
-use base::limits::floods::{SLOW_BURST_PER_CONNECTION, SLOW_LINES_BURST, SLOW_REQUESTS_KEPT};
 use base::time::Span;
 use diagnostics::{SlowRequest, SlowRequests};
+use engine::limits::{SLOW_BURST_PER_CONNECTION, SLOW_LINES_BURST, SLOW_REQUESTS_KEPT};
 use engine::replica::Wait;
 use engine::slow::{cluster_stage, Ending};
 use protocol::watch::Watch;

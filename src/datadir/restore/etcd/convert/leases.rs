@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use base::limits::NAMED_LEASE_MS_MAX;
 use front::etcd::messages::StoredLease;
+use kv::limits::NAMED_LEASE_MS_MAX;
 use kv::Store;
 use protocol::transaction::Expiry;
 use protocol::{LogTime, SessionId, UserId};

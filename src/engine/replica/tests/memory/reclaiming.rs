@@ -89,7 +89,7 @@ fn a_full_store_has_history_and_a_slow_reader_delays_no_write_c97() {
     reader.hold_history(Some(Hold::at(rig.compacted(0))));
     for number in 0..keys {
         // A trim follows the last one only after this time, and the history takes the reader's memory meanwhile.
-        rig.run_for(limits::HISTORY_TRIM_MS);
+        rig.run_for(crate::limits::HISTORY_TRIM_MS);
         let result = rig.put(number, 2_500);
         let used = rig.replicas[0].store.memory();
         let WriteResult::Done(_, revision) = result else {

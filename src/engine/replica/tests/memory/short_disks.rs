@@ -17,7 +17,7 @@ fn the_history_yields_to_the_disks_that_a_write_needs_c41() {
             rig.replicas[0].step(rig.now, Input::Disconnected(NodeId(2)));
         }
         (0..100).for_each(|_| assert!(is_done(rig.put(0, 10_000))));
-        rig.run_for(2 * base::limits::HISTORY_TRIM_MS);
+        rig.run_for(2 * crate::limits::HISTORY_TRIM_MS);
         rig.replicas[0].state_size().snapshot_bytes
     };
     let all = history_with([None; 3], false);
@@ -39,7 +39,7 @@ fn the_history_yields_to_the_disks_that_a_write_needs_c41() {
 fn a_compaction_passes_the_writes_that_wait_c41() {
     let mut rig = cluster(&[8 * MIB; 3]);
     (0..100).for_each(|_| assert!(is_done(rig.put(0, 10_000))));
-    rig.run_for(2 * base::limits::HISTORY_TRIM_MS);
+    rig.run_for(2 * crate::limits::HISTORY_TRIM_MS);
     let limits =
         SpaceLimits { snapshot_bytes_max_now: Some(100_000), log_bytes_per_second: Some(1), ..SpaceLimits::default() };
     let before = rig.replicas[0].store.applied();
@@ -61,10 +61,10 @@ fn a_removal_whose_history_fits_is_kept_c41_c98() {
             replica.step(rig.now, Input::SpaceLimits(SpaceLimits { snapshot_bytes_max_now, ..SpaceLimits::default() }));
         }
         (0..keys).for_each(|number| assert!(is_done(rig.put(number, 10_000))));
-        rig.run_for(2 * base::limits::HISTORY_TRIM_MS);
+        rig.run_for(2 * crate::limits::HISTORY_TRIM_MS);
         let before = rig.replicas[0].store.applied();
         assert!(is_done(rig.remove_range(0, keys)));
-        rig.run_for(2 * base::limits::HISTORY_TRIM_MS);
+        rig.run_for(2 * crate::limits::HISTORY_TRIM_MS);
         assert!(rig.compacted(0) <= before, "{keys} keys");
     }
 }
@@ -111,7 +111,7 @@ fn a_history_of_long_keys_fits_the_volume_c41() {
             let remove = Command::Remove { key: &key };
             assert!(is_done(rig.execute(if is_removed && number % 2 == 1 { &remove } else { &update })));
         }
-        rig.run_for(2 * base::limits::HISTORY_TRIM_MS);
+        rig.run_for(2 * crate::limits::HISTORY_TRIM_MS);
         let in_file = rig.replicas[0].store.history_size().changes * key.len() as u64;
         assert!((snapshot_max / 2..=snapshot_max).contains(&in_file), "{in_file} bytes, removed: {is_removed}");
     }
@@ -125,7 +125,7 @@ fn a_history_of_long_keys_and_of_values_is_cut_only_as_far_as_the_volume_demands
     (0..30).for_each(|_| assert!(is_done(rig.put(0, 10_000))));
     let limits = SpaceLimits { snapshot_bytes_max: Some(MIB), ..SpaceLimits::default() };
     rig.replicas[2].step(rig.now, Input::SpaceLimits(limits));
-    rig.run_for(4 * base::limits::HISTORY_TRIM_MS);
+    rig.run_for(4 * crate::limits::HISTORY_TRIM_MS);
     let state = rig.replicas[0].state_size();
     assert!(state.snapshot_bytes <= MIB && state.is_held_at(MIB), "{state:?}");
 }
@@ -141,10 +141,10 @@ fn a_write_waits_briefly_for_the_history_to_yield_c41() {
     for (number, is_enough) in [(1, true), (2, false), (3, true)] {
         set_capacity(&mut rig, Capacity::NoGrowth);
         rig.send(number, &Command::Put { key: &key(number), value: b"new" });
-        rig.run_for(base::limits::HISTORY_YIELD_WAIT_MS / 2);
+        rig.run_for(crate::limits::HISTORY_YIELD_WAIT_MS / 2);
         assert_eq!(rig.results(), []);
         if !is_enough {
-            rig.run_for(base::limits::HISTORY_YIELD_WAIT_MS / 2 + 10);
+            rig.run_for(crate::limits::HISTORY_YIELD_WAIT_MS / 2 + 10);
             assert_eq!(rig.results(), [(number.into(), NO_SPACE)]);
             rig.send(number, &Command::Put { key: &key(number), value: b"new" });
             rig.settle();
@@ -166,7 +166,7 @@ fn a_snapshot_that_the_disk_needs_waits_briefly_for_the_history_to_yield_c41() {
         let snapshot_bytes_max_now = Some(250_000);
         let limits = SpaceLimits { outdated, snapshot_bytes_max_now, ..SpaceLimits::default() };
         rig.replicas[node].step(rig.now, Input::SpaceLimits(limits));
-        rig.run_for(if yields { 100 } else { base::limits::HISTORY_YIELD_WAIT_MS + 100 });
+        rig.run_for(if yields { 100 } else { crate::limits::HISTORY_YIELD_WAIT_MS + 100 });
         let taking_bytes = rig.replicas[node].state_size().taking_bytes;
         assert!(taking_bytes > 0 && (taking_bytes <= 250_000) == yields, "node {node}: {taking_bytes}");
     }

@@ -85,10 +85,10 @@ fn l10_the_log_does_not_grow_without_end_for_a_slow_follower() {
         net.snapshot(0);
         net.settle();
         if base(&net, 0) > end {
-            assert!(taken >= limits::SNAPSHOTS_HELD_MAX - 2, "{taken}");
+            assert!(taken >= raftkv_raft::limits::SNAPSHOTS_HELD_MAX - 2, "{taken}");
             break;
         }
-        assert!(taken < 2 * limits::SNAPSHOTS_HELD_MAX, "the log is cut off in the end");
+        assert!(taken < 2 * raftkv_raft::limits::SNAPSHOTS_HELD_MAX, "the log is cut off in the end");
     }
 }
 

@@ -1,13 +1,11 @@
 //! Limits for TLS.
 
+use front::limits::SURPLUS_HANDSHAKES_MAX;
+
 /// Longest record on the wire, in bytes (RFC 5246, section 6.2.3). Also the most input that an open connection holds outside the pool.
 pub const RECORD_BYTES_MAX: usize = 5 + 16 * 1024 + 2048;
 /// Bytes encrypted or decrypted for one system call. Also the most ciphertext that waits for a slow reader.
 pub const CHUNK_BYTES: usize = 64 * 1024;
-/// Bytes that the other side may send before it is authenticated. A chain of eight RSA-4096 certificates fits.
-pub const HANDSHAKE_BYTES_MAX: usize = 16 * 1024;
-/// The memory of a handshake: its bytes in both directions, and its socket.
-pub const HANDSHAKE_MEMORY_BYTES: usize = 2 * HANDSHAKE_BYTES_MAX;
 /// Handshake timeout, counted from accepting the connection, in milliseconds.
 pub const HANDSHAKE_MS: u64 = 5_000;
 /// How long a refused client has to read the reason before its connection is closed, in milliseconds. Closing at once, with the client's
@@ -21,9 +19,6 @@ pub const PEER_HANDSHAKES_MAX: usize = 64;
 pub const ADMIN_HANDSHAKES_MAX: usize = 36;
 /// Maximum number of handshakes in progress on the client ports.
 pub const CLIENT_HANDSHAKES_MAX: usize = HANDSHAKES_MAX - PEER_HANDSHAKES_MAX - ADMIN_HANDSHAKES_MAX;
-/// Number of handshakes allowed beyond the limit on client connections. After the handshake, each surplus connection is closed and
-/// counted, as it would be without TLS.
-pub const SURPLUS_HANDSHAKES_MAX: usize = 4;
 /// File descriptors reserved for TLS: handshakes that do not count as clients, and the polls, wakers and files of four threads.
 pub const OPEN_FILES_KEPT: usize = PEER_HANDSHAKES_MAX + ADMIN_HANDSHAKES_MAX + SURPLUS_HANDSHAKES_MAX + 16;
 /// Connections that a handshake thread accepts per iteration. This is below every port's handshake limit, so a new connection is read at
@@ -42,7 +37,7 @@ pub const FILES_POLL_MS: u64 = 1_000;
 pub const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// Maximum number of CAs in one file, and of former CAs that stay trusted. Every handshake between nodes names each of them.
 pub const CA_CERTIFICATES_MAX: usize = 32;
-/// Longest certificate chain of a node, in bytes. The chain and the CA names together must fit in [`HANDSHAKE_BYTES_MAX`].
+/// Longest certificate chain of a node, in bytes. The chain and the CA names together must fit in `HANDSHAKE_BYTES_MAX`.
 pub const CHAIN_BYTES_MAX: usize = 10 * 1024;
 /// How long before a certificate's expiry the `status` command starts to warn, in seconds.
 pub const EXPIRY_WARNING_S: i64 = 14 * 24 * 3600;
