@@ -13,10 +13,9 @@ mod ledger;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-
-use crate::compact::SmallMap;
 
 pub use ledger::{Holder, Holdings, Ledger, Reservation, Shortage};
 
@@ -75,7 +74,7 @@ pub struct Account {
     /// `waiters` is not empty. The lock is taken only then.
     has_waiters: AtomicBool,
     /// The oldest waiter for each share, by the ledger that has denied it.
-    waiters: Mutex<SmallMap<u64, [Waiter; SHARES]>>,
+    waiters: Mutex<BTreeMap<u64, [Waiter; SHARES]>>,
 }
 
 /// Memory of [`Share::Unasked`] that is charged until this is dropped.
@@ -234,7 +233,7 @@ impl Account {
         self.last_ticket.fetch_add(1, Ordering::Relaxed)
     }
 
-    fn waiters(&self) -> MutexGuard<'_, SmallMap<u64, [Waiter; SHARES]>> {
+    fn waiters(&self) -> MutexGuard<'_, BTreeMap<u64, [Waiter; SHARES]>> {
         self.waiters.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -2,7 +2,6 @@
 
 pub mod account;
 pub mod bucket;
-pub mod compact;
 pub mod disk;
 pub mod exit;
 pub mod limits;

@@ -2,8 +2,7 @@
 //! costs nothing in shipped builds.
 
 use std::cell::RefCell;
-
-use crate::compact::SmallMap;
+use std::collections::BTreeMap;
 
 /// Whether this build counts marks. If not, every count is 0.
 pub const ARE_COUNTED: bool = cfg!(debug_assertions);
@@ -18,7 +17,7 @@ macro_rules! mark {
 }
 
 thread_local! {
-    static HITS: RefCell<SmallMap<&'static str, u64>> = const { RefCell::new(SmallMap::new()) };
+    static HITS: RefCell<BTreeMap<&'static str, u64>> = const { RefCell::new(BTreeMap::new()) };
 }
 
 /// Increments this thread's count for a mark.
@@ -32,6 +31,6 @@ pub fn hits(name: &str) -> u64 {
 }
 
 /// Returns this thread's counts and resets them.
-pub fn take() -> SmallMap<&'static str, u64> {
+pub fn take() -> BTreeMap<&'static str, u64> {
     HITS.take()
 }

@@ -3,8 +3,6 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
-use crate::compact;
-
 /// Declares an enum of metrics. One list defines the variants, their names and the length of the arrays.
 macro_rules! measured {
     ($(#[$doc:meta])* $kind:ident { $($(#[doc = $help:literal])* $item:ident = $name:literal,)* }) => {
@@ -315,7 +313,7 @@ impl Metrics {
     /// Returns the ids of the peers that have a shard from [`Metrics::recorder_of`], in ascending order.
     pub fn peers(&self) -> Vec<u32> {
         let mut peers: Vec<u32> = self.shards().iter().filter_map(|shard| shard.peer).collect();
-        compact::sort(&mut peers);
+        peers.sort();
         peers.dedup();
         peers
     }

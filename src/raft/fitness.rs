@@ -16,7 +16,6 @@
 
 use std::cmp::Reverse;
 
-use base::compact;
 use base::time::{Span, Time};
 use protocol::disk::DiskReport;
 use protocol::format::Member;
@@ -139,7 +138,7 @@ impl Raft {
         fit.retain(|peer| !self.is_sidelined(now, peer.id) && peer.has_capacity_of(self.capacities.own));
         // A leader answers no request before it has applied the entries of earlier terms.
         fit.retain(|peer| !self.report_of(peer.id).is_some_and(|report| report.awaits_memory));
-        compact::sort_by_key(&mut fit, |peer| {
+        fit.sort_by_key(|peer| {
             let disk = self.fitness(now, peer.id).map(|fitness| fitness.disk);
             (disk, Reverse(peer.matched), peer.id)
         });

@@ -34,9 +34,8 @@ mod snapshot;
 mod stalls;
 mod transfer;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
-use base::compact::SmallSet;
 use base::sabotage;
 use base::time::{Span, Time};
 use protocol::format::HardState;
@@ -78,7 +77,7 @@ pub struct Raft {
     settings: Settings,
     membership: Configurations,
     /// Peers with an open connection.
-    links: SmallSet<NodeId>,
+    links: BTreeSet<NodeId>,
     role: Role,
     timers: Timers,
     random: Random,
@@ -284,7 +283,7 @@ impl Raft {
         let promised_until = now + Span::micros(1).times(hard_state.lease_span_us);
         let mut raft = Self {
             membership,
-            links: SmallSet::new(),
+            links: BTreeSet::new(),
             role: Role::Follower(Follower::of(None, now)),
             timers: Timers { election: now, booting: true, promised_until, ..Timers::default() },
             random,

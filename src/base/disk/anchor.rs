@@ -1,6 +1,7 @@
 //! A directory that is opened once (C-76). Paths below it are resolved from its descriptor, so a node keeps writing to the same directory
 //! regardless of later mounts and renames.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
@@ -8,8 +9,6 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use rustix::fs::{fstat, open, stat, statat, AtFlags, Mode, OFlags, Stat};
 use rustix::io::Errno;
-
-use crate::compact::SmallMap;
 
 /// An open directory. Also tracks the files that `is_vital` selects, to detect when another process removes or replaces them.
 #[derive(Debug)]
@@ -19,7 +18,7 @@ pub(super) struct Anchor {
     identity: Identity,
     is_vital: fn(&Path) -> bool,
     /// The vital files that were opened for writing or renamed through this anchor, by name.
-    vital: Mutex<SmallMap<PathBuf, Identity>>,
+    vital: Mutex<BTreeMap<PathBuf, Identity>>,
 }
 
 /// Device and inode.
@@ -75,7 +74,7 @@ impl Anchor {
         displaced.map(|(name, _)| self.path.join(name))
     }
 
-    fn vital(&self) -> MutexGuard<'_, SmallMap<PathBuf, Identity>> {
+    fn vital(&self) -> MutexGuard<'_, BTreeMap<PathBuf, Identity>> {
         self.vital.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

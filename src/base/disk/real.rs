@@ -10,13 +10,14 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Arc;
 
-use rustix::fs::{flock, fstat, fstatvfs, mkdirat, openat, renameat, renameat_with, statat, unlinkat};
-use rustix::fs::{AtFlags, Dir, FileType, FlockOperation, Mode, OFlags, RenameFlags, CWD};
+use rustix::fs::{
+    flock, fstat, fstatvfs, mkdirat, openat, renameat, renameat_with, statat, unlinkat, AtFlags, Dir, FileType,
+    FlockOperation, Mode, OFlags, RenameFlags, CWD,
+};
 use rustix::io::Errno;
 
 use super::anchor::Anchor;
 use super::{Failed, FreeSpace, LockError};
-use crate::compact;
 
 /// The file that a running server holds locked.
 const LOCK_FILE: &str = "LOCK";
@@ -169,7 +170,7 @@ impl Files {
                 names.push(PathBuf::from(OsStr::from_bytes(entry.file_name().to_bytes())));
             }
         }
-        compact::sort(&mut names);
+        names.sort();
         Ok(names)
     }
 

@@ -7,13 +7,13 @@ mod inode;
 #[cfg(test)]
 mod tests;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use super::memory::Memory;
 use super::{Dropped, Failed, FreeSpace, LockError, PAGE_BYTES};
-use crate::compact::{SmallMap, SmallSet};
 use crate::random::SplitMix64;
 use inode::Inode;
 
@@ -66,15 +66,15 @@ struct State {
     /// No file can grow, whatever is freed.
     is_starved: bool,
     read_only: bool,
-    inodes: SmallMap<u64, Inode>,
+    inodes: BTreeMap<u64, Inode>,
     next_inode: u64,
     /// The names that a process sees.
-    names: SmallMap<PathBuf, u64>,
+    names: BTreeMap<PathBuf, u64>,
     /// The names that are certain to survive a power cut.
-    durable_names: SmallMap<PathBuf, u64>,
+    durable_names: BTreeMap<PathBuf, u64>,
     /// The changes to names since the last `sync_dir`, in order.
     name_changes: Vec<NameChange>,
-    locks: SmallSet<PathBuf>,
+    locks: BTreeSet<PathBuf>,
 }
 
 #[derive(Clone, Debug)]
@@ -441,7 +441,7 @@ impl Handle {
         Ok(f(self.find(&mut state.inodes, generation)?))
     }
 
-    fn find<'a>(&self, inodes: &'a mut SmallMap<u64, Inode>, generation: u64) -> io::Result<&'a mut Inode> {
+    fn find<'a>(&self, inodes: &'a mut BTreeMap<u64, Inode>, generation: u64) -> io::Result<&'a mut Inode> {
         if self.generation != generation {
             return Err(io::Error::other("this handle is from before a power cut"));
         }
@@ -529,7 +529,7 @@ impl State {
             NameChange::Exchange(names) => names.iter().map(|(_, inode)| *inode).collect(),
             NameChange::Unlink { .. } => Vec::new(),
         });
-        let named: SmallSet<u64> =
+        let named: BTreeSet<u64> =
             self.names.values().chain(self.durable_names.values()).copied().chain(changed).collect();
         self.inodes.retain(|id, inode| named.contains(id) || inode.is_open());
     }
@@ -543,7 +543,7 @@ impl NameChange {
         }
     }
 
-    fn apply(self, names: &mut SmallMap<PathBuf, u64>) {
+    fn apply(self, names: &mut BTreeMap<PathBuf, u64>) {
         match self {
             NameChange::Link { path, inode } => {
                 names.insert(path, inode);

@@ -5,7 +5,6 @@
 
 use std::collections::VecDeque;
 
-use base::compact;
 use base::random::SplitMix64;
 use base::time::{Span, Time};
 
@@ -107,7 +106,7 @@ impl Dial {
         self.due = now;
         // The peer's addresses may have changed during the lookup.
         if address == self.address() {
-            compact::sort_by_key(&mut found, |found| Some(found) != self.preferred.as_ref());
+            found.sort_by_key(|found| Some(found) != self.preferred.as_ref());
             self.resolved = found.into();
         }
     }

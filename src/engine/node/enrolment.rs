@@ -25,7 +25,6 @@
 use std::io;
 use std::path::Path;
 
-use base::compact;
 use base::disk::{Disk, Failed};
 use log::warn;
 use protocol::format::Member;
@@ -44,7 +43,7 @@ const INTENTS: [(Intent, &str); 3] =
 /// Ranks the founders with these peer addresses. Every founder gets the same list, because it has no client addresses
 /// and does not depend on the order of the flags (C-130).
 pub fn founders(mut peer_addresses: Vec<String>) -> Vec<Member> {
-    compact::sort(&mut peer_addresses);
+    peer_addresses.sort();
     let ranked = (0..).map(NodeId).zip(peer_addresses);
     ranked.map(|(id, peer_address)| Member { id, peer_address, ..Member::default() }).collect()
 }

@@ -13,9 +13,9 @@
 mod address_check;
 mod copy_check;
 
+use std::collections::BTreeMap;
 use std::fmt;
 
-use base::compact::{self, SmallMap};
 use base::sabotage;
 use base::time::{Span, Time};
 use protocol::format::{Hello, HelloReply, Member, Purpose, Refusal};
@@ -34,7 +34,7 @@ use copy_check::{CopyCheck, Pass, Probed};
 pub struct Links<K> {
     own: NodeId,
     seed: u64,
-    connections: SmallMap<K, Connection>,
+    connections: BTreeMap<K, Connection>,
     /// The routes to the other members, sorted by id, followed by those to the `--join` addresses.
     routes: Vec<Route<K>>,
     /// The other members, as listed in the cluster's configuration.
@@ -156,7 +156,7 @@ impl<K: Copy + Ord> Links<K> {
         let mut links = Self {
             own,
             seed,
-            connections: SmallMap::new(),
+            connections: BTreeMap::new(),
             routes: Vec::new(),
             members: Vec::new(),
             configured,
@@ -623,7 +623,7 @@ impl<K: Copy + Ord> Links<K> {
             called: now,
             pass: Pass::default(),
         });
-        compact::sort_by_key(&mut self.routes, |route| route.target);
+        self.routes.sort_by_key(|route| route.target);
     }
 
     fn route(&mut self, target: Target) -> Option<&mut Route<K>> {

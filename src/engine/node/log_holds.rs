@@ -3,7 +3,8 @@
 //! An archiver reports to every node how much it has stored, so that it can go on at any of them. Each report renews a
 //! *hold*. A hold outlasts its connection, so that the archiver has time to reconnect or to restart.
 
-use base::compact::SmallMap;
+use std::collections::BTreeMap;
+
 use base::time::{Span, Time};
 use protocol::log_fetch::{LogFetch, LogPage};
 use protocol::Index;
@@ -12,7 +13,7 @@ use crate::limits;
 
 /// The holds, by [`LogFetch::holder`].
 #[derive(Default)]
-pub(super) struct LogHolds(SmallMap<u64, Hold>);
+pub(super) struct LogHolds(BTreeMap<u64, Hold>);
 
 struct Hold {
     renewed: Time,

@@ -1,7 +1,6 @@
 //! Builds a receipt (a timing breakdown) for a request that asks for one, by tracing the request from its arrival to its reply. One request
 //! is traced at a time. While no request is traced, the cost is one `Option` check per batch, and the clock is not read.
 
-use base::compact;
 use base::time::{Span, Time};
 use protocol::message::{Envelope, Message};
 use protocol::receipt::{MemberTimes, Receipt, Stage};
@@ -226,7 +225,7 @@ impl TracedRequest {
 
     fn member_times(&self, mut members: Vec<NodeId>, handed: Time) -> Vec<MemberTimes> {
         members.retain(|node| self.acks.iter().all(|ack| ack.node != *node));
-        compact::sort(&mut members);
+        members.sort();
         let silent = members.into_iter().map(|node| MemberTimes { node, ..MemberTimes::default() });
         let acknowledged = self.acks.iter().map(|ack| MemberTimes {
             node: ack.node,

@@ -17,9 +17,9 @@ mod hello;
 mod starts;
 mod waiting;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use base::compact::{self, SmallMap, SmallSet};
 use base::sabotage;
 use base::time::{Span, Time};
 use kv::provisional;
@@ -63,14 +63,14 @@ pub(super) struct Formation {
     knows_committed: bool,
     /// The current members sorted by id, or the initial members while there is no cluster.
     members: Vec<Member>,
-    links: SmallMap<NodeId, Connection>,
+    links: BTreeMap<NodeId, Connection>,
     /// The newest refusal of each node that has no connection now.
-    refusals: SmallMap<NodeId, (Time, String)>,
+    refusals: BTreeMap<NodeId, (Time, String)>,
     /// The refusal message from each peer that refuses this node.
-    turned_away: SmallMap<Option<NodeId>, String>,
+    turned_away: BTreeMap<Option<NodeId>, String>,
     callers: Callers,
     /// The voters' disks that were found rolled back, set aside or lost, and have not connected since.
-    outdated: SmallSet<Incarnation>,
+    outdated: BTreeSet<Incarnation>,
     /// Members that were reached at addresses other than those in the configuration.
     moved: Vec<Member>,
     /// Connected members that do not answer at their recorded addresses.
@@ -108,7 +108,7 @@ pub(super) enum Sender {
 impl Formation {
     pub(super) fn new(now: Time, settings: &Settings, identity: Option<ClusterIdentity>) -> Self {
         let mut initial_members = settings.initial_members.clone();
-        compact::sort(&mut initial_members);
+        initial_members.sort();
         let joins = settings.joins || settings.life.former != NEW;
         let record = settings.enrolment.as_ref();
         let flags = settings.initial_flags.clone();
@@ -127,11 +127,11 @@ impl Formation {
             configuration: Arc::default(),
             committed: Arc::default(),
             knows_committed: false,
-            links: SmallMap::new(),
-            refusals: SmallMap::new(),
-            turned_away: SmallMap::new(),
+            links: BTreeMap::new(),
+            refusals: BTreeMap::new(),
+            turned_away: BTreeMap::new(),
             callers: Callers::new(now),
-            outdated: SmallSet::new(),
+            outdated: BTreeSet::new(),
             moved: Vec::new(),
             unreached: Vec::new(),
             waiting: Vec::new(),
@@ -171,7 +171,7 @@ impl Formation {
     fn use_configuration(&mut self, configuration: &Arc<Membership>, committed: &Arc<Membership>) {
         (self.configuration, self.committed) = (configuration.clone(), committed.clone());
         self.members = configuration.members().cloned().collect();
-        compact::sort(&mut self.members);
+        self.members.sort();
         // A disk's start is recorded only once it is a member.
         for link in self.links.values_mut() {
             (link.is_start_reported, link.is_start_accepted) = (false, false);

@@ -1,8 +1,8 @@
 //! Membership changes (C-29, C-32, C-33, C-35), both those that an operator requests and those that the leader makes automatically. Each
 //! change is one entry, and the next change waits until that entry is committed.
 
+use base::sabotage;
 use base::time::{Span, Time};
-use base::{compact, sabotage};
 use protocol::configuration::{Learner, RemovedDisk, MEMBERS_LEVEL};
 use protocol::format::Member;
 use protocol::roster::Membership;
@@ -403,7 +403,7 @@ pub fn changed(current: &Membership, change: &MemberChange) -> Result<Option<Mem
             remove_member(&mut next, member.id, false);
             next.removed.retain(|disk| (disk.node, disk.incarnation) != (member.id, member.incarnation));
             next.learners.push(Learner { member: member.clone(), is_to_vote: *is_to_vote });
-            compact::sort_by_key(&mut next.learners, |learner| learner.member.id);
+            next.learners.sort_by_key(|learner| learner.member.id);
             roster::drop_outdated_urls(&mut next, member.id);
         }
         MemberChange::Remove { node, incarnation } => match current.member(*node) {
@@ -426,7 +426,7 @@ pub fn changed(current: &Membership, change: &MemberChange) -> Result<Option<Mem
             settle(&mut next, *node);
             let learner = next.learners.remove(position);
             next.voters.push(learner.member);
-            compact::sort_by_key(&mut next.voters, |voter| voter.id);
+            next.voters.sort_by_key(|voter| voter.id);
         }
         MemberChange::Move { member } => {
             match roster::member_mut(&mut next, member.id) {

@@ -1,9 +1,9 @@
 //! The index up to which an archiver may read, and the lag and the last gap of each archive (C-190, C-196).
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use base::compact::SmallMap;
 use base::time::{Span, Time};
 use health::{Finding, Kind};
 use protocol::log_fetch::LogFetch;
@@ -18,7 +18,7 @@ const GAP_WARNING: Span = Span::secs(24 * 3_600);
 pub struct PublishedArchive {
     readable: AtomicU64,
     /// By the archive's name.
-    reports: Mutex<SmallMap<String, Report>>,
+    reports: Mutex<BTreeMap<String, Report>>,
     /// Whether there are reports. The raft thread asks that for each batch.
     is_expected: AtomicBool,
 }
@@ -74,7 +74,7 @@ impl PublishedArchive {
     }
 
     /// The lag of each archive in seconds, as far as this node knows. It grows while no report comes.
-    pub fn lags(&self, now: Time) -> SmallMap<String, u32> {
+    pub fn lags(&self, now: Time) -> BTreeMap<String, u32> {
         let age = |then| u32::try_from(now.since(then).as_millis() / 1_000).unwrap_or(u32::MAX);
         let reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
         reports.iter().map(|(name, report)| (name.clone(), report.lag.saturating_add(age(report.at)))).collect()
@@ -119,7 +119,7 @@ mod tests {
         report(&archive, Time(0), "silent", u32::MAX);
         report(&archive, later, "a\"\\\n\u{1b}é", 2);
         let expected = [("a_____", 2), ("dead", 10), ("silent", u32::MAX)].map(|(name, lag)| (name.to_owned(), lag));
-        assert_eq!(archive.lags(later), SmallMap::from_iter(expected));
+        assert_eq!(archive.lags(later), BTreeMap::from_iter(expected));
 
         (0..99).for_each(|number| report(&archive, later, &format!("{number:999}"), 0));
         report(&archive, later, "dead", 3);

@@ -4,10 +4,9 @@
 //! first watch of events, a node records values too, and asks the other nodes to do so. All nodes also record once the cluster has a
 //! lease or an expiring key. Locks need this: a client that waits for a lock starts its watch at a revision that is already in the past.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use base::compact::SmallSet;
 use base::limits;
 use kv::Changes;
 use protocol::message::{Message, WATCHED_LEVEL};
@@ -91,7 +90,7 @@ pub(super) struct WatchState {
     /// This node has had a watch of events.
     has_had_events: bool,
     /// Connected nodes that were asked to record changes.
-    pub(super) notified: SmallSet<NodeId>,
+    pub(super) notified: BTreeSet<NodeId>,
 }
 
 impl Replica {

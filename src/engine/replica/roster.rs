@@ -3,7 +3,7 @@
 
 use core::net::IpAddr;
 
-use base::{compact, sabotage};
+use base::sabotage;
 use protocol::configuration::Configuration;
 use protocol::member_calls::{CallError, MemberCall};
 use protocol::roster::{address, peer_address, Description, Listing, Membership, ROSTER_LEVEL};
@@ -75,7 +75,7 @@ pub fn is_listed_as_learner(membership: &Membership, node: NodeId) -> bool {
 /// The addresses of a member's peer URLs, sorted. The first is its recorded address.
 pub fn peer_addresses(urls: &[String]) -> Vec<String> {
     let mut addresses: Vec<String> = urls.iter().filter_map(|url| address(url)).collect();
-    compact::sort(&mut addresses);
+    addresses.sort();
     addresses.dedup();
     addresses
 }

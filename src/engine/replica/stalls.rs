@@ -4,9 +4,8 @@
 //! timeouts, the node is *hung* until a later sync is faster. Only the node itself can know that in an idle cluster or
 //! without a leader, so it judges itself and reports each change to its peers. `raft/fitness.rs` draws the conclusions.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
-use base::compact::SmallMap;
 use base::sabotage;
 use base::time::{Span, Time};
 use protocol::disk::{DiskReport, MemberVolume, DISK_REPORT_LEVEL};
@@ -43,7 +42,7 @@ pub(super) struct Stalls {
     /// Since when the disk has kept committed entries from this node, and the applied index when it last did.
     disk_wait: Option<(Time, Index)>,
     /// The reports of the connected nodes.
-    received: SmallMap<NodeId, DiskReport>,
+    received: BTreeMap<NodeId, DiskReport>,
     /// As of the last review. The vector is reused, because each batch is reviewed while a member is impaired.
     present: Vec<Present>,
     /// [`DiskReport::volume`], as of the last review.
@@ -80,7 +79,7 @@ pub(crate) struct Condition {
 impl Stalls {
     pub(super) fn new(now: Time) -> Stalls {
         let without_sync = VecDeque::new();
-        let received = SmallMap::new();
+        let received = BTreeMap::new();
         Stalls {
             completed: now,
             overdue_in_a_row: 0,

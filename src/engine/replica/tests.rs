@@ -1,6 +1,7 @@
 //! Tests with in-memory clusters of replicas. Messages and appends are delivered at once unless a test holds them.
 
-use base::compact::{SmallMap, SmallSet};
+use std::collections::{BTreeMap, BTreeSet};
+
 use base::limits::memory::Budgets;
 use base::time::Span;
 use kv::limits::VIEWS_MAX;
@@ -33,9 +34,9 @@ struct Rig {
     now: Time,
     replicas: Vec<Replica>,
     /// Nodes that are cut off: nothing reaches or leaves them.
-    cut: SmallSet<usize>,
+    cut: BTreeSet<usize>,
     /// Nodes whose disk is stalled, so that their appends are held instead of written.
-    disk_held: SmallSet<usize>,
+    disk_held: BTreeSet<usize>,
     unwritten: Vec<(usize, raft::Append)>,
     done: Vec<Completion>,
     /// All entries that any replica has appended.
@@ -49,7 +50,7 @@ struct Rig {
     warnings: Vec<String>,
     notices: Vec<String>,
     /// The most memory that each node's store has had after any batch.
-    peaks: SmallMap<usize, u64>,
+    peaks: BTreeMap<usize, u64>,
     /// The user of the proposed writes.
     user: protocol::UserId,
     credential: Credential,
@@ -96,12 +97,12 @@ impl Rig {
             Replica::new(Time(0), settings, empty, Store::new())
         };
         let replicas = (0..n).map(replica).collect();
-        let cut = SmallSet::new();
+        let cut = BTreeSet::new();
         let mut rig = Self {
             now: Time(0),
             replicas,
             cut,
-            disk_held: SmallSet::new(),
+            disk_held: BTreeSet::new(),
             unwritten: Vec::new(),
             done: Vec::new(),
             handed: Vec::new(),
@@ -111,7 +112,7 @@ impl Rig {
             discarded: 0,
             warnings: Vec::new(),
             notices: Vec::new(),
-            peaks: SmallMap::new(),
+            peaks: BTreeMap::new(),
             user: protocol::UserId::ANONYMOUS,
             credential: Credential::NONE,
         };

@@ -3,7 +3,8 @@
 //! A connected member reports its own volume. That of an absent one is known from the record of the previous process,
 //! or from another member, and the newest of those figures holds.
 
-use base::compact::SmallMap;
+use std::collections::BTreeMap;
+
 use base::limits;
 use base::time::{Span, Time};
 use protocol::disk::{DiskReport, MemberVolume};
@@ -13,9 +14,9 @@ const REPORT_GRACE: Span = Span::millis(limits::thresholds::REPORT_GRACE_MS);
 
 #[derive(Debug, Default)]
 pub(super) struct Volumes {
-    known: SmallMap<NodeId, MemberVolume>,
+    known: BTreeMap<NodeId, MemberVolume>,
     /// Since when each of these members has been connected without reporting the size of its volume.
-    sizeless_since: SmallMap<NodeId, Time>,
+    sizeless_since: BTreeMap<NodeId, Time>,
     /// The figures that the previous process has recorded, from when they arrive until the next update.
     remembered: Vec<MemberVolume>,
     /// `known` includes those figures.

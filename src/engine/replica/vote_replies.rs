@@ -3,14 +3,15 @@
 //! A message is addressed to a node id, but a vote is granted based on the log in one particular data directory. While a reply is unsent, a
 //! process with the same node id and a different disk id must not take over the connection.
 
-use base::compact::SmallMap;
+use std::collections::BTreeMap;
+
 use protocol::message::{Envelope, Message};
 use protocol::{Incarnation, NodeId};
 use raft::{Append, AppendSequence};
 
 /// The candidates with an unsent reply.
 #[derive(Debug, Default)]
-pub(super) struct VoteReplies(SmallMap<NodeId, VoteReply>);
+pub(super) struct VoteReplies(BTreeMap<NodeId, VoteReply>);
 
 #[derive(Debug)]
 struct VoteReply {

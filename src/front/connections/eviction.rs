@@ -7,7 +7,6 @@
 use std::cmp::Reverse;
 
 use base::account::{Share, LIGHT_BYTES, PREPAID_BYTES};
-use base::compact;
 use base::metrics::Counter;
 use base::time::{Span, Time};
 use engine::replica::ConnectionId;
@@ -73,7 +72,7 @@ impl Connections {
         self.release_idle_memory(host);
         let mut slow = self.slow_holders();
         for (number, share) in CONTESTED.into_iter().enumerate() {
-            compact::sort_by_key(&mut slow, |holder| Reverse(holder.bytes[number]));
+            slow.sort_by_key(|holder| Reverse(holder.bytes[number]));
             // A call releases its memory only when it runs again, so the ledger cannot be asked after each one.
             let mut lacking = if self.is_wanted(share) { self.service.ledger.lacking(share) } else { 0 };
             while lacking > 0 && slow.first().is_some_and(|holder| holder.bytes[number] > 0) {
@@ -104,7 +103,7 @@ impl Connections {
             (is_in_use, client.connection.received, client.id())
         };
         let mut connections: Vec<_> = clients.iter_mut().map(rank).collect();
-        compact::sort_by_key(&mut connections, |(is_in_use, received, _)| (*is_in_use, *received));
+        connections.sort_by_key(|(is_in_use, received, _)| (*is_in_use, *received));
         for (_, _, id) in connections {
             self.service.ledger.exchange();
             if !self.service.ledger.is_short(Share::Connections) {
@@ -167,7 +166,7 @@ impl Connections {
     /// Within each group, the largest goes first.
     fn relieve_overdraft(&mut self, slow: &[SlowHolder], host: &mut dyn Host) {
         let mut slow: Vec<u32> = slow.iter().filter(|one| one.stream.is_none()).map(|one| one.id.slot).collect();
-        compact::sort(&mut slow);
+        slow.sort();
         let rank = |client: &mut Client| {
             let bytes: usize = CONTESTED.into_iter().map(|share| client.connection.holdings.of(share)).sum();
             let is_idle = client.connection.in_flight() == 0 && client.connection.holdings.of(Share::Requests) == 0;
@@ -175,7 +174,7 @@ impl Connections {
         };
         let mut holders: Vec<_> =
             self.clients.iter_mut().map(rank).filter(|(_, bytes, _)| *bytes > TRIFLING_BYTES).collect();
-        compact::sort_by_key(&mut holders, |(group, bytes, _)| Reverse((*group, *bytes)));
+        holders.sort_by_key(|(group, bytes, _)| Reverse((*group, *bytes)));
         for (_, _, id) in holders {
             self.service.ledger.exchange();
             if self.service.ledger.overdraft() == 0 {

@@ -1,6 +1,5 @@
 //! Closes connections that are too slow, that have not logged in in time (C-62), or that the node cannot serve (C-41).
 
-use base::compact;
 use base::metrics::Counter;
 use base::time::{Span, Time};
 use engine::slow::Ending;
@@ -55,7 +54,7 @@ impl Connections {
                 client.unauthenticated_since = None;
             }
         }
-        compact::sort_by_key(&mut unauthenticated, |(since, _)| *since);
+        unauthenticated.sort_by_key(|(since, _)| *since);
         let overdue = unauthenticated.partition_point(|(since, _)| *since + self.settings.login_timeout <= now);
         let surplus = unauthenticated.len().saturating_sub(limits::UNAUTHENTICATED_CONNECTIONS_MAX);
         late.extend(unauthenticated.iter().take(overdue.max(surplus)).map(|(_, id)| (*id, NO_LOGIN)));

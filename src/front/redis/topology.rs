@@ -1,6 +1,5 @@
 //! Presents the cluster to Redis clients as one master with replicas, through ROLE, SENTINEL, CLUSTER and MOVED (C-69).
 
-use base::compact;
 use engine::replica::Published;
 use protocol::reply::{MemberStatus, Reason};
 use protocol::NodeId;
@@ -85,7 +84,7 @@ impl Call<'_, '_> {
     fn known_topology(&self) -> Option<Topology> {
         let (published, settings) = (self.turn.service.published(), &self.shared.settings);
         let (leader, mut nodes) = (published.leader()?, nodes(published, settings, self.client.mode));
-        compact::sort_by_key(&mut nodes, |node| node.id != leader);
+        nodes.sort_by_key(|node| node.id != leader);
         nodes.first().filter(|first| first.id == leader && first.is_up)?;
         Some(Topology {
             nodes,

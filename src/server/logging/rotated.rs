@@ -5,8 +5,6 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use base::compact;
-
 use crate::limits;
 
 /// The rotated files of one log.
@@ -53,7 +51,7 @@ impl Rotated {
                 files.push(RotatedFile { path: entry.path(), is_compressed, suffix: suffix.to_owned() });
             }
         }
-        compact::sort_by(&mut files, |a, b| order(&a.suffix).cmp(&order(&b.suffix)));
+        files.sort_by(|a, b| order(&a.suffix).cmp(&order(&b.suffix)));
         Ok(files)
     }
 

@@ -1,6 +1,7 @@
 //! Rate limiting for recurring messages. The first occurrence is logged at once; later ones are logged with a count, at growing intervals.
 
-use base::compact::SmallMap;
+use std::collections::BTreeMap;
+
 use base::time::{Span, Time};
 use log::{log, Level};
 
@@ -18,7 +19,7 @@ pub struct EventThrottle {
 /// The rate limiters of one thread, keyed by message text.
 #[derive(Debug, Default)]
 pub struct LogThrottle {
-    logged: SmallMap<String, EventThrottle>,
+    logged: BTreeMap<String, EventThrottle>,
 }
 
 impl EventThrottle {

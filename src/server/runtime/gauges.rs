@@ -1,10 +1,10 @@
 //! Gauges that the server's threads publish once per batch, with relaxed stores and loads. Two gauges may reflect different moments,
 //! so they serve for reporting and load management, never for correctness.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use base::compact::SmallMap;
 use base::limits;
 use base::time::Time;
 use front::RequestCounts;
@@ -13,7 +13,7 @@ use protocol::{Index, NodeId};
 use crate::net::refusals::Refusals;
 
 /// Counts by the values of two labels.
-pub(super) type ByLabels = SmallMap<[&'static str; 2], u64>;
+pub(super) type ByLabels = BTreeMap<[&'static str; 2], u64>;
 
 /// All gauges of a process.
 pub(super) struct Gauges {

@@ -5,12 +5,12 @@ mod greeting;
 mod silence;
 mod watch;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use base::account::Share;
-use base::compact::SmallMap;
 use base::metrics::{Counter, Recorder};
 use base::time::{Span, Time};
 use engine::node::arena::Arena;
@@ -50,7 +50,7 @@ pub(super) struct Peers {
     /// Dials on the handshake thread, if outgoing connections use TLS.
     dialler: Option<Dialler>,
     /// A latency sampler for each known peer.
-    watches: SmallMap<NodeId, Watch>,
+    watches: BTreeMap<NodeId, Watch>,
     /// Connections that may have something to read.
     readable: Vec<Key>,
     /// Connections with something to send.
@@ -123,7 +123,7 @@ impl Peers {
                 .filter(|_| process.config.tls.as_ref().is_some_and(|tls| tls.credentials.dials_with_tls())),
             links: Links::new(own, process.config.members.clone(), &process.config.join, seed)
                 .with_peer_urls(&peer_urls),
-            watches: SmallMap::new(),
+            watches: BTreeMap::new(),
             readable: Vec::new(),
             unsent: Vec::new(),
             spare: Vec::new(),

@@ -4,12 +4,11 @@
 //! A certificate without hosts may be presented from anywhere. One with hosts must have the address, or a DNS name that
 //! belongs to it. The system resolver blocks, so each lookup runs on a thread of its own, where it delays no other.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, ToSocketAddrs as _};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use base::compact::SmallSet;
 use base::disk::{Disk, Failed};
 use base::mailbox::Parking;
 use base::time::{Span, Time};
@@ -36,7 +35,7 @@ pub(super) struct Source {
 
 /// The lookups of one handshake thread.
 pub(super) struct Sources {
-    running: SmallSet<Question>,
+    running: BTreeSet<Question>,
     /// The recent answers, each with the time at which it expires.
     answers: BTreeMap<Question, (Answer, Time)>,
     /// The answers that the lookups' threads have left.
@@ -89,7 +88,7 @@ pub fn is_inherited(dir: &Path) -> bool {
 
 impl Sources {
     pub(super) fn new(parking: Arc<Parking>) -> Sources {
-        Sources { running: SmallSet::new(), answers: BTreeMap::new(), arrived: Arc::default(), parking, resolve }
+        Sources { running: BTreeSet::new(), answers: BTreeMap::new(), arrived: Arc::default(), parking, resolve }
     }
 
     /// Returns whether the certificate covers the address, or `None` if that depends on a lookup. Call it again after

@@ -35,7 +35,6 @@ mod writer;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
-use base::compact;
 use base::disk::Disk;
 use base::limits::memory::Budgets;
 use kv::snapshot::Header;
@@ -148,7 +147,7 @@ impl Snapshots {
                 Some(_) => {}
             }
         }
-        compact::sort_by_key(&mut snapshots.kept, |kept| kept.summary.position.id.index);
+        snapshots.kept.sort_by_key(|kept| kept.summary.position.id.index);
         snapshots.remove_parts_up_to_newest()?;
         snapshots.keep_damaged(limits::SNAPSHOTS_DAMAGED_KEPT)?;
         // A process that was killed may have renamed a file and not synced the directory.
@@ -307,7 +306,7 @@ impl Snapshots {
     fn keep_damaged(&mut self, count: usize) -> Result<(), SnapshotError> {
         let mut damaged = self.names()?;
         damaged.retain(|name| name.rsplit_once('.').is_some_and(|(_, ending)| ending == DAMAGED));
-        compact::sort(&mut damaged);
+        damaged.sort();
         for name in damaged.iter().rev().skip(count) {
             let path = self.dir.join(name);
             self.disk.unlink(&path).map_err(SnapshotError::io("remove", &path))?;

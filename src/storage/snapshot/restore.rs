@@ -7,7 +7,6 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use base::compact;
 use base::disk::Disk;
 use kv::snapshot::{fold, Damaged, Header, Piece, Reason};
 use kv::{provisional, Restored, Store};
@@ -60,7 +59,7 @@ impl RestorePoint {
         let mark = Incarnation(hash.max(1));
         let mut members: Vec<Member> =
             members.iter().map(|member| Member { incarnation: mark, ..member.clone() }).collect();
-        compact::sort(&mut members);
+        members.sort();
         let (cluster, skipped) = match jump {
             Jump::Growing => (cluster_of(&members), limits::RESTORE_REVISIONS_SKIPPED),
             // The history begins at a revision that the backup lacks, because a watch from its first revision would

@@ -19,7 +19,6 @@ mod tests;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use base::compact;
 use base::disk::{self, Disk, Reserve};
 use protocol::message::Capacity;
 
@@ -112,7 +111,7 @@ impl Space {
         // A reserve that shrinks comes first, because the other one may need its space.
         let snapshot_reserve = plan.snapshot_reserve.saturating_sub(usage.ahead);
         let mut reserves = [(&self.log, plan.log_reserve), (&self.snapshots, snapshot_reserve)];
-        compact::sort_by_key(&mut reserves, |(reserve, wanted)| reserve.bytes() <= *wanted);
+        reserves.sort_by_key(|(reserve, wanted)| reserve.bytes() <= *wanted);
         for (reserve, wanted) in reserves {
             match adjust(reserve, wanted, free) {
                 Ok(left) => free = left,

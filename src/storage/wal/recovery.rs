@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use base::disk::Disk;
-use base::{compact, sabotage};
+use base::sabotage;
 use bytes::Bytes;
 use protocol::command::Command;
 use protocol::roster::Membership;
@@ -70,7 +70,7 @@ pub(super) fn open_segments(disk: &Disk, dir: &std::path::Path) -> Result<Segmen
             Err(error) => return Err(error),
         }
     }
-    compact::sort_by_key(&mut segments.readable, |segment| segment.header.sequence);
+    segments.readable.sort_by_key(|segment| segment.header.sequence);
     // A file with an unreadable header can only be ordered by its name.
     let newest = segments.readable.last().map(|segment| segment.path.clone());
     if let Some(why) = segments.why.take_if(|_| segments.lost.iter().any(|lost| Some(lost) > newest.as_ref())) {

@@ -2,9 +2,8 @@
 //! a network or a proxy might do. The duplicate goes to the same node or to another, and the state machine does not know of it. Some
 //! operations are abandoned early, and one client may sleep until its session expires.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use base::compact::{SmallMap, SmallSet};
 use client::machine::{
     Action, ConnectionId, EndpointId, Input, Kind, Machine, Number, OperationResult, Settings, Span, Time, Token,
 };
@@ -85,7 +84,7 @@ pub struct Client {
     watcher: Option<Watcher>,
     tenant: Option<Tenant>,
     historian: Option<Historian>,
-    operations: SmallMap<Token, Operation>,
+    operations: BTreeMap<Token, Operation>,
     tokens: u64,
     /// The next pages of unfinished scans, each with the endpoint of the node that keeps the scan's consistent view of the store.
     next_pages: Vec<(Operation, EndpointId)>,
@@ -96,8 +95,8 @@ pub struct Client {
     /// Requests that the cluster promised never to execute. The client sends them again later, to test that promise.
     never: Vec<Sent>,
     /// For each open connection, the last request id sent and the number of unanswered requests.
-    sent: SmallMap<ConnectionId, (RequestId, u32)>,
-    open: SmallSet<ConnectionId>,
+    sent: BTreeMap<ConnectionId, (RequestId, u32)>,
+    open: BTreeSet<ConnectionId>,
     next_operation: Time,
     /// The earliest time at which the client falls asleep with a write in flight.
     sleeps_at: Option<Time>,
@@ -150,14 +149,14 @@ impl Client {
             historian: (profile.history && number == 0).then(|| Historian::new(profile)),
             watcher: ((profile.ends || profile.history) && number % 2 == 1).then(|| Watcher::new(profile, number)),
             tenant: (profile.users && number < 3).then(|| Tenant::new(profile, number)),
-            operations: SmallMap::new(),
+            operations: BTreeMap::new(),
             tokens: 0,
             next_pages: Vec::new(),
             indeterminate: Vec::new(),
             executed: VecDeque::new(),
             never: Vec::new(),
-            sent: SmallMap::new(),
-            open: SmallSet::new(),
+            sent: BTreeMap::new(),
+            open: BTreeSet::new(),
             next_operation: Time(0),
             sleeps_at: sleeps.then(|| Time(START.0 + random.between(awake / 8, awake / 2))),
             asleep_until: Time(0),

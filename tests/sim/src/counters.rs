@@ -1,6 +1,6 @@
 //! The clients' accounting of counters, used to check that each increment is applied exactly once, however often it was sent.
 
-use base::compact::SmallMap;
+use std::collections::BTreeMap;
 
 use crate::linearizability::history::{Action, Key};
 use crate::oracle::violated;
@@ -10,7 +10,7 @@ use crate::world::World;
 /// The increments of one client, or of all clients together.
 #[derive(Clone, Debug, Default)]
 pub struct Counters {
-    of: SmallMap<Key, Counter>,
+    of: BTreeMap<Key, Counter>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

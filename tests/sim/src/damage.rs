@@ -5,9 +5,9 @@
 //! and the other nodes that hold all the lost entries form a majority. With `--beyond`, any disk may be damaged. Even then at least
 //! one disk is not wiped, because otherwise no node would know that a cluster existed.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
-use base::compact::SmallSet;
 use base::disk::VirtualDisk;
 use base::time::{Span, Time};
 use engine::limits::WAITING_KEPT_MS;
@@ -27,7 +27,7 @@ pub struct Damage {
     /// Some data on the disk may differ from what was written, so the node may refuse to start.
     pub harmed: bool,
     /// Files damaged since the node last started successfully. Damaged snapshots stay listed for as long as they exist.
-    files: SmallSet<String>,
+    files: BTreeSet<String>,
     /// Only one snapshot holds the state that precedes the log, so there is no fallback. Set when the log is restarted
     /// at a snapshot, a damaged snapshot is set aside, or the fallback yields. Cleared when the next snapshot is taken.
     pub is_covered_once: bool,

@@ -1,8 +1,8 @@
 //! Checks the rule for disk space (C-41) against the files on the simulated disks.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use base::compact::SmallMap;
 use base::time::{Span, Time};
 use engine::limits;
 use protocol::Index;
@@ -36,7 +36,7 @@ pub struct DiskUse {
     /// A snapshot that was damaged before its read-back began.
     damaged: Option<Index>,
     /// The bytes that the log wrote while each snapshot on the disk was being taken, by the snapshot's final path.
-    written_during: SmallMap<PathBuf, u64>,
+    written_during: BTreeMap<PathBuf, u64>,
     /// When the last snapshot failed, by the node's clock, and the pause that follows.
     failure: Option<(Time, Span)>,
 }

@@ -4,7 +4,8 @@
 //! drill stops within five seconds, or when the original's process stops. After that, the other nodes could mistake the copy for the
 //! original at a new address.
 
-use base::compact::{SmallMap, SmallSet};
+use std::collections::{BTreeMap, BTreeSet};
+
 use base::time::{Span, Time};
 use engine::replica::{Effect, Effects, Input};
 
@@ -25,9 +26,9 @@ pub struct Drills {
     /// The number of drills so far, used to number the copies' processes.
     count: u32,
     /// The running copy's connections, each with the node and process generation that it dialled.
-    connections: SmallMap<ConnectionNumber, (u32, u32)>,
+    connections: BTreeMap<ConnectionNumber, (u32, u32)>,
     /// The connections of copies that have stopped.
-    ended: SmallSet<ConnectionNumber>,
+    ended: BTreeSet<ConnectionNumber>,
 }
 
 impl Drills {

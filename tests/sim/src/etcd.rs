@@ -1,7 +1,8 @@
 //! An etcd client at each node (C-89 to C-91). It writes, lists and watches a few keys over gRPC, and reads its replies slowly. Every reply
 //! is checked against the log.
 
-use base::compact::{self, SmallMap};
+use std::collections::BTreeMap;
+
 use base::time::{Span, Time};
 use front::Protocol;
 use support::grpc::{self, Frame, Message};
@@ -25,7 +26,7 @@ const REFUSALS: [&str; 6] =
 
 pub struct EtcdClient {
     random: Random,
-    calls: SmallMap<u32, Call>,
+    calls: BTreeMap<u32, Call>,
     next_stream: u32,
     next_call: Time,
     /// The frames that are sent next.
@@ -56,7 +57,7 @@ enum Ask {
 impl EtcdClient {
     pub fn new(mut random: Random) -> Self {
         let unsent = grpc::greeting(random.pick(&[40, 200, 65_535]));
-        Self { random, calls: SmallMap::new(), next_stream: 1, next_call: Time(0), unsent, is_behind: false }
+        Self { random, calls: BTreeMap::new(), next_stream: 1, next_call: Time(0), unsent, is_behind: false }
     }
 
     fn draw(&mut self, oracle: &Oracle, oldest: u64) -> Ask {
@@ -208,7 +209,7 @@ impl Call {
                 let value = |key, at| model.at(key, at).map(|stored| stored.value.clone()).unwrap_or_default();
                 let changes = model.changed(FROM, TO, after, revision.max(after));
                 let mut changes: Vec<_> = changes.map(|(key, at)| (at, key.to_vec(), value(key, at))).collect();
-                compact::sort(&mut changes);
+                changes.sort();
                 *seen = Some(after.max(revision));
                 if !changes.is_empty() {
                     base::mark!("simulation: etcd events delivered");

@@ -4,10 +4,10 @@
 //! without the bug. A bug may violate other invariants first in some seeds. The search goes on past these, so a change
 //! to the simulator can make it longer but does not make it fail.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Mutex;
 
-use base::compact::SmallSet;
 use base::sabotage::{self, Bug};
 
 use crate::profile::Profile;
@@ -43,7 +43,7 @@ fn parse_target(line: &'static str) -> Option<Target> {
 
 /// Returns the first profile in which `bug` violates an invariant whose name begins with `expected`.
 pub fn find(bug: Bug, expected: &str, profiles: impl Iterator<Item = Profile>) -> Result<Profile, String> {
-    let mut others = SmallSet::new();
+    let mut others = BTreeSet::new();
     for profile in profiles {
         let Err(line) = with(bug, || run(profile.clone())) else { continue };
         if invariant(&line).starts_with(expected) {
@@ -57,7 +57,7 @@ pub fn find(bug: Bug, expected: &str, profiles: impl Iterator<Item = Profile>) -
 
 /// Runs a profile without a bug. Most bugs are found by the same few seeds, so each profile is run only once.
 fn check_passes(profile: &Profile) -> Result<(), String> {
-    static TAKEN: Mutex<SmallSet<String>> = Mutex::new(SmallSet::new());
+    static TAKEN: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     let is_new = TAKEN.lock().expect("nothing panics under the lock").insert(format!("{profile:?}"));
     if is_new {
         run(profile.clone())?;

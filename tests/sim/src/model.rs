@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base::compact::{self, SmallMap};
 use kv::{limits, Executed, Fate, Outcome, Refusal, Reply};
 use protocol::command::{Command, Operation, SINGLE_WRITE_LEVEL};
 use protocol::entry::{Entry, EntryHeader, EntryKind};
@@ -28,7 +27,7 @@ pub struct Model {
     /// level allows single writes.
     singles_from: Option<u64>,
     /// The expiry of each existing key that has a TTL or a lease.
-    ends: SmallMap<Vec<u8>, Expiry>,
+    ends: BTreeMap<Vec<u8>, Expiry>,
     /// The encoded step results of each transaction, by revision.
     results: BTreeMap<u64, Vec<u8>>,
     replies: Vec<Option<Reply>>,
@@ -55,11 +54,11 @@ struct Session {
     last_use: u64,
     /// The TTL, if this is a lease.
     lease_ms: Option<u64>,
-    results: SmallMap<u64, Executed>,
+    results: BTreeMap<u64, Executed>,
 }
 
 /// The changes that the operations of one entry have made so far.
-type Written = SmallMap<Vec<u8>, Option<Stored>>;
+type Written = BTreeMap<Vec<u8>, Option<Stored>>;
 
 impl Model {
     /// Returns the reply to the entry at `index`, or `None` if the entry is not a command.
@@ -147,12 +146,12 @@ impl Model {
                 Outcome::SessionsFull
             }
             Command::OpenSession => {
-                self.sessions.insert(revision.0, Session { last_use: now, lease_ms: None, results: SmallMap::new() });
+                self.sessions.insert(revision.0, Session { last_use: now, lease_ms: None, results: BTreeMap::new() });
                 Outcome::SessionOpened
             }
             Command::OpenLease { ttl_ms } => {
                 let lease_ms = Some(*ttl_ms);
-                self.sessions.insert(revision.0, Session { last_use: now, lease_ms, results: SmallMap::new() });
+                self.sessions.insert(revision.0, Session { last_use: now, lease_ms, results: BTreeMap::new() });
                 Outcome::LeaseOpened { ttl_ms: *ttl_ms }
             }
             Command::KeepLeases(leases) => {
@@ -320,7 +319,7 @@ impl Model {
     }
 
     fn remove(&mut self, revision: u64, key: Vec<u8>) {
-        self.write(revision, SmallMap::from_iter([(key, None)]));
+        self.write(revision, BTreeMap::from_iter([(key, None)]));
     }
 
     fn expire_if_due(&mut self, revision: u64, now: u64, key: &[u8]) {
@@ -348,13 +347,13 @@ impl Model {
             _ => None,
         };
         let mut due: Vec<(u64, Vec<u8>)> = self.ends.iter().filter_map(due_at).collect();
-        compact::sort(&mut due);
+        due.sort();
         due.truncate(limits::KEYS_EXPIRED_PER_ENTRY);
         let mut left = limits::KEYS_EXPIRED_PER_ENTRY - due.len();
         due.into_iter().for_each(|(_, key)| self.remove(revision, key));
         let leases = self.sessions.iter().filter(|(_, session)| session.is_overdue(now));
         let mut leases: Vec<(u64, u64)> = leases.map(|(id, session)| (session.expiry(), *id)).collect();
-        compact::sort(&mut leases);
+        leases.sort();
         for (_, id) in leases {
             let count = self.owned_by(id).len().max(1);
             if count > left {
@@ -412,7 +411,7 @@ impl Model {
         revision: u64,
         now: u64,
         written: &mut Written,
-        ends: &mut SmallMap<Vec<u8>, Expiry>,
+        ends: &mut BTreeMap<Vec<u8>, Expiry>,
         step: &Step<'_>,
     ) -> Result<Vec<u8>, Refusal> {
         let key = step.key().to_vec();

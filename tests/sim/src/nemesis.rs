@@ -1,8 +1,7 @@
 //! The nemesis, which decides which faults are injected and when.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
-use base::compact::SmallSet;
 use base::time::Span;
 
 use crate::profile::{Profile, KEEP_ALIVE_WAIT};
@@ -174,7 +173,7 @@ impl Nemesis {
                 return vec![(node, FaultAction::CloseAll), (node, FaultAction::Block(links_of(node, nodes)))];
             }
             Fault::CutOff => FaultAction::CloseAll,
-            Fault::Heal => FaultAction::Block(SmallSet::new()),
+            Fault::Heal => FaultAction::Block(BTreeSet::new()),
             Fault::Chase => {
                 self.chased = self.random.pick(&[1, 3, 10]);
                 return Vec::new();
@@ -283,13 +282,13 @@ impl Nemesis {
     }
 
     /// Draws the directed links that a partition blocks. Most shapes also have a one-way variant.
-    fn blocked(&mut self, victim: u32) -> SmallSet<(u32, u32)> {
+    fn blocked(&mut self, victim: u32) -> BTreeSet<(u32, u32)> {
         let nodes = self.profile.nodes;
         let shape = self.random.below(7);
         let one_way = self.random.chance(300);
         let halves = self.random.next();
         let directed = self.random.next();
-        let mut blocked = SmallSet::new();
+        let mut blocked = BTreeSet::new();
         for from in 0..nodes {
             for to in (0..nodes).filter(|to| *to != from) {
                 let apart = |a: u32, b: u32| halves >> a & 1 != halves >> b & 1;
@@ -328,7 +327,7 @@ fn crash(power: bool, back_after: Span) -> FaultAction {
 }
 
 /// The directed links between one of `nodes` and all others.
-pub fn links_of(node: u32, nodes: u32) -> SmallSet<(u32, u32)> {
+pub fn links_of(node: u32, nodes: u32) -> BTreeSet<(u32, u32)> {
     let others = (0..nodes).filter(|other| *other != node);
     others.flat_map(|other| [(other, node), (node, other)]).collect()
 }

@@ -2,7 +2,8 @@
 //! without loss: a partition holds bytes back until it heals or the connection times out. A profile can also enable
 //! loss, duplication, reordering, and bytes from an old connection that arrive after a new connection is up.
 
-use base::compact::{SmallMap, SmallSet};
+use std::collections::{BTreeMap, BTreeSet};
+
 use base::time::{Span, Time};
 
 use crate::profile::Profile;
@@ -67,14 +68,14 @@ pub struct Network {
     profile: Profile,
     random: Random,
     opened: ConnectionNumber,
-    connections: SmallMap<ConnectionNumber, Connection>,
+    connections: BTreeMap<ConnectionNumber, Connection>,
     /// The blocked links, as (from, to).
-    blocked: SmallSet<(NodeNumber, NodeNumber)>,
+    blocked: BTreeSet<(NodeNumber, NodeNumber)>,
     /// For each link, the last time at which a partition or a straggler held it up.
-    held_up: SmallMap<(NodeNumber, NodeNumber), Time>,
-    slow: SmallMap<NodeNumber, SlowLink>,
+    held_up: BTreeMap<(NodeNumber, NodeNumber), Time>,
+    slow: BTreeMap<NodeNumber, SlowLink>,
     /// Healed nodes. Messages between two of them suffer no more faults.
-    pub healed: SmallSet<NodeNumber>,
+    pub healed: BTreeSet<NodeNumber>,
 }
 
 struct Connection {
@@ -104,11 +105,11 @@ impl Network {
             profile: profile.clone(),
             random: Random::of(profile.seed, "network"),
             opened: 0,
-            connections: SmallMap::new(),
-            blocked: SmallSet::new(),
-            held_up: SmallMap::new(),
-            slow: SmallMap::new(),
-            healed: SmallSet::new(),
+            connections: BTreeMap::new(),
+            blocked: BTreeSet::new(),
+            held_up: BTreeMap::new(),
+            slow: BTreeMap::new(),
+            healed: BTreeSet::new(),
         }
     }
 
@@ -210,7 +211,7 @@ impl Network {
     }
 
     /// Blocks exactly the given directed links and heals all others.
-    pub fn partition(&mut self, queue: &mut Queue<Event>, blocked: SmallSet<(NodeNumber, NodeNumber)>) {
+    pub fn partition(&mut self, queue: &mut Queue<Event>, blocked: BTreeSet<(NodeNumber, NodeNumber)>) {
         for &link in std::mem::replace(&mut self.blocked, blocked).iter() {
             self.note_held_up(link, queue.now());
         }
@@ -248,7 +249,7 @@ impl Network {
         of_raft.flat_map(|open| open.last_arrival).max().map_or(Span::ZERO, |last| last.max(now).since(now))
     }
 
-    pub fn blocked(&self) -> &SmallSet<(NodeNumber, NodeNumber)> {
+    pub fn blocked(&self) -> &BTreeSet<(NodeNumber, NodeNumber)> {
         &self.blocked
     }
 

@@ -2,7 +2,8 @@
 //!
 //! The oracle sees all logs and all messages. It only observes and never passes information to the nodes.
 
-use base::compact::{SmallMap, SmallSet};
+use std::collections::{BTreeMap, BTreeSet};
+
 use protocol::command::level_of;
 use protocol::format::{ClusterIdentity, Member};
 use protocol::message::{Envelope, Message};
@@ -34,12 +35,12 @@ pub struct Oracle {
     /// The last committed configuration. `None` while the initial members still apply.
     pub changed: Option<Membership>,
     /// The disks that have appeared in any committed configuration entry.
-    admitted: SmallSet<(u32, Incarnation)>,
+    admitted: BTreeSet<(u32, Incarnation)>,
     /// For each node whose disk was lost or rolled back, the last index that was durable on that disk.
-    lost: SmallMap<u32, u64>,
-    leaders: SmallMap<u64, u32>,
-    votes: SmallMap<(u32, u64), NodeId>,
-    seen: SmallMap<u32, Seen>,
+    lost: BTreeMap<u32, u64>,
+    leaders: BTreeMap<u64, u32>,
+    votes: BTreeMap<(u32, u64), NodeId>,
+    seen: BTreeMap<u32, Seen>,
     /// The highest index at which an answered operation was executed. Every later operation must see at least this index.
     answered: u64,
     /// Number of log suffixes that were replaced by another leader's entries.
@@ -419,14 +420,14 @@ impl Oracle {
         self.recorder.check(&log);
     }
 
-    fn vote(votes: &mut SmallMap<(u32, u64), NodeId>, node: u32, term: u64, candidate: NodeId) {
+    fn vote(votes: &mut BTreeMap<(u32, u64), NodeId>, node: u32, term: u64, candidate: NodeId) {
         let first = *votes.entry((node, term)).or_insert(candidate);
         if first != candidate {
             violated("one vote per term", node, format!("term {term}: for {first}, then for {candidate}"));
         }
     }
 
-    fn leads(leaders: &mut SmallMap<u64, u32>, node: u32, term: u64) {
+    fn leads(leaders: &mut BTreeMap<u64, u32>, node: u32, term: u64) {
         let first = *leaders.entry(term).or_insert(node);
         if first != node {
             violated("one leader per term", node, format!("term {term} already has leader {first}"));
@@ -436,7 +437,7 @@ impl Oracle {
 
 /// Checks that a newly committed configuration has the members' real addresses, and records it. For a newly committed command, checks
 /// that the cluster's feature level allows it.
-fn note_members(changed: &mut Option<Membership>, admitted: &mut SmallSet<(u32, Incarnation)>, entry: &Entry) {
+fn note_members(changed: &mut Option<Membership>, admitted: &mut BTreeSet<(u32, Incarnation)>, entry: &Entry) {
     if entry.header.kind == EntryKind::Configuration {
         let configuration = Membership::decode(&entry.body).expect("only sound ones are committed");
         let is_there = |known: &Member| listens_at(known.id.0, &known.peer_address);

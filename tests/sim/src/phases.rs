@@ -1,7 +1,8 @@
 //! The three phases of a run: faults are injected, then a quorum is healed while the other nodes stay broken, then all nodes are healed.
 //! A deployment alternates between the first and the last phase, once in each of its steps.
 
-use base::compact::SmallSet;
+use std::collections::BTreeSet;
+
 use base::marks;
 use base::time::{Span, Time};
 use protocol::NodeId;
@@ -125,10 +126,10 @@ impl World {
     pub fn heal_all(&mut self) {
         self.phase = Phase::Equal { since: self.queue.now(), executed_before: self.executed() };
         let ids: Vec<u32> = (0..self.profile.nodes).collect();
-        self.heal(&ids, SmallSet::new());
+        self.heal(&ids, BTreeSet::new());
     }
 
-    fn heal(&mut self, ids: &[u32], blocked: SmallSet<(u32, u32)>) {
+    fn heal(&mut self, ids: &[u32], blocked: BTreeSet<(u32, u32)>) {
         self.network.healed.extend(ids.iter().copied());
         self.network.partition(&mut self.queue, blocked);
         for id in ids {

@@ -2,7 +2,8 @@
 //! without a quorum or on a hung disk (I-20, C-13). Log time follows true time (C-25). Peers never accept a node whose disk was rolled back
 //! to before a restart that they know of (C-38).
 
-use base::compact::SmallMap;
+use std::collections::BTreeMap;
+
 use base::limits;
 use base::time::{Span, Time};
 use engine::replica::Seen;
@@ -27,17 +28,17 @@ const EVENTS_MAX: u64 = 200_000;
 pub struct Watch {
     /// For each host and id of a peer, the time at which the node last received bytes that a follower sends to its
     /// leader.
-    contacted: SmallMap<(u32, u32), Time>,
+    contacted: BTreeMap<(u32, u32), Time>,
     /// For each leader, since when a majority without it has been committing with much faster disks, or been silent.
-    outpaced: SmallMap<u32, Time>,
+    outpaced: BTreeMap<u32, Time>,
     /// For each host and id of a peer, what the peer has acknowledged.
-    replies: SmallMap<(u32, u32), Acknowledged>,
+    replies: BTreeMap<(u32, u32), Acknowledged>,
     /// For each disk, the local time until which its node has promised not to vote.
-    promised: SmallMap<(NodeId, Incarnation), Time>,
+    promised: BTreeMap<(NodeId, Incarnation), Time>,
     /// For each leader, its term and the time at which it began to lead.
-    leads: SmallMap<u32, (u64, Time)>,
+    leads: BTreeMap<u32, (u64, Time)>,
     /// For each node, the start time of the log write in progress.
-    writes: SmallMap<u32, Time>,
+    writes: BTreeMap<u32, Time>,
     /// The log time of the last committed entry, and the smallest value of log time minus true time so far, in milliseconds.
     log_time: Option<(LogTime, i64)>,
     /// When each uncommitted entry was created, by index and term.

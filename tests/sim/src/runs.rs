@@ -3,13 +3,13 @@
 
 use std::any::Any;
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::{catch_unwind, set_hook, take_hook, AssertUnwindSafe};
 use std::process::Command;
 use std::sync::{Once, OnceLock};
 use std::time::{Duration, Instant};
 
-use base::compact::SmallMap;
 use base::marks;
 use base::time::Span;
 
@@ -121,7 +121,7 @@ pub struct Summary {
     pub counters_exact: bool,
     pub leader_changes: u64,
     pub features: Features,
-    pub marks: SmallMap<&'static str, u64>,
+    pub marks: BTreeMap<&'static str, u64>,
 }
 
 /// Events that should occur in most seeds.
@@ -160,9 +160,9 @@ pub struct Totals {
     pub failures: Vec<String>,
     are_deployments: bool,
     twice: u64,
-    sums: SmallMap<&'static str, u64>,
-    seeds_with: SmallMap<&'static str, u64>,
-    marks: SmallMap<&'static str, u64>,
+    sums: BTreeMap<&'static str, u64>,
+    seeds_with: BTreeMap<&'static str, u64>,
+    marks: BTreeMap<&'static str, u64>,
     wall: Duration,
     jobs: u64,
 }

@@ -1,10 +1,10 @@
 //! The sequence of faults injected in a run. It is always recorded, can be replayed, and has a text format.
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
-use base::compact::SmallSet;
 use base::time::Span;
 
 use crate::world::{Event, World};
@@ -38,7 +38,7 @@ pub enum FaultAction {
     /// Closes the connections to all other nodes.
     CloseAll,
     /// Blocks exactly these directed links from now on, whichever nodes they connect.
-    Block(SmallSet<(u32, u32)>),
+    Block(BTreeSet<(u32, u32)>),
     Pause(Span),
     ResetClients,
     /// Makes the `nth` sync from now fail.

@@ -4,7 +4,6 @@
 //! The *need* of a write is one sync of the fastest majority, plus a round trip that carries the largest group of
 //! writes. No commit may take longer than a fixed multiple of it, and the number of terms is bounded.
 
-use base::compact;
 use base::time::{Span, Time};
 use raft::limits::PEER_BACKLOG_BYTES;
 
@@ -214,7 +213,7 @@ impl World {
         let now = self.queue.now();
         let running = self.nodes.iter().filter(|node| node.process.is_some());
         let mut syncs: Vec<Span> = running.map(Node::current_slowness).collect();
-        compact::sort(&mut syncs);
+        syncs.sort();
         self.slowness.majority_sync = self.slowness.majority_sync.max(syncs[self.nodes.len() / 2]);
 
         let commit = self.oracle.commit_index();

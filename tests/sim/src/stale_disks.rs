@@ -1,7 +1,8 @@
 //! Checks the rules for stale disks: which node may record a peer's restart or make a peer exit, and that a rollback is detected
 //! (C-38, C-78).
 
-use base::compact::{SmallMap, SmallSet};
+use std::collections::{BTreeMap, BTreeSet};
+
 use engine::replica::Seen;
 use protocol::format::HelloReply;
 use protocol::message::{Envelope, Message};
@@ -20,9 +21,9 @@ const REJECTIONS_MAX: u32 = 100;
 #[derive(Default)]
 pub struct StaleDisks {
     /// The random numbers of the restarts that a leader has accepted.
-    accepted: SmallSet<u64>,
+    accepted: BTreeSet<u64>,
     /// For each follower and term, the number of rejections of entries that the follower had acknowledged before it was rolled back.
-    rejections: SmallMap<(u32, u64), u32>,
+    rejections: BTreeMap<(u32, u64), u32>,
 }
 
 impl World {

@@ -1,8 +1,7 @@
 //! Simulated bulk workers, which write and transfer snapshots. They run the production code, driven by events instead of threads and sockets.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
-use base::compact::SmallMap;
 use base::metrics::Metrics;
 use base::time::{Span, Time};
 use engine::node::greeting::greet_node;
@@ -37,7 +36,7 @@ pub struct Bulk {
     /// The connection over which this node fetches a snapshot, and the frames received on it.
     fetching: Option<(ConnectionNumber, VecDeque<Vec<u8>>)>,
     /// The connections over which other nodes fetch snapshots from this node.
-    serving: SmallMap<ConnectionNumber, Serving>,
+    serving: BTreeMap<ConnectionNumber, Serving>,
     /// The time of the worker's next iteration. Events for any other time are stale.
     next_turn: Time,
     /// The record of a node under etcd's flags that the next iteration writes.
@@ -68,7 +67,7 @@ impl Bulk {
             worker: SnapshotWorker::new(snapshots, reader, options, Metrics::default().recorder()),
             keeper,
             fetching: None,
-            serving: SmallMap::new(),
+            serving: BTreeMap::new(),
             next_turn: Time::NEVER,
             unstored: None,
         }

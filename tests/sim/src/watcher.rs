@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base::compact::SmallMap;
 use client::machine::{ConnectionId, EndpointId, Time};
 use protocol::frame::{split, Frame};
 use protocol::kind::Kind;
@@ -45,7 +44,7 @@ pub struct Watcher {
     /// The revision up to which all changes have been received.
     position: Option<u64>,
     /// The revision of each key in the range, as received. `None` if the watcher has never received the whole range.
-    known: Option<SmallMap<Vec<u8>, u64>>,
+    known: Option<BTreeMap<Vec<u8>, u64>>,
     pub told: u64,
     pub resets: u64,
 }
@@ -181,7 +180,7 @@ impl Watcher {
                 );
             }
             self.resets += 1;
-            (self.position, self.start, self.known) = (None, Start::State, Some(SmallMap::new()));
+            (self.position, self.start, self.known) = (None, Start::State, Some(BTreeMap::new()));
         }
         if events.part == Part::Changes {
             self.check_changes(&events, &oracle.model);
@@ -262,7 +261,7 @@ impl Watcher {
         let Some(known) = &self.known else { return };
         let is_inside = |key: &[u8]| self.to.is_empty() || key < &self.to[..];
         let state = model.range_at(&self.from, revision).take_while(|(key, _)| is_inside(key));
-        let state: SmallMap<Vec<u8>, u64> = state.map(|(key, stored)| (key.clone(), stored.revision)).collect();
+        let state: BTreeMap<Vec<u8>, u64> = state.map(|(key, stored)| (key.clone(), stored.revision)).collect();
         if *known != state {
             let text = format!("at {revision}: {known:?}, not {state:?}");
             violated("C-46: after a reset the whole range is known", u32::MAX, text);

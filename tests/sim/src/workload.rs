@@ -1,6 +1,6 @@
 //! Generates client operations: a random mix of reads and writes on a few keys, or mostly increments.
 
-use base::compact::SmallMap;
+use std::collections::BTreeMap;
 
 use crate::ends::{expiring_key, EXPIRING_PREFIX};
 use crate::linearizability::history::{Action, Key, Value};
@@ -22,7 +22,7 @@ pub struct Workload {
     value_bytes: usize,
     verbs: &'static [Verb],
     /// The revision that each key was last seen at.
-    revisions: SmallMap<Key, u64>,
+    revisions: BTreeMap<Key, u64>,
     drawn: u64,
 }
 
@@ -84,7 +84,7 @@ impl Workload {
                 (false, true) => MIXED,
                 (false, false) => PLAIN,
             },
-            revisions: SmallMap::new(),
+            revisions: BTreeMap::new(),
             drawn: 0,
         }
     }

@@ -15,7 +15,7 @@ fn half_written() -> (VirtualDisk, &'static Path) {
 
 #[test]
 fn a_power_cut_loses_tears_and_keeps_what_was_not_synced() {
-    let mut seen = SmallSet::new();
+    let mut seen = BTreeSet::new();
     for seed in 0..200 {
         let (disk, path) = half_written();
         assert_eq!(disk.power_cut(seed), 2, "pages were not synced");
@@ -33,12 +33,12 @@ fn a_power_cut_loses_tears_and_keeps_what_was_not_synced() {
         assert_eq!(file.drop_cache().unwrap(), Dropped::Yes);
         assert_eq!(disk.contents(path).unwrap(), bytes, "the cache shows what the disk holds");
     }
-    assert_eq!(seen, SmallSet::from_iter(["kept", "lost", "torn"]));
+    assert_eq!(seen, BTreeSet::from_iter(["kept", "lost", "torn"]));
 }
 
 #[test]
 fn rot_is_on_the_disk_and_in_the_cache_at_once_or_later() {
-    let mut seen = SmallSet::new();
+    let mut seen = BTreeSet::new();
     for seed in 0..100 {
         let (disk, path) = (VirtualDisk::new(), Path::new("/dir/file"));
         let file = disk.create(path).unwrap();

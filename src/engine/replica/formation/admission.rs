@@ -14,7 +14,7 @@
 //! | the peer | this node's backup, damaged data or settings lead to another cluster | admitted |
 //! | neither | one of them joins, or they differ in their founders or their backup | admitted |
 
-use base::{compact, sabotage};
+use base::sabotage;
 use health::{peers_difference, Peer};
 use protocol::configuration::MEMBERS_LEVEL;
 use protocol::format::{Hello, Member};
@@ -109,7 +109,7 @@ impl Formation {
     /// Checks that a founder has the same member list as this one and, if restored, the same backup.
     fn compare_founders(&self, hello: &Hello) -> Result<(), Refusal> {
         let mut members = hello.initial_members.clone();
-        compact::sort(&mut members);
+        members.sort();
         if members == self.initial_members {
             return Ok(());
         }

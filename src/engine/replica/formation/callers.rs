@@ -1,7 +1,8 @@
 //! Remembers the calls and answers of other clusters, carries out what [`claims::decide`] makes of a call, and words
 //! that for the operator.
 
-use base::compact::SmallMap;
+use std::collections::BTreeMap;
+
 use base::sabotage;
 use base::time::{Span, Time};
 use protocol::format::{Hello, Member};
@@ -24,7 +25,7 @@ pub(super) struct Callers {
     /// The latest answer at each address in the settings of an empty node. See [`Input::ClusterAnswered`].
     ///
     /// [`Input::ClusterAnswered`]: crate::replica::Input::ClusterAnswered
-    answers: SmallMap<String, (Time, Option<ClusterId>)>,
+    answers: BTreeMap<String, (Time, Option<ClusterId>)>,
     /// The time by which this process has had its first calls answered, until that has passed.
     first_answers_due: Option<Time>,
     /// Whether a cluster that this node may belong in has called. `Some(false)` if only other clusters have.

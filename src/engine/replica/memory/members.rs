@@ -1,6 +1,7 @@
 //! The members' reports of their memory (C-98). Every node reports to every other, so a new leader knows them all.
 
-use base::compact::SmallMap;
+use std::collections::BTreeMap;
+
 use base::limits::thresholds::REPORT_GRACE_MS;
 use base::time::{Span, Time};
 use kv::memory_policy::{self, is_clearly_less, Reported};
@@ -17,7 +18,7 @@ const ACCOUNTS_LEVEL: u32 = 8;
 #[derive(Debug)]
 pub(super) struct Reports {
     /// The last report of each other node.
-    received: SmallMap<NodeId, Reported>,
+    received: BTreeMap<NodeId, Reported>,
     /// This node's current last report.
     sent: MemoryReport,
     grace_until: Time,
@@ -26,7 +27,7 @@ pub(super) struct Reports {
 impl Reports {
     pub(super) fn new(now: Time) -> Reports {
         let grace_until = now + Span::millis(REPORT_GRACE_MS);
-        Reports { received: SmallMap::new(), sent: MemoryReport::default(), grace_until }
+        Reports { received: BTreeMap::new(), sent: MemoryReport::default(), grace_until }
     }
 
     /// The member with the most memory, and that memory, if it is clearly more than `memory`.

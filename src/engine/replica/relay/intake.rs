@@ -5,10 +5,9 @@
 //! each peer a share of its own memory for results. A write that may exceed the share waits here, and the peer's later
 //! writes wait after it. A peer that does not read therefore delays only its own writes.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use base::account::LIGHT_BYTES;
-use base::compact::SmallMap;
 use base::time::Time;
 use protocol::transaction::RESULTS_BYTES_MAX;
 use protocol::{NodeId, RequestId};
@@ -19,7 +18,7 @@ use crate::replica::ReplyTo;
 #[derive(Debug, Default)]
 pub(super) struct Intake {
     /// The peers that have writes here, or values on their way.
-    peers: SmallMap<NodeId, Peer>,
+    peers: BTreeMap<NodeId, Peer>,
     /// The total size of the waiting commands.
     bytes: usize,
 }

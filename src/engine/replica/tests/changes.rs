@@ -1,8 +1,8 @@
 //! Random sequences of membership changes, compared with a small model.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::compact::SmallMap;
 use base::limits;
 use base::random::SplitMix64;
 use protocol::configuration::Configuration;
@@ -27,8 +27,8 @@ struct Known {
 /// The members by node id, and the removed disk ids, each with whether its removal is final.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Model {
-    members: SmallMap<u32, Known>,
-    left: SmallMap<(u32, u64), bool>,
+    members: BTreeMap<u32, Known>,
+    left: BTreeMap<(u32, u64), bool>,
 }
 
 impl Model {

@@ -75,7 +75,7 @@ impl Holder {
     /// Loses the leader with all entries that were not written, and lets the other disks go on.
     fn lose_leader(&mut self) {
         self.rig.cut.insert(0);
-        self.rig.disk_held = SmallSet::from_iter([0]);
+        self.rig.disk_held = BTreeSet::from_iter([0]);
         while !(1..self.rig.replicas.len()).any(|node| self.rig.leads(node)) {
             self.pass(STEP);
         }

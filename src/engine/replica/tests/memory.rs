@@ -193,10 +193,10 @@ fn writes_wait_for_a_snapshot_while_removals_and_renewals_go_on_c21() {
     rig.send(2, &Command::Remove { key: &key(129) });
     rig.send(3, &Command::decode(&renewal).unwrap());
     rig.run_for(200);
-    let answered: SmallSet<_> = rig.results().iter().map(|(request, _)| *request).collect();
+    let answered: BTreeSet<_> = rig.results().iter().map(|(request, _)| *request).collect();
     assert_eq!(
         answered,
-        SmallSet::from_iter([2, 3]),
+        BTreeSet::from_iter([2, 3]),
         "C-95: removals and renewals pass the writes of other connections"
     );
     assert!(rig.replicas[0].store.get(b"forwarded").is_none());
@@ -407,7 +407,7 @@ fn with_a_small_member_behind() -> Rig {
 fn a_follower_whose_history_does_not_fit_sheds_it_and_catches_up_c99() {
     let mut rig = with_a_small_member_behind();
     rig.replicas[2].settings.budgets.batch = 10_000;
-    let mut digests = SmallMap::new();
+    let mut digests = BTreeMap::new();
     for _ in 0..300 {
         assert!(is_done(rig.put(0, 10_000)));
         digests.extend(rig.replicas[0].published.digests.own());

@@ -2,7 +2,6 @@
 
 use std::net::IpAddr;
 
-use base::compact;
 use jiff::Timestamp;
 use rustls::pki_types::CertificateDer;
 use x509_parser::prelude::{FromDer as _, GeneralName, GeneralSubtree, NameConstraints, X509Certificate};
@@ -153,7 +152,7 @@ pub fn names(der: &[u8]) -> Vec<String> {
         _ => None,
     });
     let mut names: Vec<(u8, &str)> = common.chain(alternative).collect();
-    compact::sort_by_key(&mut names, |(rank, _)| *rank);
+    names.sort_by_key(|(rank, _)| *rank);
     names.into_iter().map(|(_, name)| name.to_owned()).collect()
 }
 

@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use std::slice;
 use std::sync::Arc;
 
-use base::compact;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, UnixTime};
 use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, Error, InconsistentKeys};
@@ -329,7 +328,7 @@ fn needed<'a>(
     now: UnixTime,
 ) -> Vec<CertificateDer<'a>> {
     let mut path = intermediates.to_vec();
-    compact::sort_by_key(&mut path, |der| Reverse(Validity::of(der).map(|validity| validity.not_after)));
+    path.sort_by_key(|der| Reverse(Validity::of(der).map(|validity| validity.not_after)));
     for position in (0..path.len()).rev() {
         let spare = path.remove(position);
         if verify_issued(issuers, Usage::Server, own, &path, now).is_err() {

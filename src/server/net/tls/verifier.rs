@@ -2,7 +2,6 @@
 
 use std::sync::{Arc, LazyLock};
 
-use base::compact;
 use ring::digest::{digest, SHA256};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::ring::{cipher_suite, kx_group};
@@ -20,7 +19,7 @@ pub static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
     #[allow(deprecated, reason = "ring has no post-quantum key exchange: docs/operating/tls.md says so")]
     let ring = crypto::ring::default_provider();
     let mut provider = CryptoProvider { kx_groups: vec![kx_group::X25519, kx_group::SECP256R1], ..ring };
-    compact::sort_by_key(&mut provider.cipher_suites, |suite| *suite != cipher_suite::TLS13_AES_128_GCM_SHA256);
+    provider.cipher_suites.sort_by_key(|suite| *suite != cipher_suite::TLS13_AES_128_GCM_SHA256);
     Arc::new(provider)
 });
 

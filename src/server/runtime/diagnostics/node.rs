@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::PoisonError;
 
-use base::compact;
 use base::time::Span;
 use diagnostics::{Activity, BusyClient, ClientGroup, ClientId, Clients, HotKey, NodeDetails, Query, ToJson};
 use engine::service::Refusal;
@@ -62,7 +61,7 @@ fn of_io_threads<R: Send + 'static>(process: &Process, errand: fn(&mut IoLoop) -
 /// Returns the open connections, oldest first, each with whether it uses TLS.
 fn connections(process: &Process) -> Result<Vec<(ClientInfo, bool)>, Refusal> {
     let mut connections: Vec<_> = of_io_threads(process, IoLoop::clients)?.into_iter().flatten().collect();
-    compact::sort_by_key(&mut connections, |(client, _)| client.opened);
+    connections.sort_by_key(|(client, _)| client.opened);
     Ok(connections)
 }
 

@@ -3,13 +3,13 @@
 //! A connection begins like a snapshot transfer, so the same nodes are admitted. It is recognised by a request that is sent with the HELLO. Each
 //! connection has a thread at either end, so a node that hangs delays nobody's answer about the others.
 
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base::account::Charge;
-use base::compact::{self, SmallMap};
 use base::limits::MEMBERS_MAX;
 use crossbeam_channel::{bounded, Receiver, RecvTimeoutError, Sender, TryRecvError};
 use diagnostics::Query;
@@ -57,7 +57,7 @@ pub(super) type Answered = Result<Answer, NoAnswer>;
 
 /// The threads that ask the other members, by node id and peer addresses.
 #[derive(Default)]
-pub(super) struct PeerThreads(SmallMap<(NodeId, Vec<String>), PeerThread>);
+pub(super) struct PeerThreads(BTreeMap<(NodeId, Vec<String>), PeerThread>);
 
 struct PeerThread {
     queries: Sender<(Query, Sender<Answered>)>,
@@ -95,7 +95,7 @@ impl PeerThreads {
                 received.unwrap_or_else(|| Err(NoAnswer::Silent("it did not answer in time".to_owned()))),
             ));
         }
-        compact::sort_by_key(&mut answers, |(node, _)| *node);
+        answers.sort_by_key(|(node, _)| *node);
         answers
     }
 }

@@ -1,8 +1,8 @@
 //! The invariants that hold at every moment of a deployment.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use base::compact::{SmallMap, SmallSet};
 use base::exit;
 use base::time::{Span, Time};
 use engine::limits::SOLE_FOUNDER_LISTENS_MS;
@@ -21,18 +21,18 @@ pub struct Observed {
     /// The cluster that the deployer manages.
     pub(super) cluster: Option<ClusterId>,
     /// The clusters that the deployer has replaced.
-    retired: SmallSet<ClusterId>,
+    retired: BTreeSet<ClusterId>,
     /// The clusters that sole founders have formed because no member could reach them.
-    pub(super) accidents: SmallSet<ClusterId>,
-    hosts_of_disks: SmallMap<Incarnation, u32>,
-    leaders: SmallMap<(ClusterId, Term), u32>,
+    pub(super) accidents: BTreeSet<ClusterId>,
+    hosts_of_disks: BTreeMap<Incarnation, u32>,
+    leaders: BTreeMap<(ClusterId, Term), u32>,
     /// The ids that member calls have returned, and those of the founders.
-    ids: SmallSet<(ClusterId, NodeId)>,
+    ids: BTreeSet<(ClusterId, NodeId)>,
     /// The learners for which no promotion has been asked.
-    pub(super) learners: SmallSet<(ClusterId, NodeId)>,
-    pub(super) promoted: SmallSet<(ClusterId, NodeId)>,
+    pub(super) learners: BTreeSet<(ClusterId, NodeId)>,
+    pub(super) promoted: BTreeSet<(ClusterId, NodeId)>,
     /// The membership that was checked last on each host.
-    checked: SmallMap<u32, Arc<Membership>>,
+    checked: BTreeMap<u32, Arc<Membership>>,
 }
 
 /// The history of a host's current disk.

@@ -1,8 +1,7 @@
 //! The deployer, its client, and the disks that it loses, damages and rolls back.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use base::compact::{SmallMap, SmallSet};
 use base::disk::VirtualDisk;
 use base::time::{Span, Time};
 use datadir::data_directory::ASIDE;
@@ -37,12 +36,12 @@ pub struct Deployer {
     pub(super) strangers: Strangers,
     pub(super) live_copies: LiveCopies,
     /// The links that hide a host from its cluster, whatever other partitions come and go.
-    pub cut: SmallSet<(u32, u32)>,
+    pub cut: BTreeSet<(u32, u32)>,
     cut_until: Option<Time>,
     /// The times at which a hidden host is restarted with misleading flags.
     restarts: BTreeMap<Time, u32>,
     /// The hosts that are to be members, each with whether it is a learner.
-    pub(super) wanted: SmallMap<u32, bool>,
+    pub(super) wanted: BTreeMap<u32, bool>,
     /// The call that is repeated until it has an answer, and its request while that is open.
     call: Option<MemberCall>,
     asked: Option<(RequestId, u32, u32)>,
@@ -96,7 +95,7 @@ impl World {
         let now = self.queue.now();
         if self.deployer.cut_until.take_if(|until| *until <= now).is_some() {
             self.deployer.cut.clear();
-            self.network.partition(&mut self.queue, SmallSet::new());
+            self.network.partition(&mut self.queue, BTreeSet::new());
         }
         if let Some(due) = self.deployer.restarts.first_entry().filter(|first| *first.key() <= now) {
             let host = due.remove();

@@ -3,7 +3,8 @@
 //! Such a copy elects itself, and its start history may be complete. It acknowledges writes until it meets the others.
 //! They must keep their own history, and the deployer must get its cluster back.
 
-use base::compact::SmallMap;
+use std::collections::BTreeMap;
+
 use base::disk::VirtualDisk;
 use base::time::Span;
 use protocol::roster::Membership;
@@ -22,7 +23,7 @@ pub(super) struct LiveCopies {
     /// The disks whose copies were put back.
     reverted: Vec<Incarnation>,
     /// For each disk at the last rollback: an index that it had stored and applied, and the last write in its state.
-    held: SmallMap<Incarnation, (Index, RequestId)>,
+    held: BTreeMap<Incarnation, (Index, RequestId)>,
     /// The first write that a rolled-back host has acknowledged since the last rollback.
     pub(super) forked: Option<RequestId>,
 }

@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use base::compact::{self, SmallMap};
 use base::time::{Span, Time};
 use datadir::enrol::Flags;
 use datadir::recover;
@@ -30,7 +29,7 @@ const FIRST_MINUTE: Span = Span::secs(70);
 #[derive(Default)]
 pub(super) struct Strangers {
     /// The flags of each stranger, and the token of its cluster.
-    hosts: SmallMap<u32, (Flags, u32)>,
+    hosts: BTreeMap<u32, (Flags, u32)>,
     /// The token of the deployer's cluster.
     pub(super) token: u32,
     /// The voters that founded the deployer's cluster, unless it was restored or has had other voters since.
@@ -114,7 +113,7 @@ impl World {
     /// the old cluster runs on the others.
     pub(super) fn rebuild(&mut self, members: &[u32]) -> Step {
         let mut founders = Vec::from_iter((0..self.random.pick(&[1, 3, 8])).map(|_| self.random.pick(members)));
-        compact::sort(&mut founders);
+        founders.sort();
         founders.dedup();
         self.retire_members(&founders);
         self.observed.retire_cluster();

@@ -12,8 +12,6 @@
 
 use std::collections::BTreeMap;
 
-use base::compact::{self, SmallMap};
-
 use super::history::{
     Action, Answer, Condition, Found, History, Key, Lease, Moment, Operation, Outcome, Step, Ttl, Value,
 };
@@ -128,7 +126,7 @@ fn real_time(history: &History, owners: &BTreeMap<u64, usize>) -> Result<(), Str
     for (number, operation) in history.operations.iter().enumerate() {
         ends.extend(operation.ended().zip(positions[number]).map(|(at, position)| (at, position, number)));
     }
-    compact::sort(&mut ends);
+    ends.sort();
     let mut ends = ends.into_iter().peekable();
     let mut floor: Option<(Position, usize)> = None;
     for (number, operation) in history.by_begin() {
@@ -195,8 +193,8 @@ fn is_same(found: &Found, expected: &Found) -> bool {
 pub struct Model {
     keys: BTreeMap<Key, Vec<(u64, Option<Found>)>>,
     /// The expiry of each existing key that has a TTL or a lease.
-    ends: SmallMap<Key, Expiry>,
-    leases: SmallMap<Lease, Open>,
+    ends: BTreeMap<Key, Expiry>,
+    leases: BTreeMap<Lease, Open>,
     /// The answers to lease renewals, by index and lease.
     renewals: BTreeMap<(u64, Lease), Answer>,
     /// The log time of the entry being executed.

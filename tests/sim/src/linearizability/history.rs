@@ -5,8 +5,6 @@ use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use base::compact;
-
 pub type Key = Text;
 pub type Value = Text;
 
@@ -215,7 +213,7 @@ impl History {
     /// The operations with their numbers, in the order in which they began.
     pub fn by_begin(&self) -> Vec<(usize, &Operation)> {
         let mut operations: Vec<_> = self.operations.iter().enumerate().collect();
-        compact::sort_by_key(&mut operations, |(_, operation)| operation.begin);
+        operations.sort_by_key(|(_, operation)| operation.begin);
         operations
     }
 

@@ -7,9 +7,7 @@
 //! Log indexes decide which order is tried first, but exclude no order. If the indexes are correct and all operations were answered,
 //! the search never backtracks. With operations whose outcome is unknown, the search can take exponential time.
 
-use std::collections::BTreeSet;
-
-use base::compact::{self, SmallMap, SmallSet};
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::history::{Action, Answer, Condition, Key, Lease, Moment, Operation, Outcome, Step, Ttl};
 use super::wgl::{self, SearchResult, State};
@@ -20,7 +18,7 @@ const REFUSALS: [Answer; 3] = [Answer::Exists, Answer::NotFound, Answer::Mismatc
 /// Searches one independent part of a history, depth first. Trying one operation on one keyspace counts as a step.
 pub fn search(part: &[&Operation], steps_max: usize) -> SearchResult {
     let mut part = part.to_vec();
-    compact::sort_by_key(&mut part, |operation| {
+    part.sort_by_key(|operation| {
         (reply_of(operation).0.unwrap_or(u64::MAX), !operation.action.writes(), operation.begin)
     });
     // The search stack. Each element is a search state and the first operation not yet tried from that state.
@@ -75,8 +73,8 @@ struct Place {
 pub struct Keyspace {
     keys: State,
     /// For each key with a TTL or a lease, the expiry that removes it.
-    ends: SmallMap<Key, Expiry>,
-    leases: SmallSet<Lease>,
+    ends: BTreeMap<Key, Expiry>,
+    leases: BTreeSet<Lease>,
 }
 
 /// The expiry of a key or a lease. It happens without a client request.
@@ -88,7 +86,7 @@ pub enum Expiry {
 
 impl Keyspace {
     /// Returns the expiries that can happen next.
-    pub fn expiries(&self) -> SmallSet<Expiry> {
+    pub fn expiries(&self) -> BTreeSet<Expiry> {
         self.ends.values().cloned().chain(self.leases.iter().copied().map(Expiry::Lease)).collect()
     }
 
@@ -153,7 +151,7 @@ impl Keyspace {
         let of_leases = named.into_iter().filter(|lease| self.leases.contains(lease)).map(Expiry::Lease);
         let of_keys = action.keys().into_iter().filter_map(|key| self.ends.get(key).cloned());
         let mut keyspaces = vec![self.clone()];
-        for expiry in of_keys.chain(of_leases).collect::<SmallSet<_>>().iter() {
+        for expiry in of_keys.chain(of_leases).collect::<BTreeSet<_>>().iter() {
             keyspaces.extend(keyspaces.clone().into_iter().map(|keyspace| keyspace.ended(expiry)));
         }
         keyspaces
@@ -250,7 +248,7 @@ impl Keyspace {
 }
 
 /// Returns the keyspaces that cannot be derived from another keyspace in the set by expiries alone.
-fn least_expired(keyspaces: &SmallSet<Keyspace>) -> Vec<Keyspace> {
+fn least_expired(keyspaces: &BTreeSet<Keyspace>) -> Vec<Keyspace> {
     let is_least =
         |keyspace: &&Keyspace| !keyspaces.iter().any(|other| other != *keyspace && other.can_become(keyspace));
     keyspaces.iter().filter(is_least).cloned().collect()

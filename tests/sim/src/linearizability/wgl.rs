@@ -15,7 +15,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use base::compact::{self, SmallMap};
 use fixedbitset::FixedBitSet;
 
 use super::history::{Action, Answer, History, Key, Moment, Operation, Outcome, Value};
@@ -57,7 +56,7 @@ pub struct Cell {
 }
 
 /// The keys that have a value.
-pub type State = SmallMap<Key, Cell>;
+pub type State = BTreeMap<Key, Cell>;
 
 /// Returns the state after an operation, or `None` if its answer is impossible in `state`. Without an answer, returns the state that
 /// results if the operation takes effect.
@@ -341,7 +340,7 @@ struct Stage {
 }
 
 fn equal(action: Action, mut each: Vec<(Moment, usize)>, seen: &Option<BTreeSet<&Value>>) -> Unknown {
-    compact::sort(&mut each);
+    each.sort();
     let can_be_plain = |value: &Value| seen.is_some() && number(value).is_none();
     let plain = match &action {
         Action::Put { value, .. } | Action::Update { value, .. } if can_be_plain(value) => Some(plain(&action)),
@@ -366,7 +365,7 @@ impl<'a> Search<'a> {
                 }
             }
         }
-        compact::sort_by_key(&mut answered, |call| call.end);
+        answered.sort_by_key(|call| call.end);
         let unknown: Vec<Unknown> = unknown.into_iter().map(|(action, each)| equal(action, each, &seen)).collect();
         let actions: Vec<&Action> = unknown.iter().map(|equal| &equal.action).collect();
         let needed = Needed::new(answered.iter().map(|call| call.operation), &actions);
