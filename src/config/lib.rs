@@ -42,7 +42,8 @@ use value::Bounds;
 pub use value::{Addresses, ClusterLevel, Id, Listen, OptionalTimeout};
 
 /// An error in the configuration. The text is a message for the operator that includes the remedy.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub enum ConfigError {
     /// A required setting is missing. Exit code 2.
     Usage(String),
@@ -67,19 +68,6 @@ impl ConfigError {
         }
     }
 }
-
-impl fmt::Display for ConfigError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (Self::Usage(text)
-        | Self::Refused(text)
-        | Self::TlsFiles(text)
-        | Self::NotYet(text)
-        | Self::PortTaken(text)) = self;
-        f.write_str(text)
-    }
-}
-
-impl std::error::Error for ConfigError {}
 
 /// Reads the configuration file, if any, and validates all settings. The node's own host names may still be unresolved.
 pub fn load(args: ServeArgs) -> Result<Config, ConfigError> {

@@ -8,7 +8,6 @@ mod survivor;
 #[cfg(test)]
 mod tests;
 
-use std::fmt;
 use std::path::PathBuf;
 
 use base::disk::Failed;
@@ -22,18 +21,23 @@ pub use save::{save, save_on, Saved};
 pub(crate) use survivor::Survivor;
 
 /// An error from reading a data directory or writing the snapshot file.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
     /// The directory contains no node data.
+    #[error("no node has its data in {0}")]
     NoNode(PathBuf),
     /// The node belongs to no cluster yet, or nothing was ever written.
+    #[error("the node in {0} has never received any data")]
     Empty(PathBuf),
     /// The directory is marked as unusable, for example because the node diverged or was rolled back. The text gives
     /// the reason.
+    #[error("{0}")]
     Unfit(String),
     /// A server is running in the directory.
+    #[error("a server is running in {0}")]
     InUse(PathBuf),
     /// The directories belong to different clusters.
+    #[error("{dir} belongs to cluster {:016x}, the others to {:016x}", .cluster.0, .expected.0)]
     OtherCluster {
         /// The directory that differs from the others.
         dir: PathBuf,
@@ -43,26 +47,36 @@ pub enum RecoverError {
         expected: ClusterId,
     },
     /// Two directories belong to the same node.
+    #[error("{0} and {1} belong to the same node")]
     Twice(PathBuf, PathBuf),
     /// `--until` is out of range.
+    #[error("the state can be saved only at revisions {} to {}", .possible.0, .possible.1)]
     Until {
         /// The valid range: from the oldest revision in the newest snapshot's history to the last entry.
         possible: (Index, Index),
     },
     /// `--until` is a time that stands for no revision.
+    #[error("{}", .0.what)]
     Undated(Undated),
     /// The output file's name could be mistaken for one of a node's own files.
+    #[error("the name {0} is reserved for a node's own files")]
     Name(PathBuf),
     /// The output is named like a directory or like standard output.
+    #[error("`{0}` does not name a file")]
     NotAFile(PathBuf),
+    #[error("{0} exists")]
     Exists(PathBuf),
     /// An error in the meta files or the log.
+    #[error(transparent)]
     Log(WalError),
     /// An error in reading or writing a snapshot.
-    Snapshot(SnapshotError),
+    #[error(transparent)]
+    Snapshot(#[from] SnapshotError),
     /// An I/O error on another file.
+    #[error(transparent)]
     Disk(Failed),
     /// A log entry cannot be applied.
+    #[error("{0}")]
     Impossible(String),
 }
 
@@ -138,38 +152,3 @@ impl From<WalError> for RecoverError {
         }
     }
 }
-
-impl From<SnapshotError> for RecoverError {
-    fn from(error: SnapshotError) -> Self {
-        RecoverError::Snapshot(error)
-    }
-}
-
-impl fmt::Display for RecoverError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            RecoverError::NoNode(dir) => write!(f, "no node has its data in {}", dir.display()),
-            RecoverError::Empty(dir) => write!(f, "the node in {} has never received any data", dir.display()),
-            RecoverError::Unfit(why) | RecoverError::Impossible(why) => f.write_str(why),
-            RecoverError::InUse(dir) => write!(f, "a server is running in {}", dir.display()),
-            RecoverError::OtherCluster { dir, cluster, expected } => {
-                write!(f, "{} belongs to cluster {:016x}, the others to {:016x}", dir.display(), cluster.0, expected.0)
-            }
-            RecoverError::Twice(one, other) => {
-                write!(f, "{} and {} belong to the same node", one.display(), other.display())
-            }
-            RecoverError::Until { possible: (first, last) } => {
-                write!(f, "the state can be saved only at revisions {first} to {last}")
-            }
-            RecoverError::Undated(undated) => f.write_str(&undated.what),
-            RecoverError::Exists(file) => write!(f, "{} exists", file.display()),
-            RecoverError::Name(file) => write!(f, "the name {} is reserved for a node's own files", file.display()),
-            RecoverError::NotAFile(file) => write!(f, "`{}` does not name a file", file.display()),
-            RecoverError::Log(error) => error.fmt(f),
-            RecoverError::Snapshot(error) => error.fmt(f),
-            RecoverError::Disk(failed) => failed.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for RecoverError {}

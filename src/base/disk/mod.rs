@@ -129,7 +129,7 @@ pub enum Dropped {
 }
 
 /// An I/O error that names the failed step of a multi-step call.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub struct Failed {
     /// The failed step as a verb, such as "open" or "sync".
     pub operation: &'static str,
@@ -628,12 +628,6 @@ impl fmt::Display for Failed {
             true => write!(f, "no space left"),
             false => self.source.fmt(f),
         }
-    }
-}
-
-impl std::error::Error for Failed {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        Some(&self.source)
     }
 }
 

@@ -1,7 +1,7 @@
 //! The errors of a restore, with their exit codes and remedies.
 
+use std::io;
 use std::path::{Path, PathBuf};
-use std::{fmt, io};
 
 use base::disk::Failed;
 use notation::Undated;
@@ -10,40 +10,59 @@ use storage::snapshot::SnapshotError;
 use storage::wal::WalError;
 
 /// An error from a restore. Any partial output has been removed, or is marked so that a server refuses to start on it.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     /// The backup is unusable, or the snapshot cannot be written.
-    Snapshot(SnapshotError),
+    #[error(transparent)]
+    Snapshot(#[from] SnapshotError),
     /// The meta files cannot be written.
+    #[error(transparent)]
     Meta(WalError),
     /// The directory already contains this file of a node.
+    #[error("the directory already contains a node's data: {0}")]
     HasData(PathBuf),
     /// The node has diverged (C-43), but the backup is from another cluster.
+    #[error("cannot replace the node's state: this snapshot is from another cluster, {:016x}", .0.0)]
     OtherCluster(ClusterId),
     /// The node has diverged, but the backup is older than the node's own snapshot at this path.
+    #[error("cannot replace the node's state: this snapshot is older than {0}")]
     TooOld(PathBuf),
     /// A server or another restore is using the directory.
+    #[error("{0} is in use by a running server or restore")]
     InUse(PathBuf),
     /// The file is in etcd's format, but damaged.
+    #[error("{0}")]
     EtcdDamaged(String),
     /// The file is in etcd's format, but does not end with a hash.
+    #[error(
+        "{0} does not end with a SHA-256: it is a damaged snapshot, or a member's own file, which may lack \
+         acknowledged writes"
+    )]
     EtcdWithoutHash(PathBuf),
     /// The file is the text that a member has as `member/snap/db`.
+    #[error("{0} has no data: a member that runs raftkv keeps its data in member/raftkv")]
     Placeholder(PathBuf),
     /// `--bump-revision` was given for a backup of raftkv.
+    #[error("--bump-revision is for snapshots of etcd, but this is a backup of raftkv")]
     NotEtcd,
     /// The node has diverged, and the backup has entries that may be uncommitted.
+    #[error("cannot replace the node's state: this backup is from a node that had no majority")]
     Uncertain,
     /// The snapshot of etcd exceeds a limit, or has a user or role that cannot be kept.
+    #[error("{0}")]
     EtcdUnsupported(String),
     /// A snapshot of etcd was given as a pipe.
+    #[error("the input is a snapshot of etcd, which cannot be read from a pipe")]
     EtcdStream,
     /// The backup of an undo was given as a pipe.
+    #[error("the backup is read twice, so it cannot come from a pipe")]
     Stream,
     /// The file does not have the revision or the time that was asked for.
+    #[error("{}", .0.what)]
     Point(Undated),
     /// Any other I/O error.
-    Disk(Failed),
+    #[error(transparent)]
+    Disk(#[from] Failed),
 }
 
 impl RestoreError {
@@ -121,18 +140,6 @@ impl RestoreError {
     }
 }
 
-impl From<Failed> for RestoreError {
-    fn from(failed: Failed) -> Self {
-        RestoreError::Disk(failed)
-    }
-}
-
-impl From<SnapshotError> for RestoreError {
-    fn from(error: SnapshotError) -> Self {
-        RestoreError::Snapshot(error)
-    }
-}
-
 impl From<WalError> for RestoreError {
     fn from(error: WalError) -> Self {
         match error {
@@ -141,46 +148,3 @@ impl From<WalError> for RestoreError {
         }
     }
 }
-
-impl fmt::Display for RestoreError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            RestoreError::Snapshot(error) => error.fmt(f),
-            RestoreError::Meta(error) => error.fmt(f),
-            RestoreError::HasData(file) => {
-                write!(f, "the directory already contains a node's data: {}", file.display())
-            }
-            RestoreError::OtherCluster(cluster) => {
-                write!(f, "cannot replace the node's state: this snapshot is from another cluster, {:016x}", cluster.0)
-            }
-            RestoreError::TooOld(own) => {
-                write!(f, "cannot replace the node's state: this snapshot is older than {}", own.display())
-            }
-            RestoreError::InUse(dir) => write!(f, "{} is in use by a running server or restore", dir.display()),
-            RestoreError::EtcdDamaged(text) | RestoreError::EtcdUnsupported(text) => f.write_str(text),
-            RestoreError::EtcdWithoutHash(file) => write!(
-                f,
-                "{} does not end with a SHA-256: it is a damaged snapshot, or a member's own file, which may lack \
-                 acknowledged writes",
-                file.display()
-            ),
-            RestoreError::Placeholder(file) => {
-                write!(f, "{} has no data: a member that runs raftkv keeps its data in member/raftkv", file.display())
-            }
-            RestoreError::NotEtcd => {
-                f.write_str("--bump-revision is for snapshots of etcd, but this is a backup of raftkv")
-            }
-            RestoreError::Uncertain => {
-                f.write_str("cannot replace the node's state: this backup is from a node that had no majority")
-            }
-            RestoreError::EtcdStream => {
-                f.write_str("the input is a snapshot of etcd, which cannot be read from a pipe")
-            }
-            RestoreError::Stream => f.write_str("the backup is read twice, so it cannot come from a pipe"),
-            RestoreError::Point(undated) => f.write_str(&undated.what),
-            RestoreError::Disk(failed) => failed.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for RestoreError {}

@@ -1,7 +1,6 @@
 //! Recovers a node's state from disk at startup: first the identity, then the newest readable snapshot, then the log, which is
 //! reconciled with that snapshot (C-5).
 
-use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -38,17 +37,32 @@ pub struct Storage {
     pub is_torn: bool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum StorageError {
     /// The identity or the log could not be opened.
+    #[error("{0}{remedy}", remedy = if .0.is_no_space() { "; free some disk space and start again" } else { "" })]
     Wal(WalError),
     /// The log does not begin where a snapshot ends, and newer snapshots were set aside because they are damaged.
+    #[error(
+        "{0}. Newer snapshots are damaged and were set aside (snapshot-*.damaged). Restore an undamaged copy of one"
+    )]
     SnapshotsDamaged(WalError),
     /// A snapshot could not be opened.
+    #[error(transparent)]
     Snapshot(SnapshotError),
     /// There is a snapshot, although the meta files say that the node belongs to no cluster.
+    #[error(
+        "the data directory has a snapshot of cluster {:016x}, but its meta files say that this node belongs to no \
+         cluster yet: the files do not belong together. To create a new cluster from a snapshot, use `raftkv snapshot \
+         restore`",
+        .0.cluster.0
+    )]
     StraySnapshot(Summary),
     /// The node in this directory was restored from a backup, but its snapshot is missing.
+    #[error(
+        "{0} was restored from a backup, and its snapshot is damaged or missing: remove the directory and restore it \
+         again"
+    )]
     NotRestored(PathBuf),
 }
 
@@ -188,34 +202,6 @@ impl StorageError {
         }
     }
 }
-
-impl fmt::Display for StorageError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            StorageError::Wal(error) if error.is_no_space() => write!(f, "{error}; free some disk space and start again"),
-            StorageError::Wal(error) => error.fmt(f),
-            StorageError::SnapshotsDamaged(error) => write!(
-                f,
-                "{error}. Newer snapshots are damaged and were set aside (snapshot-*.damaged). Restore an undamaged copy of one"
-            ),
-            StorageError::Snapshot(error) => error.fmt(f),
-            StorageError::StraySnapshot(stray) => write!(
-                f,
-                "the data directory has a snapshot of cluster {:016x}, but its meta files say that this node belongs to no \
-                 cluster yet: the files do not belong together. To create a new cluster from a snapshot, use `raftkv snapshot restore`",
-                stray.cluster.0
-            ),
-            StorageError::NotRestored(dir) => write!(
-                f,
-                "{} was restored from a backup, and its snapshot is damaged or missing: remove the directory and restore it \
-                 again",
-                dir.display()
-            ),
-        }
-    }
-}
-
-impl std::error::Error for StorageError {}
 
 #[cfg(test)]
 mod tests {

@@ -1,7 +1,5 @@
 //! Parses commands from received bytes without copying. A command that arrives in pieces is validated once, not once per piece.
 
-use std::fmt;
-
 use super::inline;
 use crate::redis::limits::{SHORT_COMMAND_BYTES_MAX, SKIPPED_ARGUMENT_BYTES_MAX};
 
@@ -38,19 +36,25 @@ pub enum Parsed<'a> {
 }
 
 /// A framing error, after which the parser cannot find the next command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
     /// The argument count is not a number, or is too large.
+    #[error("invalid multibulk length")]
     Count,
     /// An argument's length is not a number, or exceeds this limit.
+    #[error("invalid bulk length (at most {0} bytes)")]
     Length(usize),
     /// An argument begins with this byte instead of `$`.
+    #[error("expected '$', got '{}'", .0.escape_ascii())]
     Marker(u8),
     /// An argument is longer than announced.
+    #[error("an argument is longer than its announced length")]
     End,
     /// The command is longer than this bound.
+    #[error("the command is longer than {0} bytes; split it")]
     TooLong(usize),
     /// An inline command has an open quote.
+    #[error("unbalanced quotes in request")]
     Quotes,
 }
 
@@ -217,16 +221,3 @@ impl<'a> Iterator for Arguments<'a> {
 }
 
 impl ExactSizeIterator for Arguments<'_> {}
-
-impl fmt::Display for Malformed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Count => write!(f, "invalid multibulk length"),
-            Self::Length(max) => write!(f, "invalid bulk length (at most {max} bytes)"),
-            Self::Marker(byte) => write!(f, "expected '$', got '{}'", byte.escape_ascii()),
-            Self::End => write!(f, "an argument is longer than its announced length"),
-            Self::TooLong(max) => write!(f, "the command is longer than {max} bytes; split it"),
-            Self::Quotes => write!(f, "unbalanced quotes in request"),
-        }
-    }
-}

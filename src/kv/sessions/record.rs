@@ -21,8 +21,6 @@
 //! A single-write session (version 3) has the highest bit of its id set, and one result. One record with that bit has no result. Its id is
 //! the `floor`: single writes at or below that id are refused unless their result is still stored (see `singles.rs`).
 
-use std::fmt;
-
 use base::pool::{CountedHeap, CowVec};
 use protocol::{Index, LogTime, Sequence, SessionId, UserId};
 
@@ -40,19 +38,12 @@ const NAMED: u32 = u32::MAX;
 const NAMED_BYTES: usize = 16;
 
 /// An invalid session record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("invalid session record: {what}")]
 pub struct SessionError {
     /// A description of the defect.
     pub what: &'static str,
 }
-
-impl fmt::Display for SessionError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "invalid session record: {}", self.what)
-    }
-}
-
-impl std::error::Error for SessionError {}
 
 impl Session {
     /// Bytes that [`Session::encode`] appends.

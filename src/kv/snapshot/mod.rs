@@ -182,7 +182,7 @@ enum Kind {
 }
 
 /// A snapshot decoding error: offset and cause.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct Damaged {
     /// Offset of the invalid header or block.
     pub offset: u64,
@@ -216,9 +216,11 @@ pub enum Reason {
 }
 
 /// The number in a file that is above those that this raftkv knows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NewerFormat {
+    #[error("it has format version {0}, but this raftkv reads only up to {VERSION}")]
     Version(u32),
+    #[error("it has feature level {0}, but this raftkv reads only up to {known}", known = protocol::FEATURE_LEVEL)]
     FeatureLevel(u32),
 }
 
@@ -290,18 +292,6 @@ impl fmt::Display for Damaged {
             }
             Reason::Trailing => write!(f, "there are extra bytes after its footer, at offset {}", self.offset),
         }
-    }
-}
-
-impl std::error::Error for Damaged {}
-
-impl fmt::Display for NewerFormat {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (what, found, known) = match *self {
-            NewerFormat::Version(version) => ("format version", version, VERSION),
-            NewerFormat::FeatureLevel(level) => ("feature level", level, protocol::FEATURE_LEVEL),
-        };
-        write!(f, "it has {what} {found}, but this raftkv reads only up to {known}")
     }
 }
 

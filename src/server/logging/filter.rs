@@ -16,11 +16,18 @@ pub struct Filter {
     levels: BTreeMap<String, LevelFilter>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FilterError {
+    #[error("`{0}` is not a level; write off, error, warn, info, debug or trace, or NAME=LEVEL,...")]
     Level(String),
+    #[error("`{0}` does not name a logger; write for example raft=debug or mio=trace")]
     Name(String),
     /// The filter has too many directives or bytes.
+    #[error(
+        "a filter has at most {} directives and {} bytes",
+        limits::LOG_DIRECTIVES_MAX,
+        limits::LOG_FILTER_BYTES_MAX
+    )]
     TooLong,
 }
 
@@ -128,25 +135,6 @@ impl fmt::Display for Filter {
         Ok(())
     }
 }
-
-impl fmt::Display for FilterError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            FilterError::Level(text) => {
-                write!(f, "`{text}` is not a level; write off, error, warn, info, debug or trace, or NAME=LEVEL,...")
-            }
-            FilterError::Name(text) => {
-                write!(f, "`{text}` does not name a logger; write for example raft=debug or mio=trace")
-            }
-            FilterError::TooLong => {
-                let (directives, bytes) = (limits::LOG_DIRECTIVES_MAX, limits::LOG_FILTER_BYTES_MAX);
-                write!(f, "a filter has at most {directives} directives and {bytes} bytes")
-            }
-        }
-    }
-}
-
-impl std::error::Error for FilterError {}
 
 #[cfg(test)]
 mod tests {

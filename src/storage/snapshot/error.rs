@@ -1,7 +1,7 @@
 //! Errors of snapshot operations.
 
+use std::io;
 use std::path::{Path, PathBuf};
-use std::{fmt, io};
 
 use base::disk::Failed;
 use base::exit;
@@ -9,24 +9,40 @@ use kv::snapshot::{Damaged, NewerFormat, Reason};
 use protocol::{ClusterId, Index};
 
 /// An error in taking, receiving or loading a snapshot. None of these errors affects the state machine or the log.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
     /// A file operation failed. A failed sync is not retried, and the file is discarded (C-6).
-    Disk(Failed),
+    #[error(transparent)]
+    Disk(#[from] Failed),
     /// The file is not a valid snapshot.
+    #[error("{path} is not a good snapshot: {damaged}")]
     Damaged { path: PathBuf, damaged: Damaged },
     /// The file is from a newer raftkv. It may be intact, so it is never set aside.
+    #[error("{path} was written by a newer raftkv: {format}")]
     Newer { path: PathBuf, format: NewerFormat },
     /// The snapshot belongs to another cluster.
+    #[error(
+        "{path} is a snapshot of cluster {:016x}, not of {:016x}: it does not belong here",
+        .cluster.0,
+        .expected.0
+    )]
     Foreign { path: PathBuf, cluster: ClusterId, expected: ClusterId },
     /// The received snapshot does not match the offer.
+    #[error("the {what} of the received snapshot does not match the offer")]
     NotAsOffered {
         /// The property that differs.
         what: &'static str,
     },
     /// There is no such snapshot, or it was replaced by newer ones.
+    #[error("there is no such snapshot anymore")]
     Missing,
     /// The keys do not fit into the `memory` of the process, which needs `missing` bytes more.
+    #[error(
+        "this node cannot hold the snapshot at index {index} in its {} MiB of memory: start it with at least {} MiB \
+         more. Its data directory is intact",
+        .memory >> 20,
+        .missing >> 20
+    )]
     TooLarge { index: Index, memory: u64, missing: u64 },
 }
 
@@ -111,51 +127,3 @@ impl SnapshotError {
 
 /// The name of the read operation, which is the one that fails on bad sectors.
 pub(super) const READ: &str = "read";
-
-impl fmt::Display for SnapshotError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            SnapshotError::Disk(failed) => failed.fmt(f),
-            SnapshotError::Damaged { path, damaged } => {
-                write!(f, "{} is not a good snapshot: {damaged}", path.display())
-            }
-            SnapshotError::Newer { path, format } => {
-                write!(f, "{} was written by a newer raftkv: {format}", path.display())
-            }
-            SnapshotError::Foreign { path, cluster, expected } => write!(
-                f,
-                "{} is a snapshot of cluster {:016x}, not of {:016x}: it does not belong here",
-                path.display(),
-                cluster.0,
-                expected.0
-            ),
-            SnapshotError::NotAsOffered { what } => {
-                write!(f, "the {what} of the received snapshot does not match the offer")
-            }
-            SnapshotError::Missing => write!(f, "there is no such snapshot anymore"),
-            SnapshotError::TooLarge { index, memory, missing } => write!(
-                f,
-                "this node cannot hold the snapshot at index {index} in its {} MiB of memory: start it with at least {} MiB more. Its \
-                 data directory is intact",
-                memory >> 20,
-                missing >> 20
-            ),
-        }
-    }
-}
-
-impl From<Failed> for SnapshotError {
-    fn from(failed: Failed) -> Self {
-        SnapshotError::Disk(failed)
-    }
-}
-
-impl std::error::Error for SnapshotError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            SnapshotError::Disk(failed) => Some(failed),
-            SnapshotError::Damaged { damaged, .. } => Some(damaged),
-            _ => None,
-        }
-    }
-}

@@ -1,7 +1,7 @@
 //! Errors of the persistent log.
 
+use std::io;
 use std::path::{Path, PathBuf};
-use std::{fmt, io};
 
 use base::disk::{Failed, LockError};
 use base::exit;
@@ -11,27 +11,37 @@ use protocol::Index;
 const SYNC: &str = "sync";
 
 /// An error of the persistent log. Unless [`WalError::is_no_space`] is true, the process must exit with [`WalError::exit_code`].
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum WalError {
     /// Another process has locked the data directory.
+    #[error("{dir} is in use by another server: stop it, or give this one a directory of its own")]
     Locked { dir: PathBuf },
     /// A file operation failed; it is never retried (C-6), unless there was [no space](WalError::is_no_space).
-    Disk(Failed),
+    #[error(transparent)]
+    Disk(#[from] Failed),
     /// An earlier call failed, so the log refuses all further calls (C-6).
+    #[error("the log accepts no more writes after an earlier error")]
     Poisoned,
     /// This file or directory is from a newer raftkv.
+    #[error("{path} was written by a later version of raftkv: start that version")]
     Newer { path: PathBuf },
     /// The files belong to another node or cluster, or some are missing.
+    #[error("{reason}")]
     Refused {
         /// A description for the operator.
         reason: String,
     },
     /// Files of the node are missing, or its term and vote cannot be read.
+    #[error("{reason}")]
     Lost {
         /// A description for the operator.
         reason: String,
     },
     /// There is a gap between the newest snapshot and the beginning of the log.
+    #[error("the log begins after index {begin}{}", match .snapshot {
+        Some(end) => format!(", but the newest snapshot ends at {end}"),
+        None => " and there is no snapshot".to_owned(),
+    })]
     Uncovered {
         /// The index after which the log begins.
         begin: Index,
@@ -39,6 +49,10 @@ pub enum WalError {
         snapshot: Option<Index>,
     },
     /// Data that was synced cannot be read back intact.
+    #[error(
+        "{path} is damaged at offset {offset}: {reason}. This data had been synced, so the log is not truncated, and \
+         this node must not vote with it. Check the disk"
+    )]
     Damaged {
         path: PathBuf,
         /// The byte offset of the damage.
@@ -46,6 +60,7 @@ pub enum WalError {
         reason: String,
     },
     /// The caller violated an invariant, for example with a gap, a wrong chain value, or entries before the cluster identity.
+    #[error("impossible: {reason}")]
     Impossible { reason: String },
 }
 
@@ -94,55 +109,11 @@ impl WalError {
     }
 }
 
-impl fmt::Display for WalError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            WalError::Locked { dir } => {
-                write!(f, "{} is in use by another server: stop it, or give this one a directory of its own", dir.display())
-            }
-            WalError::Disk(failed) => failed.fmt(f),
-            WalError::Poisoned => write!(f, "the log accepts no more writes after an earlier error"),
-            WalError::Newer { path } => {
-                write!(f, "{} was written by a later version of raftkv: start that version", path.display())
-            }
-            WalError::Refused { reason } | WalError::Lost { reason } => write!(f, "{reason}"),
-            WalError::Uncovered { begin, snapshot: None } => {
-                write!(f, "the log begins after index {begin} and there is no snapshot")
-            }
-            WalError::Uncovered { begin, snapshot: Some(end) } => {
-                write!(f, "the log begins after index {begin}, but the newest snapshot ends at {end}")
-            }
-            WalError::Damaged { path, offset, reason } => write!(
-                f,
-                "{} is damaged at offset {offset}: {reason}. This data had been synced, so the log is not truncated, and \
-                 this node must not vote with it. Check the disk",
-                path.display()
-            ),
-            WalError::Impossible { reason } => write!(f, "impossible: {reason}"),
-        }
-    }
-}
-
-impl From<Failed> for WalError {
-    fn from(failed: Failed) -> Self {
-        WalError::Disk(failed)
-    }
-}
-
 impl From<LockError> for WalError {
     fn from(error: LockError) -> Self {
         match error {
             LockError::Held(dir) => WalError::Locked { dir },
             LockError::Io(failed) => WalError::Disk(failed),
-        }
-    }
-}
-
-impl std::error::Error for WalError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            WalError::Disk(failed) => Some(failed),
-            _ => None,
         }
     }
 }

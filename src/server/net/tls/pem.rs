@@ -1,6 +1,5 @@
 //! A PEM file of certificates, keys or revocation lists.
 
-use std::fmt;
 use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
@@ -11,7 +10,8 @@ use rustls::pki_types::{PrivateKeyDer, UnixTime};
 use crate::limits::tls::FILE_BYTES_MAX;
 
 /// An error in a TLS file. It never quotes the contents, which may be a private key.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{key} {path}: {why}")]
 pub struct FileError {
     /// The setting that names the file.
     pub key: &'static str,
@@ -54,12 +54,6 @@ impl PemFile {
 
     pub fn error(&self, why: impl Into<String>) -> FileError {
         FileError { key: self.key, path: self.path.clone(), why: why.into(), valid_at: None }
-    }
-}
-
-impl fmt::Display for FileError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}: {}", self.key, self.path.display(), self.why)
     }
 }
 

@@ -1,22 +1,27 @@
 //! The errors of a conversion, with their exit codes and remedies.
 
-use std::fmt;
 use std::path::PathBuf;
 
 use crate::restore::RestoreError;
 
 /// An error from a conversion. No new file is left behind.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum ConvertError {
     /// The backup cannot be read, or the new file cannot be written.
-    File(RestoreError),
+    #[error(transparent)]
+    File(#[from] RestoreError),
+    #[error("{0} exists, and was not changed")]
     Exists(PathBuf),
+    #[error("{0} is already a snapshot of etcd")]
     AlreadyEtcd(PathBuf),
     /// One of the two files is a pipe.
+    #[error("a conversion cannot read from a pipe or write to one")]
     Stream,
     /// Authentication is on, but no user `root` is an administrator.
+    #[error("clients must log in, so etcd needs a user `root` who is an administrator, but there is none")]
     NoRoot,
     /// Authentication is on, but etcd cannot check the password of `root`.
+    #[error("the user `root` could not log in to etcd, which cannot check its Argon2 password")]
     RootPassword,
 }
 
@@ -46,28 +51,3 @@ impl ConvertError {
         hint.to_owned()
     }
 }
-
-impl From<RestoreError> for ConvertError {
-    fn from(error: RestoreError) -> Self {
-        ConvertError::File(error)
-    }
-}
-
-impl fmt::Display for ConvertError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ConvertError::File(error) => error.fmt(f),
-            ConvertError::Exists(file) => write!(f, "{} exists, and was not changed", file.display()),
-            ConvertError::AlreadyEtcd(file) => write!(f, "{} is already a snapshot of etcd", file.display()),
-            ConvertError::Stream => f.write_str("a conversion cannot read from a pipe or write to one"),
-            ConvertError::NoRoot => f.write_str(
-                "clients must log in, so etcd needs a user `root` who is an administrator, but there is none",
-            ),
-            ConvertError::RootPassword => {
-                f.write_str("the user `root` could not log in to etcd, which cannot check its Argon2 password")
-            }
-        }
-    }
-}
-
-impl std::error::Error for ConvertError {}
