@@ -1,7 +1,9 @@
 //! Optional system calls under a seccomp filter, as installed by systemd units and containers. A filter either fails a forbidden call with
 //! an error or kills the process. `SystemCallFilter=` kills by default.
 
-use std::io;
+use rustix::io::retry_on_intr;
+use rustix::process::{set_dumpable_behavior, waitpid, DumpableBehavior, Pid, WaitOptions};
+use rustix::thread::{secure_computing_mode, SecureComputingMode};
 
 /// Returns whether this process would survive `call`, regardless of the call's result. Check this once before making an optional system
 /// call. Under a filter, a child process tries the call. Without a filter, the call is not tried.
@@ -10,36 +12,26 @@ pub fn survives(call: fn()) -> bool {
 }
 
 fn is_filtered() -> bool {
-    // SAFETY: no pointers. An error (a kernel without filters) counts as "no".
-    unsafe { libc::prctl(libc::PR_GET_SECCOMP) > 0 }
+    // An error (a kernel without filters) counts as "no".
+    secure_computing_mode().is_ok_and(|mode| mode != SecureComputingMode::Disabled)
 }
 
 fn survives_in_child(call: fn()) -> bool {
     // SAFETY: the child makes three system calls and exits. It takes no lock and allocates nothing, so the state of the other threads does
-    // not matter. Without PR_SET_DUMPABLE, killing it could leave a core file.
+    // not matter.
     let child = unsafe { libc::fork() };
     if child == 0 {
+        // Killing the child must not leave a core file.
+        let _ = set_dumpable_behavior(DumpableBehavior::NotDumpable);
+        call();
         // SAFETY: as above.
-        unsafe {
-            libc::prctl(libc::PR_SET_DUMPABLE, 0);
-            call();
-            libc::_exit(0)
-        }
+        unsafe { libc::_exit(0) }
     }
     if child < 0 {
         return false; // cannot fork: skipping the call is better than being killed
     }
-    loop {
-        let mut status = 0;
-        // SAFETY: `status` is valid for writing one integer, and this function created the child.
-        let waited = unsafe { libc::waitpid(child, &mut status, 0) };
-        if waited == child {
-            return libc::WIFEXITED(status);
-        }
-        if io::Error::last_os_error().kind() != io::ErrorKind::Interrupted {
-            return false;
-        }
-    }
+    let waited = retry_on_intr(|| waitpid(Pid::from_raw(child), WaitOptions::empty()));
+    matches!(waited, Ok(Some((_, status))) if status.exited())
 }
 
 #[cfg(test)]
@@ -68,13 +60,11 @@ mod tests {
     }
 
     fn get_priority() {
-        // SAFETY: no pointers.
-        unsafe { libc::getpriority(libc::PRIO_PROCESS, 0) };
+        let _ = rustix::process::getpriority_process(None);
     }
 
     fn get_process() {
-        // SAFETY: no pointers.
-        unsafe { libc::getppid() };
+        std::hint::black_box(rustix::process::getppid());
     }
 
     #[test]

@@ -159,8 +159,6 @@ pub const OPEN_FILES_KEPT: usize = 128 + ADMIN_CONNECTIONS_MAX;
 pub const HANDOVER_MS_MAX: u64 = 2_000;
 /// The process exits this many milliseconds after SIGTERM, whatever it waits for. Docker kills it after 10 s.
 pub const STOP_MS_MAX: u64 = 7_000;
-/// The open file limit that is assumed if the system does not report one.
-pub const OPEN_FILES_ASSUMED: usize = 1024;
 /// Timeout for a client to send HELLO or to complete a frame that it has started, in milliseconds. The connection is then closed.
 pub const CLIENT_TIMEOUT_MS: u64 = 30_000;
 /// Idle time before a client connection is probed, in seconds (`TCP_KEEPIDLE`). Otherwise a client that vanishes without closing (power

@@ -11,10 +11,9 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 
 use base::time::{Span, Time};
+use rustix::process::{getrlimit, setrlimit, Resource, Rlimit};
 use rustix::rand::{getrandom, GetRandomFlags};
 use rustix::time::{clock_gettime, ClockId};
-
-use crate::limits;
 
 /// Returns the current time on a monotonic clock that keeps running while the machine is suspended (C-14, C-25).
 pub fn now() -> Time {
@@ -132,20 +131,10 @@ pub fn forbid_core_dumps() -> std::io::Result<()> {
 
 /// Raises the limit on open files to the hard limit, since each client needs a descriptor. Returns the resulting limit.
 pub fn raise_file_limit() -> usize {
-    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-    // SAFETY: all calls take a pointer to one valid rlimit. If setrlimit fails, the last call still reads the effective limit.
-    let known = unsafe {
-        if libc::getrlimit(libc::RLIMIT_NOFILE, &mut limit) == 0 {
-            limit.rlim_cur = limit.rlim_max;
-            libc::setrlimit(libc::RLIMIT_NOFILE, &limit);
-        }
-        libc::getrlimit(libc::RLIMIT_NOFILE, &mut limit) == 0
-    };
-    if known {
-        usize::try_from(limit.rlim_cur).unwrap_or(usize::MAX)
-    } else {
-        limits::OPEN_FILES_ASSUMED
-    }
+    let hard = getrlimit(Resource::Nofile).maximum;
+    // If this fails, the limit stays as it was.
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: hard, maximum: hard });
+    getrlimit(Resource::Nofile).current.and_then(|files| usize::try_from(files).ok()).unwrap_or(usize::MAX)
 }
 
 /// Ignores SIGXFSZ, so that a write beyond the file size limit (`ulimit -f`, LimitFSIZE=) returns an error, as on a full disk,

@@ -139,9 +139,7 @@ fn settings() -> Settings {
 }
 
 fn forbid_huge_pages() {
-    // SAFETY: PR_SET_THP_DISABLE takes four numbers and touches no memory.
-    let done = unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 1, 0, 0, 0) };
-    assert_eq!(done, 0, "huge pages cannot be forbidden");
+    rustix::thread::disable_transparent_huge_pages(true).expect("huge pages can be forbidden");
 }
 
 /// Runs `work` on batches of `numbers`, and returns the CPU time per number in nanoseconds.

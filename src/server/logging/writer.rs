@@ -67,10 +67,8 @@ fn yield_to_others() {
 }
 
 fn lower_priority() {
-    // SAFETY: sched_setscheduler reads one valid sched_param; 0 is the calling thread for both calls.
-    unsafe {
-        let param = libc::sched_param { sched_priority: 0 };
-        libc::sched_setscheduler(0, libc::SCHED_BATCH, &param);
-        libc::setpriority(libc::PRIO_PROCESS, 0, limits::LOG_NICENESS);
-    }
+    // SAFETY: sched_setscheduler reads one valid sched_param; 0 is the calling thread.
+    unsafe { libc::sched_setscheduler(0, libc::SCHED_BATCH, &libc::sched_param { sched_priority: 0 }) };
+    // On Linux, this too applies only to the calling thread. The log also works at the usual priority.
+    let _ = rustix::process::setpriority_process(None, limits::LOG_NICENESS);
 }
