@@ -4,10 +4,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::certificate::files::{Existing, Pair};
-use crate::certificate::issue::{self, Holder};
-use crate::certificate::{CA_DAYS, CLUSTER_NAME, LOOPBACK};
-use crate::report::Report;
+use crate::output::report::Report;
+use crate::security::certificate::files::{Existing, Pair};
+use crate::security::certificate::issue::{self, Holder};
+use crate::security::certificate::{CA_DAYS, CLUSTER_NAME, LOOPBACK};
 
 const DIR: &str = "tls";
 /// The name of the certificate that all nodes share. This certificate is written last, so its presence marks a complete setup.

@@ -13,10 +13,12 @@ use similar::TextDiff;
 use super::readable::{self, printable_lines, SecretWarning};
 use crate::args::{Globals, Output};
 use crate::backup::{BackupArgs, KeyDifference};
-use crate::progress::Progress;
-use crate::report::Report;
-use crate::source::Source;
-use crate::{exit, json, output, scan, text};
+use crate::history::source::Source;
+use crate::keys::scan;
+use crate::output::progress::Progress;
+use crate::output::report::Report;
+use crate::output::{self, exit};
+use crate::text::{self, json};
 
 /// After this time, the diff of one value stops looking for the fewest changes. It is still correct.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(1);

@@ -4,7 +4,7 @@ use std::io::{BufWriter, StdoutLock, Write as _};
 
 use client::{Index, Stamp};
 
-use crate::report::Report;
+use crate::output::report::Report;
 use crate::{output, text};
 
 /// The first rows decide the widths of the columns, so they are held back up to this number and size.

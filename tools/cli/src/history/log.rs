@@ -10,10 +10,13 @@ use serde_json::{json, Value};
 use super::listing::Listing;
 use crate::args::{Globals, Output};
 use crate::backup::BackupArgs;
-use crate::progress::Progress;
-use crate::report::Report;
-use crate::source::Source;
-use crate::{exit, json, output, point, scan, table, text};
+use crate::history::point;
+use crate::history::source::Source;
+use crate::keys::scan;
+use crate::output::progress::Progress;
+use crate::output::report::Report;
+use crate::output::{self, exit, table};
+use crate::text::{self, json};
 
 /// The number of revisions on a terminal, unless the user says how far back to go.
 const SCREEN_ROWS: usize = 40;

@@ -9,9 +9,11 @@ use serde_json::{json, Value};
 use super::listing::Listing;
 use super::readable::{self, SecretWarning};
 use crate::args::{Globals, Output};
-use crate::report::Report;
-use crate::source::Source;
-use crate::{exit, json, output, text, watch};
+use crate::history::source::Source;
+use crate::keys::watch;
+use crate::output::report::Report;
+use crate::output::{self, exit};
+use crate::text::{self, json};
 
 pub(super) fn run(
     source: &mut Source<'_>,

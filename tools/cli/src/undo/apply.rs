@@ -16,7 +16,7 @@ use super::recheck::{self, Containers, Recheck};
 use super::rules::Skip;
 use super::view::HIDDEN;
 use super::{failed, order, Undo};
-use crate::report::Report;
+use crate::output::report::Report;
 use crate::text;
 
 /// The size of a transaction that a server with the default settings accepts. A longer value travels alone.

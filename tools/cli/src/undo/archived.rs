@@ -9,8 +9,8 @@ use client::{Entry, Error, HistoryStatus, Index, PastKey, RevisionAt, RevisionSu
 
 use super::cluster::{local_error, Change, ChangePage, State, Stored, VersionPage};
 use crate::backup::{BackupReader, KeyDifference, KeyVersions};
-use crate::report::Report;
-use crate::source::{self, Source};
+use crate::history::source::{self, Source};
+use crate::output::report::Report;
 
 /// Answers those methods of [`Cluster`](super::cluster::Cluster) that read the history.
 pub(super) struct Archived {

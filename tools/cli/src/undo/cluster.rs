@@ -15,9 +15,10 @@ use protocol::watch::Happened;
 
 use super::archived::Archived;
 use crate::args::Globals;
-use crate::point::Skew;
-use crate::report::Report;
-use crate::{lease, point};
+use crate::coordination::lease;
+use crate::history::point;
+use crate::history::point::Skew;
+use crate::output::report::Report;
 
 /// The default timeout per write, long enough to survive elections.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);

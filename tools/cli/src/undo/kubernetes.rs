@@ -13,8 +13,9 @@ use super::backup::BackupKeys;
 use super::cluster::Cluster;
 use super::target::Run;
 use super::{failed, Selection};
-use crate::report::Report;
-use crate::{exit, text};
+use crate::output::exit;
+use crate::output::report::Report;
+use crate::text;
 
 /// The default of the API server's `--etcd-prefix`.
 const ROOT: &[u8] = b"/registry/";

@@ -9,7 +9,7 @@ use client::{Index, Reason};
 
 use super::cluster::Cluster;
 use super::{failed, Selection};
-use crate::report::Report;
+use crate::output::report::Report;
 
 pub(super) struct LaterChanges {
     /// The revision up to which the history has been read.

@@ -12,8 +12,9 @@ use super::cluster::Cluster;
 use super::plan::SavedPlan;
 use super::target::Target;
 use super::{failed, Selection, UndoArgs};
-use crate::report::Report;
-use crate::{exit, text};
+use crate::output::exit;
+use crate::output::report::Report;
+use crate::text;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Origin {

@@ -31,8 +31,8 @@ use super::cluster::Stored;
 use super::order;
 use super::origin::{Origin, SavedOrigin};
 use super::rules::DEADLINE_TOLERANCE_MS;
-use crate::exit;
-use crate::report::Report;
+use crate::output::exit;
+use crate::output::report::Report;
 
 const MAGIC: &[u8; 8] = b"RKVUNDO1";
 const PROGRESS_BYTES: usize = 32;

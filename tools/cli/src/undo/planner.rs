@@ -14,8 +14,9 @@ use super::recheck::PossibleContainers;
 use super::rules::{self, Rules, Skip, Wanted};
 use super::target::{Form, Run, Target};
 use super::{failed, kubernetes, Undo};
-use crate::report::Report;
-use crate::{exit, history, text};
+use crate::output::exit;
+use crate::output::report::Report;
+use crate::{history, text};
 
 /// Keys of a backup are decided on as soon as their values have this many bytes, even if they are few.
 const UNDECIDED_BYTES_MAX: usize = 4 << 20;

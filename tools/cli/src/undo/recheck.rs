@@ -11,7 +11,7 @@ use client::{Entry, Index, Reason};
 use super::cluster::{Cluster, READS_MAX};
 use super::kubernetes;
 use super::plan::SavedPlan;
-use crate::report::Report;
+use crate::output::report::Report;
 use crate::text;
 
 /// The time from the last write until the objects are read again.

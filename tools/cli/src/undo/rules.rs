@@ -9,7 +9,7 @@ use super::cluster::{Cluster, Stored};
 use super::kubernetes::{self, BackupRoots, EncryptionKeys};
 use super::plan::{Lifetime, Write};
 use super::{failed, UndoArgs};
-use crate::report::Report;
+use crate::output::report::Report;
 
 /// A key returns with the rest of its TTL, which moves its deadline by the duration of a few requests.
 pub(super) const DEADLINE_TOLERANCE_MS: u64 = 2_000;

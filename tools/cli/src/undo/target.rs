@@ -8,9 +8,9 @@ use notation::{Dated, Point};
 use super::cluster::Cluster;
 use super::kubernetes::{self, Deletion};
 use super::{failed, Revisions, Selection, UndoArgs};
-use crate::exit;
-use crate::point::{self, Skew};
-use crate::report::Report;
+use crate::history::point::{self, Skew};
+use crate::output::exit;
+use crate::output::report::Report;
 
 /// The revisions after the first, up to and including the second.
 pub(super) type Run = (Index, Index);

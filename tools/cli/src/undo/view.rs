@@ -10,9 +10,10 @@ use super::console::Console;
 use super::plan::{Tally, Write};
 use super::rules::Skip;
 use crate::args::Output;
-use crate::progress::Progress;
-use crate::report::Report;
-use crate::{exit, json, output, table, text};
+use crate::output::progress::Progress;
+use crate::output::report::Report;
+use crate::output::{self, exit, table};
+use crate::text::{self, json};
 
 pub(super) const HIDDEN: &str = "keys that you may not read have changed too; they are left as they are";
 

@@ -4,7 +4,7 @@ use client::RevisionAt;
 use protocol::transaction::Ttl;
 
 use super::*;
-use crate::point::Skew;
+use crate::history::point::Skew;
 use crate::undo;
 
 #[test]
@@ -65,7 +65,7 @@ fn a_hidden_key_that_changes_after_the_plan_is_no_success_c154() {
     model.world.requests_left = u64::MAX;
     model.world.put("other/1", "later work", Ttl::Forever);
     let run = model.undo(&typed, None);
-    assert!(run.exit == Some(crate::exit::CONFLICT) && run.said.contains("may not read"), "{}", run.said);
+    assert!(run.exit == Some(crate::output::exit::CONFLICT) && run.said.contains("may not read"), "{}", run.said);
 }
 
 #[test]

@@ -14,8 +14,8 @@ use protocol::keys::prefix_end;
 use protocol::users::{UserAction, UserChange};
 use protocol::LogTime;
 
-use crate::point::Skew;
-use crate::report::Report;
+use crate::history::point::Skew;
+use crate::output::report::Report;
 use crate::undo::cluster::{local_error, owned, ChangePage, Cluster, Stored, VersionPage};
 
 pub const ROOT: UserId = UserId(2);

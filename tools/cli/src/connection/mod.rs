@@ -1,0 +1,5 @@
+//! What a command needs to reach a cluster: endpoints, certificates and a login.
+
+pub(crate) mod access;
+pub(crate) mod password;
+pub(crate) mod profile;

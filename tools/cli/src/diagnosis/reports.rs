@@ -1,0 +1,88 @@
+//! Asks a node for the reports behind `usage`, `top`, `clients`, `doctor` and the lists of locks and leases.
+
+use client::{Client, Error, Reason};
+use diagnostics::{FromJson, Missing, Query, ToJson};
+use protocol::reply::Role;
+use serde_json::Value;
+
+use crate::args::Globals;
+use crate::cluster::status;
+use crate::output::report::Report;
+use crate::output::{self, exit};
+use crate::text;
+
+/// The node that a command asks. That node asks the others if a report is about the whole cluster.
+pub(crate) struct Source<'c> {
+    pub(crate) client: &'c mut Client,
+    pub(crate) address: String,
+}
+
+impl<'c> Source<'c> {
+    /// Chooses the only endpoint, or else the node with the newest state. Among equals it prefers a follower, which has less work.
+    pub(crate) fn choose(client: &'c mut Client, globals: &Globals) -> Result<Source<'c>, Report> {
+        if let [only] = globals.given_endpoints().as_slice() {
+            return Ok(Source { client, address: only.clone() });
+        }
+        let nodes = status::ask_all(client, "status")?;
+        let answers = nodes.iter().filter_map(|node| Some((node.status.as_ref().ok()?, &node.address)));
+        let best = answers.max_by_key(|(status, _)| (status.applied_index, status.role != Role::Leader));
+        Ok(Source { client, address: best.expect("some node has answered").1.clone() })
+    }
+
+    pub(crate) fn ask<T: FromJson>(&mut self, query: &Query) -> Result<T, Report> {
+        let json = self.client.diagnostics(&self.address, &query.to_string()).map_err(|error| self.refused(&error))?;
+        let unreadable = |error| format!("the report of the node at {} cannot be read: {error}", self.address);
+        T::from_json(&json).map_err(|error| {
+            Report::new("UNSUPPORTED", exit::OTHER, unreadable(error), "use the same version as the node")
+        })
+    }
+
+    fn refused(&self, error: &Error) -> Report {
+        if error.reason != Reason::Unsupported {
+            return Report::of(error, "report");
+        }
+        let what = format!("the node at {} has an older version, which does not have this report", self.address);
+        Report::new("UNSUPPORTED", exit::OTHER, what, "upgrade that node, or name another with --endpoints")
+    }
+}
+
+/// Converts a report to the output of `-o json`.
+pub(crate) fn as_json(report: &impl ToJson) -> Value {
+    let mut object: Value = report.to_json().parse().expect("it was just written as JSON");
+    object["ok"] = true.into();
+    object
+}
+
+pub(crate) fn describe(Missing { node, why }: &Missing) -> String {
+    format!("node {node} is left out: {}", text::printable(why))
+}
+
+pub(crate) fn note_missing(globals: &Globals, missing: &[Missing]) {
+    missing.iter().for_each(|missing| output::note(globals, &describe(missing)));
+}
+
+/// Formats a size with one decimal, in the largest unit that it reaches.
+pub fn bytes(bytes: u64) -> String {
+    let units = ["KiB", "MiB", "GiB", "TiB"].into_iter().zip(1..).map(|(unit, power)| (unit, 1_u64 << (10 * power)));
+    let unit = units.take_while(|(_, size)| bytes >= *size).last();
+    unit.map_or_else(|| format!("{bytes} B"), |(unit, size)| format!("{:.1} {unit}", bytes as f64 / size as f64))
+}
+
+pub(crate) fn micros(us: u64) -> String {
+    match us {
+        0..1_000 => format!("{us} us"),
+        1_000..1_000_000 => format!("{:.1} ms", us as f64 / 1e3),
+        _ => format!("{:.1} s", us as f64 / 1e6),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_and_times_get_units() {
+        assert_eq!([0, 1_023, 1_536, 5 << 30].map(bytes), ["0 B", "1023 B", "1.5 KiB", "5.0 GiB"]);
+        assert_eq!([999, 1_250, 2_000_000].map(micros), ["999 us", "1.2 ms", "2.0 s"]);
+    }
+}

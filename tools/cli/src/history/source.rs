@@ -1,0 +1,143 @@
+//! The place that `get` and `history` read from, so that they show a cluster and a backup in the same way.
+
+use client::{Client, Difference, Entry, Index, KeyExpiry, Reason, RevisionSummary, Span, Stamp, Version};
+use notation::Point;
+
+use crate::args::Globals;
+use crate::backup::{BackupReader, KeyDifference};
+use crate::history::point;
+use crate::output::report::Report;
+use crate::{output, text};
+
+pub(crate) enum Source<'a> {
+    Cluster(&'a mut Client),
+    Backup(&'a mut dyn BackupReader),
+}
+
+/// Items that are read as they are needed. An error is the last item.
+pub(crate) type Items<'a, T> = Box<dyn Iterator<Item = Result<T, Report>> + 'a>;
+
+impl Source<'_> {
+    /// Returns the revision that a point stands for. For a time, a note says which one that is.
+    pub(crate) fn resolve(&mut self, globals: &Globals, point: &Point) -> Result<Index, Report> {
+        match (self, point) {
+            (Source::Cluster(client), _) => point::resolve(client, globals, point),
+            (Source::Backup(_), Point::Revision(revision)) => Ok(*revision),
+            (Source::Backup(reader), Point::Time { seconds, .. }) => {
+                let dated = reader.date(*seconds)?;
+                output::note(globals, &dated.to_string());
+                Ok(dated.revision)
+            }
+        }
+    }
+
+    /// The first and the last revision of the history.
+    pub(crate) fn extent(&mut self) -> Result<(Index, Index), Report> {
+        match self {
+            Source::Cluster(client) => {
+                client.history().map(|status| (status.compacted, status.revision)).map_err(failed)
+            }
+            Source::Backup(reader) => Ok(reader.extent()),
+        }
+    }
+
+    pub(crate) fn get(&mut self, key: &[u8], at: Option<Index>) -> Result<Option<Entry>, Report> {
+        let entry = match (self, at) {
+            (Source::Backup(reader), _) => return Ok(find(&mut **reader, key, at)?.map(|(entry, _)| entry)),
+            (Source::Cluster(client), Some(revision)) if !key.is_empty() => client.get_at(key, revision),
+            (Source::Cluster(client), _) => client.get(key),
+        };
+        entry.map_err(|error| Report::of(&error, &text::name(key)))
+    }
+
+    pub(crate) fn expiry(&mut self, key: &[u8], at: Option<Index>) -> Result<Option<KeyExpiry>, Report> {
+        match self {
+            Source::Backup(reader) => Ok(find(&mut **reader, key, at)?.map(|(_, expiry)| expiry)),
+            // The key's current expiry says nothing about a past version.
+            Source::Cluster(_) if at.is_some() => Ok(None),
+            Source::Cluster(client) => match client.expiry_of(key) {
+                // The node's version does not support key expiry.
+                Err(error) if error.reason == Reason::UnknownKind => Ok(None),
+                expiry => expiry.map_err(|error| Report::of(&error, &text::name(key))),
+            },
+        }
+    }
+
+    /// Lists the revisions of a span, newest first.
+    pub(crate) fn revisions<'s>(&'s mut self, span: Span<'s>) -> Items<'s, RevisionSummary> {
+        match self {
+            Source::Cluster(client) => Box::new(client.revisions(span).map(|summary| summary.map_err(failed))),
+            Source::Backup(reader) => paged(span.up_to, move |up_to| {
+                let page = reader.revisions(Span { up_to, ..span })?;
+                Ok((page.revisions, page.resume))
+            }),
+        }
+    }
+
+    /// Lists the versions of a key, newest first.
+    pub(crate) fn versions<'s>(&'s mut self, key: &'s [u8]) -> Items<'s, (Version, Stamp)> {
+        match self {
+            Source::Cluster(client) => {
+                let mut versions = client.versions(key).with_stamps();
+                Box::new(std::iter::from_fn(move || {
+                    let version = versions.next()?.map_err(|error| Report::of(&error, &text::name(key)));
+                    Some(version.map(|version| (version, versions.last_stamp().clone())))
+                }))
+            }
+            Source::Backup(reader) => paged(Index(0), move |newest| {
+                let page = reader.versions(&[(key, newest)], true)?.remove(0);
+                Ok((page.versions, page.resume))
+            }),
+        }
+    }
+
+    pub(crate) fn differences<'s>(&'s mut self, span: Span<'s>) -> Items<'s, KeyDifference> {
+        let own = |Difference { key, before, after, latest, .. }| KeyDifference { key, before, after, latest };
+        match self {
+            Source::Cluster(client) => {
+                Box::new(client.differences(span).map(move |each| each.map(own).map_err(failed)))
+            }
+            Source::Backup(reader) => paged(Index(0), move |_| Ok((reader.differences(&[span])?.remove(0), Index(0)))),
+        }
+    }
+}
+
+/// Joins pages. `read` returns the items at a start, and the next start or 0.
+pub(crate) fn paged<'a, T: 'a>(
+    start: Index,
+    mut read: impl FnMut(Index) -> Result<(Vec<T>, Index), Report> + 'a,
+) -> Items<'a, T> {
+    let mut next = Some(start);
+    let mut page = Vec::new().into_iter();
+    Box::new(std::iter::from_fn(move || loop {
+        if let Some(item) = page.next() {
+            return Some(Ok(item));
+        }
+        match read(next.take()?) {
+            Ok((items, resume)) => {
+                page = items.into_iter();
+                next = Some(resume).filter(|resume| *resume > Index(0));
+            }
+            Err(report) => return Some(Err(report)),
+        }
+    }))
+}
+
+/// Reads a key of a backup at a revision, or at the end.
+pub(crate) fn find(
+    reader: &mut dyn BackupReader,
+    key: &[u8],
+    at: Option<Index>,
+) -> Result<Option<(Entry, KeyExpiry)>, Report> {
+    let at = at.unwrap_or(reader.extent().1);
+    let mut found = None;
+    reader.keys(at, key, &[key, &[0]].concat(), &mut |_, entry, expiry| {
+        found = Some((entry, expiry));
+        false
+    })?;
+    Ok(found)
+}
+
+fn failed(error: client::Error) -> Report {
+    Report::of(&error, "history")
+}

@@ -1,0 +1,90 @@
+//! Writes to standard output. A closed pipe is not an error: the process exits quietly.
+
+pub(crate) mod data;
+pub(crate) mod exit;
+pub(crate) mod progress;
+pub(crate) mod report;
+pub(crate) mod screen;
+pub(crate) mod table;
+
+use std::ffi::OsStr;
+use std::io::{self, ErrorKind, IsTerminal, Write};
+use std::process::ExitCode;
+
+use protocol::reply::Effect;
+use serde_json::Value;
+
+use crate::args::{Globals, Output};
+use crate::output::report::Report;
+
+/// Whether a standard stream is a terminal that understands control sequences.
+pub(crate) fn is_screen(stream: &impl IsTerminal) -> bool {
+    let term = std::env::var_os("TERM");
+    stream.is_terminal() && term.is_some_and(|term| !term.is_empty() && term != OsStr::new("dumb"))
+}
+
+/// Whether to write in colour. `NO_COLOR` counts if it is not empty (no-color.org).
+pub(crate) fn is_coloured() -> bool {
+    is_screen(&io::stdout()) && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
+}
+
+/// Converts a write error into a report. On a broken pipe, exits the process with code 0.
+pub(crate) fn check<T>(written: io::Result<T>) -> Result<T, Report> {
+    or_report(written, |error| Report::local(format!("standard output cannot be written: {error}"), Effect::None))
+}
+
+/// Prints an informational note to standard error.
+pub fn note(globals: &Globals, text: &str) {
+    let line = match globals.output {
+        Output::Text => format!("note: {text}"),
+        Output::Json => serde_json::json!({ "note": text }).to_string(),
+    };
+    let _ = write_line(&mut io::stderr(), &line);
+}
+
+pub(crate) fn line(text: &str) -> Result<(), Report> {
+    check(try_line(text))
+}
+
+/// Prints the result of an applied write. If printing fails, the error still states that the write was applied, so that the user
+/// does not repeat it.
+pub(crate) fn applied(text: &str) -> Result<(), Report> {
+    or_report(try_line(text), |error| Report::result_not_printed(text, error))
+}
+
+/// Ends a command whose write was applied: prints `text`, or `object` with `-o json`, and returns the exit code.
+pub(crate) fn done(globals: &Globals, text: &str, object: &Value) -> Result<ExitCode, Report> {
+    match globals.output {
+        Output::Text => applied(text)?,
+        Output::Json => applied(&object.to_string())?,
+    }
+    Ok(ExitCode::from(crate::output::exit::DONE))
+}
+
+/// Ends a command that changed nothing: prints `text`, or `object` with `-o json`, and returns the exit code.
+pub(crate) fn show(globals: &Globals, text: &str, object: &Value) -> Result<ExitCode, Report> {
+    match globals.output {
+        Output::Text => line(text)?,
+        Output::Json => line(&object.to_string())?,
+    }
+    Ok(ExitCode::from(crate::output::exit::DONE))
+}
+
+/// Writes one line and returns any I/O error to the caller.
+pub(crate) fn try_line(text: &str) -> io::Result<()> {
+    let mut out = io::stdout().lock();
+    write_line(&mut out, text).and_then(|()| out.flush())
+}
+
+/// Writes a line of JSON or of text. Users' text is escaped where a line of text is made, but JSON may still have
+/// direction marks.
+pub(crate) fn write_line(out: &mut impl Write, line: &str) -> io::Result<()> {
+    writeln!(out, "{}", notation::printable_json(line))
+}
+
+fn or_report<T>(written: io::Result<T>, report: impl FnOnce(&io::Error) -> Report) -> Result<T, Report> {
+    match written {
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => std::process::exit(0),
+        written => written.map_err(|error| report(&error)),
+    }
+}

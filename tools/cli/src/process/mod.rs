@@ -1,0 +1,4 @@
+//! Child processes and signals.
+
+pub(crate) mod child;
+pub(crate) mod signals;

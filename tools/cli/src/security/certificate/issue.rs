@@ -1,0 +1,144 @@
+//! Generates certificates. All new keys are P-256.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use protocol::reply::Effect;
+use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
+
+use crate::output::report::Report;
+
+/// A new certificate and its key, in PEM.
+pub(crate) struct Issued {
+    pub(super) certificate: String,
+    pub(super) key: String,
+    /// The expiry date, in UTC.
+    pub(super) expires: String,
+}
+
+/// The kind of subject that a certificate is issued for.
+#[derive(Clone, Copy)]
+pub(crate) enum Holder<'a> {
+    /// A user. The certificate has no subject alternative names, so it cannot pass as a node's certificate, whatever the user is called.
+    User,
+    /// A node, with its host names and the cluster name.
+    Node(&'a [String]),
+}
+
+/// A CA with its signing key.
+pub(crate) struct Ca {
+    issuer: Issuer<'static, KeyPair>,
+    /// The CA's expiry time, since the Unix epoch.
+    not_after_epoch: Duration,
+}
+
+const DAY: Duration = Duration::from_secs(86_400);
+/// Certificates are backdated by this much, for machines whose clocks are slow.
+const BACKDATED: Duration = Duration::from_secs(3600);
+
+/// Creates a CA that cannot sign intermediate CAs.
+pub(crate) fn ca(days: u32) -> Result<Issued, Report> {
+    let key = KeyPair::generate().map_err(failed)?;
+    // During a rotation two CAs are trusted at once, so each needs a distinct name.
+    let mark: String = key.public_key_raw().iter().rev().take(4).map(|byte| format!("{byte:02x}")).collect();
+    let mut params = params(&format!("raftkv authority {mark}"), &[], now() + DAY * days)?;
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    let certificate = params.self_signed(&key).map_err(failed)?.pem();
+    Ok(Issued { certificate, key: key.serialize_pem(), expires: params.not_after.date().to_string() })
+}
+
+impl Ca {
+    /// Parses a CA from PEM. If there are several certificates, the one that matches the key is used.
+    pub(super) fn parse(certificates: &[u8], key: &[u8]) -> Result<Self, &'static str> {
+        let key = KeyPair::from_pem(&String::from_utf8_lossy(key))
+            .map_err(|_| "ca.key is not an unencrypted PKCS #8 key in PEM; convert it with `openssl pkey`")?;
+        for pem in x509_parser::pem::Pem::iter_from_buffer(certificates) {
+            let damaged = "ca.crt is damaged";
+            let pem = pem.map_err(|_| damaged)?;
+            let certificate = pem.parse_x509().map_err(|_| damaged)?;
+            if *certificate.public_key().subject_public_key.data != *key.public_key_raw() {
+                continue;
+            }
+            let not_after_epoch =
+                Duration::from_secs(certificate.validity().not_after.timestamp().try_into().unwrap_or(0));
+            if !certificate.is_ca() {
+                return Err("ca.crt is not a CA certificate");
+            }
+            if not_after_epoch <= now() {
+                return Err("ca.crt has expired");
+            }
+            let issuer = Issuer::from_ca_cert_der(&pem.contents.as_slice().into(), key).map_err(|_| damaged)?;
+            return Ok(Self { issuer, not_after_epoch });
+        }
+        Err("ca.key does not match any certificate in ca.crt")
+    }
+
+    /// Issues a certificate with the common name `name`. The certificate expires no later than the CA.
+    pub(crate) fn issue(&self, name: &str, holder: Holder<'_>, days: u32) -> Result<Issued, Report> {
+        let (names, usages) = match holder {
+            Holder::User => (&[][..], vec![ClientAuth]),
+            Holder::Node(names) => (names, vec![ServerAuth, ClientAuth]),
+        };
+        let mut params = params(name, names, self.not_after_epoch.min(now() + DAY * days))?;
+        params.is_ca = IsCa::ExplicitNoCa;
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.extended_key_usages = usages;
+        params.use_authority_key_identifier_extension = true;
+        let key = KeyPair::generate().map_err(failed)?;
+        let certificate = params.signed_by(&key, &self.issuer).map_err(failed)?.pem();
+        Ok(Issued { certificate, key: key.serialize_pem(), expires: params.not_after.date().to_string() })
+    }
+}
+
+fn params(common_name: &str, names: &[String], not_after_epoch: Duration) -> Result<CertificateParams, Report> {
+    let mut params = CertificateParams::new(names).map_err(failed)?;
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::CommonName, common_name);
+    let epoch = rcgen::date_time_ymd(1970, 1, 1);
+    (params.not_before, params.not_after) = (epoch + now().saturating_sub(BACKDATED), epoch + not_after_epoch);
+    Ok(params)
+}
+
+fn now() -> Duration {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+}
+
+fn failed(error: rcgen::Error) -> Report {
+    Report::local(format!("the certificate cannot be created: {error}"), Effect::None)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn signer(certificate: &Issued, key: &Issued) -> Result<Ca, &'static str> {
+        Ca::parse(certificate.certificate.as_bytes(), key.key.as_bytes())
+    }
+
+    #[test]
+    fn a_user_with_the_cluster_s_name_is_no_node() {
+        let root = ca(30).expect("made");
+        let powers = |holder| {
+            let issued = signer(&root, &root).expect("it signs").issue("raftkv", holder, 365).expect("issued");
+            assert_eq!(issued.expires, root.expires, "it expires with its CA");
+            let (_, pem) = x509_parser::pem::parse_x509_pem(issued.certificate.as_bytes()).expect("PEM");
+            let parsed = pem.parse_x509().expect("a certificate");
+            assert_eq!((parsed.subject().to_string().as_str(), parsed.is_ca()), ("CN=raftkv", false));
+            let usage = parsed.extended_key_usage().expect("once").expect("there").value;
+            (usage.client_auth, usage.server_auth, parsed.subject_alternative_name().expect("once").is_some())
+        };
+        let names = ["raftkv".to_owned()];
+        assert_eq!((powers(Holder::User), powers(Holder::Node(&names))), ((true, false, false), (true, true, true)));
+    }
+
+    #[test]
+    fn only_a_valid_ca_with_its_own_key_signs() {
+        let [root, other, expired] = [30, 30, 0].map(|days| ca(days).expect("made"));
+        let user = signer(&root, &root).expect("it signs").issue("app1", Holder::User, 1).expect("issued");
+        assert_eq!(signer(&root, &other).err(), Some("ca.key does not match any certificate in ca.crt"));
+        assert_eq!(signer(&expired, &expired).err(), Some("ca.crt has expired"));
+        assert_eq!(signer(&user, &user).err(), Some("ca.crt is not a CA certificate"));
+        assert!(Ca::parse((other.certificate + &root.certificate).as_bytes(), root.key.as_bytes()).is_ok());
+    }
+}

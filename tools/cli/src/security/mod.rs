@@ -1,0 +1,5 @@
+//! The commands that manage users, roles and certificates.
+
+pub(crate) mod certificate;
+pub(crate) mod role;
+pub(crate) mod user;

@@ -1,0 +1,270 @@
+//! Tests that the same records are read from every supported format and encoding.
+
+use std::io::Write as _;
+
+use flate2::write::GzEncoder;
+use flate2::Compression;
+
+use super::*;
+use crate::text::json;
+
+type Pairs = Vec<(u64, String, Vec<u8>)>;
+
+fn pairs(input: &[u8]) -> Result<Pairs, Fault> {
+    let mut pairs = Vec::new();
+    let mut take = |fields: Fields| {
+        let Pair { line, key, value, .. } = Pair::of(&fields)?;
+        pairs.push((line, text::show(&key), value));
+        Ok(())
+    };
+    each(input, Form::ObjectsOrRows, &mut take).map(|()| pairs)
+}
+
+fn two(lines: [u64; 2]) -> Result<Pairs, Fault> {
+    Ok(vec![(lines[0], "a".to_owned(), b"1".to_vec()), (lines[1], "b".to_owned(), "\u{20ac}\u{1f600}".into())])
+}
+
+fn wrong(input: impl AsRef<[u8]>) -> String {
+    pairs(input.as_ref()).expect_err("it is wrong").to_string()
+}
+
+const LINES: &str = "{\"key\":\"a\",\"value\":\"1\"}\n{\"key\":\"b\",\"value\":\"\u{20ac}\u{1f600}\"}\n";
+
+fn utf16(text: &str, unit: fn(u16) -> [u8; 2]) -> Vec<u8> {
+    text.encode_utf16().flat_map(unit).collect()
+}
+
+#[test]
+fn encodings_and_line_ends_change_nothing() {
+    let marked = format!("\u{feff}{LINES}");
+    for (name, input) in [
+        ("plain", LINES.into()),
+        ("byte-order mark", marked.clone().into_bytes()),
+        ("UTF-16LE", utf16(&marked, u16::to_le_bytes)),
+        ("UTF-16BE", utf16(&marked, u16::to_be_bytes)),
+        ("UTF-16LE without a mark", utf16(LINES, u16::to_le_bytes)),
+        ("UTF-16BE without a mark", utf16(LINES, u16::to_be_bytes)),
+        ("CR LF", LINES.replace('\n', "\r\n").into_bytes()),
+        ("CR alone", LINES.replace('\n', "\r").into_bytes()),
+        ("no last line end", LINES.trim_end().into()),
+        ("trailing blanks", LINES.replace('\n', " \t\n").into_bytes()),
+        ("padded with zeros", format!("{LINES}{}", "\0".repeat(5000)).into_bytes()),
+        ("commas", LINES.replace("}\n", "},\n").into_bytes()),
+        ("record separators (RFC 7464)", LINES.replace('{', "\x1e{").into_bytes()),
+    ] {
+        assert_eq!(pairs(&input), two([1, 2]), "{name}");
+    }
+    let padded = format!("{}{LINES}", "\0".repeat(9 << 20));
+    assert_eq!(pairs(padded.as_bytes()), two([1, 2]));
+    let blank_lines = LINES.replace('\n', "\r\n\r\n  \r\n");
+    assert_eq!(pairs(blank_lines.as_bytes()), two([1, 4]));
+    assert_eq!(pairs(b""), Ok(Vec::new()));
+}
+
+#[test]
+fn files_that_were_put_together_have_marks_in_the_middle() {
+    let (first, second) = LINES.split_at(LINES.find('\n').expect("a line") + 1);
+    assert_eq!(pairs(format!("\u{feff}{first}\u{feff}{second}").as_bytes()), two([1, 2]));
+}
+
+#[test]
+fn input_may_come_byte_by_byte() {
+    struct Slow<'a>(&'a [u8]);
+    impl Read for Slow<'_> {
+        fn read(&mut self, out: &mut [u8]) -> std::io::Result<usize> {
+            let one = self.0.len().min(1).min(out.len());
+            out[..one].copy_from_slice(&self.0[..one]);
+            self.0 = &self.0[one..];
+            Ok(one)
+        }
+    }
+    for input in [LINES.into(), utf16(LINES, u16::to_le_bytes)] {
+        let mut count = 0;
+        let mut take = |_| {
+            count += 1;
+            Ok(())
+        };
+        assert_eq!(each(Slow(&input), Form::Objects, &mut take), Ok(()));
+        assert_eq!(count, 2);
+    }
+}
+
+#[test]
+fn gzip_is_read_and_other_compression_is_named() {
+    let packed = |text: &[u8]| {
+        let mut packed = GzEncoder::new(Vec::new(), Compression::default());
+        packed.write_all(text).expect("into memory");
+        packed.finish().expect("into memory")
+    };
+    let whole = packed(LINES.as_bytes());
+    assert_eq!(pairs(&whole), two([1, 2]));
+    let (first, second) = LINES.split_at(LINES.find('\n').expect("a line") + 1);
+    assert_eq!(pairs(&[packed(first.as_bytes()), packed(second.as_bytes())].concat()), two([1, 2]));
+    assert!(pairs(&whole[..whole.len() - 12]).is_err(), "half a file is not the whole");
+    for (head, word) in [
+        (&b"\x28\xb5\x2f\xfd...."[..], "zstd -dc"),
+        (b"\xfd7zXZ\0..", "xz -dc"),
+        (b"BZh9....", "bzip2 -dc"),
+        (b"PK\x03\x04....", "ZIP archive"),
+        (b"\xff\xfe\0\0{\0\0\0", "UTF-32"),
+        (b"RKVSNAP\n\x01\0\0\0", "`raftkv snapshot --help`"),
+    ] {
+        assert!(wrong(head).contains(word), "{}", wrong(head));
+    }
+}
+
+#[test]
+fn lists_and_objects_over_several_lines_are_json_too() {
+    let objects: Vec<&str> = LINES.lines().collect();
+    let list = objects.join(",");
+    assert_eq!(pairs(format!("[{list}]").as_bytes()), two([1, 1]));
+    assert_eq!(pairs(format!("[\n  {}\n]\n", objects.join(",\n  ")).as_bytes()), two([2, 3]));
+    let pretty = LINES.replace('{', "{\n  ").replace(',', ",\n  ").replace('}', "\n}");
+    assert_eq!(pairs(pretty.as_bytes()), two([1, 5]));
+    assert!(wrong(format!("\n[{list}")).starts_with("line 2: the list that begins here is not closed"));
+}
+
+#[test]
+fn a_fault_has_one_line_number_and_it_is_the_right_one() {
+    let first = "{\"key\":\"a\",\"value\":\"1\"}";
+    for (third, words) in [
+        ("{\"key\":\"a\",\"value\":\"1\",}", "line 3: not JSON: trailing comma"),
+        ("{\"key\":\"a\",\"value\":\"1\"", "line 3: not JSON: expected `,` or `}`"),
+        ("{\"key\":\"a\",\"value\":\"1", "line 3: not JSON: control character"),
+        ("{'key':'a','value':'1'}", "line 3: not JSON: key must be a string, but found '; JSON strings use \""),
+        ("{“key”:“a”}", "line 3: not JSON: key must be a string, but found U+201C, which only looks like"),
+        ("{\"key\":\"a\",\u{a0}\"value\":\"1\"}", "line 3: not JSON: key must be a string, but found U+00A0"),
+        ("{\"key\":\"a\"}", "line 3: no \"value\""),
+        ("{\"value\":\"a\"}", "line 3: no \"key\""),
+        ("{\"key\":1,\"value\":\"a\"}", "line 3: \"key\": 1 is neither"),
+        ("{\"key\":\"\",\"value\":\"a\"}", "line 3: the key is empty"),
+        ("{\"key\":\"a\",\"value\":{\"b64\":\"?\"}}", "line 3: \"value\": `?` is not base64"),
+        ("{\"key\":\"a\",\"value\":\"1\",\"ttl\":60}", "line 3: unknown field \"ttl\""),
+        ("{\"key\":\"a\",\"value\":\"1\",\"version\":60}", "line 3: unknown field \"version\""),
+        ("{\"key\":\"a\",\"key\":\"b\",\"value\":\"1\"}", "line 3: the field \"key\" appears twice"),
+        ("{\"op\":\"put\",\"key\":\"a\",\"value\":\"1\"}", "`raftkv batch`"),
+        ("key,value", "line 3: expected a JSON object, {..}, but found `key,value`"),
+        ("\"a\"", "line 3: expected a JSON object"),
+        ("a\t\"say \"\"hi\"\"\"", "line 3: the row is a heading, has a quoted cell"),
+        ("\"a\"\t\"b\"", "line 3: the row is a heading, has a quoted cell"),
+        ("a\tb\t", "line 3: the row is a heading, has a quoted cell"),
+    ] {
+        for end in ["\n", "\r\n", "\r"] {
+            let input = [first, first, third, first, ""].join(end);
+            let words_now = wrong(&input);
+            assert!(words_now.contains(words) && words_now.starts_with("line 3: "), "{third}: {words_now}");
+            assert!(!words_now.contains("column"), "{words_now}");
+        }
+    }
+    let pretty = "{\n\"key\": \"a\",\n\"value\": nothing\n}";
+    assert!(wrong(pretty).starts_with("line 3: not JSON"), "{}", wrong(pretty));
+    assert!(wrong(&first[..first.len() - 1]).starts_with("line 1: the object is not closed"));
+}
+
+#[test]
+fn a_table_with_titles_is_not_taken_for_a_scan() {
+    assert_eq!(pairs(b"a\t1\nb\t2\n").map(|pairs| pairs.len()), Ok(2));
+    for (table, words) in [
+        ("Key\tValue\na\t1\n", "line 1: the row is a heading"),
+        ("a\t$'b\\n' \n", "line 1: the row is a heading"),
+        ("report\t\na\t1\n", "line 2: the key `a` is out of order after `report`"),
+        ("a\t1\na\t2\n", "line 2: the key `a` is out of order after `a`"),
+    ] {
+        assert!(wrong(table).starts_with(words), "{}", wrong(table));
+    }
+}
+
+#[test]
+fn an_older_encoding_is_named_with_its_line() {
+    let words = wrong(b"{\"key\":\"a\",\"value\":\"1\"}\n{\"key\":\"b\",\"value\":\"Caf\xe9\"}\n");
+    assert!(words.starts_with("line 2: the byte e9 is not UTF-8") && words.contains("iconv"), "{words}");
+    assert!(wrong(b"a\t1\r\n\xe9\t2\r\n").starts_with("line 2: the byte e9"), "{}", wrong(b"a\t1\r\n\xe9\t2\r\n"));
+}
+
+#[test]
+fn what_is_long_is_not_repeated_whole() {
+    let long = "x".repeat(300_000);
+    let rows = format!("\"{}\",", "0".repeat(100)).repeat(3000);
+    for input in [
+        format!("{{\"key\":\"doc\",\"value\":{{\"rows\":[{rows}\"\"]}}}}"),
+        format!("{{\"{long}\":1}}"),
+        format!("{{\"key\":\"a\",\"value\":{{\"b64\":\"?{long}\"}}}}"),
+        format!("{{\"kvs\":\"{long}\"}}"),
+        long,
+    ] {
+        assert!(wrong(&input).len() < 1000, "{}", wrong(&input).len());
+    }
+    let endless = format!("{{\"key\":\"{}\"}}", "x".repeat(11 << 20));
+    assert!(wrong(&endless).contains("longer than any key"), "{}", wrong(&endless));
+}
+
+#[test]
+fn consul_s_export_is_converted_or_its_field_refused() {
+    let cafe = Ok(vec![(2, "config/name".to_owned(), "Caf\u{e9}".into())]);
+    assert_eq!(pairs(b"[\n\t{\"key\": \"config/name\", \"flags\": 0, \"value\": \"Q2Fmw6k=\"}\n]"), cafe);
+    let http = br#"[
+{"LockIndex":0,"Key":"config/name","Flags":0,"Value":"Q2Fmw6k=","CreateIndex":1,"ModifyIndex":1}]"#;
+    assert_eq!(pairs(http), cafe);
+    assert_eq!(pairs(br#"{"Key":"dir/","Flags":0,"Value":null}"#), Ok(vec![(1, "dir/".to_owned(), Vec::new())]));
+    for (input, word) in [
+        (r#"{"key":"a","flags":42,"value":"MQ=="}"#, "\"flags\" is 42"),
+        (r#"{"key":"a","flags":0,"value":"no base64"}"#, "\"value\""),
+        (r#"{"key":"a","flags":0,"value":"MQ==","namespace":"x"}"#, "\"namespace\""),
+    ] {
+        assert!(wrong(input).contains(word), "{}", wrong(input));
+    }
+}
+
+#[test]
+fn etcdctl_s_json_is_converted_or_its_field_refused() {
+    let object = |kvs: &str| format!("{{\"header\":{{\"cluster_id\":1484,\"revision\":15}},{kvs}\"count\":2}}\n");
+    let kvs = r#""kvs":[{"key":"YQ==","create_revision":2,"mod_revision":2,"version":1,"value":"MQ=="},
+        {"key":"Yg==","create_revision":3,"mod_revision":4,"version":2,"value":"4oKs8J+YgA=="}],"#;
+    assert_eq!(pairs(object(kvs).as_bytes()), two([1, 2]));
+    assert_eq!(pairs(object("").as_bytes()), Ok(Vec::new()));
+    assert_eq!(
+        pairs(br#"{"key":"YQ==","create_revision":2,"mod_revision":2,"version":1,"value":"MQ=="}"#),
+        two([1, 1]).map(|two| two[..1].to_vec())
+    );
+    for (kvs, word) in [
+        (r#""kvs":[{"key":"YQ==","mod_revision":2,"value":"MQ==","lease":7}],"#, "\"lease\""),
+        (r#""kvs":[{"key":"YQ==","mod_revision":2}],"#, "no \"value\" of the key `a`"),
+        (r#""kvs":[{"key":"YQ==","mod_revision":2,"value":"MQ=="}],"watch":1,"#, "\"watch\""),
+    ] {
+        assert!(wrong(object(kvs)).contains(word), "{}", wrong(object(kvs)));
+    }
+}
+
+#[test]
+fn what_raftkv_prints_can_be_imported() {
+    let table: [(&[u8], &[u8]); 8] = [
+        (b"key", b"value"),
+        (b"\"a\"", b"\"b\""),
+        (b"a", b"\"say \"\"hi\"\"\""),
+        (b"app.toml", b"port = 80\n\tname = 'x'\r\n"),
+        (b" -5\t", b""),
+        (b"-x", b"- item"),
+        (&[0, 255], &[1, 2, 3]),
+        (b"{\"a\":1}", b"{\"key\":\"a\",\"value\":\"\"}"),
+    ];
+    for (key, value) in table {
+        let expected = Ok(vec![(1, text::show(key), value.to_vec())]);
+        let export = json::record(key, value, (None, None));
+        assert_eq!(pairs(export.as_bytes()), expected);
+        let mut object: serde_json::Value = serde_json::from_str(&export).expect("JSON");
+        for (name, field) in [("revision", 7), ("create_revision", 5), ("version", 2)] {
+            object[name] = field.into();
+        }
+        assert_eq!(pairs(object.to_string().as_bytes()), expected, "scan -o json");
+        object["ok"] = true.into();
+        assert_eq!(pairs(object.to_string().as_bytes()), expected, "get -o json");
+        assert_eq!(pairs(show_row(key, value).as_bytes()), expected, "scan");
+    }
+}
+
+#[test]
+fn an_object_of_many_fields_and_a_cut_off_export_of_etcd_are_refused() {
+    let fields: Vec<String> = (0..65).map(|number| format!("\"k{number}\":1")).collect();
+    assert!(wrong(format!("{{{}}}", fields.join(","))).contains("more than 64 fields"));
+    assert!(wrong(r#"{"header":{},"kvs":[],"more":true,"count":5000}"#).contains("cut off"));
+}
