@@ -225,7 +225,7 @@ impl Keeper {
             self.stage = Stage::Sealed { base, file, is_retry: true };
             return Err(error);
         }
-        let size = cli::size(base.stored_bytes);
+        let size = terminal::size(base.stored_bytes);
         (self.archiver.notes)(&format!("stored a base of {size} at revision {}", base.from.index));
         self.attempts = 0;
         self.adopt(base, cost, 0);

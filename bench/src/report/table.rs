@@ -1,5 +1,7 @@
 //! Tables of figures, as text of at most [`WIDTH`] columns or as HTML.
 
+use std::iter::once;
+
 use super::html::{escaped, grouped};
 use super::{Figure, Series, WIDTH};
 
@@ -8,9 +10,6 @@ pub(crate) struct Table {
     heads: Vec<String>,
     rows: Vec<(String, Vec<Figure>)>,
 }
-
-/// The indentation of a text table, and the least distance between its columns.
-const GAP: usize = 2;
 
 impl Table {
     pub(crate) fn new(heads: &[&str]) -> Table {
@@ -61,28 +60,12 @@ impl Table {
 
     /// Formats the table. Columns that do not fit continue below, with the labels repeated.
     pub(crate) fn text(&self) -> String {
-        let mut lines = vec![("", self.heads.clone())];
+        let mut rows = vec![Vec::from_iter(once(String::new()).chain(self.heads.clone()))];
         for (label, figures) in &self.rows {
-            lines.push((label, figures.iter().map(Figure::to_string).collect()));
+            rows.push(once(label.clone()).chain(figures.iter().map(Figure::to_string)).collect());
         }
-        lines.retain(|(_, cells)| cells.iter().any(|cell| !cell.is_empty()));
-        let label_width = lines.iter().map(|(label, _)| label.chars().count()).max().unwrap_or(0);
-        let labels: Vec<String> = lines.iter().map(|(label, _)| format!("{:GAP$}{label:label_width$}", "")).collect();
-        let mut blocks: Vec<Vec<String>> = Vec::new();
-        let mut used = WIDTH;
-        for column in 0..self.heads.len() {
-            let width = GAP + lines.iter().map(|(_, cells)| cells[column].chars().count()).max().unwrap_or(0);
-            if used + width > WIDTH {
-                blocks.push(labels.clone());
-                used = GAP + label_width;
-            }
-            used += width;
-            let block = blocks.last_mut().expect("the first column has begun a block");
-            for (line, (_, cells)) in block.iter_mut().zip(&lines) {
-                *line += &format!("{:>width$}", cells[column]);
-            }
-        }
-        blocks.iter().flatten().flat_map(|line| [line, "\n"]).collect()
+        rows.retain(|row| row[1..].iter().any(|cell| !cell.is_empty()));
+        terminal::table::folded(&rows, WIDTH)
     }
 
     /// Renders the table, with each range below its median. A wide table scrolls separately from the page.

@@ -52,7 +52,8 @@ fn describe(name: LineName, objects: &[Arc<Object>], strands: &[Strand]) -> (Str
     let bytes = objects.iter().map(|object| object.stored_bytes).fold(0, u64::saturating_add);
     let is_encrypted = objects.iter().all(|object| object.recipients != 0);
     let encryption = if is_encrypted { "encrypted" } else { "not encrypted" };
-    let mut text = vec![format!("line {name}: {}, {encryption}; bases: {bases}, chunks: {chunks}", cli::size(bytes))];
+    let mut text =
+        vec![format!("line {name}: {}, {encryption}; bases: {bases}, chunks: {chunks}", terminal::size(bytes))];
     let spans = spans(strands);
     let gaps = gaps(strands);
     let mut rows =

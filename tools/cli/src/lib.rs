@@ -40,7 +40,6 @@ pub use backup::{ArchiveArgs, BackupReader, KeyDifference, KeyVersions, ReadBack
 use cluster::{log_level, member, status, verify};
 use connection::profile;
 use coordination::{lease, lock};
-pub use diagnosis::reports::bytes as size;
 use diagnosis::{clients, doctor, explain, top, usage};
 use history::source::Source;
 use keys::verbs::Verb;

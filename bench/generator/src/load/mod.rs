@@ -195,7 +195,7 @@ impl Load {
         let completed = AtomicU64::new(0);
         let show_progress = |_, is_done: &AtomicBool| {
             let mut progress = Progress::start(&format!("{} keys", load.keys), Whole::Count(load.keys));
-            while progress.is_shown && !is_done.load(Ordering::Relaxed) {
+            while progress.line.is_visible() && !is_done.load(Ordering::Relaxed) {
                 std::thread::sleep(interrupt::NOTICED_WITHIN);
                 progress.show(completed.load(Ordering::Relaxed));
             }

@@ -10,12 +10,13 @@ use protocol::members::{MemberAction, MemberChange, MemberState, Members, Vote, 
 use protocol::reply::{Effect, Role};
 use protocol::NodeId;
 use serde_json::{json, Value};
+use terminal::table;
+use terminal::ProgressLine;
 
 use crate::args::{Globals, MemberChangeArgs, MemberVerb, Output};
 use crate::cluster::status::{self, Row};
-use crate::output::progress::Progress;
 use crate::output::report::Report;
-use crate::output::{self, exit, table};
+use crate::output::{self, exit};
 use crate::text;
 
 /// The interval for polling a new member's progress.
@@ -325,7 +326,7 @@ fn check_reachable(members: &Members, id: u32, [client, peer]: [&str; 2]) -> Res
 
 /// Shows a new member's progress until it has caught up.
 fn follow(client: &mut Client, member: &Member, is_to_vote: bool) -> Result<(), Report> {
-    let (mut progress, mut last, mut moved) = (Progress::new(None), None, Instant::now());
+    let (mut progress, mut last, mut moved) = (ProgressLine::default(), None, Instant::now());
     while moved.elapsed() < STUCK {
         let cluster = poll(client, false)?;
         let Some(state) = cluster.state(member.id.0).filter(|state| state.member.incarnation == member.incarnation)

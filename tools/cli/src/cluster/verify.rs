@@ -7,11 +7,12 @@ use std::time::{Duration, Instant};
 use client::Client;
 use protocol::reply::NodeStatus;
 use serde_json::{json, Value};
+use terminal::table;
 
 use crate::args::{Globals, Output};
 use crate::cluster::status::{self, Row};
 use crate::output::report::Report;
-use crate::output::{self, exit, table};
+use crate::output::{self, exit};
 
 /// The version of the JSON output. Incremented when a field is removed or changes its meaning, but not when one is added.
 const SCHEMA: u32 = 1;

@@ -9,12 +9,13 @@ use client::{Client, Error, OpenLease, Reason, SessionId};
 use diagnostics::{Lease, LeasePage, Query};
 use notation::Millis;
 use serde_json::json;
+use terminal::table;
 
 use crate::args::{Globals, LeaseVerb, Output};
 use crate::cluster::status;
 use crate::diagnosis::reports::Source;
 use crate::output::report::Report;
-use crate::output::{self, exit, table};
+use crate::output::{self, exit};
 use crate::text;
 
 /// A lease's id as it was typed. Sixteen decimal digits can be an id of either kind.

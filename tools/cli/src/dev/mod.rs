@@ -13,12 +13,13 @@ use std::time::{Duration, Instant};
 use client::Client;
 use protocol::reply::{Effect, Role};
 use serde_json::{json, Value};
+use terminal::table;
 
 use crate::args::{DevArgs, DevVerb, Globals, Output};
 use crate::cluster::status;
 use crate::connection::access::AccessArgs;
 use crate::output::report::Report;
-use crate::output::{self, exit, table};
+use crate::output::{self, exit};
 use crate::process::signals;
 use process::{Outlives, Process};
 use state::{Locked, State};

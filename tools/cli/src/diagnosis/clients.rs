@@ -7,12 +7,13 @@ use clap::{Args, Subcommand};
 use client::Client;
 use diagnostics::{ClientGroup, Clients, Limit, Order, Ordered, Query};
 use notation::{Limits, Notation as _, ParseError, Size};
+use terminal::table;
 
 use crate::args::{examples, Globals};
 use crate::cluster::status;
 use crate::diagnosis::reports::{self, Source};
 use crate::output::report::Report;
-use crate::output::{self, exit, table};
+use crate::output::{self, exit};
 use crate::text;
 
 #[derive(Args, Clone, Debug)]

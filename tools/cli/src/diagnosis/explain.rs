@@ -8,11 +8,12 @@ use protocol::command::Command;
 use protocol::receipt::{MemberTimes, Receipt, Stage};
 use protocol::request::Request;
 use serde_json::{json, Map, Value};
+use terminal::table;
 
 use crate::args::{ExplainVerb, Globals, Output};
 use crate::backup::snapshot;
 use crate::output::report::Report;
-use crate::output::{self, exit, table};
+use crate::output::{self, exit};
 use crate::text::{self, json};
 
 /// Sends a write to the leader (with `--no-redirect`, to the given endpoint) and a read to the first node that answers. Connections

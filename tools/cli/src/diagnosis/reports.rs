@@ -61,13 +61,6 @@ pub(crate) fn note_missing(globals: &Globals, missing: &[Missing]) {
     missing.iter().for_each(|missing| output::note(globals, &describe(missing)));
 }
 
-/// Formats a size with one decimal, in the largest unit that it reaches.
-pub fn bytes(bytes: u64) -> String {
-    let units = ["KiB", "MiB", "GiB", "TiB"].into_iter().zip(1..).map(|(unit, power)| (unit, 1_u64 << (10 * power)));
-    let unit = units.take_while(|(_, size)| bytes >= *size).last();
-    unit.map_or_else(|| format!("{bytes} B"), |(unit, size)| format!("{:.1} {unit}", bytes as f64 / size as f64))
-}
-
 pub(crate) fn micros(us: u64) -> String {
     match us {
         0..1_000 => format!("{us} us"),
@@ -81,8 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_and_times_get_units() {
-        assert_eq!([0, 1_023, 1_536, 5 << 30].map(bytes), ["0 B", "1023 B", "1.5 KiB", "5.0 GiB"]);
+    fn times_get_units() {
         assert_eq!([999, 1_250, 2_000_000].map(micros), ["999 us", "1.2 ms", "2.0 s"]);
     }
 }

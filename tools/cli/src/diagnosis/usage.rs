@@ -4,12 +4,14 @@ use std::process::ExitCode;
 
 use client::Client;
 use diagnostics::{Group, Query, Usage};
+use terminal::table;
+use terminal::ProgressLine;
 
 use crate::args::Globals;
-use crate::diagnosis::reports::{self, bytes, Source};
-use crate::output::progress::Progress;
+use crate::diagnosis::reports::{self, Source};
+use crate::output::progress::bar;
 use crate::output::report::Report;
-use crate::output::{self, table};
+use crate::output::{self};
 use crate::text;
 
 #[derive(clap::Args, Clone, Debug)]
@@ -26,10 +28,10 @@ const BAR_WIDTH: usize = 12;
 
 pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &UsageArgs) -> Result<ExitCode, Report> {
     let prefix = text::parse_line(arguments.prefix.as_deref().unwrap_or_default()).map_err(Report::usage)?;
-    let (mut source, mut progress) = (Source::choose(client, globals)?, Progress::new(None));
+    let (mut source, mut progress) = (Source::choose(client, globals)?, ProgressLine::default());
     let mut counted = source.ask::<Usage>(&Query::Usage { prefix, depth: arguments.depth });
     while let Ok(Usage { cursor: Some(cursor), keys, store_keys, ref prefix, .. }) = counted {
-        progress.show_part(keys, prefix.0.is_empty().then_some(store_keys));
+        progress.update(|took| bar(keys, keys, prefix.0.is_empty().then_some(store_keys), took));
         counted = source.ask(&Query::MoreUsage { cursor });
     }
     progress.clear();
@@ -51,7 +53,13 @@ fn view(usage: &Usage) -> String {
     let row = |name: String, keys: u64, size: u64| {
         let share = size as f64 / usage.bytes as f64;
         let bar = "#".repeat((share * BAR_WIDTH as f64).round() as usize);
-        vec![keys.to_string(), bytes(size), format!("{:.0} %", share * 100.0), format!("{bar:BAR_WIDTH$}"), name]
+        vec![
+            keys.to_string(),
+            terminal::size(size),
+            format!("{:.0} %", share * 100.0),
+            format!("{bar:BAR_WIDTH$}"),
+            name,
+        ]
     };
     let name = |group: &Group| {
         if group.prefix == usage.prefix {
@@ -69,11 +77,12 @@ fn view(usage: &Usage) -> String {
             rest(usage.bytes, |group| group.bytes),
         ));
     }
-    let largest: Vec<_> = usage.largest.iter().map(|key| vec![bytes(key.bytes), text::show(&key.key.0)]).collect();
+    let largest: Vec<_> =
+        usage.largest.iter().map(|key| vec![terminal::size(key.bytes), text::show(&key.key.0)]).collect();
     format!(
         "{}{scope}, with {} of keys and values\n\n{}\n\n{}",
         text::counted(usage.keys, "key"),
-        bytes(usage.bytes),
+        terminal::size(usage.bytes),
         table::fitted(&["keys", "size", "share", "", "prefix"], &[0, 1, 2], groups),
         table::fitted(&["size", "largest keys"], &[0], largest)
     )

@@ -9,13 +9,14 @@ use client::{Expiry, Index, PastKey, Span};
 use notation::{Object, Point, Secrets};
 use serde_json::{json, Value};
 use similar::TextDiff;
+use terminal::ProgressLine;
 
 use super::readable::{self, printable_lines, SecretWarning};
 use crate::args::{Globals, Output};
 use crate::backup::{BackupArgs, KeyDifference};
 use crate::history::source::Source;
 use crate::keys::scan;
-use crate::output::progress::Progress;
+use crate::output::progress::bar;
 use crate::output::report::Report;
 use crate::output::{self, exit};
 use crate::text::{self, json};
@@ -52,14 +53,14 @@ pub(super) fn run(source: &mut Source<'_>, globals: &Globals, arguments: &DiffAr
     if up_to < after {
         return Err(Report::usage(format!("--from is revision {after}, which is later than --to, revision {up_to}")));
     }
-    let mut progress = Progress::new(None);
+    let mut progress = ProgressLine::default();
     let mut differences = Vec::new();
     for difference in source.differences(Span { from: &from, to: &to, after, up_to, skip: 0 }) {
         let difference = difference?;
         if contents(&difference.before) != contents(&difference.after) {
             differences.push(difference);
         }
-        progress.show_part(differences.len() as u64, None);
+        progress.update(|took| bar(differences.len() as u64, 0, None, took));
     }
     progress.clear();
     differences.sort_unstable_by(|one, other| one.key.cmp(&other.key));

@@ -6,6 +6,8 @@ use clap::Args;
 use client::{Index, RevisionAt, RevisionSummary, Span};
 use notation::Point;
 use serde_json::{json, Value};
+use terminal::table;
+use terminal::ProgressLine;
 
 use super::listing::Listing;
 use crate::args::{Globals, Output};
@@ -13,9 +15,8 @@ use crate::backup::BackupArgs;
 use crate::history::point;
 use crate::history::source::Source;
 use crate::keys::scan;
-use crate::output::progress::Progress;
 use crate::output::report::Report;
-use crate::output::{self, exit, table};
+use crate::output::{self, exit};
 use crate::text::{self, json};
 
 /// The number of revisions on a terminal, unless the user says how far back to go.
@@ -49,7 +50,7 @@ pub(super) fn run(source: &mut Source<'_>, globals: &Globals, arguments: &LogArg
     let fits_screen = arguments.limit.is_none() && arguments.since.is_none() && table::is_shortened();
     let limit = arguments.limit.unwrap_or(if fits_screen { SCREEN_ROWS } else { usize::MAX });
     let span = Span { from: &from, to: &to, after, up_to: Index(u64::MAX), skip: 0 };
-    let mut progress = Progress::new(None);
+    let mut progress = ProgressLine::default();
     let mut listing = Listing::new(["keys", "prefix"]);
     let mut count = 0;
     let mut has_more = false;

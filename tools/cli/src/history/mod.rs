@@ -186,11 +186,7 @@ fn describe(status: &HistoryStatus, dated_from: Option<u64>) -> String {
         format!("reaches back     {}", status::span(status.seconds * 1_000)),
         format!("times from       {}", dated_from.map_or(NO_TIMES.to_owned(), notation::full_time)),
         format!("changes          {}", status.changes),
-        format!(
-            "size             {} of {}",
-            crate::diagnosis::reports::bytes(status.bytes),
-            crate::diagnosis::reports::bytes(status.bytes_max)
-        ),
+        format!("size             {} of {}", terminal::size(status.bytes), terminal::size(status.bytes_max)),
     ]
     .join("\n")
 }

@@ -5,10 +5,8 @@ pub(crate) mod exit;
 pub(crate) mod progress;
 pub(crate) mod report;
 pub(crate) mod screen;
-pub(crate) mod table;
 
-use std::ffi::OsStr;
-use std::io::{self, ErrorKind, IsTerminal, Write};
+use std::io::{self, ErrorKind, Write};
 use std::process::ExitCode;
 
 use protocol::reply::Effect;
@@ -17,15 +15,9 @@ use serde_json::Value;
 use crate::args::{Globals, Output};
 use crate::output::report::Report;
 
-/// Whether a standard stream is a terminal that understands control sequences.
-pub(crate) fn is_screen(stream: &impl IsTerminal) -> bool {
-    let term = std::env::var_os("TERM");
-    stream.is_terminal() && term.is_some_and(|term| !term.is_empty() && term != OsStr::new("dumb"))
-}
-
 /// Whether to write in colour. `NO_COLOR` counts if it is not empty (no-color.org).
 pub(crate) fn is_coloured() -> bool {
-    is_screen(&io::stdout()) && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
+    terminal::is_screen(&io::stdout()) && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
 }
 
 /// Converts a write error into a report. On a broken pipe, exits the process with code 0.

@@ -1,67 +1,11 @@
-//! Progress output for long operations, shown only on a terminal that supports control sequences.
+//! The text of the progress line for commands that process many keys.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use crate::{output, text};
+use crate::text;
 
-/// A progress bar and its start time.
-pub(crate) struct Progress {
-    started: Instant,
-    shown: Option<Instant>,
-    size: Option<u64>,
-    is_shown: bool,
-}
-
-const PROGRESS_EVERY: Duration = Duration::from_millis(100);
-
-impl Progress {
-    pub(crate) fn new(size: Option<u64>) -> Self {
-        Self { started: Instant::now(), shown: None, size, is_shown: output::is_screen(&std::io::stderr()) }
-    }
-
-    /// Shows the number of records and bytes processed, at most once per [`PROGRESS_EVERY`].
-    pub(crate) fn show(&mut self, records: u64, bytes: impl FnOnce() -> u64) {
-        let size = self.size;
-        self.update(|took| bar(records, bytes(), size, took));
-    }
-
-    /// Shows the number of keys processed, of `all` if that is known.
-    pub(crate) fn show_part(&mut self, keys: u64, all: Option<u64>) {
-        self.update(|took| bar(keys, keys, all, took));
-    }
-
-    /// Shows the text that `line` builds from the elapsed time, at most once per [`PROGRESS_EVERY`].
-    pub(crate) fn update(&mut self, line: impl FnOnce(Duration) -> String) {
-        if self.is_shown && self.shown.is_none_or(|shown| shown.elapsed() >= PROGRESS_EVERY) {
-            self.say(&line(self.elapsed()));
-        }
-    }
-
-    /// Restarts the clock.
-    pub(crate) fn restart(&mut self) {
-        self.started = Instant::now();
-    }
-
-    /// Replaces the progress output with `line`.
-    pub(crate) fn say(&mut self, line: &str) {
-        if self.is_shown {
-            self.shown = Some(Instant::now());
-            eprint!("\r{line}\x1b[K");
-        }
-    }
-
-    pub(crate) fn elapsed(&self) -> Duration {
-        self.started.elapsed()
-    }
-
-    pub(crate) fn clear(&self) {
-        if self.shown.is_some() {
-            eprint!("\r\x1b[K");
-        }
-    }
-}
-
-fn bar(records: u64, bytes: u64, size: Option<u64>, took: Duration) -> String {
+/// Describes the progress after `records` keys, which are `bytes` of the input's `size` if that is known.
+pub(crate) fn bar(records: u64, bytes: u64, size: Option<u64>, took: Duration) -> String {
     let seconds = took.as_secs_f64().max(1e-9);
     let rate = records as f64 / seconds;
     let keys = text::counted(records, "key");

@@ -5,10 +5,11 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use client::{Client, Error, KeyRange, Permission, Reason, Rights, Status, UserRole};
 use serde_json::{json, Value};
+use terminal::table;
 
 use crate::args::{examples, Globals};
 use crate::output::report::Report;
-use crate::output::{self, table};
+use crate::output::{self};
 use crate::security::user::view::{self, Listing};
 use crate::security::user::{parse_name, parse_prefix, parse_rights};
 use crate::text::{self, json};

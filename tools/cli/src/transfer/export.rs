@@ -8,12 +8,13 @@ use client::{Client, Error, Index, ScanOptions};
 use protocol::reply::NodeStatus;
 use protocol::request::ReadMode;
 use serde_json::json;
+use terminal::ProgressLine;
 
 use crate::args::{ExportArgs, Globals, Output};
 use crate::history::point;
 use crate::keys::scan::{note_pattern, range};
 use crate::keys::ttl;
-use crate::output::progress::Progress;
+use crate::output::progress::bar;
 use crate::output::report::Report;
 use crate::output::{self, exit};
 use crate::text::{self, json};
@@ -78,7 +79,7 @@ fn write_all(
     at: Option<Index>,
     globals: &Globals,
 ) -> Result<(u64, u64), Report> {
-    let mut progress = Progress::new(None);
+    let mut progress = ProgressLine::default();
     let mut out = BufWriter::with_capacity(1 << 20, whole(output::data::open())?);
     let (mut count, mut bytes) = (0, 0);
     let mut scan = client.scan(options).map_err(|error| Report::of(&error, "export"))?.with_expiry();
@@ -100,7 +101,7 @@ fn write_all(
         whole(output::write_line(&mut out, &record))?;
         count += 1;
         bytes += item.entry.value.len() as u64;
-        progress.show(count, || bytes);
+        progress.update(|took| bar(count, bytes, None, took));
     }
     whole(out.flush().and_then(|()| output::data::settle(out.get_ref())))?;
     progress.clear();

@@ -12,9 +12,10 @@ use protocol::command::Command;
 use protocol::reply::{Effect, Status};
 use protocol::request::Request;
 use serde_json::json;
+use terminal::ProgressLine;
 
 use crate::args::{Globals, ImportArgs, Output};
-use crate::output::progress::Progress;
+use crate::output::progress::bar;
 use crate::output::report::Report;
 use crate::output::{self, exit};
 use crate::text;
@@ -90,7 +91,7 @@ struct Import<'a> {
     /// The timeout per record.
     timeout: Duration,
     input: Input,
-    progress: Progress,
+    progress: ProgressLine,
     /// Records sent so far.
     count: u64,
     tally: Tally,
@@ -105,7 +106,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ImportArgs
         client,
         creates: arguments.create,
         timeout: globals.timeout.unwrap_or(RECORD_TIMEOUT),
-        progress: Progress::new(input.size()),
+        progress: ProgressLine::default(),
         input,
         count: 0,
         tally: Tally::default(),
@@ -130,7 +131,7 @@ impl Import<'_> {
         let mut count = 0;
         let mut take = |fields: Fields| {
             count += 1;
-            self.progress.show(count, || self.input.position());
+            self.progress.update(|took| bar(count, self.input.position(), self.input.size(), took));
             Pair::of(&fields).map(|_| ())
         };
         let read = self.input.reader().map_err(|error| Fault::unread(&error));
@@ -222,7 +223,7 @@ impl Import<'_> {
             }
         };
         self.broken = self.client.pipeline().poll(Duration::from_millis(200), &mut done).err();
-        self.progress.show(self.tally.done, || self.input.position());
+        self.progress.update(|took| bar(self.tally.done, self.input.position(), self.input.size(), took));
     }
 
     fn conclude(&self, globals: &Globals, fault: Option<Fault>) -> Result<ExitCode, Report> {

@@ -39,7 +39,7 @@ impl Console for Terminal<'_> {
         let mut answer = String::new();
         eprint!("Go ahead? [y/N] ");
         let _ = io::stdin().lock().take(64).read_line(&mut answer);
-        if !answer.ends_with('\n') || !output::is_screen(&io::stdin()) {
+        if !answer.ends_with('\n') || !terminal::is_screen(&io::stdin()) {
             eprintln!();
         }
         ["y", "yes"].contains(&&*answer.trim().to_lowercase())

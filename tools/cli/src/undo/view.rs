@@ -4,15 +4,17 @@ use std::io::ErrorKind;
 
 use client::Index;
 use serde_json::{json, Value};
+use terminal::table;
+use terminal::ProgressLine;
 
 use super::apply::Applied;
 use super::console::Console;
 use super::plan::{Tally, Write};
 use super::rules::Skip;
 use crate::args::Output;
-use crate::output::progress::Progress;
+use crate::output::progress::bar;
 use crate::output::report::Report;
-use crate::output::{self, exit, table};
+use crate::output::{self, exit};
 use crate::text::{self, json};
 
 pub(super) const HIDDEN: &str = "keys that you may not read have changed too; they are left as they are";
@@ -27,7 +29,7 @@ const SKIP: usize = 3;
 pub(super) struct View<'g> {
     console: &'g mut dyn Console,
     is_dry_run: bool,
-    progress: Progress,
+    progress: ProgressLine,
     looked_at: u64,
     /// The number of keys so far for each of [`ACTIONS`], and how many of all those were left out.
     listed: [u64; 4],
@@ -36,7 +38,7 @@ pub(super) struct View<'g> {
 
 impl<'g> View<'g> {
     pub(super) fn new(console: &'g mut dyn Console, is_dry_run: bool) -> Self {
-        Self { console, is_dry_run, progress: Progress::new(None), looked_at: 0, listed: [0; 4], left_out: 0 }
+        Self { console, is_dry_run, progress: ProgressLine::default(), looked_at: 0, listed: [0; 4], left_out: 0 }
     }
 
     /// Prints a line that only people need.
@@ -112,7 +114,7 @@ impl<'g> View<'g> {
     }
 
     pub(super) fn wrote(&mut self, keys: u64, all: u64) {
-        self.progress.show_part(keys, Some(all));
+        self.progress.update(|took| bar(keys, keys, Some(all), took));
     }
 
     pub(super) fn clear_progress(&self) {

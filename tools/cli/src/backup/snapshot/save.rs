@@ -13,11 +13,11 @@ use protocol::reply::{Effect, NodeStatus, Reason, Role};
 use protocol::snapshot::GoneReason;
 use protocol::{ClusterId, Index};
 use serde_json::json;
+use terminal::ProgressLine;
 
 use super::retention;
 use super::target::{self, Target};
 use crate::args::{Globals, Output};
-use crate::output::progress::Progress;
 use crate::output::report::Report;
 use crate::output::{self, exit};
 use crate::transfer::export;
@@ -68,7 +68,7 @@ struct Download<'a> {
     address: &'a str,
     target: &'a mut Target,
     check: fn() -> SnapshotCheck,
-    progress: Progress,
+    progress: ProgressLine,
     resume_timeout: Duration,
 }
 
@@ -114,7 +114,7 @@ pub(crate) fn save(
         let resume_timeout =
             if sources.peek().is_some() && path != Path::new("-") { FAILOVER_TIMEOUT } else { RESUME_TIMEOUT };
         let mut download =
-            Download { client, address, target: &mut target, check, progress: Progress::new(None), resume_timeout };
+            Download { client, address, target: &mut target, check, progress: ProgressLine::default(), resume_timeout };
         let copied = download.run(before.as_ref().map(|status| status.applied_index));
         download.progress.clear();
         match (copied, sources.peek()) {
@@ -217,7 +217,7 @@ fn newest_since(
     client: &mut Client,
     address: &str,
     revision: Index,
-    progress: &mut Progress,
+    progress: &mut ProgressLine,
 ) -> Result<(SnapshotFetch, SnapshotFile), Report> {
     loop {
         let mut fetch = SnapshotFetch::open_with(address, client.pipeline().access(), READ_TIMEOUT)

@@ -18,7 +18,7 @@ pub(crate) fn run(globals: &Globals, interval: Duration) -> Result<ExitCode, Rep
         Err(report) if report.is_usage() => return Err(report),
         poll => poll,
     };
-    let redraws = globals.output == Output::Text && output::is_screen(&std::io::stdout());
+    let redraws = globals.output == Output::Text && terminal::is_screen(&std::io::stdout());
     let screen = if redraws { Some(output::check(Screen::enter())?) } else { None };
     loop {
         match (&screen, next) {

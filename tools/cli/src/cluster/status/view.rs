@@ -1,9 +1,9 @@
 //! Formats a cluster's status as text within 80 columns: any problems, then one line per node.
 
 use protocol::reply::{Build, NodeStatus};
+use terminal::table::{self, cut, COLUMNS};
 
 use super::Row;
-use crate::output::table::{self, cut, COLUMNS};
 use crate::text;
 
 const HEADING: [&str; 8] = ["id", "role", "term", "commit", "behind", "keys", "uptime", "address"];

@@ -3,11 +3,12 @@
 use std::process::ExitCode;
 
 use diagnostics::{Contender, Lock, Locks, Query};
+use terminal::table;
 
 use crate::args::Globals;
 use crate::diagnosis::reports::{self, Source};
 use crate::output::report::Report;
-use crate::output::{self, table};
+use crate::output::{self};
 use crate::{connect, text};
 
 pub(super) fn run(globals: &Globals) -> Result<ExitCode, Report> {

@@ -7,7 +7,7 @@ use diagnostics::{Fitness, Machine, Percentiles};
 use serde::{Serialize, Serializer};
 
 use crate::cluster::status::Row;
-use crate::diagnosis::reports::{bytes, micros};
+use crate::diagnosis::reports::micros;
 
 const DEFAULT_ELECTION_TIMEOUT_MS: u64 = 1_000;
 const DAY_SECONDS: i64 = 86_400;
@@ -155,7 +155,7 @@ fn file_system(machine: &Machine) -> Check {
         "fuse" | "ceph" => (Severity::Warning, ", on which syncs may be slow or have no effect"),
         _ => (Severity::Ok, ""),
     };
-    let free = machine.disk_free_bytes.map_or_else(String::new, |free| format!("; {} free", bytes(free)));
+    let free = machine.disk_free_bytes.map_or_else(String::new, |free| format!("; {} free", terminal::size(free)));
     let remedy = "put the data directory on a volume with ext4 or XFS";
     Check::new("file system", result, format!("{name}{why}{free}"), remedy)
         .ranked(-(machine.disk_free_bytes.unwrap_or(0) as f64))
@@ -180,14 +180,14 @@ fn memory(machine: &Machine, node: Option<&Fitness>) -> Check {
         }
         (Some(limit), None) => check(
             Severity::of(limit < 120 << 20, false),
-            format!("the limit is {}", bytes(limit)),
+            format!("the limit is {}", terminal::size(limit)),
             "a node needs 128 MiB or more",
         ),
         (Some(limit), Some(Fitness { state_bytes_max, .. })) if *state_bytes_max >= limit => {
             let text = format!(
                 "state-bytes-max is {}, but the process may use only {}",
-                bytes(*state_bytes_max),
-                bytes(limit)
+                terminal::size(*state_bytes_max),
+                terminal::size(limit)
             );
             check(
                 Severity::Problem,
@@ -201,9 +201,9 @@ fn memory(machine: &Machine, node: Option<&Fitness>) -> Check {
             let used = state_bytes as f64 / state_bytes_max.max(1) as f64;
             let text = format!(
                 "the state has {} of {}; the limit is {}",
-                bytes(state_bytes),
-                bytes(state_bytes_max),
-                bytes(limit)
+                terminal::size(state_bytes),
+                terminal::size(state_bytes_max),
+                terminal::size(limit)
             );
             check(
                 Severity::of(false, used > 0.8),
@@ -269,7 +269,10 @@ fn settings(nodes: &[(u32, Fitness)]) -> Vec<Check> {
     let values = [
         ("election-timeout", of(|node| format!("{} ms", node.election_timeout_ms))),
         ("heartbeat", of(|node| format!("{} ms", node.heartbeat_ms))),
-        ("state-bytes-max", if are_limits_close { BTreeMap::new() } else { of(|node| bytes(node.state_bytes_max)) }),
+        (
+            "state-bytes-max",
+            if are_limits_close { BTreeMap::new() } else { of(|node| terminal::size(node.state_bytes_max)) },
+        ),
     ];
     let check = |result, text| Check::new("settings", result, text, "give all nodes the same value");
     let differing = values.iter().filter(|(_, values)| values.len() > 1);

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use diagnostics::{Machine, Percentiles};
 use protocol::reply::Effect;
 use rustix::process::{getrlimit, Resource};
+use terminal::ProgressLine;
 
-use crate::output::progress::Progress;
 use crate::output::report::Report;
 
 const BLOCK_BYTES: usize = 4096;
@@ -38,7 +38,7 @@ fn sync_latency(dir: &Path) -> io::Result<Percentiles> {
     std::fs::remove_file(&path)?;
     file.write_all_at(&vec![0; SYNCS_MAX * BLOCK_BYTES], 0)?;
     file.sync_all()?;
-    let (mut progress, mut times) = (Progress::new(None), Vec::new());
+    let (mut progress, mut times) = (ProgressLine::default(), Vec::new());
     while times.is_empty() || times.len() < SYNCS_MAX && progress.elapsed() < MEASURING_MAX {
         let start = Instant::now();
         file.write_all_at(&[1; BLOCK_BYTES], (times.len() * BLOCK_BYTES) as u64)?;

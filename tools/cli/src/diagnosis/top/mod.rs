@@ -8,12 +8,13 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use client::Client;
 use diagnostics::{BusyClient, Percentiles, Query, Sample, SlowRequests, Top};
+use terminal::table;
 
 use crate::args::{Globals, Output};
 use crate::diagnosis::reports::{self, micros, Source};
 use crate::output::report::Report;
 use crate::output::screen::Screen;
-use crate::output::{self, table};
+use crate::output::{self};
 use crate::text;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -55,7 +56,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &TopArgs) -
         [view(top, arguments.by, rows)].into_iter().chain(slow).collect::<Vec<_>>().join("\n\n")
     };
     let mut top: Top = source.ask(&Query::Top)?;
-    if arguments.once || globals.output == Output::Json || !output::is_screen(&std::io::stdout()) {
+    if arguments.once || globals.output == Output::Json || !terminal::is_screen(&std::io::stdout()) {
         for attempt in 0..ATTEMPTS_MAX {
             // A report covers the time since the previous one, so the first only begins the second that is shown.
             if attempt == 0 || top.is_starting {
@@ -88,7 +89,7 @@ fn view_clients(clients: &[BusyClient]) -> String {
         let rates = [
             format!("{:.0}%", 100.0 * client.cost_share),
             format!("{:.0}", client.requests_per_second),
-            reports::bytes(client.bytes_per_second as u64),
+            terminal::size(client.bytes_per_second as u64),
             format!("{:.0}", client.visits_per_second),
         ];
         let host = format!("{}{}", client.host, if client.is_limited { " (limited)" } else { "" });

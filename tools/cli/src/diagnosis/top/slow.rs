@@ -1,10 +1,10 @@
 //! `raftkv top --slow`: lists the latest slow requests of all nodes.
 
 use diagnostics::{SlowRequest, SlowRequests};
+use terminal::table;
 
 use crate::cluster::status;
-use crate::diagnosis::reports::{self, micros};
-use crate::output::table;
+use crate::diagnosis::reports::micros;
 use crate::text;
 
 /// The age up to which `top` mentions slow requests.
@@ -37,7 +37,7 @@ pub(super) fn view(slow: &SlowRequests) -> String {
     let rows = slow.requests.iter().rev().map(row).collect();
     let largest = slow.requests.iter().max_by_key(|request| request.request_bytes + request.reply_bytes);
     let sizes = largest.filter(|request| request.request_bytes + request.reply_bytes >= 64 * 1024).map(|request| {
-        let [sent, received] = [request.request_bytes, request.reply_bytes].map(reports::bytes);
+        let [sent, received] = [request.request_bytes, request.reply_bytes].map(terminal::size);
         format!("The largest has {sent} and a reply of {received}; `-o json` has all sizes.")
     });
     let stages = slow.stages.iter().map(|(stage, meaning)| text::printable(&format!("{stage}: {meaning}")));

@@ -2,9 +2,9 @@
 
 use client::{Client, Error, Grant, KeyRange, Reason, Rights, User, UserId, UserList, UserRole};
 use serde_json::{json, Value};
+use terminal::table;
 
 use crate::args::Output;
-use crate::output::table;
 use crate::security::role;
 use crate::text::{self, json};
 

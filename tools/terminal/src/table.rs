@@ -4,49 +4,69 @@ use std::io::IsTerminal as _;
 
 use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
 
-pub(crate) const COLUMNS: usize = 80;
+pub const COLUMNS: usize = 80;
 /// A column is never cut to fewer characters than this.
 const WIDTH_MIN: usize = 9;
+const GAP: &str = "  ";
 
 /// Renders rows under a heading. The columns listed in `right` are right-aligned.
-pub(crate) fn render(heading: &[&str], right: &[usize], rows: &[Vec<String>]) -> String {
-    let cells = |row: &[String], column: usize| row.get(column).map_or(0, |cell| cell.width());
-    let width = |column: usize| {
-        let widest = rows.iter().map(|row| cells(row, column)).max().unwrap_or(0);
-        widest.max(heading[column].chars().count())
-    };
-    let widths: Vec<usize> = (0..heading.len()).map(width).collect();
-    let line = |row: &[String]| {
-        let cell = |column: usize| {
-            let (text, padding) = (&row[column], " ".repeat(widths[column] - row[column].width()));
-            if right.contains(&column) {
-                format!("{padding}{text}")
-            } else {
-                format!("{text}{padding}")
-            }
-        };
-        (0..heading.len()).map(cell).collect::<Vec<_>>().join("  ").trim_end().to_owned() + "\n"
-    };
-    let head: Vec<String> = heading.iter().map(|cell| (*cell).to_owned()).collect();
-    std::iter::once(head).chain(rows.iter().cloned()).map(|row| line(&row)).collect()
+pub fn render(heading: &[&str], right: &[usize], rows: &[Vec<String>]) -> String {
+    let mut all = vec![heading.iter().map(|cell| (*cell).to_owned()).collect()];
+    all.extend_from_slice(rows);
+    let columns = Vec::from_iter(0..heading.len());
+    aligned(&all, &columns, right).iter().flat_map(|line| [line.trim_end(), "\n"]).collect()
+}
+
+/// Renders indented rows that consist of a label and figures. Columns that do not fit into `width` continue below, with
+/// the labels repeated.
+pub fn folded(rows: &[Vec<String>], width: usize) -> String {
+    let figures = Vec::from_iter(1..rows.first().map_or(0, Vec::len));
+    let space = |column: &usize| GAP.len() + column_width(rows, *column);
+    let mut blocks: Vec<Vec<usize>> = Vec::new();
+    for &column in &figures {
+        match blocks.last_mut() {
+            Some(block) if block.iter().map(space).sum::<usize>() + space(&column) <= width => block.push(column),
+            _ => blocks.push(vec![0, column]),
+        }
+    }
+    let lines = blocks.iter().flat_map(|columns| aligned(rows, columns, &figures));
+    lines.map(|line| format!("{GAP}{line}\n")).collect()
+}
+
+/// Returns a line for each row, in which the cells of `columns` are padded to the width of their column.
+fn aligned(rows: &[Vec<String>], columns: &[usize], right: &[usize]) -> Vec<String> {
+    let mut lines = vec![Vec::new(); rows.len()];
+    for &column in columns {
+        let width = column_width(rows, column);
+        for (cells, row) in lines.iter_mut().zip(rows) {
+            let text = &row[column];
+            let padding = " ".repeat(width - text.width());
+            cells.push(if right.contains(&column) { format!("{padding}{text}") } else { format!("{text}{padding}") });
+        }
+    }
+    lines.iter().map(|cells| cells.join(GAP)).collect()
+}
+
+fn column_width(rows: &[Vec<String>], column: usize) -> usize {
+    rows.iter().map(|row| row[column].width()).max().unwrap_or(0)
 }
 
 /// Whether long text is shortened to fit. A pipe gets whole cells, because a program such as grep looks for whole keys.
-pub(crate) fn is_shortened() -> bool {
+pub fn is_shortened() -> bool {
     std::io::stdout().is_terminal()
 }
 
 /// Like [`render`], but without the last line end, and within 80 columns on a terminal.
-pub(crate) fn fitted(heading: &[&str], right: &[usize], rows: Vec<Vec<String>>) -> String {
+pub fn fitted(heading: &[&str], right: &[usize], rows: Vec<Vec<String>>) -> String {
     let rows = if is_shortened() { shortened(heading, right, rows) } else { rows };
     render(heading, right, &rows).trim_end().to_owned()
 }
 
 /// The widest columns of text lose the middle of their longest cells, until the table fits into 80 columns.
 fn shortened(heading: &[&str], right: &[usize], mut rows: Vec<Vec<String>>) -> Vec<Vec<String>> {
-    let width = |column: usize| rows.iter().map(|row| row[column].width()).fold(heading[column].len(), usize::max);
+    let width = |column: usize| column_width(&rows, column).max(heading[column].len());
     let mut widths: Vec<usize> = (0..heading.len()).map(width).collect();
-    while widths.iter().map(|width| width + 2).sum::<usize>() > COLUMNS + 2 {
+    while widths.iter().map(|width| width + GAP.len()).sum::<usize>() > COLUMNS + GAP.len() {
         let may_shrink =
             |column: &usize| !right.contains(column) && widths[*column] > heading[*column].len().max(WIDTH_MIN);
         let Some(widest) = (0..widths.len()).filter(may_shrink).max_by_key(|column| widths[*column]) else { break };
@@ -57,7 +77,7 @@ fn shortened(heading: &[&str], right: &[usize], mut rows: Vec<Vec<String>>) -> V
 }
 
 /// Shortens a text to `width` columns by replacing its middle with dots.
-pub(crate) fn cut(text: &str, width: usize) -> String {
+pub fn cut(text: &str, width: usize) -> String {
     if text.width() <= width {
         return text.to_owned();
     }
