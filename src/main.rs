@@ -8,7 +8,6 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::sync::LazyLock;
 
-use archive::ArchiveVerb;
 use clap::error::ErrorKind;
 use clap::{ArgMatches, CommandFactory, FromArgMatches as _, Parser, Subcommand};
 use config::{ConfigCommand, ServeArgs};
@@ -18,6 +17,8 @@ use raftkv::logging;
 use raftkv::runtime::{self, Hooks};
 use raftkv::system;
 
+use backups::archives::{self, ArchiveVerb};
+use backups::reader::read_backup;
 use backups::{open_backup, recover, run_snapshot, RecoverVerb, SnapshotVerb, RECOVER_EXAMPLES, SNAPSHOT_EXAMPLES};
 
 #[global_allocator]
@@ -51,7 +52,7 @@ enum Command {
     #[command(subcommand, before_help = SNAPSHOT_EXAMPLES)]
     Snapshot(SnapshotVerb),
     /// Back up continuously, so that any second can be restored
-    #[command(subcommand, before_help = archive::EXAMPLES)]
+    #[command(subcommand, before_help = archives::EXAMPLES)]
     Archive(ArchiveVerb),
     /// Recover data from the surviving nodes after a majority is permanently lost
     #[command(subcommand, before_help = RECOVER_EXAMPLES)]
@@ -86,8 +87,7 @@ impl Command {
 /// The settings file of the Debian package.
 const PACKAGE_SETTINGS: &str = "/etc/raftkv/raftkv.toml";
 
-const PROGRAM: cli::Program =
-    cli::Program { whole: || cli::fit(Line::command()), open_backup, read_backup: archive::read_backup };
+const PROGRAM: cli::Program = cli::Program { whole: || cli::fit(Line::command()), open_backup, read_backup };
 
 /// Set by `build.rs`.
 const COMMIT: &str = env!("RAFTKV_COMMIT");
@@ -196,7 +196,7 @@ fn main() -> ExitCode {
             }
             run_snapshot(&verb, &globals)
         }
-        Command::Archive(verb) => archive::run(&verb, &globals),
+        Command::Archive(verb) => archives::run(&verb, &globals),
         Command::Recover(verb) => recover(&verb, &globals),
         Command::Client(command) => {
             if let cli::ClientCommand::Status { config, .. } = &command {

@@ -1,7 +1,6 @@
 //! The reasons why an archive cannot be written or read. None of them leaves anything half done.
 
 use std::fmt;
-use std::process::ExitCode;
 
 use engine::exit;
 use engine::snapshot::SnapshotError;
@@ -48,7 +47,7 @@ impl Error {
     }
 
     /// The error's name for scripts, the exit code, and the remedy.
-    pub(crate) fn code(&self) -> (&'static str, u8, &str) {
+    pub fn code(&self) -> (&'static str, u8, &str) {
         match self {
             Error::Usage(_) => ("USAGE", 2, "`raftkv archive --help` has examples"),
             Error::Storage(_) => ("STORAGE", 1, "check the location, its permissions and free space; a retry is safe"),
@@ -60,12 +59,6 @@ impl Error {
             Error::NoBase => ("NO_BASE", 9, "run the archiver until `raftkv archive status` exits with 0"),
             Error::Point(undated) => (undated.name, undated.exit, &undated.hint),
         }
-    }
-
-    /// Prints the error, and returns the exit code.
-    pub fn show(&self, globals: &cli::Globals) -> ExitCode {
-        let (name, exit, hint) = self.code();
-        cli::refuse(name, exit, self.to_string(), hint.to_owned(), globals)
     }
 }
 
@@ -91,9 +84,9 @@ impl From<SnapshotError> for Error {
     }
 }
 
-impl From<Error> for cli::BackupError {
-    fn from(error: Error) -> cli::BackupError {
+impl From<Error> for Undated {
+    fn from(error: Error) -> Undated {
         let (name, exit, hint) = error.code();
-        cli::BackupError { name, exit, what: error.to_string(), hint: hint.to_owned() }
+        Undated { name, exit, what: error.to_string(), hint: hint.to_owned() }
     }
 }

@@ -14,14 +14,13 @@
 //! | the places, and what their listings prove | `location` (a directory or S3), `strand` |
 //! | the writer | `follower` stores chunks, `keeper` stores bases and applies `retention`, and both read a `cluster`, whose log `holders` keep |
 //! | the reader | `line` finds a point, `replay` builds its state, and `past` answers queries of the history |
-//! | the commands | `commands` and `replayed` |
+//! | the entry points | `writer`, `status`, `verify`, `replayed` and `past` |
 #![forbid(unsafe_code)]
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "an archiver has clocks, threads and files")]
 
 mod age;
 mod chunk;
 mod cluster;
-mod commands;
 mod error;
 mod follower;
 mod holders;
@@ -37,22 +36,40 @@ mod replayed;
 mod retention;
 mod seal;
 mod spans;
+mod status;
 mod strand;
+mod verify;
+mod writer;
 
+use std::path::Path;
 use std::sync::Arc;
 
-pub use commands::{run, ArchiveVerb, EXAMPLES};
 pub use error::Error;
-pub use location::is_archive;
-pub use past::read_backup;
+pub use location::{is_archive, is_in_s3};
+pub use past::{KeyDifference, KeyVersions, Queries};
 pub use replayed::Replayed;
+pub use seal::Recipients;
+pub use status::status;
+pub use verify::verify;
+pub use writer::{Writer, WriterOptions};
 
 /// Receives what the user should know although the work goes on.
 pub type Notes = Arc<dyn Fn(&str) + Send + Sync>;
 
-pub fn notes(globals: &cli::Globals) -> Notes {
-    let globals = globals.clone();
-    Arc::new(move |text| cli::note(&globals, text))
+/// The options for reading an archive.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ReadOptions<'a> {
+    /// The name of the line to read, if there are several.
+    pub line: Option<&'a str>,
+    /// A file with secret keys.
+    pub identity: Option<&'a Path>,
+}
+
+/// The result of a check, for people and as JSON.
+pub struct Findings {
+    pub text: String,
+    pub object: serde_json::Value,
+    pub is_ok: bool,
 }
 
 /// This machine's wall clock, in milliseconds since 1970.

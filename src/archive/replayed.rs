@@ -3,7 +3,6 @@
 use std::fmt;
 use std::path::Path;
 
-use cli::ArchiveArgs;
 use engine::disk::{Disk, Temporary};
 use engine::kv::snapshot::Header;
 use engine::snapshot;
@@ -15,7 +14,7 @@ use crate::line::Line;
 use crate::object::LineName;
 use crate::past::Past as _;
 use crate::replay::{Reader, State};
-use crate::{location, Error, Notes};
+use crate::{location, Error, Notes, ReadOptions};
 
 /// A temporary backup file with an archive's state at one revision.
 pub struct Replayed {
@@ -30,16 +29,16 @@ pub struct Replayed {
 /// Opens the line that the options mean. Returns `None` if `path` is no archive.
 pub(crate) fn open_line(
     path: &Path,
-    options: &ArchiveArgs,
+    options: ReadOptions<'_>,
     point: Option<&Point>,
     scratch: &Path,
     notes: Notes,
 ) -> Result<Option<Line>, Error> {
     if location::is_archive(path) {
-        let reader = Reader::open(path, options.identity.as_deref(), scratch, notes)?;
-        return Line::choose(reader, options.line.as_deref(), point).map(Some);
+        let reader = Reader::open(path, options.identity, scratch, notes)?;
+        return Line::choose(reader, options.line, point).map(Some);
     }
-    if *options != ArchiveArgs::default() {
+    if options != ReadOptions::default() {
         return Err(Error::Usage(format!("--line and --identity are for an archive, and {} is none", path.display())));
     }
     Ok(None)
@@ -67,7 +66,7 @@ impl Replayed {
     /// for temporary files.
     pub fn of(
         path: &Path,
-        options: &ArchiveArgs,
+        options: ReadOptions<'_>,
         at: Option<&Point>,
         scratch: &Path,
         notes: Notes,

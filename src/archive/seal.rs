@@ -5,7 +5,7 @@ use std::path::Path;
 
 use ring::digest::{Context, SHA256};
 
-use crate::age::{Decryptor, Encryptor, Identity, Recipient};
+use crate::age::{Decryptor, Encryptor, Identity, Recipient, RECIPIENTS_MAX};
 use crate::object::Object;
 use crate::Error;
 
@@ -15,7 +15,7 @@ const KEY_FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The public keys to which an archiver encrypts. Without any, objects are not encrypted.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Recipients(Vec<Recipient>);
+pub struct Recipients(Vec<Recipient>);
 
 /// Hashes and counts the bytes that pass.
 pub(crate) struct Summed<T> {
@@ -27,6 +27,26 @@ pub(crate) struct Summed<T> {
 }
 
 impl Recipients {
+    /// Parses the public keys in `texts` and in `file`.
+    pub fn read(texts: &[String], file: Option<&Path>) -> Result<Recipients, Error> {
+        // The message does not quote the text, which may be the secret key.
+        let invalid =
+            || Error::Usage("--recipient takes a public key such as age1..., as `age-keygen` prints it".to_owned());
+        let typed = texts.iter().map(|text| Recipient::parse(text.trim()).ok_or_else(invalid));
+        let mut all = typed.collect::<Result<Vec<_>, _>>()?;
+        if let Some(file) = file {
+            all.extend(read_keys(file, Recipient::parse, "age1...")?);
+        }
+        if all.len() > RECIPIENTS_MAX {
+            return Err(Error::Usage(format!("there may be at most {RECIPIENTS_MAX} recipients")));
+        }
+        Ok(Recipients::new(all))
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(crate) fn new(mut all: Vec<Recipient>) -> Recipients {
         all.sort();
         all.dedup();

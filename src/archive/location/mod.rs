@@ -37,7 +37,7 @@ pub(crate) struct Location(pub(crate) Arc<dyn Storage>);
 
 pub(crate) type Lines = BTreeMap<LineName, Vec<Arc<Object>>>;
 
-pub(crate) fn is_in_s3(path: &Path) -> bool {
+pub fn is_in_s3(path: &Path) -> bool {
     path.to_string_lossy().starts_with(S3_SCHEME)
 }
 

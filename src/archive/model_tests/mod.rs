@@ -12,7 +12,6 @@ use std::sync::{Arc, Mutex};
 
 use protocol::{EntryKind, Index};
 
-use crate::commands::verify::verify;
 use crate::follower::{Archiver, Follower};
 use crate::keeper::{Keeper, Schedule};
 use crate::line::Line;
@@ -21,6 +20,7 @@ use crate::object::{LineName, Link};
 use crate::replay::Reader;
 use crate::seal::Recipients;
 use crate::strand::Strand;
+use crate::verify::verify_lines;
 use crate::Error;
 use world::{Bucket, Committed, History, Process, Shared, World, BEGINNING_MS, NODES};
 
@@ -301,7 +301,8 @@ fn a_missing_cut_swapped_or_changed_object_is_noticed_and_never_gives_a_wrong_st
         rig.run(2_000, false);
         let intact = rig.bucket.contents().objects.clone();
         let promised = restorable(&rig.bucket, 0);
-        let verified = |rig: &Rig| verify(&reader_of(rig.bucket.clone()), None).expect("it can be checked").problems;
+        let verified =
+            |rig: &Rig| verify_lines(&reader_of(rig.bucket.clone()), None).expect("it can be checked").problems;
         assert_eq!(verified(&rig), BTreeSet::new());
         let names = Vec::from_iter(intact.keys());
         for (position, name) in names.iter().enumerate() {
@@ -340,7 +341,6 @@ fn a_missing_cut_swapped_or_changed_object_is_noticed_and_never_gives_a_wrong_st
 
 #[test]
 fn the_history_of_an_archive_is_that_of_the_model_despite_compactions_c194() {
-    use cli::BackupReader as _;
     use protocol::timeline::Span;
 
     for seed in seeds(2, 100) {

@@ -79,7 +79,7 @@ fn a_base_is_stored_only_once_a_stored_chunk_proves_its_history_c195() {
     rig.world().roll_back(archived.0);
     rig.run(2_000, true);
     assert_eq!(rig.names().len(), 1);
-    assert_eq!(verify(&reader_of(rig.bucket.clone()), None).expect("checked").problems, BTreeSet::new());
+    assert_eq!(verify_lines(&reader_of(rig.bucket.clone()), None).expect("checked").problems, BTreeSet::new());
     assert_eq!(rig.strands().len(), 1);
 }
 
@@ -100,7 +100,7 @@ fn a_gap_stays_visible_and_its_refusal_names_the_nearest_times_c191() {
         format!("the nearest that work are {} and {}", notation::full_time(ended), notation::full_time(resumed))
     );
     assert_eq!([rig.refusal(1), rig.refusal(rig.second() + 1)], ["COMPACTED", "FUTURE_REVISION"]);
-    let verified = verify(&reader_of(rig.bucket.clone()), None).expect("checked");
+    let verified = verify_lines(&reader_of(rig.bucket.clone()), None).expect("checked");
     assert_eq!(verified.problems, BTreeSet::new(), "a gap is no damage");
     assert_eq!(verified.gaps, 1);
 }
@@ -395,7 +395,7 @@ fn objects_that_expire_during_a_verification_are_no_damage_and_hide_none_c195() 
         let expiring = strand.objects().filter(|object| object.to.index < strand.bases[1].from.index);
         rig.bucket.contents().expiring = expiring.map(ToString::to_string).collect();
         rig.bucket.contents().objects.get_mut(&strand.tip.to_string()).expect("it is there")[9] ^= u8::from(is_damaged);
-        let problems = verify(&reader_of(rig.bucket.clone()), None).expect("checked").problems;
+        let problems = verify_lines(&reader_of(rig.bucket.clone()), None).expect("checked").problems;
         assert!(rig.strands()[0].bases.len() < strand.bases.len());
         assert_eq!(problems.len(), usize::from(is_damaged), "{problems:?}");
     }

@@ -1,11 +1,9 @@
 //! `raftkv archive status`: what can be restored, by the names of the objects alone.
 
 use std::path::Path;
-use std::process::ExitCode;
 use std::sync::Arc;
 
-use cli::Globals;
-use notation::{full_time, rfc_3339};
+use notation::{full_time, rfc_3339, Millis};
 use serde_json::{json, Value};
 
 use crate::chunk::TIMES_HINT;
@@ -13,9 +11,11 @@ use crate::location::Location;
 use crate::object::{Kind, LineName, Object};
 use crate::spans::{gaps, spans, Span};
 use crate::strand::Strand;
-use crate::Error;
+use crate::{Error, Findings};
 
-pub(super) fn run(path: &Path, lag_ms_max: u64, globals: &Globals) -> Result<ExitCode, Error> {
+/// Describes an archive, which is stale if it lags by more than `lag_max`.
+pub fn status(path: &Path, lag_max: Option<Millis>) -> Result<Findings, Error> {
+    let lag_ms_max = lag_max.map_or(health::ARCHIVE_LAG_MS_MAX, |Millis(ms)| ms);
     // A listing can take minutes, which are no lag.
     let now_ms = crate::now_ms();
     let lines = Location::open(path)?.lines("")?;
@@ -39,7 +39,7 @@ pub(super) fn run(path: &Path, lag_ms_max: u64, globals: &Globals) -> Result<Exi
     let (texts, objects): (Vec<String>, Vec<Value>) =
         lines.iter().map(|(name, objects, strands)| describe(*name, objects, strands)).unzip();
     let object = json!({ "ok": is_ok, "lag_ms": lag_ms, "lines": objects });
-    Ok(super::conclude(&[vec![headline], texts].concat().join("\n\n"), &object, is_ok, globals))
+    Ok(Findings { text: [vec![headline], texts].concat().join("\n\n"), object, is_ok })
 }
 
 fn newest(strands: &[Strand]) -> Option<&Strand> {

@@ -2,15 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::process::ExitCode;
 
-use cli::{ArchiveArgs, Globals};
 use serde_json::json;
 
 use crate::object::Kind;
 use crate::replay::{Reader, State};
 use crate::strand::Strand;
-use crate::Error;
+use crate::{Error, Findings, Notes, ReadOptions};
 
 #[derive(Debug, Default)]
 pub(crate) struct Verified {
@@ -22,9 +20,10 @@ pub(crate) struct Verified {
     pub(crate) problems: BTreeSet<String>,
 }
 
-pub(super) fn run(path: &Path, options: &ArchiveArgs, globals: &Globals) -> Result<ExitCode, Error> {
-    let reader = Reader::open(path, options.identity.as_deref(), &std::env::temp_dir(), crate::notes(globals))?;
-    let Verified { objects, compared, gaps, problems } = verify(&reader, options.line.as_deref())?;
+/// Verifies an archive. Damage is a finding, and an error means that the check could not be made.
+pub fn verify(path: &Path, options: ReadOptions<'_>, notes: Notes) -> Result<Findings, Error> {
+    let reader = Reader::open(path, options.identity, &std::env::temp_dir(), notes)?;
+    let Verified { objects, compared, gaps, problems } = verify_lines(&reader, options.line)?;
     let objects = objects.len();
     let is_ok = problems.is_empty();
     let outcome = if is_ok { "the archive is intact" } else { "the archive is damaged" };
@@ -33,11 +32,11 @@ pub(super) fn run(path: &Path, options: &ArchiveArgs, globals: &Globals) -> Resu
         (gaps > 0).then(|| format!("gaps that cannot be restored: {gaps}; `raftkv archive status` lists them"));
     let text = Vec::from_iter(problems.iter().chain([&summary]).chain(&of_gaps).map(String::as_str)).join("\n");
     let object = json!({ "ok": is_ok, "objects": objects, "compared": compared, "gaps": gaps, "problems": problems });
-    Ok(super::conclude(&text, &object, is_ok, globals))
+    Ok(Findings { text, object, is_ok })
 }
 
-/// Verifies one line, or all of them. An error means that the check could not be made.
-pub(crate) fn verify(reader: &Reader, line: Option<&str>) -> Result<Verified, Error> {
+/// Verifies one line, or all of them.
+pub(crate) fn verify_lines(reader: &Reader, line: Option<&str>) -> Result<Verified, Error> {
     let mut lines = reader.location.lines("")?;
     lines.retain(|name, _| line.is_none_or(|line| line == name.to_string()));
     if lines.is_empty() {

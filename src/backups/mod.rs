@@ -1,5 +1,8 @@
 //! `raftkv snapshot` and `raftkv recover`, and the backup of `undo --from`. An archive may stand in for a backup file.
 
+pub(crate) mod archives;
+pub(crate) mod reader;
+
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -190,15 +193,17 @@ fn with_file(
     globals: &cli::Globals,
     run: impl FnOnce(&Path) -> ExitCode,
 ) -> ExitCode {
-    let notes = archive::notes(globals);
-    match Replayed::of(path, &point.archive, point.at.as_ref(), &std::env::temp_dir(), notes) {
+    let notes = archives::notes(globals);
+    match Replayed::of(path, archives::read_options(&point.archive), point.at.as_ref(), &std::env::temp_dir(), notes) {
         Ok(Some(replayed)) => {
             cli::note(globals, &replayed.to_string());
             run(&replayed.file.path)
         }
-        Ok(None) if point.at.is_some() => archive::Error::Usage("--at needs an archive here".to_owned()).show(globals),
+        Ok(None) if point.at.is_some() => {
+            archives::refuse(&archive::Error::Usage("--at needs an archive here".to_owned()), globals)
+        }
         Ok(None) => run(path),
-        Err(error) => error.show(globals),
+        Err(error) => archives::refuse(&error, globals),
     }
 }
 
@@ -223,7 +228,13 @@ pub(crate) fn open_backup(
         let why = "the end of an archive has the mistake too, so name a time before it with --to";
         return Err(archive::Error::Usage(why.to_owned()).into());
     }
-    let replayed = Replayed::of(file, options, at, scratch, std::sync::Arc::new(|text| eprintln!("note: {text}")))?;
+    let replayed = Replayed::of(
+        file,
+        archives::read_options(options),
+        at,
+        scratch,
+        std::sync::Arc::new(|text| eprintln!("note: {text}")),
+    )?;
     let dated = replayed.as_ref().and_then(|replayed| replayed.dated);
     let (file, at) = replayed.as_ref().map_or((file, at), |replayed| (replayed.file.path.as_path(), None));
     let unreadable = |error: RestoreError| {
@@ -261,9 +272,9 @@ fn restore(
     let config::Identity { id, node_dir: data, members, .. } = identity.clone();
     // The data directory's file system has to hold the state anyway.
     let scratch = restore::owner::first_existing(&data);
-    let replayed = match Replayed::of(file, options, at, &scratch, archive::notes(globals)) {
+    let replayed = match Replayed::of(file, archives::read_options(options), at, &scratch, archives::notes(globals)) {
         Ok(replayed) => replayed,
-        Err(error) => return error.show(globals),
+        Err(error) => return archives::refuse(&error, globals),
     };
     let chosen = replayed.as_ref().map(|replayed| replayed.for_restore() + "\n").unwrap_or_default();
     let revision = replayed.as_ref().map(|replayed| Point::Revision(replayed.revision));
