@@ -6,23 +6,32 @@ use engine::exit;
 use engine::snapshot::SnapshotError;
 use notation::Undated;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
+    #[error("{0}")]
     Usage(String),
     /// The location, or a temporary file, cannot be read or written.
+    #[error("{0}")]
     Storage(String),
     /// An object is not what its name says, or is gone.
+    #[error("the object {0}")]
     Damaged(String),
     /// The object has a format or a feature level of a later version.
+    #[error("the object {0} is from a later version of raftkv")]
     Newer(String),
     /// None of the given secret keys opens the object.
+    #[error("the object {0} is encrypted, and no given key opens it")]
     Locked(String),
     /// No node has delivered what was needed.
+    #[error("{0}")]
     Cluster(String),
+    #[error("{0}")]
     Denied(String),
     /// The archiver has stored the last writes, but knows no base from which they can be restored.
+    #[error("the archiver has stopped before it had found or stored a base for the last writes")]
     NoBase,
     /// The wanted point cannot be read from the archive or the backup file.
+    #[error("{}", .0.what)]
     Point(Undated),
 }
 
@@ -58,21 +67,6 @@ impl Error {
             Error::Denied(_) => ("DENIED", 7, "reading the log needs a user with admin on all keys"),
             Error::NoBase => ("NO_BASE", 9, "run the archiver until `raftkv archive status` exits with 0"),
             Error::Point(undated) => (undated.name, undated.exit, &undated.hint),
-        }
-    }
-}
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Error::Usage(what) | Error::Storage(what) | Error::Cluster(what) | Error::Denied(what) => f.write_str(what),
-            Error::Damaged(what) => write!(f, "the object {what}"),
-            Error::Newer(object) => write!(f, "the object {object} is from a later version of raftkv"),
-            Error::Locked(object) => write!(f, "the object {object} is encrypted, and no given key opens it"),
-            Error::NoBase => {
-                f.write_str("the archiver has stopped before it had found or stored a base for the last writes")
-            }
-            Error::Point(undated) => f.write_str(&undated.what),
         }
     }
 }

@@ -5,7 +5,6 @@
 //! place. Only what waits for a send window or spans several frames is copied.
 
 use std::collections::{HashMap, VecDeque};
-use std::fmt;
 
 use front::etcd::wire::table::Malformed;
 use front::http::hpack::Decoder;
@@ -79,7 +78,8 @@ pub(crate) type Encoder<'a> = &'a mut dyn FnMut(&mut Vec<u8>);
 pub(crate) type Deliver<'a, T> = &'a mut dyn FnMut(&mut T, Received<'_>);
 
 /// The reason why a call failed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{text}")]
 pub struct Status {
     pub(crate) code: u32,
     /// The server's text, without control characters.
@@ -405,14 +405,6 @@ impl Status {
         Status { code: Status::UNAVAILABLE, text: text.to_owned() }
     }
 }
-
-impl fmt::Display for Status {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
-    }
-}
-
-impl std::error::Error for Status {}
 
 impl From<Malformed> for Status {
     fn from(malformed: Malformed) -> Status {

@@ -34,7 +34,8 @@ const RECORD_SEPARATOR: u8 = 0x1e;
 const MESSAGE_CHARS_MAX: usize = 600;
 
 /// An input error: its line and cause.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("line {line}: {}", shortened(.what))]
 pub(crate) struct Fault {
     /// The line number, starting at 1.
     pub(crate) line: u64,
@@ -52,11 +53,10 @@ impl Fault {
     }
 }
 
-impl std::fmt::Display for Fault {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let end = self.what.char_indices().nth(MESSAGE_CHARS_MAX).map(|(end, _)| end);
-        let dots = if end.is_some() { "..." } else { "" };
-        write!(f, "line {}: {}{dots}", self.line, &self.what[..end.unwrap_or(self.what.len())])
+fn shortened(message: &str) -> String {
+    match message.char_indices().nth(MESSAGE_CHARS_MAX) {
+        Some((end, _)) => format!("{}...", &message[..end]),
+        None => message.to_owned(),
     }
 }
 
