@@ -213,7 +213,7 @@ pub(crate) fn device_of_directory(dir: &Path) -> io::Result<(u32, u32)> {
 }
 
 fn numbers(device: u64) -> (u32, u32) {
-    (libc::major(device), libc::minor(device))
+    (rustix::fs::major(device), rustix::fs::minor(device))
 }
 
 /// Returns a device's flushes and bytes written since boot.

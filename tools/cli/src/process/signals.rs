@@ -5,6 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use libc::{c_int, SIGCHLD, SIGCONT, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, SIGUSR1, SIGUSR2, SIGWINCH};
+use rustix::process::{getpid, getppid, set_parent_process_death_signal, Signal};
 
 /// Signals that ask a process to stop.
 const STOPS: [c_int; 4] = [SIGINT, SIGTERM, SIGHUP, SIGQUIT];
@@ -28,15 +29,13 @@ pub(crate) struct Signals {
 /// Configures `command` to start with no signals blocked, and to receive SIGTERM when this process exits.
 pub(crate) fn bind_to_parent(command: &mut Command) -> &mut Command {
     use std::os::unix::process::CommandExt as _;
-    let (parent, none) = (std::process::id(), set_of([]));
+    let parent = getpid();
+    let none = set_of([]);
     let prepare = move || {
-        // SAFETY: the set is initialised; all of these calls may be made between fork and exec.
-        let (error, now) = unsafe {
-            libc::prctl(libc::PR_SET_PDEATHSIG, SIGTERM);
-            (libc::pthread_sigmask(libc::SIG_SETMASK, &none, std::ptr::null_mut()), libc::getppid())
-        };
-        match error {
-            0 if now.cast_unsigned() == parent => Ok(()),
+        let _ = set_parent_process_death_signal(Some(Signal::TERM));
+        // SAFETY: the set is initialised, and the call may be made between fork and exec.
+        match unsafe { libc::pthread_sigmask(libc::SIG_SETMASK, &none, std::ptr::null_mut()) } {
+            0 if getppid() == Some(parent) => Ok(()),
             0 => Err(std::io::Error::from_raw_os_error(libc::ESRCH)), // the parent has already exited
             error => Err(std::io::Error::from_raw_os_error(error)),
         }

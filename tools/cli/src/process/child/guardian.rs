@@ -8,15 +8,16 @@ use std::process::{Child, Command};
 use std::time::Duration;
 
 use libc::pid_t;
+use rustix::process::{self, kill_process_group, Pid, Signal, WaitOptions};
 
-use super::{signal_group, GRACE};
+use super::{is_empty, GRACE};
 
 const POLL: Duration = Duration::from_millis(50);
 
 /// A handle to the guardian process. The guardian reads process group ids from a pipe, where 0 means no group. When the pipe closes,
 /// the guardian terminates the group whose id it read last.
 pub(super) struct Guardian {
-    pid: pid_t,
+    pid: Pid,
     pipe: Option<PipeWriter>,
 }
 
@@ -30,7 +31,7 @@ impl Guardian {
                 drop(writer);
                 stand_guard(reader)
             }
-            pid => Ok(Guardian { pid, pipe: Some(writer) }),
+            pid => Ok(Guardian { pid: Pid::from_raw(pid).expect("it is positive"), pipe: Some(writer) }),
         }
     }
 
@@ -39,10 +40,10 @@ impl Guardian {
     pub(super) fn spawn(&self, mut command: Command) -> io::Result<Child> {
         let pipe = self.pipe.as_ref().expect("open until the drop").as_raw_fd();
         let report = move || {
+            let group = process::getpid().as_raw_nonzero().get().to_ne_bytes();
             // SAFETY: the calls may be made between fork and exec, and `write` reads only `group`. It fails only if the
             // guardian was killed, and its SIGPIPE must not end the command then.
             unsafe {
-                let group = libc::getpid().to_ne_bytes();
                 let before = libc::signal(libc::SIGPIPE, libc::SIG_IGN);
                 libc::write(pipe, group.as_ptr().cast(), group.len());
                 libc::signal(libc::SIGPIPE, before);
@@ -64,33 +65,32 @@ impl Guardian {
 impl Drop for Guardian {
     fn drop(&mut self) {
         self.pipe = None;
-        // SAFETY: the call takes a child's id, and no status is asked for.
-        unsafe { libc::waitpid(self.pid, std::ptr::null_mut(), 0) };
+        let _ = process::waitpid(Some(self.pid), WaitOptions::empty());
     }
 }
 
 fn stand_guard(mut pipe: PipeReader) -> ! {
-    // SAFETY: the calls take numbers and a constant string. With its own group and name, the guardian survives a kill aimed at raftkv's
-    // group or name. Closing the standard streams keeps it from holding a pipeline open.
-    unsafe {
-        libc::setpgid(0, 0);
-        libc::prctl(libc::PR_SET_NAME, c"lock-guardian".as_ptr());
-        for stream in 0..3 {
-            libc::close(stream);
-        }
+    // With its own group and name, the guardian survives a kill aimed at raftkv's group or name.
+    let _ = process::setpgid(None, None);
+    let _ = rustix::thread::set_name(c"lock-guardian");
+    for stream in 0..3 {
+        // SAFETY: this process never uses the standard streams, which would hold a pipeline open.
+        unsafe { libc::close(stream) };
     }
-    let (mut group, mut bytes) = (0, [0; size_of::<pid_t>()]);
+    let mut group = None;
+    let mut bytes = [0; size_of::<pid_t>()];
     while pipe.read_exact(&mut bytes).is_ok() {
-        group = pid_t::from_ne_bytes(bytes);
+        group = Pid::from_raw(pid_t::from_ne_bytes(bytes));
     }
-    if group > 0 && signal_group(group, libc::SIGTERM) {
-        signal_group(group, libc::SIGCONT);
+    if let Some(group) = group.filter(|group| !is_empty(*group)) {
+        let _ = kill_process_group(group, Signal::TERM);
+        let _ = kill_process_group(group, Signal::CONT);
         let has_ended = (0..GRACE.as_millis() / POLL.as_millis()).any(|_| {
             std::thread::sleep(POLL);
-            !signal_group(group, 0)
+            is_empty(group)
         });
         if !has_ended {
-            signal_group(group, libc::SIGKILL);
+            let _ = kill_process_group(group, Signal::KILL);
         }
     }
     // SAFETY: `_exit` terminates the process without running the parent's exit handlers.

@@ -13,8 +13,10 @@ use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::{ChildStdin, Command, ExitStatus};
 use std::time::Duration;
 
-use libc::{c_int, pid_t, SIGCHLD, SIGCONT, SIGTSTP, SIGTTIN, SIGTTOU};
+use libc::{c_int, SIGCHLD, SIGCONT, SIGTSTP, SIGTTIN, SIGTTOU};
 use protocol::reply::Effect;
+use rustix::io::Errno;
+use rustix::process::{self, Pid, Signal, WaitOptions};
 
 use crate::output::report::Report;
 use crate::process::signals::{self, Event, Signals};
@@ -35,7 +37,7 @@ pub(crate) struct Launcher<'a> {
 pub(crate) struct Job<'a> {
     guardian: &'a Guardian,
     /// The process group id, which equals the command's pid.
-    group: pid_t,
+    group: Pid,
     /// The exit status of the command's own process.
     status: Option<ExitStatus>,
     pub(crate) input: Option<ChildStdin>,
@@ -47,12 +49,11 @@ impl<'a> Launcher<'a> {
     /// Creates a launcher and forks the `Guardian` process. Call this before opening connections, because that process would keep them open.
     pub(crate) fn new(command: &'a [OsString]) -> Result<Self, Report> {
         let ignores_children = signals::is_ignored(SIGCHLD);
-        // SAFETY: both calls take numbers and touch no memory. With SIGCHLD ignored, no exit status could be read; as a subreaper this
-        // process collects the command's orphans, which would otherwise stay in its group as zombies.
-        unsafe {
-            libc::signal(SIGCHLD, libc::SIG_DFL);
-            libc::prctl(libc::PR_SET_CHILD_SUBREAPER, 1);
-        }
+        // With SIGCHLD ignored, no exit status could be read.
+        // SAFETY: the call takes numbers and touches no memory.
+        unsafe { libc::signal(SIGCHLD, libc::SIG_DFL) };
+        // A subreaper collects the command's orphans, which would otherwise stay in its group as zombies.
+        let _ = process::set_child_subreaper(Some(process::getpid()));
         let guardian = Guardian::start().map_err(|error| cannot_run(command, &error))?;
         Ok(Self { command, guardian, ignores_children })
     }
@@ -73,7 +74,7 @@ impl<'a> Launcher<'a> {
         }
         #[allow(clippy::zombie_processes, reason = "`Job::reap` waits for every child")]
         let mut child = self.guardian.spawn(command).map_err(|error| cannot_run(self.command, &error))?;
-        let group = child.id().cast_signed();
+        let group = Pid::from_child(&child);
         Ok(Job { guardian: &self.guardian, group, status: None, input: child.stdin.take(), terminal: None })
     }
 }
@@ -103,7 +104,7 @@ impl Job<'_> {
 
     /// Whether every process in the group has exited.
     pub(crate) fn is_over(&self) -> bool {
-        self.status.is_some() && !signal_group(self.group, 0)
+        self.status.is_some() && is_empty(self.group)
     }
 
     /// Sends a signal followed by SIGCONT, so that the group acts on the signal even if it is suspended.
@@ -113,21 +114,17 @@ impl Job<'_> {
     }
 
     fn signal(&self, signal: c_int) {
-        signal_group(self.group, signal);
+        let signal = Signal::from_named_raw(signal).expect("no real-time signal is forwarded");
+        let _ = process::kill_process_group(self.group, signal);
     }
 
     /// Reaps all exited children, and handles the command being suspended by the terminal.
     fn reap(&mut self) {
-        loop {
-            let mut status = 0;
-            // SAFETY: the call writes one integer.
-            let pid = unsafe { libc::waitpid(-1, &mut status, libc::WNOHANG | libc::WUNTRACED) };
-            let status = ExitStatus::from_raw(status);
+        while let Ok(Some((pid, status))) = process::wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
+            let status = ExitStatus::from_raw(status.as_raw());
             match status.stopped_signal() {
-                _ if pid <= 0 => return,
                 None if pid == self.group => self.status = Some(status),
-                // SAFETY: the call takes a number and touches no memory.
-                Some(signal) if unsafe { libc::getpgid(pid) } == self.group => self.suspended(signal),
+                Some(signal) if process::getpgid(Some(pid)) == Ok(self.group) => self.suspended(signal),
                 _ => {}
             }
         }
@@ -149,10 +146,12 @@ impl Job<'_> {
     fn lend_terminal(&mut self) -> bool {
         let Ok(terminal) = File::open("/dev/tty") else { return false };
         let descriptor = terminal.as_raw_fd();
+        let group = self.group.as_raw_nonzero().get();
+        // A group outside this PID namespace has the id 0, which the calls of rustix cannot return.
         // SAFETY: the calls take a descriptor that `terminal` keeps open, and touch no memory.
         let is_lent = unsafe {
             let foreground = libc::tcgetpgrp(descriptor);
-            foreground == self.group || foreground == libc::getpgrp() && libc::tcsetpgrp(descriptor, self.group) == 0
+            foreground == group || foreground == libc::getpgrp() && libc::tcsetpgrp(descriptor, group) == 0
         };
         self.terminal = is_lent.then_some(terminal);
         is_lent
@@ -173,12 +172,10 @@ impl Drop for Job<'_> {
     }
 }
 
-/// Signals a process group; signal 0 only checks that it exists. Returns false if the group is empty. Safe to call after a fork.
-fn signal_group(group: pid_t, signal: c_int) -> bool {
-    // SAFETY: the call takes numbers and touches no memory. The id of a group is not reused while the group has a process, and callers stop
-    // once it has none.
-    let is_sent = unsafe { libc::kill(-group, signal) } == 0;
-    is_sent || io::Error::last_os_error().raw_os_error() == Some(libc::EPERM)
+/// Whether a process group has no process. Its id may then be reused, so it must get no more signals. Safe to call
+/// after a fork.
+fn is_empty(group: Pid) -> bool {
+    process::test_kill_process_group(group).is_err_and(|error| error != Errno::PERM)
 }
 
 fn cannot_run(command: &[OsString], error: &io::Error) -> Report {
