@@ -9,8 +9,8 @@
 //! | `results` | turns the runs of a load into figures, text and JSON |
 //! | `report` | figures, their medians and ratios, and tables and pages |
 //!
-//! Stores are compared in [`rounds`]. This crate is not optimised, so that it builds quickly. Code that runs for every
-//! request, or whose speed affects a figure, belongs in [`generator`].
+//! Stores are compared in [`rounds`]. Code that runs for every request, or whose speed affects a figure, belongs in
+//! [`generator`].
 #![allow(
     clippy::disallowed_types,
     clippy::disallowed_methods,

@@ -8,9 +8,6 @@
 //! | `net` | the event loop of all loads, and the gRPC client |
 //! | `baseline` | the server that only sends and syncs bytes |
 //! | `machine`, `storage` | time the machine's limits, and read what processes use of it |
-//!
-//! This crate is optimised, and its caller is not. A generic function is compiled with its caller, so a public one must
-//! leave its loops to functions that are not generic.
 #![allow(
     clippy::disallowed_types,
     clippy::disallowed_methods,

@@ -138,7 +138,7 @@ impl Cluster {
     }
 
     /// Repeats `ask` until it succeeds. Fails with its last error after `timeout`, and at once if a node has exited.
-    fn wait_for<T>(&self, timeout: Duration, ask: &mut dyn FnMut() -> io::Result<T>) -> io::Result<T> {
+    fn wait_for<T>(&self, timeout: Duration, mut ask: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         let start = Instant::now();
         loop {
             let error = match ask() {
@@ -187,14 +187,14 @@ impl Cluster {
         if self.peer == Peer::Raftkv {
             let settings = Settings { timeout: STATUS_TIMEOUT, ..self.native.clone() };
             let mut client = Client::with_access(settings, self.native_access.clone())?;
-            return self.wait_for(STATE_TIMEOUT, &mut || client.get(b"anything").map(drop).map_err(io::Error::other));
+            return self.wait_for(STATE_TIMEOUT, || client.get(b"anything").map(drop).map_err(io::Error::other));
         }
         let read = |node: usize| match self.peer {
             Peer::Baseline => TcpStream::connect(addresses[node]).map(drop),
             Peer::Redis => redis::stored_keys(addresses[node], TIMEOUT).map(drop),
             _ => self.caller_within(node, STATUS_TIMEOUT)?.count(b"anything", b"").map(drop),
         };
-        (0..addresses.len()).try_for_each(|node| self.wait_for(STATE_TIMEOUT, &mut || read(node)))
+        (0..addresses.len()).try_for_each(|node| self.wait_for(STATE_TIMEOUT, || read(node)))
     }
 
     /// Sends writes to all nodes until one is acknowledged, and returns the time elapsed from `since`.
@@ -218,14 +218,14 @@ impl Cluster {
     }
 
     pub(crate) fn position(&self, node: usize) -> io::Result<Position> {
-        self.wait_for(TIMEOUT, &mut || self.ask_position(node))
+        self.wait_for(TIMEOUT, || self.ask_position(node))
     }
 
     /// Finds the highest applied index, and waits until all nodes have reached it and only one leads. Returns the
     /// index.
     pub(crate) fn catch_up(&self) -> io::Result<u64> {
         let mut newest = None;
-        self.wait_for(TIMEOUT, &mut || {
+        self.wait_for(TIMEOUT, || {
             let nodes = 0..self.endpoints.addresses.len();
             let all = nodes.map(|node| self.ask_position(node)).collect::<io::Result<Vec<_>>>()?;
             let newest = *newest.get_or_insert(all.iter().map(|position| position.applied).fold(0, u64::max));
@@ -240,7 +240,7 @@ impl Cluster {
     pub(crate) fn until_applied(&self, node: usize, index: u64, since: Instant) -> io::Result<Duration> {
         // The node is being measured, so all polls share one connection.
         let mut client = self.client()?;
-        self.wait_for(STATE_TIMEOUT, &mut || {
+        self.wait_for(STATE_TIMEOUT, || {
             let status = client.status_of(&self.native.endpoints[node]).map_err(io::Error::other)?;
             let failure = || io::Error::other(format!("node {node} has not caught up"));
             (status.applied_index.0 >= index).then(|| since.elapsed()).ok_or_else(failure)
