@@ -188,3 +188,18 @@ impl<W: Write> Write for Summed<W> {
         self.inner.flush()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// With another hash, an upgraded archiver would neither continue nor expire its own objects.
+    #[test]
+    fn recipients_have_the_hash_that_the_last_release_gave_them_c195() {
+        let texts = [
+            "age1u9szk2kyz7w256nq689n8y0dux7ndnml75yujwy9q2x7t5krc5kqc49ekv".to_owned(),
+            "age15auvyx99vrnpy5f08rpt0ekdhxglpmnu3t6904yehyeu0796sc7srrqy87".to_uppercase(),
+        ];
+        assert_eq!(Recipients::read(&texts, None).expect("public keys").hash(), 0x1d62_487c_23e9_478d);
+    }
+}

@@ -292,3 +292,19 @@ fn arguments_that_would_expose_or_delete_data_are_refused() {
         assert_refused(&output.expect("it runs"), 2, why);
     }
 }
+
+/// raftkv 0.5.0 wrote this archive, for two recipients.
+#[test]
+fn an_encrypted_archive_of_the_last_release_is_restored_c195() {
+    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/system/stored/0.5.0.archive");
+    let identity = concat!("--identity=", env!("CARGO_MANIFEST_DIR"), "/tests/system/stored/0.5.0.identity");
+    let mut cluster = Cluster::prepare("archive-stored", 1, Setup::default());
+    assert_refused(&cluster.cli(&["export", "--backup", archive]), 7, "no given key opens it");
+    assert_eq!(cluster.json(&["archive", "verify", archive, identity])["objects"], 5);
+
+    let data = cluster.data(0).display().to_string();
+    cluster.ok(&["snapshot", "restore", archive, identity, "--id=0", "--data", &data, "--peers", &cluster.peers()]);
+    cluster.start_all();
+    cluster.wait_for_leader();
+    assert_eq!([cluster.succeed("get in-base"), cluster.succeed("get in-chunk")], ["one", "two"]);
+}
