@@ -5,7 +5,7 @@ use std::path::Path;
 
 use ring::digest::{Context, SHA256};
 
-use crate::age::{Decryptor, Encryptor, Identity, Recipient, RECIPIENTS_MAX};
+use crate::age::{decryptor, encryptor, Identity, Recipient, RECIPIENTS_MAX};
 use crate::object::Object;
 use crate::Error;
 
@@ -48,7 +48,7 @@ impl Recipients {
     }
 
     pub(crate) fn new(mut all: Vec<Recipient>) -> Recipients {
-        all.sort();
+        all.sort_by_key(|recipient| recipient.bytes);
         all.dedup();
         Recipients(all)
     }
@@ -56,7 +56,7 @@ impl Recipients {
     /// See [`Object::recipients`].
     pub(crate) fn hash(&self) -> u64 {
         let mut context = Context::new(&SHA256);
-        self.0.iter().for_each(|recipient| context.update(&recipient.0));
+        self.0.iter().for_each(|recipient| context.update(&recipient.bytes));
         self.0.first().map_or(0, |_| first_word(context).max(1))
     }
 
@@ -80,7 +80,7 @@ impl Recipients {
         let bytes = if self.0.is_empty() {
             compress(&mut summed)?
         } else {
-            let mut encryptor = Encryptor::new(&self.0, &mut summed)?;
+            let mut encryptor = encryptor(&self.0, &mut summed)?;
             let bytes = compress(&mut encryptor)?;
             encryptor.finish()?;
             bytes
@@ -125,7 +125,7 @@ pub(crate) fn open(
     };
     let unpacked = match object.recipients {
         0 => unpack(&mut stored).map(Some),
-        _ => Decryptor::new(identities, BufReader::new(&mut stored))
+        _ => decryptor(identities, BufReader::new(&mut stored))
             .and_then(|decryptor| decryptor.map(|mut decryptor| unpack(&mut decryptor)).transpose()),
     };
     if let (Err(error), true) = (&unpacked, stored.has_failed || is_unwritable) {

@@ -239,8 +239,8 @@ fn new_recipients_get_a_base_of_their_own_and_leave_the_objects_of_the_old_ones_
     let mut rig = Rig::new(8, Some(2_000));
     rig.run(2_000, true);
     let plain = rig.bucket.contents().objects.clone();
-    let identity = Identity::new([5; 32]);
-    rig.recipients = Recipients::new(vec![identity.recipient]);
+    let identity = Identity::generate();
+    rig.recipients = Recipients::new(vec![identity.recipient()]);
     (0..3).for_each(|_| rig.world().write());
     rig.start(0);
     for _ in 0..30 {
