@@ -1,29 +1,37 @@
 //! The reasons why an archive cannot be written or read. None of them leaves anything half done.
 
 use std::fmt;
-use std::process::ExitCode;
 
 use base::exit;
 use notation::Undated;
 use storage::snapshot::SnapshotError;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
+    #[error("{0}")]
     Usage(String),
     /// The location, or a temporary file, cannot be read or written.
+    #[error("{0}")]
     Storage(String),
     /// An object is not what its name says, or is gone.
+    #[error("the object {0}")]
     Damaged(String),
     /// The object has a format or a feature level of a later version.
+    #[error("the object {0} is from a later version of raftkv")]
     Newer(String),
     /// None of the given secret keys opens the object.
+    #[error("the object {0} is encrypted, and no given key opens it")]
     Locked(String),
     /// No node has delivered what was needed.
+    #[error("{0}")]
     Cluster(String),
+    #[error("{0}")]
     Denied(String),
     /// The archiver has stored the last writes, but knows no base from which they can be restored.
+    #[error("the archiver has stopped before it had found or stored a base for the last writes")]
     NoBase,
     /// The wanted point cannot be read from the archive or the backup file.
+    #[error("{}", .0.what)]
     Point(Undated),
 }
 
@@ -48,7 +56,7 @@ impl Error {
     }
 
     /// The error's name for scripts, the exit code, and the remedy.
-    pub(crate) fn code(&self) -> (&'static str, u8, &str) {
+    pub fn code(&self) -> (&'static str, u8, &str) {
         match self {
             Error::Usage(_) => ("USAGE", 2, "`raftkv archive --help` has examples"),
             Error::Storage(_) => ("STORAGE", 1, "check the location, its permissions and free space; a retry is safe"),
@@ -61,27 +69,6 @@ impl Error {
             Error::Point(undated) => (undated.name, undated.exit, &undated.hint),
         }
     }
-
-    /// Prints the error, and returns the exit code.
-    pub fn show(&self, globals: &cli::Globals) -> ExitCode {
-        let (name, exit, hint) = self.code();
-        cli::refuse(name, exit, self.to_string(), hint.to_owned(), globals)
-    }
-}
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Error::Usage(what) | Error::Storage(what) | Error::Cluster(what) | Error::Denied(what) => f.write_str(what),
-            Error::Damaged(what) => write!(f, "the object {what}"),
-            Error::Newer(object) => write!(f, "the object {object} is from a later version of raftkv"),
-            Error::Locked(object) => write!(f, "the object {object} is encrypted, and no given key opens it"),
-            Error::NoBase => {
-                f.write_str("the archiver has stopped before it had found or stored a base for the last writes")
-            }
-            Error::Point(undated) => f.write_str(&undated.what),
-        }
-    }
 }
 
 impl From<SnapshotError> for Error {
@@ -91,9 +78,9 @@ impl From<SnapshotError> for Error {
     }
 }
 
-impl From<Error> for cli::BackupError {
-    fn from(error: Error) -> cli::BackupError {
+impl From<Error> for Undated {
+    fn from(error: Error) -> Undated {
         let (name, exit, hint) = error.code();
-        cli::BackupError { name, exit, what: error.to_string(), hint: hint.to_owned() }
+        Undated { name, exit, what: error.to_string(), hint: hint.to_owned() }
     }
 }

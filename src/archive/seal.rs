@@ -5,7 +5,7 @@ use std::path::Path;
 
 use ring::digest::{Context, SHA256};
 
-use crate::age::{Decryptor, Encryptor, Identity, Recipient};
+use crate::age::{decryptor, encryptor, Identity, Recipient, RECIPIENTS_MAX};
 use crate::object::Object;
 use crate::Error;
 
@@ -15,7 +15,7 @@ const KEY_FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The public keys to which an archiver encrypts. Without any, objects are not encrypted.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Recipients(Vec<Recipient>);
+pub struct Recipients(Vec<Recipient>);
 
 /// Hashes and counts the bytes that pass.
 pub(crate) struct Summed<T> {
@@ -27,8 +27,28 @@ pub(crate) struct Summed<T> {
 }
 
 impl Recipients {
+    /// Parses the public keys in `texts` and in `file`.
+    pub fn read(texts: &[String], file: Option<&Path>) -> Result<Recipients, Error> {
+        // The message does not quote the text, which may be the secret key.
+        let invalid =
+            || Error::Usage("--recipient takes a public key such as age1..., as `age-keygen` prints it".to_owned());
+        let typed = texts.iter().map(|text| Recipient::parse(text.trim()).ok_or_else(invalid));
+        let mut all = typed.collect::<Result<Vec<_>, _>>()?;
+        if let Some(file) = file {
+            all.extend(read_keys(file, Recipient::parse, "age1...")?);
+        }
+        if all.len() > RECIPIENTS_MAX {
+            return Err(Error::Usage(format!("there may be at most {RECIPIENTS_MAX} recipients")));
+        }
+        Ok(Recipients::new(all))
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(crate) fn new(mut all: Vec<Recipient>) -> Recipients {
-        all.sort();
+        all.sort_by_key(|recipient| recipient.bytes);
         all.dedup();
         Recipients(all)
     }
@@ -36,7 +56,7 @@ impl Recipients {
     /// See [`Object::recipients`].
     pub(crate) fn hash(&self) -> u64 {
         let mut context = Context::new(&SHA256);
-        self.0.iter().for_each(|recipient| context.update(&recipient.0));
+        self.0.iter().for_each(|recipient| context.update(&recipient.bytes));
         self.0.first().map_or(0, |_| first_word(context).max(1))
     }
 
@@ -60,7 +80,7 @@ impl Recipients {
         let bytes = if self.0.is_empty() {
             compress(&mut summed)?
         } else {
-            let mut encryptor = Encryptor::new(&self.0, &mut summed)?;
+            let mut encryptor = encryptor(&self.0, &mut summed)?;
             let bytes = compress(&mut encryptor)?;
             encryptor.finish()?;
             bytes
@@ -105,7 +125,7 @@ pub(crate) fn open(
     };
     let unpacked = match object.recipients {
         0 => unpack(&mut stored).map(Some),
-        _ => Decryptor::new(identities, BufReader::new(&mut stored))
+        _ => decryptor(identities, BufReader::new(&mut stored))
             .and_then(|decryptor| decryptor.map(|mut decryptor| unpack(&mut decryptor)).transpose()),
     };
     if let (Err(error), true) = (&unpacked, stored.has_failed || is_unwritable) {
@@ -166,5 +186,20 @@ impl<W: Write> Write for Summed<W> {
 
     fn flush(&mut self) -> io::Result<()> {
         self.inner.flush()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// With another hash, an upgraded archiver would neither continue nor expire its own objects.
+    #[test]
+    fn recipients_have_the_hash_that_the_last_release_gave_them_c195() {
+        let texts = [
+            "age1u9szk2kyz7w256nq689n8y0dux7ndnml75yujwy9q2x7t5krc5kqc49ekv".to_owned(),
+            "age15auvyx99vrnpy5f08rpt0ekdhxglpmnu3t6904yehyeu0796sc7srrqy87".to_uppercase(),
+        ];
+        assert_eq!(Recipients::read(&texts, None).expect("public keys").hash(), 0x1d62_487c_23e9_478d);
     }
 }
