@@ -37,28 +37,42 @@ fn history_leases_and_watches_survive_an_upgrade_and_a_downgrade_under_load() {
 #[test]
 #[ignore = "needs the program of the fourth release in RAFTKV_FOURTH_RELEASE: .ci/upgrade builds it"]
 fn the_fourth_release_is_upgraded_under_load_and_still_makes_backups() {
-    let old = fourth_release();
-    let cluster = upgrade_and_downgrade("upgrade-fourth", &old, 7);
+    upgrade_and_make_backups("upgrade-fourth", &fourth_release());
+}
+
+#[test]
+#[ignore = "needs the program of the fifth release in RAFTKV_FIFTH_RELEASE: .ci/upgrade builds it"]
+fn the_fifth_release_is_upgraded_under_load_and_still_makes_backups() {
+    upgrade_and_make_backups("upgrade-fifth", &fifth_release());
+}
+
+fn upgrade_and_make_backups(name: &str, old: &str) {
+    // Level 8 is reached only on demand.
+    let cluster = upgrade_and_downgrade(name, old, 7);
     let backup = cluster.dir.join("later-backup");
     for verb in ["save", "verify"] {
-        succeed(&old, &cluster, &["snapshot", verb, backup.to_str().expect("text")]);
+        succeed(old, &cluster, &["snapshot", verb, backup.to_str().expect("text")]);
     }
 }
 
 /// Each version must understand the member list and the markers that the other has left in the data directory.
 #[test]
-#[ignore = "needs the program of the fourth release in RAFTKV_FOURTH_RELEASE: .ci/upgrade builds it"]
+#[ignore = "needs RAFTKV_FOURTH_RELEASE and RAFTKV_FIFTH_RELEASE: .ci/upgrade builds them"]
 fn members_under_etcds_flags_change_their_version_one_at_a_time() {
-    let old = fourth_release();
-    let mut deployed = Deployed::prepare("upgrade-deployed", 3);
+    change_versions_under_etcds_flags("upgrade-deployed-fourth", &fourth_release());
+    change_versions_under_etcds_flags("upgrade-deployed-fifth", &fifth_release());
+}
+
+fn change_versions_under_etcds_flags(name: &str, old: &str) {
+    let mut deployed = Deployed::prepare(name, 3);
     let install = |deployed: &Deployed, program: &str| {
         std::fs::remove_file(deployed.path("etcd")).expect("a link");
         std::os::unix::fs::symlink(program, deployed.path("etcd")).expect("a link");
     };
-    install(&deployed, &old);
+    install(&deployed, old);
     deployed.start_plain("");
     let mut writes = 0;
-    for program in [raftkv(), &old, raftkv()] {
+    for program in [raftkv(), old, raftkv()] {
         install(&deployed, program);
         for node in 0..3 {
             deployed.cluster.signal(node, libc::SIGTERM);
@@ -77,7 +91,11 @@ fn fourth_release() -> String {
     std::env::var("RAFTKV_FOURTH_RELEASE").expect("RAFTKV_FOURTH_RELEASE names a program")
 }
 
-/// Takes a cluster of the program `old`, whose highest feature level is `old_level`, to this version, back, and to this
+fn fifth_release() -> String {
+    std::env::var("RAFTKV_FIFTH_RELEASE").expect("RAFTKV_FIFTH_RELEASE names a program")
+}
+
+/// Takes a cluster of the program `old`, which runs at the feature level `old_level`, to this version, back, and to this
 /// version again.
 fn upgrade_and_downgrade(name: &str, old: &str, old_level: u32) -> Cluster {
     let mut cluster = Cluster::prepare(name, 3, Setup::default());
