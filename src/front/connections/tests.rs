@@ -29,7 +29,7 @@ struct Rig {
 
 impl Rig {
     fn new() -> Rig {
-        Rig::with(unlimited(limits::CREDITS), 1 << 24)
+        Rig::with(unlimited(base::limits::CREDITS), 1 << 24)
     }
 
     fn with(settings: Settings, pool_bytes: usize) -> Rig {
@@ -199,7 +199,7 @@ fn renewals_are_taken_while_other_writes_are_paused_c95() {
 
 #[test]
 fn a_small_write_passes_the_floods_that_wait_for_their_turn_c26() {
-    let mut settings = unlimited(limits::CREDITS);
+    let mut settings = unlimited(base::limits::CREDITS);
     settings.budgets.window = 2 << 20;
     let mut rig = Rig::with(settings, 1 << 26);
     rig.front.service().published().set_paused(true);
@@ -364,7 +364,7 @@ fn a_write_does_not_wait_for_a_flood_of_listings_c26() {
 
 #[test]
 fn short_writes_that_copy_large_values_wait_and_light_ones_pass_them_c26() {
-    let mut settings = unlimited(limits::CREDITS);
+    let mut settings = unlimited(base::limits::CREDITS);
     settings.budgets.window = 250_000;
     let mut rig = Rig::with(settings, 1 << 24);
     rig.store.apply(Index(1), &Command::Put { key: b"large", value: &vec![7; 100_000] });
@@ -403,7 +403,7 @@ fn repeated_uses_of_a_key_fill_the_window_whatever_the_store_holds_c26() {
         ("repeats within a write", &|number| transaction(Action::Keep { key: &[number] }, 30), 2),
         ("different keys", &|number| transaction(Action::Keep { key: &[number] }, 1), 100),
     ];
-    let mut settings = unlimited(limits::CREDITS);
+    let mut settings = unlimited(base::limits::CREDITS);
     settings.budgets.window = 8 << 20;
     let mut rig = Rig::with(settings, 1 << 24);
     // The rows share the window, so each must leave it as it was, also if its connections close early.
@@ -495,7 +495,7 @@ fn transactions_whose_results_are_too_large_do_not_hold_up_an_iteration_c26() {
 
 #[test]
 fn changes_of_users_weigh_as_much_as_the_users_that_they_rebuild_c26() {
-    let mut settings = unlimited(limits::CREDITS);
+    let mut settings = unlimited(base::limits::CREDITS);
     settings.budgets.window = 1_000;
     let mut rig = Rig::with(settings, 1 << 24);
     let id = rig.client();
@@ -559,7 +559,7 @@ fn local_reads_of_a_slow_client_hold_no_credits_c26() {
         .encode(&RequestHeader { read_mode: ReadMode::Local, ..RequestHeader::default() }, &mut bytes);
     rig.send(id, &bytes.repeat(100));
     rig.turn();
-    assert_eq!((rig.front.service().credits(), rig.front.paused.len()), (limits::CREDITS, 1));
+    assert_eq!((rig.front.service().credits(), rig.front.paused.len()), (base::limits::CREDITS, 1));
 }
 
 #[test]
