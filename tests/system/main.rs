@@ -48,6 +48,7 @@ mod stalls;
 mod stored;
 mod tls;
 mod transcripts;
+mod tutorial;
 mod undo;
 mod upgrade;
 mod users;
