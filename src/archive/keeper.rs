@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io::{self, Seek as _, Write};
 use std::sync::Arc;
 
-use engine::snapshot::DownloadVerifier;
+use storage::snapshot::DownloadVerifier;
 
 use crate::cluster::{probe, Cluster, Node, Relation};
 use crate::follower::{replay_cost, Archiver, Progress};
@@ -225,7 +225,7 @@ impl Keeper {
             self.stage = Stage::Sealed { base, file, is_retry: true };
             return Err(error);
         }
-        let size = cli::size(base.stored_bytes);
+        let size = terminal::size(base.stored_bytes);
         (self.archiver.notes)(&format!("stored a base of {size} at revision {}", base.from.index));
         self.attempts = 0;
         self.adopt(base, cost, 0);

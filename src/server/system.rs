@@ -10,8 +10,8 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 
-use engine::limits;
-use engine::time::{Span, Time};
+use base::time::{Span, Time};
+use rustix::process::{getrlimit, setrlimit, Resource, Rlimit};
 use rustix::rand::{getrandom, GetRandomFlags};
 use rustix::time::{clock_gettime, ClockId};
 
@@ -131,20 +131,10 @@ pub fn forbid_core_dumps() -> std::io::Result<()> {
 
 /// Raises the limit on open files to the hard limit, since each client needs a descriptor. Returns the resulting limit.
 pub fn raise_file_limit() -> usize {
-    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-    // SAFETY: all calls take a pointer to one valid rlimit. If setrlimit fails, the last call still reads the effective limit.
-    let known = unsafe {
-        if libc::getrlimit(libc::RLIMIT_NOFILE, &mut limit) == 0 {
-            limit.rlim_cur = limit.rlim_max;
-            libc::setrlimit(libc::RLIMIT_NOFILE, &limit);
-        }
-        libc::getrlimit(libc::RLIMIT_NOFILE, &mut limit) == 0
-    };
-    if known {
-        usize::try_from(limit.rlim_cur).unwrap_or(usize::MAX)
-    } else {
-        limits::OPEN_FILES_ASSUMED
-    }
+    let hard = getrlimit(Resource::Nofile).maximum;
+    // If this fails, the limit stays as it was.
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: hard, maximum: hard });
+    getrlimit(Resource::Nofile).current.and_then(|files| usize::try_from(files).ok()).unwrap_or(usize::MAX)
 }
 
 /// Ignores SIGXFSZ, so that a write beyond the file size limit (`ulimit -f`, LimitFSIZE=) returns an error, as on a full disk,
@@ -233,7 +223,7 @@ pub fn exit_on_signals() {
     extern "C" fn handler(signal: libc::c_int) {
         if signal != libc::SIGHUP {
             // SAFETY: `_exit` is async-signal-safe, and nothing that needs a clean shutdown has been started.
-            unsafe { libc::_exit(engine::exit::OK) }
+            unsafe { libc::_exit(base::exit::OK) }
         }
     }
     let handler: extern "C" fn(libc::c_int) = handler;
@@ -257,7 +247,7 @@ pub fn exit_on_unreadable_map() {
             b"raftkv: a page of the mapped log cannot be read (SIGBUS): the disk failed, or the file was truncated\n";
         crate::logging::flush_in_signal_handler();
         crate::logging::write_stderr_in_signal_handler(WORDS);
-        crate::logging::exit_process_immediately(engine::exit::IO)
+        crate::logging::exit_process_immediately(base::exit::IO)
     }
     let handler: extern "C" fn(libc::c_int) = handler;
     // SAFETY: the handler is a static function with the signature that sigaction requires without SA_SIGINFO. A zeroed

@@ -4,11 +4,11 @@
 
 use std::sync::Arc;
 
+use base::time::{Span, Time};
 use protocol::Index;
+use storage::snapshot::SnapshotSender;
 
 use crate::limits;
-use crate::snapshot::SnapshotSender;
-use crate::time::{Span, Time};
 
 /// The open backup files, at most [`limits::BACKUPS_SERVED_MAX`].
 #[derive(Debug, Default)]

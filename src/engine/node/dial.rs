@@ -5,10 +5,10 @@
 
 use std::collections::VecDeque;
 
-use crate::compact;
+use base::random::SplitMix64;
+use base::time::{Span, Time};
+
 use crate::limits;
-use crate::random::SplitMix64;
-use crate::time::{Span, Time};
 
 /// The retry state for connecting to one peer.
 #[derive(Debug)]
@@ -106,7 +106,7 @@ impl Dial {
         self.due = now;
         // The peer's addresses may have changed during the lookup.
         if address == self.address() {
-            compact::sort_by_key(&mut found, |found| Some(found) != self.preferred.as_ref());
+            found.sort_by_key(|found| Some(found) != self.preferred.as_ref());
             self.resolved = found.into();
         }
     }

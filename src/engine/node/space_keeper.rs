@@ -1,25 +1,27 @@
 //! Carries out the rule for disk space (C-41): measures the node's files a few times per second, lets the fallback
 //! and the spare files yield, and sends the replica its part of the plan.
 
+use base::time::{Span, Time};
+use base::{disk, sabotage};
 use log::debug;
 use protocol::disk::MemberVolume;
 use protocol::message::Capacity;
 use protocol::Index;
+use raft::{HeldFor, Retention};
+use storage::snapshot::{Progress, ReadBack, SnapshotError};
+use storage::space::{Plan, Sizes, Space, SpaceReport, Usage};
+use storage::wal::{LogReader, Preparer, Wal};
 
 use super::snapshot_worker::{Shared, SnapshotWorker};
 use super::space_record::{Needs, SpaceRecord};
-use crate::raft::{HeldFor, Retention};
+use crate::limits;
 use crate::replica::{Input, SpaceLimits, StateSize};
-use crate::snapshot::{Progress, ReadBack, SnapshotError};
-use crate::space::{Plan, Sizes, Space, SpaceReport, Usage};
-use crate::time::{Span, Time};
-use crate::wal::{LogReader, Preparer, Wal};
-use crate::{disk, limits};
 
 const POLL: Span = Span::millis(limits::SPACE_POLL_MS);
 const BUSY_POLL: Span = Span::millis(limits::SPACE_BUSY_POLL_MS);
 /// At a higher rate, the log takes the largest group of writes in less than the longest pause.
-const NARROWING_RATE_MAX: u64 = limits::RAFT_UNCOMMITTED_BYTES_MAX as u64 * 1_000 / limits::LOG_PAUSE_MS_MAX;
+const NARROWING_RATE_MAX: u64 =
+    base::limits::RAFT_UNCOMMITTED_BYTES_MAX as u64 * 1_000 / raft::limits::LOG_PAUSE_MS_MAX;
 
 /// Keeps a node's files within the rule. It runs on the thread of the [`SnapshotWorker`].
 pub struct SpaceKeeper {
@@ -338,7 +340,7 @@ impl SpaceKeeper {
             Ok(Progress::More) => return,
             Ok(Progress::Abandoned) => {}
             Ok(Progress::Done(())) => {
-                crate::mark!("node: fallback yielded");
+                base::mark!("node: fallback yielded");
                 debug!("the snapshot at index {index} was read back, and all other snapshots are removed");
                 self.verified = index;
                 self.limits.retention.verified = index;
@@ -366,7 +368,7 @@ impl SpaceKeeper {
 
     fn fail(&mut self, index: Index, error: &SnapshotError, shared: &mut Shared) {
         if error.is_corruption() || error.is_not_found() {
-            crate::mark!("node: snapshot found damaged when read back");
+            base::mark!("node: snapshot found damaged when read back");
             shared.damaged(index, error.to_string());
         } else {
             self.failure = Some(error.to_string());

@@ -3,10 +3,10 @@
 use std::sync::atomic::{fence, AtomicU64, Ordering};
 
 use protocol::Index;
+use raft::{Digest, Raft};
 
 use super::{Phase, Replica};
 use crate::limits;
-use crate::raft::{Digest, Raft};
 
 const _: () = assert!(limits::DIGEST_INTERVAL.is_power_of_two());
 

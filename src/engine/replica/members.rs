@@ -1,19 +1,19 @@
 //! Membership changes (C-29, C-32, C-33, C-35), both those that an operator requests and those that the leader makes automatically. Each
 //! change is one entry, and the next change waits until that entry is committed.
 
+use base::sabotage;
+use base::time::{Span, Time};
 use protocol::configuration::{Learner, RemovedDisk, MEMBERS_LEVEL};
 use protocol::format::Member;
 use protocol::roster::Membership;
 use protocol::{EntryId, Incarnation, NodeId};
+use raft::{ChangeRefused, Raft};
 
 use super::effects::{Change, Completion, Effects, MemberChange, NotChanged, ReplyTo};
 use super::formation::Waiting;
 use super::messages::PeerMessage;
 use super::{roster, Phase, Replica};
-use crate::compact;
 use crate::limits;
-use crate::raft::{ChangeRefused, Raft};
-use crate::time::{Span, Time};
 
 /// The state of membership changes in progress.
 #[derive(Clone, Copy, Debug, Default)]
@@ -205,7 +205,7 @@ impl Replica {
 
     /// A waiting node that may be admitted without an operator's request. A node with data was a member before, and is left to the operator.
     fn new_node(&self, now: Time, configuration: &Membership) -> Option<Member> {
-        let may_admit = self.settings.admits_new_nodes && configuration.places() < limits::MEMBERS_MAX;
+        let may_admit = self.settings.admits_new_nodes && configuration.places() < base::limits::MEMBERS_MAX;
         let is_new = |waiting: &&Waiting| {
             !waiting.has_data
                 && waiting.is_joining
@@ -258,7 +258,7 @@ impl Replica {
         let (Some(raft), Some(identity)) = (self.raft(), self.formation.identity()) else {
             return Err(NotChanged::Forming);
         };
-        if identity.encoded_len() + next.encoded_len() > limits::SNAPSHOT_IDENTITY_BYTES_MAX {
+        if identity.encoded_len() + next.encoded_len() > kv::limits::SNAPSHOT_IDENTITY_BYTES_MAX {
             return Err(NotChanged::TooLarge);
         }
         let current = raft.configuration();
@@ -403,7 +403,7 @@ pub fn changed(current: &Membership, change: &MemberChange) -> Result<Option<Mem
             remove_member(&mut next, member.id, false);
             next.removed.retain(|disk| (disk.node, disk.incarnation) != (member.id, member.incarnation));
             next.learners.push(Learner { member: member.clone(), is_to_vote: *is_to_vote });
-            compact::sort_by_key(&mut next.learners, |learner| learner.member.id);
+            next.learners.sort_by_key(|learner| learner.member.id);
             roster::drop_outdated_urls(&mut next, member.id);
         }
         MemberChange::Remove { node, incarnation } => match current.member(*node) {
@@ -426,7 +426,7 @@ pub fn changed(current: &Membership, change: &MemberChange) -> Result<Option<Mem
             settle(&mut next, *node);
             let learner = next.learners.remove(position);
             next.voters.push(learner.member);
-            compact::sort_by_key(&mut next.voters, |voter| voter.id);
+            next.voters.sort_by_key(|voter| voter.id);
         }
         MemberChange::Move { member } => {
             match roster::member_mut(&mut next, member.id) {
@@ -440,7 +440,7 @@ pub fn changed(current: &Membership, change: &MemberChange) -> Result<Option<Mem
     }
     match next.places() {
         0 => Err(NotChanged::NoQuorum),
-        members if members > limits::MEMBERS_MAX => Err(NotChanged::TooMany),
+        members if members > base::limits::MEMBERS_MAX => Err(NotChanged::TooMany),
         _ if next.voters.is_empty() => Err(NotChanged::NoQuorum),
         _ => Ok(Some(next)),
     }
@@ -456,7 +456,7 @@ fn remove_member(configuration: &mut Membership, node: NodeId, is_final: bool) {
     if is_final {
         settle(configuration, node);
     }
-    let surplus = configuration.removed.len().saturating_sub(limits::REMOVED_DISKS_KEPT);
+    let surplus = configuration.removed.len().saturating_sub(raft::limits::REMOVED_DISKS_KEPT);
     configuration.removed.drain(..surplus);
 }
 

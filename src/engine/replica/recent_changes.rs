@@ -4,17 +4,16 @@
 //! first watch of events, a node records values too, and asks the other nodes to do so. All nodes also record once the cluster has a
 //! lease or an expiring key. Locks need this: a client that waits for a lock starts its watch at a revision that is already in the past.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use base::limits;
+use kv::Changes;
 use protocol::message::{Message, WATCHED_LEVEL};
 use protocol::{Index, NodeId};
 
 use super::effects::{Completion, Effects};
 use super::Replica;
-use crate::compact::SmallSet;
-use crate::kv::Changes;
-use crate::limits;
 
 /// The changes after a revision, in blocks, oldest first. Each io loop with watches has its own copy, and the copies share the blocks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -91,7 +90,7 @@ pub(super) struct WatchState {
     /// This node has had a watch of events.
     has_had_events: bool,
     /// Connected nodes that were asked to record changes.
-    pub(super) notified: SmallSet<NodeId>,
+    pub(super) notified: BTreeSet<NodeId>,
 }
 
 impl Replica {

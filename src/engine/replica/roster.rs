@@ -3,13 +3,13 @@
 
 use core::net::IpAddr;
 
+use base::sabotage;
 use protocol::configuration::Configuration;
 use protocol::member_calls::{CallError, MemberCall};
 use protocol::roster::{address, peer_address, Description, Listing, Membership, ROSTER_LEVEL};
 use protocol::NodeId;
 
 use super::effects::MemberChange;
-use crate::compact;
 use crate::limits;
 
 /// The leader's action for a call.
@@ -75,7 +75,7 @@ pub fn is_listed_as_learner(membership: &Membership, node: NodeId) -> bool {
 /// The addresses of a member's peer URLs, sorted. The first is its recorded address.
 pub fn peer_addresses(urls: &[String]) -> Vec<String> {
     let mut addresses: Vec<String> = urls.iter().filter_map(|url| address(url)).collect();
-    compact::sort(&mut addresses);
+    addresses.sort();
     addresses.dedup();
     addresses
 }
@@ -138,7 +138,7 @@ fn add(next: &mut Membership, urls: &[String], is_learner: bool, learners_max: u
     if !is_learner && voters > 2 && 2 * started <= voters {
         return Err(CallError::NotEnoughStarted);
     }
-    if next.places() >= limits::MEMBERS_MAX {
+    if next.places() >= base::limits::MEMBERS_MAX {
         return Err(CallError::TooManyMembers);
     }
     next.roster.next_id = next_id;

@@ -4,22 +4,22 @@
 //! timeouts, the node is *hung* until a later sync is faster. Only the node itself can know that in an idle cluster or
 //! without a leader, so it judges itself and reports each change to its peers. `raft/fitness.rs` draws the conclusions.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
+use base::sabotage;
+use base::time::{Span, Time};
 use protocol::disk::{DiskReport, MemberVolume, DISK_REPORT_LEVEL};
 use protocol::format::Member;
 use protocol::message::Capacity;
 use protocol::{Index, NodeId};
+use raft::{lacks_space, Append, AppendSequence, Raft};
 
 use super::volumes::Present;
 use super::{ConditionChange, Control, Effects, Phase, Replica};
-use crate::compact::SmallMap;
 use crate::limits;
-use crate::raft::{lacks_space, Append, AppendSequence, Raft};
-use crate::time::{Span, Time};
 
 const OVERDUE: Span = Span::millis(limits::SYNC_OVERDUE_MS);
-const HUNG: Span = Span::millis(limits::SYNC_HUNG_MS);
+const HUNG: Span = Span::millis(raft::limits::SYNC_HUNG_MS);
 const PROBE_AFTER: Span = Span::millis(limits::DISK_PROBE_MS);
 /// Not zero, because appends that complete at the same time are taken to have shared a sync.
 const PROBE_AFTER_HANG: Span = Span::millis(1);
@@ -42,7 +42,7 @@ pub(super) struct Stalls {
     /// Since when the disk has kept committed entries from this node, and the applied index when it last did.
     disk_wait: Option<(Time, Index)>,
     /// The reports of the connected nodes.
-    received: SmallMap<NodeId, DiskReport>,
+    received: BTreeMap<NodeId, DiskReport>,
     /// As of the last review. The vector is reused, because each batch is reviewed while a member is impaired.
     present: Vec<Present>,
     /// [`DiskReport::volume`], as of the last review.
@@ -79,7 +79,7 @@ pub(crate) struct Condition {
 impl Stalls {
     pub(super) fn new(now: Time) -> Stalls {
         let without_sync = VecDeque::new();
-        let received = SmallMap::new();
+        let received = BTreeMap::new();
         Stalls {
             completed: now,
             overdue_in_a_row: 0,
@@ -157,7 +157,8 @@ impl Stalls {
 
     /// See [`Published::has_fallen_behind`](super::Published::has_fallen_behind).
     pub(super) fn has_fallen_behind(&self, now: Time) -> bool {
-        self.disk_wait.is_some_and(|(since, _)| now.since(since) >= Span::millis(limits::thresholds::DISK_WAIT_MS))
+        self.disk_wait
+            .is_some_and(|(since, _)| now.since(since) >= Span::millis(base::limits::thresholds::DISK_WAIT_MS))
     }
 
     /// A disk that hung once has probably recovered, so it may prove that at once. One that stays slow is left idle

@@ -1,18 +1,20 @@
 //! Tests with in-memory clusters of replicas. Messages and appends are delivered at once unless a test holds them.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use base::limits::memory::Budgets;
+use base::time::Span;
+use kv::limits::VIEWS_MAX;
+use kv::{Outcome, Retired};
 use protocol::command::Command;
 use protocol::format::Member;
 use protocol::message::AppendEntries;
 use protocol::reply::Reason;
 use protocol::{Entry, EntryHeader, EntryId, EntryKind, Index, NodeId, RequestId, Round, Sequence, SessionId, Term};
+use raft::Tuning;
 
 use super::*;
-use crate::compact::{SmallMap, SmallSet};
-use crate::kv::{Outcome, Retired};
-use crate::limits::memory::Budgets;
-use crate::limits::{VIEWS_MAX, VIEW_IDLE_MS};
-use crate::raft::Tuning;
-use crate::time::Span;
+use crate::limits::VIEW_IDLE_MS;
 
 mod changes;
 mod expiry;
@@ -32,9 +34,9 @@ struct Rig {
     now: Time,
     replicas: Vec<Replica>,
     /// Nodes that are cut off: nothing reaches or leaves them.
-    cut: SmallSet<usize>,
+    cut: BTreeSet<usize>,
     /// Nodes whose disk is stalled, so that their appends are held instead of written.
-    disk_held: SmallSet<usize>,
+    disk_held: BTreeSet<usize>,
     unwritten: Vec<(usize, raft::Append)>,
     done: Vec<Completion>,
     /// All entries that any replica has appended.
@@ -48,7 +50,7 @@ struct Rig {
     warnings: Vec<String>,
     notices: Vec<String>,
     /// The most memory that each node's store has had after any batch.
-    peaks: SmallMap<usize, u64>,
+    peaks: BTreeMap<usize, u64>,
     /// The user of the proposed writes.
     user: protocol::UserId,
     credential: Credential,
@@ -95,12 +97,12 @@ impl Rig {
             Replica::new(Time(0), settings, empty, Store::new())
         };
         let replicas = (0..n).map(replica).collect();
-        let cut = SmallSet::new();
+        let cut = BTreeSet::new();
         let mut rig = Self {
             now: Time(0),
             replicas,
             cut,
-            disk_held: SmallSet::new(),
+            disk_held: BTreeSet::new(),
             unwritten: Vec::new(),
             done: Vec::new(),
             handed: Vec::new(),
@@ -110,7 +112,7 @@ impl Rig {
             discarded: 0,
             warnings: Vec::new(),
             notices: Vec::new(),
-            peaks: SmallMap::new(),
+            peaks: BTreeMap::new(),
             user: protocol::UserId::ANONYMOUS,
             credential: Credential::NONE,
         };
@@ -530,7 +532,7 @@ fn a_write_that_has_waited_until_its_deadline_does_not_come_into_the_log_c26() {
     rig.write(0, 1, TIMEOUT);
     rig.settle();
     rig.write(0, 2, Span::millis(1)); // waits for the first one to be committed
-    rig.now += Span::micros(limits::PROPOSALS_WAIT_US);
+    rig.now += Span::micros(crate::limits::PROPOSALS_WAIT_US);
     assert!(rig.replicas[0].propose_waiting(rig.now), "it is their turn");
     rig.pass(Span::ZERO);
     let refused = WriteResult::NotExecuted { reason: Reason::Deadline, leader: None };

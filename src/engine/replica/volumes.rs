@@ -3,20 +3,20 @@
 //! A connected member reports its own volume. That of an absent one is known from the record of the previous process,
 //! or from another member, and the newest of those figures holds.
 
+use std::collections::BTreeMap;
+
+use base::limits;
+use base::time::{Span, Time};
 use protocol::disk::{DiskReport, MemberVolume};
 use protocol::{Incarnation, NodeId};
-
-use crate::compact::SmallMap;
-use crate::limits;
-use crate::time::{Span, Time};
 
 const REPORT_GRACE: Span = Span::millis(limits::thresholds::REPORT_GRACE_MS);
 
 #[derive(Debug, Default)]
 pub(super) struct Volumes {
-    known: SmallMap<NodeId, MemberVolume>,
+    known: BTreeMap<NodeId, MemberVolume>,
     /// Since when each of these members has been connected without reporting the size of its volume.
-    sizeless_since: SmallMap<NodeId, Time>,
+    sizeless_since: BTreeMap<NodeId, Time>,
     /// The figures that the previous process has recorded, from when they arrive until the next update.
     remembered: Vec<MemberVolume>,
     /// `known` includes those figures.

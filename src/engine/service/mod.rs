@@ -40,20 +40,19 @@ mod writes;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use base::account::{Holdings, Ledger};
+use base::bucket::Bucket;
+use base::limits::memory::Budgets;
+use base::time::{Span, Time};
+use kv::RangeCounts;
 use protocol::{RequestId, SessionId};
 
-use crate::account::{Holdings, Ledger};
 use crate::audit::Audited;
-use crate::bucket::Bucket;
-use crate::kv::RangeCounts;
-use crate::limits;
-use crate::limits::floods::{SLOW_BURST_PER_CONNECTION, SLOW_INTERVAL_PER_CONNECTION_MS};
-use crate::limits::memory::Budgets;
+use crate::limits::{self, SLOW_BURST_PER_CONNECTION, SLOW_INTERVAL_PER_CONNECTION_MS};
 use crate::node::arena::Arena;
 use crate::node::receipt::{Explained, What};
 use crate::replica::{ConnectionId, KnownUsers, Published, ReplyTo, Request};
 use crate::slow::Timer;
-use crate::time::{Span, Time};
 pub use access::{Login, PendingLogin, Verification};
 pub use answers::Answer;
 pub use caller::{Caller, Identity, Keys};
@@ -428,7 +427,7 @@ impl Connection {
     /// Records that the client has opened or renewed a lease, so that operators can see whose lease it is.
     pub fn note_lease(&mut self, lease: SessionId) {
         self.leases.retain(|other| *other != lease);
-        self.leases.truncate(limits::diagnostics::LEASES_PER_CONNECTION_MAX - 1);
+        self.leases.truncate(limits::LEASES_PER_CONNECTION_MAX - 1);
         self.leases.insert(0, lease);
     }
 

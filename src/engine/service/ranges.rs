@@ -5,15 +5,16 @@
 //! revision needs no view, because the history keeps that revision.
 
 use bytes::Bytes;
+use kv::limits;
 use protocol::reply::{Item, KeyExpiry, Page, Reason};
 use protocol::request::{Scan, ViewId};
 use protocol::transaction::Expiry;
 use protocol::{Index, LogTime};
 
 use super::{Connection, Refusal, Respond, Response, Service, Tag};
-pub use crate::kv::upper_bound;
-use crate::kv::{expiry_at, Pinned, Range, RangeCounts};
-use crate::limits;
+pub use kv::upper_bound;
+use kv::{expiry_at, Pinned, Range, RangeCounts};
+
 use crate::replica::Request;
 
 /// The result of [`walk`].

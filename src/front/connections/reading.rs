@@ -1,16 +1,15 @@
 //! Reads sockets, lets the front ends decode, and pauses the connections that cannot continue.
 
-use engine::limits;
-use engine::metrics::Counter;
+use base::metrics::Counter;
+use base::time::Time;
 use engine::replica::ConnectionId;
 use engine::service::Permitted;
-use engine::time::Time;
 use log::debug;
 
 use super::Connections;
 use crate::protocols::{Step, Turn};
 use crate::rates::Gate;
-use crate::{Closed, Host, Received};
+use crate::{limits, Closed, Host, Received};
 
 impl Connections {
     /// Serves the readable connections. Any that become readable meanwhile wait for the next iteration.

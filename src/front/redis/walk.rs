@@ -1,20 +1,18 @@
 //! Commands that iterate over a key range in steps of bounded work: SCAN, KEYS, DBSIZE, RANDOMKEY, FLUSHDB, KV.RANGE (C-70, C-73).
 
+use base::account::Shortage;
+use engine::service::ranges::{self, upper_bound};
+use kv::{limits, Item};
 use protocol::forward::ForwardResult;
+use protocol::keys::prefix_end;
 use protocol::program::{Instruction, Op, When};
 
 use super::call::{Call, Numbered};
 use super::compiler::{integer, take, unsigned, Keyword, PREFIXES};
 use super::errors::{self, Done, Halt};
-use super::limits as redis;
 use super::shape::Shape;
-use super::{locked, Context, Step};
+use super::{limits as redis, locked, Context, Step};
 use crate::resp::{glob, Arguments, Version, Writer};
-use engine::account::Shortage;
-use engine::kv::Item;
-use engine::limits;
-use engine::service::ranges::{self, upper_bound};
-use protocol::keys::prefix_end;
 
 /// An iteration over a key range of one database, with the results collected so far.
 #[derive(Debug, Default)]
@@ -45,7 +43,7 @@ impl Walk {
 
     /// Starts a walk over the keys of the selected database that can match `pattern`, or resumes the command's unfinished walk.
     fn matching(call: &mut Call<'_, '_>, pattern: &[u8]) -> Done<Walk> {
-        if pattern.len() > limits::KEY_BYTES_MAX {
+        if pattern.len() > base::limits::KEY_BYTES_MAX {
             return Err(Halt::failed("ERR the pattern is longer than any key"));
         }
         let mut from = call.prefix().to_vec();
@@ -213,7 +211,7 @@ pub(super) fn flushdb(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> 
             halt
         }
     })?;
-    let (start, bytes_max) = (walk.next.clone(), call.program_bytes_max() - 2 * limits::KEY_BYTES_MAX);
+    let (start, bytes_max) = (walk.next.clone(), call.program_bytes_max() - 2 * base::limits::KEY_BYTES_MAX);
     let program = &mut call.scratch.program;
     program.clear();
     walk.step(call.turn, b"*", |_, item| {

@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
-use engine::limits;
 use log::LevelFilter;
 
 use super::{Filter, Pattern};
+use crate::limits;
 
 /// Logging options. The default writes level info to standard error, asynchronously and with the default pattern.
 #[derive(Clone, Debug, PartialEq)]
@@ -89,7 +89,7 @@ impl Default for Options {
             sinks: vec![Sink::console()],
             pattern: Pattern::default(),
             synchronous: false,
-            queued_lines: engine::limits::LOG_LINES_QUEUED_MAX,
+            queued_lines: base::limits::LOG_LINES_QUEUED_MAX,
         }
     }
 }

@@ -4,11 +4,11 @@ use std::fmt;
 use std::io::Write as _;
 use std::str::FromStr;
 
-use engine::limits;
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
 
 use super::record::Line;
+use crate::limits;
 
 /// The layout of a line: text, strftime codes, and `%{level}`, `%{thread}`, `%{file}`, `%{line}`, `%{module}`,
 /// `%{logger}`, `%{message}`. A field may have a minimum width, as in `%{level:5}`.
@@ -51,7 +51,8 @@ const FIELDS: [(&str, Field); 7] = [
 const DEFAULT: &str = "%Y-%m-%dT%H:%M:%S.%6fZ %{level:5} %{thread} %{logger}: %{message}";
 
 /// An error from parsing a pattern, with a message for the operator.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub struct PatternError(String);
 
 impl Pattern {
@@ -205,14 +206,6 @@ impl fmt::Display for Pattern {
         f.write_str(&self.text)
     }
 }
-
-impl fmt::Display for PatternError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for PatternError {}
 
 #[cfg(test)]
 mod tests {

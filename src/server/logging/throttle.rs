@@ -1,9 +1,11 @@
 //! Rate limiting for recurring messages. The first occurrence is logged at once; later ones are logged with a count, at growing intervals.
 
-use engine::compact::SmallMap;
-use engine::limits;
-use engine::time::{Span, Time};
+use std::collections::BTreeMap;
+
+use base::time::{Span, Time};
 use log::{log, Level};
+
+use crate::limits;
 
 /// The rate limiter for one recurring event.
 #[derive(Debug, Default)]
@@ -17,7 +19,7 @@ pub struct EventThrottle {
 /// The rate limiters of one thread, keyed by message text.
 #[derive(Debug, Default)]
 pub struct LogThrottle {
-    logged: SmallMap<String, EventThrottle>,
+    logged: BTreeMap<String, EventThrottle>,
 }
 
 impl EventThrottle {

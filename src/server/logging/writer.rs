@@ -4,13 +4,13 @@ use std::io;
 use std::sync::{Arc, Barrier};
 use std::time::Duration;
 
-use engine::limits;
-use engine::seccomp;
+use base::seccomp;
 use log::Level;
 
 use super::queue::Queue;
 use super::record::Line;
 use super::sinks::Sinks;
+use crate::limits;
 
 /// Starts a writer thread and waits until it has registered with the queue, so that a flush works even if the process
 /// exits immediately.
@@ -67,10 +67,8 @@ fn yield_to_others() {
 }
 
 fn lower_priority() {
-    // SAFETY: sched_setscheduler reads one valid sched_param; 0 is the calling thread for both calls.
-    unsafe {
-        let param = libc::sched_param { sched_priority: 0 };
-        libc::sched_setscheduler(0, libc::SCHED_BATCH, &param);
-        libc::setpriority(libc::PRIO_PROCESS, 0, limits::LOG_NICENESS);
-    }
+    // SAFETY: sched_setscheduler reads one valid sched_param; 0 is the calling thread.
+    unsafe { libc::sched_setscheduler(0, libc::SCHED_BATCH, &libc::sched_param { sched_priority: 0 }) };
+    // On Linux, this too applies only to the calling thread. The log also works at the usual priority.
+    let _ = rustix::process::setpriority_process(None, limits::LOG_NICENESS);
 }

@@ -6,9 +6,10 @@ use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-use engine::limits;
 use mio::net::UnixListener;
 use socket2::{Domain, SockAddr, Socket, Type};
+
+use crate::limits;
 
 /// The socket's name in the data directory.
 pub const NAME: &str = "raftkv.sock";
@@ -56,7 +57,7 @@ fn by_short_path<T>(directory: &Path, act: impl FnOnce(&Path) -> io::Result<T>) 
 mod tests {
     use std::os::unix::net::{UnixListener, UnixStream};
 
-    use engine::time::Time;
+    use base::time::Time;
 
     use super::*;
     use crate::net::accept::Listeners;

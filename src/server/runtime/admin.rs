@@ -15,11 +15,10 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use engine::account::Share;
-use engine::limits;
-use engine::metrics::{Counter, Recorder};
+use base::account::Share;
+use base::metrics::{Counter, Recorder};
+use base::time::Time;
 use engine::service::Verification;
-use engine::time::Time;
 use log::{debug, info, warn};
 use mio::{Events, Poll};
 use protocol::reply::NodeStatus;
@@ -33,7 +32,7 @@ use crate::net::http::{Answer, Connection, Turn};
 use crate::net::listen::joined;
 use crate::net::port::Port;
 use crate::net::sockets::{Key, Socket as _, Sockets};
-use crate::system;
+use crate::{limits, system};
 use pages::Pages;
 use pending::Pending;
 

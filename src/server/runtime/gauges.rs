@@ -1,19 +1,19 @@
 //! Gauges that the server's threads publish once per batch, with relaxed stores and loads. Two gauges may reflect different moments,
 //! so they serve for reporting and load management, never for correctness.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use engine::compact::SmallMap;
-use engine::limits;
-use engine::time::Time;
+use base::limits;
+use base::time::Time;
 use front::RequestCounts;
 use protocol::{Index, NodeId};
 
 use crate::net::refusals::Refusals;
 
 /// Counts by the values of two labels.
-pub(super) type ByLabels = SmallMap<[&'static str; 2], u64>;
+pub(super) type ByLabels = BTreeMap<[&'static str; 2], u64>;
 
 /// All gauges of a process.
 pub(super) struct Gauges {
@@ -89,7 +89,7 @@ impl Gauges {
     /// the process.
     pub(super) fn raft_hung_for(&self, now: Time) -> Option<u64> {
         let silent_ms = now.since(Time(self.raft_turned.load(Ordering::Relaxed))).as_millis();
-        (silent_ms > engine::limits::RAFT_SILENT_MS).then_some(silent_ms / 1000)
+        (silent_ms > crate::limits::RAFT_SILENT_MS).then_some(silent_ms / 1000)
     }
 
     /// Publishes the peers' gauges. Peers beyond `MEMBERS_MAX` are ignored.

@@ -8,14 +8,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Arc;
 use std::time::Duration;
 
-use engine::kv::Reader;
-use engine::limits;
-use engine::limits::memory::Budgets;
-use engine::mailbox::{Batch as _, Flush, Receiver, Sender};
-use engine::metrics::Counter;
+use base::limits::memory::Budgets;
+use base::mailbox::{Batch as _, Flush, Receiver, Sender};
+use base::metrics::Counter;
+use base::time::{Span, Time};
 use engine::service::SizeLimits;
-use engine::time::{Span, Time};
 use front::{ClientInfo, Connections, Samples};
+use kv::Reader;
 use log::warn;
 use mio::{Events, Poll};
 
@@ -31,7 +30,7 @@ use crate::net::refusals::Cause;
 use crate::net::sockets::{Ready, WAKER};
 use crate::net::stream::Stream;
 use crate::net::timeout::timeout;
-use crate::system;
+use crate::{limits, system};
 use host::{Finished, IoHost};
 pub(super) use threads::{spawn_all, IoThreads};
 
@@ -73,7 +72,7 @@ impl IoLoop {
             io_loop: host.number,
             credits: process.config.credits,
             budgets: process.config.budgets,
-            unsent_bytes_max: limits::CLIENT_OUT_BYTES_MAX,
+            unsent_bytes_max: front::limits::CLIENT_OUT_BYTES_MAX,
             input_timeout: timeout(limits::CLIENT_TIMEOUT_MS),
             login_timeout: timeout(limits::UNAUTHENTICATED_TIMEOUT_MS),
             redis: process.redis.clone(),

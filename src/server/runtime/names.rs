@@ -6,15 +6,14 @@ use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::{mpsc, Arc};
 
-use engine::limits;
-use engine::mailbox::{Receiver, Sender, ThreadPark};
+use base::mailbox::{Receiver, Sender, ThreadPark};
+use base::time::{Span, Time};
 use engine::node::dial::Attempt;
 use engine::node::links::Target;
-use engine::time::{Span, Time};
 use protocol::NodeId;
 
 use super::threads::{spawn, Place};
-use crate::system;
+use crate::{limits, system};
 
 /// The reason for a name lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -6,13 +6,12 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 
+use base::time::{Span, Time};
 use engine::audit::{AuditResult, Audited};
-use engine::kv::Users;
-use engine::limits;
 use engine::replica::Published;
 use engine::service::{Caller, Identity, RequestLogs, Verification};
-use engine::time::{Span, Time};
 use front::NewPassword;
+use kv::Users;
 use protocol::password::PasswordHash;
 use protocol::UserId;
 use ring::hmac;
@@ -21,7 +20,7 @@ use super::memory;
 use super::process::Process;
 use crate::logging::lock;
 use crate::net::stream::{Origin, Remote, Stream};
-use crate::system;
+use crate::{limits, system};
 
 /// State shared by the passwords thread and the threads that request verifications.
 pub(super) struct Passwords {
@@ -182,7 +181,7 @@ impl Passwords {
         };
         if let (true, Some(account)) = (is_match && own.is_some(), account) {
             let mut recognised = lock(&self.recognised);
-            if recognised.len() >= 2 * limits::USERS_MAX {
+            if recognised.len() >= 2 * kv::limits::USERS_MAX {
                 recognised.clear(); // most entries belong to passwords that have since changed
             }
             recognised.insert(hash, hmac::sign(&self.key, &attempt.password));
@@ -237,7 +236,7 @@ impl Queue {
 mod tests {
     use std::sync::mpsc::{channel, Receiver};
 
-    use engine::kv::Store;
+    use kv::Store;
     use protocol::command::Command;
     use protocol::users::{UserAction, UserChange};
     use protocol::Index;

@@ -5,19 +5,18 @@ mod greeting;
 mod silence;
 mod watch;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use engine::account::Share;
-use engine::compact::SmallMap;
-use engine::limits;
-use engine::metrics::{Counter, Recorder};
+use base::account::Share;
+use base::metrics::{Counter, Recorder};
+use base::time::{Span, Time};
 use engine::node::arena::Arena;
 use engine::node::links::{Call, LinkAction, Links, Stage, Target};
 use engine::node::receipt::{OpenReceipt, Trace};
 use engine::replica::{Completion, Control, Input, Replica, ReplyTo};
-use engine::time::{Span, Time};
 use log::{debug, info, warn};
 use mio::event::Event;
 use mio::Poll;
@@ -39,7 +38,7 @@ use crate::net::refusals::Cause;
 use crate::net::sockets::{Key, Ready, Socket, Sockets};
 use crate::net::stream::Stream;
 use crate::net::tls;
-use crate::system;
+use crate::{limits, system};
 use greeting::refusal_in;
 use silence::Change;
 use watch::Watch;
@@ -51,7 +50,7 @@ pub(super) struct Peers {
     /// Dials on the handshake thread, if outgoing connections use TLS.
     dialler: Option<Dialler>,
     /// A latency sampler for each known peer.
-    watches: SmallMap<NodeId, Watch>,
+    watches: BTreeMap<NodeId, Watch>,
     /// Connections that may have something to read.
     readable: Vec<Key>,
     /// Connections with something to send.
@@ -124,7 +123,7 @@ impl Peers {
                 .filter(|_| process.config.tls.as_ref().is_some_and(|tls| tls.credentials.dials_with_tls())),
             links: Links::new(own, process.config.members.clone(), &process.config.join, seed)
                 .with_peer_urls(&peer_urls),
-            watches: SmallMap::new(),
+            watches: BTreeMap::new(),
             readable: Vec::new(),
             unsent: Vec::new(),
             spare: Vec::new(),
@@ -252,7 +251,7 @@ impl Peers {
             self.answer(now, key, answered, replica);
         }
         if now >= self.settles {
-            self.settles = now + Span::millis(limits::SWEEP_MS);
+            self.settles = now + Span::millis(front::limits::SWEEP_MS);
             self.arena.settle();
             self.connections.iter_mut().for_each(|(_, connection)| connection.socket.settle());
         }
@@ -605,7 +604,7 @@ fn take_messages(
     let malformed = |error: FrameError| PeerError::Malformed(error.to_string());
     let unreadable =
         |error: &DecodeError| PeerError::Malformed(format!("node {peer} sent a malformed message: {error}"));
-    while let Some(frame) = socket.next_frame(limits::PEER_FRAME_BYTES_MAX).map_err(malformed)? {
+    while let Some(frame) = socket.next_frame(base::limits::PEER_FRAME_BYTES_MAX).map_err(malformed)? {
         recorder.count(Counter::PeerFrames);
         if let Some(message) = Control::decode(&frame) {
             let message = message.map_err(|error| unreadable(&error))?;

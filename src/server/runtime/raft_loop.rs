@@ -9,17 +9,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{mpsc, Arc};
 use std::time::Duration;
 
+use base::mailbox::{Batch, Receiver, Sender};
+use base::metrics::{Counter, Measure, Recorder};
+use base::time::Time;
+use datadir::data_directory::{FormerIdentity, State};
 use diagnostics::EventKind;
-use engine::limits;
-use engine::mailbox::{Batch, Receiver, Sender};
-use engine::metrics::{Counter, Measure, Recorder};
 use engine::node::receipt::{Explained, OpenReceipt, Trace, What};
-use engine::raft::{Append, Raft};
 use engine::replica::{
     Completion, ConditionChange, Effect, Effects, Enrolment, Input, Mark, PeerMessage, Published, Replica, Request,
     Stop,
 };
-use engine::time::Time;
 use log::{error, info, warn};
 use mio::{Events, Poll};
 use protocol::format::Member;
@@ -27,6 +26,7 @@ use protocol::message::Message;
 use protocol::reply::Role;
 use protocol::roster::Membership;
 use protocol::{ClusterId, Index, LogTime, NodeId, Term};
+use raft::{Append, Raft};
 
 use super::bulk_worker::Job;
 use super::errands::Inbox;
@@ -36,11 +36,9 @@ use super::peers::Peers;
 use super::process::Process;
 use super::threads::{spawn, Place, Running};
 use super::wal_loop::{Persisted, Queued};
-use crate::data_directory::{FormerIdentity, State};
-use crate::logging;
 use crate::net::sockets::WAKER;
 use crate::supervisor::Watchdog;
-use crate::system;
+use crate::{limits, logging, system};
 
 /// A batch of requests from an io thread.
 #[derive(Default)]
@@ -126,8 +124,10 @@ impl Requests {
             _ => None,
         };
         let bytes = self.requests.iter().map(bytes).sum::<Option<usize>>()?;
-        let writes =
-            self.requests.len().max(bytes / (limits::PROPOSALS_WAITING_BYTES_MAX / limits::PROPOSALS_WAITING_MAX));
+        let writes = self
+            .requests
+            .len()
+            .max(bytes / (engine::limits::PROPOSALS_WAITING_BYTES_MAX / engine::limits::PROPOSALS_WAITING_MAX));
         (self.explained.is_none() && bytes < limits::PROPOSALS_DEFERRED_BYTES_MAX).then_some(writes)
     }
 

@@ -4,18 +4,17 @@
 //! A certificate without hosts may be presented from anywhere. One with hosts must have the address, or a DNS name that
 //! belongs to it. The system resolver blocks, so each lookup runs on a thread of its own, where it delays no other.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, ToSocketAddrs as _};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use engine::compact::SmallSet;
-use engine::disk::{Disk, Failed};
-use engine::limits::tls::{SOURCE_ANSWER_MS, SOURCE_LOOKUPS_MAX};
-use engine::mailbox::Parking;
+use base::disk::{Disk, Failed};
+use base::mailbox::Parking;
+use base::time::{Span, Time};
 use engine::node::enrolment::INITIAL_NAME;
-use engine::time::{Span, Time};
 
+use crate::limits::tls::{SOURCE_ANSWER_MS, SOURCE_LOOKUPS_MAX};
 use crate::logging::lock;
 use crate::system;
 
@@ -36,7 +35,7 @@ pub(super) struct Source {
 
 /// The lookups of one handshake thread.
 pub(super) struct Sources {
-    running: SmallSet<Question>,
+    running: BTreeSet<Question>,
     /// The recent answers, each with the time at which it expires.
     answers: BTreeMap<Question, (Answer, Time)>,
     /// The answers that the lookups' threads have left.
@@ -80,7 +79,7 @@ pub(super) fn is_enforced(dir: &Path) -> bool {
 /// Returns true if the node in `dir` has got its place in a cluster under version 0.4.0.
 pub fn is_inherited(dir: &Path) -> bool {
     let is_shown_by_record = || {
-        let record = crate::enrol::peek(dir);
+        let record = datadir::enrol::peek(dir);
         // A forced recovery clears the place, and a damaged record reads as forced. 0.4.0 writes no `initial`.
         record.place.is_some() || record.is_forced && !dir.join(INITIAL_NAME).exists()
     };
@@ -89,7 +88,7 @@ pub fn is_inherited(dir: &Path) -> bool {
 
 impl Sources {
     pub(super) fn new(parking: Arc<Parking>) -> Sources {
-        Sources { running: SmallSet::new(), answers: BTreeMap::new(), arrived: Arc::default(), parking, resolve }
+        Sources { running: BTreeSet::new(), answers: BTreeMap::new(), arrived: Arc::default(), parking, resolve }
     }
 
     /// Returns whether the certificate covers the address, or `None` if that depends on a lookup. Call it again after

@@ -6,25 +6,23 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use engine::limits;
-use engine::mailbox::{Parking, Receiver, Sender, ThreadPark};
-use engine::metrics::{Counter, Measure, Recorder};
+use base::mailbox::{Parking, Receiver, Sender, ThreadPark};
+use base::metrics::{Counter, Measure, Recorder};
+use base::time::{Span, Time};
 use engine::node::log_writer::LogWriter;
-use engine::raft::{Append, AppendSequence};
-use engine::time::{Span, Time};
-use engine::wal::{Preparer, Wal, WalError, WriteStats, Writes};
 use log::{info, warn};
 use protocol::message::Envelope;
 use protocol::Entry;
+use raft::{Append, AppendSequence};
+use storage::wal::{Preparer, Wal, WalError, WriteStats, Writes};
 
 use super::log_rate::LogRate;
 use super::process::Process;
 use super::slow_disk::SlowDisk;
 use super::threads::{spawn, Place, Running};
 use crate::background::{Background, Task};
-use crate::logging;
 use crate::logging::throttle::EventThrottle;
-use crate::system;
+use crate::{limits, logging, system};
 
 /// An append queued for the wal thread.
 pub(super) struct Queued {
@@ -326,7 +324,7 @@ impl WriteAmplification {
         let appended = stats.appended_bytes - self.counted.appended_bytes;
         self.counted = stats;
         recorder.add(Counter::BytesWritten, written);
-        let expected = appended + syncs * limits::DISK_BYTES_PER_SYNC;
+        let expected = appended + syncs * storage::limits::DISK_BYTES_PER_SYNC;
         if syncs >= 16 && written > expected * 4 && !self.warned {
             self.warned = true;
             warn!(
@@ -341,12 +339,12 @@ impl WriteAmplification {
 mod tests {
     use std::path::Path;
 
-    use engine::disk::{Disk, VirtualDisk};
-    use engine::metrics::Metrics;
-    use engine::wal::Options;
+    use base::disk::{Disk, VirtualDisk};
+    use base::metrics::Metrics;
     use protocol::format::{ClusterIdentity, HardState, Member};
     use protocol::message::Message;
     use protocol::{ClusterId, EntryKind, Incarnation, NodeId, Position, Term};
+    use storage::wal::Options;
 
     use super::*;
     use crate::runtime::threads;
@@ -374,7 +372,7 @@ mod tests {
     ) -> WalLoop {
         WalLoop {
             slow_disk: Arc::default(),
-            log_rate: Arc::new(LogRate::new(Span::millis(limits::ELECTION_TIMEOUT_MIN_MS))),
+            log_rate: Arc::new(LogRate::new(Span::millis(base::limits::ELECTION_TIMEOUT_MIN_MS))),
             pauses: EventThrottle::default(),
             last_sync: Span::ZERO,
             writer: LogWriter::new(wal),

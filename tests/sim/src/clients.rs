@@ -2,14 +2,12 @@
 //! a network or a proxy might do. The duplicate goes to the same node or to another, and the state machine does not know of it. Some
 //! operations are abandoned early, and one client may sleep until its session expires.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use client::machine::{
     Action, ConnectionId, EndpointId, Input, Kind, Machine, Number, OperationResult, Settings, Span, Time, Token,
 };
-use engine::compact::{SmallMap, SmallSet};
-use engine::kv::Fate;
-use engine::limits;
+use kv::{limits, Fate};
 use protocol::command::Command;
 use protocol::reply::{Effect, Reason, Reply, ReplyBody, ReplyHeader, Status};
 use protocol::request::{Request, RequestHeader};
@@ -86,7 +84,7 @@ pub struct Client {
     watcher: Option<Watcher>,
     tenant: Option<Tenant>,
     historian: Option<Historian>,
-    operations: SmallMap<Token, Operation>,
+    operations: BTreeMap<Token, Operation>,
     tokens: u64,
     /// The next pages of unfinished scans, each with the endpoint of the node that keeps the scan's consistent view of the store.
     next_pages: Vec<(Operation, EndpointId)>,
@@ -97,8 +95,8 @@ pub struct Client {
     /// Requests that the cluster promised never to execute. The client sends them again later, to test that promise.
     never: Vec<Sent>,
     /// For each open connection, the last request id sent and the number of unanswered requests.
-    sent: SmallMap<ConnectionId, (RequestId, u32)>,
-    open: SmallSet<ConnectionId>,
+    sent: BTreeMap<ConnectionId, (RequestId, u32)>,
+    open: BTreeSet<ConnectionId>,
     next_operation: Time,
     /// The earliest time at which the client falls asleep with a write in flight.
     sleeps_at: Option<Time>,
@@ -151,14 +149,14 @@ impl Client {
             historian: (profile.history && number == 0).then(|| Historian::new(profile)),
             watcher: ((profile.ends || profile.history) && number % 2 == 1).then(|| Watcher::new(profile, number)),
             tenant: (profile.users && number < 3).then(|| Tenant::new(profile, number)),
-            operations: SmallMap::new(),
+            operations: BTreeMap::new(),
             tokens: 0,
             next_pages: Vec::new(),
             indeterminate: Vec::new(),
             executed: VecDeque::new(),
             never: Vec::new(),
-            sent: SmallMap::new(),
-            open: SmallSet::new(),
+            sent: BTreeMap::new(),
+            open: BTreeSet::new(),
             next_operation: Time(0),
             sleeps_at: sleeps.then(|| Time(START.0 + random.between(awake / 8, awake / 2))),
             asleep_until: Time(0),
@@ -497,7 +495,7 @@ impl Client {
             false => self.executed.iter().find(|(number, ..)| number.sequence.0.wrapping_add(age) == newest.sequence.0),
         };
         if let Some((_, request, frame)) = old.cloned() {
-            engine::mark!("simulation: request copied when it was old");
+            base::mark!("simulation: request copied when it was old");
             self.send_late(request, frame, wires);
         }
     }
@@ -563,7 +561,7 @@ impl Client {
             other => violated("answers make sense", 0, format!("{other:?} for {:?}", operation.action())),
         }
         if (status, reason) == (Status::Unknown, Reason::SessionExpired) {
-            engine::mark!("simulation: session expired with a retry under way");
+            base::mark!("simulation: session expired with a retry under way");
         }
         match operation.ask {
             Ask::Encoded(ref encoded_command) => {

@@ -1,13 +1,13 @@
 //! Checks the rule for disk space (C-41) against the files on the simulated disks.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use engine::compact::SmallMap;
+use base::time::{Span, Time};
 use engine::limits;
-use engine::snapshot::verify_stream;
-use engine::space::Sizes;
-use engine::time::{Span, Time};
 use protocol::Index;
+use storage::snapshot::verify_stream;
+use storage::space::Sizes;
 
 use crate::node::{Node, DATA};
 use crate::oracle::violated;
@@ -36,7 +36,7 @@ pub struct DiskUse {
     /// A snapshot that was damaged before its read-back began.
     damaged: Option<Index>,
     /// The bytes that the log wrote while each snapshot on the disk was being taken, by the snapshot's final path.
-    written_during: SmallMap<PathBuf, u64>,
+    written_during: BTreeMap<PathBuf, u64>,
     /// When the last snapshot failed, by the node's clock, and the pause that follows.
     failure: Option<(Time, Span)>,
 }

@@ -4,9 +4,10 @@
 //! drill stops within five seconds, or when the original's process stops. After that, the other nodes could mistake the copy for the
 //! original at a new address.
 
-use engine::compact::{SmallMap, SmallSet};
+use std::collections::{BTreeMap, BTreeSet};
+
+use base::time::{Span, Time};
 use engine::replica::{Effect, Effects, Input};
-use engine::time::{Span, Time};
 
 use crate::network::ConnectionNumber;
 use crate::node::Node;
@@ -25,9 +26,9 @@ pub struct Drills {
     /// The number of drills so far, used to number the copies' processes.
     count: u32,
     /// The running copy's connections, each with the node and process generation that it dialled.
-    connections: SmallMap<ConnectionNumber, (u32, u32)>,
+    connections: BTreeMap<ConnectionNumber, (u32, u32)>,
     /// The connections of copies that have stopped.
-    ended: SmallSet<ConnectionNumber>,
+    ended: BTreeSet<ConnectionNumber>,
 }
 
 impl Drills {
@@ -74,7 +75,7 @@ impl World {
         copy.own_address = has_own_address.then(|| "drill:7401".to_owned());
         let now = self.queue.now();
         if copy.boot(now, &self.profile).is_ok() && copy.has_cluster() {
-            engine::mark!("simulation: a copy runs beside its original");
+            base::mark!("simulation: a copy runs beside its original");
             self.drills.count = copy.life;
             self.queue.after(TURN_EVERY, Event::DrillTurn { life: copy.life });
             self.drills.running = Some((copy, now + DURATION));
@@ -98,7 +99,7 @@ impl World {
             }
         });
         if is_refused {
-            engine::mark!("simulation: a copy is refused");
+            base::mark!("simulation: a copy is refused");
         }
         match is_over || is_refused {
             true => self.end_drill_of(id),

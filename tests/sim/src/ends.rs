@@ -2,7 +2,6 @@
 //! compared with the model, which applies the log, and is recorded for the linearizability checkers.
 
 use client::machine::Time;
-use engine::kv;
 use protocol::command::{Command, Leases as Kept, Operation as Change};
 use protocol::reply::{Reply, ReplyBody};
 use protocol::transaction::{Condition, Step, TransactionBuilder, TransactionResult, Ttl};

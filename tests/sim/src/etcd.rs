@@ -1,8 +1,9 @@
 //! An etcd client at each node (C-89 to C-91). It writes, lists and watches a few keys over gRPC, and reads its replies slowly. Every reply
 //! is checked against the log.
 
-use engine::compact::{self, SmallMap};
-use engine::time::{Span, Time};
+use std::collections::BTreeMap;
+
+use base::time::{Span, Time};
 use front::Protocol;
 use support::grpc::{self, Frame, Message};
 
@@ -25,7 +26,7 @@ const REFUSALS: [&str; 6] =
 
 pub struct EtcdClient {
     random: Random,
-    calls: SmallMap<u32, Call>,
+    calls: BTreeMap<u32, Call>,
     next_stream: u32,
     next_call: Time,
     /// The frames that are sent next.
@@ -56,7 +57,7 @@ enum Ask {
 impl EtcdClient {
     pub fn new(mut random: Random) -> Self {
         let unsent = grpc::greeting(random.pick(&[40, 200, 65_535]));
-        Self { random, calls: SmallMap::new(), next_stream: 1, next_call: Time(0), unsent, is_behind: false }
+        Self { random, calls: BTreeMap::new(), next_stream: 1, next_call: Time(0), unsent, is_behind: false }
     }
 
     fn draw(&mut self, oracle: &Oracle, oldest: u64) -> Ask {
@@ -92,7 +93,7 @@ impl EtcdClient {
             if REFUSALS.iter().any(|text| frame.says(text)) {
                 oracle.never_written(value.clone());
             } else {
-                engine::mark!("simulation: etcd write unknown");
+                base::mark!("simulation: etcd write unknown");
             }
         }
         if is_cancelled {
@@ -192,13 +193,13 @@ impl Call {
                 ("C-89: a Txn takes the right branch", is_right)
             }
             Ask::Put { key, value, if_modified_at } => {
-                engine::mark!("simulation: etcd write answered");
+                base::mark!("simulation: etcd write answered");
                 let has_held = if_modified_at.is_none_or(|expected| modified_at(model, key, revision - 1) == expected);
                 let is_own = model.written_once.get(value) == Some(&revision) && revision > self.floor;
                 ("C-89: a write's header names its revision", has_held && is_own)
             }
             Ask::Range(past) => {
-                engine::mark!("simulation: etcd listing answered");
+                base::mark!("simulation: etcd listing answered");
                 let stored = model.range_at(FROM, past.unwrap_or(revision)).take_while(|(key, _)| &key[..] < TO);
                 let stored = stored.map(|(key, stored)| (stored.revision, key.clone(), stored.value.clone()));
                 ("C-91: a listing shows one revision", stored.eq(reply.all(2).map(|listed| version(&listed))))
@@ -208,10 +209,10 @@ impl Call {
                 let value = |key, at| model.at(key, at).map(|stored| stored.value.clone()).unwrap_or_default();
                 let changes = model.changed(FROM, TO, after, revision.max(after));
                 let mut changes: Vec<_> = changes.map(|(key, at)| (at, key.to_vec(), value(key, at))).collect();
-                compact::sort(&mut changes);
+                changes.sort();
                 *seen = Some(after.max(revision));
                 if !changes.is_empty() {
-                    engine::mark!("simulation: etcd events delivered");
+                    base::mark!("simulation: etcd events delivered");
                 }
                 // Only the reply that confirms the watch can be behind its start, if the store has not reached that yet.
                 let is_in_order = if reply.number(3) == 1 { revision <= after } else { revision >= after };

@@ -2,8 +2,8 @@
 //! past revisions of all keys. Every answer is compared with the model.
 
 use client::machine::{ConnectionId, EndpointId, Time};
-use engine::kv::{self, Outcome, Refusal};
-use engine::limits::PAGE_BYTES_MAX;
+use kv::limits::PAGE_BYTES_MAX;
+use kv::{Outcome, Refusal};
 use protocol::command::{Command, Operation};
 use protocol::history::HistoryAction;
 use protocol::reply::{Item, Page, Reason, Reply, ReplyBody, Status};

@@ -1,21 +1,20 @@
 //! Simulated bulk workers, which write and transfer snapshots. They run the production code, driven by events instead of threads and sockets.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
-use engine::compact::SmallMap;
-use engine::kv::{Reader, Retired};
-use engine::metrics::Metrics;
+use base::metrics::Metrics;
+use base::time::{Span, Time};
 use engine::node::greeting::greet_node;
 use engine::node::snapshot_fetcher::Wanted;
 use engine::node::snapshot_server;
 use engine::node::snapshot_worker::{SnapshotOptions, SnapshotWorker};
 use engine::node::space_keeper::SpaceKeeper;
 use engine::replica::{Enrolment, FetchSnapshot, Input, NotTaken, Published, TakeSnapshot};
-use engine::snapshot::{Snapshots, Taker};
-use engine::time::{Span, Time};
+use kv::{Reader, Retired};
 use protocol::format::{Hello, HelloReply};
 use protocol::message::Capacity;
 use protocol::split;
+use storage::snapshot::{Snapshots, Taker};
 
 use crate::connections::FRAME_BYTES_MAX;
 use crate::network::{ConnectionNumber, Delivery, Packet, Thread};
@@ -37,7 +36,7 @@ pub struct Bulk {
     /// The connection over which this node fetches a snapshot, and the frames received on it.
     fetching: Option<(ConnectionNumber, VecDeque<Vec<u8>>)>,
     /// The connections over which other nodes fetch snapshots from this node.
-    serving: SmallMap<ConnectionNumber, Serving>,
+    serving: BTreeMap<ConnectionNumber, Serving>,
     /// The time of the worker's next iteration. Events for any other time are stale.
     next_turn: Time,
     /// The record of a node under etcd's flags that the next iteration writes.
@@ -68,7 +67,7 @@ impl Bulk {
             worker: SnapshotWorker::new(snapshots, reader, options, Metrics::default().recorder()),
             keeper,
             fetching: None,
-            serving: SmallMap::new(),
+            serving: BTreeMap::new(),
             next_turn: Time::NEVER,
             unstored: None,
         }
@@ -266,7 +265,7 @@ impl World {
     fn send_transfer(&mut self, from: u32, connection: ConnectionNumber, frames: Vec<u8>) {
         let Some(to) = self.network.peer(from, connection).filter(|_| !frames.is_empty()) else { return };
         if !self.network.are_healed(from, to) && self.random.chance(CUTS) {
-            engine::mark!("simulation: transfer cut");
+            base::mark!("simulation: transfer cut");
             return self.network.close(&mut self.queue, connection, true);
         }
         self.network.send(&mut self.queue, from, connection, frames, Delivery::Reliable);

@@ -14,6 +14,7 @@
 //! | the peer | this node's backup, damaged data or settings lead to another cluster | admitted |
 //! | neither | one of them joins, or they differ in their founders or their backup | admitted |
 
+use base::sabotage;
 use health::{peers_difference, Peer};
 use protocol::configuration::MEMBERS_LEVEL;
 use protocol::format::{Hello, Member};
@@ -22,7 +23,6 @@ use protocol::ClusterId;
 
 use super::hello::{is_known_by_url, mark, Caller};
 use super::{Formation, NEW};
-use crate::compact;
 use crate::replica::Refusal;
 
 impl Formation {
@@ -109,7 +109,7 @@ impl Formation {
     /// Checks that a founder has the same member list as this one and, if restored, the same backup.
     fn compare_founders(&self, hello: &Hello) -> Result<(), Refusal> {
         let mut members = hello.initial_members.clone();
-        compact::sort(&mut members);
+        members.sort();
         if members == self.initial_members {
             return Ok(());
         }

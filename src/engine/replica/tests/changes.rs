@@ -1,20 +1,20 @@
 //! Random sequences of membership changes, compared with a small model.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use base::limits;
+use base::random::SplitMix64;
 use protocol::configuration::Configuration;
 use protocol::format::Member;
 use protocol::roster::Membership;
 use protocol::{Incarnation, NodeId};
 
-use crate::compact::SmallMap;
-use crate::limits;
-use crate::random::SplitMix64;
 use crate::replica::members::changed;
 use crate::replica::{MemberChange, NotChanged};
 
 /// The length of a sequence of changes, short enough that no removed disk id is forgotten.
-const LENGTH: usize = limits::REMOVED_DISKS_KEPT;
+const LENGTH: usize = raft::limits::REMOVED_DISKS_KEPT;
 
 /// A member in the model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,8 +27,8 @@ struct Known {
 /// The members by node id, and the removed disk ids, each with whether its removal is final.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Model {
-    members: SmallMap<u32, Known>,
-    left: SmallMap<(u32, u64), bool>,
+    members: BTreeMap<u32, Known>,
+    left: BTreeMap<(u32, u64), bool>,
 }
 
 impl Model {
@@ -117,7 +117,7 @@ fn port(member: &Member) -> u64 {
 #[test]
 fn random_changes_are_those_of_a_small_model_c29() {
     let (mut random, mut made, mut refused) = (SplitMix64::new(29), 0, 0);
-    let (sequences, each_min) = crate::amount((800, 6_000), (4_000, 30_000));
+    let (sequences, each_min) = testkit::amount((800, 6_000), (4_000, 30_000));
     for _ in 0..sequences {
         let founders = (0..1 + random.below(5) as u32).map(|id| member(id, 1, 7400));
         let founders = Configuration { voters: founders.collect(), ..Configuration::default() };

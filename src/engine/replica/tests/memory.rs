@@ -1,5 +1,7 @@
 //! Nodes with little memory: what waits, what is refused, and what is kept (C-94 to C-99).
 
+use base::limits::thresholds::REPORT_GRACE_MS;
+use kv::Hold;
 use protocol::command::Operation;
 use protocol::forward::Write;
 use protocol::history::{HistoryAction, EVERYTHING};
@@ -11,8 +13,6 @@ use protocol::transaction::{Action, Step, TransactionBuilder, Ttl};
 use protocol::users::{UserAction, UserChange};
 
 use super::*;
-use crate::kv::Hold;
-use crate::limits::thresholds::REPORT_GRACE_MS;
 
 mod large_entries;
 mod reclaiming;
@@ -193,10 +193,10 @@ fn writes_wait_for_a_snapshot_while_removals_and_renewals_go_on_c21() {
     rig.send(2, &Command::Remove { key: &key(129) });
     rig.send(3, &Command::decode(&renewal).unwrap());
     rig.run_for(200);
-    let answered: SmallSet<_> = rig.results().iter().map(|(request, _)| *request).collect();
+    let answered: BTreeSet<_> = rig.results().iter().map(|(request, _)| *request).collect();
     assert_eq!(
         answered,
-        SmallSet::from_iter([2, 3]),
+        BTreeSet::from_iter([2, 3]),
         "C-95: removals and renewals pass the writes of other connections"
     );
     assert!(rig.replicas[0].store.get(b"forwarded").is_none());
@@ -407,7 +407,7 @@ fn with_a_small_member_behind() -> Rig {
 fn a_follower_whose_history_does_not_fit_sheds_it_and_catches_up_c99() {
     let mut rig = with_a_small_member_behind();
     rig.replicas[2].settings.budgets.batch = 10_000;
-    let mut digests = SmallMap::new();
+    let mut digests = BTreeMap::new();
     for _ in 0..300 {
         assert!(is_done(rig.put(0, 10_000)));
         digests.extend(rig.replicas[0].published.digests.own());
@@ -433,7 +433,7 @@ fn a_node_that_has_shed_history_sleeps_until_it_can_retry_a_snapshot_c99() {
     rig.replicas[2].step(rig.now, Input::SnapshotTaken(Err(NotTaken::NoSpace("full".to_owned()))));
     rig.cut.insert(2);
     assert!(rig.replicas[2].store.shed_history(0));
-    rig.run_for(limits::SNAPSHOT_RETAKE_MS + 100);
+    rig.run_for(crate::limits::SNAPSHOT_RETAKE_MS + 100);
     assert!(rig.takes.is_empty() && rig.replicas[2].next_deadline() > rig.now, "C-99: a busy loop");
     rig.cut.clear();
     rig.run_for(3_000);

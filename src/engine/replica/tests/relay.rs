@@ -61,7 +61,7 @@ fn small_entries_that_copy_large_values_are_applied_in_bounded_batches_c66() {
         while answered.len() < 30 {
             replica.effects(rig.now, &mut effects);
             assert!((1..=9).contains(&effects.completions.len()) && effects.more, "{}", effects.completions.len());
-            assert!(replica.store().bytes() < 3 * limits::APPLIED_BYTES_MAX);
+            assert!(replica.store().bytes() < 3 * crate::limits::APPLIED_BYTES_MAX);
             answered.extend(effects.completions.drain(..).map(|(_, completion)| completion));
         }
         assert!(answered
@@ -163,7 +163,7 @@ fn forwarded_writes_take_part_in_group_commit() {
 fn a_leader_refuses_forwarded_writes_while_too_many_wait_c94() {
     let mut rig = Rig::led(3);
     let budgets = *rig.replicas[0].budgets();
-    rig.replicas[0].set_budgets(crate::limits::memory::Budgets { relayed: 1 << 20, ..budgets });
+    rig.replicas[0].set_budgets(base::limits::memory::Budgets { relayed: 1 << 20, ..budgets });
     let term = rig.replicas[0].published().term();
     let write = program(Op::Set(&vec![7; 1_000_000], 0));
     for number in 0..40 {

@@ -8,10 +8,10 @@ pub mod events;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use engine::kv::Cursor;
-use engine::limits::{FAR_BEHIND_REVISIONS, SWEEP_MS};
+use base::time::{Span, Time};
+use engine::limits::FAR_BEHIND_REVISIONS;
 use engine::service::{Refusal, Response};
-use engine::time::{Span, Time};
+use kv::Cursor;
 use protocol::reply::Reason;
 use protocol::Index;
 
@@ -21,6 +21,7 @@ use crate::etcd::call::reply::{List, Reply};
 use crate::etcd::kv::keys::KeyRange;
 use crate::etcd::messages::{self, WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse};
 use crate::etcd::status::{Code, Status};
+use crate::limits::SWEEP_MS;
 
 /// The id in replies that are about the whole stream, or about a watch that was refused.
 const NO_WATCH: i64 = -1;
@@ -316,12 +317,7 @@ impl Watches {
             let revision = if events.bytes > 0 { events.last.min(events.end.revision) } else { events.end.revision };
             self.announced = self.announced.max(revision);
             watch.notify_at = next_notification(context);
-            begin(
-                context,
-                engine::sabotage!(WatchHeaderRunsAhead, revision, context.pinned.applied()),
-                watch.id,
-                reply,
-            );
+            begin(context, base::sabotage!(WatchHeaderRunsAhead, revision, context.pinned.applied()), watch.id, reply);
             WatchResponse::write(&mut reply.bytes).fragment(events.end.is_inside_revision());
             reply.append(context, List::Events(Box::new(events)))?;
         }

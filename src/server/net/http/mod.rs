@@ -5,8 +5,9 @@ mod connection;
 use std::fmt;
 
 use base64::prelude::{Engine as _, BASE64_STANDARD};
-use engine::limits;
 use front::http::{BadHead, Framing, NamedHost, RequestHead};
+
+use crate::limits;
 
 pub use connection::{Connection, Turn};
 

@@ -2,11 +2,11 @@
 
 use std::net::IpAddr;
 
-use engine::compact;
-use engine::limits::tls::EXPIRY_WARNING_S;
 use jiff::Timestamp;
 use rustls::pki_types::CertificateDer;
 use x509_parser::prelude::{FromDer as _, GeneralName, GeneralSubtree, NameConstraints, X509Certificate};
+
+use crate::limits::tls::EXPIRY_WARNING_S;
 
 /// The validity period of a certificate, in seconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -152,7 +152,7 @@ pub fn names(der: &[u8]) -> Vec<String> {
         _ => None,
     });
     let mut names: Vec<(u8, &str)> = common.chain(alternative).collect();
-    compact::sort_by_key(&mut names, |(rank, _)| *rank);
+    names.sort_by_key(|(rank, _)| *rank);
     names.into_iter().map(|(_, name)| name.to_owned()).collect()
 }
 

@@ -5,8 +5,6 @@ use std::path::PathBuf;
 use std::slice;
 use std::sync::Arc;
 
-use engine::compact;
-use engine::limits::tls::{CA_CERTIFICATES_MAX, CHAIN_BYTES_MAX};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, UnixTime};
 use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, Error, InconsistentKeys};
@@ -17,6 +15,7 @@ use super::pem::{FileError, PemFile};
 use super::revocations::Revocations;
 use super::verifier::{NodeVerifier, Trust, PROVIDER};
 use super::{ec_key, errors, go_chain, AllowedNames, Files, KeyPair, NodeRule, DIALLING_FLAGS};
+use crate::limits::tls::{CA_CERTIFICATES_MAX, CHAIN_BYTES_MAX};
 
 /// The contents of all TLS files. Comparing contents detects every kind of change: in place, by rename, or through a symlink.
 #[derive(PartialEq, Eq)]
@@ -329,7 +328,7 @@ fn needed<'a>(
     now: UnixTime,
 ) -> Vec<CertificateDer<'a>> {
     let mut path = intermediates.to_vec();
-    compact::sort_by_key(&mut path, |der| Reverse(Validity::of(der).map(|validity| validity.not_after)));
+    path.sort_by_key(|der| Reverse(Validity::of(der).map(|validity| validity.not_after)));
     for position in (0..path.len()).rev() {
         let spare = path.remove(position);
         if verify_issued(issuers, Usage::Server, own, &path, now).is_err() {

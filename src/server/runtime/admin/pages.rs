@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use base::time::Time;
 use engine::service::Caller;
-use engine::time::Time;
 use health::{Finding, Kind, Question};
 use protocol::reply::NodeStatus;
 
@@ -101,8 +101,7 @@ fn health_answer(result: Result<(), Finding>) -> Answer {
 
 #[cfg(test)]
 mod tests {
-    use engine::limits;
-    use engine::time::Span;
+    use base::time::Span;
 
     use super::*;
     use crate::runtime::gauges::Gauges;
@@ -110,9 +109,9 @@ mod tests {
     #[test]
     fn alive_until_the_raft_thread_is_silent_for_too_long() {
         let gauges = Gauges::new(Time(0), 1, 16);
-        let silent = Time(0) + Span::millis(limits::RAFT_SILENT_MS);
+        let silent = Time(0) + Span::millis(crate::limits::RAFT_SILENT_MS);
         assert_eq!(gauges.raft_hung_for(silent), None);
-        assert_eq!(gauges.raft_hung_for(silent + Span::millis(1)), Some(limits::RAFT_SILENT_MS / 1000));
+        assert_eq!(gauges.raft_hung_for(silent + Span::millis(1)), Some(crate::limits::RAFT_SILENT_MS / 1000));
         gauges.set_raft_turned(silent);
         assert_eq!(gauges.raft_hung_for(silent + Span::millis(1)), None);
     }

@@ -5,21 +5,20 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
+use base::account::Charge;
+use base::time::Time;
 use bytes::Bytes;
-use engine::account::Charge;
-use engine::limits;
 use engine::node::download::{BackupPart, WantedPart};
 use engine::node::snapshot_worker::SnapshotWorker;
 use engine::node::{log_reads, snapshot_server};
 use engine::replica::Published;
 use engine::service::Caller;
-use engine::time::Time;
-use engine::wal::LogReader;
 use log::{warn, Level};
 use mio::event::Event;
 use mio::Registry;
 use protocol::log_fetch::{LogFetch, LogPage};
 use protocol::NodeId;
+use storage::wal::LogReader;
 
 use crate::logging::throttle::LogThrottle;
 use crate::net::accept::Listeners;
@@ -27,7 +26,7 @@ use crate::net::keepalive::Keepalive;
 use crate::net::peer::{PeerConnection, Turn};
 use crate::net::sockets::{Key, Socket, Sockets};
 use crate::net::stream::Stream;
-use crate::system;
+use crate::{limits, system};
 
 /// The connections that are being served a snapshot.
 pub(crate) struct Serving {
@@ -186,7 +185,7 @@ impl Served {
         }
         let mut turn = None;
         loop {
-            if let Some(frame) = self.socket.next_frame(limits::SNAPSHOT_FRAME_BYTES_MAX).map_err(text)? {
+            if let Some(frame) = self.socket.next_frame(engine::limits::SNAPSHOT_FRAME_BYTES_MAX).map_err(text)? {
                 self.has_asked |= frame.number() != LogFetch::NUMBER;
                 self.requester.check()?;
                 let mut output = Vec::new();

@@ -2,18 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use base::time::{Span, Time};
 use diagnostics::{Contender, Lease, LeasePage, Lock, Locks, Text};
-use engine::kv::Reader;
-use engine::limits::diagnostics::{LEASE_SEARCH_MS, LEASE_VISITS_PER_STEP, PAGE_BYTES};
 use engine::replica::Replica;
 use engine::service::Refusal;
-use engine::time::{Span, Time};
+use kv::Reader;
 use protocol::locks::{self, LockKey};
 use protocol::reply::{OpenLease, Reason};
 use protocol::{SessionId, UserId};
 
 use super::access::Asker;
 use super::thread_is_busy;
+use crate::limits::diagnostics::{LEASE_SEARCH_MS, LEASE_VISITS_PER_STEP, PAGE_BYTES};
 use crate::runtime::process::Process;
 use crate::system;
 

@@ -22,16 +22,16 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use crossbeam_channel::{bounded, Receiver, Sender};
 use diagnostics::{Activity, Query};
-use engine::kv::Reader;
-use engine::limits::diagnostics::QUERIES_WAITING_MAX;
 use engine::replica::Replica;
 use engine::service::{Caller, Refusal};
+use kv::Reader;
 use protocol::reply::Reason;
 
 use super::errands::Errands;
 use super::events::Conditions;
 use super::io_loop::IoLoop;
 use super::process::Process;
+use crate::limits::diagnostics::QUERIES_WAITING_MAX;
 pub(super) use access::audit;
 use access::Asker;
 pub(super) use peers::{answer, is_query};

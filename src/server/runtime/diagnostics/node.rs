@@ -4,16 +4,15 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::PoisonError;
 
+use base::time::Span;
 use diagnostics::{Activity, BusyClient, ClientGroup, ClientId, Clients, HotKey, NodeDetails, Query, ToJson};
-use engine::compact;
-use engine::limits::diagnostics::{CLIENT_GROUPS_MAX, HOLDERS_MAX, SAMPLING_PERIOD_MS};
 use engine::service::Refusal;
-use engine::time::Span;
 use front::{ClientInfo, Protocol, RequestKind};
 use protocol::reply::Reason;
 
 use super::timeline::Sampler;
 use super::{orders, thread_is_busy, Reported};
+use crate::limits::diagnostics::{CLIENT_GROUPS_MAX, HOLDERS_MAX, SAMPLING_PERIOD_MS};
 use crate::runtime::io_loop::IoLoop;
 use crate::runtime::process::Process;
 use crate::system;
@@ -62,7 +61,7 @@ fn of_io_threads<R: Send + 'static>(process: &Process, errand: fn(&mut IoLoop) -
 /// Returns the open connections, oldest first, each with whether it uses TLS.
 fn connections(process: &Process) -> Result<Vec<(ClientInfo, bool)>, Refusal> {
     let mut connections: Vec<_> = of_io_threads(process, IoLoop::clients)?.into_iter().flatten().collect();
-    compact::sort_by_key(&mut connections, |(client, _)| client.opened);
+    connections.sort_by_key(|(client, _)| client.opened);
     Ok(connections)
 }
 

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
+use base::time;
 use diagnostics::{Revision, RevisionList};
-use engine::kv::{Reader, Timeline};
-use engine::limits::diagnostics::{COUNT_PAUSE_US, COUNT_STEP_MS};
 use engine::service::Refusal;
-use engine::time;
+use kv::{Reader, Timeline};
 use protocol::keys::prefix_end;
 use protocol::timeline::{RevisionSummary, Span};
 use protocol::Index;
 
 use super::access::Asker;
+use crate::limits::diagnostics::{COUNT_PAUSE_US, COUNT_STEP_MS};
 use crate::system;
 
 const REVISIONS_PER_PAGE: usize = 100;

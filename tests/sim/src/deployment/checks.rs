@@ -1,12 +1,12 @@
 //! The invariants that hold at every moment of a deployment.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use engine::compact::{SmallMap, SmallSet};
-use engine::exit;
+use base::exit;
+use base::time::{Span, Time};
 use engine::limits::SOLE_FOUNDER_LISTENS_MS;
 use engine::replica::{awaits_promotion, Stop};
-use engine::time::{Span, Time};
 use protocol::format::{Hello, Member};
 use protocol::roster::Membership;
 use protocol::{ClusterId, Incarnation, NodeId, Term};
@@ -21,18 +21,18 @@ pub struct Observed {
     /// The cluster that the deployer manages.
     pub(super) cluster: Option<ClusterId>,
     /// The clusters that the deployer has replaced.
-    retired: SmallSet<ClusterId>,
+    retired: BTreeSet<ClusterId>,
     /// The clusters that sole founders have formed because no member could reach them.
-    pub(super) accidents: SmallSet<ClusterId>,
-    hosts_of_disks: SmallMap<Incarnation, u32>,
-    leaders: SmallMap<(ClusterId, Term), u32>,
+    pub(super) accidents: BTreeSet<ClusterId>,
+    hosts_of_disks: BTreeMap<Incarnation, u32>,
+    leaders: BTreeMap<(ClusterId, Term), u32>,
     /// The ids that member calls have returned, and those of the founders.
-    ids: SmallSet<(ClusterId, NodeId)>,
+    ids: BTreeSet<(ClusterId, NodeId)>,
     /// The learners for which no promotion has been asked.
-    pub(super) learners: SmallSet<(ClusterId, NodeId)>,
-    pub(super) promoted: SmallSet<(ClusterId, NodeId)>,
+    pub(super) learners: BTreeSet<(ClusterId, NodeId)>,
+    pub(super) promoted: BTreeSet<(ClusterId, NodeId)>,
     /// The membership that was checked last on each host.
-    checked: SmallMap<u32, Arc<Membership>>,
+    checked: BTreeMap<u32, Arc<Membership>>,
 }
 
 /// The history of a host's current disk.
@@ -77,14 +77,14 @@ impl World {
         node.history.has_intent |= !node.has_cluster() && node.flags.as_ref().is_some_and(|flags| flags.is_existing);
         node.history.is_claim_unstored = false;
         if node.history.rolled_back.take_if(|stale| *stale != incarnation).is_some() {
-            engine::mark!("deployment: a stale directory was set aside");
+            base::mark!("deployment: a stale directory was set aside");
         }
     }
 
     pub fn note_interrupted_start(&self, host: u32) {
         let files = self.nodes[host as usize].disk.files();
         if files.iter().any(|(path, _)| path.ends_with("FORCING") || path.ends_with("FORCED")) {
-            engine::mark!("deployment: a forced swap was interrupted");
+            base::mark!("deployment: a forced swap was interrupted");
         }
     }
 

@@ -3,9 +3,10 @@
 //! Such a copy elects itself, and its start history may be complete. It acknowledges writes until it meets the others.
 //! They must keep their own history, and the deployer must get its cluster back.
 
-use engine::compact::SmallMap;
-use engine::disk::VirtualDisk;
-use engine::time::Span;
+use std::collections::BTreeMap;
+
+use base::disk::VirtualDisk;
+use base::time::Span;
 use protocol::roster::Membership;
 use protocol::{Incarnation, Index, RequestId};
 
@@ -22,7 +23,7 @@ pub(super) struct LiveCopies {
     /// The disks whose copies were put back.
     reverted: Vec<Incarnation>,
     /// For each disk at the last rollback: an index that it had stored and applied, and the last write in its state.
-    held: SmallMap<Incarnation, (Index, RequestId)>,
+    held: BTreeMap<Incarnation, (Index, RequestId)>,
     /// The first write that a rolled-back host has acknowledged since the last rollback.
     pub(super) forked: Option<RequestId>,
 }
@@ -60,7 +61,7 @@ impl World {
             [best] => Step::Stuck { best, rolled_back: host },
             _ => Step::Settle,
         };
-        engine::mark!("deployment: a sole voter came back");
+        base::mark!("deployment: a sole voter came back");
         self.note_held_writes(host);
         for member in self.deployer.wanted.clone().into_keys() {
             if member == host || self.random.chance(700) {
