@@ -117,7 +117,7 @@ impl Shell {
     fn check_flame_graph(&self, step: &Step) {
         let (code, _) = self.run("perf stat -e cpu-clock true");
         if code != 0 {
-            return support::skip("flame graph", "perf is not installed, or this user may not use it");
+            return testkit::skip("flame graph", "perf is not installed, or this user may not use it");
         }
         self.check(step);
         assert!(self.read("flamegraph.svg").contains("</svg>"));
@@ -149,7 +149,7 @@ fn the_commands_of_the_tutorial_print_what_it_shows() {
             background = Some(Killed(shell.command(line).spawn().expect("the shell runs")));
         } else if step.command == "wait" {
             let mut load = background.take().expect("a load runs in the background");
-            support::wait_for(LONG, "the load ends", || load.0.try_wait().expect("a child can be asked"));
+            testkit::wait_for(LONG, "the load ends", || load.0.try_wait().expect("a child can be asked"));
             let report = shell.read("load.txt");
             assert!(report.contains("p99"), "{report}");
         } else if step.subcommand() == "flamegraph" {
