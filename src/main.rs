@@ -188,7 +188,13 @@ fn main() -> ExitCode {
             Ok(text) => cli::print(&text),
             Err(error) => refuse(error.exit_code(), "CONFIG", &error.to_string(), as_json),
         },
-        Command::Bench(args) => measure(&globals, |environment| bench::run(args, environment)),
+        Command::Bench(args) => {
+            let code = measure(&globals, |environment| bench::run(args, environment));
+            if code == ExitCode::SUCCESS {
+                cli::note_build(&globals);
+            }
+            code
+        }
         Command::Flamegraph(args) => measure(&globals, |environment| bench::flamegraph::run(&args, environment)),
         Command::Snapshot(mut verb) => {
             if let SnapshotVerb::Restore { node, .. } = &mut verb {
@@ -287,13 +293,14 @@ fn measure(globals: &cli::Globals, run: impl FnOnce(&bench::Environment) -> Exit
 fn serve(args: ServeArgs, as_json: bool) -> ExitCode {
     system::exit_on_signals();
     let wait = |why: &str| logging::write_stderr(format_args!("{why}; the node starts once that has changed"));
-    let config = match config::load_when_names_are_known(&args, wait) {
+    let mut config = match config::load_when_names_are_known(&args, wait) {
         Ok(config) => config,
         Err(error) => {
             let name = if matches!(error, config::ConfigError::PortTaken(_)) { "START" } else { "CONFIG" };
             return refuse(error.exit_code(), name, &error.to_string(), as_json);
         }
     };
+    config.warnings.extend(cli::build_warning().map(str::to_owned));
     // A reload reads the file again; flags and variables keep their values from startup.
     let reload = Box::new(move || config::load(args.clone()).map_err(|error| error.to_string()));
     match runtime::serve(config, Hooks { commit: COMMIT, status_as_json: cli::status_as_json, reload }) {

@@ -44,7 +44,7 @@ use diagnosis::{clients, doctor, explain, top, usage};
 use history::source::Source;
 use keys::verbs::Verb;
 use keys::{batch, outcome, scan, transaction, ttl, verbs, watch};
-pub use output::note;
+pub use output::{build_warning, note, note_build};
 use output::report::Report;
 use process::signals;
 use security::{certificate, role, user};

@@ -187,6 +187,7 @@ fn start(arguments: &DevArgs, globals: &Globals) -> Result<ExitCode, Report> {
     let state = locked.state();
     let running = state.nodes as usize - started.len();
     let already = if running > 0 { format!(" ({running} already running)") } else { String::new() };
+    output::note_build(globals);
     let dashboard = dashboard(state, &arguments.dir, leader);
     let text = format!(
         "running: {}{already}, node {leader} leads; data in {}\ndashboard: {dashboard}\n{}",
@@ -217,6 +218,7 @@ fn foreground(arguments: &DevArgs, globals: &Globals) -> Result<ExitCode, Report
             return Err(report);
         }
     };
+    output::note_build(globals);
     let dashboard = dashboard(&state, &arguments.dir, leader);
     output::line(&format!("raftkv: {}, ready in {:.2} s", nodes(state.nodes as usize), began.elapsed().as_secs_f64()))?;
     output::line(&format!("  clients  {}", state.endpoints().join("  ")))?;

@@ -34,6 +34,19 @@ pub fn note(globals: &Globals, text: &str) {
     let _ = write_line(&mut io::stderr(), &line);
 }
 
+/// The warning of `dev`, `serve` and `bench` in any build but the release build. Such a build is slower, and contains
+/// the planted bugs.
+pub fn build_warning() -> Option<&'static str> {
+    cfg!(debug_assertions).then_some("this build is not for measuring or production; build with --release")
+}
+
+/// Prints the [`build_warning`], if there is one.
+pub fn note_build(globals: &Globals) {
+    if let Some(warning) = build_warning() {
+        note(globals, warning);
+    }
+}
+
 pub(crate) fn line(text: &str) -> Result<(), Report> {
     check(try_line(text))
 }
