@@ -396,6 +396,43 @@ mod tests {
     }
 
     #[test]
+    fn every_command_is_in_one_group_of_the_help() {
+        let line = Line::command();
+        let mut known = Vec::from_iter(line.get_subcommands().map(clap::Command::get_name).chain(["help"]));
+        let mut grouped = Vec::from_iter(cli::COMMAND_GROUPS.iter().flat_map(|(_, names)| *names).copied());
+        known.sort_unstable();
+        grouped.sort_unstable();
+        assert_eq!(grouped, known);
+    }
+
+    #[test]
+    #[allow(clippy::disallowed_methods, reason = "the page is a file")]
+    fn the_page_of_commands_is_up_to_date() {
+        const MARK: &str = "<!-- commands -->\n";
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/commands.md");
+        let page = std::fs::read_to_string(path).expect("the page");
+        let mut wanted = page.split_once(MARK).expect("a mark").0.to_owned() + MARK;
+        let mut all = all_commands();
+        all.retain(|(_, command)| !command.is_hide_set());
+        for (heading, names) in cli::COMMAND_GROUPS {
+            wanted += &format!("\n## {heading}\n\n| command | purpose |\n|---|---|\n");
+            for name in *names {
+                for (words, command) in all.iter().filter(|(words, _)| words.split(' ').nth(1) == Some(name)) {
+                    let arguments = command.get_positionals().filter(|argument| !argument.is_hide_set());
+                    let arguments = arguments
+                        .map(|argument| format!("{} {argument}", if argument.is_last_set() { " --" } else { "" }));
+                    let about = command.get_about().expect("every command has a purpose");
+                    wanted += &format!("| `{words}{}` | {about} |\n", String::from_iter(arguments));
+                }
+            }
+        }
+        if std::env::var_os("RAFTKV_BLESS").is_some() {
+            return std::fs::write(path, wanted).expect("written");
+        }
+        assert_eq!(page, wanted, "RAFTKV_BLESS=1 rewrites the page");
+    }
+
+    #[test]
     fn examples_fit_into_80_columns() {
         for (path, command) in all_commands() {
             let examples = command.get_before_help().map(ToString::to_string).unwrap_or_default();

@@ -300,10 +300,11 @@ impl HelpTranscript {
     }
 }
 
-/// Returns the names in a help text's list of commands.
+/// Returns the names in a help text's lists of commands.
 fn commands(help: &str) -> impl Iterator<Item = &str> {
     let lines = help.lines().map(|line| line.strip_prefix(':').unwrap_or(line));
-    let list = lines.skip_while(|line| line.trim() != "Commands:").skip(1).take_while(|line| !line.is_empty());
+    let after_usage = lines.skip_while(|line| !line.starts_with(" Usage:"));
+    let list = after_usage.take_while(|line| !matches!(line.trim(), "Arguments:" | "Options:"));
     // A name is indented by two columns after the transcript's prefix; wrapped text is indented further.
     let named = list.filter(|line| line.starts_with("   ") && !line.starts_with("    "));
     named.filter_map(|line| line.split_whitespace().next()).filter(|word| *word != "help")

@@ -30,6 +30,7 @@ use client::{Client, Settings, Ttl};
 use protocol::reply::Effect;
 
 pub use args::dashes::as_text;
+pub use args::groups::COMMAND_GROUPS;
 use args::manual;
 pub use args::options::{abridge, fit};
 pub use args::synonyms::suggest;

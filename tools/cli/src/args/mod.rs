@@ -2,6 +2,7 @@
 
 pub(crate) mod dashes;
 pub(crate) mod examples;
+pub(crate) mod groups;
 pub(crate) mod manual;
 pub(crate) mod options;
 pub(crate) mod synonyms;

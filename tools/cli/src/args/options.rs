@@ -2,7 +2,7 @@
 
 use clap::{Arg, Args as _, Command};
 
-use crate::args::{examples, Globals};
+use crate::args::{examples, groups, Globals};
 
 /// The common options that apply to each command. A command is identified by its words after `raftkv`. All options apply to a command that
 /// is not listed.
@@ -88,12 +88,12 @@ fn fit_one(command: Command, path: &[&str], common: &[Arg]) -> Command {
     }))
 }
 
-/// Replaces the options for TLS and login by one line in the help of each command, so that the examples stay on the screen. The man pages
-/// and shell completions still list these options.
+/// Prepares the help for a screen. It groups the commands, and replaces the options for TLS and login by one line in the
+/// help of each command, so that the examples stay visible. The man pages and completions still list these options.
 pub fn abridge(whole: Command) -> Command {
     let is_access = |option: &&Arg| option.get_help_heading() == Some(crate::connection::access::HEADING);
     let access: Vec<Arg> = Globals::augment_args(Command::new("")).get_arguments().filter(is_access).cloned().collect();
-    whole.mut_subcommands(|command| abridge_one(command, &access))
+    groups::with_headings(whole.mut_subcommands(|command| abridge_one(command, &access)))
 }
 
 fn abridge_one(command: Command, access: &[Arg]) -> Command {
