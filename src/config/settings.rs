@@ -8,8 +8,12 @@ use super::logging::LogSinks;
 use super::tls::{ClientCerts, TlsMode, TlsUserNames, TlsVersion};
 use super::value::{read, reader, Addresses, ClusterLevel, Id, Listen, Names, OptionalTimeout, Rate, Reads};
 
-/// Declares the settings and generates the methods that enumerate them.
+/// Declares the settings, in groups that each begin with a heading in brackets, and generates
+/// the methods that enumerate them.
 macro_rules! settings {
+    ($([$heading:literal] $($(#[$attribute:meta])* $name:ident: $type:ty,)+)+) => {
+        settings! { $($($(#[$attribute])* #[arg(help_heading = $heading)] $name: $type,)+)+ }
+    };
     ($($(#[$attribute:meta])* $name:ident: $type:ty,)*) => {
         /// The settings from one source, before validation. Unset values are `None`.
         #[derive(Clone, Debug, Default, clap::Args)]
@@ -64,6 +68,7 @@ fn key(field: &str) -> String {
 }
 
 settings! {
+    ["Node and cluster"]
     /// Id of this node, from 0; `hostname`: the number that ends the host name. {id} stands for it in addresses and paths [default: the only
     /// entry of --peers with an address of this machine]
     #[arg(long, env = "RAFTKV_ID", value_parser = reader::<Id>("id"), value_name = "N")]
@@ -94,21 +99,28 @@ settings! {
     /// all members support [default: auto]
     #[arg(long, env = "RAFTKV_CLUSTER_LEVEL", value_parser = reader::<ClusterLevel>("cluster-level"), value_name = "MODE")]
     cluster_level: ClusterLevel,
+
+    ["Addresses"]
     /// Address to listen on for clients [default: this node's entry in --peers]
     #[arg(long, env = "RAFTKV_LISTEN_CLIENT", value_name = "HOST:PORT")]
     listen_client: String,
     /// Address to listen on for peers [default: this node's entry in --peers]
     #[arg(long, env = "RAFTKV_LISTEN_PEER", value_name = "HOST:PORT")]
     listen_peer: String,
+    /// Address at which clients reach this node [default: this node's entry in --peers]
+    #[arg(long, env = "RAFTKV_ADVERTISE_CLIENT", value_name = "HOST:PORT")]
+    advertise_client: String,
+    /// Address at which peers reach this node [default: this node's entry in --peers]
+    #[arg(long, env = "RAFTKV_ADVERTISE_PEER", value_name = "HOST:PORT")]
+    advertise_peer: String,
     /// HTTP address for the dashboard, /metrics, /livez, /readyz and /status, or `off` [default: 127.0.0.1, client port + 2]
     #[arg(long, env = "RAFTKV_LISTEN_ADMIN", value_parser = reader::<Listen>("listen-admin"), value_name = "HOST:PORT")]
     listen_admin: Listen,
-    /// Let the dashboard show keys, values and clients to other machines without a login [default: false]
-    #[arg(long, env = "RAFTKV_DASHBOARD_DATA", value_parser = reader::<bool>("dashboard-data"), num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
-    dashboard_data: bool,
     /// HTTP address for only /livez and /readyz, without authentication, or `off` [default: off]
     #[arg(long, env = "RAFTKV_LISTEN_PROBES", value_parser = reader::<Listen>("listen-probes"), value_name = "HOST:PORT")]
     listen_probes: Listen,
+
+    ["Clients of etcd"]
     /// Address to listen on for etcd clients, which turns history on; by convention the client port + 5 [default: off]
     #[arg(long, env = "RAFTKV_LISTEN_ETCD", value_parser = reader::<Listen>("listen-etcd"), value_name = "HOST:PORT")]
     listen_etcd: Listen,
@@ -130,6 +142,8 @@ settings! {
     /// Cost of the bcrypt hashes of passwords that are set through the etcd port, from 4 to 14 [default: 10]
     #[arg(long, env = "RAFTKV_BCRYPT_COST", value_parser = reader::<u32>("bcrypt-cost"), value_name = "N")]
     bcrypt_cost: u32,
+
+    ["Clients of Redis"]
     /// Address to listen on for standalone and Sentinel Redis clients; by convention the client port + 3 [default: off]
     #[arg(long, env = "RAFTKV_LISTEN_REDIS", value_parser = reader::<Listen>("listen-redis"), value_name = "HOST:PORT")]
     listen_redis: Listen,
@@ -142,25 +156,8 @@ settings! {
     /// Allow FLUSHDB on database 0, which also holds the keys of all non-Redis clients [default: false]
     #[arg(long, env = "RAFTKV_REDIS_FLUSH_DB0", value_parser = reader::<bool>("redis-flush-db0"), num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     redis_flush_db0: bool,
-    /// Address at which clients reach this node [default: this node's entry in --peers]
-    #[arg(long, env = "RAFTKV_ADVERTISE_CLIENT", value_name = "HOST:PORT")]
-    advertise_client: String,
-    /// Address at which peers reach this node [default: this node's entry in --peers]
-    #[arg(long, env = "RAFTKV_ADVERTISE_PEER", value_name = "HOST:PORT")]
-    advertise_peer: String,
-    /// Number of threads that serve clients, from 1 to 48 [default: the usable cores minus two, but at most 16 and one per 256 MiB of memory]
-    #[arg(long, env = "RAFTKV_IO_THREADS", value_parser = reader::<u16>("io-threads"), value_name = "N")]
-    io_threads: u16,
-    /// An unresponsive leader is replaced after 1 to 1.5 times this timeout [default: 1s]
-    #[arg(long, env = "RAFTKV_ELECTION_TIMEOUT", value_parser = reader::<Millis>("election-timeout"), value_name = "TIME")]
-    election_timeout: Millis,
-    /// Interval between the leader's heartbeats [default: 100ms]
-    #[arg(long, env = "RAFTKV_HEARTBEAT", value_parser = reader::<Millis>("heartbeat"), value_name = "TIME")]
-    heartbeat: Millis,
-    /// How the leader confirms reads. `round`: by asking a majority; `lease`: by a read lease, which relies on clock rates; `auto`: by a
-    /// read lease if the cluster was formed with read leases or has used them [default: auto]
-    #[arg(long, env = "RAFTKV_READS", value_parser = reader::<Reads>("reads"), value_name = "MODE")]
-    reads: Reads,
+
+    ["Security"]
     /// Allow listening on non-loopback addresses without requiring TLS; anyone who can connect gets in [default: false]
     #[arg(long, env = "RAFTKV_INSECURE", value_parser = reader::<bool>("insecure"), num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     insecure: bool,
@@ -201,6 +198,85 @@ settings! {
     /// Minimum TLS version for clients, 1.2 or 1.3; nodes always use 1.3 [default: 1.3, but 1.2 at the etcd port]
     #[arg(long, env = "RAFTKV_TLS_VERSION_MIN", value_parser = reader::<TlsVersion>("tls-version-min"), value_name = "VERSION")]
     tls_version_min: TlsVersion,
+    /// Let the dashboard show keys, values and clients to other machines without a login [default: false]
+    #[arg(long, env = "RAFTKV_DASHBOARD_DATA", value_parser = reader::<bool>("dashboard-data"), num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+    dashboard_data: bool,
+    /// Allow core dumps; with `false`, a crash leaves none and only root can attach a debugger or profiler [default: true]
+    #[arg(long, env = "RAFTKV_CORE_DUMPS", value_parser = reader::<bool>("core-dumps"), num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+    core_dumps: bool,
+
+    ["Elections and reads"]
+    /// An unresponsive leader is replaced after 1 to 1.5 times this timeout [default: 1s]
+    #[arg(long, env = "RAFTKV_ELECTION_TIMEOUT", value_parser = reader::<Millis>("election-timeout"), value_name = "TIME")]
+    election_timeout: Millis,
+    /// Interval between the leader's heartbeats [default: 100ms]
+    #[arg(long, env = "RAFTKV_HEARTBEAT", value_parser = reader::<Millis>("heartbeat"), value_name = "TIME")]
+    heartbeat: Millis,
+    /// How the leader confirms reads. `round`: by asking a majority; `lease`: by a read lease, which relies on clock rates; `auto`: by a
+    /// read lease if the cluster was formed with read leases or has used them [default: auto]
+    #[arg(long, env = "RAFTKV_READS", value_parser = reader::<Reads>("reads"), value_name = "MODE")]
+    reads: Reads,
+
+    ["Limits for clients"]
+    /// Maximum size of a new key; existing longer keys remain usable [default: 4KiB]
+    #[arg(long, env = "RAFTKV_KEY_BYTES_MAX", value_parser = reader::<Size>("key-bytes-max"), value_name = "SIZE")]
+    key_bytes_max: Size,
+    /// Maximum size of a new value [default: 1MiB]
+    #[arg(long, env = "RAFTKV_VALUE_BYTES_MAX", value_parser = reader::<Size>("value-bytes-max"), value_name = "SIZE")]
+    value_bytes_max: Size,
+    /// Maximum client connections per IP address, including handshakes; 0 means unlimited [default: 0]
+    #[arg(long, env = "RAFTKV_CLIENTS_PER_ADDRESS", value_parser = reader::<u32>("clients-per-address"), value_name = "N")]
+    clients_per_address: u32,
+    /// Rates per second that users and addresses may use at this node, such as user=app,requests=1000,address=*,bytes=10MiB [default: none]
+    #[arg(long, env = "RAFTKV_CLIENT_LIMITS", value_parser = reader::<Limits>("client-limits"), value_name = "LIMIT,...")]
+    client_limits: Limits,
+
+    ["Memory and threads"]
+    /// Maximum total size of keys, values and sessions; above it, writes that grow the state are refused [default: derived from the memory
+    /// of the machine or container]
+    #[arg(long, env = "RAFTKV_STATE_BYTES_MAX", value_parser = reader::<Size>("state-bytes-max"), value_name = "SIZE")]
+    state_bytes_max: Size,
+    /// Maximum size of the history (see `raftkv history`); above it, the leader discards the oldest changes [default: a quarter of
+    /// state-bytes-max, at most 2GiB]
+    #[arg(long, env = "RAFTKV_HISTORY_BYTES_MAX", value_parser = reader::<Size>("history-bytes-max"), value_name = "SIZE")]
+    history_bytes_max: Size,
+    /// Changes younger than this may exceed history-bytes-max while memory is free [default: 1h; 0s if history-bytes-max is set]
+    #[arg(long, env = "RAFTKV_HISTORY_MIN_AGE", value_parser = reader::<Millis>("history-min-age"), value_name = "TIME")]
+    history_min_age: Millis,
+    /// Memory for all that clients cause: connections, watches, requests and replies [default: a tenth of the memory; up to an eighth with
+    /// under 320 MiB]
+    #[arg(long, env = "RAFTKV_CLIENT_BYTES", value_parser = reader::<Size>("client-bytes"), value_name = "SIZE")]
+    client_bytes: Size,
+    /// Memory for client read buffers, shared by all I/O threads [default: 64MiB; less with under 2 GiB of memory]
+    #[arg(long, env = "RAFTKV_POOL_BYTES", value_parser = reader::<Size>("pool-bytes"), value_name = "SIZE")]
+    pool_bytes: Size,
+    /// Maximum requests in flight per I/O thread; further requests wait in their sockets [default: 16384; less with under 2 GiB of memory per thread]
+    #[arg(long, env = "RAFTKV_CREDITS", value_parser = reader::<u32>("credits"), value_name = "N")]
+    credits: u32,
+    /// Number of threads that serve clients, from 1 to 48 [default: the usable cores minus two, but at most 16 and one per 256 MiB of memory]
+    #[arg(long, env = "RAFTKV_IO_THREADS", value_parser = reader::<u16>("io-threads"), value_name = "N")]
+    io_threads: u16,
+
+    ["Disk and backups"]
+    /// Size of one segment file of the Raft log; it must hold the largest key and value plus 64KiB. The default shrinks on a volume of up to 512MiB [default: 16MiB]
+    #[arg(long, env = "RAFTKV_SEGMENT_BYTES", value_parser = reader::<Size>("segment-bytes"), value_name = "SIZE")]
+    segment_bytes: Size,
+    /// Bypass the page cache (O_DIRECT) for the log and snapshots on ext4 and XFS [default: true]
+    #[arg(long, env = "RAFTKV_DIRECT_IO", value_parser = reader::<bool>("direct-io"), num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+    direct_io: bool,
+    /// Log growth that makes a snapshot due, as many changes of users do; with a large state, a snapshot also waits
+    /// until it would halve the start time or writes pause [default: 64MiB]
+    #[arg(long, env = "RAFTKV_SNAPSHOT_LOG_BYTES", value_parser = reader::<Size>("snapshot-log-bytes"), value_name = "SIZE")]
+    snapshot_log_bytes: Size,
+    /// Rate limit for writing snapshots, sending them to peers, and sending backups, applied to each separately; `auto` speeds up while the
+    /// log's syncs stay fast, and never goes below 16MiB [default: auto]
+    #[arg(long, env = "RAFTKV_SNAPSHOT_BYTES_PER_SECOND", value_parser = reader::<Rate>("snapshot-bytes-per-second"), value_name = "SIZE")]
+    snapshot_bytes_per_second: Rate,
+    /// Archives that `status` and the alert expect, each by its archiver's location or --name [default: none]
+    #[arg(long, env = "RAFTKV_ARCHIVES", value_parser = reader::<Names>("archives"), value_name = "NAME,...")]
+    archives: Names,
+
+    ["Server log"]
     /// Log level: error, warn, info, debug, trace, or a filter such as `info,raft=debug` [default: info]
     #[arg(long, env = "RAFTKV_LOG", value_name = "FILTER")]
     log: String,
@@ -224,57 +300,4 @@ settings! {
     /// Log the requests that take this long, or `never` [default: 100ms]
     #[arg(long, env = "RAFTKV_SLOW_REQUEST", value_parser = reader::<OptionalTimeout>("slow-request"), value_name = "TIME")]
     slow_request: OptionalTimeout,
-    /// Size of one segment file of the Raft log; it must hold the largest key and value plus 64KiB. The default shrinks on a volume of up to 512MiB [default: 16MiB]
-    #[arg(long, env = "RAFTKV_SEGMENT_BYTES", value_parser = reader::<Size>("segment-bytes"), value_name = "SIZE")]
-    segment_bytes: Size,
-    /// Bypass the page cache (O_DIRECT) for the log and snapshots on ext4 and XFS [default: true]
-    #[arg(long, env = "RAFTKV_DIRECT_IO", value_parser = reader::<bool>("direct-io"), num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
-    direct_io: bool,
-    /// Maximum size of a new key; existing longer keys remain usable [default: 4KiB]
-    #[arg(long, env = "RAFTKV_KEY_BYTES_MAX", value_parser = reader::<Size>("key-bytes-max"), value_name = "SIZE")]
-    key_bytes_max: Size,
-    /// Maximum size of a new value [default: 1MiB]
-    #[arg(long, env = "RAFTKV_VALUE_BYTES_MAX", value_parser = reader::<Size>("value-bytes-max"), value_name = "SIZE")]
-    value_bytes_max: Size,
-    /// Maximum requests in flight per I/O thread; further requests wait in their sockets [default: 16384; less with under 2 GiB of memory per thread]
-    #[arg(long, env = "RAFTKV_CREDITS", value_parser = reader::<u32>("credits"), value_name = "N")]
-    credits: u32,
-    /// Maximum client connections per IP address, including handshakes; 0 means unlimited [default: 0]
-    #[arg(long, env = "RAFTKV_CLIENTS_PER_ADDRESS", value_parser = reader::<u32>("clients-per-address"), value_name = "N")]
-    clients_per_address: u32,
-    /// Rates per second that users and addresses may use at this node, such as user=app,requests=1000,address=*,bytes=10MiB [default: none]
-    #[arg(long, env = "RAFTKV_CLIENT_LIMITS", value_parser = reader::<Limits>("client-limits"), value_name = "LIMIT,...")]
-    client_limits: Limits,
-    /// Allow core dumps; with `false`, a crash leaves none and only root can attach a debugger or profiler [default: true]
-    #[arg(long, env = "RAFTKV_CORE_DUMPS", value_parser = reader::<bool>("core-dumps"), num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
-    core_dumps: bool,
-    /// Memory for all that clients cause: connections, watches, requests and replies [default: a tenth of the memory; up to an eighth with
-    /// under 320 MiB]
-    #[arg(long, env = "RAFTKV_CLIENT_BYTES", value_parser = reader::<Size>("client-bytes"), value_name = "SIZE")]
-    client_bytes: Size,
-    /// Memory for client read buffers, shared by all I/O threads [default: 64MiB; less with under 2 GiB of memory]
-    #[arg(long, env = "RAFTKV_POOL_BYTES", value_parser = reader::<Size>("pool-bytes"), value_name = "SIZE")]
-    pool_bytes: Size,
-    /// Maximum total size of keys, values and sessions; above it, writes that grow the state are refused [default: derived from the memory
-    /// of the machine or container]
-    #[arg(long, env = "RAFTKV_STATE_BYTES_MAX", value_parser = reader::<Size>("state-bytes-max"), value_name = "SIZE")]
-    state_bytes_max: Size,
-    /// Maximum size of the history (see `raftkv history`); above it, the leader discards the oldest changes [default: a quarter of
-    /// state-bytes-max, at most 2GiB]
-    #[arg(long, env = "RAFTKV_HISTORY_BYTES_MAX", value_parser = reader::<Size>("history-bytes-max"), value_name = "SIZE")]
-    history_bytes_max: Size,
-    /// Changes younger than this may exceed history-bytes-max while memory is free [default: 1h; 0s if history-bytes-max is set]
-    #[arg(long, env = "RAFTKV_HISTORY_MIN_AGE", value_parser = reader::<Millis>("history-min-age"), value_name = "TIME")]
-    history_min_age: Millis,
-    /// Archives that `status` and the alert expect, each by its archiver's location or --name [default: none]
-    #[arg(long, env = "RAFTKV_ARCHIVES", value_parser = reader::<Names>("archives"), value_name = "NAME,...")]
-    archives: Names,
-    /// Log growth that makes a snapshot due, as many changes of users do; with a large state, a snapshot also waits
-    /// until it would halve the start time or writes pause [default: 64MiB]
-    #[arg(long, env = "RAFTKV_SNAPSHOT_LOG_BYTES", value_parser = reader::<Size>("snapshot-log-bytes"), value_name = "SIZE")]
-    snapshot_log_bytes: Size,
-    /// Rate limit for writing snapshots, sending them to peers, and sending backups, applied to each separately; `auto` speeds up while the
-    /// log's syncs stay fast, and never goes below 16MiB [default: auto]
-    #[arg(long, env = "RAFTKV_SNAPSHOT_BYTES_PER_SECOND", value_parser = reader::<Rate>("snapshot-bytes-per-second"), value_name = "SIZE")]
-    snapshot_bytes_per_second: Rate,
 }

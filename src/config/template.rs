@@ -8,6 +8,8 @@ use raftkv::runtime::RELOADABLE;
 /// The documentation of one setting.
 pub(super) struct Description {
     pub(super) key: String,
+    /// The heading of the setting's group.
+    pub(super) group: String,
     /// The help text, without the default.
     pub(super) help: String,
     /// The default: a literal value or a description.
@@ -65,7 +67,8 @@ pub(super) fn descriptions() -> Vec<Description> {
             None => (help, None),
         };
         let key = argument.get_long().expect("every setting has a long flag").to_owned();
-        Description { key, help, default }
+        let group = argument.get_help_heading().expect("every setting is in a group").to_owned();
+        Description { key, group, help, default }
     };
     command.get_arguments().map(describe).collect()
 }
@@ -101,7 +104,12 @@ pub(super) fn template() -> String {
 #   raftkv config show --config FILE --origin
 "
     .to_owned();
+    let mut group = String::new();
     for description in descriptions() {
+        if description.group != group {
+            group.clone_from(&description.group);
+            text.push_str(&format!("\n# ---- {group} ----\n"));
+        }
         let key = &description.key;
         text.push('\n');
         for line in wrap(&description.help, 116) {

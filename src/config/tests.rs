@@ -418,11 +418,18 @@ fn a_waiting_node_outlasts_the_replacement_of_its_tls_files() {
     assert_eq!(refused.expect_err("at once").exit_code(), exit::REFUSED);
 }
 
-/// Returns the table in docs/reference/settings.md.
+/// Returns the tables in docs/reference/settings.md.
 fn table_of_settings() -> String {
-    let mut text = "| key | value | default | SIGHUP | description |\n|---|---|---|---|---|\n".to_owned();
+    let mut text = String::new();
+    let mut group = String::new();
     let command = Settings::augment_args(clap::Command::new("serve"));
     for (description, argument) in template::descriptions().into_iter().zip(command.get_arguments()) {
+        if description.group != group {
+            group.clone_from(&description.group);
+            text.push_str(&format!(
+                "\n### {group}\n\n| key | value | default | SIGHUP | description |\n|---|---|---|---|---|\n"
+            ));
+        }
         let form = &argument.get_value_names().expect("every setting has a placeholder")[0];
         let reloads = if description.is_reloadable() { "reloads" } else { "restart" };
         let default = description.default.as_deref().unwrap_or("none");
