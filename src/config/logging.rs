@@ -13,8 +13,9 @@ use super::source::MergedSettings;
 use super::{paths, refuse, ConfigError};
 use crate::limits;
 
-/// A list of sinks and their options, separated by commas or semicolons. Each sink starts with `console` or `file=PATH`, optionally
-/// followed by `level=LEVEL` and `json`. Files also accept `rotate=SIZE`, `rotate=hour`, `rotate=day`, `keep=N` and `gzip`.
+/// A list of sinks and their options, separated by commas, semicolons or white space. Each sink starts with `console` or
+/// `file=PATH`, optionally followed by `level=LEVEL` and `json`. Files also accept `rotate=SIZE`, `rotate=hour`,
+/// `rotate=day`, `keep=N` and `gzip`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogSinks(pub Vec<Sink>);
 
@@ -84,8 +85,8 @@ impl FromStr for LogSinks {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let mut sinks: Vec<Sink> = Vec::new();
-        for word in unquoted(text).split([',', ';']).map(str::trim).filter(|word| !word.is_empty()) {
-            match (word.split_once('=').unwrap_or((word, "")), sinks.last_mut()) {
+        for word in unquoted(text).split([',', ';']).flat_map(entries).map(str::trim).filter(|word| !word.is_empty()) {
+            match (name_and_value(word), sinks.last_mut()) {
                 (("console", ""), _) => sinks.push(Sink::console()),
                 (("file", path), _) if !path.is_empty() => sinks.push(Sink::file(PathBuf::from(path))),
                 (_, Some(sink)) => option(sink, word)?,
@@ -101,8 +102,32 @@ impl FromStr for LogSinks {
     }
 }
 
+/// Splits at the white space before each name of a sink or an option. Other white space belongs to a path or a size.
+fn entries(text: &str) -> Vec<&str> {
+    let mut entries = Vec::new();
+    let mut start = 0;
+    for (offset, _) in text.match_indices(char::is_whitespace) {
+        let entry = &text[start..offset];
+        let rest = &text[offset..];
+        let is_before_switch = matches!(rest.split_whitespace().next(), Some("console" | "json" | "gzip"));
+        let is_before_pair =
+            rest.split_once('=').is_some_and(|(name, _)| matches!(name.trim(), "file" | "level" | "rotate" | "keep"));
+        let lacks_value = entry.trim_end().ends_with('=');
+        if (is_before_switch || is_before_pair) && !lacks_value {
+            entries.push(entry);
+            start = offset;
+        }
+    }
+    entries.push(&text[start..]);
+    entries
+}
+
+fn name_and_value(entry: &str) -> (&str, &str) {
+    entry.split_once('=').map_or((entry, ""), |(name, value)| (name.trim(), value.trim()))
+}
+
 fn option(sink: &mut Sink, word: &str) -> Result<(), String> {
-    let (name, value) = word.split_once('=').unwrap_or((word, ""));
+    let (name, value) = name_and_value(word);
     match (name, value, &mut sink.output) {
         ("json", "", _) => sink.form = Form::Json,
         ("level", level, _) => sink.level = parse_level(level).map_err(|_| format!("`{level}` is not a level"))?,
@@ -237,5 +262,16 @@ mod tests {
         assert!(refused("log-file = \"x\"\nlog-sinks = \"console\"").contains("log-sinks (f:2) instead"));
         assert!(refused("log = \"raft=loud\"").contains("log (f:1): `loud` is not a level"));
         assert!(refused("log-pattern = \"%{colour}\"").contains("`%{colour}` is not known"));
+    }
+
+    #[test]
+    fn white_space_separates_sinks_and_options_but_not_the_parts_of_a_value() {
+        for (typed, meant) in [
+            ("console level=warn\n  file=a.log json\tgzip", "console,level=warn,file=a.log,json,gzip"),
+            ("file=/my logs/log file rotate=64 MiB keep = 3", "file=/my logs/log file,rotate=64MiB,keep=3"),
+            ("file = json console", "file=json,console"),
+        ] {
+            assert_eq!(typed.parse::<LogSinks>().expect(typed).to_string(), meant);
+        }
     }
 }
