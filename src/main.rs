@@ -294,6 +294,12 @@ fn serve(args: ServeArgs, as_json: bool) -> ExitCode {
             return refuse(error.exit_code(), name, &error.to_string(), as_json);
         }
     };
+    // The server log would drop the text of these warnings, including the one that says so.
+    if !config.logging.pattern.has_message() {
+        for warning in &config.warnings {
+            logging::write_stderr(format_args!("warning: {warning}"));
+        }
+    }
     // A reload reads the file again; flags and variables keep their values from startup.
     let reload = Box::new(move || config::load(args.clone()).map_err(|error| error.to_string()));
     match runtime::serve(config, Hooks { commit: COMMIT, status_as_json: cli::status_as_json, reload }) {

@@ -36,6 +36,10 @@ pub(super) fn options(typed: &MergedSettings, id: NodeId, warnings: &mut Vec<Str
             ));
         }
         options.pattern = text.parse().map_err(|error: PatternError| wrong("log-pattern", &error))?;
+        if !options.pattern.has_message() {
+            let name = typed.name("log-pattern");
+            warnings.push(format!("{name} has no %{{message}}, so the lines of the server log will lack their text"));
+        }
     }
     options.sinks = match (&settings.log_file, &settings.log_sinks) {
         (Some(_), Some(_)) => {

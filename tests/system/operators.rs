@@ -92,3 +92,13 @@ fn a_renewed_certificate_keeps_its_names_or_says_which_it_drops() {
     expect(&cluster.dir, &format!("{new} --force"), 0, "::1, kv.example, 10.0.0.9");
     expect(&cluster.dir, &format!("{new} --force --host kv.example"), 0, "not valid for 10.0.0.9");
 }
+
+#[test]
+fn a_log_pattern_without_the_message_gets_a_warning_that_can_be_read() {
+    let warning = "warning: --log-pattern has no %{message}";
+    let cluster = Cluster::start_with("operators-pattern", 1, Setup::with_flags(&["--log-pattern", "%d [%p] %m%n"]));
+    assert!(cluster.log(0).contains(warning), "{}", cluster.log(0));
+    let check = |pattern| cluster.ok(&["config", "check", "--id=0", "--data=d", "--log-pattern", pattern]);
+    assert!(check("{level} {message}").contains(warning));
+    assert!(!check("%{message:40}").contains(warning));
+}

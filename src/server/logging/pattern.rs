@@ -56,6 +56,10 @@ const DEFAULT: &str = "%Y-%m-%dT%H:%M:%S.%6fZ %{level:5} %{thread} %{logger}: %{
 pub struct PatternError(String);
 
 impl Pattern {
+    pub fn has_message(&self) -> bool {
+        self.parts.iter().any(|part| matches!(part, Part::Field(Field::Message, _)))
+    }
+
     /// Appends the line and a newline. Control characters are escaped, so a field cannot start a new line or control a terminal.
     pub(super) fn render(&self, line: &Line<'_>, out: &mut Vec<u8>) {
         let time = utc(line.at);
