@@ -102,3 +102,13 @@ fn a_log_pattern_without_the_message_gets_a_warning_that_can_be_read() {
     assert!(check("{level} {message}").contains(warning));
     assert!(!check("%{message:40}").contains(warning));
 }
+
+#[test]
+fn a_command_at_the_wrong_port_names_the_ports_that_work() {
+    let mut cluster = Cluster::prepare("operators-ports", 1, Setup::default());
+    let etcd = cluster.ports.etcd(0);
+    cluster.start_node_with(0, &["--listen-etcd", &etcd]);
+    cluster.wait_for_leader();
+    expect(&cluster.dir, &format!("$0 --endpoints {} get k", cluster.ports.admin(0)), 5, "or the etcd port, not");
+    expect(&cluster.dir, &format!("$0 --endpoints {etcd} put k v"), 0, "created");
+}

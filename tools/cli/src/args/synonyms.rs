@@ -51,12 +51,29 @@ const FLAGS: &[(&str, &[&str])] = &[
     ("--timeout", &["--command-timeout", "--dial-timeout"]),
 ];
 
+/// Flags with which etcdctl and Consul read a range of keys.
+const RANGE_FLAGS: &[&str] = &["--prefix", "--recurse", "--from-key", "--keys-only", "--count-only", "--limit"];
+/// A command, flags that it lacks, and the way to read a range instead.
+const RANGE_TIPS: &[(&str, &[&str], &str)] = &[
+    ("get", RANGE_FLAGS, "`get` reads one key; `raftkv scan PREFIX` lists the keys with a prefix"),
+    ("scan", &["--prefix"], "the prefix needs no flag: `raftkv scan PREFIX`"),
+    ("watch", &["--prefix"], "the prefix needs no flag: `raftkv watch PREFIX`"),
+    ("export", &["--prefix"], "the prefix needs no flag: `raftkv export PREFIX`"),
+];
+
 /// Adds a suggestion to an error about an unknown command or flag, if the name is a known synonym.
 pub fn suggest<'a>(error: &mut Error, whole: &Command, mut typed: impl Iterator<Item = &'a OsStr>) {
     if let (ErrorKind::UnknownArgument, Some(ContextValue::String(flag))) =
         (error.kind(), error.get(ContextKind::InvalidArg))
     {
-        if let Some((meant, _)) = FLAGS.iter().find(|(_, flags)| flags.contains(&flag.as_str())) {
+        let command = typed.find_map(|word| whole.find_subcommand(word)).map(Command::get_name);
+        let tip = RANGE_TIPS.iter().find(|(name, flags, _)| command == Some(name) && flags.contains(&flag.as_str()));
+        if let Some((.., tip)) = tip {
+            // clap would suggest `--profile`, and show the usage of that.
+            error.remove(ContextKind::SuggestedArg);
+            error.remove(ContextKind::Usage);
+            error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+        } else if let Some((meant, _)) = FLAGS.iter().find(|(_, flags)| flags.contains(&flag.as_str())) {
             error.insert(ContextKind::SuggestedArg, ContextValue::String((*meant).to_owned()));
         }
         return;

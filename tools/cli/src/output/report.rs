@@ -271,7 +271,7 @@ fn hint(error: &Error) -> String {
             "is a cluster running? `raftkv dev` starts a local one; --endpoints or RAFTKV_ENDPOINTS selects another"
         }
         _ if error.cause == Cause::Incompatible => {
-            "raftkv's commands need the client port (`listen-client`, 7400 by default), not the etcd, Redis, admin or peer port"
+            "raftkv's commands need the client port (`listen-client`, 7400 by default) or the etcd port, not the Redis, admin or peer port"
         }
         _ if error.cause == Cause::Deadline || error.reason == Reason::Deadline => {
             "`raftkv status` shows the cluster's health; --timeout allows more time"
