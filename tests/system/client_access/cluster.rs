@@ -152,3 +152,33 @@ fn recipes_and_watches_carry_the_access_until_it_is_revoked() {
     let ended = (0..60).find_map(|_| watch.next(LONG).err()).expect("the watch ends");
     assert_eq!(ended.denial(), Some(Denial::Permission));
 }
+
+#[test]
+fn a_denied_write_names_the_user_and_the_key() {
+    let Dev { shell, .. } = &Dev::restricted(1);
+    let steps = [r#"{"op":"update","key":"app1/k","value":"v"}"#, r#"{"op":"remove","key":"other"}"#];
+    shell.write("lines", steps.join("\n"));
+    shell.write("object", format!(r#"{{"then":[{}]}}"#, steps.join(",")));
+    shell.write("records", r#"{"key":"other","value":"v"}"#);
+    for line in [
+        "put other v",
+        "update other v --ttl 5m",
+        "remove other",
+        "remove other --revision 1",
+        "cas other 0 v",
+        "increment other",
+        "ttl other 5m",
+        "explain put other v",
+        "batch lines",
+        "transaction object",
+        "import records",
+    ] {
+        shell.run(&format!("{APP} {line}"), 7, "user app1 may not write the key `other`");
+    }
+    for line in ["remove --prefix other/", "lock other -- /bin/true"] {
+        shell.run(&format!("{APP} {line}"), 7, "user app1 may not write all keys with the prefix `other/`");
+    }
+    shell.run("put app1/k v", 7, "an anonymous client may not write the key `app1/k`");
+    shell.run(&format!("{ROOT} user grant app1 write inbox/"), 0, "granted");
+    shell.run(&format!("{APP} increment inbox/n"), 7, "user app1 may not read the key `inbox/n`");
+}

@@ -14,6 +14,7 @@ use crate::args::{ExplainVerb, Globals, Output};
 use crate::backup::snapshot;
 use crate::output::report::Report;
 use crate::output::{self, exit};
+use crate::security::denied;
 use crate::text::{self, json};
 
 /// Sends a write to the leader (with `--no-redirect`, to the given endpoint) and a read to the first node that answers. Connections
@@ -36,6 +37,10 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &ExplainVerb) ->
     let start = Instant::now();
     let explained = client.explain(request, address.as_deref());
     let round_trip = start.elapsed();
+    let explained = explained.map_err(|error| match verb {
+        ExplainVerb::Get { .. } => error,
+        _ => denied::explain_write(client, error, &key),
+    });
     let explained = explained.map_err(|error| Report::of(&error, &text::name(&key)))?;
     let did = if explained.created { "created" } else { did };
     let text = match globals.output {

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use client::{Client, More};
+use protocol::command::Command;
 use protocol::command::{BatchBuilder, Operation, BATCH_OPERATIONS_MAX};
 use protocol::reply::{Reason, Status};
 use protocol::Index;
@@ -12,6 +13,7 @@ use serde_json::json;
 
 use crate::args::Globals;
 use crate::output::report::Report;
+use crate::security::denied;
 use crate::transfer::records::{self, Fields, Form, Input};
 use crate::{output, text};
 
@@ -48,7 +50,8 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, file: Option<&Path>) -
     let has_capacity = lines.iter().all(|line| builder.push(line.operation()));
     assert!(has_capacity, "they were counted when they were read");
     let Some(batch) = builder.batch() else { return Err(Report::usage("the input contains no operations")) };
-    let written = client.batch(batch).map_err(|error| refused(&error, &lines))?;
+    let written = client.batch(batch).map_err(|error| denied::explain(client, error, &Command::Batch(batch)));
+    let written = written.map_err(|error| refused(&error, &lines))?;
     let operations = text::counted(lines.len() as u64, "operation");
     let object = json!({ "ok": true, "did": "applied", "operations": lines.len(), "revision": written.revision.0 });
     output::done(globals, &format!("applied {operations} (revision {})", written.revision), &object)

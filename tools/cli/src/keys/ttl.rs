@@ -14,6 +14,7 @@ use crate::args::{ExpiryArgs, Globals, Output, TtlArg};
 use crate::cluster::status;
 use crate::output::report::Report;
 use crate::output::{self, exit};
+use crate::security::denied;
 use crate::text::{self, json};
 
 impl ExpiryArgs {
@@ -73,7 +74,8 @@ pub(crate) fn ttl(client: &mut Client, globals: &Globals, key: &str, ttl: Option
     if let Some(ttl) = ttl {
         let lasts = ExpiryArgs { ttl: Some(ttl), owner: None }.resolve(client, globals)?;
         let keep = Step { action: Action::Keep { key: &key }, lasts, may_be_refused: false };
-        let decision = steps(client, &[], &[keep], &[]).map_err(failed)?;
+        let decision =
+            steps(client, &[], &[keep], &[]).map_err(|error| failed(denied::explain_write(client, error, &key)))?;
         let (words, ttl_ms) = match ttl {
             TtlArg::Never => ("never expires".to_owned(), Value::Null),
             TtlArg::For(ms) => (format!("ends in {}", status::span(ms)), json!(ms)),

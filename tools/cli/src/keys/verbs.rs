@@ -3,8 +3,9 @@
 use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 
-use client::{Client, Error, Operation, ScanOptions, Ttl, Written};
+use client::{Client, Error, KeyRange, Operation, Rights, ScanOptions, Ttl, Written};
 use notation::Point;
+use protocol::command::Command;
 use protocol::reply::Status;
 use serde_json::json;
 
@@ -14,6 +15,7 @@ use crate::history::source::Source;
 use crate::keys::{scan, ttl};
 use crate::output::report::Report;
 use crate::output::{self, exit};
+use crate::security::denied;
 use crate::text::{self, json, Key};
 
 #[derive(Clone, Copy, Debug)]
@@ -50,6 +52,7 @@ pub(crate) fn write(
         }
         (_, written, _) => (key, written),
     };
+    let written = written.map_err(|error| denied::explain_write(client, error, &key));
     let written: Written = written.map_err(|error: Error| match Report::of(&error, &text::name(&key)) {
         report if error.status == Status::NotFound && key.ends_with(b"/") => {
             report.with_hint("to remove all keys that begin with it, add --prefix")
@@ -74,6 +77,8 @@ pub(crate) fn remove_unchanged(
     let key = text::parse_key(key)?.bytes;
     let expected = point::expected(client, globals, &key, revision)?;
     let removed = ttl::remove_unchanged(client, &key, expected);
+    let needs = [Rights::WRITE, Rights::READ].map(|right| (right, KeyRange::one(&key)));
+    let removed = removed.map_err(|error| denied::explain_needs(client, error, &needs));
     let revision = removed.map_err(|error| Report::of(&error, &text::name(&key)))?;
     show_written(globals, "removed", &key, Written { created: false, revision })
 }
@@ -95,7 +100,9 @@ pub(crate) fn remove_prefix(
         true => client
             .count(&ScanOptions { from, to, ..ScanOptions::default() })
             .map(|(count, revision)| (Some(count), revision)),
-        false => client.remove_range(&from, &to),
+        false => client
+            .remove_range(&from, &to)
+            .map_err(|error| denied::explain_needs(client, error, &[(Rights::WRITE, KeyRange::prefix(&prefix))])),
     };
     let (count, revision) = done.map_err(|error| Report::of(&error, &text::name(&prefix)))?;
     if count == Some(0) {
@@ -123,14 +130,18 @@ pub(crate) fn cas(
 ) -> Result<ExitCode, Report> {
     let (Key { bytes: key, .. }, value) = text::parse_both(key, value)?;
     let expected = point::expected(client, globals, &key, revision)?;
-    let written = client.compare_and_set(&key, expected, &value);
+    let command = Command::CompareAndSet { key: &key, expected, value: &value };
+    let written =
+        client.compare_and_set(&key, expected, &value).map_err(|error| denied::explain(client, error, &command));
     let written = written.map_err(|error| Report::of(&error, &text::name(&key)))?;
     show_written(globals, if written.created { "created" } else { "updated" }, &key, written)
 }
 
 pub(crate) fn increment(client: &mut Client, globals: &Globals, key: &str, by: i64) -> Result<ExitCode, Report> {
     let key = text::parse_key(key)?.bytes;
-    let (sum, written) = client.increment(&key, by).map_err(|error| Report::of(&error, &text::name(&key)))?;
+    let command = Command::Increment { key: &key, by };
+    let added = client.increment(&key, by).map_err(|error| denied::explain(client, error, &command));
+    let (sum, written) = added.map_err(|error| Report::of(&error, &text::name(&key)))?;
     let revision = written.revision.0;
     // `sum_text` is for JSON readers, such as jq, that lose precision above 2^53.
     let object = json!({

@@ -148,7 +148,7 @@ pub(crate) fn as_json(role: &UserRole, listing: &Listing) -> Value {
 }
 
 /// Shows keys in the form of the arguments that name them.
-fn show_keys(keys: &KeyRange) -> String {
+pub(super) fn show_keys(keys: &KeyRange) -> String {
     let key = text::show(&keys.key);
     match (keys.as_prefix(), &keys.end[..]) {
         (Some(prefix), _) => view::keys(prefix),

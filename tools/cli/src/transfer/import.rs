@@ -18,6 +18,7 @@ use crate::args::{Globals, ImportArgs, Output};
 use crate::output::progress::bar;
 use crate::output::report::Report;
 use crate::output::{self, exit};
+use crate::security::denied;
 use crate::text;
 use crate::transfer::records::{self, Fault, Fields, Form, Input, Pair};
 
@@ -119,6 +120,9 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ImportArgs
         fault => fault,
     };
     import.progress.clear();
+    if let Some((sent, error)) = &mut import.tally.failed {
+        *error = denied::explain_write(import.client, error.clone(), &sent.key);
+    }
     import.conclude(globals, fault)
 }
 

@@ -5,7 +5,7 @@ mod list;
 use std::process::{ExitCode, ExitStatus};
 use std::time::{Duration, Instant};
 
-use client::{Lease, Lock, Settings};
+use client::{Client, KeyRange, Lease, Lock, Rights, Settings};
 use protocol::reply::{Effect, Reason};
 use serde_json::json;
 
@@ -14,6 +14,7 @@ use crate::output::report::Report;
 use crate::output::{self, exit};
 use crate::process::child::{Launcher, GRACE};
 use crate::process::signals::Signals;
+use crate::security::denied;
 use crate::text::{self, json};
 use crate::{connect, endpoints_of_one_cluster, settings_of};
 
@@ -133,7 +134,7 @@ impl LockRequest<'_> {
                     std::thread::sleep(POLL_INTERVAL);
                     continue;
                 }
-                Err(error) => return Err(self.not_held(&error)),
+                Err(error) => return Err(self.not_held(error, settings, access)),
             };
             was_open = true;
             let taken = Lock::acquire_while(settings, &session, self.name, self.value, &mut should_continue);
@@ -141,14 +142,22 @@ impl LockRequest<'_> {
                 Ok(Some(lock)) => return job(&lock).map(Ok),
                 Ok(None) => return Ok(Err(gave_up.unwrap_or(GaveUp::TimeIsUp))),
                 Err(error) if error.reason == Reason::SessionExpired && should_continue() => {}
-                Err(error) => return Err(self.not_held(&error)),
+                Err(error) => return Err(self.not_held(error, settings, access)),
             }
         }
     }
 
     /// Reports a failure to acquire the lock. A retry is always safe, because the user's command was not run.
-    fn not_held(&self, error: &client::Error) -> Report {
-        let report = Report::of(error, &text::name(self.name));
+    fn not_held(&self, mut error: client::Error, settings: &Settings, access: &client::Access) -> Report {
+        if let Ok(mut client) = Client::with_access(settings.clone(), access.clone()) {
+            let contenders = KeyRange::prefix(&[self.name, b"/"].concat());
+            error = denied::explain_needs(
+                &mut client,
+                error,
+                &[Rights::WRITE, Rights::READ].map(|right| (right, contenders.clone())),
+            );
+        }
+        let report = Report::of(&error, &text::name(self.name));
         let what = format!("`{}` was not acquired, and nothing was run: {}", text::name(self.name), report.what);
         if error.denial().is_some() {
             return Report { what, ..report };

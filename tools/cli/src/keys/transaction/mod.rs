@@ -6,11 +6,13 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use client::{Client, Decision, Error, More, Reason, StepResult, Transaction};
+use protocol::command::Command;
 use serde_json::{json, Value};
 
 use crate::args::{Globals, Output};
 use crate::output::report::Report;
 use crate::output::{self, exit};
+use crate::security::denied;
 use crate::text::{self, json};
 use crate::transfer::records::{self, Input};
 use parse::{parse, ParsedCondition, ParsedStep};
@@ -23,7 +25,10 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, file: Option<&Path>) -
     let too_large = || {
         wrong("the transaction has more than 4,096 steps or conditions, or more than 16 levels of nesting".to_owned())
     };
-    let decision = execute(client, whole.build().ok_or_else(too_large)?.transaction()).map_err(|error| {
+    let mut built = whole.build().ok_or_else(too_large)?;
+    let transaction = built.transaction();
+    let decision = execute(client, transaction).map_err(|error| {
+        let error = denied::explain(client, error, &Command::Transaction(transaction));
         let steps: Vec<&ParsedStep> = whole.then.iter().chain(&whole.otherwise).collect();
         let refused = match error.more {
             More::Refused(refused) => steps.get(refused.position as usize).map(|step| (refused.position, *step)),

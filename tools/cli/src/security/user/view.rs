@@ -47,7 +47,7 @@ pub(super) fn list(list: &Listing, output: Output) -> String {
 
 /// Formats the output of `user whoami`.
 pub(super) fn caller(list: &Listing, output: Output) -> String {
-    let name = list.users.iter().find(|user| user.id == list.caller).map(|user| user.name.as_str());
+    let name = list.caller_name();
     let (kind, who) = match (list.caller, name) {
         (UserId::LOCAL, _) => ("socket", "an administrator, through the node's socket"),
         (UserId::ANONYMOUS, _) => ("anonymous", "anonymous: no login, and no certificate that names a user"),
@@ -130,6 +130,24 @@ impl Listing {
     pub(crate) fn is_administrator(&self) -> bool {
         self.caller == UserId::LOCAL
             || self.applying().any(|user| self.rights_on_all_keys(user).contains(Rights::ADMIN))
+    }
+
+    pub(crate) fn caller_name(&self) -> Option<&str> {
+        self.users.iter().find(|user| user.id == self.caller).map(|user| user.name.as_str())
+    }
+
+    /// The ranges in which the caller has `right`. They may overlap.
+    pub(crate) fn keys_with(&self, right: Rights) -> Vec<KeyRange> {
+        if self.is_administrator() {
+            return vec![KeyRange::prefix(&[])];
+        }
+        let grants = self.applying().flat_map(|user| &user.grants).filter(|grant| grant.rights.contains(right));
+        let of_roles = self.applying().flat_map(|user| self.roles_of(user)).flat_map(|role| &role.permissions);
+        let of_roles = of_roles.filter(|permission| permission.rights.contains(right));
+        grants
+            .map(|grant| KeyRange::prefix(&grant.prefix))
+            .chain(of_roles.map(|permission| permission.keys.clone()))
+            .collect()
     }
 
     /// The names of a role's users.
