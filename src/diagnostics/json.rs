@@ -1,7 +1,7 @@
-//! The conversion of reports to and from JSON. The methods are not generic, so serde's code is compiled once, in this
-//! crate, and not again at the server's level of optimisation.
+//! The conversion of reports to and from JSON.
 
-use crate::*;
+use serde::de::DeserializeOwned;
+use serde::Serialize;
 
 /// A report, or a node's part of one.
 pub trait ToJson {
@@ -13,29 +13,14 @@ pub trait FromJson: Sized {
     fn from_json(json: &str) -> serde_json::Result<Self>;
 }
 
-macro_rules! written {
-    ($($report:ty),*) => {$(
-        impl ToJson for $report {
-            fn to_json(&self) -> String {
-                serde_json::to_string(self).expect("reports have only strings and numbers as keys")
-            }
-        }
-    )*};
+impl<T: Serialize> ToJson for T {
+    fn to_json(&self) -> String {
+        serde_json::to_string(self).expect("reports have only strings and numbers as keys")
+    }
 }
 
-macro_rules! written_and_read {
-    ($($report:ty),*) => {$(
-        written!($report);
-
-        impl FromJson for $report {
-            fn from_json(json: &str) -> serde_json::Result<Self> {
-                serde_json::from_str(json)
-            }
-        }
-    )*};
+impl<T: DeserializeOwned> FromJson for T {
+    fn from_json(json: &str) -> serde_json::Result<Self> {
+        serde_json::from_str(json)
+    }
 }
-
-// Only the dashboard reads these.
-written!(KeyDetails, KeyPage, Overview, RevisionList);
-written_and_read!(Clients, Fitness, LeasePage, Locks, Ordered, SlowRequests, Top, Usage);
-written_and_read!(Activity, NodeDetails, NodeOrdered, Vec<(u64, String, String)>, u64);
