@@ -36,6 +36,13 @@ pub use slow::{SlowRequest, SlowRequests};
 pub use text::Text;
 pub use usage::{Group, LargeKey, Usage, UsageCounter};
 
+/// The statuses of all members that answer, for a client that has access to only one of them.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Statuses {
+    /// Each member's reply to STATUS, as a frame of the native protocol.
+    pub replies: Vec<Text>,
+}
+
 /// A member that did not answer, and is therefore missing from a report about the whole cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Missing {

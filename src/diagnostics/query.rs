@@ -27,6 +27,8 @@ pub enum Query {
     Locks,
     /// [`Fitness`](crate::Fitness) of the answering node.
     Fitness,
+    /// [`Statuses`](crate::Statuses).
+    Statuses,
     /// The first [`Usage`](crate::Usage) of a count of the keys with `prefix`, grouped by `depth` further parts of their names.
     Usage { prefix: Vec<u8>, depth: u64 },
     /// The next [`Usage`](crate::Usage) of the count that has this cursor.
@@ -148,6 +150,7 @@ impl FromStr for Query {
             "leases" => Query::Leases { after: given.number("after", 0)? },
             "locks" => Query::Locks,
             "fitness" => Query::Fitness,
+            "statuses" => Query::Statuses,
             "usage" if given.find("cursor").is_some() => Query::MoreUsage { cursor: given.number("cursor", 0)? },
             "usage" => Query::Usage { prefix: given.bytes("prefix"), depth: given.number("depth", 1)? },
             "keys" => Query::Keys { prefix: given.bytes("prefix"), from: given.bytes("from") },
@@ -181,6 +184,7 @@ impl fmt::Display for Query {
             Query::Leases { after } => write!(f, "leases?after={after}"),
             Query::Locks => f.write_str("locks"),
             Query::Fitness => f.write_str("fitness"),
+            Query::Statuses => f.write_str("statuses"),
             Query::Usage { prefix, depth } => write!(f, "usage?prefix={}&depth={depth}", encoded(prefix)),
             Query::MoreUsage { cursor } => write!(f, "usage?cursor={cursor}"),
             Query::Keys { prefix, from } => write!(f, "keys?prefix={}&from={}", encoded(prefix), encoded(from)),

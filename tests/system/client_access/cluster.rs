@@ -6,7 +6,7 @@ use client::{Client, Denial, Election, Event, Lease, Queue, Settings, Start, Wat
 use testkit::Ports;
 
 use super::{Shell, SECRET};
-use crate::harness::LONG;
+use crate::harness::{text, wait_until, LONG};
 
 const ROOT: &str = "--user root --password-file secret";
 const APP: &str = "--tls-cert app1.crt";
@@ -77,7 +77,7 @@ fn a_local_cluster_gets_tls_and_keeps_it() {
 
 #[test]
 fn users_are_managed_and_every_command_acts_as_one() {
-    let Dev { shell, .. } = &Dev::restricted(3);
+    let Dev { shell, ports } = &Dev::restricted(3);
     for (who, line, exit, words) in [
         ("-otext", "put app1/k v", 7, "error[DENIED]"),
         ("-otext", "user whoami", 0, "no permissions"),
@@ -111,7 +111,7 @@ fn users_are_managed_and_every_command_acts_as_one() {
         shell.run(&format!("{who} {line}"), exit, words);
     }
     // Nodes that deny the client are not reported as lost.
-    let status = shell.run("--endpoints unix:raftkv-dev/node-1 status", 9, " 0  denied");
+    let status = shell.run(&format!("--endpoints unix:raftkv-dev/node-1,{} status", ports.client(0)), 9, " 0  denied");
     assert!(!status.contains("no leader") && !status.contains("down"));
     assert!(!shell.run("--endpoints unix:raftkv-dev/node-0 member list", 0, "denies access").contains("no majority"));
 }
@@ -181,4 +181,24 @@ fn a_denied_write_names_the_user_and_the_key() {
     shell.run("put app1/k v", 7, "an anonymous client may not write the key `app1/k`");
     shell.run(&format!("{ROOT} user grant app1 write inbox/"), 0, "granted");
     shell.run(&format!("{APP} increment inbox/n"), 7, "user app1 may not read the key `inbox/n`");
+}
+
+#[test]
+fn a_socket_shows_the_health_of_the_nodes_that_deny_its_client() {
+    let Dev { shell, .. } = &mut Dev::restricted(3);
+    shell.run(&format!("{ROOT} member lead 0"), 0, "leads");
+    shell.variables =
+        vec![("RAFTKV_ENDPOINTS", "unix:raftkv-dev/node-1".to_owned()), ("RAFTKV_TIMEOUT", "60s".to_owned())];
+    let wait_for_output = |line: &str, exit: i32, words: &str| {
+        wait_until(LONG, words, || {
+            let output = shell.command(line).output().expect("it runs");
+            output.status.code() == Some(exit) && text(&output.stdout).contains(words)
+        });
+    };
+    wait_for_output("status", 0, "all is well");
+    wait_for_output("verify", 0, "digest");
+    let doctor = shell.command("doctor").output().expect("it runs");
+    assert!(text(&doctor.stdout).contains("not checked"), "{doctor:?}");
+    shell.run("dev kill 2", 0, "");
+    wait_for_output("status", 9, "down: node 2");
 }

@@ -7,18 +7,18 @@ use base::account::Charge;
 use base::metrics::Measure;
 use diagnostics::{
     judge_outages, Clients, Fitness, FromJson, Machine, Missing, NodeDetails, NodeOverview, Ordered, Overview,
-    PeerDistance, Problem, Query, SlowRequests, ToJson, Top,
+    PeerDistance, Problem, Query, SlowRequests, Statuses, Text, ToJson, Top,
 };
 use engine::service::{Caller, Refusal};
 use health::{Finding, Kind, Voters};
 use kv::Reader;
 use protocol::members::{Members, Vote};
-use protocol::reply::{Reason, Role};
+use protocol::reply::{Reason, ReplyBody, Role, Status};
 use protocol::users::DEFAULT_NAME;
 use protocol::NodeId;
 
 use super::access::Asker;
-use super::peers::{Answered, NoAnswer, PeerThreads};
+use super::peers::{encoded_reply, Answered, NoAnswer, PeerThreads};
 use super::{leases, orders, timeline, Reported};
 use crate::runtime::process::Process;
 use crate::system;
@@ -69,6 +69,7 @@ impl Survey {
                 let (nodes, missing) = self.gather(&Query::NodeOrder { order: order.clone(), giver })?;
                 Ordered { nodes: nodes.into_iter().collect(), missing }.to_json()
             }
+            Query::Statuses => asker.check_admin().and_then(|()| self.statuses())?.to_json(),
             Query::Top => asker.check_admin().and_then(|()| self.top())?.to_json(),
             Query::Fitness => asker.check_admin().and_then(|()| self.fitness())?.to_json(),
             Query::Leases { after } => {
@@ -131,6 +132,13 @@ impl Survey {
             }
         }
         Ok((reports, missing))
+    }
+
+    fn statuses(&mut self) -> Result<Statuses, Refusal> {
+        // Every answer comes with the member's status, and the clock is the cheapest report.
+        let answers = self.ask_all(&Query::NodeClock)?.into_iter().filter_map(|(_, answer)| answer.ok());
+        let bodies = answers.map(|answer| ReplyBody::Status(Box::new(answer.status)));
+        Ok(Statuses { replies: bodies.map(|body| Text(encoded_reply(Status::Ok, Reason::None, body))).collect() })
     }
 
     fn top(&mut self) -> Result<Top, Refusal> {

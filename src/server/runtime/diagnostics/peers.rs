@@ -269,11 +269,13 @@ fn answer_all(process: &Process, node: NodeId, socket: PeerConnection) -> io::Re
             Some(Ok((json, _))) => (Status::Ok, Reason::None, ReplyBody::Message(json)),
             Some(Err(refusal)) => (Status::NotExecuted, refusal.reason(), ReplyBody::Message(refusal.text())),
         };
-        let (header, mut frame) = (
-            ReplyHeader { request: RequestId(0), status, reason, effect: Effect::None, revision: Index(0) },
-            Vec::new(),
-        );
-        Reply { header, leader: None, body, trailer: &[] }.encode(&mut frame);
-        connection.send(frame)?;
+        connection.send(encoded_reply(status, reason, body))?;
     }
+}
+
+pub(super) fn encoded_reply(status: Status, reason: Reason, body: ReplyBody<'_>) -> Vec<u8> {
+    let header = ReplyHeader { request: RequestId(0), status, reason, effect: Effect::None, revision: Index(0) };
+    let mut frame = Vec::new();
+    Reply { header, leader: None, body, trailer: &[] }.encode(&mut frame);
+    frame
 }

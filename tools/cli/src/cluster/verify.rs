@@ -57,7 +57,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, only_known: bool) -> R
     let deadline = Instant::now() + globals.timeout();
     let mut nodes = Vec::new();
     loop {
-        let reports = status::ask_all(client, "verify")?;
+        let reports = status::survey(client, "verify")?;
         nodes = seen(nodes, status::rows(&reports, only_known));
         let compared = compare(&nodes);
         if compared.findings.contains(&Finding::Late) && Instant::now() < deadline {

@@ -1,5 +1,6 @@
 //! `raftkv status`: shows any problems, followed by a table of all nodes.
 
+mod relay;
 pub(crate) mod repeat;
 mod view;
 
@@ -55,7 +56,7 @@ pub(crate) fn run_local(client: &mut Client, globals: &Globals) -> Result<ExitCo
 
 /// Polls all nodes. Fails if no node answers.
 pub(crate) fn poll(client: &mut Client, globals: &Globals, only_known: bool) -> Result<StatusOutput, Report> {
-    let reports = ask_all(client, "status")?;
+    let reports = survey(client, "status")?;
     let rows = rows(&reports, only_known);
     let text = match globals.output {
         Output::Json => as_json(&rows).to_string(),
@@ -70,6 +71,14 @@ pub(crate) fn ask_all(client: &mut Client, subject: &str) -> Result<Vec<NodeRepo
     if reports.iter().all(|report| report.status.is_err()) {
         return Err(Report::of_no_answer(&reports, subject));
     }
+    Ok(reports)
+}
+
+/// Like [`ask_all`], but a node that is reached through its socket asks the nodes that deny this client. A node with a
+/// status may therefore still deny other requests.
+pub(crate) fn survey(client: &mut Client, subject: &str) -> Result<Vec<NodeReport>, Report> {
+    let mut reports = ask_all(client, subject)?;
+    relay::fill_in(client, &mut reports);
     Ok(reports)
 }
 

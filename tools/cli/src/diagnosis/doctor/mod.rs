@@ -32,7 +32,7 @@ pub(crate) fn run(globals: &Globals, dir: Option<&Path>) -> Result<ExitCode, Rep
 
 fn of_cluster(globals: &Globals) -> Result<Vec<Check>, Report> {
     let client = &mut connect(globals)?;
-    let reports = status::ask_all(client, "status").map_err(|report| match report.exit {
+    let reports = status::survey(client, "status").map_err(|report| match report.exit {
         exit::DENIED => report,
         _ => Report {
             hint: format!("{}; `raftkv doctor --dir DIR` checks this machine without a cluster", report.hint),
@@ -40,11 +40,13 @@ fn of_cluster(globals: &Globals) -> Result<Vec<Check>, Report> {
         },
     })?;
     let nodes = status::rows(&reports, globals.endpoints.is_empty());
+    let has_socket = nodes.iter().any(|node| client::socket_path(&node.address).is_some());
     let (mut checks, mut facts) = (checks::of_statuses(&nodes), Vec::new());
     for (node, status) in nodes.iter().filter_map(|node| Some((node, node.status.as_ref()?))) {
         match (Source { client, address: node.address.clone() }).ask::<Fitness>(&Query::Fitness) {
             Ok(fitness) => facts.push((status.id.0, fitness)),
-            Err(report) if report.exit == exit::DENIED => return Err(report),
+            // A socket gives access to one machine, so the others stay unchecked.
+            Err(report) if report.exit == exit::DENIED && !has_socket => return Err(report),
             Err(report) => checks.push(checks::unchecked(status.id.0, report.what, report.hint)),
         }
     }
