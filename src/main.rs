@@ -201,7 +201,9 @@ fn main() -> ExitCode {
         Command::Client(command) => {
             if let cli::ClientCommand::Status { config, .. } = &command {
                 match own_cluster(config.as_deref(), &globals) {
-                    Ok(found) => found.into_iter().for_each(|addresses| globals.set_endpoints(addresses)),
+                    Ok(found) => found
+                        .into_iter()
+                        .for_each(|addresses| globals.set_endpoints(addresses, "the settings file".to_owned())),
                     Err(error) => return refuse(error.exit_code(), "CONFIG", &error.to_string(), as_json),
                 }
             }

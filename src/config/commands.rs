@@ -70,7 +70,7 @@ pub fn run(
             let typed = MergedSettings::read(*args)?;
             let mut config = check(&typed)?;
             preflight::check_ports(&config, &typed).map_err(ConfigError::Refused)?;
-            config.warnings.extend(preflight::unreadable_key(&config));
+            config.warnings.extend(preflight::unreadable_key(&config, &typed));
             Ok(if as_json {
                 summary_as_json(&config).to_string()
             } else {

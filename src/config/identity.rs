@@ -104,7 +104,7 @@ pub(super) fn of_this_node(typed: &MergedSettings) -> Result<(NodeId, MergedSett
                 || format!("{} is `hostname`, but the host name `{name}` does not end with a number", typed.name("id"));
             ordinal(&name).ok_or_else(|| ConfigError::Refused(refused()))?
         }
-        (None, Some(Peers(members))) => machine::own_id(members)?,
+        (None, Some(Peers(members))) => machine::own_id(members, &typed.name("peers"))?,
         (None, None) => return Err(absent(typed, "id", "this node's id, from 0")),
     };
     let mut own = typed.clone();

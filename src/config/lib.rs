@@ -339,8 +339,9 @@ fn check_advertised(
 ) -> Result<(), ConfigError> {
     match advertise.map(|address| plain(address)) {
         Some(address) if address != listed => refuse(format!(
-            "{} {address} differs from this node's entry in --peers ({listed}); the list must be the same on all nodes",
-            typed.name(key)
+            "{} {address} differs from {listed}, this node's entry in {}; the list must be the same on all nodes",
+            typed.name(key),
+            typed.name("peers")
         )),
         _ => Ok(()),
     }

@@ -52,7 +52,7 @@ pub(super) fn listen_addresses(
 }
 
 /// Returns the setting that supplies the listen address when `key` (`listen-client` or `listen-peer`) is not set.
-fn origin_of<'a>(settings: &Settings, key: &'a str) -> &'a str {
+pub(super) fn origin_of<'a>(settings: &Settings, key: &'a str) -> &'a str {
     let advertised = match key {
         "listen-client" => ("advertise-client", &settings.advertise_client),
         _ => ("advertise-peer", &settings.advertise_peer),

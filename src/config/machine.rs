@@ -104,8 +104,8 @@ fn source_address(to: SocketAddr) -> io::Result<IpAddr> {
     Ok(socket.local_addr()?.ip())
 }
 
-/// Returns the id of the only member whose peer address belongs to this machine.
-pub(super) fn own_id(members: &[Member]) -> Result<u32, ConfigError> {
+/// Returns the id of the only member whose peer address belongs to this machine. `peers` names the list's source.
+pub(super) fn own_id(members: &[Member], peers: &str) -> Result<u32, ConfigError> {
     let own_name = host_name();
     let mut own = Vec::new();
     let mut unknown = None;
@@ -121,13 +121,13 @@ pub(super) fn own_id(members: &[Member]) -> Result<u32, ConfigError> {
     match (own.as_slice(), unknown) {
         ([id], _) => Ok(*id),
         ([], Some(why)) => Err(ConfigError::NotYet(format!(
-            "cannot determine this node's id yet: none of --peers has an address of this machine, and {why}; \
+            "cannot determine this node's id yet: none of {peers} has an address of this machine, and {why}; \
              set --id or RAFTKV_ID"
         ))),
-        ([], None) => Err(missing("id", "this node's id; none of --peers has an address of this machine")),
+        ([], None) => Err(missing("id", &format!("this node's id; none of {peers} has an address of this machine"))),
         (several, _) => {
             let named: Vec<String> = several.iter().map(u32::to_string).collect();
-            let what = format!("this node's id; nodes {} of --peers have addresses of this machine", named.join(", "));
+            let what = format!("this node's id; nodes {} of {peers} have addresses of this machine", named.join(", "));
             Err(missing("id", &what))
         }
     }

@@ -4,8 +4,8 @@ use std::net::{Ipv6Addr, SocketAddr};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use super::etcd;
-use super::source::MergedSettings;
+use super::source::{MergedSettings, Origin};
+use super::{etcd, listen};
 use raftkv::net::port::Port;
 use raftkv::runtime::Config;
 
@@ -18,7 +18,12 @@ pub(super) fn check_ports(config: &Config, typed: &MergedSettings) -> Result<(),
     for (key, at) in config.listeners().into_iter().filter(|(key, _)| !is_optional(*key)) {
         for endpoint in at.iter().flat_map(|at| &at.0) {
             let key = if endpoint.port == Port::EtcdHttp { etcd::HTTP_URLS } else { key };
-            let setting = if typed.is_etcds(key) { typed.name(key) } else { key.to_owned() };
+            let setting = match key {
+                "listen-client" | "listen-peer" if typed.origin(key) == Origin::Default => {
+                    typed.name(listen::origin_of(&typed.settings, key))
+                }
+                _ => typed.name(key),
+            };
             let name = format!("{setting} {}", endpoint.name);
             for address in endpoint.addresses.iter().flatten() {
                 if let Some((other, _)) = taken.iter().find(|(_, known)| overlap(*known, *address)) {
@@ -40,8 +45,8 @@ fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
 
 /// Warns if the owner of the data directory cannot read the TLS key. Root can read any file, so `config check` run as root would
 /// otherwise miss this error. The owner's supplementary groups are not considered.
-pub(super) fn unreadable_key(config: &Config) -> Option<String> {
-    config.tls.as_ref()?.files.keys().find_map(|(setting, path)| unreadable(config, setting, path))
+pub(super) fn unreadable_key(config: &Config, typed: &MergedSettings) -> Option<String> {
+    config.tls.as_ref()?.files.keys().find_map(|(key, path)| unreadable(config, &typed.name(key), path))
 }
 
 fn unreadable(config: &Config, setting: &str, path: &Path) -> Option<String> {

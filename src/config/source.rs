@@ -111,7 +111,7 @@ impl MergedSettings {
                 let is_variable = args.variables.iter().any(|key| key == CONFIG);
                 let name = if is_variable { variable(CONFIG) } else { format!("--{CONFIG}") };
                 let path = existing_or_intended(path, is_variable);
-                read_file(&path.map_err(|why| ConfigError::Refused(format!("{name}: {why}")))?)?
+                read_file(&path.map_err(|why| ConfigError::Refused(format!("{name}: {why}")))?, is_variable)?
             }
             None => MergedSettings::default(),
         };
@@ -192,11 +192,12 @@ pub(super) fn variable(key: &str) -> String {
     format!("RAFTKV_{}", key.to_uppercase().replace('-', "_"))
 }
 
-fn read_file(path: &Path) -> Result<MergedSettings, ConfigError> {
+fn read_file(path: &Path, is_variable: bool) -> Result<MergedSettings, ConfigError> {
+    let source = if is_variable { format!(" (from {})", variable(CONFIG)) } else { String::new() };
     let refused = |what: String| ConfigError::Refused(what);
     let bytes = std::fs::File::open(path)
         .and_then(|file| read_at_most(file, 1))
-        .map_err(|error| refused(format!("cannot read configuration file {}: {error}", path.display())))?;
+        .map_err(|error| refused(format!("cannot read configuration file {}{source}: {error}", path.display())))?;
     let text = decode(&bytes).map_err(|(line, why)| refused(format!("{}:{line}: {why}", path.display())))?;
     parse(path, &text).map_err(refused)
 }

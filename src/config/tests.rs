@@ -203,9 +203,9 @@ fn the_same_file_serves_all_nodes() {
     assert_eq!((config.id, config.data.as_path()), (NodeId(1), Path::new("d/1")));
     assert_eq!(config.logging.sinks, [Sink::file("l-1".into())]);
     let several = in_file(&format!("peers = \"{THREE}\"\ndata = \"d\"")).expect_err("which one?");
-    assert!(several.contains("nodes 0, 1, 2 of --peers have addresses of this machine"), "{several}");
+    assert!(several.contains("nodes 0, 1, 2 of peers (f:1) have addresses of this machine"), "{several}");
     let nobody = in_file("peers = \"0=192.0.2.1:1/192.0.2.1:2\"\ndata = \"d\"").expect_err("none");
-    assert!(nobody.contains("none of --peers has an address of this machine"), "{nobody}");
+    assert!(nobody.contains("none of peers (f:1) has an address of this machine"), "{nobody}");
 }
 
 #[test]

@@ -77,3 +77,27 @@ fn flags_and_variables_work_or_are_refused_by_name() {
     shell.run("get k --user app1 --password-file wrong", 7, "error[LOGIN_FAILED]");
     shell.run("--help", 0, "RAFTKV_PASSWORD");
 }
+
+#[test]
+fn an_error_about_a_setting_names_where_the_value_came_from() {
+    let mut shell = Shell::new();
+    shell.write("ca.toml", "tls-ca = 'missing'");
+    shell.write("far.toml", "endpoints = 'unix:none'");
+    shell.write("node.toml", "data = 'd'\npeers = '0=127.0.0.1:1/127.0.0.1:2'");
+    let get = "get k --endpoints unix:none";
+    let check = "config check --config node.toml";
+    for (variable, value, line, exit, words) in [
+        ("RAFTKV_TLS_CA", "missing", get, 2, "RAFTKV_TLS_CA missing: "),
+        ("RAFTKV_TLS_KEY", "key", get, 2, "RAFTKV_TLS_KEY needs"),
+        ("RAFTKV_PROFILE", "ca.toml", get, 2, "tls-ca (ca.toml) missing: "),
+        ("RAFTKV_PROFILE", "missing.toml", get, 2, "RAFTKV_PROFILE missing.toml: "),
+        ("RAFTKV_PROFILE", "far.toml", "status", 5, "come from the profile far.toml"),
+        ("RAFTKV_ENDPOINTS", "unix:none", "status", 5, "come from RAFTKV_ENDPOINTS"),
+        ("RAFTKV_CONFIG", "missing", "config check", 78, "missing (from RAFTKV_CONFIG)"),
+        ("RAFTKV_ADVERTISE_PEER", "127.0.0.1:3", check, 78, "entry in peers (node.toml:2)"),
+        ("RAFTKV_LISTEN_ETCD", "127.0.0.1:1", check, 78, "peers (node.toml:2) 127.0.0.1:1 and RAFTKV_LISTEN_ETCD"),
+    ] {
+        shell.variables = vec![(variable, value.to_owned())];
+        shell.run(line, exit, words);
+    }
+}

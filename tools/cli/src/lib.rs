@@ -116,19 +116,19 @@ pub struct Program {
 
 /// Runs one client command.
 pub fn run(command: ClientCommand, globals: &Globals, program: Program) -> ExitCode {
-    dispatch(command, globals, program).unwrap_or_else(|report| report.show(globals.output))
+    dispatch(command, globals, program).unwrap_or_else(|report| report.with_origin(globals).show(globals.output))
 }
 
 /// Runs `snapshot take`.
 pub fn take_snapshot(arguments: &TakeArgs, globals: &Globals) -> ExitCode {
     let taken = connect(globals).and_then(|mut client| snapshot::take(&mut client, globals, arguments));
-    taken.unwrap_or_else(|report| report.show(globals.output))
+    taken.unwrap_or_else(|report| report.with_origin(globals).show(globals.output))
 }
 
 /// Runs `snapshot save`. `check` creates a checker for the downloaded file.
 pub fn save_snapshot(arguments: &SaveArgs, globals: &Globals, check: fn() -> SnapshotCheck) -> ExitCode {
     let saved = connect(globals).and_then(|mut client| snapshot::save(&mut client, globals, arguments, check));
-    saved.unwrap_or_else(|report| report.show(globals.output))
+    saved.unwrap_or_else(|report| report.with_origin(globals).show(globals.output))
 }
 
 /// Reports that a command on local files failed without effect, and returns the exit code.

@@ -67,6 +67,8 @@ pub struct Globals {
 pub struct Endpoints {
     pub(crate) addresses: Vec<String>,
     pub(crate) is_variable: bool,
+    /// The variable or the file that has the addresses, or `None` for the flag.
+    pub(crate) origin: Option<String>,
 }
 
 /// The default time limit for one operation.
@@ -78,9 +80,9 @@ impl Globals {
         self.endpoints.iter().any(|endpoints| !endpoints.is_variable)
     }
 
-    /// Sets the endpoints as if they had been given with `--endpoints`.
-    pub fn set_endpoints(&mut self, addresses: Vec<String>) {
-        self.endpoints = vec![Endpoints { addresses, is_variable: false }];
+    /// Sets the endpoints as if they had been given with `--endpoints`. `origin` names their source in errors.
+    pub fn set_endpoints(&mut self, addresses: Vec<String>, origin: String) {
+        self.endpoints = vec![Endpoints { addresses, is_variable: false, origin: Some(origin) }];
     }
 
     /// Returns the given addresses; empty if the local cluster is to be used.
@@ -89,8 +91,8 @@ impl Globals {
     }
 
     pub(crate) fn check_endpoints(&self) -> Result<(), String> {
-        for Endpoints { addresses, is_variable } in &self.endpoints {
-            let name = if *is_variable { "RAFTKV_ENDPOINTS: " } else { "" };
+        for Endpoints { addresses, origin, .. } in &self.endpoints {
+            let name = origin.as_ref().map(|origin| format!("{origin}: ")).unwrap_or_default();
             if addresses.is_empty() {
                 return Err(format!("{name}no endpoints; write HOST:PORT,... for example 127.0.0.1:7400"));
             }
@@ -688,5 +690,5 @@ pub(crate) fn directory() -> impl TypedValueParser<Value = PathBuf> {
 /// `RAFTKV_ENDPOINTS` cannot prevent a node from starting.
 fn parse_endpoints(text: &str, is_variable: bool) -> Result<Endpoints, String> {
     let addresses = items(&plain(text)).into_iter().map(str::to_owned).collect();
-    Ok(Endpoints { addresses, is_variable })
+    Ok(Endpoints { addresses, is_variable, origin: is_variable.then(|| "RAFTKV_ENDPOINTS".to_owned()) })
 }

@@ -1,5 +1,6 @@
 //! The flags for TLS and logins, and the hints when access is denied.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::unix::ffi::OsStringExt as _;
 use std::os::unix::fs::MetadataExt as _;
@@ -41,6 +42,9 @@ pub struct AccessArgs {
     /// Allow sending the password without TLS to addresses other than loopback
     #[arg(long, global = true, help_heading = HEADING, env = "RAFTKV_ALLOW_UNENCRYPTED_PASSWORD", value_parser = variable_or_flag(parse_truth))]
     allow_unencrypted_password: bool,
+    /// The names in errors of the options that came from a variable or the profile.
+    #[arg(skip)]
+    origins: BTreeMap<&'static str, String>,
     /// The cached credentials, so that a command with several clients reads its files and prompts only once.
     #[arg(skip)]
     loaded: OnceLock<Access>,
@@ -118,6 +122,19 @@ impl AccessArgs {
         self.user.is_some()
     }
 
+    /// Records how errors name the option `key`. `None` means by its flag.
+    pub(crate) fn set_origin(&mut self, key: &'static str, name: Option<String>) {
+        match name {
+            Some(name) => self.origins.insert(key, name),
+            None => self.origins.remove(key),
+        };
+    }
+
+    /// Returns an option's name as the user wrote it: `--tls-ca`, `RAFTKV_TLS_CA`, or `tls-ca (default.toml)`.
+    fn name(&self, key: &str) -> String {
+        self.origins.get(key).cloned().unwrap_or_else(|| format!("--{key}"))
+    }
+
     /// Sets or clears the option `key` for a profile in `directory`, against which relative paths are resolved.
     pub(crate) fn set(&mut self, key: &str, value: Option<String>, directory: &Path) {
         let path =
@@ -148,28 +165,31 @@ impl AccessArgs {
     }
 
     fn tls(&self) -> Result<Option<Tls>, Report> {
+        let [ca_name, cert_name, key_name] = ["tls-ca", "tls-cert", "tls-key"].map(|key| self.name(key));
         if self.tls_key.is_some() && self.tls_cert.is_none() {
-            return Err(Report::usage("--tls-key needs --tls-cert").with_hint(hint(Denial::ClientCertificate)));
+            return Err(
+                Report::usage(format!("{key_name} needs --tls-cert")).with_hint(hint(Denial::ClientCertificate))
+            );
         }
         let Some(ca) = &self.tls_ca else {
             if self.tls_cert.is_some() || self.tls_server_name.is_some() {
-                return Err(Report::usage("--tls-cert and --tls-server-name need --tls-ca")
+                return Err(Report::usage(format!("{cert_name} and {} need --tls-ca", self.name("tls-server-name")))
                     .with_hint(hint(Denial::TlsRequired)));
             }
             return Ok(None);
         };
-        let mut tls = Tls::new(&read_pem("--tls-ca", ca)?).map_err(|error| invalid("--tls-ca", ca, error))?;
+        let mut tls = Tls::new(&read_pem(&ca_name, ca)?).map_err(|error| invalid(&ca_name, ca, error))?;
         if let Some((certificate, key)) = self.tls_cert.as_ref().zip(self.key_file()) {
-            let chain = read_pem("--tls-cert", certificate)?;
-            tls = tls.with_certificate(&chain, &read_pem("--tls-key", &key)?).map_err(|error| match error {
-                TlsError::Key(_) => invalid("--tls-key", &key, error),
-                _ => invalid("--tls-cert", certificate, error),
+            let chain = read_pem(&cert_name, certificate)?;
+            tls = tls.with_certificate(&chain, &read_pem(&key_name, &key)?).map_err(|error| match error {
+                TlsError::Key(_) => invalid(&key_name, &key, error),
+                _ => invalid(&cert_name, certificate, error),
             })?;
         }
         if let Some(name) = &self.tls_server_name {
             tls = tls
                 .with_server_name(&plain(name))
-                .map_err(|error| Report::usage(format!("--tls-server-name: {error}")))?;
+                .map_err(|error| Report::usage(format!("{}: {error}", self.name("tls-server-name"))))?;
         }
         Ok(Some(tls))
     }
@@ -180,14 +200,15 @@ impl AccessArgs {
             if self.password_file.is_some() || variable.is_some() {
                 let hint =
                     "name the user with --user or RAFTKV_USER; to set a password with `raftkv user`, use --new-password-file";
-                return Err(Report::usage("--password-file and RAFTKV_PASSWORD need --user").with_hint(hint));
+                return Err(Report::usage(format!("{} and RAFTKV_PASSWORD need --user", self.name("password-file")))
+                    .with_hint(hint));
             }
             return Ok(None);
         };
-        let user =
-            crate::security::user::parse_name(&plain(user)).map_err(|why| Report::usage(format!("--user: {why}")))?;
+        let user = crate::security::user::parse_name(&plain(user))
+            .map_err(|why| Report::usage(format!("{}: {why}", self.name("user"))))?;
         let password = match (&self.password_file, variable) {
-            (Some(file), _) => password::from_file("--password-file", file)?,
+            (Some(file), _) => password::from_file(&self.name("password-file"), file)?,
             (None, Some(variable)) => password::from_line("RAFTKV_PASSWORD", &variable.into_vec())?,
             (None, None) => {
                 password::prompt(&format!("Password for {user}: "), "give it with --password-file or RAFTKV_PASSWORD")?
@@ -200,7 +221,7 @@ impl AccessArgs {
 /// Reads the small file given with `flag`. A system's complete CA bundle is about a quarter of the limit.
 pub(crate) fn read(flag: &str, path: &Path) -> Result<Vec<u8>, Report> {
     if path.to_string_lossy().contains("-----BEGIN") {
-        return Err(Report::usage(format!("{flag} and its variable take the name of a file, not its contents")));
+        return Err(Report::usage(format!("{flag} takes the name of a file, not its contents")));
     }
     let path = existing_or_intended(path, true).map_err(|why| Report::usage(format!("{flag}: {why}")))?;
     File::open(&path).and_then(|file| notation::read_at_most(file, 1)).map_err(|error| invalid(flag, &path, error))
@@ -213,9 +234,7 @@ pub(crate) fn read_pem(flag: &str, path: &Path) -> Result<Vec<u8>, Report> {
 }
 
 fn invalid(flag: &str, path: &Path, why: impl std::fmt::Display) -> Report {
-    Report::usage(format!("{flag} {}: {why}", path.display())).with_hint(
-        "fix that file or name another; the value may come from a RAFTKV_ variable or the profile instead of the flag",
-    )
+    Report::usage(format!("{flag} {}: {why}", path.display())).with_hint("fix that file or name another")
 }
 
 fn parse_truth(text: &str, _: bool) -> Result<bool, String> {

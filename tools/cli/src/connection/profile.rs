@@ -21,6 +21,9 @@ const KEYS: [&str; 7] = [ENDPOINTS, "tls-ca", "tls-cert", "tls-key", "tls-server
 /// Fills in the options that the profile sets. `matches` are those of the innermost command. Call this before spawning threads.
 pub(crate) fn apply(globals: &mut Globals, matches: &ArgMatches) -> Result<(), Report> {
     let source = |key: &str| matches.value_source(&key.replace('-', "_"));
+    for key in KEYS.into_iter().filter(|key| source(key) == Some(ValueSource::EnvVariable)) {
+        globals.access.set_origin(key, Some(format!("RAFTKV_{}", key.to_uppercase().replace('-', "_"))));
+    }
     let path = match globals.profile.as_deref() {
         Some(named) if named == Path::new("none") => {
             set_variable_of("profile", Some(named.as_os_str()));
@@ -39,7 +42,9 @@ pub(crate) fn apply(globals: &mut Globals, matches: &ArgMatches) -> Result<(), R
         },
     };
     // A profile that is named by a flag replaces all variables, also those for which it has no setting.
-    let (is_flag, settings) = (source("profile") == Some(ValueSource::CommandLine), read(&path)?);
+    let is_flag = source("profile") == Some(ValueSource::CommandLine);
+    let is_variable = source("profile") == Some(ValueSource::EnvVariable);
+    let settings = read(if is_variable { "RAFTKV_PROFILE" } else { "the profile" }, &path)?;
     let is_replaced = |key: &&str| match source(key) {
         Some(ValueSource::CommandLine) => false,
         Some(ValueSource::EnvVariable) => is_flag,
@@ -47,10 +52,12 @@ pub(crate) fn apply(globals: &mut Globals, matches: &ArgMatches) -> Result<(), R
     };
     for key in KEYS.into_iter().filter(is_replaced) {
         let values = settings.iter().find(|(name, _)| *name == key).map(|(_, values)| values.clone());
+        globals.access.set_origin(key, values.is_some().then(|| format!("{key} ({})", path.display())));
         match key {
             ENDPOINTS => {
+                let origin = Some(format!("the profile {}", path.display()));
                 globals.endpoints =
-                    Vec::from_iter(values.map(|addresses| Endpoints { addresses, is_variable: !is_flag }))
+                    Vec::from_iter(values.map(|addresses| Endpoints { addresses, is_variable: !is_flag, origin }))
             }
             _ => globals.access.set(key, values.map(|values| values.concat()), path.parent().unwrap_or(Path::new(""))),
         }
@@ -96,9 +103,9 @@ fn directory() -> Option<PathBuf> {
 
 type Settings = Vec<(&'static str, Vec<String>)>;
 
-fn read(path: &Path) -> Result<Settings, Report> {
+fn read(name: &str, path: &Path) -> Result<Settings, Report> {
     let hint = format!("a profile is a TOML file with any of {}; `--profile none` ignores it", KEYS.join(", "));
-    let bytes = access::read("the profile", path).map_err(|report| report.with_hint(&hint))?;
+    let bytes = access::read(name, path).map_err(|report| report.with_hint(&hint))?;
     let parsed = decode(&bytes).map_err(|(line, why)| (line, why.to_string())).and_then(|text| parse(&text));
     parsed.map_err(|(line, why)| Report::usage(format!("{}:{line}: {why}", path.display())).with_hint(&hint))
 }

@@ -7,10 +7,13 @@ use protocol::reply::{Effect, Reason, RefusedOperation, Status};
 use protocol::Index;
 use serde_json::json;
 
-use crate::args::Output;
+use crate::args::{Globals, Output};
 use crate::connection::access;
 use crate::output::{self, exit};
 use crate::text;
+
+const HINT_NO_CLUSTER: &str =
+    "is a cluster running? `raftkv dev` starts a local one; --endpoints or RAFTKV_ENDPOINTS selects another";
 
 /// An error, ready to be printed.
 #[derive(Debug)]
@@ -66,6 +69,18 @@ impl Report {
 
     pub(crate) fn with_hint(self, hint: &str) -> Self {
         Self { hint: hint.to_owned(), ..self }
+    }
+
+    /// If no node was found at the endpoints, says where they came from, unless the user has just typed them.
+    pub(crate) fn with_origin(self, globals: &Globals) -> Self {
+        let is_about_endpoints = matches!(self.name.as_str(), "UNREACHABLE" | "INCOMPATIBLE");
+        match globals.endpoints.first().and_then(|endpoints| endpoints.origin.as_ref()) {
+            Some(origin) if is_about_endpoints => {
+                let hint = self.hint.replace(HINT_NO_CLUSTER, "check that those nodes run, and read their server logs");
+                Self { hint: format!("the endpoints come from {origin}; {hint}"), ..self }
+            }
+            _ => self,
+        }
     }
 
     /// Access was denied, and nothing was applied.
@@ -267,9 +282,7 @@ fn hint(error: &Error) -> String {
         (_, Reason::HistoryOff) => "`raftkv history on` keeps the changes from then on",
         (_, Reason::Compacted | Reason::FutureRevision) => "`raftkv history status` shows which revisions can be read",
         (Status::ViewExpired, _) => "the scan was not finished in time: start it again",
-        _ if error.cause == Cause::Unreachable => {
-            "is a cluster running? `raftkv dev` starts a local one; --endpoints or RAFTKV_ENDPOINTS selects another"
-        }
+        _ if error.cause == Cause::Unreachable => HINT_NO_CLUSTER,
         _ if error.cause == Cause::Incompatible => {
             "raftkv's commands need the client port (`listen-client`, 7400 by default) or the etcd port, not the Redis, admin or peer port"
         }
