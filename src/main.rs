@@ -2,9 +2,9 @@
 
 mod as_etcd;
 mod backups;
+mod endpoints;
 
 use std::ffi::OsString;
-use std::path::Path;
 use std::process::ExitCode;
 use std::sync::LazyLock;
 
@@ -83,9 +83,6 @@ impl Command {
         }
     }
 }
-
-/// The settings file of the Debian package.
-const PACKAGE_SETTINGS: &str = "/etc/raftkv/raftkv.toml";
 
 const PROGRAM: cli::Program = cli::Program { whole: || cli::fit(Line::command()), open_backup, read_backup };
 
@@ -174,9 +171,7 @@ fn main() -> ExitCode {
     {
         return code;
     }
-    if let Some(Err(code)) =
-        command.connects(&globals).then(|| cli::apply_profile(&mut globals, last_command(&matches)))
-    {
+    if let Err(code) = choose_cluster(&command, &mut globals, last_command(&matches)) {
         return code;
     }
     match command {
@@ -198,31 +193,24 @@ fn main() -> ExitCode {
         }
         Command::Archive(verb) => archives::run(&verb, &globals),
         Command::Recover(verb) => recover(&verb, &globals),
-        Command::Client(command) => {
-            if let cli::ClientCommand::Status { config, .. } = &command {
-                match own_cluster(config.as_deref(), &globals) {
-                    Ok(found) => found
-                        .into_iter()
-                        .for_each(|addresses| globals.set_endpoints(addresses, "the settings file".to_owned())),
-                    Err(error) => return refuse(error.exit_code(), "CONFIG", &error.to_string(), as_json),
-                }
-            }
-            cli::run(command, &globals, PROGRAM)
-        }
+        Command::Client(command) => cli::run(command, &globals, PROGRAM),
     }
 }
 
-/// Returns the client addresses of the local node's cluster, from the settings file `named` or else from the Debian package's settings file.
-fn own_cluster(named: Option<&Path>, globals: &cli::Globals) -> Result<Option<Vec<String>>, config::ConfigError> {
-    match named {
-        Some(file) if !globals.has_endpoints_flag() => return config::endpoints(file).map(Some),
-        _ if !globals.endpoints.is_empty() => return Ok(None),
-        _ => {}
+/// Completes the endpoints and the credentials. On failure, prints the error and returns the exit code.
+fn choose_cluster(command: &Command, globals: &mut cli::Globals, matches: &ArgMatches) -> Result<(), ExitCode> {
+    let connects = command.connects(globals);
+    if connects {
+        cli::apply_profile(globals, matches)?;
     }
-    #[allow(clippy::disallowed_types, reason = "a client command looks for the local cluster")]
-    let is_local_cluster_there =
-        || cli::endpoints(globals).iter().any(|address| std::net::TcpStream::connect(address).is_ok());
-    Ok(config::endpoints(Path::new(PACKAGE_SETTINGS)).ok().filter(|_| !is_local_cluster_there()))
+    let chosen = match command {
+        Command::Client(cli::ClientCommand::Status { config, .. }) => endpoints::choose(globals, config.as_deref()),
+        // A benchmark must not put load on a real cluster that nobody has named.
+        Command::Bench(_) => Ok(()),
+        _ if connects => endpoints::choose(globals, None),
+        _ => Ok(()),
+    };
+    chosen.map_err(|error| refuse(error.exit_code(), "CONFIG", &error.to_string(), globals.output == cli::Output::Json))
 }
 
 /// Parses the command line. A key or value may look like an unknown flag or contain invalid UTF-8. If clap reports either error, parsing is

@@ -74,25 +74,6 @@ pub fn identity(args: IdentityArgs, has_diverged: fn(&Path) -> bool) -> Result<I
     Ok(identity)
 }
 
-/// Returns the client addresses in a node's configuration file. The node's own address comes first, if the file identifies the node.
-pub fn endpoints(file: &Path) -> Result<Vec<String>, ConfigError> {
-    let typed =
-        MergedSettings::read(ServeArgs::new(Some(file.to_owned()), Settings::default(), Vec::new(), Vec::new()))?;
-    let identity = of_this_node(&typed).and_then(|(id, own)| Identity::of(id, &own, &mut Vec::new()));
-    let members = match (identity, &typed.settings.peers) {
-        (Ok(Identity { id, mut members, .. }), _) => {
-            members.sort_by_key(|member| member.id != id);
-            members
-        }
-        (Err(_), Some(Peers(members))) => members.clone(),
-        (Err(_), None) => {
-            let (id, own) = of_this_node(&typed).unwrap_or((NodeId(0), typed));
-            members(id, &own, &mut Vec::new())?
-        }
-    };
-    Ok(members.into_iter().map(|member| member.client_address).collect())
-}
-
 /// Determines the node's id, and turns settings that many nodes share into those of this node: `{id}` is replaced in its addresses, and a
 /// node that is not among `peers` joins them.
 pub(super) fn of_this_node(typed: &MergedSettings) -> Result<(NodeId, MergedSettings), ConfigError> {

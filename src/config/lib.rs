@@ -10,6 +10,7 @@ pub mod limits;
 mod listen;
 mod logging;
 mod machine;
+mod own_node;
 mod paths;
 mod preflight;
 mod settings;
@@ -31,8 +32,9 @@ use protocol::NodeId;
 
 pub use commands::{run, ConfigCommand};
 pub use etcd::{founder, help as etcd_help, EtcdArgs};
-pub use identity::{endpoints, identity, Identity, IdentityArgs};
+pub use identity::{identity, Identity, IdentityArgs};
 pub use logging::LogSinks;
+pub use own_node::OwnNode;
 use raftkv::runtime::{Config, EtcdMember, ReadsBy, RequestConfig};
 pub use settings::Settings;
 use source::MergedSettings;

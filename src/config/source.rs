@@ -51,15 +51,20 @@ impl ServeArgs {
 
     /// Creates the arguments of a program that was started as etcd. raftkv's own settings come only from variables.
     pub fn of_etcd(flags: EtcdArgs, empty: &[String]) -> Result<ServeArgs, ConfigError> {
+        Ok(ServeArgs { etcd: Some(flags), ..ServeArgs::of_variables(empty)? })
+    }
+
+    /// Creates the arguments from the environment alone.
+    pub(super) fn of_variables(empty: &[String]) -> Result<ServeArgs, ConfigError> {
         let refused = |error: clap::Error| {
             let text = error.to_string();
             ConfigError::Refused(text.lines().next().unwrap_or_default().trim_start_matches("error: ").to_owned())
         };
         let matches =
-            ServeArgs::augment_args(clap::Command::new("etcd")).try_get_matches_from(["etcd"]).map_err(refused)?;
+            ServeArgs::augment_args(clap::Command::new("serve")).try_get_matches_from(["serve"]).map_err(refused)?;
         let mut args = ServeArgs::from_arg_matches(&matches).map_err(refused)?;
         args.note_variables(&matches, empty);
-        Ok(ServeArgs { etcd: Some(flags), ..args })
+        Ok(args)
     }
 
     /// Records which settings came from environment variables, and which variables are `empty`. `matches` is the parsed command

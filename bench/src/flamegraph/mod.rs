@@ -82,6 +82,9 @@ fn process(wanted: Option<u32>, environment: &Environment) -> io::Result<(NodeId
         let what = wanted.map_or("no leader".to_owned(), |node| format!("no node {node}"));
         io::Error::other(format!("{what} answers at {}", endpoints.join(", ")))
     })?;
+    // The process is found by its client port, also if it was reached through its socket.
+    let own = status.members.iter().find(|member| member.id == status.id && client::socket_path(address).is_some());
+    let address = own.map_or(*address, |member| &member.client_address);
     match Monitored::listening(&[resolve(address)?]).pids() {
         [pid, ..] => Ok((status.id, *pid)),
         [] => Err(io::Error::other(format!(

@@ -3,6 +3,7 @@
 mod cluster;
 mod commands;
 mod library;
+mod own_node;
 mod scripted;
 
 use std::path::PathBuf;

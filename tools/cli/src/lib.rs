@@ -40,6 +40,7 @@ pub use backup::snapshot::{SaveArgs, SnapshotCheck, TakeArgs, WholeSnapshot};
 pub use backup::{ArchiveArgs, BackupReader, KeyDifference, KeyVersions, ReadBackup, ReaderRequest, VisitKey};
 use cluster::{log_level, member, status, verify};
 use connection::profile;
+pub use connection::socket::socket_if_needed;
 use coordination::{lease, lock};
 use diagnosis::{clients, doctor, explain, top, usage};
 use history::source::Source;

@@ -42,7 +42,7 @@ const CLIENT_OPTIONS: &str = "Client options";
 /// Flags common to all client commands.
 #[derive(Args, Clone, Debug)]
 pub struct Globals {
-    /// Client addresses of nodes, host:port or unix:DATA-DIRECTORY, separated by commas [default: those of the profile, else the local cluster of `raftkv dev`]
+    /// Client addresses of nodes, host:port or unix:DATA-DIRECTORY, separated by commas [default: those of the profile, else a running `raftkv dev`, else this machine's node]
     #[arg(long, global = true, help_heading = CLIENT_OPTIONS, env = "RAFTKV_ENDPOINTS", value_parser = variable_or_flag(parse_endpoints), value_name = "HOST:PORT,...")]
     pub endpoints: Vec<Endpoints>,
     /// Time limit for one operation [default: 5s; for import, 1m per record to survive elections]
@@ -256,7 +256,7 @@ pub enum ClientCommand {
         /// Query only the first endpoint, and fail only if it does not answer (for health checks)
         #[arg(long, conflicts_with = "watch")]
         local: bool,
-        /// Without --endpoints, query the nodes in this settings file [default: /etc/raftkv/raftkv.toml, unless `raftkv dev` is running]
+        /// Without --endpoints, query the nodes in this settings file [default: RAFTKV_CONFIG or /etc/raftkv/raftkv.toml, unless `raftkv dev` is running]
         #[arg(long, value_name = "FILE")]
         config: Option<std::path::PathBuf>,
     },

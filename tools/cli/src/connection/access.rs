@@ -118,6 +118,11 @@ impl AccessArgs {
         Some(self.tls_key.clone().or_else(beside).unwrap_or_else(|| certificate.clone()))
     }
 
+    /// Whether the client identifies itself, by a login or a certificate.
+    pub(crate) fn has_credentials(&self) -> bool {
+        self.user.is_some() || self.tls_cert.is_some()
+    }
+
     pub(crate) fn has_user(&self) -> bool {
         self.user.is_some()
     }

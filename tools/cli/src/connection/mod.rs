@@ -3,3 +3,4 @@
 pub(crate) mod access;
 pub(crate) mod password;
 pub(crate) mod profile;
+pub(crate) mod socket;

@@ -1,0 +1,87 @@
+//! Reads from a node's settings how a command on the same machine reaches that node.
+
+use std::path::{Path, PathBuf};
+
+use client::Address;
+use notation::{items, plain, Peers};
+use protocol::NodeId;
+
+use super::identity::of_this_node;
+use super::source::{MergedSettings, ServeArgs};
+use super::{members, paths, ConfigError, Settings};
+
+/// The settings file of the Debian package.
+const PACKAGE_SETTINGS: &str = "/etc/raftkv/raftkv.toml";
+/// The data directory that kubeadm and most other deployers give etcd.
+const ETCD_DATA: &str = "/var/lib/etcd";
+
+#[derive(Clone, Debug, Default)]
+pub struct OwnNode {
+    /// The source of the settings, for messages.
+    pub origin: String,
+    /// The members' client addresses. The node's own comes first, if the settings identify the node.
+    pub addresses: Vec<String>,
+    /// The data directory, or that of each member if the settings do not identify the node.
+    pub data: Vec<PathBuf>,
+    /// The addresses of `listen-client`.
+    listeners: Vec<String>,
+}
+
+impl OwnNode {
+    /// Reads a settings file, and ignores the environment.
+    pub fn of_file(file: &Path) -> Result<OwnNode, ConfigError> {
+        OwnNode::read(ServeArgs::new(Some(file.to_owned()), Settings::default(), Vec::new(), Vec::new()))
+    }
+
+    /// Reads the node's variables, and the file of `RAFTKV_CONFIG` or of the package. Returns `None` if this machine
+    /// shows no sign of a node.
+    pub fn of_machine() -> Result<Option<OwnNode>, ConfigError> {
+        let mut args = ServeArgs::of_variables(&[])?;
+        if args.config.is_none() && Path::new(PACKAGE_SETTINGS).exists() {
+            args.config = Some(PACKAGE_SETTINGS.into());
+        }
+        if args.config.is_some() || args.settings.data.is_some() || args.settings.peers.is_some() {
+            return OwnNode::read(args).map(Some);
+        }
+        // Only its deployer knows the flags of a node that runs as etcd, but its socket is enough.
+        let data = std::env::var_os("ETCD_DATA_DIR").map_or_else(|| ETCD_DATA.into(), PathBuf::from);
+        let origin = format!("the data directory {}", data.display());
+        Ok(data.is_dir().then(|| OwnNode { origin, data: vec![data], ..OwnNode::default() }))
+    }
+
+    /// Whether the settings make a node listen at this port of 127.0.0.1.
+    pub fn has_loopback_port(&self, port: u16) -> bool {
+        let mut addresses = self.addresses.iter().chain(&self.listeners).filter_map(|text| Address::parse(text).ok());
+        addresses.any(|address| {
+            let is_here =
+                address.ip().map_or(address.host == "localhost", |ip| ip.is_loopback() || ip.is_unspecified());
+            is_here && address.port == port
+        })
+    }
+
+    fn read(args: ServeArgs) -> Result<OwnNode, ConfigError> {
+        let origin = match &args.config {
+            Some(file) => format!("the settings in {}", file.display()),
+            None => "the node's RAFTKV_ variables".to_owned(),
+        };
+        let shared = MergedSettings::read(args)?;
+        // The id may be known only to the node's service.
+        let (id, typed) = of_this_node(&shared).map_or((None, shared), |(id, own)| (Some(id), own));
+        let mut members = match &typed.settings.peers {
+            Some(Peers(members)) => members.clone(),
+            None => members(id.unwrap_or(NodeId(0)), &typed, &mut Vec::new())?,
+        };
+        members.sort_by_key(|member| Some(member.id) != id);
+        let ids = members.iter().map(|member| member.id).filter(|member| id.is_none_or(|id| id == *member));
+        let data_of = |id| {
+            paths::path(&typed, "data", typed.settings.data.as_ref()?, id, paths::holds_data, &mut Vec::new()).ok()
+        };
+        let listeners = plain(typed.settings.listen_client.as_deref().unwrap_or_default());
+        Ok(OwnNode {
+            origin,
+            data: ids.filter_map(data_of).collect(),
+            addresses: members.into_iter().map(|member| member.client_address).collect(),
+            listeners: items(&listeners).into_iter().map(str::to_owned).collect(),
+        })
+    }
+}

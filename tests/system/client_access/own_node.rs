@@ -1,0 +1,71 @@
+//! Commands without endpoints on a node's own machine. Each test has a network of its own, so that the default
+//! endpoints reach nothing else.
+
+use super::Shell;
+use crate::harness::again::in_own_network;
+use crate::harness::{wait_until, Killed, LONG};
+
+/// Adds an address, and hides the settings of a node that is installed on the developer's machine.
+const MACHINE: &str =
+    "ip address add 10.77.0.1/32 dev lo && { [ ! -d /etc/raftkv ] || mount -t tmpfs none /etc/raftkv; }";
+const PEERS: &str = "0=10.77.0.1:7400/10.77.0.1:7401";
+
+/// Starts a node whose data directory is `data`, and waits until it accepts writes.
+fn serve(shell: &Shell, flags: &str, data: &str) -> Killed {
+    let node = Killed(shell.command(&format!("serve {flags}")).spawn().expect("it starts"));
+    let write = format!("--endpoints unix:{data} update where {data}");
+    wait_until(LONG, "the node serves", || shell.command(&write).output().expect("it runs").status.success());
+    node
+}
+
+#[test]
+fn commands_find_the_node_by_its_file_or_its_variables_unless_a_local_cluster_runs() {
+    if !in_own_network(MACHINE) {
+        return;
+    }
+    let mut shell = Shell::new();
+    shell.write("node.toml", format!("data = 'node-{{id}}'\ninsecure = true\npeers = '{PEERS}'"));
+    let node = serve(&shell, "--config node.toml", "node-0");
+    for (variable, value) in [
+        ("ETCD_DATA_DIR", "node-0"),
+        ("RAFTKV_DATA", "node-0"),
+        ("RAFTKV_PEERS", PEERS),
+        ("RAFTKV_CONFIG", "node.toml"),
+    ] {
+        shell.variables = vec![(variable, value.to_owned())];
+        shell.run("status --local", 0, "leader");
+        shell.run("get where", 0, "node-0");
+    }
+    // A cluster tells its clients apart only once it has a user.
+    shell.run("user add app1 --no-password", 0, "added");
+    shell.run("user whoami", 0, "anonymous");
+    shell.run("status --endpoints unix:none", 5, "is a cluster running?");
+    shell.run("bench put", 5, "UNREACHABLE");
+
+    let other = Shell::new();
+    let local = serve(&other, "--id 0 --data local", "local");
+    shell.run("get where", 0, "local");
+    drop((local, node));
+    shell.run("status", 5, "the endpoints come from the settings in node.toml");
+    shell.write("node.toml", "peers = 7");
+    shell.run("status", 5, "node.toml:1: peers");
+}
+
+#[test]
+fn under_tls_commands_use_the_socket_unless_they_have_credentials() {
+    if !in_own_network(MACHINE) {
+        return;
+    }
+    let mut shell = Shell::with_certificates();
+    shell.variables.push(("RAFTKV_CONFIG", "node.toml".to_owned()));
+    for host in ["10.77.0.1", "0.0.0.0"] {
+        let tls = "tls-ca = 'ca.crt'\ntls-cert = 'db1.crt'\ntls-key = 'db1.key'";
+        shell.write("node.toml", format!("data = 'node'\npeers = '{PEERS}'\nlisten-client = '{host}:7400'\n{tls}"));
+        let _node = serve(&shell, "--id 0", "node");
+        wait_until(LONG, "all is well", || shell.command("status").output().expect("it runs").status.success());
+        shell.run("status --local --config node.toml", 0, "leader");
+        shell.run(&format!("user add of-{host} --no-password"), 0, "added");
+        shell.run("user whoami", 0, "through the node's socket");
+        shell.run("get where --tls-ca ca.crt --tls-cert app1.crt --tls-server-name wrong", 7, "NODE_CERTIFICATE");
+    }
+}

@@ -1,0 +1,29 @@
+//! Decides whether a command on a node's own machine uses the node's socket.
+
+use std::path::PathBuf;
+
+use client::{Cause, Settings};
+
+use crate::args::Globals;
+use crate::{client_with, settings_of, UNREACHABLE_TIMEOUT};
+
+/// Returns the endpoint of a socket that answers in one of the `data` directories, if the node's client `address` is
+/// unknown, cannot be reached, or denies this client.
+///
+/// The socket makes its client an administrator, so it is the last resort, and never replaces a user's credentials.
+pub fn socket_if_needed(globals: &Globals, address: Option<&str>, data: &[PathBuf]) -> Option<String> {
+    if globals.access.has_credentials() {
+        return None;
+    }
+    // A node that hangs must not delay the command by a whole timeout, because other nodes may answer.
+    let timeout = globals.timeout().min(UNREACHABLE_TIMEOUT);
+    let status_of = |endpoint: &str| {
+        let settings = Settings { timeout, sessions: false, ..settings_of(globals, vec![endpoint.to_owned()]) };
+        client_with(globals, settings).ok().map(|mut client| client.status_of(endpoint))
+    };
+    let mut sockets = data.iter().filter(|dir| dir.is_dir()).map(|dir| format!("unix:{}", dir.display()));
+    let socket = sockets.find(|socket| matches!(status_of(socket), Some(Ok(_))))?;
+    let Some(address) = address else { return Some(socket) };
+    let error = status_of(address)?.err()?;
+    (error.denial().is_some() || error.cause == Cause::Unreachable).then_some(socket)
+}
