@@ -125,7 +125,7 @@ fn chart(steps: &[Series]) -> Lines {
     Lines {
         title: TITLE.to_owned(),
         x: ("requests per second", Scale::Linear),
-        y: ("latency, µs", Scale::Log),
+        y: ("latency", Scale::Time),
         lines: [P50, "p90", P99, P999].into_iter().enumerate().map(line).collect(),
     }
 }

@@ -7,7 +7,7 @@ use generator::load::Load;
 
 use super::{Comparison, Side};
 use crate::report::html::bars::{self, Bar, Group};
-use crate::report::html::{escaped, grouped, latency_charts, latency_line, Page};
+use crate::report::html::{escaped, grouped, latency_charts, latency_line, short, time, Page};
 use crate::report::{Figure, Table};
 use crate::results::{DRIVER_CPU, FLUSHES, P50, P99, P999, PER_SECOND, RESIDENT, SERVER_CPU, STOLEN};
 use crate::stores::Peer;
@@ -15,10 +15,10 @@ use crate::stores::Peer;
 /// The bar charts: a figure, its title, and a note on which direction is better.
 const PLOTTED: [(&str, &str, &str); 3] = [
     (PER_SECOND, "Throughput, requests per second", "Longer bars are better."),
-    (P50, "Median latency, microseconds", "Shorter bars are better."),
+    (P50, "Median latency", "Shorter bars are better."),
     (
         SERVER_CPU,
-        "CPU time of all servers per request, microseconds",
+        "CPU time of all servers per request",
         "Shorter bars are better. The servers and the load generator share this machine's cores.",
     ),
 ];
@@ -55,7 +55,8 @@ pub(super) fn page(compared: &[Comparison]) -> Page {
     };
     for (figure, title, direction) in PLOTTED {
         let groups: Vec<Group> = compared.iter().map(|comparison| group(comparison, figure)).collect();
-        page.section(title, &format!("<p>{direction}{range} Each load has its own scale.</p>{}", bars::html(&groups)));
+        let bars = bars::html(&groups, if figure == PER_SECOND { short } else { time });
+        page.section(title, &format!("<p>{direction}{range} Each load has its own scale.</p>{bars}"));
     }
     for comparison in compared {
         page.section(&words(&comparison.load), &load(comparison));

@@ -6,7 +6,6 @@ use std::fmt::Write as _;
 
 use super::escaped;
 use super::lines::COLOURS;
-use super::scale::short;
 use crate::report::Figure;
 
 /// Horizontal bars that share a scale.
@@ -23,13 +22,13 @@ pub(crate) struct Bar {
     pub(crate) figure: Figure,
 }
 
-/// Renders the groups side by side, wrapping at the page width.
-pub(crate) fn html(groups: &[Group]) -> String {
-    let groups: String = groups.iter().map(group).collect();
+/// Renders the groups side by side, wrapping at the page width. `label` formats a figure.
+pub(crate) fn html(groups: &[Group], label: fn(f64) -> String) -> String {
+    let groups: String = groups.iter().map(|one| group(one, label)).collect();
     format!("<div class=\"groups\">\n{groups}</div>\n")
 }
 
-fn group(Group { name, bars }: &Group) -> String {
+fn group(Group { name, bars }: &Group, label: fn(f64) -> String) -> String {
     let highest = bars.iter().map(|bar| bar.figure.max).fold(1e-9, f64::max);
     let mut out = String::from("<div>");
     if !name.is_empty() {
@@ -47,13 +46,13 @@ fn group(Group { name, bars }: &Group) -> String {
             "\n<div class=\"bar\" title=\"{}: {} ({} to {})\"><span>{}</span><span class=\"track\">\
              <i style=\"width:{:.1}%;background:var(--c{})\"></i>{range}</span><b>{}</b></div>",
             escaped(name),
-            short(median),
-            short(min),
-            short(max),
+            label(median),
+            label(min),
+            label(max),
             escaped(name),
             part(median),
             colour % COLOURS,
-            short(median)
+            label(median)
         );
     }
     out + "</div>\n"
@@ -71,7 +70,8 @@ mod tests {
             Group { name: "a < b".into(), bars: vec![bar("us", 0, &[10.0, 20.0]), bar("them", 1, &[5.0])] },
             Group { name: String::new(), bars: vec![bar("them", 1, &[3.0])] },
         ];
-        let html = html(&groups);
+        let html = html(&groups, crate::report::html::time);
+        assert!(html.contains("<b>15 µs</b>"), "{html}");
         assert_eq!((html.matches("class=\"bar\"").count(), html.matches("--c1").count()), (3, 2));
         assert!(
             html.contains("width:75.0%") && html.contains("width:25.0%") && html.contains("width:100.0%"),

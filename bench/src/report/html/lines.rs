@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use super::escaped;
-use super::scale::{short, Axis, Scale};
+use super::scale::{short, time, Axis, Scale};
 
 pub(crate) struct Lines {
     pub(crate) title: String,
@@ -24,7 +24,7 @@ pub(crate) struct Line {
 /// The chart's width, chosen so that its text is readable on a phone screen.
 const WIDTH: f64 = 440.0;
 const HEIGHT: f64 = 290.0;
-const LEFT: f64 = 52.0;
+const LEFT: f64 = 76.0;
 const RIGHT: f64 = 72.0;
 const TOP: f64 = 14.0;
 const BOTTOM: f64 = 46.0;
@@ -46,7 +46,7 @@ impl Lines {
         self.put_axes(&mut out, (&x, &y), at_x, at_y);
         let mut labels: Vec<(f64, usize)> = Vec::new();
         for (number, line) in self.lines.iter().enumerate() {
-            put_line(&mut out, line, at_x, at_y);
+            put_line(&mut out, line, self.y.1, at_x, at_y);
             labels.extend(line.points.last().map(|last| (at_y(last.1), number)));
         }
         self.put_labels(&mut out, labels);
@@ -105,7 +105,7 @@ impl Lines {
     }
 }
 
-fn put_line(out: &mut String, line: &Line, at_x: impl Fn(f64) -> f64, at_y: impl Fn(f64) -> f64) {
+fn put_line(out: &mut String, line: &Line, y_scale: Scale, at_x: impl Fn(f64) -> f64, at_y: impl Fn(f64) -> f64) {
     let colour = line.colour % COLOURS;
     let places: Vec<String> = line.points.iter().map(|(x, y)| format!("{:.1},{:.1}", at_x(*x), at_y(*y))).collect();
     let _ = writeln!(
@@ -120,7 +120,7 @@ fn put_line(out: &mut String, line: &Line, at_x: impl Fn(f64) -> f64, at_y: impl
             at_x(*x),
             at_y(*y),
             escaped(&line.name),
-            short(*y),
+            if y_scale == Scale::Time { time(*y) } else { short(*y) },
             short(*x)
         );
     }
@@ -140,7 +140,7 @@ mod tests {
         let lines = Lines {
             title: "a < b".into(),
             x: ("x", Scale::Percentile),
-            y: ("y", Scale::Log),
+            y: ("y", Scale::Time),
             lines: vec![line("one", 1.0), line("two", 3.0)],
         };
         let svg = lines.svg();

@@ -14,7 +14,7 @@ use super::Figure;
 use crate::machine;
 use bars::{Bar, Group};
 pub(crate) use lines::{Line, Lines};
-pub(crate) use scale::{grouped, Scale};
+pub(crate) use scale::{grouped, short, time, Scale};
 
 /// An HTML report being built.
 pub(crate) struct Page {
@@ -62,18 +62,17 @@ fn not_written(path: &Path, error: &io::Error) -> io::Error {
 
 /// Renders latency against percentile, and beside it the stages of a request in `leader`, if any were measured.
 pub(crate) fn latency_charts(title: &str, lines: Vec<Line>, leader: &str, stages: &Stages) -> String {
-    const MEANING: &str = "Mean time in microseconds that a batch of requests spends in each stage. Stages overlap: \
+    const MEANING: &str = "Mean time that a batch of requests spends in each stage. Stages overlap: \
         quorum includes the log's stages and replicate; replicate includes the peer's stages.";
     let x = ("% of requests that were faster", Scale::Percentile);
-    let mut charts =
-        Lines { title: format!("{title}; lower is better"), x, y: ("latency, µs", Scale::Log), lines }.svg();
+    let mut charts = Lines { title: format!("{title}; lower is better"), x, y: ("latency", Scale::Time), lines }.svg();
     let mut bars = Vec::new();
     for stage in stages.each() {
         bars.push(Bar { name: stage.name.to_owned(), colour: 2, figure: Figure::of(&[stage.mean_us], 0) });
     }
     if !bars.is_empty() {
         let caption = format!("<strong>Stages of a request in {}</strong>. {MEANING}", escaped(leader));
-        let bars = bars::html(&[Group { name: String::new(), bars }]);
+        let bars = bars::html(&[Group { name: String::new(), bars }], time);
         charts += &format!("<figure style=\"--names:90px\"><figcaption>{caption}</figcaption>{bars}</figure>\n");
     }
     format!("<div class=\"sides\">{charts}</div>")

@@ -5,7 +5,8 @@
 pub(crate) enum Scale {
     /// Linear, starting at 0.
     Linear,
-    Log,
+    /// Times in microseconds, on a logarithmic axis.
+    Time,
     /// Percentiles: 90, 99, 99.9 and so on are evenly spaced.
     Percentile,
 }
@@ -29,7 +30,7 @@ impl Axis {
         }
         let (low, high) = match scale {
             Scale::Linear => (0.0, nice_above(high.max(1e-9))),
-            Scale::Log => (low.max(1e-3).min(high.max(1e-3)).log10().floor(), high.max(2e-3).log10().ceil()),
+            Scale::Time => (low.max(1e-3).min(high.max(1e-3)).log10().floor(), high.max(2e-3).log10().ceil()),
             Scale::Percentile => (0.0, nines(PERCENTILES[PERCENTILES.len() - 1])),
         };
         Axis { scale, low, high: if high > low { high } else { low + 1.0 } }
@@ -39,7 +40,7 @@ impl Axis {
     pub(super) fn place(&self, figure: f64) -> f64 {
         let on_axis = match self.scale {
             Scale::Linear => figure,
-            Scale::Log => figure.max(1e-3).log10(),
+            Scale::Time => figure.max(1e-3).log10(),
             Scale::Percentile => nines(figure),
         };
         ((on_axis - self.low) / (self.high - self.low)).clamp(0.0, 1.0)
@@ -51,9 +52,9 @@ impl Axis {
             Scale::Linear => {
                 (0..=5).map(|n| self.high * f64::from(n) / 5.0).map(|figure| (figure, short(figure))).collect()
             }
-            Scale::Log => {
+            Scale::Time => {
                 let powers = self.low as i32..=self.high as i32;
-                powers.map(|power| 10_f64.powi(power)).map(|figure| (figure, short(figure))).collect()
+                powers.map(|power| 10_f64.powi(power)).map(|figure| (figure, time(figure))).collect()
             }
             Scale::Percentile => {
                 let marks = [0.0, 50.0, 90.0, 99.0, 99.9, 99.99, 99.999];
@@ -76,7 +77,7 @@ fn nice_above(figure: f64) -> f64 {
 }
 
 /// Formats a number compactly: `1.5M`, `20k`, `7.5`.
-pub(super) fn short(figure: f64) -> String {
+pub(crate) fn short(figure: f64) -> String {
     let (scaled, unit) = match figure.abs() {
         size if size >= 1e6 => (figure / 1e6, "M"),
         size if size >= 1e3 => (figure / 1e3, "k"),
@@ -86,6 +87,15 @@ pub(super) fn short(figure: f64) -> String {
     let text = if scaled.abs() >= 100.0 { format!("{scaled:.0}") } else { text };
     let text = if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { &text };
     format!("{text}{unit}")
+}
+
+/// Formats microseconds in the largest unit that they reach: `250 µs`, `100 ms`, `1.5 s`.
+pub(crate) fn time(micros: f64) -> String {
+    match micros {
+        ..999.5 => format!("{} µs", short(micros)),
+        999.5..999_500.0 => format!("{} ms", short(micros / 1e3)),
+        _ => format!("{} s", short(micros / 1e6)),
+    }
 }
 
 /// Adds thousands separators to a formatted number: `142,624`.
@@ -107,7 +117,7 @@ mod tests {
 
     #[test]
     fn axes_hold_their_figures() {
-        for scale in [Scale::Linear, Scale::Log, Scale::Percentile] {
+        for scale in [Scale::Linear, Scale::Time, Scale::Percentile] {
             let figures = [3.0, 47.0, 90.0];
             let axis = Axis::around(scale, figures.into_iter());
             let places = figures.map(|figure| axis.place(figure));
@@ -117,7 +127,7 @@ mod tests {
             );
             assert!(axis.marks().len() > 1);
         }
-        assert!(Axis::around(Scale::Log, std::iter::empty()).place(1.0).is_finite());
+        assert!(Axis::around(Scale::Time, std::iter::empty()).place(1.0).is_finite());
         let nines = Axis::around(Scale::Percentile, std::iter::empty());
         let step = nines.place(99.0) - nines.place(90.0);
         assert!((nines.place(99.9) - nines.place(99.0) - step).abs() < 1e-9);
@@ -129,5 +139,12 @@ mod tests {
         let numbers = ["0", "999", "1000", "1234567", "1234.6", "-123"];
         assert_eq!(numbers.map(grouped), ["0", "999", "1,000", "1,234,567", "1,234.6", "-123"]);
         assert_eq!([nice_above(47.0), nice_above(101.0), nice_above(0.2)], [50.0, 150.0, 0.2]);
+    }
+
+    #[test]
+    fn times_have_units() {
+        let marks = Axis::around(Scale::Time, [150.0, 200_000.0].into_iter()).marks();
+        assert_eq!(Vec::from_iter(marks.iter().map(|(_, label)| label)), ["100 µs", "1 ms", "10 ms", "100 ms", "1 s"]);
+        assert_eq!([7.5, 999.9, 1_250.0].map(time), ["7.5 µs", "1 ms", "1.25 ms"]);
     }
 }
