@@ -93,6 +93,9 @@ pub struct Sample {
     /// The part of `kinds` that got an error.
     #[serde(default)]
     pub failed: BTreeMap<String, f32>,
+    /// The log entries applied per second. This shows the writes of a leader whose own samples were lost with it.
+    #[serde(default)]
+    pub applied: Option<f32>,
     pub write_us: Option<Percentiles>,
     pub read_us: Option<Percentiles>,
     pub sync_us: Option<Percentiles>,

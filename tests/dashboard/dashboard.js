@@ -20,9 +20,9 @@ function withCluster(name, nodes, body) {
 }
 
 const records = (count, keyOf) => Array.from({ length: count }, (_, number) => `${JSON.stringify({ key: keyOf(number), value: "v".repeat(100) })}\n`).join("");
-// The pixels by which the page, or a table of its view, is wider than its place.
+// The pixels by which the page, or one of its tables, is wider than its place.
 const overflow = (page) => page.evaluate(() => Math.max(document.documentElement.scrollWidth - innerWidth,
-  ...[...document.querySelectorAll("#view .scroll")].map((table) => table.scrollWidth - table.clientWidth)));
+  ...[...document.querySelectorAll(".scroll")].map((table) => table.scrollWidth - table.clientWidth)));
 
 // Delays each sync of a node, until the returned process is killed.
 const stall = (cluster, node, delay) => cluster.background("strace", "--follow-forks", "--attach", cluster.pid(node), "--output", "/dev/null",
@@ -83,6 +83,43 @@ withCluster("an election and the catching up can be watched", 5, async (cluster,
   await cluster.run("snapshot", "save", "backup.snap");
   await page.sees("#nodes", /last backup \d+ s ago/);
   await page.keep("healthy");
+});
+
+withCluster("a page that is opened after the leader's death shows that death and the load before it", 3, async (cluster, open) => {
+  const first = await cluster.leader();
+  const survivor = (first + 1) % 3;
+  await cluster.run("bench", "update", "--keys", 10, "--rate", 500, "--duration", 8);
+  await cluster.run("dev", "kill", first);
+  for (let round = 0; round < 5; round++) {
+    await cluster.run("update", "k", round, "--timeout", "60s");
+    for (const node of [survivor, (first + 2) % 3]) await cluster.run("snapshot", "take", "--node", node, "--timeout", "60s");
+  }
+  const page = await open(survivor, { viewport: { width: 1280, height: 900 } });
+  await page.sees("#nodes tr", "down since");
+  await page.keep("opened-late");
+  assert.equal(await overflow(page), 0);
+  assert.equal(await page.locator("#events .snapshot").count(), 1);
+  await page.sees("#events", `Node ${first} is down`);
+
+  const plot = page.locator("figure:has-text('Requests by kind')");
+  const rates = [];
+  const isOfLoad = (rate) => rate > 300 && rate < 700;
+  while (rates.length < 150 && !rates.some(isOfLoad)) {
+    await plot.locator("svg").press("ArrowLeft");
+    rates.push(Number(await plot.locator("li:has-text('writes in the log') b").textContent()));
+  }
+  assert.ok(rates.some(isOfLoad), rates.join());
+
+  // A cluster in production has longer names and numbers.
+  await page.route("**/api/overview*", async (route) => {
+    const json = await (await route.fetch()).json();
+    for (const node of json.nodes) Object.assign(node, { address: `raftkv-${node.id}.raftkv.shop.svc:7400`, applied_index: 1e12, behind: 12_345, uptime_ms: 6e6 });
+    await route.fulfill({ json });
+  });
+  await page.sees("#nodes", "1,000,000,000,000");
+  await page.keep("long-numbers");
+  assert.equal(await overflow(page), 0);
+  await page.unrouteAll({ behavior: "ignoreErrors" });
 });
 
 withCluster("a node shows the cluster without a majority, and the page notices the loss of its own node", 3, async (cluster, open) => {

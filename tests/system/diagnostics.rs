@@ -323,3 +323,21 @@ fn a_profile_gives_the_endpoints_and_flags_override_it() {
     assert!(code == Some(2) && error.contains("default.toml:2: there is no setting `endpoint`"), "{error}");
     assert_eq!(command(&["get", "k", "--endpoints", &cluster.endpoints()]), (Some(0), "by profile".to_owned()));
 }
+
+#[test]
+fn the_samples_of_a_survivor_show_the_writes_of_a_dead_leader_c93() {
+    let mut cluster = Cluster::start("survivor-samples", 3);
+    let leader = cluster.wait_for_leader();
+    let survivor = (leader + 1) % 3;
+    let shows_load = |cluster: &Cluster| {
+        let overview = report(cluster, survivor, "overview?seconds=900");
+        list(&overview["nodes"][survivor]["details"]["samples"])
+            .iter()
+            .any(|sample| sample["applied"].as_f64() > Some(5.0))
+    };
+    let load = Load::paced(&cluster, "k", 4);
+    wait_until(LONG, "a follower's sample has the writes", || shows_load(&cluster));
+    load.finish();
+    cluster.kill(leader);
+    assert!(shows_load(&cluster));
+}

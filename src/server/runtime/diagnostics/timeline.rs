@@ -26,6 +26,7 @@ pub(super) struct Timeline(Mutex<VecDeque<Sample>>);
 pub(super) struct Sampler {
     pub(super) at: Time,
     next: Time,
+    applied: u64,
     requests: ByLabels,
     errors: ByLabels,
     failed: ByLabels,
@@ -62,6 +63,7 @@ impl Sampler {
         Sampler {
             at,
             next: at + Span::millis(if to_next < TIMELINE_STEP_MS / 4 { to_next + TIMELINE_STEP_MS } else { to_next }),
+            applied: process.published.applied().0,
             requests: process.gauges.requests(),
             errors: process.gauges.errors(),
             failed: process.gauges.failed(),
@@ -100,6 +102,8 @@ impl Sampler {
             kinds: rates(&self.requests, &before.requests, 1),
             errors: rates(&self.errors, &before.errors, 1),
             failed: rates(&self.failed, &before.failed, 1),
+            // The log of a new or restored node does not begin at 0.
+            applied: (before.applied > 0).then(|| self.applied.saturating_sub(before.applied) as f32 / seconds),
             write_us: percentiles(&write),
             read_us: percentiles(&read),
             sync_us: percentiles(&sync),

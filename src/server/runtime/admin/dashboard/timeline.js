@@ -5,6 +5,10 @@ const [STEP_MS, KEPT_MS] = [2000, 900_000];
 const SPANS_MS = [60_000, 300_000, KEPT_MS];
 const EVENTS_SHOWN = 100;
 
+// Under load, each node takes a snapshot every few seconds.
+const isRoutine = (event) => event.kind === "snapshot" && event.text.includes("took a snapshot");
+const newestFirst = (one, other) => other.at_ms - one.at_ms;
+
 // All times are those of the node that serves the page.
 class Timeline {
   now = 0;
@@ -39,7 +43,9 @@ class Timeline {
     }
     this.#answered = answered;
     for (const step of this.#samples.keys()) if (step * STEP_MS < this.now - KEPT_MS) this.#samples.delete(step);
-    this.events = this.events.sort((one, other) => other.at_ms - one.at_ms).slice(0, EVENTS_SHOWN);
+    // Only the newest routine event is kept, so that such events cannot push a failure out of sight.
+    const newestRoutine = this.events.sort(newestFirst).find(isRoutine);
+    this.events = this.events.filter((event) => !isRoutine(event) || event === newestRoutine).slice(0, EVENTS_SHOWN);
   }
 
   // Several nodes report the same event, with the same text. An event of a term happens only once.
@@ -79,6 +85,15 @@ function servedRates({ kinds, failed }) {
   return { ...rates, failed: Object.values(failed).reduce((sum, one) => sum + one, 0) };
 }
 
+// A node's samples die with it. If those of the leader are missing, the entries that the others have applied show its writes.
+function lostWrites(samples) {
+  if (samples.some((sample) => sample.stages_us)) return 0;
+  // The median ignores a node that is stalled or catches up.
+  const applied = samples.map((sample) => sample.applied).filter((rate) => rate != null).sort((one, other) => one - other);
+  const forwarded = samples.map(servedRates).reduce((sum, rates) => sum + (rates.write ?? 0), 0);
+  return Math.max(0, (applied[Math.floor((applied.length - 1) / 2)] ?? 0) - forwarded);
+}
+
 function drawPlots(timeline, nodes, spanMs) {
   const steps = timeline.steps(spanMs);
   const marks = timeline.events.filter((event) => event.kind === "election" && event.text.includes("leads in")).map((event) => event.at_ms);
@@ -96,8 +111,10 @@ function drawPlots(timeline, nodes, spanMs) {
     name: `node ${id}`, color, values: steps.map(({ samples }) => (samples.has(id) ? pick(samples.get(id)) : null)),
   }));
   const perSecond = { remark: "per second" };
-  draw(plots.kinds, rates(servedRates, ["write", "read", "watch", "lease", "other", "failed"]), perSecond);
-  draw(plots.protocols, rates((sample) => sample.protocols, ["native", "redis", "etcd"]), perSecond);
+  const lost = steps.map(({ samples }, index) => (gaps[index] && lostWrites([...samples.values()])) || null);
+  const logged = { name: "writes in the log", color: 6, values: lost };
+  draw(plots.kinds, [...rates(servedRates, ["write", "read", "watch", "lease", "other", "failed"]), logged], perSecond);
+  draw(plots.protocols, [...rates((sample) => sample.protocols, ["native", "redis", "etcd"]), logged], perSecond);
   draw(plots.errors, rates((sample) => sample.errors, ["redirected", "unavailable", "invalid", "denied", "unknown_outcome", "no_space"]), perSecond);
   const percentiles = [["write", "p50", 0], ["write", "p99", 3], ["read", "p50", 1], ["read", "p99", 4]];
   const percentile = ([kind, rank, color]) => ({ name: `${kind} ${rank}`, color, values: highest((sample) => sample[`${kind}_us`]?.[rank]) });
@@ -120,7 +137,7 @@ function drawPlots(timeline, nodes, spanMs) {
 }
 
 function drawEvents(timeline) {
-  const events = [...timeline.events, ...timeline.outages].sort((one, other) => other.at_ms - one.at_ms).slice(0, EVENTS_SHOWN);
+  const events = [...timeline.events, ...timeline.outages].sort(newestFirst).slice(0, EVENTS_SHOWN);
   const entry = ({ at_ms: at, kind, text }) => html("li", { class: kind }, html("time", {}, moment(at)), html("span", {}, message(capitalized(text))));
   update(byId("events"), events.length > 0 ? events.map(entry) : html("li", { class: "muted" }, "Nothing has happened in the last 15 minutes."));
 }
