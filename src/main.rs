@@ -2,9 +2,9 @@
 
 mod as_etcd;
 mod backups;
+mod endpoints;
 
 use std::ffi::OsString;
-use std::path::Path;
 use std::process::ExitCode;
 use std::sync::LazyLock;
 
@@ -83,9 +83,6 @@ impl Command {
         }
     }
 }
-
-/// The settings file of the Debian package.
-const PACKAGE_SETTINGS: &str = "/etc/raftkv/raftkv.toml";
 
 const PROGRAM: cli::Program = cli::Program { whole: || cli::fit(Line::command()), open_backup, read_backup };
 
@@ -174,9 +171,7 @@ fn main() -> ExitCode {
     {
         return code;
     }
-    if let Some(Err(code)) =
-        command.connects(&globals).then(|| cli::apply_profile(&mut globals, last_command(&matches)))
-    {
+    if let Err(code) = choose_cluster(&command, &mut globals, last_command(&matches)) {
         return code;
     }
     match command {
@@ -204,29 +199,24 @@ fn main() -> ExitCode {
         }
         Command::Archive(verb) => archives::run(&verb, &globals),
         Command::Recover(verb) => recover(&verb, &globals),
-        Command::Client(command) => {
-            if let cli::ClientCommand::Status { config, .. } = &command {
-                match own_cluster(config.as_deref(), &globals) {
-                    Ok(found) => found.into_iter().for_each(|addresses| globals.set_endpoints(addresses)),
-                    Err(error) => return refuse(error.exit_code(), "CONFIG", &error.to_string(), as_json),
-                }
-            }
-            cli::run(command, &globals, PROGRAM)
-        }
+        Command::Client(command) => cli::run(command, &globals, PROGRAM),
     }
 }
 
-/// Returns the client addresses of the local node's cluster, from the settings file `named` or else from the Debian package's settings file.
-fn own_cluster(named: Option<&Path>, globals: &cli::Globals) -> Result<Option<Vec<String>>, config::ConfigError> {
-    match named {
-        Some(file) if !globals.has_endpoints_flag() => return config::endpoints(file).map(Some),
-        _ if !globals.endpoints.is_empty() => return Ok(None),
-        _ => {}
+/// Completes the endpoints and the credentials. On failure, prints the error and returns the exit code.
+fn choose_cluster(command: &Command, globals: &mut cli::Globals, matches: &ArgMatches) -> Result<(), ExitCode> {
+    let connects = command.connects(globals);
+    if connects {
+        cli::apply_profile(globals, matches)?;
     }
-    #[allow(clippy::disallowed_types, reason = "a client command looks for the local cluster")]
-    let is_local_cluster_there =
-        || cli::endpoints(globals).iter().any(|address| std::net::TcpStream::connect(address).is_ok());
-    Ok(config::endpoints(Path::new(PACKAGE_SETTINGS)).ok().filter(|_| !is_local_cluster_there()))
+    let chosen = match command {
+        Command::Client(cli::ClientCommand::Status { config, .. }) => endpoints::choose(globals, config.as_deref()),
+        // A benchmark must not put load on a real cluster that nobody has named.
+        Command::Bench(_) => Ok(()),
+        _ if connects => endpoints::choose(globals, None),
+        _ => Ok(()),
+    };
+    chosen.map_err(|error| refuse(error.exit_code(), "CONFIG", &error.to_string(), globals.output == cli::Output::Json))
 }
 
 /// Parses the command line. A key or value may look like an unknown flag or contain invalid UTF-8. If clap reports either error, parsing is
@@ -301,6 +291,12 @@ fn serve(args: ServeArgs, as_json: bool) -> ExitCode {
         }
     };
     config.warnings.extend(cli::build_warning().map(str::to_owned));
+    // The server log would drop the text of these warnings, including the one that says so.
+    if !config.logging.pattern.has_message() {
+        for warning in &config.warnings {
+            logging::write_stderr(format_args!("warning: {warning}"));
+        }
+    }
     // A reload reads the file again; flags and variables keep their values from startup.
     let reload = Box::new(move || config::load(args.clone()).map_err(|error| error.to_string()));
     match runtime::serve(config, Hooks { commit: COMMIT, status_as_json: cli::status_as_json, reload }) {
@@ -400,6 +396,43 @@ mod tests {
         let mut found = Vec::new();
         commands(&line, "raftkv", &mut found);
         found
+    }
+
+    #[test]
+    fn every_command_is_in_one_group_of_the_help() {
+        let line = Line::command();
+        let mut known = Vec::from_iter(line.get_subcommands().map(clap::Command::get_name).chain(["help"]));
+        let mut grouped = Vec::from_iter(cli::COMMAND_GROUPS.iter().flat_map(|(_, names)| *names).copied());
+        known.sort_unstable();
+        grouped.sort_unstable();
+        assert_eq!(grouped, known);
+    }
+
+    #[test]
+    #[allow(clippy::disallowed_methods, reason = "the page is a file")]
+    fn the_page_of_commands_is_up_to_date() {
+        const MARK: &str = "<!-- commands -->\n";
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/commands.md");
+        let page = std::fs::read_to_string(path).expect("the page");
+        let mut wanted = page.split_once(MARK).expect("a mark").0.to_owned() + MARK;
+        let mut all = all_commands();
+        all.retain(|(_, command)| !command.is_hide_set());
+        for (heading, names) in cli::COMMAND_GROUPS {
+            wanted += &format!("\n## {heading}\n\n| command | purpose |\n|---|---|\n");
+            for name in *names {
+                for (words, command) in all.iter().filter(|(words, _)| words.split(' ').nth(1) == Some(name)) {
+                    let arguments = command.get_positionals().filter(|argument| !argument.is_hide_set());
+                    let arguments = arguments
+                        .map(|argument| format!("{} {argument}", if argument.is_last_set() { " --" } else { "" }));
+                    let about = command.get_about().expect("every command has a purpose");
+                    wanted += &format!("| `{words}{}` | {about} |\n", String::from_iter(arguments));
+                }
+            }
+        }
+        if std::env::var_os("RAFTKV_BLESS").is_some() {
+            return std::fs::write(path, wanted).expect("written");
+        }
+        assert_eq!(page, wanted, "RAFTKV_BLESS=1 rewrites the page");
     }
 
     #[test]

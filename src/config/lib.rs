@@ -10,6 +10,7 @@ pub mod limits;
 mod listen;
 mod logging;
 mod machine;
+mod own_node;
 mod paths;
 mod preflight;
 mod settings;
@@ -31,8 +32,9 @@ use protocol::NodeId;
 
 pub use commands::{run, ConfigCommand};
 pub use etcd::{founder, help as etcd_help, EtcdArgs};
-pub use identity::{endpoints, identity, Identity, IdentityArgs};
+pub use identity::{identity, Identity, IdentityArgs};
 pub use logging::LogSinks;
+pub use own_node::OwnNode;
 use raftkv::runtime::{Config, EtcdMember, ReadsBy, RequestConfig};
 pub use settings::Settings;
 use source::MergedSettings;
@@ -339,8 +341,9 @@ fn check_advertised(
 ) -> Result<(), ConfigError> {
     match advertise.map(|address| plain(address)) {
         Some(address) if address != listed => refuse(format!(
-            "{} {address} differs from this node's entry in --peers ({listed}); the list must be the same on all nodes",
-            typed.name(key)
+            "{} {address} differs from {listed}, this node's entry in {}; the list must be the same on all nodes",
+            typed.name(key),
+            typed.name("peers")
         )),
         _ => Ok(()),
     }

@@ -51,15 +51,20 @@ impl ServeArgs {
 
     /// Creates the arguments of a program that was started as etcd. raftkv's own settings come only from variables.
     pub fn of_etcd(flags: EtcdArgs, empty: &[String]) -> Result<ServeArgs, ConfigError> {
+        Ok(ServeArgs { etcd: Some(flags), ..ServeArgs::of_variables(empty)? })
+    }
+
+    /// Creates the arguments from the environment alone.
+    pub(super) fn of_variables(empty: &[String]) -> Result<ServeArgs, ConfigError> {
         let refused = |error: clap::Error| {
             let text = error.to_string();
             ConfigError::Refused(text.lines().next().unwrap_or_default().trim_start_matches("error: ").to_owned())
         };
         let matches =
-            ServeArgs::augment_args(clap::Command::new("etcd")).try_get_matches_from(["etcd"]).map_err(refused)?;
+            ServeArgs::augment_args(clap::Command::new("serve")).try_get_matches_from(["serve"]).map_err(refused)?;
         let mut args = ServeArgs::from_arg_matches(&matches).map_err(refused)?;
         args.note_variables(&matches, empty);
-        Ok(ServeArgs { etcd: Some(flags), ..args })
+        Ok(args)
     }
 
     /// Records which settings came from environment variables, and which variables are `empty`. `matches` is the parsed command
@@ -111,7 +116,7 @@ impl MergedSettings {
                 let is_variable = args.variables.iter().any(|key| key == CONFIG);
                 let name = if is_variable { variable(CONFIG) } else { format!("--{CONFIG}") };
                 let path = existing_or_intended(path, is_variable);
-                read_file(&path.map_err(|why| ConfigError::Refused(format!("{name}: {why}")))?)?
+                read_file(&path.map_err(|why| ConfigError::Refused(format!("{name}: {why}")))?, is_variable)?
             }
             None => MergedSettings::default(),
         };
@@ -192,11 +197,12 @@ pub(super) fn variable(key: &str) -> String {
     format!("RAFTKV_{}", key.to_uppercase().replace('-', "_"))
 }
 
-fn read_file(path: &Path) -> Result<MergedSettings, ConfigError> {
+fn read_file(path: &Path, is_variable: bool) -> Result<MergedSettings, ConfigError> {
+    let source = if is_variable { format!(" (from {})", variable(CONFIG)) } else { String::new() };
     let refused = |what: String| ConfigError::Refused(what);
     let bytes = std::fs::File::open(path)
         .and_then(|file| read_at_most(file, 1))
-        .map_err(|error| refused(format!("cannot read configuration file {}: {error}", path.display())))?;
+        .map_err(|error| refused(format!("cannot read configuration file {}{source}: {error}", path.display())))?;
     let text = decode(&bytes).map_err(|(line, why)| refused(format!("{}:{line}: {why}", path.display())))?;
     parse(path, &text).map_err(refused)
 }

@@ -203,9 +203,9 @@ fn the_same_file_serves_all_nodes() {
     assert_eq!((config.id, config.data.as_path()), (NodeId(1), Path::new("d/1")));
     assert_eq!(config.logging.sinks, [Sink::file("l-1".into())]);
     let several = in_file(&format!("peers = \"{THREE}\"\ndata = \"d\"")).expect_err("which one?");
-    assert!(several.contains("nodes 0, 1, 2 of --peers have addresses of this machine"), "{several}");
+    assert!(several.contains("nodes 0, 1, 2 of peers (f:1) have addresses of this machine"), "{several}");
     let nobody = in_file("peers = \"0=192.0.2.1:1/192.0.2.1:2\"\ndata = \"d\"").expect_err("none");
-    assert!(nobody.contains("none of --peers has an address of this machine"), "{nobody}");
+    assert!(nobody.contains("none of peers (f:1) has an address of this machine"), "{nobody}");
 }
 
 #[test]
@@ -418,11 +418,18 @@ fn a_waiting_node_outlasts_the_replacement_of_its_tls_files() {
     assert_eq!(refused.expect_err("at once").exit_code(), exit::REFUSED);
 }
 
-/// Returns the table in docs/reference/settings.md.
+/// Returns the tables in docs/reference/settings.md.
 fn table_of_settings() -> String {
-    let mut text = "| key | value | default | SIGHUP | description |\n|---|---|---|---|---|\n".to_owned();
+    let mut text = String::new();
+    let mut group = String::new();
     let command = Settings::augment_args(clap::Command::new("serve"));
     for (description, argument) in template::descriptions().into_iter().zip(command.get_arguments()) {
+        if description.group != group {
+            group.clone_from(&description.group);
+            text.push_str(&format!(
+                "\n### {group}\n\n| key | value | default | SIGHUP | description |\n|---|---|---|---|---|\n"
+            ));
+        }
         let form = &argument.get_value_names().expect("every setting has a placeholder")[0];
         let reloads = if description.is_reloadable() { "reloads" } else { "restart" };
         let default = description.default.as_deref().unwrap_or("none");

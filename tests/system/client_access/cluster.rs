@@ -6,7 +6,7 @@ use client::{Client, Denial, Election, Event, Lease, Queue, Settings, Start, Wat
 use testkit::Ports;
 
 use super::{Shell, SECRET};
-use crate::harness::LONG;
+use crate::harness::{text, wait_until, LONG};
 
 const ROOT: &str = "--user root --password-file secret";
 const APP: &str = "--tls-cert app1.crt";
@@ -77,7 +77,7 @@ fn a_local_cluster_gets_tls_and_keeps_it() {
 
 #[test]
 fn users_are_managed_and_every_command_acts_as_one() {
-    let Dev { shell, .. } = &Dev::restricted(3);
+    let Dev { shell, ports } = &Dev::restricted(3);
     for (who, line, exit, words) in [
         ("-otext", "put app1/k v", 7, "error[DENIED]"),
         ("-otext", "user whoami", 0, "no permissions"),
@@ -111,7 +111,7 @@ fn users_are_managed_and_every_command_acts_as_one() {
         shell.run(&format!("{who} {line}"), exit, words);
     }
     // Nodes that deny the client are not reported as lost.
-    let status = shell.run("--endpoints unix:raftkv-dev/node-1 status", 9, " 0  denied");
+    let status = shell.run(&format!("--endpoints unix:raftkv-dev/node-1,{} status", ports.client(0)), 9, " 0  denied");
     assert!(!status.contains("no leader") && !status.contains("down"));
     assert!(!shell.run("--endpoints unix:raftkv-dev/node-0 member list", 0, "denies access").contains("no majority"));
 }
@@ -151,4 +151,54 @@ fn recipes_and_watches_carry_the_access_until_it_is_revoked() {
     shell.run(&format!("{ROOT} user revoke app1 read app1/"), 0, "revoked read on app1/ from app1");
     let ended = (0..60).find_map(|_| watch.next(LONG).err()).expect("the watch ends");
     assert_eq!(ended.denial(), Some(Denial::Permission));
+}
+
+#[test]
+fn a_denied_write_names_the_user_and_the_key() {
+    let Dev { shell, .. } = &Dev::restricted(1);
+    let steps = [r#"{"op":"update","key":"app1/k","value":"v"}"#, r#"{"op":"remove","key":"other"}"#];
+    shell.write("lines", steps.join("\n"));
+    shell.write("object", format!(r#"{{"then":[{}]}}"#, steps.join(",")));
+    shell.write("records", r#"{"key":"other","value":"v"}"#);
+    for line in [
+        "put other v",
+        "update other v --ttl 5m",
+        "remove other",
+        "remove other --revision 1",
+        "cas other 0 v",
+        "increment other",
+        "ttl other 5m",
+        "explain put other v",
+        "batch lines",
+        "transaction object",
+        "import records",
+    ] {
+        shell.run(&format!("{APP} {line}"), 7, "user app1 may not write the key `other`");
+    }
+    for line in ["remove --prefix other/", "lock other -- /bin/true"] {
+        shell.run(&format!("{APP} {line}"), 7, "user app1 may not write all keys with the prefix `other/`");
+    }
+    shell.run("put app1/k v", 7, "an anonymous client may not write the key `app1/k`");
+    shell.run(&format!("{ROOT} user grant app1 write inbox/"), 0, "granted");
+    shell.run(&format!("{APP} increment inbox/n"), 7, "user app1 may not read the key `inbox/n`");
+}
+
+#[test]
+fn a_socket_shows_the_health_of_the_nodes_that_deny_its_client() {
+    let Dev { shell, .. } = &mut Dev::restricted(3);
+    shell.run(&format!("{ROOT} member lead 0"), 0, "leads");
+    shell.variables =
+        vec![("RAFTKV_ENDPOINTS", "unix:raftkv-dev/node-1".to_owned()), ("RAFTKV_TIMEOUT", "60s".to_owned())];
+    let wait_for_output = |line: &str, exit: i32, words: &str| {
+        wait_until(LONG, words, || {
+            let output = shell.command(line).output().expect("it runs");
+            output.status.code() == Some(exit) && text(&output.stdout).contains(words)
+        });
+    };
+    wait_for_output("status", 0, "all is well");
+    wait_for_output("verify", 0, "digest");
+    let doctor = shell.command("doctor").output().expect("it runs");
+    assert!(text(&doctor.stdout).contains("not checked"), "{doctor:?}");
+    shell.run("dev kill 2", 0, "");
+    wait_for_output("status", 9, "down: node 2");
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod dashes;
 pub(crate) mod examples;
+pub(crate) mod groups;
 pub(crate) mod manual;
 pub(crate) mod options;
 pub(crate) mod synonyms;
@@ -41,7 +42,7 @@ const CLIENT_OPTIONS: &str = "Client options";
 /// Flags common to all client commands.
 #[derive(Args, Clone, Debug)]
 pub struct Globals {
-    /// Client addresses of nodes, host:port or unix:DATA-DIRECTORY, separated by commas [default: those of the profile, else the local cluster of `raftkv dev`]
+    /// Client addresses of nodes, host:port or unix:DATA-DIRECTORY, separated by commas [default: those of the profile, else a running `raftkv dev`, else this machine's node]
     #[arg(long, global = true, help_heading = CLIENT_OPTIONS, env = "RAFTKV_ENDPOINTS", value_parser = variable_or_flag(parse_endpoints), value_name = "HOST:PORT,...")]
     pub endpoints: Vec<Endpoints>,
     /// Time limit for one operation [default: 5s; for import, 1m per record to survive elections]
@@ -66,6 +67,8 @@ pub struct Globals {
 pub struct Endpoints {
     pub(crate) addresses: Vec<String>,
     pub(crate) is_variable: bool,
+    /// The variable or the file that has the addresses, or `None` for the flag.
+    pub(crate) origin: Option<String>,
 }
 
 /// The default time limit for one operation.
@@ -77,9 +80,9 @@ impl Globals {
         self.endpoints.iter().any(|endpoints| !endpoints.is_variable)
     }
 
-    /// Sets the endpoints as if they had been given with `--endpoints`.
-    pub fn set_endpoints(&mut self, addresses: Vec<String>) {
-        self.endpoints = vec![Endpoints { addresses, is_variable: false }];
+    /// Sets the endpoints as if they had been given with `--endpoints`. `origin` names their source in errors.
+    pub fn set_endpoints(&mut self, addresses: Vec<String>, origin: String) {
+        self.endpoints = vec![Endpoints { addresses, is_variable: false, origin: Some(origin) }];
     }
 
     /// Returns the given addresses; empty if the local cluster is to be used.
@@ -88,8 +91,8 @@ impl Globals {
     }
 
     pub(crate) fn check_endpoints(&self) -> Result<(), String> {
-        for Endpoints { addresses, is_variable } in &self.endpoints {
-            let name = if *is_variable { "RAFTKV_ENDPOINTS: " } else { "" };
+        for Endpoints { addresses, origin, .. } in &self.endpoints {
+            let name = origin.as_ref().map(|origin| format!("{origin}: ")).unwrap_or_default();
             if addresses.is_empty() {
                 return Err(format!("{name}no endpoints; write HOST:PORT,... for example 127.0.0.1:7400"));
             }
@@ -253,7 +256,7 @@ pub enum ClientCommand {
         /// Query only the first endpoint, and fail only if it does not answer (for health checks)
         #[arg(long, conflicts_with = "watch")]
         local: bool,
-        /// Without --endpoints, query the nodes in this settings file [default: /etc/raftkv/raftkv.toml, unless `raftkv dev` is running]
+        /// Without --endpoints, query the nodes in this settings file [default: RAFTKV_CONFIG or /etc/raftkv/raftkv.toml, unless `raftkv dev` is running]
         #[arg(long, value_name = "FILE")]
         config: Option<std::path::PathBuf>,
     },
@@ -687,5 +690,5 @@ pub(crate) fn directory() -> impl TypedValueParser<Value = PathBuf> {
 /// `RAFTKV_ENDPOINTS` cannot prevent a node from starting.
 fn parse_endpoints(text: &str, is_variable: bool) -> Result<Endpoints, String> {
     let addresses = items(&plain(text)).into_iter().map(str::to_owned).collect();
-    Ok(Endpoints { addresses, is_variable })
+    Ok(Endpoints { addresses, is_variable, origin: is_variable.then(|| "RAFTKV_ENDPOINTS".to_owned()) })
 }
