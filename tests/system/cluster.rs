@@ -391,6 +391,26 @@ fn a_local_cluster_speaks_json() {
     assert!(!dir.exists());
 }
 
+#[test]
+fn dev_serve_and_bench_say_once_that_a_quick_build_is_not_for_production() {
+    let cluster = Cluster::prepare("quick-build", 1, Setup::default());
+    let run = |line: &str| {
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_raftkv"));
+        command.args(line.split(' ')).current_dir(&cluster.dir).env("RAFTKV_ENDPOINTS", cluster.endpoints());
+        text(&command.output().expect("it runs").stderr)
+    };
+    let dev = run(&format!("dev start --nodes 1 --base-port {}", cluster.ports.base));
+    let bench = run("bench get --keys 10 --duration 0.5 --warm-up 0.1");
+    let others = run("update key value") + &run("dev stop");
+    let serve = std::fs::read_to_string(cluster.dir.join("raftkv-dev/node-0.log")).expect("the server log");
+
+    let warnings = |printed: &str| printed.matches("not for measuring or production").count();
+    for printed in [dev, bench, serve] {
+        assert_eq!(warnings(&printed), usize::from(cfg!(debug_assertions)), "{printed}");
+    }
+    assert_eq!(warnings(&others), 0, "{others}");
+}
+
 /// C-39. A stopping leader waits until another node leads, so its log names the new leader.
 #[test]
 fn a_leader_that_is_stopped_lets_another_node_lead_first() {
