@@ -16,7 +16,8 @@ pub(crate) fn choose(globals: &mut Globals, named: Option<&Path>) -> Result<(), 
             globals.set_endpoints(node.addresses.clone(), node.origin.clone());
             fall_back_to_socket(globals, &node, node.addresses.first().cloned());
         }
-        _ if globals.endpoints.is_empty() => find_own_node(globals),
+        // Scripts name a profile, even `none`, so that they cannot reach another cluster.
+        _ if globals.endpoints.is_empty() && globals.profile.is_none() => find_own_node(globals),
         _ => {}
     }
     Ok(())
@@ -41,8 +42,13 @@ fn find_own_node(globals: &mut Globals) {
     if open.is_empty() && !node.addresses.is_empty() {
         globals.set_endpoints(node.addresses.clone(), node.origin.clone());
     }
-    let address = open.first().map(SocketAddr::to_string).or_else(|| node.addresses.first().cloned());
+    let given = node.addresses.first().filter(|_| node.has_given_addresses).cloned();
+    let address = open.first().map(SocketAddr::to_string).or(given);
     fall_back_to_socket(globals, &node, address);
+    // The user may believe that a local cluster is still running.
+    if !globals.endpoints.is_empty() && globals.output == cli::Output::Text {
+        cli::note(globals, &format!("using this machine's node, found by {}", node.origin));
+    }
 }
 
 fn fall_back_to_socket(globals: &mut Globals, node: &OwnNode, address: Option<String>) {

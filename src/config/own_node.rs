@@ -21,6 +21,8 @@ pub struct OwnNode {
     pub origin: String,
     /// The members' client addresses. The node's own comes first, if the settings identify the node.
     pub addresses: Vec<String>,
+    /// Whether a file or a variable decides `addresses`. Otherwise the node probably has others from its flags.
+    pub has_given_addresses: bool,
     /// The data directory, or that of each member if the settings do not identify the node.
     pub data: Vec<PathBuf>,
     /// The addresses of `listen-client`.
@@ -64,6 +66,7 @@ impl OwnNode {
             Some(file) => format!("the settings in {}", file.display()),
             None => "the node's RAFTKV_ variables".to_owned(),
         };
+        let has_given_addresses = args.config.is_some() || args.settings.peers.is_some();
         let shared = MergedSettings::read(args)?;
         // The id may be known only to the node's service.
         let (id, typed) = of_this_node(&shared).map_or((None, shared), |(id, own)| (Some(id), own));
@@ -79,6 +82,7 @@ impl OwnNode {
         let listeners = plain(typed.settings.listen_client.as_deref().unwrap_or_default());
         Ok(OwnNode {
             origin,
+            has_given_addresses,
             data: ids.filter_map(data_of).collect(),
             addresses: members.into_iter().map(|member| member.client_address).collect(),
             listeners: items(&listeners).into_iter().map(str::to_owned).collect(),

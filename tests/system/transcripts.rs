@@ -53,7 +53,8 @@ impl Stage<'_> {
         for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("RAFTKV_")) {
             command.env_remove(name);
         }
-        // The developer's own profile must not lead these commands to a real cluster.
+        // Neither the developer's profile nor an installed node may lead these commands to a real cluster.
+        command.env("RAFTKV_PROFILE", "none");
         command.env_remove("COLUMNS").env("NO_COLOR", "1").env("XDG_CONFIG_HOME", "/nonexistent");
         command.env("TZ", "UTC0").env("XDG_STATE_HOME", self.dir);
         if let Some(cluster) = self.cluster {

@@ -40,6 +40,8 @@ fn commands_find_the_node_by_its_file_or_its_variables_unless_a_local_cluster_ru
     shell.run("user add app1 --no-password", 0, "added");
     shell.run("user whoami", 0, "anonymous");
     shell.run("status --endpoints unix:none", 5, "is a cluster running?");
+    shell.run("get where", 0, "note: using this machine's node");
+    shell.run("remove where --profile none", 5, "UNREACHABLE");
     shell.run("bench put", 5, "UNREACHABLE");
 
     let other = Shell::new();
@@ -66,6 +68,7 @@ fn under_tls_commands_use_the_socket_unless_they_have_credentials() {
         shell.run("status --local --config node.toml", 0, "leader");
         shell.run(&format!("user add of-{host} --no-password"), 0, "added");
         shell.run("user whoami", 0, "through the node's socket");
+        shell.run("get where --tls-ca ca.crt --tls-server-name wrong", 7, "NODE_CERTIFICATE");
         shell.run("get where --tls-ca ca.crt --tls-cert app1.crt --tls-server-name wrong", 7, "NODE_CERTIFICATE");
     }
 }

@@ -277,7 +277,7 @@ Examples:
   raftkv user add app2 --new-password-file app2.password
   raftkv user add app3 --no-password
                                      app3 authenticates with a certificate
-  raftkv --endpoints unix:/var/lib/raftkv/node user password root
+  raftkv --endpoints unix:/var/lib/raftkv/node-0 user password root
                                      reset a password, on the leader's machine";
 
 pub(crate) const CERTIFICATE: &str = "\

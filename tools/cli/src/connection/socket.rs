@@ -2,13 +2,13 @@
 
 use std::path::PathBuf;
 
-use client::{Cause, Settings};
+use client::{Denial, Settings};
 
 use crate::args::Globals;
 use crate::{client_with, settings_of, UNREACHABLE_TIMEOUT};
 
 /// Returns the endpoint of a socket that answers in one of the `data` directories, if the node's client `address` is
-/// unknown, cannot be reached, or denies this client.
+/// unknown, or asks for credentials. Faults of the node, such as a bad certificate, must stay visible to health checks.
 ///
 /// The socket makes its client an administrator, so it is the last resort, and never replaces a user's credentials.
 pub fn socket_if_needed(globals: &Globals, address: Option<&str>, data: &[PathBuf]) -> Option<String> {
@@ -21,9 +21,12 @@ pub fn socket_if_needed(globals: &Globals, address: Option<&str>, data: &[PathBu
         let settings = Settings { timeout, sessions: false, ..settings_of(globals, vec![endpoint.to_owned()]) };
         client_with(globals, settings).ok().map(|mut client| client.status_of(endpoint))
     };
+    if let Some(address) = address {
+        let denial = status_of(address)?.err()?.denial()?;
+        if !matches!(denial, Denial::TlsRequired | Denial::ClientCertificate | Denial::Permission) {
+            return None;
+        }
+    }
     let mut sockets = data.iter().filter(|dir| dir.is_dir()).map(|dir| format!("unix:{}", dir.display()));
-    let socket = sockets.find(|socket| matches!(status_of(socket), Some(Ok(_))))?;
-    let Some(address) = address else { return Some(socket) };
-    let error = status_of(address)?.err()?;
-    (error.denial().is_some() || error.cause == Cause::Unreachable).then_some(socket)
+    sockets.find(|socket| matches!(status_of(socket), Some(Ok(_))))
 }
