@@ -119,7 +119,7 @@ Examples:
 
 const RECOVER_PLAN_EXAMPLES: &str = "\
 Examples:
-  raftkv recover plan /var/lib/raftkv/node
+  raftkv recover plan /var/lib/raftkv/node-0
   raftkv recover plan db2/node db3/node
                                      directories copied from two machines
 Stop the nodes first.";
