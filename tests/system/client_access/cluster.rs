@@ -113,7 +113,7 @@ fn users_are_managed_and_every_command_acts_as_one() {
     // Nodes that deny the client are not reported as lost.
     let status = shell.run(&format!("--endpoints unix:raftkv-dev/node-1,{} status", ports.client(0)), 9, " 0  denied");
     assert!(!status.contains("no leader") && !status.contains("down"));
-    assert!(!shell.run("--endpoints unix:raftkv-dev/node-0 member list", 0, "denies access").contains("no majority"));
+    assert!(!shell.run("--endpoints unix:raftkv-dev/node-0 member list", 0, "follower").contains("no majority"));
 }
 
 #[test]
@@ -196,6 +196,7 @@ fn a_socket_shows_the_health_of_the_nodes_that_deny_its_client() {
         });
     };
     wait_for_output("status", 0, "all is well");
+    wait_for_output("member list", 0, "1 further failure is tolerated");
     wait_for_output("verify", 0, "digest");
     let doctor = shell.command("doctor").output().expect("it runs");
     assert!(text(&doctor.stdout).contains("not checked"), "{doctor:?}");

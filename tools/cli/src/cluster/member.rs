@@ -96,8 +96,7 @@ struct Cluster {
 }
 
 fn poll(client: &mut Client, only_known: bool) -> Result<Cluster, Report> {
-    let reports = status::ask_all(client, "member")?;
-    let rows = status::rows(&reports, only_known);
+    let mut reports = status::ask_all(client, "member")?;
     let mut members = Members::default();
     for report in &reports {
         let Ok(status) = &report.status else { continue };
@@ -117,6 +116,8 @@ fn poll(client: &mut Client, only_known: bool) -> Result<Cluster, Report> {
     }
     let is_member = |node: &WaitingNode| members.members.iter().any(|known| known.member == node.member);
     let waiting = members.waiting.iter().filter(|node| !is_member(node)).cloned().collect();
+    status::relay::fill_in(client, &mut reports);
+    let rows = status::rows(&reports, only_known);
     Ok(Cluster { rows, members: Members { waiting, ..members } })
 }
 

@@ -1,6 +1,6 @@
 //! `raftkv status`: shows any problems, followed by a table of all nodes.
 
-mod relay;
+pub(super) mod relay;
 pub(crate) mod repeat;
 mod view;
 

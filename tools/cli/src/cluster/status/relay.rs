@@ -9,7 +9,7 @@ use protocol::frame;
 use protocol::reply::{NodeStatus, Reply, ReplyBody};
 
 /// Replaces such denials by statuses. A denial stays if the node cannot ask, as an earlier version cannot.
-pub(super) fn fill_in(client: &mut Client, reports: &mut [NodeReport]) {
+pub(crate) fn fill_in(client: &mut Client, reports: &mut [NodeReport]) {
     let is_denied =
         |report: &NodeReport| report.status.as_ref().is_err_and(|error| error.denial() == Some(Denial::BeyondSocket));
     if !reports.iter().any(is_denied) {
