@@ -184,11 +184,8 @@ fn main() -> ExitCode {
             Err(error) => refuse(error.exit_code(), "CONFIG", &error.to_string(), as_json),
         },
         Command::Bench(args) => {
-            let code = measure(&globals, |environment| bench::run(args, environment));
-            if code == ExitCode::SUCCESS {
-                cli::note_build(&globals);
-            }
-            code
+            cli::note_build(&globals);
+            measure(&globals, |environment| bench::run(args, environment))
         }
         Command::Flamegraph(args) => measure(&globals, |environment| bench::flamegraph::run(&args, environment)),
         Command::Snapshot(mut verb) => {

@@ -87,7 +87,8 @@ fn loads_leave_other_keys_alone_and_remove_their_own_also_on_ctrl_c() {
     wait_until(Duration::from_secs(60), "new keys", || cluster.status()[0]["keys"].as_u64() > Some(50));
     kill_process(Pid::from_child(&child), Signal::INT).expect("it runs still");
     let ended = child.wait_with_output().expect("it ends");
-    assert!(ended.status.signal() == Some(libc::SIGINT) && ended.stderr.is_empty(), "{ended:?}");
+    let has_no_error = String::from_utf8_lossy(&ended.stderr).lines().all(|line| line.starts_with("note: this build"));
+    assert!(ended.status.signal() == Some(libc::SIGINT) && has_no_error, "{ended:?}");
     assert_eq!(cluster.local_export(0), before);
 
     assert!(cluster.cli(&["remove", "~b--/00000000001"]).status.success());

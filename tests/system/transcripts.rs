@@ -64,7 +64,9 @@ impl Stage<'_> {
         let output = command.output().expect("the command runs");
         let mut said = String::new();
         for (mark, bytes) in [(": ", &output.stdout), ("! ", &output.stderr)] {
-            for text in self.normalise(&String::from_utf8_lossy(bytes)).lines() {
+            let printed = self.normalise(&String::from_utf8_lossy(bytes));
+            // The transcripts are those of a release build.
+            for text in printed.lines().filter(|line| !line.contains("not for measuring or production")) {
                 let _ = writeln!(said, "{}", format!("{mark}{text}").trim_end());
             }
         }

@@ -40,9 +40,9 @@ pub fn build_warning() -> Option<&'static str> {
     cfg!(debug_assertions).then_some("this build is not for measuring or production; build with --release")
 }
 
-/// Prints the [`build_warning`], if there is one.
+/// Prints the [`build_warning`] for a person. A script that asks for JSON expects only the result or the error.
 pub fn note_build(globals: &Globals) {
-    if let Some(warning) = build_warning() {
+    if let Some(warning) = build_warning().filter(|_| globals.output == Output::Text) {
         note(globals, warning);
     }
 }
