@@ -57,7 +57,7 @@ fn sabotage_of_deployments_is_found() {
         (Bug::FirstCallerIsJoined, "C-138", &[Add, Force], 21),
         (Bug::IncarnationIgnored, "the cluster becomes what the deployer wants", &[LoseDisk], 0),
     ];
-    for (bug, invariant, actions, first_seed) in searches {
+    for (bug, invariant, actions, first_seed) in searches.into_iter().step_by(amount(4, 1)) {
         let profile = |seed| Profile { favoured: Action::set_of(actions), ..Profile::deployment(seed) };
         let run = |seed| raftkv_sim::hunt::with(bug, || runs::run(profile(seed))).err();
         let line = (first_seed..first_seed + 400).filter_map(run).find(|line| line.contains(invariant));
