@@ -5,6 +5,7 @@ mod backups;
 mod endpoints;
 
 use std::ffi::OsString;
+use std::io::Write as _;
 use std::process::ExitCode;
 use std::sync::LazyLock;
 
@@ -161,6 +162,7 @@ fn main() -> ExitCode {
         Err(error) if error.use_stderr() && wants_json(typed.iter().cloned()) => {
             return cli::usage_as_json(&one_line(&error.to_string()));
         }
+        Err(error) if error.kind() == ErrorKind::MissingSubcommand => return list_commands(typed),
         Err(error) => error.exit(),
     };
     let as_json = globals.output == cli::Output::Json;
@@ -198,6 +200,16 @@ fn main() -> ExitCode {
         Command::Recover(verb) => recover(&verb, &globals),
         Command::Client(command) => cli::run(command, &globals, PROGRAM),
     }
+}
+
+/// Prints the help for a command line that lacks its command. clap does that only while no flag has a value, and a
+/// variable such as `RAFTKV_ENDPOINTS` gives it one.
+fn list_commands(mut typed: Vec<OsString>) -> ExitCode {
+    typed.push("-h".into());
+    if let Err(help) = parse(&typed) {
+        let _ = write!(std::io::stderr(), "{help}");
+    }
+    ExitCode::from(base::exit::USAGE as u8)
 }
 
 /// Completes the endpoints and the credentials. On failure, prints the error and returns the exit code.
