@@ -132,8 +132,10 @@ impl<B: Batch> Sender<B> {
             return Flush::Busy;
         };
         let full = std::mem::replace(&mut self.filling, fresh);
-        self.in_flight.push_back(weight(&full));
-        let weight = self.in_flight.iter().copied().sum::<Option<usize>>().filter(|_| self.has_capacity());
+        let own_weight = weight(&full);
+        self.in_flight.push_back(own_weight);
+        let may_wait = own_weight.is_some() && self.has_capacity();
+        let weight: Option<usize> = if may_wait { self.in_flight.iter().copied().sum() } else { None };
         self.link.forward.push(full);
         // Orders the push before the loads of the two flags. Pairs with the fence in `Parking::may_sleep`.
         fence(Ordering::SeqCst);
