@@ -47,7 +47,7 @@ fn find_own_node(globals: &mut Globals) {
     fall_back_to_socket(globals, &node, address);
     // The user may believe that a local cluster is still running.
     if !globals.endpoints.is_empty() && globals.output == cli::Output::Text {
-        cli::note(globals, &format!("using this machine's node, found by {}", node.origin));
+        cli::note(globals, &format!("using the cluster of this machine's node, found by {}", node.origin));
     }
 }
 

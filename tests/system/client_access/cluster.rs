@@ -198,6 +198,7 @@ fn a_socket_shows_the_health_of_the_nodes_that_deny_its_client() {
     wait_for_output("status", 0, "all is well");
     wait_for_output("member list", 0, "1 further failure is tolerated");
     wait_for_output("verify", 0, "digest");
+    shell.run("log level", 7, "no access to node 0, node 2");
     let doctor = shell.command("doctor").output().expect("it runs");
     assert!(text(&doctor.stdout).contains("not checked"), "{doctor:?}");
     shell.run("dev kill 2", 0, "");

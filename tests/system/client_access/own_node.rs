@@ -40,7 +40,7 @@ fn commands_find_the_node_by_its_file_or_its_variables_unless_a_local_cluster_ru
     shell.run("user add app1 --no-password", 0, "added");
     shell.run("user whoami", 0, "anonymous");
     shell.run("status --endpoints unix:none", 5, "is a cluster running?");
-    shell.run("get where", 0, "note: using this machine's node");
+    shell.run("get where", 0, "note: using the cluster of this machine's node");
     shell.run("remove where --profile none", 5, "UNREACHABLE");
     shell.run("bench put", 5, "UNREACHABLE");
 
@@ -49,6 +49,7 @@ fn commands_find_the_node_by_its_file_or_its_variables_unless_a_local_cluster_ru
     shell.run("get where", 0, "local");
     drop((local, node));
     shell.run("status", 5, "the endpoints come from the settings in node.toml");
+    shell.run("status", 5, "the node at 10.77.0.1:7400 does not answer");
     shell.write("node.toml", "peers = 7");
     shell.run("status", 5, "node.toml:1: peers");
 }

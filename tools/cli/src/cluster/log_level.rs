@@ -26,6 +26,7 @@ pub(crate) fn run(
         None => LogLevel::Show,
     };
     let mut silent = Vec::new();
+    let mut denying = Vec::new();
     for row in rows(client, *node, only_known)? {
         match ask(client, &row, wanted)? {
             Some(filter) => {
@@ -38,14 +39,19 @@ pub(crate) fn run(
                     LogLevel::Change(_) | LogLevel::Reset => output::applied(&text)?,
                 }
             }
+            None if row.denied.is_some() => denying.push(row.name()),
             None => silent.push(row.name()),
         }
     }
-    if silent.is_empty() {
-        Ok(ExitCode::from(exit::DONE))
-    } else {
-        Err(not_all(&silent))
+    if !silent.is_empty() {
+        return Err(not_all(&silent));
     }
+    if !denying.is_empty() {
+        let what = format!("no access to node {}; the other nodes' levels are shown above", denying.join(", node "));
+        let hint = "give an administrator's credentials, or run the command with --node on each node's machine";
+        return Err(Report::new("DENIED", exit::DENIED, what, hint));
+    }
+    Ok(ExitCode::from(exit::DONE))
 }
 
 /// Sends the request to one node and returns its log filter, or `None` if it does not answer.

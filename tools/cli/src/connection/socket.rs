@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
-use client::{Denial, Settings};
+use client::{Cause, Denial, Settings};
 
-use crate::args::Globals;
-use crate::{client_with, settings_of, UNREACHABLE_TIMEOUT};
+use crate::args::{Globals, Output};
+use crate::{client_with, note, settings_of, UNREACHABLE_TIMEOUT};
 
 /// Returns the endpoint of a socket that answers in one of the `data` directories, if the node's client `address` is
 /// unknown, or asks for credentials. Faults of the node, such as a bad certificate, must stay visible to health checks.
@@ -22,8 +22,12 @@ pub fn socket_if_needed(globals: &Globals, address: Option<&str>, data: &[PathBu
         client_with(globals, settings).ok().map(|mut client| client.status_of(endpoint))
     };
     if let Some(address) = address {
-        let denial = status_of(address)?.err()?.denial()?;
-        if !matches!(denial, Denial::TlsRequired | Denial::ClientCertificate | Denial::Permission) {
+        let error = status_of(address)?.err()?;
+        // The other nodes may deny this client, and that error would hide the real problem.
+        if error.cause == Cause::Unreachable && globals.output == Output::Text {
+            note(globals, &format!("the node at {address} does not answer; see its server log"));
+        }
+        if !matches!(error.denial()?, Denial::TlsRequired | Denial::ClientCertificate | Denial::Permission) {
             return None;
         }
     }
