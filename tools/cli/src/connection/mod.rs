@@ -1,4 +1,4 @@
-//! What a command needs to reach a cluster: endpoints, certificates and a login.
+//! The settings with which a command reaches a cluster: endpoints, certificates and a login.
 
 pub(crate) mod access;
 pub(crate) mod password;
