@@ -141,9 +141,7 @@ impl WalLoop {
         while self.log_rate.awaits_check() && !self.place.stop.is_asked() {
             self.persisted.flush();
             if self.pauses.record(system::now(), 1).is_some() {
-                warn!(
-                    "disk space is short, so writes wait for the next check of it: give the data directory more space"
-                );
+                warn!("writes wait for the next check of the free disk space: the disk is slow, or nearly full");
             }
             self.sleep_before_retry();
         }
