@@ -51,6 +51,8 @@ mod address;
 mod blocking;
 mod client;
 mod clock;
+#[doc(hidden)]
+pub mod crypto;
 mod denial;
 mod driver;
 mod error;

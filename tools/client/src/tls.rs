@@ -8,6 +8,7 @@ use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
 
+use crate::crypto::{provider, CURVES};
 use crate::denial::{Denial, Denied};
 use crate::pem;
 
@@ -63,11 +64,10 @@ impl Tls {
                 rustls::Error::InvalidCertificate(_) => {
                     TlsError::Certificate("it is damaged, or not of X.509 version 3".to_owned())
                 }
-                _ => TlsError::Key(
-                    "it is none of P-256, P-384, Ed25519 and RSA of 2048, 3072 or 4096 bits with an exponent of at \
-                     least 65537"
-                        .to_owned(),
-                ),
+                _ => TlsError::Key(format!(
+                    "it is none of {CURVES}, Ed25519 and RSA of 2048, 3072 or 4096 bits with an exponent of at least \
+                     65537"
+                )),
             })?;
         Arc::make_mut(&mut self.config).client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(certified));
         Ok(self)
@@ -93,11 +93,6 @@ impl Tls {
         ClientConnection::new(Arc::clone(&self.config), name)
             .map_err(|error| Denied::new(Denial::Handshake, error.to_string()))
     }
-}
-
-#[allow(deprecated, reason = "ring lacks post-quantum key exchange, which nodes do not offer either")]
-pub(crate) fn provider() -> rustls::crypto::CryptoProvider {
-    rustls::crypto::ring::default_provider()
 }
 
 fn server_name(host: &str) -> Result<ServerName<'static>, String> {

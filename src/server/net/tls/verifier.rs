@@ -16,9 +16,8 @@ use super::{certificate, signature, AllowedNames, NodeRule};
 
 /// The cryptographic algorithms of all ports (C-56). Nodes prefer AES-128-GCM, which is the cheapest.
 pub static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
-    #[allow(deprecated, reason = "ring has no post-quantum key exchange: docs/operating/tls.md says so")]
-    let ring = crypto::ring::default_provider();
-    let mut provider = CryptoProvider { kx_groups: vec![kx_group::X25519, kx_group::SECP256R1], ..ring };
+    let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1];
+    let mut provider = CryptoProvider { kx_groups, ..client::crypto::provider() };
     provider.cipher_suites.sort_by_key(|suite| *suite != cipher_suite::TLS13_AES_128_GCM_SHA256);
     Arc::new(provider)
 });
