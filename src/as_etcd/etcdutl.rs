@@ -23,6 +23,9 @@ struct Line {
     /// The format of `snapshot status`
     #[arg(short, long, global = true, value_enum, default_value = "simple")]
     write_out: Format,
+    /// Without effect: no command waits for the lock of a file
+    #[arg(long, global = true, value_name = "DURATION")]
+    timeout: Option<String>,
     #[command(subcommand)]
     command: Command,
 }
@@ -90,7 +93,7 @@ struct Restore {
 
 /// Runs the command line `words`, which begins with the program's name.
 pub fn run(words: &[OsString]) -> ExitCode {
-    let Line { write_out, command } = Line::parse_from(with_command_first(words));
+    let Line { write_out, command, .. } = Line::parse_from(with_command_first(words));
     match command {
         Command::Version => {
             let (api, _) = ETCD_VERSION.rsplit_once('.').expect("a version has three parts");

@@ -137,7 +137,7 @@ fn a_restored_member_needs_no_initial_flags_c134() {
         deployed.cluster.founders = founders;
         for node in 0..founders {
             std::fs::remove_dir_all(deployed.path(&format!("node-{node}"))).expect("it is removed");
-            let restore = format!("snapshot restore b.snap {}", deployed.identity(node, scheme));
+            let restore = format!("--timeout 30s snapshot restore b.snap {}", deployed.identity(node, scheme));
             assert!(deployed.run("etcdutl", &restore).status.success());
             let flags = deployed.flags(node, ["http", scheme]);
             let others = Vec::from_iter(flags.split_whitespace().filter(|flag| !flag.starts_with("--initial-")));
