@@ -54,10 +54,10 @@ pub(super) fn scheme<'a>(
     entry: &'a str,
 ) -> Result<(&'a str, bool), ConfigError> {
     let settings = &typed.settings;
-    let has_certificate = match port {
-        _ if typed.etcd.is_none() => mode(settings) != Mode::Off,
-        Port::Peers => settings.tls_cert.is_some(),
-        _ => settings.tls_server_cert.is_some(),
+    let has_certificate = match (&typed.etcd, port) {
+        (None, _) => mode(settings) != Mode::Off,
+        (Some(etcd), Port::Peers) => etcd.member.has_peer_tls(),
+        (Some(_), _) => settings.tls_server_cert.is_some(),
     };
     match entry.split_once("://").filter(|_| matches!(port, Port::Etcd | Port::EtcdHttp | Port::Metrics)) {
         Some(("http", address)) => Ok((address, true)),
@@ -140,12 +140,16 @@ fn policy(typed: &MergedSettings) -> Result<Policy, ConfigError> {
         Some(etcd) => NodeRule::Host { own: Url::first(&etcd.member.peer_urls).host().to_owned() },
         None => NodeRule::ClusterName(cluster_name(typed)?),
     };
+    let user_names = match settings.tls_user_names.map(|names| names.0).unwrap_or_default() {
+        UserNames::CommonName if typed.etcd.is_some() => UserNames::AsInEtcd,
+        other => other,
+    };
     Ok(Policy {
         mode: mode(settings),
         nodes,
         asks_for_client_certs: typed.etcd.is_none() || settings.tls_client_ca.is_some(),
         requires_client_certs: settings.tls_client_certs != Some(ClientCerts::Optional),
-        user_names: settings.tls_user_names.map(|names| names.0).unwrap_or_default(),
+        user_names,
         allows_tls12: settings.tls_version_min.map(|version| version == TlsVersion::V12),
         restrictions: typed.etcd.as_ref().map(|etcd| etcd.restrictions.clone()).unwrap_or_default(),
     })
@@ -296,7 +300,7 @@ impl Notation for TlsUserNames {
     fn show(&self) -> String {
         match self.0 {
             UserNames::All => "all".to_owned(),
-            UserNames::CommonName => "common-name".to_owned(),
+            UserNames::CommonName | UserNames::AsInEtcd => "common-name".to_owned(),
             UserNames::None => "none".to_owned(),
         }
     }

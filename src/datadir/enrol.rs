@@ -43,6 +43,8 @@ pub struct Flags {
     pub token: String,
     pub is_existing: bool,
     pub forces_new_cluster: bool,
+    /// See [`InitialFlags::is_on_loopback`].
+    pub is_on_loopback: bool,
 }
 
 /// The node's place in its cluster, as far as it is known before the log is read.
@@ -213,6 +215,7 @@ fn decide(flags: &Flags, stored: Option<Enrolment>, found: &Found, is_set_aside:
         flags: InitialFlags {
             advertised: flags.advertised.clone(),
             alias: flags.alias.clone(),
+            is_on_loopback: flags.is_on_loopback,
             others,
             token: flags.token(),
         },

@@ -64,6 +64,7 @@ pub(super) fn read(given: &Given) -> Result<EtcdMember, ConfigError> {
         advertised: given.get("initial-advertise-peer-urls").map(|_| Url::first(&peer_urls).address.clone()),
         peer_urls,
         is_updated: false,
+        peer_listeners: urls(given, "listen-peer-urls", PEER_URL)?,
         initial_cluster,
         alias: None,
         token: given.get("initial-cluster-token").map_or(Token::DEFAULT, |token| &token.text).to_owned(),
@@ -78,7 +79,7 @@ pub(super) fn read(given: &Given) -> Result<EtcdMember, ConfigError> {
     match recorded.or(restored.as_deref()) {
         Some(address) => {
             member.is_updated = record.advertised.as_deref() != Some(address);
-            use_recorded_address(given, &mut member, address)?;
+            use_recorded_address(given, &mut member, address);
         }
         None => {
             member.peer_urls = listed_for_wildcard(given, &member)?.unwrap_or(member.peer_urls);
@@ -111,19 +112,23 @@ fn restored_address(dir: &Path, member: &EtcdMember) -> Option<String> {
 
 /// Replaces what unchanged or absent `--initial-*` flags say about a member that has a cluster (C-134). The scheme is
 /// that of the peer listeners.
-fn use_recorded_address(given: &Given, member: &mut EtcdMember, address: &str) -> Result<(), ConfigError> {
-    let is_https = Url::first(&urls(given, "listen-peer-urls", PEER_URL)?).is_https;
+fn use_recorded_address(given: &Given, member: &mut EtcdMember, address: &str) {
+    let is_https = Url::first(&member.peer_listeners).is_https;
     let has_scheme = |urls: &[Url]| urls.iter().all(|url| url.is_https == is_https);
     if Url::first(&member.peer_urls).address != address || !has_scheme(&member.peer_urls) {
         let text = format!("{}://{address}", if is_https { "https" } else { "http" });
         member.peer_urls = vec![Url { text, is_https, address: address.to_owned() }];
     }
-    member.initial_cluster.retain(|listed| has_scheme(&listed.peer_urls));
+    // A list that is wrong about this member's scheme predates a change of it.
+    let is_own =
+        |listed: &&InitialMember| listed.name == name(given) || Url::first(&listed.peer_urls).address == address;
+    if member.initial_cluster.iter().filter(is_own).any(|own| !has_scheme(&own.peer_urls)) {
+        member.initial_cluster.retain(|listed| has_scheme(&listed.peer_urls));
+    }
     if member.initial_cluster.is_empty() || given.get("initial-cluster").is_none() {
         member.initial_cluster =
             vec![InitialMember { name: name(given).to_owned(), peer_urls: member.peer_urls.clone() }];
     }
-    Ok(())
 }
 
 /// Returns the member's entry in `--initial-cluster`, if only its name identifies that.

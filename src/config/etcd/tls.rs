@@ -7,11 +7,11 @@ use notation::Notation as _;
 use rustls::CipherSuite;
 
 use super::given::{Given, Value};
-use super::{go, member, Translation};
+use super::{go, Translation};
 use crate::tls::{ClientCerts, TlsUserNames, TlsVersion};
 use crate::{refuse, ConfigError};
 use raftkv::net::port::Port;
-use raftkv::net::tls::{AllowedNames, KeyPair, Restrictions, UserNames, DIALLING_FLAGS};
+use raftkv::net::tls::{AllowedNames, Contents, Files, KeyPair, NodeRule, Restrictions, UserNames, DIALLING_FLAGS};
 use raftkv::runtime::{EtcdMember, Url};
 
 /// The TLS 1.2 suites that raftkv has, by Go's names without `TLS_ECDHE_`.
@@ -74,15 +74,17 @@ impl Translation<'_> {
         Ok(())
     }
 
-    /// Translates the flags of the peer URLs, which must all have one scheme: a plain listener would admit any node.
+    /// Translates the flags of the peer URLs. The member's own must have one scheme, because a plain listener beside
+    /// one with TLS would admit any node.
     pub(super) fn peer_tls(&mut self, member: &EtcdMember) -> Result<(), ConfigError> {
         let given = self.given;
         let own = Url::first(&member.peer_urls);
-        let listed = member.initial_cluster.iter().flat_map(|member| member.peer_urls.clone()).collect();
+        let listed = member.initial_cluster.iter().flat_map(|member| &member.peer_urls);
+        let is_own = |url: &&Url| member.peer_urls.iter().any(|own| own.address == url.address);
         for (flag, urls) in [
             ("initial-advertise-peer-urls", member.peer_urls.clone()),
-            ("listen-peer-urls", member::urls(given, "listen-peer-urls", member::PEER_URL)?),
-            ("initial-cluster", listed),
+            ("listen-peer-urls", member.peer_listeners.clone()),
+            ("initial-cluster", listed.clone().filter(is_own).cloned().collect()),
         ] {
             if let Some(other) = urls.iter().find(|url| url.is_https != own.is_https) {
                 let (source, other, own) = (given.source(flag), &other.text, &own.text);
@@ -95,7 +97,14 @@ impl Translation<'_> {
         self.auto_tls("peer-auto-tls", "peer-cert-file", own.is_https)?;
         if !own.is_https {
             self.unused(&OF_PEERS, requires_certs.then_some("peer-client-cert-auth"), "peer");
-            return Ok(());
+            if given.get("peer-cert-file").is_none() && listed.clone().all(|url| !url.is_https) {
+                return Ok(());
+            }
+            // The files serve only to dial members that have TLS already, so their faults do not prevent the start.
+            if let Err(why) = check_for_dialling(given, own) {
+                self.warnings.push(format!("this member cannot dial a peer URL with https: {why}"));
+                return Ok(());
+            }
         }
         self.settings.tls_cert = Some(self.required("tls-cert", "peer-cert-file", "peer")?);
         self.settings.tls_key = Some(self.required("tls-key", "peer-key-file", "peer")?);
@@ -179,6 +188,24 @@ impl Translation<'_> {
             self.warnings.push(format!("no {side} URL has https, so these protect nothing: {}", sources.join(", ")));
         }
     }
+}
+
+/// Checks the peer flags and their files for a member whose own URL has `http`.
+fn check_for_dialling(given: &Given, own: &Url) -> Result<(), String> {
+    let path = |flag: &str| given.get(flag).map(|value| PathBuf::from(&value.text));
+    let needed = |flag: &str| path(flag).ok_or_else(|| format!("--{flag} is missing"));
+    let pair = |[cert, key]: [&str; 2]| Ok::<_, String>(KeyPair { cert: needed(cert)?, key: needed(key)? });
+    let has_dialling = DIALLING_FLAGS.into_iter().any(|flag| path(flag).is_some());
+    let files = Files {
+        node: Some((pair(["peer-cert-file", "peer-key-file"])?, needed("peer-trusted-ca-file")?)),
+        dialling: has_dialling.then(|| pair(DIALLING_FLAGS)).transpose()?,
+        crls: Vec::from_iter(path("peer-crl-file").map(|path| ("tls-crl", path))),
+        ..Files::default()
+    };
+    allowed(given, "peer-cert-allowed-cn", "peer-cert-allowed-hostname").map_err(|error| error.to_string())?;
+    let rule = NodeRule::Host { own: own.host().to_owned() };
+    let checked = Contents::read(&files).and_then(|contents| contents.check(&rule));
+    checked.map(drop).map_err(|error| format!("{}: {}", error.path.display(), error.why))
 }
 
 fn allowed(given: &Given, common_names: &str, hosts: &str) -> Result<AllowedNames, ConfigError> {

@@ -35,6 +35,7 @@ fn flags(initial_cluster: &str) -> Flags {
         token: "first".to_owned(),
         is_existing: false,
         forces_new_cluster: false,
+        is_on_loopback: false,
     }
 }
 

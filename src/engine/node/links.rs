@@ -147,6 +147,8 @@ pub type Answered<K> = (Option<HelloReply>, LinkAction<K>);
 #[derive(Debug, PartialEq, Eq)]
 pub struct Call {
     pub target: Target,
+    /// The target's address before its name was resolved.
+    pub listed: String,
     pub attempt: Attempt,
 }
 
@@ -219,7 +221,7 @@ impl<K: Copy + Ord> Links<K> {
         let mut attempt = route.dial.start();
         // A slow name server must not make a running original look silent.
         attempt.has_alternative &= !matches!(route.target, Target::Original(_));
-        Some(Call { target: route.target, attempt })
+        Some(Call { target: route.target, listed: route.dial.address().to_owned(), attempt })
     }
 
     /// Records the IP addresses of the name in a call's `address`. The next calls to the target go to them.

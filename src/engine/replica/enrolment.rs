@@ -53,6 +53,8 @@ pub struct InitialFlags {
     pub others: Vec<String>,
     /// `None` with the state `existing`, with which etcd ignores the token too.
     pub token: Option<Token>,
+    /// The node can only be a member of a cluster on this one host (C-135).
+    pub is_on_loopback: bool,
 }
 
 /// The checksum of `--initial-cluster-token`. It tells clusters apart, and is no secret.

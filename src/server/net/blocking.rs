@@ -26,15 +26,15 @@ impl Blocking {
     }
 
     /// Resolves `addresses`, and connects to the first IP address that completes the handshake. `dial` begins a
-    /// connection.
+    /// connection, given one of `addresses` and one of its IP addresses.
     pub fn connect(
         addresses: &[String],
-        dial: impl Fn(SocketAddr) -> io::Result<Stream>,
+        dial: impl Fn(&str, SocketAddr) -> io::Result<Stream>,
         timeout: Duration,
     ) -> io::Result<Blocking> {
-        let connect = |address| {
+        let connect = |name: &str, address| {
             let (mut blocking, deadline) =
-                (Blocking::new(PeerConnection::new(dial(address)?), timeout)?, Instant::now() + timeout);
+                (Blocking::new(PeerConnection::new(dial(name, address)?), timeout)?, Instant::now() + timeout);
             loop {
                 blocking.wait(deadline)?;
                 if blocking.stream().establish()? {
@@ -44,7 +44,7 @@ impl Blocking {
         };
         let none = || Err(ErrorKind::NotFound.into());
         let connect_to_name =
-            |name: &String| name.to_socket_addrs()?.fold(none(), |result, ip| result.or_else(|_| connect(ip)));
+            |name: &String| name.to_socket_addrs()?.fold(none(), |result, ip| result.or_else(|_| connect(name, ip)));
         addresses.iter().fold(none(), |result, name| result.or_else(|_| connect_to_name(name)))
     }
 

@@ -107,8 +107,8 @@ impl Cause {
             (Cause::Tls, Port::Etcd | Port::EtcdHttp | Port::Metrics) => "it used TLS, but this address has none; use http://, or give the address a certificate",
             (Cause::Tls, _) => "it used TLS, but this port has none; give this node a certificate, or turn TLS off at the other end",
             (Cause::Plain, Port::Peers) => {
-                "it did not use TLS; under etcd's flags, all peer URLs need https://, and otherwise all nodes need \
-                 `tls = prefer` before one has `require`"
+                "it did not use TLS; under etcd's flags, it needs peer certificates and this member's https:// URL \
+                 (`etcdctl member update`), and otherwise all nodes need `tls = prefer` before one has `require`"
             }
             (Cause::Plain, Port::Etcd | Port::EtcdHttp | Port::Metrics) => {
                 "it did not use TLS, but this address demands it; use https://, or add an http:// address with another port"

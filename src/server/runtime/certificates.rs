@@ -67,6 +67,14 @@ pub(super) fn spawn(process: Arc<Process>) -> io::Result<()> {
     std::thread::Builder::new().name("certificates".to_owned()).spawn::<_, ()>(run).map(drop)
 }
 
+impl Process {
+    /// Whether this node uses TLS towards the peer at `address`, whose name is not resolved yet (C-54, C-121).
+    pub(super) fn dials_with_tls(&self, address: &str) -> bool {
+        let is_able = self.config.tls.as_ref().is_some_and(|tls| tls.credentials.can_dial());
+        is_able && self.config.etcd.as_ref().is_none_or(|own| own.dials_with_tls(&self.published.listed(), address))
+    }
+}
+
 impl Certificates {
     pub(super) fn new(config: &TlsConfig) -> Certificates {
         let state = State { credentials: config.credentials.clone(), reloads: 0, failure: None, awaited: None };
@@ -87,16 +95,13 @@ impl Certificates {
         lock(&self.state).credentials.clone()
     }
 
-    /// Starts connecting to another node, with TLS if the mode is `prefer` or `require`.
+    /// Starts connecting to another node with TLS.
     pub(super) fn dial(&self, address: SocketAddr) -> io::Result<Stream> {
         let credentials = self.credentials();
         let stream = match credentials.policy.restrictions.own_source {
             Some(source) if source.is_ipv4() == address.is_ipv4() => Stream::dial_from(source, address)?,
             _ => Stream::dial(address)?,
         };
-        if !credentials.dials_with_tls() {
-            return Ok(stream);
-        }
         credentials.dial(stream)
     }
 
@@ -193,7 +198,10 @@ impl Certificates {
             return;
         }
         let members = process.published.members();
-        let mut others = members.iter().filter(|member| member.id != process.config.id);
+        // Under etcd's flags, a member whose URL has `http` presents no certificate, and needs none to be dialled.
+        let has_tls = |address: &str| process.config.etcd.is_none() || process.dials_with_tls(address);
+        let mut others =
+            members.iter().filter(|member| member.id != process.config.id && has_tls(&member.peer_address));
         let awaited = others
             .find(|member| !is_renewed(&credentials, &process.published.peer_addresses(member)))
             .map(|member| member.id);
@@ -235,7 +243,7 @@ fn renew(credentials: &Credentials, files: &Files, hosts: &CertifiedHosts) -> Re
 
 /// Whether the node at `addresses` presents a certificate from a current CA.
 fn is_renewed(credentials: &Credentials, addresses: &[String]) -> bool {
-    let dial = |address| credentials.dial(Stream::dial(address)?);
+    let dial = |_: &str, address| credentials.dial(Stream::dial(address)?);
     let connection = Blocking::connect(addresses, dial, Duration::from_millis(engine::limits::PEER_GREETING_MS));
     connection.is_ok_and(|mut connection| {
         connection.stream().tls().is_some_and(|session| credentials.is_current(session.chain()))

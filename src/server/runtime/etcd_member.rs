@@ -1,10 +1,13 @@
 //! A node and its cluster, as etcd's flags describe them.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use client::Address;
 use datadir::enrol::Flags;
-use protocol::roster::Description;
+use protocol::roster::{self, Description, Membership};
+
+use crate::net::tls::is_loopback;
 
 /// The validated flags of a node that was started as etcd. No list is empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,6 +19,8 @@ pub struct EtcdMember {
     pub advertised: Option<String>,
     /// Whether `peer_urls` come from the data directory, and differ from what the flags last gave.
     pub is_updated: bool,
+    /// `--listen-peer-urls`.
+    pub peer_listeners: Vec<Url>,
     pub client_urls: Vec<Url>,
     /// Sorted by [`Url::first`]. The list need not have this member.
     pub initial_cluster: Vec<InitialMember>,
@@ -55,7 +60,37 @@ impl EtcdMember {
             token: self.token.clone(),
             is_existing: self.is_existing,
             forces_new_cluster: self.forces_new_cluster,
+            is_on_loopback: self.is_on_loopback(),
         }
+    }
+
+    /// Whether the peer URLs are on loopback. The default URL proves that only together with the listeners, because a
+    /// member of a cluster of several hosts has it too once its `--initial-*` flags and its data are gone (C-135).
+    fn is_on_loopback(&self) -> bool {
+        let is_local = |url: &Url| is_loopback(url.host());
+        let is_wildcard = |url: &Url| url.host().parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
+        let listens_locally = self.peer_listeners.iter().all(|url| is_local(url) && !is_wildcard(url));
+        self.peer_urls.iter().all(is_local) && (self.advertised.is_some() || listens_locally)
+    }
+
+    /// Whether this member's own peer URLs have `https`.
+    pub fn has_peer_tls(&self) -> bool {
+        Url::first(&self.peer_urls).is_https
+    }
+
+    /// Whether the peer at `address` is to be dialled with TLS (C-121). The flags count until `listed` has URLs.
+    pub fn dials_with_tls(&self, listed: &Membership, address: &str) -> bool {
+        let initial = self.initial_cluster.iter().flat_map(|member| &member.peer_urls).map(|url| &url.text);
+        let listed = listed.roster.listings.iter().flat_map(|listing| &listing.description.peer_urls);
+        let has_list = listed.clone().next().is_some();
+        let known = listed.chain(initial.filter(|_| !has_list));
+        let is_https = |address: &str| {
+            let url = known.clone().find(|url| roster::address(url).is_some_and(|own| own == address))?;
+            Some(url.to_ascii_lowercase().starts_with("https:"))
+        };
+        // A cluster may have got TLS by a restart of all members, without MemberUpdate. Its list must not undo that.
+        let is_outdated = self.has_peer_tls() && is_https(&Url::first(&self.peer_urls).address) != Some(true);
+        is_outdated || is_https(address).unwrap_or(self.has_peer_tls())
     }
 
     /// The description that the member publishes about itself.

@@ -47,7 +47,7 @@ use watch::Watch;
 pub(super) struct Peers {
     connections: Sockets<Connection>,
     links: Links<Key>,
-    /// Dials on the handshake thread, if outgoing connections use TLS.
+    /// Dials the connections that use TLS, on the handshake thread.
     dialler: Option<Dialler>,
     /// A latency sampler for each known peer.
     watches: BTreeMap<NodeId, Watch>,
@@ -119,8 +119,7 @@ impl Peers {
             initial_members.map(|member| member.peer_urls.iter().map(|url| url.text.clone()).collect()).collect();
         Ok(Peers {
             connections: Sockets::new(place.wait.registry().try_clone()?, listeners)?,
-            dialler: dialler
-                .filter(|_| process.config.tls.as_ref().is_some_and(|tls| tls.credentials.dials_with_tls())),
+            dialler,
             links: Links::new(own, process.config.members.clone(), &process.config.join, seed)
                 .with_peer_urls(&peer_urls),
             watches: BTreeMap::new(),
@@ -262,9 +261,9 @@ impl Peers {
             self.check_silence(now);
             self.links.check_recorded_addresses(now, replica);
         }
-        while let Some(Call { target, attempt }) = self.links.call(now) {
+        while let Some(Call { target, listed, attempt }) = self.links.call(now) {
             match attempt.address.parse() {
-                Ok(address) => self.connect(now, target, address),
+                Ok(address) => self.connect(now, target, &listed, address),
                 Err(_) => names.push(LookUp { purpose: names::Purpose::Peer(target), attempt }),
             }
         }
@@ -345,8 +344,8 @@ impl Peers {
         }
     }
 
-    fn connect(&mut self, now: Time, target: Target, address: SocketAddr) {
-        if let Some(dialler) = &mut self.dialler {
+    fn connect(&mut self, now: Time, target: Target, listed: &str, address: SocketAddr) {
+        if let Some(dialler) = self.dialler.as_mut().filter(|_| self.process.dials_with_tls(listed)) {
             return dialler.calls.batch().push((target, address));
         }
         let stream = Stream::dial(address);

@@ -1,4 +1,5 @@
-//! Reports the end of the start to a service manager. Under etcd's flags, a thread waits for that moment (C-177).
+//! Reports the end of the start to a service manager. Under etcd's flags, a thread waits for that moment (C-177),
+//! and also reports it in the server log.
 
 use std::io;
 use std::sync::Arc;
@@ -7,6 +8,7 @@ use std::time::Duration;
 use base::time::{Span, Time};
 use engine::replica::readiness::{Outset, StartSignal};
 use health::{Finding, Kind};
+use log::info;
 
 use super::process::Process;
 use crate::net::port::Port;
@@ -41,13 +43,29 @@ impl FailedCalls {
 
 /// Sends `READY=1`, now or later. Call this once the node listens.
 pub(super) fn send(outset: Option<Outset>, supervisor: &Arc<Supervisor>, process: &Arc<Process>) -> io::Result<()> {
-    let Some(outset) = outset.filter(|_| supervisor.is_present()) else {
+    let Some(outset) = outset else {
         supervisor.ready();
         return Ok(());
     };
     let supervisor = supervisor.clone();
     let process = process.clone();
-    std::thread::Builder::new().name("starting".to_owned()).spawn(move || wait(outset, &supervisor, &process)).map(drop)
+    let report = move || {
+        if supervisor.is_present() {
+            wait(outset, &supervisor, &process);
+        }
+        log_when_ready(&process);
+    };
+    std::thread::Builder::new().name("starting".to_owned()).spawn(report).map(drop)
+}
+
+/// Logs etcd's words, which test containers wait for. Unlike `READY=1`, they never precede the cluster.
+fn log_when_ready(process: &Process) {
+    while !process.gauges.is_stopping() {
+        if process.ready(system::now()).is_ok() {
+            return info!("ready to serve client requests");
+        }
+        std::thread::sleep(CHECK_INTERVAL);
+    }
 }
 
 fn wait(outset: Outset, supervisor: &Supervisor, process: &Process) {

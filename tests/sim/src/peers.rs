@@ -42,7 +42,7 @@ impl World {
             let answered = process.links.time_out(now, connection, &mut process.replica);
             self.answer(id, now, connection, answered);
         }
-        while let Some(Call { target, attempt }) = self.process(id).links.call(now) {
+        while let Some(Call { target, attempt, .. }) = self.process(id).links.call(now) {
             let connection = self.dial(id, &attempt.address, Thread::Raft);
             self.process(id).links.dialled(now, connection, target);
         }

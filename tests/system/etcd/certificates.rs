@@ -10,7 +10,7 @@ use rcgen::{BasicConstraints, CertificateParams, CustomExtension, GeneralSubtree
 use super::deployed::{request, secure, Deployed};
 use crate::tls::pki::{self, Identity};
 
-const PEER_TLS: &str = "--peer-cert-file=peer.cert --peer-key-file=peer.key --peer-trusted-ca-file=peer.ca";
+pub(super) const PEER_TLS: &str = "--peer-cert-file=peer.cert --peer-key-file=peer.key --peer-trusted-ca-file=peer.ca";
 const DIALLING: &str = "--peer-client-cert-file=dialling.cert --peer-client-key-file=dialling.key";
 
 fn issue(ca: &Identity, hosts: &[&str], usages: &[ExtendedKeyUsagePurpose]) -> Identity {
@@ -307,7 +307,7 @@ fn a_name_in_a_certificate_is_resolved_to_compare_it_with_the_caller_c127() {
 }
 
 /// Starts a member whose client URL demands a certificate from the CAs in `trusted`.
-fn start_for_clients(name: &str, ca: &Identity, trusted: &str, more: &str) -> Deployed {
+pub(super) fn start_for_clients(name: &str, ca: &Identity, trusted: &str, more: &str) -> Deployed {
     let mut deployed = Deployed::prepare(name, 1);
     issue(ca, &["127.0.0.1"], &[ServerAuth]).install(&deployed.cluster.dir, "own", trusted);
     let flags = deployed.flags(0, ["https", "http"]);
@@ -316,7 +316,7 @@ fn start_for_clients(name: &str, ca: &Identity, trusted: &str, more: &str) -> De
     deployed
 }
 
-fn admits(deployed: &Deployed, ca: &Identity, client: &Identity) -> bool {
+pub(super) fn admits(deployed: &Deployed, ca: &Identity, client: &Identity) -> bool {
     let page = request(secure(&deployed.cluster.ports.etcd(0), ca, Some(client)), "GET /health", "");
     page.is_ok_and(|page| page.starts_with("HTTP/1.1 200"))
 }
@@ -478,10 +478,11 @@ fn every_issuer_of_a_peer_is_checked_and_the_error_names_the_cause_c126() {
     assert_eq!(fault_as_peer(&root.node(), &root), "");
     assert!(fault_as_peer(&ca.issue(requiring, |_| {}).node(), &ca).contains("requires a policy"));
 
-    let of_p521 =
-        Identity::by_openssl(None, &format!("{} {} -subj /CN=ca", pki::P256.replace("256", "521"), pki::IS_CA));
-    let own = Identity::by_openssl(Some(&of_p521), &format!("{} -subj /CN=peer", pki::P256));
-    assert!(fault_as_peer(&own, &of_p521).contains("unsupported algorithm"));
+    let of_p224 =
+        Identity::by_openssl(None, &format!("{} {} -subj /CN=ca", pki::P256.replace("256", "224"), pki::IS_CA));
+    let own = Identity::by_openssl(Some(&of_p224), &format!("{} -subj /CN=peer", pki::P256));
+    let fault = fault_as_peer(&own, &of_p224);
+    assert!(fault.contains("unsupported algorithm") && fault.contains("(CN=ca) cannot be used as a CA"), "{fault}");
 
     // Each of these has signed all the others, so there are billions of paths.
     let mut looping = Identity::self_signed(pki::ca_params("loop"));

@@ -11,6 +11,7 @@ use super::{int, Gateway, LONG};
 use crate::harness::raw::GRPC_GREETING;
 use crate::harness::wait_until;
 
+const READY_LINE: &str = "ready to serve client requests";
 /// A HEADERS frame with a whole request for `/livez`.
 const PROBE: &[u8] = b"\0\0\x0a\x01\x05\0\0\0\x01\x82\x86\x04\x06/livez";
 
@@ -30,8 +31,10 @@ fn a_founder_greets_no_grpc_client_before_its_cluster_and_shows_its_log_after_a_
     assert!(deployed.page(0, "/readyz/non_learner").expect("a page").starts_with("HTTP/1.1 503"));
     client.set_nonblocking(true).expect("a socket");
     assert_eq!(client.read(&mut [0; 9]).map_err(|error| error.kind()), Err(ErrorKind::WouldBlock));
+    assert!(!deployed.log(0).contains(READY_LINE));
 
     start(&mut deployed, 1);
+    deployed.wait_for_line(0, READY_LINE);
     client.set_nonblocking(false).expect("a socket");
     client.read_exact(&mut [0; 9]).expect("the same connection gets its settings");
 
@@ -94,5 +97,17 @@ fn a_learner_fails_readyz_at_every_port_c177() {
         wait_until(LONG, "the learner has caught up", is_healthy);
         let page = get("/readyz").expect("a page");
         assert!(page.starts_with("HTTP/1.1 503") && page.contains("is a learner"), "{address}: {page}");
+    }
+}
+
+#[test]
+fn a_sole_founder_listens_for_claims_unless_it_is_on_loopback_c135() {
+    for (host, listens) in [("127.0.0.1", false), ("db0.example", true)] {
+        let mut deployed = Deployed::prepare("as-etcd-sole", 1);
+        let own = format!("--initial-advertise-peer-urls=http://{host}:1 --initial-cluster=m0=http://{host}:1");
+        deployed.start(0, &format!("{} {own}", deployed.flags(0, ["http"; 2])));
+        deployed.wait_for_line(0, READY_LINE);
+        assert!(deployed.page(0, "/readyz").expect("a page").starts_with("HTTP/1.1 200"));
+        assert_eq!(deployed.log(0).contains("listening for 5 s"), listens, "{}", deployed.log(0));
     }
 }

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use jiff::Timestamp;
 use rustls::pki_types::CertificateDer;
+use x509_parser::asn1_rs::Tag;
 use x509_parser::prelude::{FromDer as _, GeneralName, GeneralSubtree, NameConstraints, X509Certificate};
 
 use crate::limits::tls::EXPIRY_WARNING_S;
@@ -25,6 +26,8 @@ pub enum UserNames {
     All,
     /// Only the common name. If there are several, the last one counts, as in etcd.
     CommonName,
+    /// The common name as Go decodes it, whatever the name constraints of the issuers (C-126).
+    AsInEtcd,
     /// A certificate admits a client, but only a password identifies a user.
     None,
 }
@@ -135,10 +138,7 @@ pub fn is_loopback(host: &str) -> bool {
 }
 
 pub fn has_common_name(der: &[u8], wanted: &[String]) -> bool {
-    // Go reads the last of several common names.
-    let certificate = parse(der);
-    let name = certificate.as_ref().and_then(|own| own.subject().iter_common_name().last()?.as_str().ok());
-    wanted.iter().any(|wanted| Some(wanted.as_str()) == name)
+    common_name(der).is_some_and(|name| wanted.contains(&name))
 }
 
 /// Returns the common name, then the DNS, URI and email alternative names.
@@ -166,6 +166,7 @@ pub fn user_names<C: AsRef<[u8]>>(chain: &[C], trusted: &[C], which: UserNames) 
     let mut names = match which {
         UserNames::All => names(own),
         UserNames::CommonName => common_name(own).into_iter().collect(),
+        UserNames::AsInEtcd => return Some(common_name(own).into_iter().collect()),
         UserNames::None => Vec::new(),
     };
     let chain: Vec<_> = chain.iter().filter_map(|der| parse(der.as_ref())).collect();
@@ -187,8 +188,20 @@ pub fn user_names<C: AsRef<[u8]>>(chain: &[C], trusted: &[C], which: UserNames) 
     Some(names)
 }
 
+/// Returns the last common name, as Go decodes it. Older tools choose T61String or BMPString for a name such as `a_b`.
 fn common_name(der: &[u8]) -> Option<String> {
-    parse(der)?.subject().iter_common_name().last()?.as_str().ok().map(str::to_owned)
+    let certificate = parse(der)?;
+    let name = certificate.subject().iter_common_name().last()?;
+    let bytes = name.attr_value().data;
+    match name.attr_value().tag() {
+        // Go reads this type as Latin-1.
+        Tag::T61String => Some(bytes.iter().copied().map(char::from).collect()),
+        Tag::BmpString => {
+            let (pairs, []) = bytes.strip_suffix(&[0, 0]).unwrap_or(bytes).as_chunks() else { return None };
+            pairs.iter().map(|pair| char::from_u32(u16::from_be_bytes(*pair).into())).collect()
+        }
+        _ => name.as_str().ok().map(str::to_owned),
+    }
 }
 
 /// Returns true if `name` is a DNS name within a constraint's domain. A leading dot excludes the domain itself.

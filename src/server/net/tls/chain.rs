@@ -4,6 +4,7 @@
 
 use std::slice;
 use std::sync::Arc;
+use std::time::Duration;
 
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::pki_types::{CertificateDer, TrustAnchor, UnixTime};
@@ -82,6 +83,15 @@ pub fn verify_issued(
         return Ok(go_chain::verify(ca_certs, usage, own, intermediates, now)?);
     }
     verify_by_webpki(ca_certs, usage, own, intermediates, now)
+}
+
+/// Returns whether Go's rules accept `chain` under `ca` for a client, and for a server. The fuzz target calls this.
+pub fn usages_in_go(ca: &[u8], chain: &[Vec<u8>], since_epoch: Duration) -> [bool; 2] {
+    let ca_certs = Vec::from_iter(TrustedCa::new(ca.to_vec().into(), &NodeRule::Host { own: String::new() }));
+    let chain: Vec<_> = chain.iter().map(|der| CertificateDer::from(&der[..])).collect();
+    let Some((own, intermediates)) = chain.split_first() else { return [false; 2] };
+    let now = UnixTime::since_unix_epoch(since_epoch);
+    [Usage::Client, Usage::Server].map(|usage| go_chain::verify(&ca_certs, usage, own, intermediates, now).is_ok())
 }
 
 pub(super) fn verify_by_webpki(

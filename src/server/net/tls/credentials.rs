@@ -120,8 +120,8 @@ impl Credentials {
         stream.secure(|socket| Session::dial(socket, config.clone(), name))
     }
 
-    /// Returns true if this node uses TLS to connect to other nodes.
-    pub fn dials_with_tls(&self) -> bool {
+    /// Returns true if this node's mode and files let it connect to other nodes with TLS.
+    pub fn can_dial(&self) -> bool {
         self.policy.mode >= Mode::Prefer && self.for_peers.is_some()
     }
 

@@ -18,8 +18,8 @@ pub fn explain(error: &io::Error) -> String {
             format!("it shares no TLS version or algorithm with this port ({what:?})")
         }
         Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
-            "it does not speak TLS; under etcd's flags, all peer URLs need https://, and otherwise all nodes need \
-             `tls = accept` before one has `prefer`"
+            "it does not speak TLS; under etcd's flags, its peer URL must have the scheme of its listener (`etcdctl \
+             member update`), and otherwise all nodes need `tls = accept` before one has `prefer`"
                 .to_owned()
         }
         _ => error.to_string(),
@@ -62,7 +62,7 @@ pub fn describe_certificate_error(error: &CertificateError) -> String {
             "has the wrong extended key usage, or its issuer has: nodes need serverAuth; clients, and nodes that dial under etcd's flags, need clientAuth".to_owned()
         }
         UnsupportedSignatureAlgorithmContext { .. } | UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
-            "is signed with an unsupported algorithm; use SHA-256 or SHA-384 with ECDSA or RSA, or Ed25519".to_owned()
+            "is signed with an unsupported algorithm; use SHA-256, SHA-384 or SHA-512 with ECDSA or RSA, or Ed25519".to_owned()
         }
         BadEncoding => "is malformed".to_owned(),
         Other(OtherError(why)) if why.is::<io::Error>() => why.to_string(),

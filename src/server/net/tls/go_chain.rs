@@ -51,7 +51,6 @@ pub fn verify(
     if is_trusted_itself {
         return Ok(());
     }
-    let intermediates = if is_version_1(&own) { &[] } else { intermediates };
     let intermediates: Vec<_> = intermediates.iter().filter_map(|der| certificate::parse(der)).collect();
     Search { ca_certs, intermediates: &intermediates, usage, now, signature_checks: 0 }.complete(&[&own])
 }

@@ -14,7 +14,7 @@ use super::chain::{verify_by_webpki, verify_issued, TrustedCa, Usage};
 use super::pem::{FileError, PemFile};
 use super::revocations::Revocations;
 use super::verifier::{NodeVerifier, Trust, PROVIDER};
-use super::{ec_key, errors, go_chain, AllowedNames, Files, KeyPair, NodeRule, DIALLING_FLAGS};
+use super::{ec_key, errors, go_chain, signature, AllowedNames, Files, KeyPair, NodeRule, DIALLING_FLAGS};
 use crate::limits::tls::{CA_CERTIFICATES_MAX, CHAIN_BYTES_MAX};
 
 /// The contents of all TLS files. Comparing contents detects every kind of change: in place, by rename, or through a symlink.
@@ -100,13 +100,22 @@ impl Contents {
         let mut trust = Trust { ca_certs, revocations: read_revocations(&self.crls)? };
         let client_ca_certs =
             self.client_ca.as_ref().map(|ca| read_ca_certs(ca, rule)).transpose()?.map(|(all, _)| all);
+        let of_clients = client_ca_certs.as_deref().unwrap_or_default();
         let mut warnings = Vec::new();
         if self.are_inherited {
-            let of_clients = client_ca_certs.as_deref().unwrap_or_default();
             warnings.extend(self.excuse_issuers(&mut trust.ca_certs, of_clients, rule, now)?);
-            warnings.extend(self.client_ca.as_ref().and_then(|file| without_issuer(file, of_clients, now)));
         }
-        let node = self.node.as_ref().map(|(own, _)| own.identity(&trust, of_cas, rule, now)).transpose()?;
+        let unusable =
+            Vec::from_iter(self.node.iter().flat_map(|(_, file)| unusable_cas(file, &trust.ca_certs, |_| Ok(()))));
+        let node = self.node.as_ref().map(|(own, _)| own.identity(&trust, of_cas, rule, now)).transpose();
+        // A start that fails logs no warnings, and such a CA is the likely cause.
+        let node = node.map_err(|mut error| {
+            error.why.extend(unusable.iter().map(|ca| format!(". In {}, {}", ca.path.display(), ca.why)));
+            error
+        })?;
+        warnings.extend(unusable);
+        let check = |ca: &TrustedCa| if rule.is_etcds() { go_chain::check_issuer_of_clients(ca, now) } else { Ok(()) };
+        warnings.extend(self.client_ca.iter().flat_map(|file| unusable_cas(file, of_clients, check)));
         let (mut identity, of_node) = node.unzip();
         if let Some(identity) = &mut identity {
             warnings.extend(self.add_dialling(identity, &trust, rule)?);
@@ -251,8 +260,8 @@ impl Pair {
                 self.cert.error(format!("the certificate {}", errors::describe_certificate_error(&error)))
             }
             _ => self.key.error(
-                "the key must be P-256, P-384, Ed25519, or RSA of 2048, 3072 or 4096 bits with an exponent of at \
-                 least 65537",
+                "the key must be P-256, P-384, P-521, Ed25519, or RSA of 2048, 3072 or 4096 bits with an exponent \
+                 of at least 65537",
             ),
         })
     }
@@ -292,11 +301,23 @@ fn join(
     Ok(CertifiedKey::new(chain, key))
 }
 
-/// Returns a warning if none of `ca_certs`, which are those of `file`, can issue client certificates.
-fn without_issuer(file: &PemFile, ca_certs: &[TrustedCa], now: UnixTime) -> Option<FileError> {
-    let faults: Option<Vec<_>> = ca_certs.iter().map(|ca| go_chain::check_issuer_of_clients(ca, now).err()).collect();
-    let why = errors::describe_certificate_error(faults?.first()?);
-    Some(file.error(format!("unlike in version 0.4.0, a client certificate that it has issued is refused: that {why}")))
+/// Returns a warning for each CA of `file` whose key is not supported, or that fails `check`.
+fn unusable_cas(
+    file: &PemFile,
+    ca_certs: &[TrustedCa],
+    check: impl Fn(&TrustedCa) -> Result<(), CertificateError>,
+) -> Vec<FileError> {
+    let warning = |(number, ca): (usize, &TrustedCa)| {
+        let parsed = certificate::parse(&ca.certificate)?;
+        let why = if signature::has_supported_key(&parsed) {
+            format!("a certificate from it {}", errors::describe_certificate_error(&check(ca).err()?))
+        } else {
+            "its key must be P-256, P-384, P-521, Ed25519, or RSA of 2048 to 8192 bits".to_owned()
+        };
+        let subject = parsed.subject().to_string();
+        Some(file.error(format!("certificate {number} ({}) cannot be used as a CA: {why}", subject.escape_debug())))
+    };
+    (1..).zip(ca_certs).filter_map(warning).collect()
 }
 
 /// Returns a warning for each revocation list that applies to none of `cas`.

@@ -25,7 +25,8 @@ use std::path::PathBuf;
 use rustls::pki_types::DnsName;
 use rustls::CipherSuite;
 
-pub use certificate::{hosts, user_names, UserNames, Validity};
+pub use certificate::{hosts, is_loopback, user_names, UserNames, Validity};
+pub use chain::usages_in_go;
 pub use credentials::Credentials;
 pub use errors::explain;
 pub use material::{Contents, Material};

@@ -1,11 +1,17 @@
 //! Verifies signatures by the keys of certificates, for the cases that the chain verifier does not offer.
 
+use std::ops::RangeInclusive;
+
 use rustls::pki_types::SignatureVerificationAlgorithm;
 use rustls::CertificateError;
 use x509_parser::asn1_rs::Any;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
+use x509_parser::public_key::PublicKey;
 
 use super::verifier::PROVIDER;
+
+/// The sizes of a modulus that ring verifies.
+const RSA_BYTES: RangeInclusive<usize> = 2048 / 8..=8192 / 8;
 
 /// Returns true if the key of `signer` has signed `der`, which is a certificate or a revocation list.
 pub fn is_signed_by(der: &[u8], signer: &X509Certificate<'_>) -> bool {
@@ -36,6 +42,15 @@ pub fn verify(
 ) -> bool {
     let key = &signer.public_key().subject_public_key.data;
     algorithms.filter(|one| fits_key(*one, signer)).any(|one| one.verify_signature(key, message, signature).is_ok())
+}
+
+/// Returns true if signatures by the key of `signer` can be verified.
+pub fn has_supported_key(signer: &X509Certificate<'_>) -> bool {
+    let has_supported_size = match signer.public_key().parsed() {
+        Ok(PublicKey::RSA(key)) => RSA_BYTES.contains(&key.modulus.iter().skip_while(|byte| **byte == 0).count()),
+        _ => true,
+    };
+    has_supported_size && PROVIDER.signature_verification_algorithms.all.iter().any(|one| fits_key(*one, signer))
 }
 
 fn fits_key(algorithm: &dyn SignatureVerificationAlgorithm, signer: &X509Certificate<'_>) -> bool {

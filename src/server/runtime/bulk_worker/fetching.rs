@@ -25,6 +25,7 @@ pub(crate) struct Fetch {
     pub(crate) wanted: Wanted,
     /// The peer address of the node that has the snapshot.
     pub(crate) address: SocketAddr,
+    pub(crate) uses_tls: bool,
 }
 
 /// Fetches snapshots over at most one connection at a time.
@@ -55,7 +56,7 @@ impl Fetching {
         self.close();
         self.attempts.log_at(now, Level::Info, format!("fetching {}", fetch.wanted));
         snapshots.fetcher.begin(now, fetch.wanted);
-        match self.connect(fetch.address) {
+        match self.connect(fetch.address, fetch.uses_tls) {
             Ok(socket) => self.link = Some(SenderConnection { socket, is_connected: false, ready: false }),
             Err(error) => snapshots.fetcher.disconnected(&error.to_string(), &mut snapshots.shared),
         }
@@ -81,10 +82,10 @@ impl Fetching {
         next
     }
 
-    fn connect(&self, address: SocketAddr) -> std::io::Result<PeerConnection> {
+    fn connect(&self, address: SocketAddr, uses_tls: bool) -> std::io::Result<PeerConnection> {
         let mut socket = PeerConnection::new(match &self.certificates {
-            Some(certificates) => certificates.dial(address)?,
-            None => Stream::dial(address)?,
+            Some(certificates) if uses_tls => certificates.dial(address)?,
+            _ => Stream::dial(address)?,
         });
         Keepalive::SNAPSHOT.apply(socket.stream())?;
         self.registry.register(socket.stream().source(), TOKEN, Interest::READABLE | Interest::WRITABLE)?;

@@ -177,8 +177,9 @@ fn connect(process: &Process, (node, addresses): &(NodeId, Vec<String>)) -> Resu
     let Some(own) = process.diagnostics.threads().raft.run(|replica| replica.hello()) else {
         return Err(NoAnswer::Silent("this node is too busy to ask it".to_owned()));
     };
-    let dial = |address| {
-        process.certificates.as_ref().map_or_else(|| Stream::dial(address), |certificates| certificates.dial(address))
+    let dial = |listed: &str, address| match &process.certificates {
+        Some(certificates) if process.dials_with_tls(listed) => certificates.dial(address),
+        _ => Stream::dial(address),
     };
     let mut connection = Blocking::connect(addresses, dial, Duration::from_millis(PEER_TIMEOUT_MS))?;
     let (cluster, mut frames) = (own.cluster, Vec::new());

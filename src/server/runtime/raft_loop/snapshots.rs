@@ -1,7 +1,5 @@
 //! Passes snapshot work from the replica to the bulk worker.
 
-use std::net::SocketAddr;
-
 use base::metrics::Counter;
 use base::time::Time;
 use diagnostics::EventKind;
@@ -83,16 +81,15 @@ impl RaftLoop {
         dial.set_addresses(addresses);
         let attempt = dial.start();
         match attempt.address.parse() {
-            Ok(address) => self.fetch_from(&wanted, address),
+            Ok(address) => {
+                let uses_tls = self.process.dials_with_tls(dial.address());
+                let wanted = Wanted::new(&wanted, self.replica.hello());
+                self.links.jobs.batch().push(Job::Fetch(Box::new(Fetch { wanted, address, uses_tls })));
+            }
             Err(_) => {
                 self.links.names.batch().push(LookUp { purpose: Purpose::Snapshot(wanted.from), attempt });
                 self.fetch.unresolved = Some(wanted);
             }
         }
-    }
-
-    fn fetch_from(&mut self, wanted: &FetchSnapshot, address: SocketAddr) {
-        let wanted = Wanted::new(wanted, self.replica.hello());
-        self.links.jobs.batch().push(Job::Fetch(Box::new(Fetch { wanted, address })));
     }
 }

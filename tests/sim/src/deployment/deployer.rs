@@ -457,6 +457,7 @@ impl World {
             token: self.deployer.strangers.token.to_string(),
             is_existing: false,
             forces_new_cluster: false,
+            is_on_loopback: false,
         }
     }
 
