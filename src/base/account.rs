@@ -4,6 +4,8 @@
 //! next two can wait. A holder takes shares only in this order, and holds nothing of a share while it waits for it, so
 //! no wait is circular.
 //!
+//! A share's size is its *floor*, which it can always use. Beyond that it borrows: see [`Share::borrowable`].
+//!
 //! The top of each share is a reserve for holders that have little, so that a renewal or a small read does not wait
 //! behind bulk transfers. Below the reserve, no later charge may delay the one that has waited longest.
 //!
@@ -67,9 +69,13 @@ pub struct Account {
     limit: AtomicUsize,
     /// The part of the limit that the state has borrowed.
     lent: AtomicUsize,
+    /// See [`Account::set_offer`].
+    offer: AtomicUsize,
     /// See [`Account::set_tolerance`].
     tolerance: AtomicUsize,
     used: [AtomicUsize; SHARES],
+    /// The number of ledgers.
+    threads: AtomicUsize,
     last_ticket: AtomicU64,
     /// `waiters` is not empty. The lock is taken only then.
     has_waiters: AtomicBool,
@@ -131,13 +137,35 @@ impl Share {
     }
 
     /// The part of the share that is not its reserve.
-    fn ceiling(self, limit: usize) -> usize {
+    fn floor(self, limit: usize) -> usize {
         self.size(limit) - self.reserve(limit)
     }
 
-    /// The largest charge. It is below the ceiling, because a share is never quite empty.
+    /// The largest charge that always fits. It is below the floor, because a share is never quite empty.
     fn largest(self, limit: usize) -> usize {
-        self.ceiling(limit) - self.reserve(limit) / 4
+        self.floor(limit) - self.reserve(limit) / 4
+    }
+
+    /// Returns the bytes that each share may take beyond its floor. `free` is what each leaves of its floor, and is
+    /// negative for one that has borrowed.
+    ///
+    /// The shares divide the state's `offer`, and half of what the connections leave. The other floors are not lent:
+    /// connections and calls wait for them, so the wait for a borrower could be circular.
+    #[inline]
+    fn borrowable(free: [isize; SHARES], offer: usize) -> [isize; SHARES] {
+        let [connections, calls, _, replies, unasked] = free.map(|free| (-free).max(0));
+        let left = offer.cast_signed() - connections - calls - replies - unasked;
+        let of_connections = free[Share::Connections as usize].max(0) / 2;
+        [
+            (left + connections).max(0),
+            (left + calls + of_connections).max(0),
+            // Requests arrive in the pool's buffers, which do not grow with a loan. They wait instead.
+            0,
+            // Replies can wait too, so they leave half to the charges that would be refused.
+            (left + replies + of_connections).max(0) / 2,
+            // This share takes what it must. See `Ledger::unused`.
+            0,
+        ]
     }
 }
 
@@ -147,8 +175,10 @@ impl Default for Account {
         Account {
             limit: AtomicUsize::new(UNLIMITED_BYTES),
             lent: AtomicUsize::new(0),
+            offer: AtomicUsize::new(0),
             tolerance: AtomicUsize::new(0),
             used: Default::default(),
+            threads: AtomicUsize::new(0),
             last_ticket: AtomicU64::new(0),
             has_waiters: AtomicBool::new(false),
             waiters: Mutex::default(),
@@ -163,7 +193,14 @@ impl Account {
         self.limit.store(bytes.min(UNLIMITED_BYTES as u64) as usize, Ordering::Relaxed);
     }
 
-    /// Sets the bytes by which [`Share::Unasked`] may overdraw the account, because the process has them to spare.
+    /// Sets the bytes of the state's account that clients may borrow. If that is less than they have, the io threads
+    /// end borrowers in their next iteration.
+    pub fn set_offer(&self, bytes: u64) {
+        self.offer.store(bytes.min(UNLIMITED_BYTES as u64) as usize, Ordering::Relaxed);
+    }
+
+    /// Sets the bytes by which [`Share::Unasked`] may overdraw the account and the offer, because the process has them
+    /// to spare.
     pub fn set_tolerance(&self, bytes: u64) {
         self.tolerance.store(bytes.min(UNLIMITED_BYTES as u64) as usize, Ordering::Relaxed);
     }
@@ -183,14 +220,31 @@ impl Account {
 
     /// The bytes that can be charged to a share without its reserve.
     pub fn free(&self, share: Share) -> usize {
-        share.ceiling(self.available()).saturating_sub(self.used_of(share))
+        let free = Share::ALL.map(|one| one.floor(self.available()).cast_signed() - self.used_of(one).cast_signed());
+        let borrowable = Share::borrowable(free, self.offer.load(Ordering::Relaxed));
+        (free[share as usize] + borrowable[share as usize]).max(0).cast_unsigned()
+    }
+
+    /// The bytes by which the charges exceed the account itself.
+    #[inline]
+    pub fn borrowed(&self) -> u64 {
+        self.used().saturating_sub(self.available() as u64)
+    }
+
+    /// The bytes that connections and watches have borrowed. Unlike other borrowers, they do not end by themselves.
+    pub fn borrowed_by_connections(&self) -> u64 {
+        self.used_of(Share::Connections).saturating_sub(Share::Connections.size(self.available())) as u64
     }
 
     /// The most that [`Account::lend`] would grant. Each share still covers its charges, and the clients keep a quarter
     /// of the account. An earlier loan is never cut.
     pub fn lendable(&self) -> u64 {
         let limit = self.limit.load(Ordering::Relaxed);
-        let covers = |kept: usize| Share::ALL.into_iter().all(|share| share.size(kept) >= self.used_of(share));
+        // Connections above a lowered floor would be closed.
+        let covers = |kept: usize| {
+            Share::Connections.floor(kept) >= self.used_of(Share::Connections)
+                && Share::ALL.into_iter().all(|share| share.size(kept) >= self.used_of(share))
+        };
         let mut kept = (limit / 4).max(self.used() as usize);
         while kept < limit && !covers(kept) {
             kept += limit.div_ceil(32);
@@ -219,11 +273,11 @@ impl Account {
     pub fn try_charge(self: &Arc<Self>, bytes: usize) -> Option<Charge> {
         let mut charge = Charge { account: Arc::clone(self), bytes: 0 };
         self.count(Share::Unasked, &mut charge.bytes, bytes);
-        let used_max = self.available() + self.tolerance.load(Ordering::Relaxed);
+        let used_max = self.available() + self.offer.load(Ordering::Relaxed) + self.tolerance.load(Ordering::Relaxed);
         (bytes <= LIGHT_BYTES || self.used() <= used_max as u64).then_some(charge)
     }
 
-    /// The limit without the loan.
+    /// The limit without the loan to the state.
     #[inline]
     fn available(&self) -> usize {
         self.limit.load(Ordering::Relaxed).saturating_sub(self.lent.load(Ordering::Relaxed))
@@ -260,7 +314,7 @@ impl Capacity {
         let limit = bytes.min(UNLIMITED_BYTES as u64) as usize;
         // There are ten and a quarter watches for each connection.
         let group_bytes = 4 * (CONNECTION_BYTES + TLS_BYTES) + 41 * TYPICAL_WATCH_BYTES;
-        let groups = (Share::Connections.ceiling(limit) / group_bytes) as u64;
+        let groups = (Share::Connections.floor(limit) / group_bytes) as u64;
         Capacity {
             connections: 4 * groups,
             watches: 41 * groups,

@@ -1,4 +1,4 @@
-//! The only channel between threads: a link that carries reusable batches, and a parked flag for each sleeping thread.
+//! The usual channel between threads: a link that carries reusable batches, and a parked flag for each sleeping thread.
 //!
 //! ```text
 //!  producer                                  consumer
@@ -148,6 +148,11 @@ impl<B: Batch> Sender<B> {
     /// Returns whether there is data that can be sent now. Check this before sleeping (see [`Parking::may_sleep`]).
     pub fn can_flush(&self) -> bool {
         !self.filling.is_empty() && (self.has_capacity() || !self.link.back.is_empty())
+    }
+
+    /// Wakes the consumer without a batch, so that it notices a change in shared state.
+    pub fn wake_consumer(&self) {
+        self.link.consumer.notify();
     }
 
     fn has_capacity(&self) -> bool {

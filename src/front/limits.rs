@@ -28,7 +28,8 @@ pub const CREDITS_SHARE_MIN: u32 = 8;
 
 // Connections and requests of clients.
 
-/// How long a client may go without reading any of its pending replies before it is disconnected, in milliseconds.
+/// How long a finished connection waits for its client to read, in milliseconds. One that sends nothing for as long is
+/// idle.
 pub const CLIENT_SILENCE_MS: u64 = 30_000;
 /// Bytes of unsent replies at which a connection's further requests wait. The limit may be exceeded by one reply of the largest size.
 pub const CLIENT_OUT_BYTES_MAX: usize = 1024 * 1024;

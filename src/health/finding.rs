@@ -71,6 +71,8 @@ kinds! {
     UnsafeSettings = "unsafe_settings";
     /// A finding of unknown kind, reported by another version of raftkv.
     Other = "other";
+    /// A node has lately refused or ended clients, for lack of memory or at a limit of connections.
+    ClientsRefused = "clients_refused";
     /// The settings file was changed, and could not be loaded.
     ReloadFailed = "reload_failed";
     /// A setting that affects clients differs between nodes.
@@ -96,12 +98,13 @@ kinds! {
 }
 
 impl Kind {
-    /// Whether this kind is a warning. Warnings do not make `raftkv status` fail, because the cluster serves all requests meanwhile.
+    /// Whether this kind is a warning. Warnings do not make `raftkv status` fail, because the cluster itself is sound.
     pub fn is_warning(self) -> bool {
         use Kind::*;
         matches!(
             self,
-            ReloadFailed
+            ClientsRefused
+                | ReloadFailed
                 | SettingDiffers
                 | RestartNeeded
                 | ArchiveStale

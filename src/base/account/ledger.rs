@@ -4,6 +4,7 @@
 //! that was denied asks again in every iteration. The queue of waiters is rebuilt from these attempts, so a waiter that
 //! has gone away, or that now waits for something else, blocks nobody.
 
+use std::cell::Cell;
 use std::sync::atomic::Ordering;
 use std::sync::Arc;
 
@@ -19,8 +20,13 @@ pub struct Ledger {
     account: Arc<Account>,
     /// The key of this ledger's waiters in the account.
     id: u64,
-    /// The size of the account, as last seen.
+    /// The size of the account and the state's offer, as last seen.
     limit: usize,
+    offer: usize,
+    /// One of those two has fallen, and the connections have not fitted into them since.
+    has_shrunk: bool,
+    /// See [`Ledger::note_refusal`].
+    has_refused: Cell<bool>,
     balances: [Balance; SHARES],
     /// Some balance has a waiter.
     has_waiters: bool,
@@ -30,10 +36,14 @@ pub struct Ledger {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Balance {
-    ceiling: isize,
+    floor: isize,
     reserve: isize,
-    /// The bytes left below the ceiling. They are negative while the reserve is in use.
-    free: isize,
+    /// The bytes left of the floor. They are negative while a loan or the reserve is in use.
+    unused: isize,
+    /// See [`Share::borrowable`].
+    borrowable: isize,
+    /// The charges of this thread that the account has, and those that it has not yet.
+    reported: isize,
     unreported: isize,
     /// The oldest waiter of all threads.
     first: Waiter,
@@ -75,15 +85,32 @@ pub enum Shortage {
     /// The earlier claims are released too, because their holder may not wait with them. It must drop what it has
     /// collected, and begin again.
     Lost,
-    /// The claims exceed this many bytes, which is the most that one reply can ever have.
+    /// The claims exceed this many bytes, which is the most that one reply can have now.
     TooLarge(usize),
+}
+
+impl Balance {
+    /// The bytes that the share can take without its reserve. They are negative while the reserve is in use.
+    #[inline]
+    fn free(&self) -> isize {
+        self.unused + self.borrowable
+    }
 }
 
 impl Ledger {
     pub fn new(account: Arc<Account>) -> Ledger {
-        let id = account.next_ticket();
-        let balances = Default::default();
-        let mut ledger = Ledger { account, id, limit: 0, balances, has_waiters: false, is_listed: false };
+        account.threads.fetch_add(1, Ordering::Relaxed);
+        let mut ledger = Ledger {
+            id: account.next_ticket(),
+            account,
+            limit: 0,
+            offer: 0,
+            has_shrunk: false,
+            has_refused: Cell::new(false),
+            balances: Default::default(),
+            has_waiters: false,
+            is_listed: false,
+        };
         ledger.exchange();
         ledger
     }
@@ -93,14 +120,24 @@ impl Ledger {
     }
 
     /// Reports this thread's charges, and learns the limit and the charges of the other threads.
-    #[inline]
     pub fn exchange(&mut self) {
-        if self.account.available() != self.limit {
-            self.resize();
+        let limit = self.account.available();
+        let offer = self.account.offer.load(Ordering::Relaxed);
+        if limit != self.limit || offer != self.offer {
+            self.resize(limit, offer);
         }
-        for share in Share::ALL {
-            self.exchange_share(share);
+        for (balance, used) in self.balances.iter_mut().zip(&self.account.used) {
+            if balance.unreported != 0 {
+                used.fetch_add(balance.unreported.cast_unsigned(), Ordering::Relaxed);
+                balance.reported += std::mem::take(&mut balance.unreported);
+            }
+            balance.unused = balance.floor - used.load(Ordering::Relaxed).cast_signed();
         }
+        let unused = self.balances.each_ref().map(|balance| balance.unused);
+        for (balance, borrowable) in self.balances.iter_mut().zip(Share::borrowable(unused, offer)) {
+            balance.borrowable = borrowable;
+        }
+        self.has_shrunk = self.surplus() > 0;
     }
 
     /// Ends an iteration, in which every waiter of this thread has tried again.
@@ -130,11 +167,11 @@ impl Ledger {
         }
     }
 
-    /// The bytes that any holder may take now: those below the ceiling that the oldest waiter does not need.
+    /// The bytes that any holder may take now: those outside the reserve that the oldest waiter does not need.
     #[inline]
     pub fn free(&self, share: Share) -> usize {
         let balance = &self.balances[share as usize];
-        (balance.free - balance.first.bytes.cast_signed()).max(0).cast_unsigned()
+        (balance.free() - balance.first.bytes.cast_signed()).max(0).cast_unsigned()
     }
 
     /// The further bytes that a holder of `held` bytes may take now.
@@ -150,7 +187,7 @@ impl Ledger {
     /// memory.
     pub fn fits_reserve(&self, share: Share, bytes: usize) -> bool {
         let balance = &self.balances[share as usize];
-        bytes.cast_signed() <= balance.free + balance.reserve
+        bytes.cast_signed() <= balance.free() + balance.reserve
     }
 
     /// The size of a share's reserve.
@@ -158,12 +195,12 @@ impl Ledger {
         self.balances[share as usize].reserve.cast_unsigned()
     }
 
-    /// Whether half of the share would still be free after `bytes` more and the charge of the oldest waiter. Memory
+    /// Whether half of the floor would still be free after `bytes` more and the charge of the oldest waiter. Memory
     /// that only saves time is taken and kept only then.
     #[inline]
     pub fn is_ample(&self, share: Share, bytes: usize) -> bool {
         let balance = &self.balances[share as usize];
-        2 * (balance.free - (balance.first.bytes + bytes).cast_signed()) >= balance.ceiling - balance.reserve
+        2 * (balance.unused - (balance.first.bytes + bytes).cast_signed()) >= balance.floor - balance.reserve
     }
 
     /// Whether charges to the share wait or are refused, unless their holders have little.
@@ -176,19 +213,19 @@ impl Ledger {
     #[inline]
     pub fn lacking(&self, share: Share) -> usize {
         let balance = &self.balances[share as usize];
-        (balance.first.bytes.max(LIGHT_BYTES).cast_signed() - balance.free).max(0).cast_unsigned()
+        (balance.first.bytes.max(LIGHT_BYTES).cast_signed() - balance.free()).max(0).cast_unsigned()
     }
 
     /// Whether a charge waits for the share, or half of its reserve is gone.
     pub fn is_contended(&self, share: Share) -> bool {
         let balance = &self.balances[share as usize];
-        balance.first != Waiter::NONE || balance.free < -balance.reserve / 2
+        balance.first != Waiter::NONE || balance.free() < -balance.reserve / 2
     }
 
-    /// The bytes by which all charges together exceed the account and its tolerance.
+    /// The bytes by which all charges together exceed the account, the offer and the tolerance.
     #[inline]
     pub fn overdraft(&self) -> usize {
-        match self.used().saturating_sub(self.limit) {
+        match self.used().saturating_sub(self.limit + self.offer) {
             0 => 0,
             excess => excess.saturating_sub(self.account.tolerance.load(Ordering::Relaxed)),
         }
@@ -196,27 +233,63 @@ impl Ledger {
 
     /// The bytes that [`Share::Unasked`] may still take by choice. They stay well short of an overdraft.
     pub fn unused(&self) -> usize {
-        (self.limit / 4 * 3 + self.account.tolerance.load(Ordering::Relaxed) / 2).saturating_sub(self.used())
+        let tolerance = self.account.tolerance.load(Ordering::Relaxed);
+        (self.limit / 4 * 3 + self.offer + tolerance / 2).saturating_sub(self.used())
     }
 
-    /// The largest charge that can ever be admitted.
+    /// Whether the share holds more than its floor and its reserve.
+    pub fn is_borrowing(&self, share: Share) -> bool {
+        let balance = &self.balances[share as usize];
+        balance.unused + balance.reserve < 0
+    }
+
+    /// The bytes of connections and watches that must go, because the account or the offer has shrunk.
+    #[inline]
+    pub fn surplus(&self) -> usize {
+        if !self.has_shrunk {
+            return 0;
+        }
+        (-self.balances[Share::Connections as usize].unused - self.offer.cast_signed()).max(0).cast_unsigned()
+    }
+
+    /// Whether this thread has to close connections for the [`Ledger::surplus`]. Each thread may keep an equal part, or
+    /// the first to notice would close all of its own.
+    pub fn owes_surplus(&self) -> bool {
+        let balance = &self.balances[Share::Connections as usize];
+        let own_max = || (balance.floor.cast_unsigned() + self.offer) / self.account.threads.load(Ordering::Relaxed);
+        self.surplus() > 0 && balance.reported + balance.unreported > own_max().cast_signed()
+    }
+
+    /// Notes that a client was refused or ended for lack of memory, so that the node's status can say so.
+    pub fn note_refusal(&self) {
+        self.has_refused.set(true);
+    }
+
+    /// Whether a refusal was noted since the last call.
+    #[inline]
+    pub fn take_refusal(&self) -> bool {
+        self.has_refused.take()
+    }
+
+    /// The largest charge that can be admitted once the share is empty. It has half of the state's loan, because a
+    /// large reply is copied once.
     pub fn largest(&self, share: Share) -> usize {
-        share.largest(self.limit)
+        share.largest(self.limit) + self.balances[share as usize].borrowable.cast_unsigned().min(self.offer) / 2
     }
 
     /// The bytes that a share may hold while its largest charge is admitted.
     pub fn beside_largest(&self, share: Share) -> usize {
-        share.ceiling(self.limit) - share.largest(self.limit)
+        share.floor(self.limit) - share.largest(self.limit)
     }
 
     #[inline]
     fn used(&self) -> usize {
-        self.balances.iter().map(|balance| balance.ceiling - balance.free).sum::<isize>().cast_unsigned()
+        self.balances.iter().map(|balance| balance.floor - balance.unused).sum::<isize>().cast_unsigned()
     }
 
     fn light_allowance(&self, share: Share, held: usize) -> usize {
         let balance = &self.balances[share as usize];
-        let of_reserve = (balance.free + balance.reserve).max(0).cast_unsigned();
+        let of_reserve = (balance.free() + balance.reserve).max(0).cast_unsigned();
         LIGHT_BYTES.saturating_sub(held).min(of_reserve).max(PREPAID_BYTES.saturating_sub(held))
     }
 
@@ -224,28 +297,20 @@ impl Ledger {
     fn add(&mut self, share: Share, change: isize) {
         let change = sabotage!(RepliesNotCharged, change, if share == Share::Replies { 0 } else { change });
         let balance = &mut self.balances[share as usize];
-        balance.free -= change;
+        balance.unused -= change;
         balance.unreported += change;
         if balance.unreported.unsigned_abs() > UNREPORTED_BYTES_MAX {
-            self.exchange_share(share);
+            self.exchange();
         }
-    }
-
-    #[inline]
-    fn exchange_share(&mut self, share: Share) {
-        let balance = &mut self.balances[share as usize];
-        let used = &self.account.used[share as usize];
-        if balance.unreported != 0 {
-            used.fetch_add(std::mem::take(&mut balance.unreported).cast_unsigned(), Ordering::Relaxed);
-        }
-        balance.free = balance.ceiling - used.load(Ordering::Relaxed).cast_signed();
     }
 
     #[cold]
-    fn resize(&mut self) {
-        self.limit = self.account.available();
+    fn resize(&mut self, limit: usize, offer: usize) {
+        self.has_shrunk |= limit < self.limit || offer < self.offer;
+        self.limit = limit;
+        self.offer = offer;
         for (share, balance) in Share::ALL.into_iter().zip(&mut self.balances) {
-            balance.ceiling = share.ceiling(self.limit).cast_signed();
+            balance.floor = share.floor(self.limit).cast_signed();
             balance.reserve = share.reserve(self.limit).cast_signed();
         }
     }
@@ -305,14 +370,14 @@ impl Holder<'_> {
     #[cold]
     fn admits_in_order(&mut self, share: Share, bytes: usize) -> bool {
         let bytes = bytes.min(self.ledger.largest(share));
-        self.ledger.exchange_share(share);
+        self.ledger.exchange();
         let balance = &mut self.ledger.balances[share as usize];
         let place = &mut self.holdings.places[share as usize];
         // A connection's smaller charges must not use up the place of its larger one.
         let is_first =
             place.ticket < balance.first.ticket || place.ticket == balance.first.ticket && bytes >= balance.first.bytes;
         let ahead = if is_first { 0 } else { balance.first.bytes };
-        if (bytes + ahead).cast_signed() <= balance.free {
+        if (bytes + ahead).cast_signed() <= balance.free() {
             if is_first && place.ticket == balance.first.ticket {
                 balance.first = balance.denied;
             }

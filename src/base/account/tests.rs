@@ -34,8 +34,18 @@ impl Client {
     }
 }
 
-/// Returns an account whose replies have 9 MiB below a reserve of 3 MiB.
+/// Returns an account whose replies have 9 MiB below a reserve of 3 MiB, and nothing to borrow.
 fn clients<const N: usize>() -> (Arc<Account>, [Client; N]) {
+    let (account, mut clients) = clients_alone();
+    account.count(Share::Connections, &mut 0, account.free(Share::Connections));
+    for client in &mut clients {
+        client.ledger.exchange();
+    }
+    (account, clients)
+}
+
+/// The same without any connections, whose floor is 17.8 MiB.
+fn clients_alone<const N: usize>() -> (Arc<Account>, [Client; N]) {
     let account = Arc::new(Account::default());
     account.set_limit((12 * MIB as u64).div_ceil(33) * 100);
     let client = |_| Client { ledger: Ledger::new(account.clone()), holdings: Holdings::default(), counted: 0 };
@@ -53,7 +63,7 @@ fn no_later_charge_delays_the_oldest_waiter_c180() {
     assert!(!later.ask(4 * MIB));
     assert!(later.ask(3 * MIB), "both fit");
     assert!(first.ask(6 * MIB));
-    assert_eq!(account.used(), 9 * MIB as u64);
+    assert_eq!(account.used_of(Share::Replies), 9 * MIB);
 }
 
 #[test]
@@ -93,10 +103,10 @@ fn a_collector_holds_nothing_while_it_waits_c180() {
         collector.holder().claim(&mut reservation, bytes)
     };
     assert_eq!([2 * MIB, 4 * MIB, MIB].map(&mut claim), [Ok(()), Err(Shortage::Lost), Err(Shortage::Waits)]);
-    assert_eq!(account.used(), 6 * MIB as u64);
+    assert_eq!(account.used_of(Share::Replies), 6 * MIB);
     other.hold(0);
     assert_eq!(claim(MIB), Ok(()));
-    assert_eq!(account.used(), 8 * MIB as u64, "it has twice what it lacked");
+    assert_eq!(account.used_of(Share::Replies), 8 * MIB, "it has twice what it lacked");
     assert!(matches!(claim(9 * MIB), Err(Shortage::TooLarge(_))));
 }
 
@@ -121,14 +131,14 @@ fn every_wait_ends_and_the_share_is_never_exceeded_c180() {
             if client.ask(*bytes) {
                 *bytes = 0;
             }
-            assert!(account.used() <= 12 * MIB as u64);
+            assert!(account.used_of(Share::Replies) <= 12 * MIB);
         }
     }
 }
 
 #[test]
 fn a_loan_leaves_each_share_its_charges() {
-    let (account, [mut client]) = clients();
+    let (account, [mut client]) = clients_alone();
     assert_eq!(account.lend(u64::MAX), account.limit() - account.limit() / 4);
     assert!(client.ask(6 * MIB) && !client.ask(MIB), "a charge that exceeds the shrunken share has it alone");
     assert_eq!(account.lend(0), 0);
@@ -161,4 +171,33 @@ fn a_charge_that_would_overdraw_the_account_is_refused_unless_it_is_light_c93() 
     assert_eq!(account.used(), 9 << 20);
     drop(first);
     assert_eq!(account.used(), 0);
+}
+
+#[test]
+fn a_share_borrows_what_the_connections_and_the_state_leave_c180() {
+    let (account, [mut client]) = clients_alone();
+    let free_mib = || [Share::Connections, Share::Calls, Share::Replies].map(|share| account.free(share) / MIB);
+    assert_eq!(free_mib(), [17, 10, 13]);
+    account.set_offer(40 << 20);
+    assert_eq!(free_mib(), [57, 50, 33]);
+    assert!(client.ask(19 * MIB));
+    assert_eq!(free_mib(), [47, 40, 14], "a byte is lent only once");
+    client.hold(0);
+    account.count(Share::Connections, &mut 0, account.free(Share::Connections));
+    assert_eq!(free_mib(), [0, 1, 9], "the floors remain");
+}
+
+#[test]
+fn the_thread_with_most_connections_returns_a_loan_c181() {
+    let (account, [mut few, mut many]) = clients_alone();
+    account.set_offer(40 << 20);
+    let mut of_many = 0;
+    few.ledger.count(Share::Connections, &mut 0, 5 * MIB);
+    many.ledger.count(Share::Connections, &mut of_many, 45 * MIB);
+    account.set_offer(20 << 20);
+    few.ledger.exchange();
+    many.ledger.exchange();
+    assert_eq!([few.ledger.owes_surplus(), many.ledger.owes_surplus()], [false, true]);
+    many.ledger.count(Share::Connections, &mut of_many, 32 * MIB);
+    assert_eq!(many.ledger.surplus(), 0);
 }

@@ -24,6 +24,10 @@ pub const URGENT_MS: u64 = 1;
 pub const URGENT_ROUNDS: usize = 16;
 /// An entry that needs memory which clients are using waits this long for it, before the process ends.
 pub const LOAN_TIMEOUT_MS: u64 = 30_000;
+/// The io threads get this long to end the clients whose borrowed memory an entry needs. That usually takes one turn.
+pub const RECALL_TIMEOUT_MS: u64 = 1_000;
+/// The offer to the clients changes in steps of this size, so that most batches leave it as it is.
+pub const OFFER_STEP_BYTES: u64 = 1 << 20;
 
 /// Space must stay unused for this long before it is reclaimed in the background, because new writes may fill it.
 pub const DEFRAGMENT_IDLE_MS: u64 = 5_000;

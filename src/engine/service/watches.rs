@@ -13,7 +13,7 @@ mod delivery;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use base::account::{LIGHT_BYTES, WATCH_BYTES};
+use base::account::{Ledger, Share, LIGHT_BYTES, WATCH_BYTES};
 use base::sabotage;
 use kv::{Changes, Cursor, Gap, Pinned, Users};
 use protocol::reply::Reason;
@@ -183,14 +183,16 @@ impl Watches {
         self.shared.reset();
     }
 
-    /// Refuses a watch of this range if it would exceed a limit, or if `free_bytes` are too few for it.
-    pub(super) fn check_capacity(&self, id: WatchId, range: &WatchedRange, free_bytes: usize) -> Result<(), Refusal> {
+    /// Refuses a watch of this range if it would exceed a limit, or if there is no memory for it.
+    pub(super) fn check_capacity(&self, id: WatchId, range: &WatchedRange, ledger: &Ledger) -> Result<(), Refusal> {
+        let free_bytes = ledger.free(Share::Connections);
         let connection = id.connection;
         let [first, last] = [0, u64::MAX].map(|request| WatchId::new(connection, RequestId(request)));
         let of_connection = || self.of_events.range(first..=last).count();
         // A watch that replaces another is not new, so a waiting lock does not lose its place to a flood of watches.
         let lacks_memory = WATCH_BYTES + 2 * range.key_bytes() > free_bytes && !self.watches.contains_key(&id);
         let text = if lacks_memory {
+            ledger.note_refusal();
             "too many watches for this node's memory: use another node, or give this one more memory (client-bytes)"
         } else if !range.revisions_only && of_connection() >= limits::WATCHES_PER_CONNECTION_MAX {
             "too many watches on this connection: open another connection"

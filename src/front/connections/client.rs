@@ -28,8 +28,6 @@ pub(super) struct Client {
     pub(super) needs_restricted_default: bool,
     /// The deadline for the handshake, or for the rest of a request that has started to arrive.
     pub(super) input_deadline: Time,
-    /// The time by which the client must have read some of its unsent output.
-    pub(super) output_deadline: Time,
     /// The time at which the connection is closed, if it was admitted only briefly.
     pub(super) stays_until: Time,
     /// The time by which the client of a finished connection must have read more of what the transport holds.
@@ -88,7 +86,6 @@ impl Client {
             unauthenticated_since: Some(now),
             needs_restricted_default,
             input_deadline: Time::NEVER,
-            output_deadline: Time::NEVER,
             stays_until: Time::NEVER,
             lingers_until: Time::NEVER,
             charges: Charges::default(),
@@ -192,10 +189,12 @@ impl Clients {
         self.slots.iter_mut().flatten()
     }
 
-    /// Frees the slots once no connection is left.
+    /// Frees the slots after the last connection, if they are the greater part.
     pub(super) fn release_memory(&mut self) {
-        if self.is_empty() {
-            self.slots = Vec::new();
+        let needed = self.slots.iter().rposition(Option::is_some).map_or(0, |last| last + 1);
+        if self.slots.capacity() > 2 * needed {
+            self.slots.truncate(needed);
+            self.slots.shrink_to_fit();
         }
     }
 

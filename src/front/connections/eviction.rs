@@ -2,11 +2,11 @@
 //!
 //! While a share is short, its largest holders are ended for which the node waits, and which are slow. A holder is a
 //! connection, or one call of a connection that is otherwise healthy. A client that waits for the node is not ended,
-//! unless charges that could not be refused have overdrawn the whole account.
+//! unless charges that could not be refused have overdrawn the whole account, or the state takes back a loan.
 
 use std::cmp::Reverse;
 
-use base::account::{Share, LIGHT_BYTES, PREPAID_BYTES};
+use base::account::{Share, LIGHT_BYTES, PREPAID_BYTES, WATCH_BYTES};
 use base::metrics::Counter;
 use base::time::{Span, Time};
 use engine::replica::ConnectionId;
@@ -24,7 +24,7 @@ const TRIFLING_BYTES: usize = 4 * PREPAID_BYTES;
 
 const TOO_SLOW: &str = "the client is too slow, and holds memory that other clients need (client-bytes)";
 const OVERDRAWN: &str = "the node has no memory for all that its clients have sent or asked for (client-bytes)";
-const TOO_MANY: &str = "the node has less memory than before, and too many connections for it (client-bytes)";
+const TOO_MANY: &str = "the node has less free memory than before, and too many connections for it (client-bytes)";
 
 #[derive(Debug, Default)]
 pub(super) struct Inspections {
@@ -54,7 +54,7 @@ impl Connections {
     pub(super) fn next_inspection(&self) -> Time {
         let ledger = &self.service.ledger;
         let inspections = &self.inspections;
-        let interval = if inspections.has_evicted || ledger.overdraft() > 0 {
+        let interval = if inspections.has_evicted || ledger.overdraft() > 0 || ledger.owes_surplus() {
             limits::URGENT_INSPECTION_MS
         } else if inspections.is_lingering || CONTESTED.into_iter().any(|share| ledger.is_short(share)) {
             limits::INSPECTION_MS
@@ -74,52 +74,63 @@ impl Connections {
         for (number, share) in CONTESTED.into_iter().enumerate() {
             slow.sort_by_key(|holder| Reverse(holder.bytes[number]));
             // A call releases its memory only when it runs again, so the ledger cannot be asked after each one.
-            let mut lacking = if self.is_wanted(share) { self.service.ledger.lacking(share) } else { 0 };
+            let mut lacking = self.wanted_bytes(share);
             while lacking > 0 && slow.first().is_some_and(|holder| holder.bytes[number] > 0) {
                 let holder = slow.remove(0);
                 lacking = lacking.saturating_sub(holder.bytes[number]);
                 self.evict(holder.id, holder.stream, TOO_SLOW, host);
             }
         }
-        if self.service.ledger.overdraft() > 0 {
+        if self.service.ledger.owes_surplus() {
             self.close_surplus_connections(host);
+        }
+        if self.is_overdrawn() {
             self.relieve_overdraft(&slow, host);
         }
+        self.clients.release_memory();
     }
 
-    /// Closes the connections for which a lowered limit has left no memory, until a new one fits again. They would
-    /// otherwise keep the account overdrawn, and every client that does any work would be closed in their place. The
-    /// idle ones go first, and among those the ones that have been silent for longest.
+    /// Closes the connections for which a lowered limit or a grown store has left no memory. The long idle ones go
+    /// first, then those with many watches, and then the newest, because the older ones fitted without a loan.
     fn close_surplus_connections(&mut self, host: &mut dyn Host) {
         let Connections { service, clients, .. } = self;
-        // Under a constant limit, only the reserve and the handshakes of clients that will be refused exceed the share.
-        let of_handshakes = limits::SURPLUS_HANDSHAKES_MAX * limits::HANDSHAKE_MEMORY_BYTES;
-        let usual = LIGHT_BYTES + of_handshakes + 4 * service.ledger.reserve(Share::Connections);
-        if service.ledger.lacking(Share::Connections) <= usual {
-            return;
-        }
         let rank = |client: &mut Client| {
-            let is_in_use = client.connection.in_flight() > 0 || service.watches_of(&client.connection) > 0;
-            (is_in_use, client.connection.received, client.id())
+            let connection = &client.connection;
+            let watches = service.watches_of(connection);
+            let is_waiting = connection.in_flight() > 0;
+            let is_silent = service.now().since(connection.received) >= Span::millis(limits::CLIENT_SILENCE_MS);
+            let is_in_use = is_waiting || watches > 0 || !is_silent;
+            let bytes = connection.holdings.of(Share::Connections) + watches * WATCH_BYTES;
+            ((is_in_use, Reverse(bytes / LIGHT_BYTES), is_waiting, Reverse(connection.number)), connection.id)
         };
         let mut connections: Vec<_> = clients.iter_mut().map(rank).collect();
-        connections.sort_by_key(|(is_in_use, received, _)| (*is_in_use, *received));
-        for (_, _, id) in connections {
+        connections.sort_by_key(|(rank, _)| *rank);
+        for (_, id) in connections {
             self.service.ledger.exchange();
-            if !self.service.ledger.is_short(Share::Connections) {
+            if !self.service.ledger.owes_surplus() {
                 break;
             }
             self.evict(id, None, TOO_MANY, host);
         }
     }
 
-    /// Whether other clients wait or are refused if the share is short.
-    fn is_wanted(&self, share: Share) -> bool {
-        match share {
-            Share::Requests | Share::Replies => self.service.ledger.is_contended(share),
-            Share::Unasked => self.service.ledger.unused() == 0,
+    /// Whether the account stays overdrawn when all threads have closed their surplus connections.
+    fn is_overdrawn(&self) -> bool {
+        self.service.ledger.overdraft() > self.service.ledger.surplus()
+    }
+
+    /// The bytes of the share for lack of which other clients wait or are refused.
+    fn wanted_bytes(&self, share: Share) -> usize {
+        let ledger = &self.service.ledger;
+        let is_wanted = match share {
+            Share::Requests | Share::Replies => ledger.is_contended(share),
+            Share::Unasked => ledger.unused() == 0,
             Share::Connections | Share::Calls => true,
-        }
+        };
+        let is_loan_wanted = ledger.is_short(Share::Connections) || ledger.is_short(Share::Calls);
+        let for_own = if is_wanted { ledger.lacking(share) } else { 0 };
+        let for_others = if is_loan_wanted && ledger.is_borrowing(share) { LIGHT_BYTES } else { 0 };
+        for_own.max(for_others)
     }
 
     /// Frees the buffers that are kept only to save time, and closes the connections that have lingered.
@@ -177,7 +188,7 @@ impl Connections {
         holders.sort_by_key(|(group, bytes, _)| Reverse((*group, *bytes)));
         for (_, _, id) in holders {
             self.service.ledger.exchange();
-            if self.service.ledger.overdraft() == 0 {
+            if !self.is_overdrawn() {
                 break;
             }
             self.evict(id, None, OVERDRAWN, host);
@@ -188,6 +199,7 @@ impl Connections {
         let Some(client) = self.clients.get_mut(id) else { return };
         self.inspections.has_evicted = true;
         self.eviction = Some(why);
+        self.service.ledger.note_refusal();
         self.recorder.count(Counter::ClientsEvicted);
         log::debug!("ending connection {} or a call of it: {why}", client.connection.number);
         match stream {

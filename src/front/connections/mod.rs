@@ -185,6 +185,7 @@ impl Connections {
         *client.output.out() = greeting;
         client.count_connection(&mut self.service, transport_bytes);
         if admission != Admission::Full {
+            self.service.ledger.note_refusal();
             client.stays_until = now + Span::millis(limits::BRIEF_CONNECTION_MS);
         }
         if client.state.is_greeting() {

@@ -710,5 +710,7 @@ fn a_lowered_limit_closes_idle_connections_and_not_those_in_use_c181() {
     assert!(!rig.host.socket(watcher).is_closed && !rig.host.socket(writer).is_closed);
     let open = idle.iter().filter(|id| !rig.host.socket(**id).is_closed).count();
     assert!((100..200).contains(&open), "{open} idle connections are left");
-    assert!(!rig.front.service.ledger.is_short(Share::Connections), "a new client can connect");
+    assert!(!rig.host.socket(idle[0]).is_closed, "the newest go first");
+    let ledger = &rig.front.service.ledger;
+    assert!(ledger.fits_reserve(Share::Connections, ledger.reserve(Share::Connections)), "probes can connect");
 }

@@ -35,7 +35,7 @@ impl Connections {
             self.service.count_queues(&mut client.connection);
             let waits_for_us = client.is_paused && !client.is_starved;
             let is_barred = client.needs_restricted_default && !is_restricted && !client.state.is_greeting();
-            let reads_too_slowly = client.output_deadline.min(client.lingers_until) <= now;
+            let reads_too_slowly = client.lingers_until <= now;
             if is_barred {
                 late.push((client.id(), BARRED));
             } else if is_left_behind && client.state.relies_on_state() {

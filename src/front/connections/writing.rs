@@ -2,7 +2,6 @@
 
 use base::account::Share;
 use base::metrics::Counter;
-use base::time::{Span, Time};
 use engine::node::download::BackupPart;
 use engine::replica::ConnectionId;
 use engine::service::{Answer, PendingLogin, Refusal, Response, Service, Tag, Verification};
@@ -11,7 +10,7 @@ use protocol::password::PasswordHash;
 
 use super::{Client, Connections};
 use crate::protocols::After;
-use crate::{limits, BackupRead, Host};
+use crate::{BackupRead, Host};
 
 /// The connections that may have something to send, each at most once.
 #[derive(Default)]
@@ -128,13 +127,8 @@ impl Connections {
         client.count_output(&mut self.service);
         self.service.count_queues(&mut client.connection);
         match flushed {
-            Ok(true) => client.output_deadline = Time::NEVER,
-            Ok(false) => {
-                if client.output_deadline == Time::NEVER || client.output.unsent().len() < before {
-                    client.output_deadline = self.service.now() + Span::millis(limits::CLIENT_SILENCE_MS);
-                }
-                return;
-            }
+            Ok(true) => {}
+            Ok(false) => return,
             Err(error) => {
                 debug!("lost a client: {error}");
                 return self.close(id, host);

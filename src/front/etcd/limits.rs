@@ -16,7 +16,7 @@ pub const OPERATIONS_MAX: usize = 128;
 pub const TIMEOUT_MS: u64 = 7_000;
 /// How long the Snapshot call waits for the node to write its snapshot.
 pub const SNAPSHOT_WAIT_MS: u64 = 3_600_000;
-/// A call is reset if its request stays incomplete or its client takes none of its reply for this long.
+/// A call is reset if its request stays incomplete or its client takes nothing of a backup for this long.
 pub const STALL_MS: u64 = 30_000;
 /// How long the refusal of a gateway request over HTTP/2 waits for the end of that request.
 pub const REFUSAL_DELAY_MS: u64 = 1_000;

@@ -47,7 +47,7 @@ pub use access::Access;
 use access::Entrance;
 pub(crate) use access::Listener;
 use call::admission::Sweep;
-use call::charges::is_crowded;
+use call::charges::{is_crowded, stream_limit};
 use call::context::{Context, Halt, Scratch};
 use call::open::{wake, Calls, Intake};
 use call::pool::Pool;
@@ -171,7 +171,9 @@ impl FrontEnd {
         let step = self.serve(client, turn);
         client.calls.settle();
         let held = (client.transport.held() + client.calls.held()).saturating_sub(PREPAID_BYTES);
-        turn.service.holder(turn.connection).count(Share::Unasked, &mut client.charged, held);
+        let mut holder = turn.service.holder(turn.connection);
+        holder.count(Share::Unasked, &mut client.charged, held);
+        client.transport.limit_streams(stream_limit(&holder), turn.output.out());
         if client.calls.entrance.listener != Listener::Metrics {
             self.pool.counts.transferred(untaken - turn.input.untaken().len(), turn.output.unsent().len() - unsent);
         }
@@ -416,6 +418,9 @@ fn run_call(
                 Err(status) => status,
             },
         };
+        if status == Status::REPLY_NOT_HELD {
+            context.service.ledger.note_refusal();
+        }
         let kind = status.kind(call.kind());
         counts.errors(call.kind(), kind, 1);
         call.ending = if kind == ErrorKind::UnknownOutcome { Ending::Unknown } else { Ending::Failed };

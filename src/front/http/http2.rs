@@ -5,15 +5,16 @@
 //! is forgotten at once, and any work that it has started keeps its credit until it ends.
 
 use super::{
-    decimal, hpack, Event, Head, Requests, Stop, StreamId, Streams, HEAD_BYTES_MAX, INITIAL_WINDOW, STREAMS_MAX,
+    decimal, hpack, Event, Head, Requests, Stop, StreamId, StreamLimit, Streams, HEAD_BYTES_MAX, INITIAL_WINDOW,
+    STREAMS_MAX,
 };
 
 pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 pub(super) const FRAME_HEAD_BYTES: usize = 9;
 /// The largest frame payload in both directions, which is the protocol's default.
 const PAYLOAD_BYTES_MAX: usize = 16 * 1024;
-/// The most streams, including those that are about to be refused. No limit is announced, because gRPC libraries would
-/// queue further calls behind watches that never end.
+/// The most streams, including those that are about to be refused. The announced limit is not enforced, because
+/// it may have been lowered after the client has opened a stream.
 pub(super) const TRACKED_STREAMS_MAX: usize = 2 * STREAMS_MAX;
 const CONNECTION_WINDOW: u32 = 16 << 20;
 const DEFAULT_WINDOW: u32 = 65_535;
@@ -42,6 +43,7 @@ const HAS_PRIORITY: u8 = 0x20;
 
 const HEADER_TABLE_SIZE: u16 = 1;
 const ENABLE_PUSH: u16 = 2;
+const MAX_CONCURRENT_STREAMS: u16 = 3;
 const INITIAL_WINDOW_SIZE: u16 = 4;
 const MAX_FRAME_SIZE: u16 = 5;
 const MAX_HEADER_LIST_SIZE: u16 = 6;
@@ -65,6 +67,8 @@ type Fault = (ErrorCode, &'static str);
 pub(crate) struct Connection {
     decoder: hpack::Decoder,
     streams: Streams<Stream>,
+    /// The limit of open streams that the client was told last.
+    announced_streams: usize,
     last_stream: StreamId,
     /// The last stream that both sides have ended. Unlike a stream that this side has reset, it cannot have frames in flight.
     last_closed: StreamId,
@@ -124,16 +128,19 @@ pub(crate) fn is_bare_greeting(input: &[u8]) -> bool {
 }
 
 impl Connection {
-    pub(super) fn new(out: &mut Vec<u8>) -> Connection {
-        let settings = [(INITIAL_WINDOW_SIZE, INITIAL_WINDOW as u32), (MAX_HEADER_LIST_SIZE, HEAD_BYTES_MAX as u32)];
-        put_head(out, kind::SETTINGS, 0, 0, 6 * settings.len());
-        for (name, value) in settings {
-            out.extend(name.to_be_bytes().into_iter().chain(value.to_be_bytes()));
-        }
+    pub(super) fn new(limit: StreamLimit, out: &mut Vec<u8>) -> Connection {
+        let announced_streams = limit.lasting + limit.brief;
+        let settings = [
+            (INITIAL_WINDOW_SIZE, INITIAL_WINDOW),
+            (MAX_HEADER_LIST_SIZE, HEAD_BYTES_MAX),
+            (MAX_CONCURRENT_STREAMS, announced_streams),
+        ];
+        put_settings(out, &settings);
         put_frame(out, kind::WINDOW_UPDATE, 0, 0, &(CONNECTION_WINDOW - DEFAULT_WINDOW).to_be_bytes());
         Connection {
             decoder: hpack::Decoder::new(),
             streams: Streams::default(),
+            announced_streams,
             last_stream: 0,
             last_closed: 0,
             has_settings: false,
@@ -479,6 +486,15 @@ impl Connection {
         put_frame(out, kind::WINDOW_UPDATE, 0, id, &(increment as u32).to_be_bytes());
     }
 
+    #[inline]
+    pub(super) fn limit_streams(&mut self, StreamLimit { lasting, brief }: StreamLimit, out: &mut Vec<u8>) {
+        let is_near = (lasting + brief / 2..=lasting + 2 * brief).contains(&self.announced_streams);
+        if !is_near && !self.is_going_away {
+            self.announced_streams = lasting + brief;
+            put_settings(out, &[(MAX_CONCURRENT_STREAMS, self.announced_streams)]);
+        }
+    }
+
     pub(super) fn go_away(&mut self, code: ErrorCode, why: &str, out: &mut Vec<u8>) {
         self.is_going_away = true;
         let payload = [&self.last_stream.to_be_bytes(), &(code as u32).to_be_bytes(), why.as_bytes()].concat();
@@ -595,6 +611,15 @@ fn check_priority(stream: StreamId, priority: &[u8]) -> Result<(), Fault> {
 fn grow(window: &mut i64, increment: i64) -> Result<(), Fault> {
     *window += increment;
     (*window <= WINDOW_MAX).then_some(()).ok_or((ErrorCode::FlowControl, "a window has grown beyond 2 GiB"))
+}
+
+#[cold]
+fn put_settings(out: &mut Vec<u8>, settings: &[(u16, usize)]) {
+    put_head(out, kind::SETTINGS, 0, 0, 6 * settings.len());
+    for &(name, value) in settings {
+        out.extend(name.to_be_bytes());
+        out.extend((value as u32).to_be_bytes());
+    }
 }
 
 #[inline]

@@ -34,8 +34,21 @@ pub(crate) enum Transport {
     Http2(Box<http2::Connection>),
 }
 
+/// The streams that a client should have open at once. A fixed limit would not do, because gRPC libraries would queue
+/// their calls behind watches that never end.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct StreamLimit {
+    /// At least the number of open streams that may never end.
+    pub(crate) lasting: usize,
+    /// The streams that may be open beside those.
+    pub(crate) brief: usize,
+}
+
 /// The receiver of a connection's requests.
 pub(crate) trait Requests {
+    /// The limit with which an HTTP/2 connection begins.
+    fn stream_limit(&self) -> StreamLimit;
+
     /// Takes a header of the next request. Names are in lower case. HTTP/1.1's request line and `Host` are passed as HTTP/2's pseudo-headers.
     fn header(&mut self, name: &[u8], value: &[u8]);
 
@@ -90,7 +103,7 @@ impl Transport {
             Transport::Http2(connection) => connection.take(input, requests, out),
             Transport::Http1(connection) => connection.take(input, requests, out),
             Transport::Unknown if input.starts_with(http2::PREFACE) => {
-                *self = Transport::Http2(Box::new(http2::Connection::new(out)));
+                *self = Transport::Http2(Box::new(http2::Connection::new(requests.stream_limit(), out)));
                 Ok(http2::PREFACE.len())
             }
             Transport::Unknown if http2::PREFACE.starts_with(input) => Err(Stop::Needs(input.len() + 1)),
@@ -189,6 +202,14 @@ impl Transport {
             Transport::Http2(connection) => connection.open_window(stream, bytes, out),
             Transport::Http1(connection) => connection.open_window(bytes),
             Transport::Unknown => {}
+        }
+    }
+
+    /// Tells the client its limit, if that differs much from the last one.
+    #[inline]
+    pub(crate) fn limit_streams(&mut self, limit: StreamLimit, out: &mut Vec<u8>) {
+        if let Transport::Http2(connection) = self {
+            connection.limit_streams(limit, out);
         }
     }
 

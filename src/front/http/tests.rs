@@ -12,6 +12,10 @@ const POST: &[u8] = &[0x83, 0x86, 0x84];
 struct Seen(Vec<String>);
 
 impl Requests for Seen {
+    fn stream_limit(&self) -> StreamLimit {
+        StreamLimit { lasting: 0, brief: 100 }
+    }
+
     fn header(&mut self, name: &[u8], value: &[u8]) {
         self.0.push(format!("{}={}", name.escape_ascii(), value.escape_ascii()));
     }

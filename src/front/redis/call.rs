@@ -309,6 +309,7 @@ impl Call<'_, '_> {
         if uncharged + bytes <= self.turn.service.ledger.allowance(Share::Calls, held) {
             return Ok(());
         }
+        self.turn.service.ledger.note_refusal();
         Err(Halt::refused("OOM too many transactions are open on this node (client-bytes); not executed, try again"))
     }
 

@@ -19,6 +19,7 @@ impl Call<'_, '_> {
         if growth <= self.turn.service.ledger.free(Share::Connections) {
             return Ok(());
         }
+        self.turn.service.ledger.note_refusal();
         Err(Halt::failed(
             "OOM this node has no memory for more names or subscriptions; not executed, use another node or raise client-bytes",
         ))

@@ -18,6 +18,7 @@ use protocol::memory::MemoryReport;
 use protocol::Index;
 
 use super::defragmentation::{Defragmentation, Moves};
+use super::lending::{borrowed, Offer, Recall};
 use crate::limits::HELD_HISTORY_BYTES_MAX;
 use crate::{ReaderLimits, StoreMemory};
 
@@ -46,6 +47,9 @@ pub struct Readings {
     pub undelivered: u64,
     /// What *Clients* could lend now, including its present loan.
     pub lendable: u64,
+    /// What clients have beyond their account, and what connections and watches have beyond their share of it.
+    pub borrowed: u64,
+    pub borrowed_by_connections: u64,
     /// What the next step of a committed entry needs, if it did not fit into the last plan. Otherwise 0.
     pub step: u64,
     /// What a large write needs for which the leader is trimming the history.
@@ -87,6 +91,8 @@ pub struct Plan {
     pub own: MemoryReport,
     /// What *State* takes from *Clients*.
     pub loan: u64,
+    /// What clients may take from *State*.
+    pub offer: Offer,
     /// The memory that a password's hash may take now.
     pub spare: u64,
     /// The store frees memory as fast as it can.
@@ -103,6 +109,7 @@ pub struct Plan {
 #[derive(Debug, Default)]
 pub struct Planner {
     defragmentation: Defragmentation,
+    recall: Recall,
     /// Since when a step has waited for memory that clients use.
     awaits_loan_since: Option<Time>,
     /// The first revision that the io threads may not have passed on yet, and its next value with the time for that.
@@ -131,7 +138,8 @@ impl Planner {
 
         let is_blocked = step > 0 && mapped + step > ceiling;
         let is_short = is_blocked || pages + used.reserve > limit;
-        let moves = self.defragmentation.plan(now, budgets, readings, limit.saturating_sub(pages), is_short);
+        let borrowed = borrowed(budgets, readings);
+        let moves = self.defragmentation.plan(now, budgets, readings, limit.saturating_sub(pages + borrowed), is_short);
         let is_moving = self.defragmentation.cycle.is_some() || self.defragmentation.awaits_views;
         let for_snapshot = readings.for_snapshot + if readings.shares_sessions { step } else { 0 };
         let has_relief = readings.can_free || is_moving || other_states > 0 || for_snapshot > significant(store);
@@ -157,25 +165,22 @@ impl Planner {
             Entries::Exit
         };
         self.awaits_loan_since.take_if(|_| entries.granted().is_some());
+        let entries = self.recall.limit(now, entries, budgets, readings);
+        let offer = Offer::of(free, &own, budgets, readings);
 
         let mut readers = self.limit_readers(now, &own, budgets, readings);
         let ends_views = must_end_views || self.defragmentation.awaits_views;
         readers.view_bytes = if ends_views { 0 } else { readers.view_bytes };
         readers.is_snapshot_urgent |= ends_views || is_blocked;
-        // Clients lend only what is about to be used. Keys that stay take from *Fixed* first, so that clients still
-        // fit.
-        let with_entries = mapped + entries.granted().unwrap_or(0).min(step.max(entry_margin(margin)));
-        // A hash gets nothing above the ceiling, so a loan for that part would not help it.
-        let with_hash = (with_entries + readings.hash_wanted).min(ceiling + readings.hash_running);
-        let in_use = with_entries.max(with_hash);
-        let loan = in_use.saturating_sub(for_keys.clamp(store, store + budgets.idle_fixed()) + entry_margin(margin));
-        let spare = ceiling.saturating_sub(mapped);
+        let loan = loan(entries, for_keys, ceiling, budgets, readings);
+        let spare = ceiling.saturating_sub(mapped + borrowed);
         let for_another_state = lasting.saturating_sub(pages);
         let delays_writes = is_short && (has_relief || used.history > allowed);
-        let is_urgent = entries.granted().is_none() || is_short && has_relief;
+        // Another state grows on another thread, and the offer must keep up with it.
+        let is_urgent = entries.granted().is_none() || is_short && has_relief || other_states > 0 && borrowed > 0;
         let next =
             if is_urgent { now + Span::millis(URGENT_MS) } else { self.defragmentation.due.unwrap_or(Time::NEVER) };
-        Plan { entries, for_another_state, own, loan, spare, is_short, delays_writes, readers, moves, next }
+        Plan { entries, for_another_state, own, loan, offer, spare, is_short, delays_writes, readers, moves, next }
     }
 
     /// Gives readers the memory that neither the keys, nor the history, nor a snapshot needs (C-97).
@@ -188,8 +193,8 @@ impl Planner {
             self.unseen = self.next_unseen.0;
             self.next_unseen = (readings.applied.next(), now + Span::millis(DELIVERY_MS));
         }
-        let free =
-            free_for_history(own, budgets, readings).saturating_sub(readings.store.history + readings.other_states);
+        let taken = readings.store.history + readings.other_states + readings.borrowed_by_connections;
+        let free = free_for_history(own, budgets, readings).saturating_sub(taken);
         let view_bytes = free.saturating_sub(readings.for_snapshot);
         // Neither a view nor a large write may take the last few changes from the watchers that keep up.
         let least = history_min(budgets.margin) / 2;
@@ -210,6 +215,18 @@ impl Planner {
     }
 }
 
+/// What *State* takes from *Clients*, which lend only what is about to be used.
+fn loan(entries: Entries, for_keys: u64, ceiling: u64, budgets: &Budgets, readings: &Readings) -> u64 {
+    let margin = entry_margin(budgets.margin);
+    let mapped = readings.store.pages() - readings.unmapped;
+    let with_entries = mapped + entries.granted().unwrap_or(0).min(readings.step.max(margin));
+    // A hash gets nothing above the ceiling, so a loan for that part would not help it.
+    let with_hash = (with_entries + readings.hash_wanted).min(ceiling + readings.hash_running);
+    // Keys that stay take from *Fixed* first, so that clients still fit.
+    let covered = for_keys.clamp(budgets.store, budgets.store + budgets.idle_fixed()) + margin;
+    with_entries.max(with_hash).saturating_sub(covered)
+}
+
 /// The memory that is left for the history within `limits`, if a snapshot and readers get none.
 pub fn free_for_history(limits: &MemoryReport, budgets: &Budgets, readings: &Readings) -> u64 {
     let free = limits.store.saturating_sub(readings.store.fixed());
@@ -222,5 +239,6 @@ pub fn allowed_history(limits: &MemoryReport, budgets: &Budgets, readings: &Read
     let free = free_for_history(limits, budgets, readings);
     // The planner knows only the default limit. With a higher floor, no trim would come for the writes that it delays.
     let floor = history_floor(limits.state.min(limits.keys).min(budgets.state));
-    free.saturating_sub(snapshot_allowance(limits.store)).max(floor.min(free))
+    // A history that grew into the memory of connections would have them closed.
+    free.saturating_sub(snapshot_allowance(limits.store) + readings.borrowed_by_connections).max(floor.min(free))
 }

@@ -1,7 +1,9 @@
 //! One row for each counterexample of C-94 to C-99. Sizes are in MiB.
 
 use base::limits::memory::Budgets;
-use base::limits::thresholds::{BACKGROUND_PACE, DEFRAGMENT_IDLE_MS, DELIVERY_MS, LOAN_TIMEOUT_MS, URGENT_PACE};
+use base::limits::thresholds::{
+    BACKGROUND_PACE, DEFRAGMENT_IDLE_MS, DELIVERY_MS, LOAN_TIMEOUT_MS, RECALL_TIMEOUT_MS, URGENT_PACE,
+};
 use base::time::{Span, Time};
 use protocol::memory::MemoryReport;
 use protocol::Index;
@@ -114,6 +116,36 @@ fn a_wait_for_the_memory_of_clients_ends_c99() {
     let entries = [0, LOAN_TIMEOUT_MS - 1, LOAN_TIMEOUT_MS]
         .map(|millis| planner.plan(Time(0) + Span::millis(millis), &BUDGETS, &readings).entries);
     assert_eq!(entries, [Entries::Wait, Entries::Wait, Entries::Exit]);
+}
+
+#[test]
+fn clients_are_offered_half_of_what_the_keys_leave_as_far_as_it_is_free_c99() {
+    let offer_mib = |readings| Planner::default().plan(Time(0), &BUDGETS, &readings).offer.bytes / MIB;
+    let receiving = Readings { other_states: 40 * MIB, ..store(0, 0, 0) };
+    let stores = [store(0, 0, 0), store(40, 8, 0), receiving, store(68, 2, 0), store(0, 66, 0)];
+    assert_eq!(stores.map(offer_mib), [33, 13, 13, 0, 10]);
+}
+
+#[test]
+fn borrowers_take_from_the_history_and_never_from_the_keys_c99() {
+    let idle = store(10, 20, 0);
+    let crowded = Readings { borrowed: 25 * MIB, borrowed_by_connections: 25 * MIB, ..idle };
+    let [alone, beside] = [idle, crowded].map(|readings| Planner::default().plan(Time(0), &BUDGETS, &readings));
+    assert_eq!((beside.own, beside.offer, beside.delays_writes), (alone.own, alone.offer, false));
+    let [before, after] = [idle, crowded].map(|readings| allowed_history(&alone.own, &BUDGETS, &readings));
+    assert_eq!(before - after, 25 * MIB);
+}
+
+#[test]
+fn an_entry_that_outruns_the_io_threads_neither_sheds_nor_exits_c99() {
+    let outrun = Readings { borrowed: 30 * MIB, ..blocked(40, 20, 0) };
+    let mut planner = Planner::default();
+    let plan = planner.plan(Time(0), &BUDGETS, &outrun);
+    assert_eq!(plan.entries, Entries::Wait);
+    let evicted = Readings { borrowed: plan.offer.bytes + plan.offer.tolerance, ..outrun };
+    assert!(Planner::default().plan(Time(0), &BUDGETS, &evicted).entries.granted() >= Some(MIB));
+    let late = planner.plan(Time(0) + Span::millis(RECALL_TIMEOUT_MS), &BUDGETS, &outrun);
+    assert_eq!(late.entries, Entries::Apply(22 * MIB));
 }
 
 #[test]

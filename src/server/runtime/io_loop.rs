@@ -18,6 +18,7 @@ use kv::Reader;
 use log::warn;
 use mio::{Events, Poll};
 
+use super::client_limits::Limit;
 use super::errands::Inbox;
 use super::memory;
 use super::process::Process;
@@ -137,6 +138,9 @@ impl IoLoop {
             self.connections.write(now, &mut self.host);
             if let Some(why) = self.connections.take_eviction() {
                 evictions.warn(now, format!("ended connections or calls of clients: {why}"));
+            }
+            if self.connections.service().ledger.take_refusal() {
+                self.host.process.reached_limits.note(now, Limit::Memory);
             }
             self.host.process.gauges.set_credits(self.host.number, self.connections.service().credits());
             self.host.process.gauges.set_watches(self.host.number, self.connections.service().open_watches());
@@ -325,6 +329,7 @@ fn accept(
         }
     });
     if refused > 0 {
+        process.reached_limits.note(now, Limit::OpenFiles);
         let what = || format!("closed a new connection, because {clients_max} are open");
         gauges.refusals.refused(now, Port::Clients, Cause::Limit, refused, what);
     }

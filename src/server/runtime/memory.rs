@@ -13,6 +13,7 @@ use base::time::{Span, Time};
 use base::{exit, pool};
 use diagnostics::MemoryMeter;
 use engine::replica::{ProcessMemory, Published, Replica};
+use kv::memory_policy::Offer;
 
 use super::process::Process;
 use crate::logging::throttle::EventThrottle;
@@ -41,6 +42,10 @@ static OUTSIDE_STATES: AtomicI64 = AtomicI64::new(0);
 static HASH_WANTED: AtomicU64 = AtomicU64::new(0);
 static HASH_WANTED_UNTIL: AtomicU64 = AtomicU64::new(0);
 static HASH_RUNNING: AtomicU64 = AtomicU64::new(0);
+/// The most that clients have borrowed since the allocator last returned its free memory, and the most that they may.
+static BORROWED: AtomicU64 = AtomicU64::new(0);
+static BORROWED_MAX: AtomicU64 = AtomicU64::new(0);
+static BORROWED_BY_CONNECTIONS: AtomicU64 = AtomicU64::new(0);
 /// Any client can cause a hash, so not every refusal is reported.
 static HASH_REFUSALS: LazyLock<Mutex<EventThrottle>> = LazyLock::new(Mutex::default);
 /// The replica's published state, and the means to wake its thread. It is set once the state is loaded.
@@ -70,9 +75,7 @@ pub(super) fn spawn(budgets: Budgets) -> io::Result<()> {
         if let Some((published, raft)) = REPLICA.get() {
             watcher.read_limit(published, raft);
             watcher.check_excess(published);
-            // Clients that wait for the node are not closed for their unread input while the process has memory to
-            // spare.
-            published.clients.set_tolerance((published.memory.spare() + slack(published.memory.limit())) / 2);
+            watcher.return_loan(published);
         }
         pause(MEASURE_INTERVAL);
     };
@@ -111,7 +114,34 @@ pub(super) fn inform(now: Time, replica: &mut Replica, process: &Process) {
         states: pool::mapped_for_states() as u64,
         hash_wanted: if is_hash_wanted { HASH_WANTED.load(Ordering::Relaxed) } else { 0 },
         hash_running: HASH_RUNNING.load(Ordering::Relaxed),
+        borrowed: note_borrowed(process.published.clients.borrowed()),
+        borrowed_by_connections: BORROWED_BY_CONNECTIONS.load(Ordering::Relaxed),
     });
+}
+
+/// Raises [`BORROWED`] to `bytes`, and returns it.
+#[inline]
+fn note_borrowed(bytes: u64) -> u64 {
+    let most = BORROWED.load(Ordering::Relaxed);
+    if bytes > most {
+        BORROWED.fetch_max(bytes, Ordering::Relaxed);
+    }
+    most.max(bytes)
+}
+
+/// Replaces the `standing` offer to the clients by the replica's. Returns whether the io threads must be woken, because
+/// they may have to end borrowers.
+#[inline]
+pub(super) fn renew_offer(standing: &mut Offer, replica: &Replica, process: &Process) -> bool {
+    let offer = replica.offer_to_clients();
+    let before = std::mem::replace(standing, offer);
+    let borrowed_max = offer.bytes + offer.tolerance;
+    if offer != before {
+        process.published.clients.set_offer(offer.bytes);
+        process.published.clients.set_tolerance(offer.tolerance);
+        BORROWED_MAX.store(borrowed_max, Ordering::Relaxed);
+    }
+    offer.bytes < before.bytes || BORROWED.load(Ordering::Relaxed) > borrowed_max
 }
 
 #[cold]
@@ -199,6 +229,21 @@ impl Watcher {
         // An idle replica would neither notice a new limit nor return a loan.
         if published.memory.limit() != LIMIT.load(Ordering::Relaxed) || published.clients.is_lending() {
             raft.notify();
+        }
+    }
+
+    /// Gives the state the borrowed memory that clients have freed. The allocator would keep it.
+    fn return_loan(&mut self, published: &Published) {
+        BORROWED_BY_CONNECTIONS.store(published.clients.borrowed_by_connections(), Ordering::Relaxed);
+        let borrowed = published.clients.borrowed();
+        let most = note_borrowed(borrowed);
+        let now = system::now();
+        let is_needed = most > BORROWED_MAX.load(Ordering::Relaxed);
+        let is_worthwhile = most - borrowed > slack(limit()) / 2 && now >= self.next_trim;
+        if most > borrowed && is_needed || is_worthwhile {
+            system::trim_allocator();
+            self.next_trim = now + TRIM_INTERVAL;
+            BORROWED.store(borrowed, Ordering::Relaxed);
         }
     }
 

@@ -29,6 +29,7 @@ mod admin;
 mod build;
 mod bulk_worker;
 mod certificates;
+mod client_limits;
 mod diagnostics;
 mod errands;
 mod etcd_member;

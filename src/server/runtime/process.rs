@@ -16,6 +16,7 @@ use protocol::members::Members;
 use protocol::reply::{Build, NodeStatus};
 
 use super::certificates::Certificates;
+use super::client_limits::{Limit, ReachedLimits};
 use super::diagnostics::Diagnostics;
 use super::events::Events;
 use super::gauges::Gauges;
@@ -63,6 +64,7 @@ pub(super) struct Process {
     pub(super) started_ms: u64,
     /// The limit on open files.
     pub(super) files_max: usize,
+    pub(super) reached_limits: ReachedLimits,
     /// Maximum number of connected clients, over all io threads.
     pub(super) clients_max: usize,
     /// Connection counts per client address. `None` if there is no per-address limit.
@@ -111,6 +113,7 @@ impl Process {
             started,
             hosts: Hosts::bounded(config.clients_per_address),
             files_max: files,
+            reached_limits: ReachedLimits::default(),
             clients_max: files.saturating_sub(kept).max(1),
             config,
             disk,
@@ -126,6 +129,7 @@ impl Process {
     pub(super) fn admits(&self, now: Time, stream: &mut Stream) -> bool {
         let is_admitted = self.hosts.as_ref().is_none_or(|hosts| stream.count_among(hosts));
         if !is_admitted {
+            self.reached_limits.note(now, Limit::PerAddress);
             self.gauges.refusals.closed(now, stream.port(), Cause::Address, stream);
             let message = stream.port().protocol().and_then(Protocol::too_many_connections);
             if let Some(message) = message.filter(|_| self.certificates.is_none()) {
@@ -190,6 +194,7 @@ impl Process {
             self.certificates.iter().flat_map(|certificates| certificates.notes()).map(as_kind(Kind::Certificate)),
         );
         findings.extend(self.gauges.yielded().map(as_kind(Kind::DiskShort)));
+        findings.extend(self.reached_limits.findings(now));
         findings.extend(self.live.rejected_reload().map(as_kind(Kind::ReloadFailed)));
         findings
     }

@@ -19,6 +19,7 @@ use engine::replica::{
     Completion, ConditionChange, Effect, Effects, Enrolment, Input, Mark, PeerMessage, Published, Replica, Request,
     Stop,
 };
+use kv::memory_policy::Offer;
 use log::{error, info, warn};
 use mio::{Events, Poll};
 use protocol::format::Member;
@@ -217,6 +218,7 @@ impl RaftLoop {
         let mut effects = Effects::default();
         let mut seen = Seen::new(&self.replica.published());
         seen.configuration = self.replica.raft().map(|raft| raft.configuration().clone());
+        let mut offer = Offer::default();
         let mut busy = true; // a new replica may already have effects
         while !self.place.stop.is_asked() {
             self.sleep(&mut events, busy);
@@ -251,6 +253,9 @@ impl RaftLoop {
             self.peers.flush(now, &mut self.replica);
             busy |= self.replica.set_unsent_results(|node| self.peers.unsent_results(node));
             self.flush_links();
+            if super::memory::renew_offer(&mut offer, &self.replica, &self.process) {
+                self.links.io.iter().for_each(|io| io.completions.wake_consumer());
+            }
             self.publish_peers();
             self.links.errands.take().into_iter().for_each(|errand| errand(&mut self.replica));
         }

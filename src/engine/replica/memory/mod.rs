@@ -16,7 +16,7 @@ use base::exit;
 use base::limits::memory::Budgets;
 use base::limits::thresholds::{usable, URGENT_MS, URGENT_ROUNDS};
 use base::time::{Span, Time};
-use kv::memory_policy::{Entries, Moves, Plan, Planner, Readings};
+use kv::memory_policy::{Entries, Moves, Offer, Plan, Planner, Readings};
 use kv::UNCOUNTED_BYTES;
 use raft::Raft;
 
@@ -33,6 +33,9 @@ pub struct ProcessMemory {
     /// The memory that a password's hash wants, and the memory that one is using.
     pub hash_wanted: u64,
     pub hash_running: u64,
+    /// See [`Readings::borrowed`]. Memory that clients have freed counts until the allocator has returned it.
+    pub borrowed: u64,
+    pub borrowed_by_connections: u64,
 }
 
 /// The replica's view of its memory.
@@ -119,6 +122,12 @@ impl Replica {
         self.limit_recent_changes();
     }
 
+    /// What clients may borrow. A node makes no plans while its cluster forms, so it offers nothing then.
+    #[inline]
+    pub fn offer_to_clients(&self) -> Offer {
+        self.raft().map_or_else(Offer::default, |_| self.memory.plan.offer)
+    }
+
     /// Whether committed entries wait for memory.
     pub fn do_entries_wait(&self) -> bool {
         self.memory.plan.entries.granted().is_none()
@@ -166,7 +175,8 @@ impl Replica {
     }
 
     fn take_readings(&mut self) {
-        let ProcessMemory { states, hash_wanted, hash_running, .. } = self.memory.process;
+        let ProcessMemory { states, hash_wanted, hash_running, borrowed, borrowed_by_connections, .. } =
+            self.memory.process;
         let other_states = states.saturating_sub(self.store.mapped());
         let shares_sessions = self.store.are_sessions_shared();
         // A step is measured again once it copies no sessions, or a snapshot has replaced its entry.
@@ -186,6 +196,8 @@ impl Replica {
             hash_running,
             undelivered: self.memory.readings.undelivered,
             lendable: self.published.clients.lendable(),
+            borrowed,
+            borrowed_by_connections,
             step: self.memory.blocked.map_or(0, |(_, bytes)| bytes),
             planned_write: self.memory.writes.first.as_ref().and_then(|estimate| estimate.planned),
             can_free: self.store.can_free(),

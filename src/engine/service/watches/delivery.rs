@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use base::account::Share;
 use base::time::{Span, Time};
 use kv::{Changes, Pinned};
 use protocol::reply::Reason;
@@ -84,7 +83,7 @@ impl Service {
     }
 
     pub(in crate::service) fn check_watch(&self, id: WatchId, range: &WatchedRange) -> Result<(), Refusal> {
-        self.watches.check_capacity(id, range, self.ledger.free(Share::Connections))
+        self.watches.check_capacity(id, range, &self.ledger)
     }
 
     pub(in crate::service) fn begin_watch(

@@ -91,7 +91,8 @@ impl Call {
             return Some(Status::REPLY_NOT_HELD);
         }
         if is_stalled && self.has_output() {
-            return Some(Status::TIMED_OUT);
+            // A slow reader is ended when its memory is needed (C-181). A backup also holds a file that others need.
+            return matches!(self.work.task, Task::Saving(_)).then_some(Status::TIMED_OUT);
         }
         is_stalled.then_some(Status::REQUEST_STALLED)
     }

@@ -2,11 +2,13 @@
 //!
 //! | what the call holds | share | if it does not fit |
 //! |---|---|---|
-//! | its own state | `Calls` | it is refused, once the connection has nothing in flight |
+//! | its own state | `Calls` | its client holds it back; one that is sent anyway is refused |
 //! | a stream with its watches, a waiting lock | `Connections` | it is refused |
 //! | the first window of its request | `Unasked` | as for its own state |
 //! | a larger request, as a whole | `Requests` | it waits before its client gets the window |
 //! | a piece of its reply, a sort, a conversion | `Replies` | it waits |
+
+use std::ops::RangeInclusive;
 
 use base::account::{Holder, Ledger, Share, LIGHT_BYTES, PREPAID_BYTES};
 use base::time::Time;
@@ -15,6 +17,7 @@ use super::work::Task;
 use super::Call;
 use crate::etcd::methods::Method;
 use crate::etcd::status::{Code, Status};
+use crate::http::StreamLimit;
 use crate::pace::Pace;
 
 /// The charge for a call itself. It includes its headers, its stream, and [`INCLUDED_BYTES`].
@@ -24,6 +27,9 @@ const INCLUDED_BYTES: usize = 768;
 /// A call with its headers.
 pub const BARE_CALL_BYTES: usize = size_of::<Call>() + 256;
 const _: () = assert!(BARE_CALL_BYTES + INCLUDED_BYTES <= CALL_BYTES);
+
+/// The least and the most calls that a client is asked to have open at once, apart from those that may last.
+const BRIEF_CALLS: RangeInclusive<usize> = 16..=4096;
 
 /// The bytes that a call has of each share, apart from its reservation.
 #[derive(Clone, Copy, Debug, Default)]
@@ -42,6 +48,16 @@ pub fn is_crowded(holder: &Holder<'_>) -> bool {
     !(has_plenty || holder.fits(Share::Calls, CALL_BYTES) && fits_unasked(holder, LIGHT_BYTES / 4))
 }
 
+/// The calls that the connection's client should have open. It queues further ones, which the node would refuse.
+#[inline]
+pub fn stream_limit(holder: &Holder<'_>) -> StreamLimit {
+    // Each stream and each waiting lock is charged at least as much as a call, so this counts too many, if any.
+    let lasting = holder.holdings.of(Share::Connections) / CALL_BYTES;
+    // Other connections are told about the same free memory.
+    let bytes = (holder.ledger.free(Share::Calls) + holder.holdings.of(Share::Calls)) / 8;
+    StreamLimit { lasting, brief: (bytes / CALL_BYTES).clamp(*BRIEF_CALLS.start(), *BRIEF_CALLS.end()) }
+}
+
 /// Refuses a new call that does not fit. Renewals and probes may use the reserve.
 #[inline]
 pub fn check_new(holder: &Holder<'_>, method: &Method) -> Result<(), Status> {
@@ -55,7 +71,7 @@ pub fn check_new(holder: &Holder<'_>, method: &Method) -> Result<(), Status> {
     if fits {
         return Ok(());
     }
-    Err(exhausted("this node has no memory for more open calls: use other nodes, or raise client-bytes"))
+    Err(no_memory(holder, "this node has no memory for more open calls: use other nodes, or raise client-bytes"))
 }
 
 /// Refuses a call that would wait for its rate limit while memory is scarce. Waiting calls must leave half of it to
@@ -70,6 +86,12 @@ pub fn check_waiting(ledger: &Ledger) -> Result<(), Status> {
 #[cold]
 pub fn exhausted(limit: &str) -> Status {
     Status::new(Code::ResourceExhausted, format!("raftkv: too many requests, so this one was not executed; {limit}"))
+}
+
+#[cold]
+fn no_memory(holder: &Holder<'_>, limit: &str) -> Status {
+    holder.ledger.note_refusal();
+    exhausted(limit)
 }
 
 fn fits_unasked(holder: &Holder<'_>, bytes: usize) -> bool {
@@ -94,7 +116,10 @@ impl Call {
         if self.inbox.len() + bytes <= INCLUDED_BYTES || self.inbox.is_reserved() || fits_unasked(holder, bytes) {
             return Ok(());
         }
-        Err(exhausted("unfinished calls hold too much memory: make fewer large calls at once, or raise client-bytes"))
+        Err(no_memory(
+            holder,
+            "unfinished calls hold too much memory: make fewer large calls at once, or raise client-bytes",
+        ))
     }
 
     /// The memory of the buffers that the call passes on to the next one.
@@ -131,7 +156,7 @@ impl Call {
         }
         let is_large_waiter = self.work.is_waiter() && growth(Share::Connections) > 2 * CALL_BYTES;
         if is_large_waiter && holder.ledger.free(Share::Connections) == 0 {
-            return Err(exhausted("this node has no memory for more waiting calls: raise client-bytes"));
+            return Err(no_memory(holder, "this node has no memory for more waiting calls: raise client-bytes"));
         }
         Ok(())
     }

@@ -8,7 +8,7 @@ use engine::service::{Response, Tag};
 use engine::slow::Timer;
 
 use super::admission::Sweep;
-use super::charges::{check_new, exhausted};
+use super::charges::{check_new, exhausted, stream_limit};
 use super::context::split_tag;
 use super::headers::Headers;
 use super::pool::Pool;
@@ -17,7 +17,7 @@ use crate::etcd::access::Entrance;
 use crate::etcd::methods::Method;
 use crate::etcd::status::{Code, Status};
 use crate::etcd::Settings;
-use crate::http::{Event, Requests, StreamId, Streams, STREAMS_MAX};
+use crate::http::{Event, Requests, StreamId, StreamLimit, Streams, STREAMS_MAX};
 use crate::protocols::NO_MEMORY;
 use crate::requests::Counts;
 
@@ -144,6 +144,10 @@ impl Intake<'_> {
 }
 
 impl Requests for Intake<'_> {
+    fn stream_limit(&self) -> StreamLimit {
+        stream_limit(&self.holder)
+    }
+
     #[inline]
     fn header(&mut self, name: &[u8], value: &[u8]) {
         self.calls.headers.take(name, value);
