@@ -1,7 +1,6 @@
 //! The limits of the replica, the node and the service, each with its unit and its reason.
 
 use base::limits::{SizeLimits, MEMBERS_MAX};
-use kv::limits::PROGRAM_READ_BYTES_MAX;
 
 // Keys and values.
 
@@ -316,9 +315,6 @@ pub const WRITE_MS: u64 = 10_000;
 pub const FORWARDED_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Bytes of forwarded results that a peer connection may queue beyond its normal limit. A small write may return the largest value.
 pub const FORWARD_RESULT_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Bytes charged against [`FORWARDED_BYTES_MAX`] for a write that returns values. The charge limits the number of such writes in flight, so
-/// that their results always fit in [`FORWARD_RESULT_BYTES_MAX`].
-pub const VALUE_WRITE_BYTES: usize = FORWARDED_BYTES_MAX / (FORWARD_RESULT_BYTES_MAX / (2 * PROGRAM_READ_BYTES_MAX));
 /// Bytes charged for a forwarded write in addition to its command, to cover its frame and its queue slots.
 pub const FORWARD_OVERHEAD_BYTES: usize = 256;
 /// How long a node still waits for results from a former leader once the new leader is known, in milliseconds. This covers a round trip on

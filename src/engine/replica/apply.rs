@@ -11,6 +11,7 @@ use protocol::{Entry, EntryHeader, EntryKind, Index};
 use raft::{Raft, AFTER_TRANSFER};
 
 use super::effects::{Completion, Effects, Mark, Stop, WriteResult};
+use super::growth::Growth;
 use super::messages::PeerMessage;
 use super::pending::{Committed, Release};
 use super::{Phase, Replica};
@@ -29,6 +30,9 @@ impl Replica {
         }
         self.vote_replies.handed_out(ready.append.as_ref());
         self.stalls.handed_out(ready.append.as_ref());
+        if let Some(append) = &ready.append {
+            self.unapplied.add(Growth::of_entries(&append.entries));
+        }
         effects.warnings.extend(raft.take_warnings());
         let mark = raft.diverged_index().map(|_| Mark::Diverged);
         assert!(effects.append.is_none() || ready.append.is_none(), "one append at a time");
@@ -48,6 +52,10 @@ impl Replica {
         let unapplied = self.apply_all(&ready.committed, free.unwrap_or(0), effects);
         if let Phase::Member(raft) = &mut self.phase {
             raft.postpone(unapplied);
+            self.unapplied.settle(self.store.applied(), raft.last().index);
+            if self.waiting.is_empty() && self.memory.writes.delayed.is_empty() {
+                self.relay.intake.settle(self.store.applied(), raft.last().index);
+            }
         }
         if !ready.committed.is_empty() {
             // A removal turns keys into history. With the earlier reading, they would count twice against its limits.

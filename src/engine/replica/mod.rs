@@ -30,6 +30,7 @@ mod expiry;
 mod feature_level;
 mod formation;
 mod group_commit;
+mod growth;
 mod lease_renewals;
 mod member_calls;
 mod members;
@@ -106,6 +107,7 @@ use expiry::ExpirySchedule;
 pub(crate) use formation::{advertised, is_known_by_url};
 use formation::{Formation, Sender};
 pub use group_commit::Hold;
+pub(crate) use growth::reads_values;
 use lease_renewals::LeaseRenewals;
 use member_calls::MemberCalls;
 use members::MembershipChanges;
@@ -138,6 +140,8 @@ pub struct Replica {
     pending: Pending,
     waiting: WaitingWrites,
     relay: Relay,
+    /// The growth of the entries that are in the log, and not applied.
+    unapplied: growth::InFlight,
     reads: Reads,
     reads_by: ReadsBy,
     founded: read_lease::Founded,
@@ -219,6 +223,7 @@ impl Replica {
             pending: Pending::new(),
             waiting: WaitingWrites::default(),
             relay: Relay::new(settings.boot, settings.budgets.relayed),
+            unapplied: growth::InFlight::default(),
             reads: Reads::default(),
             reads_by: ReadsBy::Round,
             founded: read_lease::Founded::No,
@@ -714,6 +719,7 @@ impl Replica {
             let numbers = Numbers {
                 role: raft.status_role(),
                 term: raft.term(),
+                largest_entry: self.unapplied.growth().of_value(0) as u64,
                 leader: raft.leader(),
                 leader_commit: raft.leader_commit(),
                 lacking_commit: raft.lacking_commit(),

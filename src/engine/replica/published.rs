@@ -128,6 +128,8 @@ macro_rules! numbers {
 numbers! {
     role: Role,
     term: Term,
+    /// The size of the largest entry that may not be applied yet, in bytes.
+    largest_entry: u64,
     /// The leader's commit index, as last received in this term. On a leader, its own commit index.
     leader_commit: Option<Index>,
     /// The highest index that a leader has called committed, if this node lacks that entry.

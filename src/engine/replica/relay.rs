@@ -20,14 +20,14 @@ use protocol::command::Command;
 use protocol::forward::{ForwardResult, Write, FORWARD_LEVEL};
 use protocol::history::{HistoryAction, HISTORY_LEVEL};
 use protocol::message::{Envelope, Message};
-use protocol::program::{Op, Property, DATED_LEVEL};
+use protocol::program::DATED_LEVEL;
 use protocol::reply::Reason;
 use protocol::{Entry, EntryHeader, EntryKind, Index, NodeId, RequestId, SessionId, Term};
 use raft::Proposal;
 
 use super::credential::{Credential, CREDENTIAL_LEVEL};
 use super::waiting::Waiting;
-use super::{as_of, Completion, ConnectionId, Effects, Phase, Replica, ReplyTo, WriteResult};
+use super::{as_of, reads_values, Completion, ConnectionId, Effects, Phase, Replica, ReplyTo, WriteResult};
 use crate::limits::{FORWARDED_BYTES_MAX, FORWARD_RESULT_BYTES_MAX, WRITE_MS};
 use intake::Intake;
 pub(super) use queue::Relayed;
@@ -41,7 +41,7 @@ pub(super) const RELAY: u16 = u16::MAX;
 pub(super) struct Relay {
     /// The writes, and the renewals of leases. A queue completes in order, and the leader delays renewals in order to batch them.
     queues: [Queue; 2],
-    intake: Intake,
+    pub(super) intake: Intake,
     /// The number of forwarded writes, from any node, in this node's write path.
     proposed: usize,
     /// Clients are paused while the queues hold at least this many bytes.
@@ -198,7 +198,10 @@ impl Replica {
             let term = self.raft().map(|raft| raft.term().0 as u32);
             let will_be_refused =
                 |write: &Waiting| write.deadline <= now || term != Some(write.reply_to.connection.generation);
-            let Some(write) = self.relay.intake.pop(share, will_be_refused) else { return };
+            if self.is_new_leader() {
+                self.relay.intake.note_unknown_writes();
+            }
+            let Some(write) = self.relay.intake.pop(share, &self.store, will_be_refused) else { return };
             self.propose_relayed(now, write);
         }
     }
@@ -292,17 +295,6 @@ fn relayed_write(
 /// Whether the forwarding node takes the write's result from its committed entry.
 fn waits_for_apply(reply_to: ReplyTo) -> bool {
     reply_to.request.0 & WAITS_FOR_APPLY != 0
-}
-
-/// Whether the results of the command can be much longer than the command.
-fn reads_values(command: &Command<'_>) -> bool {
-    match command {
-        Command::Program(program) | Command::DatedProgram(program) => {
-            program.instructions().any(|instruction| instruction.op == Op::Get(Property::Value))
-        }
-        Command::Transaction(_) => true,
-        _ => false,
-    }
 }
 
 /// The node that has forwarded the request, which may be this one. `None` for a request of an io loop.

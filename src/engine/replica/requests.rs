@@ -200,6 +200,7 @@ impl Replica {
         if self.formation.is_shadow() {
             return self.not_executed(write.reply_to, Reason::Forming, None);
         }
+        self.relay.intake.note_write(&write.proposal.body, &self.store);
         if !self.waiting.is_empty() || self.hold(now).is_some() {
             return self.waiting.push(write);
         }

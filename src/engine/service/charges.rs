@@ -36,10 +36,8 @@ const RECENT_WRITES_MAX: usize = 32;
 pub(super) struct Orphans {
     count: usize,
     charged: usize,
-    /// Their part of the window.
-    weight: Weight,
-    /// The commands whose uses of keys the window counts.
-    counted: Vec<Bytes>,
+    /// Their parts of the window.
+    weights: Vec<Weight>,
 }
 
 impl Service {
@@ -161,11 +159,10 @@ impl Service {
     /// Keeps a closed connection's writes and their results charged until the last of them has ended.
     pub(super) fn charge_orphans(&mut self, connection: &Connection) {
         let bytes = connection.writes.iter().map(|write| write.charged).sum();
-        let weight = connection.writes.iter().map(|write| write.weight).fold(Weight::default(), Weight::plus);
-        let counted = connection.writes.iter().filter(|write| write.has_counted_uses);
-        let counted: Vec<_> = counted.map(|write| write.body.clone()).collect();
-        if bytes > 0 || weight != Weight::default() || !counted.is_empty() {
-            let mut orphans = Orphans { count: connection.writes.len(), charged: 0, weight, counted };
+        let weights = connection.writes.iter().map(|write| write.weight);
+        let weights: Vec<_> = weights.filter(|weight| *weight != Weight::default()).collect();
+        if bytes > 0 || !weights.is_empty() {
+            let mut orphans = Orphans { count: connection.writes.len(), charged: 0, weights };
             self.ledger.count(Share::Replies, &mut orphans.charged, bytes);
             self.orphans.insert(connection.id, orphans);
         }
@@ -176,8 +173,9 @@ impl Service {
         orphans.count -= 1;
         if orphans.count == 0 {
             self.ledger.count(Share::Replies, &mut orphans.charged, 0);
-            self.window.release(orphans.weight);
-            orphans.counted.iter().for_each(|body| self.window.forget_uses(body));
+            for weight in &orphans.weights {
+                self.window.release(*weight);
+            }
             self.orphans.remove(&connection);
         }
     }

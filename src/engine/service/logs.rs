@@ -77,8 +77,6 @@ pub(super) struct Submitted {
     pub(super) charged: usize,
     /// The write's part of the thread's window.
     pub(super) weight: Weight,
-    /// The window counts the keys that the write uses.
-    pub(super) has_counted_uses: bool,
 }
 
 /// The facts about a slow read that outlive its execution.
@@ -255,9 +253,6 @@ impl Service {
         let Some(mut write) = write else { return };
         self.holder(connection).count(Share::Replies, &mut write.charged, 0);
         self.window.release(write.weight);
-        if write.has_counted_uses {
-            self.window.forget_uses(&write.body);
-        }
         if self.logs.sampled_write.is_none() && finished.ending() != Ending::Failed {
             self.logs.sampled_write = Some(write.timer.entered());
         }
@@ -401,7 +396,6 @@ mod tests {
         let write = || Submitted {
             charged: 0,
             weight: Weight::default(),
-            has_counted_uses: false,
             tag: Tag::default(),
             operation: "put",
             login: Identity::NONE,

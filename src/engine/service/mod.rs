@@ -22,7 +22,6 @@ mod buffers;
 mod caller;
 mod charges;
 mod checks;
-mod dependents;
 mod history;
 mod logs;
 mod overdue;

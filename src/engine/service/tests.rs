@@ -4,7 +4,6 @@ mod access;
 
 use kv::{Reader, Store};
 use protocol::command::Command;
-use protocol::program::{Instruction, Op, ProgramBuilder, Property, When};
 use protocol::reply::Reason;
 use protocol::request::{ReadMode, Scan, ViewId};
 use protocol::{Entry, Index, Sequence, SessionId};
@@ -270,42 +269,15 @@ fn each_read_is_refused_at_its_own_deadline_and_returns_its_credit_once_c26() {
     assert_eq!(rig.responses(0), [(2, old())]);
 }
 
-/// The value may be on its way from another connection, so the store does not show its size.
-#[test]
-fn programs_that_return_values_fill_the_window_whatever_the_store_holds_c26() {
-    let mut rig = Rig::new();
-    rig.service.set_budgets(&Budgets { window: 8 << 20, ..Budgets::UNLIMITED });
-    let mut builder = ProgramBuilder::default();
-    builder.push(Instruction { key: b"a", op: Op::Get(Property::Value), when: When::Always, reports: true });
-    let command = Command::Program(builder.program().unwrap());
-    for _ in 0..2 {
-        let mut in_flight = Vec::new();
-        while in_flight.len() < 100 {
-            let weight = 20 + rig.service.stored_weight(&mut rig.connection, &command, &rig.reader.pin());
-            if !rig.service.admits_write(&mut rig.connection, weight) {
-                break;
-            }
-            in_flight.push(rig.service.window.charge(&mut rig.connection));
-        }
-        assert_eq!(in_flight.len(), 60);
-        assert!(rig.service.admits_write(&mut rig.connection, 20), "a light write passes");
-        in_flight.into_iter().for_each(|weight| rig.service.window.release(weight));
-    }
-}
-
 /// The node withdraws a cancelled lock call on a connection of its own, which releases nothing.
 #[test]
 fn a_write_that_waits_leaves_no_charge_for_another_connection_c26() {
     let mut rig = Rig::new();
-    let mut builder = ProgramBuilder::default();
-    for op in [Op::Get(Property::Value), Op::Expire(1)] {
-        builder.push(Instruction { key: b"a", op, when: When::Always, reports: true });
-    }
     let mut waiting = Connection::new(ConnectionId { slot: 2, generation: 1 }, Caller::default());
-    rig.service.stored_weight(&mut waiting, &Command::Program(builder.program().unwrap()), &rig.reader.pin());
+    rig.service.admits_write(&mut waiting, 100_000);
     rig.submit(Command::Remove { key: b"a" });
     let write = &rig.connection.writes[0];
-    assert_eq!((write.weight, write.has_counted_uses), (window::Weight::default(), false));
+    assert_eq!(write.weight, window::Weight::default());
 }
 
 #[test]

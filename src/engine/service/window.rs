@@ -1,6 +1,6 @@
 //! Bounds the writes that one io thread has in flight (C-26).
 //!
-//! The *weight* of a write is its command, the stored values that applying it copies, and the keys that it visits. It
+//! The *weight* of a write is its command, the values that it copies or returns, and the keys that it visits. It
 //! stands for both memory and time: a thousand requests of a few bytes that change the TTLs of large values keep the
 //! raft thread busy for seconds. Heavy writes wait in their sockets while the window is full, and all writes do while
 //! the batch is full or too much of the log is uncommitted.
@@ -9,20 +9,18 @@
 //! window's *reserve*. Each may take only a fraction of what is left there. A flood therefore always leaves space for
 //! writes that are smaller than its own, and the reserve is too small to keep the waiting writers from their turn.
 //!
-//! Writes in flight anywhere in the cluster can make a stored value larger than it looks here. So a repeated use of one
-//! key (`dependents.rs`) has a least weight, and the window admits only a few of them however small the value is.
-//! Programs that return values all count as uses of one key. That costs no throughput, because forwarding sends even
-//! fewer of them at once, and any other forwarded write would wait after the rest.
+//! A write in flight can make a value larger than it looks in the store. So a value weighs its stored size, or that of
+//! the largest write in flight if that is more. The thread knows its own writes, and those that are in the node's log.
 
 use kv::Pinned;
 use protocol::accesses::{Access, AccessKind};
 use protocol::command::Command;
-use protocol::program::{Op, Property};
+use protocol::transaction::RESULTS_BYTES_MAX;
 
-use super::dependents::{is_dependent, Dependents, USES_MAX};
 use super::ranges::upper_bound;
 use super::{Connection, Service};
 use crate::limits::{FORWARD_OVERHEAD_BYTES, LIGHT_WRITE_BYTES_MAX, VISITED_KEY_BYTES};
+use crate::replica::reads_values;
 
 /// A range is weighed by visiting this many keys at most. A longer one weighs as much as the whole window.
 const WEIGHED_KEYS_MAX: u64 = 1024;
@@ -30,26 +28,29 @@ const WEIGHED_KEYS_MAX: u64 = 1024;
 const RESERVE_PARTS: usize = 8;
 /// A connection's writes may take this fraction of what is left of the reserve.
 const RESERVE_SHARES: usize = 16;
-/// A repeated use of a key weighs at least this fraction of the window, which is too much for the reserve.
-const REPEATS_PER_WINDOW: usize = 64;
-const _: () = assert!(REPEATS_PER_WINDOW < RESERVE_PARTS * RESERVE_SHARES);
+/// The size classes of writes. Class `n` has up to `2^n` bytes.
+const CLASSES: usize = u32::BITS as usize;
 
 #[derive(Debug)]
 pub(super) struct Window {
-    /// The writes in flight, also of closed connections. They exceed `weight_max` by less than one write.
-    held: Weight,
-    pub(super) weight_max: usize,
-    dependents: Dependents,
-}
-
-/// The part of the window that one or more writes hold.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Weight {
-    /// The weight of the heavy writes that have had their turn.
+    /// The sums of the [`Weight`]s in flight, also of closed connections. They exceed `weight_max` by less than one
+    /// write.
     in_turn: usize,
     of_reserve: usize,
-    /// The number of programs that return values.
-    returning: usize,
+    pub(super) weight_max: usize,
+    /// The number of writes in flight of each size class, and a bit for each class that has any.
+    by_class: [u32; CLASSES],
+    classes: u32,
+}
+
+/// The part of the window that a write holds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Weight {
+    /// The weight of a heavy write that has had its turn.
+    in_turn: usize,
+    of_reserve: usize,
+    /// The size class of the largest value that the write can leave, or 0 if that is light.
+    class: u32,
 }
 
 /// The write that a connection is about to submit.
@@ -57,102 +58,80 @@ pub(super) struct Weight {
 pub(super) struct Offer {
     weight: usize,
     needs_reserve: bool,
-    /// The write has dependent accesses. Other writes are not decoded again.
-    is_dependent: bool,
-    /// The write is a program that returns values.
-    is_returning: bool,
-}
-
-impl Weight {
-    #[inline]
-    pub(super) fn plus(self, other: Weight) -> Weight {
-        Weight {
-            in_turn: self.in_turn + other.in_turn,
-            of_reserve: self.of_reserve + other.of_reserve,
-            returning: self.returning + other.returning,
-        }
-    }
+    /// The largest stored value that the write renames or appends to.
+    copied: usize,
 }
 
 impl Window {
     pub(super) fn new(weight_max: usize) -> Window {
-        Window { held: Weight::default(), weight_max, dependents: Dependents::new() }
+        Window { in_turn: 0, of_reserve: 0, weight_max, by_class: [0; CLASSES], classes: 0 }
     }
 
     /// Charges the write that [`Service::admits_write`] has admitted last for the connection, and returns its weight.
     #[inline]
-    pub(super) fn charge(&mut self, connection: &mut Connection) -> Weight {
-        let Offer { weight, needs_reserve, is_returning, .. } = std::mem::take(&mut connection.offer);
-        let mut charged = Weight { returning: is_returning.into(), ..Weight::default() };
+    pub(super) fn charge(&mut self, connection: &mut Connection, command_bytes: usize) -> Weight {
+        let Offer { weight, needs_reserve, copied } = std::mem::take(&mut connection.offer);
+        let mut charged = Weight::default();
         if needs_reserve {
             charged.of_reserve = weight + FORWARD_OVERHEAD_BYTES;
         } else if weight > LIGHT_WRITE_BYTES_MAX {
             charged.in_turn = weight;
+        } else {
+            return charged;
         }
-        self.held = self.held.plus(charged);
+        self.in_turn += charged.in_turn;
+        self.of_reserve += charged.of_reserve;
+        // The weight would not do here: it may come from the largest write, which would then never end.
+        let size = command_bytes + copied;
+        if size > LIGHT_WRITE_BYTES_MAX {
+            charged.class = size.next_power_of_two().ilog2();
+            self.by_class[charged.class as usize] += 1;
+            self.classes |= 1 << charged.class;
+        }
         charged
     }
 
     #[inline]
     pub(super) fn release(&mut self, weight: Weight) {
-        self.held.in_turn -= weight.in_turn;
-        self.held.of_reserve -= weight.of_reserve;
-        self.held.returning -= weight.returning;
+        self.in_turn -= weight.in_turn;
+        self.of_reserve -= weight.of_reserve;
+        if weight.class > 0 {
+            let writes = &mut self.by_class[weight.class as usize];
+            *writes -= 1;
+            if *writes == 0 {
+                self.classes &= !(1 << weight.class);
+            }
+        }
     }
 
-    /// Counts the dependent accesses of the connection's write, before it is charged. If it returns true,
-    /// [`Window::forget_uses`] must follow at the write's end.
+    /// The size of this thread's largest write in flight, rounded up to a power of two, or 0 if all are light.
     #[inline]
-    pub(super) fn count_uses(&mut self, connection: &Connection, body: &[u8]) -> bool {
-        connection.offer.is_dependent && Command::decode(body).map(|command| self.dependents.add(&command)).is_ok()
+    fn largest_write(&self) -> usize {
+        self.classes.checked_ilog2().map_or(0, |class| 1 << class)
     }
 
-    pub(super) fn forget_uses(&mut self, body: &[u8]) {
-        self.dependents.remove(&Command::decode(body).expect("it was decoded when its uses were counted"));
-    }
-
-    /// Adds the weights of the dependent accesses of `command` to `weight`, until that fills the window.
-    fn weigh_dependents(&mut self, command: &Command<'_>, pinned: &Pinned<'_>, mut weight: usize) -> usize {
-        // One command can repeat a key too.
-        self.dependents.add(command);
-        for access in command.accesses().filter(|access| is_dependent(command, access)) {
-            let is_repeated = self.dependents.is_repeated(access.key);
-            let least = if is_repeated { self.weight_max / REPEATS_PER_WINDOW } else { 0 };
-            weight += self.weight_in_store(&access, pinned).max(least);
-            if weight >= self.weight_max {
-                break;
-            }
-        }
-        self.dependents.remove(command);
-        weight
-    }
-
-    /// The weight of what a dependent access copies or visits in the store as it is now.
-    fn weight_in_store(&self, access: &Access<'_>, pinned: &Pinned<'_>) -> usize {
-        match access.to {
+    /// The weight of the keys in a range, and of their values if they are read.
+    fn range_weight(&self, access: &Access<'_>, to: &[u8], pinned: &Pinned<'_>) -> usize {
+        if self.is_full() {
             // The write will wait in any case.
-            Some(_) if self.is_full() => self.weight_max,
-            Some(to) => {
-                let mut range = pinned.range(access.key, upper_bound(to)).at_most(WEIGHED_KEYS_MAX);
-                range.by_ref().for_each(drop);
-                range.rest().map_or(range.looked() as usize * VISITED_KEY_BYTES, |_| self.weight_max)
-            }
-            // A value that is returned waits for the memory of its reply instead.
-            None if access.kind == AccessKind::Read => 0,
-            None => pinned.get(access.key).map_or(0, |found| found.value.len()),
+            return self.weight_max;
         }
+        let mut range = pinned.range(access.key, upper_bound(to)).at_most(WEIGHED_KEYS_MAX);
+        let values: usize = range.by_ref().map(|item| item.versioned.value.len()).sum();
+        let returned = if access.kind == AccessKind::Read { values.min(RESULTS_BYTES_MAX) } else { 0 };
+        range.rest().map_or(range.looked() as usize * VISITED_KEY_BYTES + returned, |_| self.weight_max)
     }
 
     #[inline]
     fn is_full(&self) -> bool {
-        self.held.in_turn >= self.weight_max - self.weight_max / RESERVE_PARTS
+        self.in_turn >= self.weight_max - self.weight_max / RESERVE_PARTS
     }
 
     /// Whether the connection's next write fits into its share of the reserve. Its earlier writes count as equally
     /// heavy.
     #[cold]
     fn has_reserve_for(&self, connection: &Connection, weight: usize) -> bool {
-        let free = (self.weight_max / RESERVE_PARTS).saturating_sub(self.held.of_reserve);
+        let free = (self.weight_max / RESERVE_PARTS).saturating_sub(self.of_reserve);
         weight + FORWARD_OVERHEAD_BYTES <= free / RESERVE_SHARES / (connection.writes.len() + 1)
     }
 }
@@ -189,31 +168,40 @@ impl Service {
         fits && !self.is_batch_full() && !self.published.paused()
     }
 
-    /// The weight of what `command` copies and visits in the store. A front end asks just before it submits it.
-    pub fn stored_weight(&mut self, connection: &mut Connection, command: &Command<'_>, pinned: &Pinned<'_>) -> usize {
-        let window = &mut self.window;
-        let offer = &mut connection.offer;
+    /// The weight of what `command` copies, returns and visits in the store. A front end asks just before it submits it.
+    pub fn stored_weight(&self, connection: &mut Connection, command: &Command<'_>, pinned: &Pinned<'_>) -> usize {
         let mut weight = pinned.users().weight_of(command);
-        // Most commands are decoded only once.
-        let mut has_read = false;
-        offer.is_dependent = false;
+        let mut largest = self.window.largest_write().max(self.published.largest_entry() as usize);
+        let mut copied = 0;
+        // A program often uses one key several times in a row, which needs only one search.
+        let mut last_found: Option<(&[u8], usize)> = None;
+        let mut returns_values = None;
         for access in command.accesses() {
-            has_read |= access.kind == AccessKind::Read;
-            offer.is_dependent |= is_dependent(command, &access);
+            let uses_value = match access.kind {
+                AccessKind::Copy | AccessKind::SetTtl => true,
+                AccessKind::Read => *returns_values.get_or_insert_with(|| reads_values(command)),
+                _ => false,
+            };
+            if let Some(to) = access.to {
+                weight += self.window.range_weight(&access, to, pinned).max(largest);
+            } else if uses_value {
+                let stored = match last_found {
+                    Some((key, bytes)) if key == access.key => bytes,
+                    _ => pinned.get(access.key).map_or(0, |found| found.value.len()),
+                };
+                last_found = Some((access.key, stored));
+                weight += stored.max(largest);
+                if access.kind == AccessKind::Copy {
+                    copied = copied.max(stored);
+                }
+            }
+            // The command's later steps see what its earlier ones have written.
+            largest = largest.max(copied + access.value.len());
+            if weight >= self.window.weight_max {
+                break;
+            }
         }
-        offer.is_returning = has_read && is_returning_program(command);
-        if offer.is_returning && window.held.returning >= usize::from(USES_MAX) {
-            weight += window.weight_max / REPEATS_PER_WINDOW;
-        }
-        if offer.is_dependent {
-            weight = window.weigh_dependents(command, pinned, weight);
-        }
+        connection.offer.copied = copied;
         weight
     }
-}
-
-#[inline]
-fn is_returning_program(command: &Command<'_>) -> bool {
-    let (Command::Program(program) | Command::DatedProgram(program)) = command else { return false };
-    program.instructions().any(|instruction| instruction.op == Op::Get(Property::Value))
 }

@@ -150,8 +150,7 @@ impl Service {
         };
         let deadline = call.deadline;
         let timer = self.timer_of(connection, call);
-        let has_counted_uses = self.window.count_uses(connection, &body);
-        let weight = self.window.charge(connection);
+        let weight = self.window.charge(connection, body.len());
         connection.note_write(Submitted {
             tag: call.tag,
             operation: call.operation.unwrap_or_default(),
@@ -162,7 +161,6 @@ impl Service {
             is_reported: false,
             charged: 0,
             weight,
-            has_counted_uses,
         });
         let reply_to = self.audited_reply_to(connection, call.tag, audited);
         let body = sent;

@@ -386,48 +386,33 @@ fn short_writes_that_copy_large_values_wait_and_light_ones_pass_them_c26() {
     assert_eq!(rig.turn().len(), 3);
 }
 
-/// The store is empty, as it is while a large value is on its way from any connection or node.
+/// The store is empty, so only the write in flight shows how large the value will be.
 #[test]
-fn repeated_uses_of_a_key_fill_the_window_whatever_the_store_holds_c26() {
-    type NumberedWrite<'a> = &'a dyn Fn(u8) -> Vec<u8>;
-    let transaction = |action: Action<'_>, count: usize| {
-        let mut builder = TransactionBuilder::default();
-        assert!((0..count).all(|_| builder.then(TransactionStep::new(action))));
-        frames(Wire::Write(Command::Transaction(builder.transaction())), 1)
-    };
-    // Four uses of a key are free, and 56 repeated ones fill the window up to its reserve.
-    let table: [(&str, NumberedWrite<'_>, usize); 5] = [
-        ("a kept value", &|_| transaction(Action::Keep { key: b"k" }, 1), 60),
-        ("a returned value", &|_| transaction(Action::Get { key: b"k" }, 1), 60),
-        ("a range", &|_| transaction(Action::RemoveRange { from: b"k", to: b"l" }, 1), 60),
-        ("repeats within a write", &|number| transaction(Action::Keep { key: &[number] }, 30), 2),
-        ("different keys", &|number| transaction(Action::Keep { key: &[number] }, 1), 100),
-    ];
+fn a_value_weighs_as_much_as_the_largest_write_in_flight_c26() {
     let mut settings = unlimited(base::limits::CREDITS);
     settings.budgets.window = 8 << 20;
     let mut rig = Rig::with(settings, 1 << 24);
-    // The rows share the window, so each must leave it as it was, also if its connections close early.
-    for (name, write, expected) in table {
-        for closes_early in [true, false] {
-            let flood = [(); 2].map(|()| rig.client());
-            let mut in_flight = Vec::new();
-            for (id, numbers) in flood.into_iter().zip([0..50, 50..100]) {
-                rig.send(id, &numbers.flat_map(write).collect::<Vec<_>>());
-                in_flight.extend(rig.turn());
-                if closes_early {
-                    rig.front.dismiss(id, "it reconnects", &mut rig.host);
-                }
+    let range = Action::RemoveRange { from: b"k", to: b"l" };
+    // The rows share the window, so each must leave it as it was, also if the writer's connection closes early.
+    for action in [Action::Keep { key: b"key" }, Action::Get { key: b"key" }, range] {
+        for (written_bytes, closes_early, expected) in [(130_000, true, 56), (130_000, false, 56), (10, false, 400)] {
+            let [writer, flood, light] = [(); 3].map(|()| rig.client());
+            rig.send(writer, &puts(written_bytes, 1));
+            let mut in_flight = rig.turn();
+            if closes_early {
+                rig.front.dismiss(writer, "it reconnects", &mut rig.host);
             }
-            assert_eq!(in_flight.len(), expected, "{name}");
-            let light = rig.client();
+            let mut builder = TransactionBuilder::default();
+            assert!(builder.then(TransactionStep::new(action)));
+            rig.send(flood, &frames(Wire::Write(Command::Transaction(builder.transaction())), 400));
+            in_flight.extend(rig.turn());
+            assert_eq!(in_flight.len(), 1 + expected, "{action:?} after {written_bytes} bytes");
             rig.send(light, &frames(PUT, 1));
             in_flight.extend(rig.turn());
-            let mut count = 0;
-            while !in_flight.is_empty() {
-                count += end_writes(&mut rig, &in_flight).len();
-                in_flight = rig.turn();
-            }
-            assert_eq!(count, if closes_early { expected + 1 } else { 101 }, "{name}");
+            assert_eq!(end_writes(&mut rig, &in_flight).len(), 2 + expected, "a light write passes");
+            let rest = rig.turn();
+            assert_eq!(end_writes(&mut rig, &rest).len(), 400 - expected);
+            rig.turn();
         }
     }
 }

@@ -9,27 +9,32 @@ use std::collections::{BTreeMap, VecDeque};
 
 use base::account::LIGHT_BYTES;
 use base::time::Time;
-use protocol::transaction::RESULTS_BYTES_MAX;
-use protocol::{NodeId, RequestId};
+use kv::Store;
+use protocol::command::Command;
+use protocol::{Index, NodeId, RequestId};
 
+use crate::replica::growth::{Growth, InFlight};
 use crate::replica::waiting::Waiting;
 use crate::replica::ReplyTo;
 
 #[derive(Debug, Default)]
-pub(super) struct Intake {
+pub(in crate::replica) struct Intake {
     /// The peers that have writes here, or values on their way.
     peers: BTreeMap<NodeId, Peer>,
     /// The total size of the waiting commands.
     bytes: usize,
+    /// The growth of all writes that the leader has taken. Finding it takes a decoding of each write, so this is `None`
+    /// until a forwarded write returns values.
+    in_flight: Option<InFlight>,
 }
 
 #[derive(Debug, Default)]
 struct Peer {
     /// The waiting writes, oldest first, each with whether it returns values.
     waiting: VecDeque<(Waiting, bool)>,
-    /// The admitted writes that will return values. Each counts as the largest result, because earlier entries may
-    /// still enlarge what it reads.
-    promised: Vec<RequestId>,
+    /// The admitted writes that will return values, each with the most that its results take, and the sum of that.
+    promised: VecDeque<(RequestId, usize)>,
+    promised_bytes: usize,
     /// The bytes of results that the peer's connection has not sent yet.
     unsent: usize,
 }
@@ -45,27 +50,66 @@ impl Intake {
     }
 
     pub(super) fn push(&mut self, from: NodeId, write: Waiting, returns_values: bool) {
+        if self.in_flight.is_none() {
+            self.note_unknown_writes();
+        }
         self.bytes += write.proposal.body.len();
         self.peers.entry(from).or_default().waiting.push_back((write, returns_values));
     }
 
     /// Takes a write whose results fit into its peer's `share`. A write that `will_be_refused` has no results.
-    pub(super) fn pop(&mut self, share: usize, will_be_refused: impl Fn(&Waiting) -> bool) -> Option<Waiting> {
-        let may_go_on = |peer: &&mut Peer| {
-            let Some((write, returns_values)) = peer.waiting.front() else { return false };
-            !returns_values || peer.has_space_for_result(share) || will_be_refused(write)
-        };
-        let peer = self.peers.values_mut().find(may_go_on)?;
-        let (write, returns_values) = peer.waiting.pop_front()?;
-        peer.promised.extend(returns_values.then_some(write.reply_to.request));
-        self.bytes -= write.proposal.body.len();
-        Some(write)
+    pub(super) fn pop(
+        &mut self,
+        share: usize,
+        store: &Store,
+        will_be_refused: impl Fn(&Waiting) -> bool,
+    ) -> Option<Waiting> {
+        let growth = self.in_flight.as_ref()?.growth();
+        for peer in self.peers.values_mut() {
+            let Some((write, returns_values)) = peer.waiting.front() else { continue };
+            if *returns_values && !will_be_refused(write) {
+                let command = Command::decode(&write.proposal.body).expect("it was decoded when it arrived");
+                let bytes = growth.of_results(&command, store);
+                if !peer.has_space_for(bytes, share) {
+                    continue;
+                }
+                peer.promised.push_back((write.reply_to.request, bytes));
+                peer.promised_bytes += bytes;
+            }
+            self.bytes -= write.proposal.body.len();
+            return peer.waiting.pop_front().map(|(write, _)| write);
+        }
+        None
+    }
+
+    /// Notes a write of any client, which may enlarge the values that later ones return.
+    #[inline]
+    pub(in crate::replica) fn note_write(&mut self, body: &[u8], store: &Store) {
+        let Some(in_flight) = &mut self.in_flight else { return };
+        if let Ok(command) = Command::decode(body) {
+            in_flight.add(Growth::of_command(&command, store));
+        }
+    }
+
+    /// Notes that writes may be in flight which [`Intake::note_write`] has not seen.
+    pub(super) fn note_unknown_writes(&mut self) {
+        self.in_flight.get_or_insert_default().add(Growth::UNKNOWN);
+    }
+
+    /// See [`InFlight::settle`].
+    #[inline]
+    pub(in crate::replica) fn settle(&mut self, applied: Index, last: Index) {
+        if let Some(in_flight) = &mut self.in_flight {
+            in_flight.settle(applied, last);
+        }
     }
 
     /// Notes the end of one of the node's writes.
     pub(super) fn answered(&mut self, node: NodeId, reply_to: ReplyTo) {
-        if let Some(peer) = self.peers.get_mut(&node) {
-            peer.promised.retain(|request| *request != reply_to.request);
+        let Some(peer) = self.peers.get_mut(&node) else { return };
+        let position = peer.promised.iter().position(|(request, _)| *request == reply_to.request);
+        if let Some((_, bytes)) = position.and_then(|position| peer.promised.remove(position)) {
+            peer.promised_bytes -= bytes;
         }
     }
 
@@ -94,9 +138,9 @@ impl Intake {
 }
 
 impl Peer {
-    fn has_space_for_result(&self, share: usize) -> bool {
-        let taken = self.promised.len() * RESULTS_BYTES_MAX + self.unsent;
+    fn has_space_for(&self, bytes: usize, share: usize) -> bool {
+        let taken = self.promised_bytes + self.unsent;
         // However small the share is, one result fits beside the short ones of other writes.
-        taken <= LIGHT_BYTES || taken + RESULTS_BYTES_MAX <= share
+        taken <= LIGHT_BYTES || taken + bytes <= share
     }
 }

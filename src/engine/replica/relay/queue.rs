@@ -11,13 +11,12 @@ use base::sabotage;
 use base::time::{Span, Time};
 use bytes::Bytes;
 use kv::Outcome;
-use protocol::command::Command;
 use protocol::forward::{ForwardResult, Write};
 use protocol::reply::Reason;
 use protocol::{EntryHeader, NodeId, Sequence, SessionId, Term};
 
 use crate::limits;
-use crate::replica::{Completion, Credential, ReplyTo, WriteResult};
+use crate::replica::{Completion, ReplyTo, WriteResult};
 
 /// A tag is the write's number with this bit set. It is stored as the sequence number of an entry that has no session.
 const TAGGED: u64 = 1 << 62;
@@ -57,7 +56,7 @@ pub(super) struct Queue {
     /// Set when a new leader is known. Missing results from the old leader are awaited until this time.
     given_up_at: Option<Time>,
     bytes: usize,
-    /// The weight of the writes in flight, and the weight at which no more are sent.
+    /// The size of the writes in flight, and the size at which no more are sent.
     sent_bytes: usize,
     pub(super) window_bytes: usize,
 }
@@ -66,8 +65,6 @@ pub(super) struct Queue {
 struct Slot {
     relayed: Relayed,
     state: State,
-    /// The bytes of the send window that the write uses while it is in flight.
-    weight: usize,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -119,10 +116,7 @@ impl Queue {
     }
 
     pub(super) fn push(&mut self, relayed: Relayed) {
-        let (_, command) = Credential::split(&relayed.write.body);
-        let results = if Command::returns_values(command) { limits::VALUE_WRITE_BYTES } else { 0 };
-        let weight = relayed.write.body.len() + limits::FORWARD_OVERHEAD_BYTES + results;
-        let slot = Slot { relayed, state: State::Waiting, weight };
+        let slot = Slot { relayed, state: State::Waiting };
         self.bytes += slot.bytes();
         self.slots.push_back(slot);
     }
@@ -157,7 +151,7 @@ impl Queue {
                 let tag = Sequence(number | TAGGED | if waits_for_apply { WAITS_FOR_APPLY } else { 0 });
                 let write = Write { sequence: if is_tagged { tag } else { write.sequence }, ..write.clone() };
                 slot.state = State::Sent { is_tagged };
-                self.sent_bytes += slot.weight;
+                self.sent_bytes += slot.bytes();
                 return Some((number, write, body_checksum));
             }
         }
@@ -226,7 +220,7 @@ impl Queue {
             State::Waiting if self.is_leaderless() => State::Completed(ForwardResult::NotExecuted(Reason::NoLeader)),
             State::Waiting => State::Completed(ForwardResult::NotExecuted(Reason::Overload)),
             State::Sent { .. } => {
-                self.sent_bytes -= slot.weight;
+                self.sent_bytes -= bytes;
                 State::Completed(ForwardResult::Unknown(Reason::Deadline))
             }
             ended => ended,
@@ -286,7 +280,7 @@ impl Queue {
         if state == State::Waiting {
             self.next = self.next.min(position);
         }
-        self.sent_bytes -= self.slots[position].weight;
+        self.sent_bytes -= self.slots[position].bytes();
         self.slots[position].state = state;
     }
 }

@@ -185,7 +185,7 @@ fn forwarded_writes_wait_until_their_results_fit_into_the_leader_c27() {
     let mut rig = Rig::led(3);
     rig.relay(0, Op::Set(b"value", 0));
     rig.settled();
-    // Each follower has a share of 4 MiB, which takes three of the largest results.
+    // Each follower has a share of 4 MiB, which takes three of the largest results. The leader assumes those at first.
     rig.replicas[0].published().clients.set_limit(16 << 20);
     let before = rig.replicas[0].published().commit();
     let logged = |rig: &Rig| rig.replicas[0].raft().expect("a member").last().index.0 - before.0;
@@ -196,7 +196,7 @@ fn forwarded_writes_wait_until_their_results_fit_into_the_leader_c27() {
     rig.pass(Span::millis(5));
     assert_eq!(logged(&rig), 3);
 
-    rig.replicas[0].set_unsent_results(|_| 3 << 20);
+    rig.replicas[0].set_unsent_results(|_| 4 << 20);
     rig.disk_held.clear();
     rig.pass(Span::millis(5));
     assert_eq!(rig.settled().len(), 3);
@@ -207,4 +207,28 @@ fn forwarded_writes_wait_until_their_results_fit_into_the_leader_c27() {
     assert!(rig.replicas[0].set_unsent_results(|_| 0));
     assert_eq!(rig.settled().len(), 2);
     assert_eq!(logged(&rig), 6);
+}
+
+#[test]
+fn a_forwarded_result_weighs_what_the_writes_before_it_can_leave_c27() {
+    let value = [7; 20_000];
+    for (earlier, admitted) in
+        [(Op::Set(b"small", 0), 100), (Op::Set(&value, 0), 12), (Op::Append(&value, u64::MAX), 12)]
+    {
+        let mut rig = Rig::unformed_with(3, |settings| settings.tuning.uncommitted_bytes_max = 4 << 20);
+        rig.lead();
+        rig.relay(1, Op::Get(Property::Value));
+        rig.settled();
+        // Each follower has a share of 256 KiB.
+        rig.replicas[0].published().clients.set_limit(1 << 20);
+        let before = rig.replicas[0].published().commit();
+        rig.disk_held.extend([0, 1, 2]);
+        rig.relay(2, earlier);
+        rig.pass(Span::millis(5));
+        assert_eq!(rig.replicas[1].published().largest_entry() > 20_000, admitted < 100, "its io threads learn of it");
+        (0..100).for_each(|_| rig.relay(1, Op::Get(Property::Value)));
+        rig.pass(Span::millis(5));
+        rig.pass(Span::millis(5));
+        assert_eq!(rig.replicas[0].raft().expect("a member").last().index.0 - before.0, 1 + admitted);
+    }
 }
