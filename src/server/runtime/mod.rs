@@ -185,7 +185,7 @@ fn start(mut config: Config, hooks: &Hooks) -> Result<Server, StartError> {
         let (raft, bulk) = (Place::in_poll()?, Place::in_poll()?);
         memory::attach(&process, raft.parking.clone());
         let (log, lookups) = (Place::in_park(), Place::in_park());
-        let (appends, appends_in) = raft.link_to(&log);
+        let (appends, appends_in) = wal_loop::Appends::to(log.parking.clone());
         let (persisted, persisted_in) = log.link_to(&raft);
         let (jobs, jobs_in) = raft.link_to(&bulk);
         let (done, done_in) = bulk.link_to(&raft);

@@ -36,7 +36,7 @@ use super::names::{Found, LookUp, Purpose};
 use super::peers::Peers;
 use super::process::Process;
 use super::threads::{spawn, Place, Running};
-use super::wal_loop::{Persisted, Queued};
+use super::wal_loop::{Appends, Persisted};
 use crate::net::sockets::WAKER;
 use crate::supervisor::Watchdog;
 use crate::{limits, logging, system};
@@ -74,7 +74,7 @@ pub(super) struct IoLink {
 pub(super) struct Links {
     /// Indexed by io thread.
     pub(super) io: Vec<IoLink>,
-    pub(super) appends: Sender<Vec<Queued>>,
+    pub(super) appends: Appends,
     pub(super) persisted: Receiver<Vec<Persisted>>,
     pub(super) jobs: Sender<Vec<Job>>,
     /// Results from the bulk worker.
@@ -305,7 +305,6 @@ impl RaftLoop {
                 && self.links.found.is_empty()
                 && self.links.errands.is_empty()
                 && !self.peers.has_mail()
-                && !self.links.appends.can_flush()
                 && !self.links.jobs.can_flush()
                 && !self.links.names.can_flush()
                 && !self.place.stop.is_asked()
@@ -504,8 +503,7 @@ impl RaftLoop {
     /// Sends the append to the wal thread before other effects are dispatched, so that its sync runs in parallel with them.
     fn append(&mut self, append: Append) {
         self.peers.trace.handed(&append, system::now);
-        self.links.appends.batch().push(Queued { append, at: system::now() });
-        self.links.appends.flush();
+        self.links.appends.send(append);
     }
 
     /// Sends the reply that was held back until its latency breakdown was complete.
@@ -528,7 +526,6 @@ impl RaftLoop {
     /// Flushes the links to other threads. If a receiving thread is still busy with the previous batch, the current batch keeps growing.
     /// The receiving thread wakes this thread when it is ready for more.
     fn flush_links(&mut self) {
-        self.links.appends.flush();
         self.links.jobs.flush();
         self.links.names.flush();
         for io in &mut self.links.io {

@@ -6,9 +6,10 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::mailbox::{Parking, Receiver, Sender, ThreadPark};
+use base::mailbox::{Parking, Sender, ThreadPark};
 use base::metrics::{Counter, Measure, Recorder};
 use base::time::{Span, Time};
+use crossbeam_channel::Receiver;
 use engine::node::log_writer::LogWriter;
 use log::{info, warn};
 use protocol::message::Envelope;
@@ -26,9 +27,18 @@ use crate::{limits, logging, system};
 
 /// An append queued for the wal thread.
 pub(super) struct Queued {
-    pub(super) append: Append,
+    append: Append,
     /// When the raft thread handed it over.
-    pub(super) at: Time,
+    at: Time,
+}
+
+/// The raft thread's end of the queue of appends.
+///
+/// A mailbox would not do: during a sync the wal thread returns no batch, so later appends would stay with the sender
+/// and miss the next sync. This queue is lock-free too, and Raft bounds what is in it (C-26, C-27).
+pub(super) struct Appends {
+    sender: crossbeam_channel::Sender<Queued>,
+    wal_thread: Arc<Parking>,
 }
 
 /// A durable append, returned to the raft thread.
@@ -48,7 +58,7 @@ pub(super) struct WalLoop {
     writer: LogWriter,
     /// A group is copied into a buffer that is kept, which the window of a larger leader must not enlarge (C-27).
     group_bytes_max: usize,
-    appends: Receiver<Vec<Queued>>,
+    appends: Receiver<Queued>,
     persisted: Sender<Vec<Persisted>>,
     place: Place<Arc<ThreadPark>>,
     /// Wakes the bulk worker when a segment must be prepared or recycled.
@@ -71,12 +81,25 @@ struct InGroup {
     at: Time,
 }
 
+impl Appends {
+    /// Creates the queue to the thread that sleeps in `wal_thread`.
+    pub(super) fn to(wal_thread: Arc<Parking>) -> (Appends, Receiver<Queued>) {
+        let (sender, receiver) = crossbeam_channel::unbounded();
+        (Appends { sender, wal_thread }, receiver)
+    }
+
+    pub(super) fn send(&self, append: Append) {
+        self.sender.send(Queued { append, at: system::now() }).expect("the wal thread stops after the raft thread");
+        self.wal_thread.notify();
+    }
+}
+
 impl WalLoop {
     /// Creates the loop. `bulk_worker` wakes the thread that prepares segments.
     pub(super) fn new(
         place: Place<Arc<ThreadPark>>,
         wal: Wal,
-        (appends, persisted): (Receiver<Vec<Queued>>, Sender<Vec<Persisted>>),
+        (appends, persisted): (Receiver<Queued>, Sender<Vec<Persisted>>),
         bulk_worker: Arc<Parking>,
         process: &Process,
     ) -> WalLoop {
@@ -173,12 +196,9 @@ impl WalLoop {
         }
     }
 
-    /// Moves queued appends into the group, up to the limit for one sync. The batch vectors are returned before the sync, so that
-    /// the raft thread can fill them during it.
+    /// Moves queued appends into the group, up to the limit for one sync.
     fn take(&mut self, queue: &mut VecDeque<Queued>, group: &mut Vec<InGroup>) {
-        while let Some(mut batch) = self.appends.take() {
-            queue.extend(batch.drain(..));
-        }
+        queue.extend(self.appends.try_iter());
         self.writer.limit_group(self.group_limit(queue));
         while !self.writer.is_full() {
             let Some(Queued { append, at }) = queue.pop_front() else { return };
@@ -365,7 +385,7 @@ mod tests {
     fn wal_loop(
         place: Place<Arc<ThreadPark>>,
         wal: Wal,
-        (appends, persisted): (Receiver<Vec<Queued>>, Sender<Vec<Persisted>>),
+        (appends, persisted): (Receiver<Queued>, Sender<Vec<Persisted>>),
         metrics: &Metrics,
     ) -> WalLoop {
         WalLoop {
@@ -384,18 +404,18 @@ mod tests {
         }
     }
 
+    /// The appends are sent one by one, as they are while the thread is in a sync.
     #[test]
     fn queued_appends_form_one_group_and_return_in_order_with_their_messages_c10() {
         let disk = Disk::virtual_(VirtualDisk::new());
         let dir = Path::new("/data");
         let (wal, _) = Wal::open(&disk, dir, Options::new(NodeId(0), 7)).expect("a new directory");
         let (place, raft) = (Place::in_park(), Place::in_park());
-        let (mut appends, appends_in) = raft.link_to::<Vec<Queued>, _>(&place);
+        let (appends, appends_in) = Appends::to(place.parking.clone());
         let (persisted, mut persisted_in) = place.link_to::<Vec<Persisted>, _>(&raft);
-        for term in 1..=3 {
-            appends.batch().push(vote(term));
+        for term in 1..=50 {
+            appends.send(vote(term).append);
         }
-        appends.flush();
         let metrics = Metrics::default();
         place.stop.ask(); // exits once the queue is empty
         wal_loop(place, wal, (appends_in, persisted), &metrics).run();
@@ -403,11 +423,11 @@ mod tests {
         let batch = persisted_in.take().expect("all came back");
         let came_back: Vec<(u64, Term)> =
             batch.iter().map(|persisted| (persisted.sequence.0, persisted.waiting[0].term)).collect();
-        assert_eq!(came_back, [(1, Term(1)), (2, Term(2)), (3, Term(3))]);
-        assert_eq!(metrics.quantiles(Measure::GroupAppends, &[1.0]), [3], "one group");
+        assert_eq!(came_back, (1..=50).map(|term| (term, Term(term))).collect::<Vec<_>>());
+        assert!(metrics.quantiles(Measure::GroupAppends, &[1.0])[0] >= 48, "one group");
         drop(batch);
         let (_, recovered) = Wal::open(&disk, dir, Options::new(NodeId(0), 8)).expect("the directory again");
-        assert_eq!(recovered.meta.hard_state.term, Term(3));
+        assert_eq!(recovered.meta.hard_state.term, Term(50));
     }
 
     fn formed_wal() -> Wal {
@@ -431,16 +451,15 @@ mod tests {
     fn a_limited_rate_limits_the_size_of_a_group_c41() {
         let place = Place::in_park();
         let raft = Place::in_park();
-        let (mut appends, appends_in) = raft.link_to::<Vec<Queued>, _>(&place);
+        let (appends, appends_in) = Appends::to(place.parking.clone());
         let (persisted, _persisted_in) = place.link_to::<Vec<Persisted>, _>(&raft);
         let mut last = Position::origin(ClusterId(1));
         for sequence in 1..=10 {
             let entry = Entry::after(&last, Term(1), EntryKind::Command, vec![7; 1_000]);
             last = entry.header.position();
             let append = Append { entries: vec![entry], ..Append::empty(AppendSequence(sequence)) };
-            appends.batch().push(Queued { append, at: system::now() });
+            appends.send(append);
         }
-        appends.flush();
         let mut wal_loop = wal_loop(place, formed_wal(), (appends_in, persisted), &Metrics::default());
         let mut queue = VecDeque::new();
         let mut group = Vec::new();
@@ -459,7 +478,7 @@ mod tests {
     fn a_limited_rate_delays_the_next_commit_until_the_pause_is_over_c41() {
         let place = Place::in_park();
         let raft = Place::in_park();
-        let (mut appends, appends_in) = raft.link_to::<Vec<Queued>, _>(&place);
+        let (appends, appends_in) = Appends::to(place.parking.clone());
         let (persisted, mut persisted_in) = place.link_to::<Vec<Persisted>, _>(&raft);
         let metrics = Metrics::default();
         let wal_loop = wal_loop(place, formed_wal(), (appends_in, persisted), &metrics);
@@ -476,8 +495,7 @@ mod tests {
             let mut queued = vote(term);
             last = entry.header.position();
             queued.append.entries.push(entry);
-            appends.batch().push(queued);
-            appends.flush();
+            appends.send(queued.append);
             while persisted_in.is_empty() {
                 assert!(system::now() < start + Span::secs(30), "append {term} has not come back");
                 if raft.parking.may_sleep(|| persisted_in.is_empty()) {
