@@ -20,6 +20,8 @@ pub const WATCH_WRITE_BYTES_MIN: usize = 2 * 1024;
 /// For each byte of changes that an io thread receives in an iteration, it may send this many additional bytes of events. A few watches on
 /// all keys can therefore keep up with any write rate.
 pub const WATCH_COPIES_PER_TURN: usize = 8;
+/// Up to this many etcd watches get their events together with the replies of an iteration, instead of after them.
+pub const WATCHES_WITH_REPLIES_MAX: usize = 8;
 
 // Bounds and defaults of settings.
 

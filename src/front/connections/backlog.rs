@@ -65,6 +65,24 @@ impl Backlog {
 }
 
 impl Connections {
+    /// Wakes a few etcd watches before their connections have their turn. Their events then share the iteration, and
+    /// often the write, of the reply that has caused them. More watches wait, so that they delay no writer.
+    #[inline]
+    pub(super) fn wake_few_watches(&mut self, host: &dyn Host) {
+        if self.backlog.watches.len() > limits::WATCHES_WITH_REPLIES_MAX {
+            return;
+        }
+        while let Some(id) = self.backlog.watches.front().map(Answer::connection) {
+            let Some(client) = self.clients.get_mut(id).filter(|client| !client.state.encodes_answers()) else {
+                return;
+            };
+            // The flush takes up an answer that is postponed.
+            self.unsent.note(client);
+            self.stage_events(id, host);
+            debug_assert!(self.backlog.staged.is_empty(), "the call encodes its events in its own turn");
+        }
+    }
+
     /// Sends this iteration's part of the backlog. Each of the two queues gets the whole budget, so that neither starves the other.
     pub(super) fn send_backlog(&mut self, host: &mut dyn Host) {
         let changed_bytes = std::mem::take(&mut self.backlog.changed_bytes);

@@ -228,6 +228,7 @@ impl Connections {
         self.service.ledger.exchange();
         self.measure_if_scarce(host);
         self.encode_answers(host);
+        self.wake_few_watches(host);
         self.announce_leader();
         self.resume_limited();
         self.resume_paused(host);
