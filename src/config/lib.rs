@@ -204,6 +204,7 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
         is_insecure: typed.settings.insecure == Some(true),
         tls,
         io_threads: bounded(typed, "io-threads", io_threads, io_threads.into())?,
+        pins_threads: settings.pin_threads == Some(true),
         election_timeout_min,
         heartbeat,
         segment_bytes: segment_bytes(typed, key_bytes_max as usize, value_bytes_max as usize)?,

@@ -256,6 +256,9 @@ settings! {
     /// Number of threads that serve clients, from 1 to 48 [default: the usable cores minus two, but at most 16 and one per 256 MiB of memory]
     #[arg(long, env = "RAFTKV_IO_THREADS", value_parser = reader::<u16>("io-threads"), value_name = "N")]
     io_threads: u16,
+    /// Bind the raft thread and each io thread to a core of its own, if the process may use enough cores [default: false]
+    #[arg(long, env = "RAFTKV_PIN_THREADS", value_parser = reader::<bool>("pin-threads"), num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+    pin_threads: bool,
 
     ["Disk and backups"]
     /// Size of one segment file of the Raft log; it must hold the largest key and value plus 64KiB. The default shrinks on a volume of up to 512MiB [default: 16MiB]

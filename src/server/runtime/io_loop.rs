@@ -125,6 +125,7 @@ impl IoLoop {
     }
 
     fn run(mut self) {
+        self.host.process.cores.pin_io_thread(self.host.number);
         let mut events = Events::with_capacity(1024);
         let mut evictions = LogThrottle::default();
         while !self.place.stop.is_asked() {

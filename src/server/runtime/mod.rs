@@ -43,6 +43,7 @@ mod metrics_table;
 mod names;
 mod passwords;
 mod peers;
+mod pinning;
 mod process;
 mod raft_loop;
 mod running;

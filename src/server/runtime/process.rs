@@ -23,6 +23,7 @@ use super::gauges::Gauges;
 use super::log_rate::LogRate;
 use super::metrics_table;
 use super::passwords::Passwords;
+use super::pinning::Cores;
 use super::settings::{Config, Live};
 use super::slow_disk::SlowDisk;
 use crate::background::{Background, Task};
@@ -64,6 +65,7 @@ pub(super) struct Process {
     pub(super) started_ms: u64,
     /// The limit on open files.
     pub(super) files_max: usize,
+    pub(super) cores: Cores,
     pub(super) reached_limits: ReachedLimits,
     /// Maximum number of connected clients, over all io threads.
     pub(super) clients_max: usize,
@@ -113,6 +115,7 @@ impl Process {
             started,
             hosts: Hosts::bounded(config.clients_per_address),
             files_max: files,
+            cores: if config.pins_threads { Cores::choose(config.io_threads) } else { Cores::default() },
             reached_limits: ReachedLimits::default(),
             clients_max: files.saturating_sub(kept).max(1),
             config,

@@ -214,6 +214,7 @@ impl RaftLoop {
 
     /// Runs until the thread is asked to stop.
     fn run(mut self) {
+        self.process.cores.pin_raft_thread();
         let mut events = Events::with_capacity(256);
         let mut effects = Effects::default();
         let mut seen = Seen::new(&self.replica.published());

@@ -79,6 +79,8 @@ pub struct Config {
     pub tls: Option<TlsConfig>,
     /// The number of threads that serve clients; at least 1.
     pub io_threads: u16,
+    /// The setting `pin-threads`.
+    pub pins_threads: bool,
     /// The smallest election timeout.
     pub election_timeout_min: Span,
     /// The interval between the leader's heartbeats.
@@ -329,6 +331,7 @@ impl Config {
             ("tls", self.tls_mode() != new.tls_mode()),
             ("insecure", self.is_insecure != new.is_insecure),
             ("io-threads", self.io_threads != new.io_threads),
+            ("pin-threads", self.pins_threads != new.pins_threads),
             ("election-timeout", self.election_timeout_min != new.election_timeout_min),
             ("heartbeat", self.heartbeat != new.heartbeat),
             ("log", self.logging.filter != new.logging.filter),

@@ -169,6 +169,7 @@ pub(super) fn restart_as(process: &Process, record: &Enrolment, why: &str) -> St
 
 /// Re-executes the process, because of `why`. Returns only on failure, with the exit code and message.
 pub(super) fn restart(why: &str) -> Stop {
+    super::pinning::unpin();
     crate::logging::flush(std::time::Duration::from_secs(1));
     let (exit_code, text) =
         (exit::TRY_AGAIN, format!("{why}. Start the node again; it could not restart itself: {}", system::restart()));
