@@ -243,8 +243,8 @@ settings! {
     /// Changes younger than this may exceed history-bytes-max while memory is free [default: 1h; 0s if history-bytes-max is set]
     #[arg(long, env = "RAFTKV_HISTORY_MIN_AGE", value_parser = reader::<Millis>("history-min-age"), value_name = "TIME")]
     history_min_age: Millis,
-    /// Memory for all that clients cause: connections, watches, requests and replies [default: a tenth of the memory; up to an eighth with
-    /// under 320 MiB]
+    /// Memory that connections, watches, requests and replies can always use; they also borrow free memory [default: a
+    /// tenth of the memory; up to an eighth with under 320 MiB]
     #[arg(long, env = "RAFTKV_CLIENT_BYTES", value_parser = reader::<Size>("client-bytes"), value_name = "SIZE")]
     client_bytes: Size,
     /// Memory for client read buffers, shared by all I/O threads [default: 64MiB; less with under 2 GiB of memory]

@@ -369,8 +369,9 @@ fn a_client_that_never_reads_costs_bounded_memory() {
 /// The total memory for clients that never read is bounded. Other clients wait only briefly.
 #[test]
 fn many_clients_that_never_read_cost_bounded_memory_and_are_disconnected() {
-    let cluster =
-        Cluster::start_with("many-never-read", 1, Setup::with_flags(&["--io-threads", "1", "--client-bytes", "1GiB"]));
+    let mut cluster = Cluster::prepare("many-never-read", 1, Setup::with_flags(&["--io-threads", "1"]));
+    crate::memory::start_within(&mut cluster, 0, crate::harness::raftkv(), 1024);
+    cluster.wait_for_leader();
     cluster.client(LONG).put(b"large", &vec![b'v'; 1 << 20]).expect("it is written");
     let before = resident_kib(&cluster, 0);
     let mut greedy: Vec<TcpStream> = (0..450).map(|_| greeted(&cluster.ports.client(0))).collect();

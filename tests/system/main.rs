@@ -32,6 +32,7 @@ mod names;
 mod newer_formats;
 mod operators;
 mod paths;
+mod pinning;
 mod protocol;
 mod protocol_page;
 mod queue;

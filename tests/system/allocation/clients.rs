@@ -45,6 +45,8 @@ struct Node {
     next_stream: u32,
     /// The allocated and the charged bytes at the start of the flood.
     before: (isize, u64),
+    /// The charge for connections that the test only pretends to have.
+    crowd: usize,
 }
 
 impl Node {
@@ -64,9 +66,18 @@ impl Node {
         let account = cluster.nodes[0].replica.published().clients.clone();
         account.set_limit(BYTES_MIN);
         let steady = [Protocol::Native, REDIS, Protocol::Etcd].map(|protocol| connect(&mut cluster, protocol));
-        let mut node = Node { cluster, account, steady, next_stream: 1, before: (0, 0) };
+        let mut node = Node { cluster, account, steady, next_stream: 1, before: (0, 0), crowd: 0 };
         node.check_steady();
         node.before = (live_bytes(), node.account.used());
+        node
+    }
+
+    /// A node with space for only this many more connections. Its replies can then borrow nothing.
+    fn crowded(connections: usize) -> Node {
+        let mut node = Node::new();
+        let bytes = node.account.free(Share::Connections) - connections * base::account::CONNECTION_BYTES;
+        node.account.count(Share::Connections, &mut node.crowd, bytes);
+        node.before.1 = node.account.used();
         node
     }
 
@@ -111,6 +122,7 @@ impl Node {
     /// Hangs up all connections, and checks that nothing stays charged.
     #[track_caller]
     fn finish(mut self, sockets: &[Socket]) {
+        self.account.count(Share::Connections, &mut self.crowd, 0);
         self.cluster.nodes[0].host.sockets.iter_mut().for_each(|socket| socket.is_shut_down = true);
         for socket in sockets.iter().chain(&self.steady) {
             self.cluster.notify(*socket, true);
@@ -310,7 +322,7 @@ fn a_pipeline_that_is_sent_before_it_is_read_gets_unused_memory_c180() {
 
 #[test]
 fn what_can_never_fit_is_refused_with_the_setting_c180() {
-    let mut node = Node::new();
+    let mut node = Node::crowded(8);
     let by_value = range("v").with_number(5, 2).with_number(6, 4);
     let thrice =
         (0..3).fold(Message::default(), |txn, _| txn.with_bytes(2, Message::default().with_bytes(1, &by_value)));
@@ -492,4 +504,35 @@ fn the_kept_buffers_of_busy_connections_make_way_for_the_largest_charge_c180() {
     assert!(node.cluster.receive(asker).ends_with(b"grpc-status\x010"), "the call still waits for memory");
     sockets.push(asker);
     node.finish(&sockets);
+}
+
+#[test]
+fn a_grpc_client_is_told_to_open_the_calls_that_fit_beside_its_streams_c180() {
+    let mut node = Node::new();
+    let socket = node.cluster.connect_as(0, Protocol::Etcd, remote());
+    let mut limit_after = |input: &[u8]| {
+        node.cluster.send(socket, input);
+        node.cluster.pass(TICK);
+        announced_streams(&node.cluster.receive(socket)).expect("a limit is announced")
+    };
+    let calls = limit_after(&grpc::greeting(1 << 22));
+    assert!((16..400).contains(&calls), "{calls} calls");
+    let headers = grpc::headers("/etcdserverpb.Watch/Watch");
+    let watches = (0..calls).flat_map(|call| grpc::frame(grpc::HEADERS, grpc::END_HEADERS, 2 * call + 1, &headers));
+    assert!(limit_after(&watches.collect::<Vec<_>>()) > calls + calls / 3, "no call waits for the end of a watch");
+}
+
+/// The last value of SETTINGS_MAX_CONCURRENT_STREAMS in the server's frames.
+fn announced_streams(mut frames: &[u8]) -> Option<u32> {
+    let mut limit = None;
+    while let Some((&[high, middle, low, kind, ..], rest)) = frames.split_first_chunk::<9>() {
+        let (payload, rest) = rest.split_at(u32::from_be_bytes([0, high, middle, low]) as usize);
+        for setting in payload.as_chunks::<6>().0 {
+            if let (grpc::SETTINGS, [0, 3, value @ ..]) = (kind, *setting) {
+                limit = Some(u32::from_be_bytes(value));
+            }
+        }
+        frames = rest;
+    }
+    limit
 }

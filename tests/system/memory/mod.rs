@@ -2,6 +2,7 @@
 
 mod generated;
 mod keys;
+mod ordinary;
 mod pressure;
 
 use std::fs::{self, File};
@@ -28,7 +29,7 @@ fn third_release() -> String {
     std::env::var("RAFTKV_THIRD_RELEASE").expect("RAFTKV_THIRD_RELEASE names a program")
 }
 
-fn start_within(cluster: &mut Cluster, node: usize, program: &str, mib: u64) {
+pub fn start_within(cluster: &mut Cluster, node: usize, program: &str, mib: u64) {
     start_with_flags_within(cluster, node, (program, &[]), mib);
 }
 

@@ -151,10 +151,13 @@ fn stalled_handshakes_are_bounded_time_out_and_do_not_block_peers_c56() {
 #[test]
 fn stalled_handshakes_make_way_when_memory_is_short_c181() {
     let ca = Identity::ca();
-    let cluster = start(prepare("tls-make-way", 1, &ca, &["--client-bytes=8MiB"]));
+    let mut cluster = prepare("tls-make-way", 1, &ca, &[]);
+    // This memory has space for about 150 handshakes.
+    crate::memory::start_within(&mut cluster, 0, crate::harness::raftkv(), 64);
+    cluster.wait_for_leader();
     let own = ca.node();
     let began = Instant::now();
-    let mut stalled: Vec<_> = (0..40).map(|_| plain(&cluster.ports.client(0))).collect();
+    let mut stalled: Vec<_> = (0..200).map(|_| plain(&cluster.ports.client(0))).collect();
     stalled.iter_mut().step_by(2).for_each(|socket| socket.write_all(&[0x16, 3, 1]).expect("a write"));
     greet(secure(&cluster.ports.client(0), &ca, Some(&own))).expect("a client gets in");
     assert!(began.elapsed().as_millis() < u128::from(HANDSHAKE_MS), "it has waited for a timeout");

@@ -337,10 +337,10 @@ fn values_that_were_not_recorded_come_from_the_history_c88() {
 fn a_refusal_names_the_limit_that_a_watch_has_met() {
     let mut rig = Rig::new();
     let range = WatchedRange::of_revisions(b"a", b"b");
-    assert_eq!(rig.watches.check_capacity(id(1), &range, WATCH_BYTES + 4), Ok(()));
+    assert_eq!(rig.watches.check_capacity(id(1), &range, &ledger_with(WATCH_BYTES + 4)), Ok(()));
     rig.watch(1, b"a", b"b", Start::Now);
-    assert_eq!(rig.watches.check_capacity(id(1), &range, 0), Ok(()), "it replaces the open watch");
-    let refusal = rig.watches.check_capacity(id(2), &range, WATCH_BYTES + 3).unwrap_err();
+    assert_eq!(rig.watches.check_capacity(id(1), &range, &ledger_with(0)), Ok(()), "it replaces the open watch");
+    let refusal = rig.watches.check_capacity(id(2), &range, &ledger_with(WATCH_BYTES + 3)).unwrap_err();
     assert!(refusal.reason() == Reason::Overload && refusal.text().contains("more memory"), "{refusal:?}");
 }
 
@@ -416,4 +416,10 @@ fn a_removal_that_is_too_large_to_hold_ends_only_the_watches_of_its_keys_c97() {
     assert_eq!(rig.delivered(1), changes(107, &["was 2", "a"]), "C-97");
     assert_eq!(rig.delivered(2), changes(107, &["was 3", "z"]), "C-97");
     assert_eq!([3, 4].map(|request| rig.delivered(request)[0].0), [Part::First; 2]);
+}
+
+fn ledger_with(free_bytes: usize) -> Ledger {
+    let mut ledger = Ledger::new(Default::default());
+    ledger.count(Share::Connections, &mut 0, ledger.free(Share::Connections) - free_bytes);
+    ledger
 }

@@ -152,3 +152,28 @@ fn an_overdraft_closes_nobody_while_the_process_has_the_memory_c181() {
     assert!(node.cluster.socket(socket).is_closed);
     node.finish(&[socket]);
 }
+
+#[test]
+fn a_reader_may_pause_for_as_long_as_its_memory_is_not_needed_c181() {
+    let mut node = Node::new();
+    node.account.set_offer(64 << 20);
+    let readers: Vec<_> = large_reads()
+        .into_iter()
+        .map(|(what, protocol, request, bytes)| (what, node.ask(protocol, &request, true), bytes))
+        .collect();
+    let windowless = node.cluster.connect_as(0, Protocol::Etcd, remote());
+    let list = grpc::call(1, "/etcdserverpb.KV/RangeStream", &range("v"));
+    node.cluster.send(windowless, &[grpc::greeting(1_000), list].concat());
+    node.cluster.pass(Span::secs(40));
+    node.cluster.send(windowless, &grpc::grant(1, 1 << 22));
+    for (_, socket, _) in &readers {
+        node.cluster.socket(*socket).output_max = usize::MAX;
+        let id = node.cluster.socket(*socket).id;
+        node.cluster.nodes[0].front.writable(id);
+    }
+    node.cluster.pass(Span::secs(1));
+    assert!(says(&node.cluster.receive(windowless), "grpc-status\x010"));
+    for (what, socket, reply_bytes) in readers {
+        assert!(node.cluster.receive(socket).len() >= reply_bytes, "{what}");
+    }
+}

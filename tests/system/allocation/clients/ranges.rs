@@ -71,7 +71,7 @@ fn a_range_waits_for_memory_without_its_keys_c180() {
     }
     node.cluster.pass(Span::secs(3));
     let reply = node.cluster.receive(waiting[0]);
-    assert!(reply.len() > 3 * VALUE_BYTES && reply.ends_with(b"grpc-status\x010"), "{} bytes", reply.len());
+    assert!(reply.len() > 3 * VALUE_BYTES && says(&reply, "grpc-status\x010"), "{} bytes", reply.len());
 }
 
 /// Stores `keys` values of 10 kB. Returns a transaction that reads `lists` lists of 32 ranges, counts for several
@@ -93,7 +93,7 @@ fn most_sorted_keys() -> usize {
 
 #[test]
 fn a_sort_does_not_wait_for_the_tree_of_its_own_reply_c180() {
-    let mut node = Node::new();
+    let mut node = Node::crowded(1);
     let transaction = late_sort(&mut node, 32, most_sorted_keys());
     let socket = node.ask(Protocol::Etcd, &grpc::call(1, "/etcdserverpb.KV/Txn", &transaction), false);
     node.cluster.pass(Span::millis(500));

@@ -3,7 +3,7 @@
 //! A seed chooses the memory, whether the followers have more of it, how full the store is, and whether clients use
 //! TLS. Several threads then send random [bursts](burst), while one follower is killed again and again. No node may
 //! exit or exceed its accounts, the [steady clients](steady) are served throughout, and the whole limit is usable once
-//! everything has been removed.
+//! everything has been removed. Before that, an ordinary load on the empty store must see no refusal.
 
 mod audit;
 mod burst;
@@ -35,11 +35,12 @@ use testkit::Ports;
 pub use self::audit::anonymous_bytes;
 use self::audit::Audit;
 pub(super) use self::audit::Metrics;
-use self::burst::{Burst, Plan};
+use self::burst::{Burst, Manner, Plan};
 use self::cgroup::Cgroup;
-use self::draw::{pick, Known, CLASS_VALUE_BYTES};
+use self::draw::{pick, Draw, Known, CLASS_VALUE_BYTES};
 use self::script::Command;
 use self::steady::Steady;
+use super::ordinary;
 use crate::harness::raw::{encoded_hello, read_frame};
 use crate::harness::{wait_until, Cluster};
 use crate::tls::pki::{client_config, Identity};
@@ -52,6 +53,8 @@ const VICTIM: usize = 2;
 const THREADS: u64 = 3;
 /// The most connections that one thread keeps open.
 const FLOOD: usize = 6_000;
+/// The number of random bursts in the ordinary load.
+const ORDINARY_BURSTS: usize = 12;
 /// A request that takes longer than this counts as waiting for ever.
 const TIMEOUT: Duration = Duration::from_secs(45);
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
@@ -138,6 +141,7 @@ fn run(seed: u64, time: Duration, bug: Option<&'static str>) {
         let load = &load;
         let _stop = Stop(load);
         let mut threads = vec![scope.spawn(|| load.serve(&mut steady))];
+        load.check_ordinary(&nodes, &mut client, SplitMix64::new(!seed));
         load.fill(&mut client);
         threads.push(scope.spawn(|| load.keep_filled(&mut client)));
         for _ in 0..THREADS {
@@ -298,6 +302,30 @@ impl Load {
             self.revision.store(steady.step(), Ordering::Relaxed);
             std::thread::park_timeout(Duration::from_millis(50));
         }
+    }
+
+    /// Checks that no node refuses a load that takes under half of its memory: many idle connections and watches, and
+    /// beside them bursts of clients that read their replies.
+    fn check_ordinary(&self, nodes: &Nodes, client: &mut Client, mut random: SplitMix64) {
+        let mib = (nodes.memory[0] >> 20) as usize;
+        let tenths = random.below(11) as usize;
+        let _connections = ordinary::open_connections(&self.ports.client(0), mib * tenths);
+        let _watches = ordinary::open_watches(&self.ports.etcd(0), 8 * mib * (10 - tenths));
+        fill::write(client, 2, 100, || true);
+        ordinary::read_at_once(&self.ports.etcd(0), &draw::key(2, 0), 12 * mib as u32);
+        let commands: Vec<_> = self.commands.iter().filter(|command| command.can_be_large()).collect();
+        for _ in 0..ORDINARY_BURSTS {
+            let command = pick(&mut random, &commands);
+            let connections = pick(&mut random, &[1, 10, mib / 2]);
+            let requests = 4 * mib / connections;
+            let plan =
+                Plan { seed: random.draw(), connections, requests, manner: Manner::Reads, stays: Duration::ZERO };
+            self.remember(format!("ordinary {}: {plan:?}", command.name()));
+            let address = command.address(&self.ports, 0).parse().expect("an address");
+            let mut arguments = Draw::new(&self.known, plan.seed, 1_000);
+            Burst::run(command, &plan, &mut arguments, SessionId(0), address, self.tls.as_ref());
+        }
+        assert_eq!(nodes.metric("problem{kind=\"clients_refused\"}"), 0, "an ordinary load was refused");
     }
 
     /// Writes the keys that are missing, as far as they fit.
