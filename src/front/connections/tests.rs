@@ -395,7 +395,7 @@ fn a_value_weighs_as_much_as_the_largest_write_in_flight_c26() {
     let range = Action::RemoveRange { from: b"k", to: b"l" };
     // The rows share the window, so each must leave it as it was, also if the writer's connection closes early.
     for action in [Action::Keep { key: b"key" }, Action::Get { key: b"key" }, range] {
-        for (written_bytes, closes_early, expected) in [(130_000, true, 56), (130_000, false, 56), (10, false, 400)] {
+        for (written_bytes, closes_early, expected) in [(131_000, true, 55), (131_000, false, 55), (10, false, 400)] {
             let [writer, flood, light] = [(); 3].map(|()| rig.client());
             rig.send(writer, &puts(written_bytes, 1));
             let mut in_flight = rig.turn();
