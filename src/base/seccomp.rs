@@ -36,11 +36,11 @@ fn survives_in_child(call: fn()) -> bool {
 
 #[cfg(test)]
 #[allow(clippy::disallowed_methods, reason = "a filter holds for one thread")]
-mod tests {
+pub(crate) mod tests {
     use super::*;
 
     /// Installs a filter for the calling thread that performs `action` when `call` is made.
-    fn refuse(call: libc::c_long, action: u32) {
+    pub(crate) fn refuse(call: libc::c_long, action: u32) {
         let statement = |code: u32, k: u32| libc::sock_filter { code: code as u16, jt: 0, jf: 0, k };
         let load_number = statement(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0);
         let is_call =

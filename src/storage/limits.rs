@@ -25,7 +25,7 @@ pub const LOG_RESERVE_SHARE: u64 = 8;
 pub const LOG_RESERVE_START_SHARE: u64 = 8;
 /// A file system with fewer free inodes than this counts as full.
 pub const FILES_KEPT: u64 = 16;
-/// Bytes by which a reserve grows in one step. Some file systems write every allocated byte.
+/// Bytes by which a reserve grows in one step. Some file systems take long to allocate them.
 pub const RESERVE_STEP_BYTES: u64 = 256 << 20;
 /// Until a due snapshot is complete, the log is slowed down so that its remaining space would last as long as a
 /// snapshot takes, but at least this many seconds.

@@ -477,13 +477,14 @@ impl File {
 
     /// Extends the file to `bytes` and allocates blocks for all of it. The new part reads as zeroes. After an error, the file may have grown partly.
     pub fn allocate(&self, bytes: u64) -> io::Result<()> {
-        self.allocate_from(0, bytes)
+        self.allocate_from(0, bytes, u64::MAX)
     }
 
     /// Like [`File::allocate`], but only for `from..to`. XFS needs free space for the whole range that is asked for.
-    fn allocate_from(&self, from: u64, to: u64) -> io::Result<()> {
+    /// Where blocks must be written to be allocated, the file grows by at most `written_max` bytes.
+    fn allocate_from(&self, from: u64, to: u64, written_max: u64) -> io::Result<()> {
         match &self.inner {
-            FileInner::Real(file) => real::allocate(file, from, to),
+            FileInner::Real(file) => real::allocate(file, from, to, written_max),
             FileInner::Virtual(handle) => handle.allocate(to),
         }
     }

@@ -3,16 +3,16 @@
 use std::ffi::OsStr;
 use std::fs::{self, DirBuilder};
 use std::io;
-use std::os::fd::{AsRawFd, BorrowedFd};
+use std::os::fd::BorrowedFd;
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, FileExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Arc;
 
 use rustix::fs::{
-    flock, fstat, fstatvfs, mkdirat, openat, renameat, renameat_with, statat, unlinkat, AtFlags, Dir, FileType,
-    FlockOperation, Mode, OFlags, RenameFlags, CWD,
+    fallocate, flock, fstat, fstatvfs, mkdirat, openat, renameat, renameat_with, statat, unlinkat, AtFlags, Dir,
+    FallocateFlags, FileType, FlockOperation, Mode, OFlags, RenameFlags, CWD,
 };
 use rustix::io::Errno;
 
@@ -206,18 +206,22 @@ impl Files {
     }
 }
 
-/// Calls `posix_fallocate`. If the file system does not support allocation, the C library writes to each block.
-pub(super) fn allocate(file: &fs::File, from: u64, to: u64) -> io::Result<()> {
-    let offset = |bytes| libc::off_t::try_from(bytes).map_err(|_| io::ErrorKind::FileTooLarge);
-    let (from, bytes) = (offset(from)?, offset(to - from)?);
-    loop {
-        // SAFETY: a call on a descriptor that `file` keeps open; it touches no memory of this process.
-        match unsafe { libc::posix_fallocate(file.as_raw_fd(), from, bytes) } {
-            0 => return Ok(()),
-            libc::EINTR => {}
-            error => return Err(io::Error::from_raw_os_error(error)),
-        }
+/// Allocates blocks for `from..to`. A file system without `fallocate` gets zeroes after the end of the file instead,
+/// but at most `written_max` bytes. glibc's `posix_fallocate` would make a write for each block, and musl's would fail.
+pub(super) fn allocate(file: &fs::File, from: u64, to: u64, written_max: u64) -> io::Result<()> {
+    match rustix::io::retry_on_intr(|| fallocate(file, FallocateFlags::empty(), from, to - from)) {
+        Err(Errno::OPNOTSUPP) => {}
+        allocated => return Ok(allocated?),
     }
+    let zeroes = super::direct::zeroes()?;
+    let start = file.metadata()?.len();
+    let end = to.min(start.saturating_add(written_max));
+    for offset in (start..end).step_by(zeroes.len()) {
+        let bytes = (end - offset).min(zeroes.len() as u64);
+        file.write_all_at(&zeroes[..bytes as usize], offset)?;
+    }
+    // A network file system takes the blocks, or finds that it has none, only when the data reaches its server.
+    count_sync(file.sync_data())
 }
 
 /// The locked file of a directory.

@@ -1,7 +1,7 @@
 //! Disk space that a node reserves in advance: a file that is shrunk step by step when the disk is full.
 //!
 //! [`Disk::with_reserve`](super::Disk::with_reserve) returns a handle that releases reserved space when creating, renaming or writing a
-//! file fails for lack of space. The blocks are really allocated (`posix_fallocate`), so no other process can use them. On copy-on-write
+//! file fails for lack of space. The blocks are really allocated, so no other process can use them. On copy-on-write
 //! file systems they also provide the space for overwrites.
 //!
 //! Another process can take blocks as soon as they are released. So a whole file can also become the reserve
@@ -16,6 +16,9 @@ use super::{Disk, File};
 
 /// Minimum bytes released at once, because each release costs a sync.
 const PIECE_BYTES: u64 = 1024 * 1024;
+/// The most that a reserve grows at once on a file system without `fallocate`. The thread that writes those zeroes also
+/// checks the free space, and the log waits if a check is late.
+const WRITTEN_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 /// A file that reserves disk space. Clones share the file.
 #[derive(Clone, Debug)]
@@ -67,7 +70,8 @@ impl Reserve {
         self.shared.kept.store(bytes, Ordering::Relaxed);
     }
 
-    /// Resizes the reserve to `bytes`. If growing fails, the size is unchanged.
+    /// Resizes the reserve to `bytes`. If growing fails, the size is unchanged. Without `fallocate`, it takes
+    /// several calls to grow by much.
     pub fn resize(&self, bytes: u64) -> io::Result<()> {
         let mut file = self.lock();
         let before = self.bytes();
@@ -78,7 +82,8 @@ impl Reserve {
             *file = Some(self.shared.disk.create(&self.shared.path)?);
         }
         let open = file.as_ref().expect("opened or created");
-        let resized = if bytes < before { open.truncate(bytes) } else { open.allocate_from(before, bytes) };
+        let resized =
+            if bytes < before { open.truncate(bytes) } else { open.allocate_from(before, bytes, WRITTEN_BYTES_MAX) };
         if resized.is_err() {
             // A partial allocation is useless, so undo it.
             let _ = open.truncate(before.min(bytes));
@@ -282,6 +287,24 @@ mod tests {
         let reserve = Reserve::open(&Disk::real(), path.clone()).expect("a good disk");
         let allocated = std::fs::metadata(&path).expect("it exists").blocks() * 512;
         assert!(allocated >= reserve.bytes(), "{allocated} bytes have blocks");
+    }
+
+    #[test]
+    #[allow(clippy::disallowed_methods, reason = "a filter holds for one thread")]
+    fn without_fallocate_a_reserve_gets_its_blocks_in_short_steps_c41() {
+        let without_fallocate = || {
+            crate::seccomp::tests::refuse(libc::SYS_fallocate, libc::SECCOMP_RET_ERRNO | libc::EOPNOTSUPP as u32);
+            let directory = tempfile::tempdir().expect("a directory");
+            let path = directory.path().join("reserve");
+            let reserve = Reserve::open(&Disk::real(), path.clone()).expect("none yet");
+            let wanted = WRITTEN_BYTES_MAX + 100;
+            for expected in [WRITTEN_BYTES_MAX, wanted] {
+                reserve.resize(wanted).expect("there is space");
+                assert_eq!(reserve.bytes(), expected);
+            }
+            assert!(!Disk::real().open(&path).and_then(|file| file.has_holes()).expect("it exists"));
+        };
+        std::thread::spawn(without_fallocate).join().expect("the checks pass");
     }
 
     #[test]

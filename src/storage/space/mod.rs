@@ -174,7 +174,7 @@ fn adjust(reserve: &Reserve, wanted: u64, free: u64) -> io::Result<u64> {
     let with_slack = free.checked_sub(base::limits::thresholds::METADATA_BYTES).filter(|less| (1..more).contains(less));
     for more in [more].into_iter().chain(with_slack) {
         match reserve.resize(has + more) {
-            Ok(()) => return Ok(free - more),
+            Ok(()) => return Ok(free.saturating_sub(reserve.bytes().saturating_sub(has))),
             Err(error) if disk::is_full(&error) => {}
             Err(error) => return Err(error),
         }
