@@ -14,7 +14,7 @@ use super::logging::LogSinks;
 use super::source::{MergedSettings, ServeArgs};
 use super::template::{descriptions, template, toml_value};
 use super::tls::TlsMode;
-use super::{check, preflight, ConfigError, EtcdArgs};
+use super::{check, preflight, stored_keys, ConfigError, EtcdArgs};
 
 /// The subcommands of `raftkv config`. None needs a running server.
 #[derive(Subcommand, Clone, Debug)]
@@ -71,10 +71,13 @@ pub fn run(
             let mut config = check(&typed)?;
             preflight::check_ports(&config, &typed).map_err(ConfigError::Refused)?;
             config.warnings.extend(preflight::unreadable_key(&config, &typed));
+            let of_keys = stored_keys::warning(&config);
+            let result = if of_keys.is_some() { "the settings are valid" } else { "all is well" };
+            config.warnings.extend(of_keys);
             Ok(if as_json {
                 summary_as_json(&config).to_string()
             } else {
-                summary(&config) + &if memory { worst_cases(&config) } else { String::new() }
+                summary(&config, result) + &if memory { worst_cases(&config) } else { String::new() }
             })
         }
         ConfigCommand::Show { origin, mut args } => {
@@ -86,8 +89,9 @@ pub fn run(
         }
         ConfigCommand::Etcd { flags } => {
             let typed = MergedSettings::read(ServeArgs::of_etcd(EtcdArgs::new(flags), empty)?)?;
-            let config = check(&typed)?;
+            let mut config = check(&typed)?;
             preflight::check_ports(&config, &typed).map_err(ConfigError::Refused)?;
+            config.warnings.extend(stored_keys::warning(&config));
             let effective = effective(&typed, &config);
             let warnings = config.warnings.iter().map(|warning| format!("# warning: {warning}\n"));
             Ok(match as_json {
@@ -100,7 +104,7 @@ pub fn run(
     }
 }
 
-fn summary(config: &Config) -> String {
+fn summary(config: &Config, result: &str) -> String {
     let admin = config.listen_admin.as_ref().map_or_else(|| "nowhere".to_owned(), |admin| admin.at.to_string());
     let warnings = config.warnings.iter().map(|warning| format!("warning: {warning}\n"));
     let place = if config.join.is_empty() {
@@ -109,7 +113,7 @@ fn summary(config: &Config) -> String {
         ", which joins a cluster".to_owned()
     };
     let summary = format!(
-        "all is well: node {}{place}\n  clients  {}\n  peers    {}\n  admin    {admin}\n  data     {}",
+        "{result}: node {}{place}\n  clients  {}\n  peers    {}\n  admin    {admin}\n  data     {}",
         config.id,
         config.listen_client,
         config.listen_peer,

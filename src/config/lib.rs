@@ -15,6 +15,7 @@ mod paths;
 mod preflight;
 mod settings;
 mod source;
+mod stored_keys;
 mod template;
 mod tls;
 mod value;

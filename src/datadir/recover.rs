@@ -4,6 +4,7 @@
 
 mod plan;
 mod save;
+mod stored_keys;
 mod survivor;
 #[cfg(test)]
 mod tests;
@@ -18,6 +19,7 @@ use storage::wal::WalError;
 
 pub use plan::{plan, Plan};
 pub use save::{save, save_on, Saved};
+pub use stored_keys::{stored_keys, StoredKeys};
 pub(crate) use survivor::Survivor;
 
 /// An error from reading a data directory or writing the snapshot file.

@@ -112,3 +112,25 @@ fn a_command_at_the_wrong_port_names_the_ports_that_work() {
     expect(&cluster.dir, &format!("$0 --endpoints {} get k", cluster.ports.admin(0)), 5, "or the etcd port, not");
     expect(&cluster.dir, &format!("$0 --endpoints {etcd} put k v"), 0, "created");
 }
+
+#[test]
+fn config_check_warns_if_the_stored_keys_exceed_the_limit() {
+    let mut cluster = Cluster::start("operators-stored-keys", 1);
+    cluster.wait_for_leader();
+    // Only the snapshot and the log together exceed 2 MiB, and the replaced values do not count.
+    let records = |prefix: &'static str| (0..12).map(move |number| (format!("{prefix}{number}"), "v".repeat(100_000)));
+    cluster.import(records("a"));
+    cluster.succeed("snapshot take");
+    for _ in 0..3 {
+        cluster.import(records("b"));
+    }
+    let check = |cluster: &Cluster| {
+        let line = format!("$0 config check --id 0 --data {} --state-bytes-max", cluster.data(0).display());
+        let warning = "take 3 MiB, but are limited to 2 MiB, so new keys will be refused: raise state-bytes-max";
+        expect(&cluster.dir, &format!("{line} 2MiB"), 0, warning);
+        expect(&cluster.dir, &format!("{line} 3MiB"), 0, "all is well");
+    };
+    check(&cluster);
+    cluster.stop(0, LONG);
+    check(&cluster);
+}

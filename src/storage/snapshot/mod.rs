@@ -50,7 +50,7 @@ pub use fallback::ReadBack;
 pub use foreign::{ForeignKey, ForeignState};
 pub use inspect::{inspect, verify, verify_stream, Report};
 pub use loader::{in_turn, RunBoth, SnapshotLoader};
-pub use offline::{keep_only, load, restored_member, write, write_into, Newest};
+pub use offline::{keep_only, load, load_within, restored_member, write, write_into, Loaded, Newest};
 pub use past::{Past, Rewound};
 pub use receiver::{Offer, SnapshotReceiver};
 pub use restore::position_in;

@@ -9,6 +9,7 @@ use protocol::format::Member;
 use protocol::{ClusterId, Index};
 
 use super::blocking_writer::BlockingWriter;
+use super::loader::in_turn;
 use super::output::Output;
 use super::{is_restore_point, Backup, SnapshotError, SnapshotLoader, SnapshotReader, Summary, DAMAGED, PREFIX};
 
@@ -85,6 +86,22 @@ pub fn keep_only(disk: &Disk, dir: &Path, kept: &Path, last: Index) -> Result<bo
 /// Loads a whole snapshot file.
 pub fn load(disk: &Disk, path: &Path) -> Result<Restored, SnapshotError> {
     SnapshotLoader::of(disk, path)?.run()
+}
+
+/// The result of [`load_within`].
+pub enum Loaded {
+    State(Box<Restored>),
+    /// The keys alone need about this much memory.
+    TooLarge {
+        bytes: u64,
+    },
+}
+
+/// Loads a snapshot file with as little of its history as possible, unless that takes more than `memory_max`.
+pub fn load_within(disk: &Disk, path: &Path, memory_max: u64) -> Result<Loaded, SnapshotError> {
+    let survey = SnapshotLoader::of(disk, path)?.survey()?;
+    let restored = SnapshotLoader::of(disk, path)?.run_within(memory_max, Some(survey), in_turn)?;
+    Ok(restored.map_or(Loaded::TooLarge { bytes: survey.bytes() }, |restored| Loaded::State(Box::new(restored))))
 }
 
 /// Writes all of `store`, including sessions, to a new file. The store must not be modified meanwhile. The contents are durable when this
