@@ -254,8 +254,12 @@ impl Store {
 
     /// The time at which the next key or lease expires unless it is renewed. A [`Command::RemoveEnded`] is due then (C-50).
     pub fn next_expiry(&self) -> Option<LogTime> {
-        let first = self.expiries.first().map(|(time, _)| time);
-        [first, self.sessions.first_lease_expiry()].into_iter().flatten().min()
+        [self.next_deadline(), self.sessions.first_lease_expiry()].into_iter().flatten().min()
+    }
+
+    /// The same for the keys that have a TTL of their own.
+    pub fn next_deadline(&self) -> Option<LogTime> {
+        self.expiries.first().map(|(time, _)| time)
     }
 
     pub fn deadlines(&self) -> Deadlines {

@@ -2,13 +2,19 @@
 //! logs the time periodically (C-51).
 
 use base::time::{Span, Time};
+use kv::sessions::LeaseTimes;
+use kv::Store;
 use protocol::command::Command;
-use protocol::{EntryId, EntryKind, LogTime, Sequence};
+use protocol::configuration::RECORDED_LEVEL;
+use protocol::{EntryId, EntryKind, Index, LogTime, Sequence};
 use raft::{Proposal, Raft};
 
 use super::feature_level::Raised;
 use super::{Phase, Replica};
 use crate::limits;
+
+/// The number of leases that [`allowed_silence_ms`] examines. With more, their renewals log the time often anyway.
+const LEASES_EXAMINED_MAX: usize = 256;
 
 /// The leader's schedule for entries that remove expired keys and leases.
 #[derive(Clone, Copy, Debug)]
@@ -17,11 +23,26 @@ pub(super) struct ExpirySchedule {
     last: [Option<EntryId>; 2],
     /// The time of the next check.
     pub(super) next: Time,
+    /// The last result of [`allowed_silence_ms`], with the applied index that it is for.
+    silence_ms: Option<(Index, u64)>,
 }
 
 impl Default for ExpirySchedule {
     fn default() -> Self {
-        Self { last: [None; 2], next: Time::NEVER }
+        Self { last: [None; 2], next: Time::NEVER, silence_ms: None }
+    }
+}
+
+impl ExpirySchedule {
+    /// How long the log may stay without an entry after the one at `last`. The result can grow after the first second,
+    /// because the leases are examined only then, which a busy leader never gets to.
+    fn silence_ms(&mut self, store: &Store, last: LogTime, log_time: LogTime) -> u64 {
+        let least = *limits::LOG_TIME_SILENCE_MS.start();
+        if log_time.0 < last.0.saturating_add(least) {
+            return least;
+        }
+        self.silence_ms.take_if(|(applied, _)| *applied != store.applied());
+        self.silence_ms.get_or_insert_with(|| (store.applied(), allowed_silence_ms(store, last))).1
     }
 }
 
@@ -43,10 +64,9 @@ impl Replica {
         }
         // Wait briefly, so that one entry removes keys that expire close together.
         let removal = LogTime(end.0.saturating_add(limits::KEYS_EXPIRED_WAIT_MS));
-        let last = raft.last_log_time().0;
-        let (least, most) = limits::LOG_TIME_SILENCE_MS.into_inner();
-        let silence = (end.0.saturating_sub(last) / 10).clamp(least, most);
-        let due = Some(LogTime(last.saturating_add(silence))).filter(|time| *time < end).unwrap_or(removal);
+        let last = raft.last_log_time();
+        let silence = self.expiry.silence_ms(&self.store, last, log_time);
+        let due = Some(LogTime(last.0.saturating_add(silence))).filter(|time| *time < end).unwrap_or(removal);
         if log_time < due && !self.clock.is_due(now, raft.term(), log_time) {
             self.expiry.next = now + Span::millis(due.0 - log_time.0);
             return false;
@@ -82,4 +102,24 @@ impl Replica {
         self.expiry.last = [Some(id), self.expiry.last[0]];
         true
     }
+}
+
+/// A crash of the leader extends all TTLs by the time since its `last` entry, and may do so by a tenth (C-51). That is
+/// of no concern to a lease that gets its whole TTL from the election anyway (C-87).
+fn allowed_silence_ms(store: &Store, last: LogTime) -> u64 {
+    let do_elections_extend = store.level() >= RECORDED_LEVEL;
+    let is_restored = |lease: &LeaseTimes| {
+        // An election that finds the TTL untouched does not use up the one extension, so some of it must be logged.
+        let has_aged = lease.expiry.0 < last.0.saturating_add(lease.ttl_ms);
+        do_elections_extend && lease.extension_ms == lease.ttl_ms && has_aged
+    };
+    let mut leases = store.sessions().leases_by_expiry();
+    let examined = leases.by_ref().take(LEASES_EXAMINED_MAX);
+    let concerned = examined.filter(|lease| !is_restored(lease));
+    let shortest_ttl_ms = concerned.map(|lease| lease.ttl_ms).min();
+    // The TTLs of the other leases and of the keys are at least as long as the time that they have left.
+    let expiries = leases.next().map(|lease| lease.expiry).into_iter().chain(store.next_deadline());
+    let ttls_ms = expiries.map(|expiry| expiry.0.saturating_sub(last.0)).chain(shortest_ttl_ms);
+    let (least, most) = limits::LOG_TIME_SILENCE_MS.into_inner();
+    ttls_ms.min().map_or(most, |ttl_ms| (ttl_ms / 10).clamp(least, most))
 }

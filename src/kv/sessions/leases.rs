@@ -70,6 +70,11 @@ impl Sessions {
         Some(LeaseTimes { expiry: session.expiry(), ttl_ms: lease.ttl_ms, extension_ms: lease.extension_ms() })
     }
 
+    /// The times of all leases, in the order of their expiry.
+    pub fn leases_by_expiry(&self) -> impl Iterator<Item = LeaseTimes> + '_ {
+        self.leases.iter().filter_map(|(_, id)| self.lease_times(*id))
+    }
+
     /// The lease that has been overdue for longest.
     pub(crate) fn overdue_lease(&self, log_time: LogTime) -> Option<SessionId> {
         self.leases.first().filter(|(expiry, _)| *expiry < log_time).map(|(_, id)| *id)

@@ -241,3 +241,24 @@ fn a_leader_without_a_majority_gives_no_early_answer_c179() {
         assert_eq!(rig.take_done().iter().any(is_kept), !is_cut_off);
     }
 }
+
+#[test]
+fn a_lease_that_an_election_would_restore_has_the_time_logged_only_once_c51() {
+    let entries_in = |holder: &mut Holder, span| {
+        let before = holder.rig.replicas[2].store.applied();
+        holder.pass(span);
+        holder.rig.replicas[2].store.applied().0 - before.0
+    };
+    let mut holder = Holder::new(3, Span::secs(20));
+    holder.pass(Span::millis(500));
+    assert_eq!(entries_in(&mut holder, Span::secs(15)), 1);
+    holder.lose_leader();
+    holder.pass(Span::millis(500));
+    assert_eq!(entries_in(&mut holder, Span::secs(10)), 5, "a second election would not extend it");
+    holder.pass(Span::secs(10));
+    assert!(!holder.exists());
+
+    let mut holder = Holder::new(3, Span::secs(100));
+    holder.pass(Span::millis(500));
+    assert_eq!(entries_in(&mut holder, Span::secs(50)), 5, "an election restores only a part of it");
+}
