@@ -20,6 +20,25 @@ const LEADER_CANNOT_COMMIT: u64 = 64;
 /// The leader's capacity takes two bits of the flags, from this one on.
 const CAPACITY_SHIFT: u32 = 8;
 const CAPACITIES: [Capacity; 4] = [Capacity::Enough, Capacity::NoGrowth, Capacity::Removals, Capacity::None];
+/// [`Probing`] takes three bits of the flags, from this one on.
+const PROBING_SHIFT: u32 = 10;
+const PROBINGS: [Probing; 5] = [Probing::ByTimer, Probing::OnRequest, Probing::Poll, Probing::Request, Probing::Answer];
+
+/// What the frame of a [`DiskReport`] says about probes, which are the writes that only test a disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Probing {
+    /// The sender probes its disk regularly and ignores requests, as version 0.5.0 does.
+    ByTimer,
+    /// The sender probes its disk when it is asked to. The following values imply this.
+    OnRequest,
+    /// The sender's health is being polled, so the receiver should probe its disk within a minute of its last sync.
+    Poll,
+    /// The receiver should probe its disk now, and answer.
+    Request,
+    /// The report answers a request.
+    Answer,
+}
 
 /// The condition of the sender's disk. The default holds for a connection until its first report.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -71,12 +90,25 @@ impl MemberVolume {
     }
 }
 
+impl Probing {
+    /// Decodes this part of a frame whose kind number is [`DiskReport::NUMBER`]. An unknown value asks for nothing.
+    pub fn decode(frame: &Frame<'_>) -> Result<Self, DecodeError> {
+        let flags = frame.fields_of(DiskReport::NUMBER)?.u64("flags")?;
+        Ok(PROBINGS.get((flags >> PROBING_SHIFT & 7) as usize).copied().unwrap_or(Probing::OnRequest))
+    }
+}
+
 impl DiskReport {
     /// The frame's [number](Frame::number).
     pub const NUMBER: u8 = 0xd7;
 
     /// Appends the whole frame.
     pub fn encode(&self, out: &mut impl Out) {
+        self.encode_with(Probing::ByTimer, out);
+    }
+
+    /// Like [`DiskReport::encode`], for a sender that takes part in requests for probes.
+    pub fn encode_with(&self, probing: Probing, out: &mut impl Out) {
         let stalled = if self.is_stalled { STALLED } else { 0 };
         let short_of_space = if self.is_short_of_space { SHORT_OF_SPACE } else { 0 };
         let fails_reads = if self.fails_reads { FAILS_READS } else { 0 };
@@ -85,8 +117,9 @@ impl DiskReport {
         let awaits_memory = if self.awaits_memory { AWAITS_MEMORY } else { 0 };
         let cannot_commit = if self.leader_cannot_commit { LEADER_CANNOT_COMMIT } else { 0 };
         let of_leader = cannot_commit | (self.leader_capacity as u64) << CAPACITY_SHIFT;
+        let of_sender = stalled | short_of_space | fails_reads | hung | stopping | awaits_memory;
         frame::write_numbered(Self::NUMBER, PAYLOAD_BYTES, PAYLOAD_BYTES, out, |out| {
-            out.put_u64_le(stalled | short_of_space | fails_reads | hung | stopping | awaits_memory | of_leader);
+            out.put_u64_le(of_sender | of_leader | (probing as u64) << PROBING_SHIFT);
             out.put_u64_le(self.snapshot_max_now.unwrap_or(u64::MAX));
             out.put_u64_le(self.snapshot_max.unwrap_or(u64::MAX));
             let volume = self.volume.unwrap_or_default();

@@ -29,6 +29,8 @@ pub enum Query {
     Fitness,
     /// [`Statuses`](crate::Statuses).
     Statuses,
+    /// The ids of the stalled nodes, after each member has tested its disk.
+    Stalled,
     /// The first [`Usage`](crate::Usage) of a count of the keys with `prefix`, grouped by `depth` further parts of their names.
     Usage { prefix: Vec<u8>, depth: u64 },
     /// The next [`Usage`](crate::Usage) of the count that has this cursor.
@@ -151,6 +153,7 @@ impl FromStr for Query {
             "locks" => Query::Locks,
             "fitness" => Query::Fitness,
             "statuses" => Query::Statuses,
+"stalled" => Query::Stalled,
             "usage" if given.find("cursor").is_some() => Query::MoreUsage { cursor: given.number("cursor", 0)? },
             "usage" => Query::Usage { prefix: given.bytes("prefix"), depth: given.number("depth", 1)? },
             "keys" => Query::Keys { prefix: given.bytes("prefix"), from: given.bytes("from") },
@@ -185,6 +188,7 @@ impl fmt::Display for Query {
             Query::Locks => f.write_str("locks"),
             Query::Fitness => f.write_str("fitness"),
             Query::Statuses => f.write_str("statuses"),
+            Query::Stalled => f.write_str("stalled"),
             Query::Usage { prefix, depth } => write!(f, "usage?prefix={}&depth={depth}", encoded(prefix)),
             Query::MoreUsage { cursor } => write!(f, "usage?cursor={cursor}"),
             Query::Keys { prefix, from } => write!(f, "keys?prefix={}&from={}", encoded(prefix), encoded(from)),

@@ -46,7 +46,7 @@ pub const CLOCK_OFFSET_ERROR_MS_MAX: u64 = 100;
 /// longest keys, the list fits in any frame.
 pub const OVERDUE_KEYS_PER_ENTRY: usize = 64;
 /// Bounds on the interval between entries that only record the log time, in milliseconds. An idle leader appends them because its
-/// successor resumes log time from the last entry (C-51). The interval is a tenth of the time until the next key or lease expires.
+/// successor resumes log time from the last entry (C-51). The interval is a tenth of the shortest TTL that this would extend.
 pub const LOG_TIME_SILENCE_MS: std::ops::RangeInclusive<u64> = 1_000..=60_000;
 /// How long a leader collects lease keep-alives for one entry, in milliseconds (C-44). Short compared with the shortest TTL.
 pub const LEASES_GATHERED_MS: u64 = 100;
@@ -251,8 +251,12 @@ pub const ADMISSION_MS: u64 = 60_000;
 
 /// A sync of the log is overdue after this many milliseconds (C-175). etcd warns of a sync after the same time.
 pub const SYNC_OVERDUE_MS: u64 = 1_000;
-/// A node that has appended nothing for this many milliseconds probes its disk with a write and a sync (C-175).
-pub const DISK_PROBE_MS: u64 = 5_000;
+/// An idle node whose last sync was overdue probes its disk after this many milliseconds, to see it recover (C-175).
+pub const SLOW_DISK_PROBE_MS: u64 = 5_000;
+/// The same for a sound disk, while the health of any member is polled.
+pub const POLLED_DISK_PROBE_MS: u64 = 60_000;
+/// How long a check of the disks waits for a member, in milliseconds. This covers an overdue sync and a round trip.
+pub const DISK_CHECK_MS: u64 = SYNC_OVERDUE_MS + 500;
 
 // Connections and requests of clients.
 

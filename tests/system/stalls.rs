@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use client::{Lease, Settings};
 
-use crate::harness::{succeeded, wait_until, Cluster, Killed};
+use crate::harness::{said, succeeded, wait_until, Cluster, Killed};
 
 const LONG: Duration = Duration::from_secs(30);
 
@@ -104,6 +104,8 @@ fn a_second_stall_is_logged_and_shown_and_does_not_keep_the_node_from_stopping_c
     let mut cluster = Cluster::start("hung-stop", 1);
     cluster.wait_for_leader();
     let is_logged_as_stalled = |cluster: &Cluster| {
+        // An idle node tests its disk only for an answer.
+        cluster.cli(&["status"]);
         let log = cluster.log(0);
         log.lines().rfind(|line| line.contains("stalled")).is_some_and(|line| line.contains("node 0 is stalled"))
     };
@@ -123,4 +125,20 @@ fn a_second_stall_is_logged_and_shown_and_does_not_keep_the_node_from_stopping_c
     });
     drop(pause);
     assert_eq!(cluster.wait_exit(0, LONG), Some(0));
+}
+
+#[test]
+fn the_status_that_probes_an_idle_disk_also_shows_its_stall_c175() {
+    if !have_strace() {
+        return;
+    }
+    let cluster = Cluster::start("idle-stall", 3);
+    let follower = (cluster.wait_for_leader() + 1) % 3;
+    cluster.wait_caught_up();
+    let _pause = pause_log(&cluster, follower);
+    let uptime_ms = || cluster.client(LONG).status_of(&cluster.ports.client(follower)).expect("it answers").uptime_ms;
+    let paused_ms = uptime_ms();
+    wait_until(LONG, "the last sync is old", || uptime_ms() > paused_ms + 2 * engine::limits::SYNC_OVERDUE_MS);
+    let (code, shown) = said(cluster.cli(&["status"]));
+    assert!(code != 0 && shown.contains(&format!("node {follower}: stalled")), "{shown}");
 }

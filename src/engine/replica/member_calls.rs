@@ -140,7 +140,10 @@ impl Replica {
         self.send_calls(now);
         let has_acted = self.serve_calls(now);
         self.finish_calls(now);
-        has_acted || !self.outbox.messages.is_empty() || !self.outbox.completions.is_empty()
+        has_acted
+            || self.stalls.probes.is_check_wanted()
+            || !self.outbox.messages.is_empty()
+            || !self.outbox.completions.is_empty()
     }
 
     /// Begins a call that publishes this node's name and URLs, if the committed ones differ.
@@ -215,6 +218,7 @@ impl Replica {
             Step::Append(next) => {
                 self.check_membership(&next).and_then(|()| self.append_membership(now, next)).map(Some)
             }
+            Step::Change(_) if self.must_await_disks(now) => Err(NotChanged::Busy),
             Step::Change(MemberChange::Remove { node, .. }) if node == self.settings.id => Err(self.step_aside(now)),
             Step::Change(change) => self.change_members(now, &Change { change, is_rehearsal: false }),
         };

@@ -24,6 +24,7 @@ mod capacity;
 mod clock;
 mod credential;
 mod digests;
+mod disk_probes;
 mod effects;
 mod enrolment;
 mod expiry;
@@ -349,7 +350,7 @@ impl Replica {
             Input::Control { from, message } => match message {
                 Control::Start(report) => self.start_reported(from, report),
                 Control::Memory(report) => self.memory_reported(from, report),
-                Control::Disk(report) => self.disk_reported(from, report),
+                Control::Disk(report, probing) => self.disk_reported(now, from, report, probing),
                 Control::Member(message) => self.member_message(now, from, message),
             },
             Input::Connected(hello) => self.connected(now, &hello),

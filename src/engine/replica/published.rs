@@ -2,7 +2,7 @@
 
 mod atomic;
 
-use std::sync::atomic::{AtomicI64, AtomicU64, AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, TryLockError};
 
 use base::account::Account;
@@ -49,6 +49,8 @@ pub struct Published {
     clock_offset: AtomicI64,
     cluster: AtomicU64,
     refused_messages: AtomicU64,
+    /// See [`Published::note_poll`].
+    is_polled: AtomicBool,
     /// The digests of the state (C-43).
     pub digests: PublishedDigests,
     /// The read lease. Unlike the other fields it affects correctness: it decides whether a read needs a round trip to a majority (C-14).
@@ -252,6 +254,7 @@ impl Published {
             clock_offset: AtomicI64::new(NO_OFFSET),
             cluster: AtomicU64::new(0),
             refused_messages: AtomicU64::new(0),
+            is_polled: AtomicBool::new(false),
             digests: PublishedDigests::default(),
             read_lease: ReadLease::default(),
             users: PublishedUsers::default(),
@@ -327,6 +330,16 @@ impl Published {
     /// Peer messages dropped because they named another cluster, incarnation or node.
     pub fn refused_messages(&self) -> u64 {
         self.refused_messages.load(Ordering::Relaxed)
+    }
+
+    /// Notes that someone has asked for the health of this node or its cluster, so that idle disks are probed (C-175).
+    pub fn note_poll(&self) {
+        self.is_polled.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns whether there was a poll since the last call.
+    pub(super) fn take_poll(&self) -> bool {
+        self.is_polled.load(Ordering::Relaxed) && self.is_polled.swap(false, Ordering::Relaxed)
     }
 
     /// Checks that the node is ready, so that a rolling restart may stop the next node (C-177).

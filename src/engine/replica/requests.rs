@@ -41,6 +41,7 @@ impl Replica {
                 self.outbox.completions.push((io_loop, Completion::View { token, result }));
             }
             Request::TakeSnapshot { reply_to, deadline } => self.request_snapshot(reply_to, deadline),
+            Request::Lead { .. } | Request::Change { .. } if self.must_await_disks(now) => self.hold_for_disks(request),
             Request::Lead { reply_to, member } => self.request_transfer(now, reply_to, member),
             Request::Change { reply_to, change } => self.request_change(now, reply_to, &change),
             Request::Call { reply_to, call, deadline } => self.make_call(now, Some(reply_to), *call, deadline),

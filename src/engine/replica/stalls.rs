@@ -3,24 +3,26 @@
 //! A node is *stalled* while a sync of its log is overdue, or its last two syncs were. If a sync outlasts the clients'
 //! timeouts, the node is *hung* until a later sync is faster. Only the node itself can know that in an idle cluster or
 //! without a leader, so it judges itself and reports each change to its peers. `raft/fitness.rs` draws the conclusions.
+//! An idle disk shows a stall only when it is [probed](super::disk_probes).
 
 use std::collections::{BTreeMap, VecDeque};
 
 use base::sabotage;
 use base::time::{Span, Time};
-use protocol::disk::{DiskReport, MemberVolume, DISK_REPORT_LEVEL};
+use protocol::disk::{DiskReport, MemberVolume, Probing, DISK_REPORT_LEVEL};
 use protocol::format::Member;
 use protocol::message::Capacity;
 use protocol::{Index, NodeId};
 use raft::{lacks_space, Append, AppendSequence, Raft};
 
+use super::disk_probes::DiskProbes;
 use super::volumes::Present;
 use super::{ConditionChange, Control, Effects, Phase, Replica};
 use crate::limits;
 
-const OVERDUE: Span = Span::millis(limits::SYNC_OVERDUE_MS);
+pub(super) const OVERDUE: Span = Span::millis(limits::SYNC_OVERDUE_MS);
 const HUNG: Span = Span::millis(raft::limits::SYNC_HUNG_MS);
-const PROBE_AFTER: Span = Span::millis(limits::DISK_PROBE_MS);
+const PROBE_AFTER_OVERDUE: Span = Span::millis(limits::SLOW_DISK_PROBE_MS);
 /// Not zero, because appends that complete at the same time are taken to have shared a sync.
 const PROBE_AFTER_HANG: Span = Span::millis(1);
 /// How often a busy node looks for silent or lagging members while none is impaired.
@@ -49,6 +51,7 @@ pub(super) struct Stalls {
     passed_on: Option<MemberVolume>,
     next_review: Time,
     pub(super) condition: Condition,
+    pub(super) probes: DiskProbes,
 }
 
 /// A node's conclusions about itself and the members.
@@ -92,6 +95,7 @@ impl Stalls {
             passed_on: None,
             next_review: now,
             condition: Condition::default(),
+            probes: DiskProbes::new(now),
         }
     }
 
@@ -125,6 +129,7 @@ impl Stalls {
 
     pub(super) fn disconnected(&mut self, node: NodeId) {
         self.received.remove(&node);
+        self.probes.disconnected(node);
         self.next_review = Time(0);
     }
 
@@ -164,24 +169,41 @@ impl Stalls {
     /// A disk that hung once has probably recovered, so it may prove that at once. One that stays slow is left idle
     /// between probes, because they delay its votes and keep it from campaigning.
     fn next_probe(&self) -> Time {
-        let has_hung_once = self.has_hung && self.overdue_in_a_row == 1;
-        self.completed + if has_hung_once { PROBE_AFTER_HANG } else { PROBE_AFTER }
+        match self.overdue_in_a_row {
+            0 => self.probes.due(self.completed),
+            1 if self.has_hung => self.completed + PROBE_AFTER_HANG,
+            1 => self.probes.due(self.completed).min(self.completed + PROBE_AFTER_OVERDUE),
+            _ => self.completed + PROBE_AFTER_OVERDUE,
+        }
     }
 
-    /// When the disk must be probed, or the sync in flight becomes overdue or hung.
+    /// Whether this node's report says all that a probe could show.
+    pub(super) fn is_judged(&self, now: Time) -> bool {
+        self.condition.own.is_stalled || now < self.completed + OVERDUE
+    }
+
+    /// The stalled nodes among `own`, which is this node, and those connected to it.
+    pub(super) fn stalled(&self, own: NodeId) -> Vec<NodeId> {
+        let reports = self.received.iter().chain([(&own, &self.condition.own)]);
+        reports.filter(|(_, report)| report.is_stalled).map(|(node, _)| *node).collect()
+    }
+
+    /// When the disk must be probed, a check must go on, or the sync in flight becomes overdue or hung.
     pub(super) fn next_deadline(&self, raft: &Raft) -> Time {
-        match raft.waiting_since() {
+        let of_disk = match raft.waiting_since() {
             None => self.next_probe(),
             Some(_) if self.condition.own.is_hung => Time::NEVER,
             Some(since) if self.condition.own.is_stalled => since + HUNG,
             Some(since) => since + OVERDUE,
-        }
+        };
+        of_disk.min(self.probes.next_deadline())
     }
 }
 
 impl Replica {
-    /// Judges this node's disk, and probes it if it has been idle. Called once per batch of inputs.
+    /// Judges this node's disk, and probes it if that is due. Called once per batch of inputs.
     pub(super) fn watch_disk(&mut self, now: Time, effects: &mut Effects) {
+        self.request_probes(now, effects);
         let do_entries_wait = self.do_entries_wait();
         let Phase::Member(raft) = &mut self.phase else { return };
         if raft.waiting_since().is_none() && now >= self.stalls.next_probe() {
@@ -212,24 +234,26 @@ impl Replica {
             log_change(self.settings.id, condition.own, own, effects);
             for node in self.formation.connected_ids() {
                 if self.formation.supports_level(node, DISK_REPORT_LEVEL) {
-                    effects.send_control(node, Control::Disk(own));
+                    effects.send_control(node, Control::Disk(own, Probing::OnRequest));
                 }
             }
         }
         if is_review_due {
             self.review_members(now, own);
         }
+        self.settle_checks(now, effects);
     }
 
     /// Sends this node's report over a new connection, unless it is the default.
     pub(super) fn report_disk_to(&mut self, node: NodeId) {
         let own = self.stalls.condition.own;
         if own != DiskReport::default() && self.formation.supports_level(node, DISK_REPORT_LEVEL) {
-            self.outbox.send_control(node, Control::Disk(own));
+            self.outbox.send_control(node, Control::Disk(own, Probing::OnRequest));
         }
     }
 
-    pub(super) fn disk_reported(&mut self, from: NodeId, report: DiskReport) {
+    pub(super) fn disk_reported(&mut self, now: Time, from: NodeId, report: DiskReport, probing: Probing) {
+        self.stalls.probes.received(now, from, probing);
         let before = self.stalls.received.insert(from, report).unwrap_or_default();
         // The stalled node's own server log may be on the disk that hangs.
         log_change(from, before, report, &mut self.outbox);

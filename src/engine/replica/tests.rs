@@ -17,6 +17,7 @@ use super::*;
 use crate::limits::VIEW_IDLE_MS;
 
 mod changes;
+mod disk_probes;
 mod expiry;
 mod late_renewals;
 mod members;
@@ -38,6 +39,8 @@ struct Rig {
     /// Nodes whose disk is stalled, so that their appends are held instead of written.
     disk_held: BTreeSet<usize>,
     unwritten: Vec<(usize, raft::Append)>,
+    /// The number of completed appends that only tested a disk.
+    probes: usize,
     done: Vec<Completion>,
     /// All entries that any replica has appended.
     handed: Vec<Entry>,
@@ -104,6 +107,7 @@ impl Rig {
             cut,
             disk_held: BTreeSet::new(),
             unwritten: Vec::new(),
+            probes: 0,
             done: Vec::new(),
             handed: Vec::new(),
             takes: Vec::new(),
@@ -203,6 +207,7 @@ impl Rig {
         for (_, append) in Vec::from_iter(self.unwritten.extract_if(.., |(owner, _)| *owner == node)) {
             let persisted = Input::Persisted { sequence: append.sequence, queue_us: 0, sync_us: 0 };
             self.replicas[node].step(self.now, persisted);
+            self.probes += usize::from(append.is_probe());
             self.handed.extend(append.entries);
             append.waiting.into_iter().for_each(|envelope| self.transmit(node, envelope.into()));
         }

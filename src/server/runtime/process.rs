@@ -159,6 +159,7 @@ impl Process {
     /// The node's status, the same for clients and for the admin pages.
     pub(super) fn status(&self, now: Time) -> NodeStatus {
         let published = &self.published;
+        published.note_poll();
         let mut counters = self.metrics.named();
         counters.extend(metrics_table::in_status(self, now));
         // The index and its digest share one counter, so `raftkv verify` cannot pair a digest with the wrong index.
@@ -216,6 +217,7 @@ impl Process {
     }
 
     pub(super) fn vitals(&self, now: Time) -> Vitals {
+        self.published.note_poll();
         Vitals {
             hung_for: self.gauges.raft_hung_for(now),
             is_stopping: self.gauges.is_stopping(),

@@ -15,7 +15,7 @@ use crate::world::{Event, World};
 
 /// Longer than any run.
 const FOR_GOOD: Span = Span::secs(3_600);
-/// Time for an idle node to probe its disk and find the sync overdue, and for the election that may follow.
+/// Time for a busy node to find that its disk hangs, and for the election that may follow.
 const NOTICED_WITHIN: Span = Span::secs(9);
 /// A report is steady once it has been the same in this many consecutive steps.
 const STEADY_STEPS: usize = 10;
@@ -142,6 +142,7 @@ impl Run {
     fn steady_claim(&mut self, has_all_links: bool) -> Option<usize> {
         let mut claims = Vec::new();
         for _ in 0..WITHIN.0 / STEP.0 {
+            self.check_disks();
             self.pass(STEP);
             claims.push(self.claim(has_all_links));
             let is_steady = |recent: &&[_; STEADY_STEPS]| recent.iter().all(|claim| *claim == recent[0]);
@@ -150,6 +151,19 @@ impl Run {
             }
         }
         None
+    }
+
+    /// Has the leader check the disks, as `status` does. A check takes less time than a report needs to become steady.
+    fn check_disks(&mut self) {
+        let now = self.world.queue.now();
+        for id in 0..self.world.profile.nodes {
+            let node = &mut self.world.nodes[id as usize];
+            let is_asked = node.leads() && node.paused_until <= now;
+            if let Some(process) = node.process.as_mut().filter(|_| is_asked) {
+                process.replica.check_disks();
+                self.world.wake(id, now + Span(1));
+            }
+        }
     }
 
     /// The higher of the counts in `status` and in the leader's metric. The metric does not claim to know the links

@@ -160,6 +160,7 @@ impl Host for MemoryHost {
     }
 
     fn vitals(&self) -> Vitals {
+        self.published.iter().for_each(|published| published.note_poll());
         let replica = self.published.as_ref().map_or(Ok(()), |published| published.ready());
         let cannot_commit = self.published.as_ref().is_some_and(|published| published.cannot_commit());
         Vitals {

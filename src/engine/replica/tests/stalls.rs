@@ -6,7 +6,7 @@ use protocol::message::{Capacity, Envelope, Message};
 use raft::limits::SYNC_HUNG_MS;
 
 use super::*;
-use crate::limits::{DISK_PROBE_MS, SYNC_OVERDUE_MS};
+use crate::limits::SYNC_OVERDUE_MS;
 use crate::replica::{Change, MemberChange, NotChanged, NotLed};
 
 impl Rig {
@@ -37,9 +37,10 @@ const WELL: (bool, bool) = (false, true);
 
 #[test]
 fn an_idle_cluster_finds_a_hung_disk_and_does_not_rely_on_it_c175() {
-    let mut rig = Rig::led(3);
+    let mut rig = Rig::idle();
     rig.disk_held.insert(1);
-    rig.pass_ms(DISK_PROBE_MS + SYNC_OVERDUE_MS + 100);
+    rig.check_disks(0);
+    rig.pass_ms(SYNC_OVERDUE_MS + 100);
     assert_eq!(rig.stalled_and_ready(), [WELL, (true, false), WELL]);
     assert_eq!([0, 1, 2].map(|node| rig.tolerated_by(node)), [Some(0); 3]);
     let warned = rig.warnings.iter().filter(|text| text.starts_with("node 1 is stalled"));
@@ -63,9 +64,10 @@ fn an_idle_cluster_finds_a_hung_disk_and_does_not_rely_on_it_c175() {
 
 #[test]
 fn a_leader_that_is_needed_beside_a_hung_disk_refuses_its_own_removal_c175() {
-    let mut rig = Rig::led(3);
+    let mut rig = Rig::idle();
     rig.disk_held.insert(1);
-    rig.pass_ms(DISK_PROBE_MS + SYNC_OVERDUE_MS + 100);
+    rig.check_disks(0);
+    rig.pass_ms(SYNC_OVERDUE_MS + 100);
     for is_rehearsal in [true, false] {
         let change = MemberChange::Remove { node: NodeId(0), incarnation: Incarnation(100) };
         rig.ask(0, Request::Change { reply_to: reply_to(1), change: Change { change, is_rehearsal } });
@@ -171,9 +173,10 @@ fn a_hung_voter_is_not_counted_on_beside_a_slow_one_c175() {
 /// Node 1's syncs do complete, but each one only after the clients have given up.
 #[test]
 fn a_disk_counts_as_hung_until_a_sync_is_faster_c175() {
-    let mut rig = Rig::led(3);
+    let mut rig = Rig::idle();
     rig.disk_held.insert(1);
-    rig.pass_ms(DISK_PROBE_MS + SYNC_HUNG_MS + 100);
+    rig.check_disks(0);
+    rig.pass_ms(SYNC_HUNG_MS + 100);
     rig.disk_held.clear();
     rig.pass_ms(100);
     assert_eq!(rig.stalled_and_ready(), [WELL; 3], "an idle disk that has recovered proves it at once");

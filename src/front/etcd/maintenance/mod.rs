@@ -45,6 +45,7 @@ pub fn status(context: &mut Context<'_>, _: &[u8], _: &mut Work, reply: &mut Rep
     if published.leader().is_none() {
         response = response.errors(&Status::NO_LEADER.text);
     }
+    published.note_poll();
     if let Some(finding) = published.ready().err().filter(|finding| finding.kind != Kind::NoLeader) {
         response = response.errors(&format!("raftkv: {}", finding.text));
     }
@@ -75,6 +76,7 @@ pub fn alarm(context: &mut Context<'_>, request: &[u8], _: &mut Work, reply: &mu
         return Err(Status::new(Code::Unimplemented, why).into());
     }
     // In etcd this call is a proposal, and `etcdctl endpoint health` relies on that to test writes.
+    context.service.published().note_poll();
     if context.service.published().cannot_commit() {
         return Err(Status::new(Code::Unavailable, format!("raftkv: {}", health::CANNOT_COMMIT)).into());
     }

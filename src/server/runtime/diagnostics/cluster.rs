@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use base::account::Charge;
 use base::metrics::Measure;
@@ -9,6 +10,7 @@ use diagnostics::{
     judge_outages, Clients, Fitness, FromJson, Machine, Missing, NodeDetails, NodeOverview, Ordered, Overview,
     PeerDistance, Problem, Query, SlowRequests, Statuses, Text, ToJson, Top,
 };
+use engine::replica::Replica;
 use engine::service::{Caller, Refusal};
 use health::{Finding, Kind, Voters};
 use kv::Reader;
@@ -19,12 +21,14 @@ use protocol::NodeId;
 
 use super::access::Asker;
 use super::peers::{encoded_reply, Answered, NoAnswer, PeerThreads};
-use super::{leases, orders, timeline, Reported};
+use super::{leases, orders, thread_is_busy, timeline, Reported};
 use crate::runtime::process::Process;
 use crate::system;
 
 /// The number of round trips to each member of which the shortest is reported.
 const ROUND_TRIPS: usize = 3;
+/// The pause between two looks at a check of the disks.
+const CHECK_PAUSE: Duration = Duration::from_millis(2);
 
 /// For each lease, the user and host of each connection that has opened or renewed it.
 type Holders = BTreeMap<u64, Vec<(String, String)>>;
@@ -70,6 +74,7 @@ impl Survey {
                 Ordered { nodes: nodes.into_iter().collect(), missing }.to_json()
             }
             Query::Statuses => asker.check_admin().and_then(|()| self.statuses())?.to_json(),
+            Query::Stalled => self.stalled()?.to_json(),
             Query::Top => asker.check_admin().and_then(|()| self.top())?.to_json(),
             Query::Fitness => asker.check_admin().and_then(|()| self.fitness())?.to_json(),
             Query::Leases { after } => {
@@ -139,6 +144,19 @@ impl Survey {
         let answers = self.ask_all(&Query::NodeClock)?.into_iter().filter_map(|(_, answer)| answer.ok());
         let bodies = answers.map(|answer| ReplyBody::Status(Box::new(answer.status)));
         Ok(Statuses { replies: bodies.map(|body| Text(encoded_reply(Status::Ok, Reason::None, body))).collect() })
+    }
+
+    /// Has all members test their disks (C-175). The replica ends the check within `DISK_CHECK_MS`.
+    #[allow(clippy::disallowed_methods, reason = "this thread may block, and the replica knows no threads to wake")]
+    fn stalled(&self) -> Result<Vec<u32>, Refusal> {
+        let raft = &self.process.diagnostics.threads().raft;
+        raft.run(Replica::check_disks).ok_or_else(thread_is_busy)?;
+        loop {
+            if let Some(stalled) = raft.run(|replica| replica.checked_disks()).ok_or_else(thread_is_busy)? {
+                return Ok(stalled.iter().map(|node| node.0).collect());
+            }
+            std::thread::sleep(CHECK_PAUSE);
+        }
     }
 
     fn top(&mut self) -> Result<Top, Refusal> {

@@ -1,7 +1,7 @@
 //! The probes of the etcd port, in states that no transcript can reach.
 
 use base::time::Span;
-use engine::limits::DISK_PROBE_MS;
+use engine::limits::POLLED_DISK_PROBE_MS;
 use engine::service::Caller;
 use front::Protocol;
 use protocol::{ClusterId, Incarnation, NodeId};
@@ -53,8 +53,9 @@ fn post(cluster: &mut MemoryCluster, node: usize, path: &str, body: &str) -> Str
 #[test]
 fn health_fails_everywhere_while_hung_disks_leave_no_majority_c175() {
     let mut cluster = MemoryCluster::new(3);
-    let hangs_after = Span::millis(DISK_PROBE_MS + SYNC_HUNG_MS + 200);
+    let hangs_after = Span::millis(POLLED_DISK_PROBE_MS + SYNC_HUNG_MS + 200);
     cluster.nodes[1].is_disk_stalled = true;
+    assert_eq!(probes(&mut cluster, 0), [200; 3], "a poll does not wait for the disks");
     cluster.pass(hangs_after);
     assert_eq!([0, 2].map(|node| probes(&mut cluster, node)), [[200; 3]; 2]);
 

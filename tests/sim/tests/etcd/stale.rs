@@ -2,7 +2,6 @@
 
 use base::limits::thresholds::DISK_WAIT_MS;
 use base::time::Span;
-use engine::limits::DISK_PROBE_MS;
 use engine::replica::Input;
 use front::redis::Mode;
 use front::Protocol;
@@ -132,7 +131,7 @@ fn the_first_write_of_an_unconfirmed_login_confirms_or_ends_it_c62() {
 fn with_full_follower() -> MemoryCluster {
     let mut cluster = MemoryCluster::new(3);
     cluster.nodes[1].replica.step(cluster.now, Input::Capacity(Capacity::None));
-    cluster.pass(Span::millis(DISK_PROBE_MS + SYNC_HUNG_MS));
+    cluster.pass(Span::millis(2 * SYNC_HUNG_MS));
     cluster.execute(&Command::Update { key: b"key", value: b"value" });
     cluster.pass(Span::millis(2 * DISK_WAIT_MS));
     assert!(cluster.nodes[1].replica.published().is_left_behind());

@@ -96,7 +96,7 @@ struct Cluster {
 }
 
 fn poll(client: &mut Client, only_known: bool) -> Result<Cluster, Report> {
-    let mut reports = status::ask_all(client, "member")?;
+    let mut reports = status::examine_all(client, "member")?;
     let mut members = Members::default();
     for report in &reports {
         let Ok(status) = &report.status else { continue };

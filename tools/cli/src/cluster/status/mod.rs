@@ -11,8 +11,9 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use client::{Client, NodeReport};
+use diagnostics::{FromJson as _, Query};
 use health::Finding;
-use protocol::reply::NodeStatus;
+use protocol::reply::{NodeStatus, Reason, Role};
 use serde_json::{json, Value};
 
 use crate::args::{Globals, Output};
@@ -74,10 +75,35 @@ pub(crate) fn ask_all(client: &mut Client, subject: &str) -> Result<Vec<NodeRepo
     Ok(reports)
 }
 
-/// Like [`ask_all`], but a node that is reached through its socket asks the nodes that deny this client. A node with a
+/// Like [`ask_all`], but the statuses also show a disk that has stalled while it was idle (C-175).
+pub(crate) fn examine_all(client: &mut Client, subject: &str) -> Result<Vec<NodeReport>, Report> {
+    let reports = ask_all(client, subject)?;
+    if may_have_stalled_disk(client, &reports) {
+        return ask_all(client, subject);
+    }
+    Ok(reports)
+}
+
+/// Has one member check the disks of all. The leader is preferred, because it does not wait for silent members.
+fn may_have_stalled_disk(client: &mut Client, reports: &[NodeReport]) -> bool {
+    let answers = reports.iter().filter_map(|report| Some((&report.address, report.status.as_ref().ok()?)));
+    let mut members: Vec<_> = answers.filter(|(_, status)| status.cluster.0 != 0).collect();
+    members.sort_by_key(|(_, status)| status.role != Role::Leader);
+    for (address, _) in members {
+        match client.diagnostics(address, &Query::Stalled.to_string()) {
+            Ok(json) => return !Vec::<u32>::from_json(&json).is_ok_and(|stalled| stalled.is_empty()),
+            // This member has an earlier version, but others may not.
+            Err(error) if matches!(error.reason, Reason::Unsupported | Reason::UnknownKind) => {}
+            Err(_) => return true,
+        }
+    }
+    false
+}
+
+/// Like [`examine_all`], but a node that is reached through its socket asks the nodes that deny this client. A node with a
 /// status may therefore still deny other requests.
 pub(crate) fn survey(client: &mut Client, subject: &str) -> Result<Vec<NodeReport>, Report> {
-    let mut reports = ask_all(client, subject)?;
+    let mut reports = examine_all(client, subject)?;
     relay::fill_in(client, &mut reports);
     Ok(reports)
 }
@@ -170,7 +196,7 @@ fn row_as_json(row: &Row) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use protocol::reply::{MemberStatus, Role};
+    use protocol::reply::MemberStatus;
     use protocol::{ClusterId, NodeId, Term};
 
     use super::*;
