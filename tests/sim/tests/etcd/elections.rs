@@ -42,16 +42,20 @@ fn seconds_left(client: &Client, name: u64) -> u64 {
 
 #[test]
 fn an_election_extends_a_lease_once_between_two_renewals_c87() {
+    let replace_leader_later = |client: &mut Client| {
+        client.play("wait 20");
+        // The write logs the time, so that the loss of the leader adds nothing to the extensions (C-51).
+        client.server.cluster.execute(&Command::Update { key: b"key", value: b"value" });
+        replace_leader(&mut client.server.cluster);
+    };
     let mut client = client();
     client.play("Lease/LeaseGrant TTL=30 ID=1 & Lease/LeaseGrant TTL=70 ID=2 & Lease/LeaseGrant TTL=200 ID=3");
-    client.play("wait 20");
-    replace_leader(&mut client.server.cluster);
+    replace_leader_later(&mut client);
     let [short, long, longest] = [1, 2, 3].map(|lease| seconds_left(&client, lease));
     assert!((27..30).contains(&short) && (57..60).contains(&long) && longest < 180, "{short} {long} {longest}");
 
     client.play("k: Lease/LeaseKeepAlive ID=1");
-    client.play("wait 20");
-    replace_leader(&mut client.server.cluster);
+    replace_leader_later(&mut client);
     let [renewed, silent] = [1, 2].map(|lease| seconds_left(&client, lease));
     assert!(renewed >= 27 && silent < 40, "{renewed} {silent}");
 }
