@@ -45,7 +45,7 @@ fn an_election_extends_a_lease_once_between_two_renewals_c87() {
     let replace_leader_later = |client: &mut Client| {
         client.play("wait 20");
         // The write logs the time, so that the loss of the leader adds nothing to the extensions (C-51).
-        client.server.cluster.execute(&Command::Update { key: b"key", value: b"value" });
+        client.play("KV/Put key=\"k\"");
         replace_leader(&mut client.server.cluster);
     };
     let mut client = client();
