@@ -58,6 +58,15 @@ struct Bare {
     is_written: bool,
 }
 
+/// The changes of keys that this process has applied.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ChangeCounts {
+    pub written: u64,
+    pub removed: u64,
+    /// The removals that a deadline or the end of a lease has caused.
+    pub expired: u64,
+}
+
 /// Why a key is removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Cause {

@@ -81,7 +81,7 @@ use sessions::Sessions;
 use tables::Tables;
 use view::Purpose;
 
-pub use changes::{Changes, Gap, RecordedChange};
+pub use changes::{ChangeCounts, Changes, Gap, RecordedChange};
 pub use cost::Cost;
 pub use cursor::{Cursor, Revised};
 pub use defragment::MOVE_RESERVE_BYTES;
@@ -172,6 +172,10 @@ impl Store {
         let retired = self.list.replace(built, old_tables);
         self.replace_stamps(stamps);
         retired
+    }
+
+    pub fn change_counts(&self) -> ChangeCounts {
+        self.list.counts
     }
 
     /// Advances log time for a committed entry that has no command.

@@ -739,6 +739,7 @@ impl Replica {
                 keys: self.store.keys(),
                 deadlines: self.store.deadlines(),
                 sessions: self.store.sessions().counts(),
+                changes: self.store.change_counts(),
                 state: self.state_size(),
                 own_capacity: self.capacity.for_writes(raft.capacity()),
                 leader_capacity: self.stalls.condition.leader_capacity,

@@ -9,7 +9,7 @@ use base::account::Account;
 use base::time::{Span, Time};
 use health::{Finding, Kind, Voters};
 use kv::sessions::SessionCounts;
-use kv::Deadlines;
+use kv::{ChangeCounts, Deadlines};
 use protocol::disk::{DiskReport, MemberVolume};
 use protocol::format::Member;
 use protocol::history::HistoryStatus;
@@ -163,6 +163,7 @@ numbers! {
     deadlines: Deadlines,
     /// The counts of open sessions, sessions expired since startup, and repeated requests that got their original result.
     sessions: SessionCounts,
+    changes: ChangeCounts,
     /// The size of the state machine and the position of its newest snapshot.
     state: StateSize,
     /// Whether io loops should stop reading from clients because writes are blocked, for example by the limit on

@@ -67,11 +67,11 @@ use self::reader::State;
 use self::shared::Shared;
 use self::shortcuts::{Shortcuts, Tag};
 use self::warm::{Lanes, LANES};
-use super::changes::{Cause, Changes};
+use super::changes::{Cause, ChangeCounts, Changes};
 use super::digest;
 use super::fifo::Fifo;
 use super::history::{seconds, Bounds};
-use super::operations::{Found, Write};
+use super::operations::{Found, Write, Written};
 use super::stamps::SharedStamps;
 use super::sync::{Arc, FINGER_HEIGHT, LEVELS};
 use super::tables::Tables;
@@ -121,6 +121,7 @@ pub(super) struct Writer {
     noted_revision_bytes_max: usize,
     /// The cause that is recorded for key removals.
     cause: Cause,
+    pub(super) counts: ChangeCounts,
 }
 
 /// The search paths that [`Writer::warm`] found, in the order of the expected changes. Unlinking any node discards all paths, so they
@@ -199,6 +200,7 @@ impl Writer {
             are_values_wanted: false,
             noted_revision_bytes_max: base::limits::RECORDED_REVISION_BYTES_MAX,
             cause: Cause::default(),
+            counts: ChangeCounts::default(),
         }
     }
 
@@ -368,6 +370,12 @@ impl Writer {
         let value = node.and_then(NodeRef::current);
         let (result, write) = decide(value.map(VersionRef::found));
         if let Some(write) = write {
+            if matches!(write.value, Written::Tombstone) {
+                self.counts.removed += 1;
+                self.counts.expired += u64::from(self.cause != Cause::Asked);
+            } else {
+                self.counts.written += 1;
+            }
             let new = describe(revision, value, &write, self.cause);
             let (node, new) = match node {
                 Some(node) => (node, self.supersede(node, &new)),

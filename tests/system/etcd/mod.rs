@@ -22,6 +22,7 @@ mod streams;
 mod survivor;
 mod upgrade;
 mod users;
+mod zabbix;
 
 use base64::prelude::{Engine as _, BASE64_STANDARD};
 use serde_json::Value;

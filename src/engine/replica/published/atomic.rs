@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use kv::sessions::SessionCounts;
-use kv::Deadlines;
+use kv::{ChangeCounts, Deadlines};
 use protocol::message::Capacity;
 use protocol::reply::Role;
 use protocol::{Index, LogTime, NodeId, Term};
@@ -97,6 +97,9 @@ packed!(Option<Index>, 1, |index| [index.unwrap_or_default().0], |[word]| (word 
 packed!(Deadlines, 2, |deadlines| [deadlines.keys, deadlines.mean.0], |[keys, mean]| {
     Deadlines { keys, mean: LogTime(mean) }
 });
+packed!(ChangeCounts, 3, |counts| [counts.written, counts.removed, counts.expired], |[written, removed, expired]| {
+    ChangeCounts { written, removed, expired }
+});
 packed!(
     SessionCounts,
     4,
@@ -147,6 +150,7 @@ mod tests {
         assert_kept(&[None, Some(NodeId(0)), Some(NodeId(u32::MAX))]);
         assert_kept(&[None, Some(Index(1))]);
         assert_kept(&[SessionCounts { open: 1, leases: 2, expired: 3, repeated: 4 }]);
+        assert_kept(&[ChangeCounts { written: 1, removed: 2, expired: 3 }]);
         assert_kept(&[StateSize {
             bytes: 1,
             snapshot_bytes: 2,

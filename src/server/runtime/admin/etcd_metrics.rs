@@ -56,12 +56,13 @@ pub(in crate::runtime) fn text(process: &Process) -> String {
 }
 
 /// Returns the name, type, help text and value of each series without labels.
-fn of_node(process: &Process) -> [(&'static str, &'static str, &'static str, u64); 12] {
+fn of_node(process: &Process) -> [(&'static str, &'static str, &'static str, u64); 15] {
     let published = &process.published;
     let is_unknown = |([_, kind], count): ([&str; 2], u64)| (kind == ErrorKind::UnknownOutcome.name()).then_some(count);
     let failed = process.gauges.errors().into_iter().filter_map(is_unknown).sum();
     let pending = published.durable().0.saturating_sub(published.applied().0);
     let changes = process.metrics.total(Counter::LeaderChanges);
+    let applied = published.changes();
     let role = published.role();
     let bytes = published.memory.ledger().keys;
     [
@@ -82,6 +83,14 @@ fn of_node(process: &Process) -> [(&'static str, &'static str, &'static str, u64
         ("etcd_mvcc_db_total_size_in_bytes", "gauge", "The size of the keys, without their history.", bytes),
         ("etcd_mvcc_db_total_size_in_use_in_bytes", "gauge", "The same; nothing needs defragmenting.", bytes),
         ("etcd_debugging_mvcc_keys_total", "gauge", "Keys that exist.", published.keys()),
+        ("etcd_mvcc_put_total", "counter", "Writes of keys that this node has applied.", applied.written),
+        ("etcd_mvcc_delete_total", "counter", "Removals of keys that this node has applied.", applied.removed),
+        (
+            "etcd_debugging_store_expires_total",
+            "counter",
+            "Keys removed with their lease or by a TTL.",
+            applied.expired,
+        ),
     ]
 }
 
