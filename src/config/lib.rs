@@ -223,6 +223,7 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
         state_bytes_range,
         history_bytes_max,
         history_min_age: Span::millis(bounded(typed, "history-min-age", history_min_age, history_min_age.0)?.0),
+        history_retention: typed.etcd.as_ref().and_then(|etcd| etcd.retention),
         archives: settings.archives.clone().map_or_else(Vec::new, |names| names.0),
         snapshot_log_bytes: size(
             typed,

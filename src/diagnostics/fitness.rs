@@ -16,6 +16,9 @@ pub struct Fitness {
     /// The size of the keys alone, and the size at which they fill the store. Older versions report neither.
     pub keys_bytes: Option<u64>,
     pub keys_bytes_max: Option<u64>,
+    /// The history that etcd's auto-compaction keeps. At most one of the two is set.
+    pub retention_ms: Option<u64>,
+    pub retention_revisions: Option<u64>,
     pub client_connections: u64,
     /// The time until the node's certificate or its issuer expires, or `None` without TLS.
     pub certificate_seconds_left: Option<i64>,

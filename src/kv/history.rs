@@ -174,6 +174,11 @@ impl Store {
         }
     }
 
+    /// The revision of the history's last change below `revision`.
+    pub fn last_change_before(&self, revision: Index) -> Option<Index> {
+        self.list.log().last_revision_up_to(Index(revision.0.checked_sub(1)?))
+    }
+
     /// Compacts the history on this node alone, until it takes at most `memory` bytes or has only its last revision (C-99). Returns whether
     /// anything was compacted. Entries keep their results, unless they [need shed history](Store::needs_shed_history). Until the cluster
     /// has compacted as much, the digest differs from that of other nodes, and no snapshot may be taken.

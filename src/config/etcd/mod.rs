@@ -20,6 +20,8 @@ mod yaml;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use base::time::Span;
+use engine::replica::Retention;
 use front::etcd::Access;
 use jiff::SignedDuration;
 use notation::{Millis, Size};
@@ -94,6 +96,7 @@ pub(super) struct EtcdOnly {
     /// The listeners of [`HTTP_URLS`], in the notation of `listen-etcd`.
     pub(super) http_urls: Option<String>,
     pub(super) access: Access,
+    pub(super) retention: Option<Retention>,
     /// The flags and settings that SIGHUP does not reload.
     pub(super) fixed: BTreeMap<String, Written>,
 }
@@ -165,6 +168,7 @@ fn translate(given: &Given) -> Result<Translation<'_>, ConfigError> {
         dialling: None,
         http_urls: None,
         access: Access::default(),
+        retention: None,
         fixed: fixed.map(|(flag, value)| (flag.clone(), written(value))).collect(),
     };
     let warnings = [&given.misplaced[..], &given.warnings[..]].concat();
@@ -233,7 +237,7 @@ impl Translation<'_> {
         Ok(())
     }
 
-    /// Translates the retention of periodic compaction. raftkv keeps no history by its number of revisions.
+    /// Translates the retention of auto-compaction. An age also lets younger changes exceed `history-bytes-max`.
     fn compaction(&mut self) -> Result<(), ConfigError> {
         let flag = "auto-compaction-retention";
         let counts_revisions = self.given.parsed("auto-compaction-mode", |mode| match mode {
@@ -242,11 +246,17 @@ impl Translation<'_> {
             other => Err(format!("`{}` is neither `periodic` nor `revision`", other.escape_debug())),
         })?;
         if counts_revisions == Some(true) {
-            self.ignored.extend(self.given.get(flag).map(|retention| retention.source.clone()));
+            let Some(retention) = self.given.get(flag) else { return Ok(()) };
+            match notation::plain(&retention.text).parse::<u64>() {
+                Ok(count) => self.own.retention = (count > 0).then_some(Retention::Revisions(count)),
+                // etcd takes the nanoseconds of a duration as the number, and so never compacts.
+                Err(_) => self.ignored.push(retention.source.clone()),
+            }
             return Ok(());
         }
         let age = |text: &str| Ok(go::duration(text, Some(SignedDuration::from_hours(1)))?.0);
         self.settings.history_min_age = self.bounded("history-min-age", flag, age)?.map(Millis);
+        self.own.retention = self.settings.history_min_age.map(|age| Retention::Age(Span::millis(age.0)));
         Ok(())
     }
 

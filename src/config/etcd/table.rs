@@ -59,10 +59,7 @@ pub(super) const TABLE: &[Row] = &[
     row("quota-backend-bytes", Honoured(Value, "`state-bytes-max`, by default and at most what the memory allows")),
     row(
         "auto-compaction-mode auto-compaction-retention",
-        Honoured(
-            Value,
-            "`history-min-age`; older changes stay up to `history-bytes-max`. The mode `revision` is ignored",
-        ),
+        Honoured(Value, "as in etcd; a period also sets `history-min-age`"),
     ),
     row(
         "max-txn-ops max-request-bytes",

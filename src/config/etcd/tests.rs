@@ -177,11 +177,15 @@ fn periodic_compaction_sets_the_age_of_the_history_c120() {
         ("--auto-compaction-retention 0", default),
     ] {
         let config = loaded(line);
+        assert_eq!(config.history_retention, (age != default).then_some(Retention::Age(age)), "{line}");
         assert_eq!((config.history_min_age, config.warnings), (age, Vec::new()), "{line}");
     }
     let by_count = loaded("--auto-compaction-mode revision --auto-compaction-retention 1000");
     assert_eq!(by_count.history_min_age, default);
-    assert_eq!(by_count.warnings, ["raftkv ignores --auto-compaction-retention"]);
+    assert_eq!((by_count.history_retention, by_count.warnings), (Some(Retention::Revisions(1000)), Vec::new()));
+    assert_eq!(loaded("--auto-compaction-mode revision --auto-compaction-retention 0").history_retention, None);
+    let mismatched = loaded("--auto-compaction-mode revision --auto-compaction-retention 1h");
+    assert_eq!(mismatched.warnings, ["raftkv ignores --auto-compaction-retention"]);
     assert!(refused("--auto-compaction-mode daily").contains("neither `periodic` nor `revision`"));
 }
 

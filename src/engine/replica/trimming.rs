@@ -18,6 +18,7 @@ use protocol::{EntryId, EntryKind, Index, LogTime, UserId};
 use raft::{Proposal, Raft};
 
 use super::feature_level::Raised;
+use super::retention::{AutoCompaction, Retention};
 use super::snapshot_size::history_in_file;
 use super::{Effects, Phase, Replica};
 use crate::limits;
@@ -37,6 +38,7 @@ pub(super) struct Trimming {
     /// The setting `history-min-age`, in milliseconds.
     min_age_ms: u64,
     peaks: Peaks,
+    auto_compaction: Option<AutoCompaction>,
     /// One of this node's ports needs history.
     is_wanted: bool,
     /// The last compaction that this node has appended as the leader.
@@ -79,6 +81,7 @@ impl Default for Trimming {
             bytes_max: limits::HISTORY_BYTES.default,
             min_age_ms: 0,
             peaks: Peaks::default(),
+            auto_compaction: None,
             is_wanted: false,
             last: None,
             not_before: Time(0),
@@ -99,6 +102,13 @@ impl Replica {
         self.trimming.min_age_ms = age.as_millis();
     }
 
+    /// Sets the retention of auto-compaction, which applies while this node leads.
+    pub fn set_history_retention(&mut self, now: Time, retention: Option<Retention>) {
+        if self.trimming.auto_compaction.as_ref().map(|schedule| schedule.retention) != retention {
+            self.trimming.auto_compaction = retention.map(|retention| AutoCompaction::new(now, retention));
+        }
+    }
+
     /// Prepares the cluster for this node's etcd port, which needs history and the rules of the newest feature level.
     pub fn serve_etcd(&mut self) {
         self.trimming.is_wanted = true;
@@ -114,7 +124,7 @@ impl Replica {
         self.is_level_held && self.awaits_history() && raft.is_leader() && raft.configuration().level < HISTORY_LEVEL
     }
 
-    /// Proposes a compaction if the history is too large.
+    /// Proposes a compaction if the history is too large, or exceeds its retention.
     pub(super) fn trim_history_if_due(&mut self, now: Time, effects: &mut Effects) {
         self.trimming.next = Time::NEVER;
         if self.awaits_history() {
@@ -134,7 +144,7 @@ impl Replica {
             if is_leader { sabotage!(HistoryNotTrimmed, self.compaction_for_size(now), Index(0)) } else { Index(0) };
         let revision = self.compaction_for_memory(is_leader).max(self.compaction_for_disk()).max(for_size).max(shed);
         if revision == Index(0) {
-            return;
+            return self.auto_compact(now, effects);
         }
         if now >= self.trimming.not_before {
             let pause = if is_behind && !is_leader { limits::HISTORY_TRIM_BEHIND_MS } else { limits::HISTORY_TRIM_MS };
@@ -142,6 +152,18 @@ impl Replica {
             self.propose_history(now, HistoryAction::Trim(revision), effects);
         }
         self.trimming.next = self.trimming.not_before;
+    }
+
+    /// Leader only: proposes the compaction that the retention asks for. It is no trim, because no size limit has cut
+    /// the history short.
+    fn auto_compact(&mut self, now: Time, effects: &mut Effects) {
+        let (Some(schedule), Phase::Member(raft)) = (&mut self.trimming.auto_compaction, &self.phase) else { return };
+        let Some(log_time) = raft.log_time(now) else { return };
+        let revision = schedule.poll(now, log_time, &self.store);
+        self.trimming.next = self.trimming.next.min(schedule.next);
+        if let Some(revision) = revision {
+            self.propose_history(now, HistoryAction::Compact(revision), effects);
+        }
     }
 
     fn note_peak(&mut self) {

@@ -231,6 +231,7 @@ impl RaftLoop {
             self.replica.set_state_bytes_max(self.process.live.state_bytes_max());
             self.replica.set_history_bytes_max(self.process.live.history_bytes_max());
             self.replica.set_history_min_age(self.process.live.history_min_age());
+            self.replica.set_history_retention(now, self.process.live.history_retention());
             self.replica.set_level_held(self.process.live.is_level_held());
             self.replica.set_reads_by(self.process.live.reads_by());
             self.replica.set_wall_clock(now, LogTime(system::wall_clock_ms()));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicU8, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicU8, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use base::limits::memory::Budgets;
@@ -13,7 +13,7 @@ use datadir::data_directory::FormerIdentity;
 use datadir::enrol::Place;
 use diagnostics::Limit;
 use engine::node::start_history::Starts;
-use engine::replica::{self, ReadsBy};
+use engine::replica::{self, ReadsBy, Retention};
 use engine::service::RequestLogs;
 use front::{etcd, redis, RateLimits};
 use protocol::format::{ClusterIdentity, Life, Member};
@@ -117,6 +117,8 @@ pub struct Config {
     pub history_bytes_max: u64,
     /// Younger changes may exceed that size while memory is free.
     pub history_min_age: Span,
+    /// The history that etcd's auto-compaction keeps, if that is on.
+    pub history_retention: Option<Retention>,
     /// The archives that count as broken until their archivers report (C-196).
     pub archives: Vec<String>,
     /// The minimum number of bytes of applied entries between snapshots.
@@ -352,7 +354,10 @@ impl Config {
             ("pool-bytes", self.pool_bytes != new.pool_bytes),
             ("state-bytes-max", self.state_bytes_range != new.state_bytes_range),
             ("history-bytes-max", self.history_bytes_max != new.history_bytes_max),
-            ("history-min-age", self.history_min_age != new.history_min_age),
+            (
+                "history-min-age",
+                self.history_min_age != new.history_min_age || self.history_retention != new.history_retention,
+            ),
             ("archives", self.archives != new.archives),
             ("snapshot-log-bytes", self.snapshot_log_bytes != new.snapshot_log_bytes),
             ("snapshot-bytes-per-second", self.snapshot_bytes_per_second != new.snapshot_bytes_per_second),
@@ -412,6 +417,8 @@ pub(super) struct Live {
     state_bytes_most: AtomicU64,
     history_bytes_max: AtomicU64,
     history_min_age: AtomicU64,
+    /// See [`retention_word`].
+    history_retention: AtomicI64,
     is_level_held: AtomicBool,
     reads_by: AtomicU8,
     pub(super) logs: Arc<RequestLogs>,
@@ -435,6 +442,7 @@ impl Live {
             state_bytes_most: AtomicU64::new(*config.state_bytes_range.end()),
             history_bytes_max: AtomicU64::new(config.history_bytes_max),
             history_min_age: AtomicU64::new(config.history_min_age.0),
+            history_retention: AtomicI64::new(retention_word(config.history_retention)),
             is_level_held: AtomicBool::new(config.is_level_held),
             reads_by: AtomicU8::new(config.reads_by as u8),
             awaiting_restart: Mutex::default(),
@@ -479,6 +487,14 @@ impl Live {
 
     pub(super) fn history_min_age(&self) -> Span {
         Span(self.history_min_age.load(Ordering::Relaxed))
+    }
+
+    pub(super) fn history_retention(&self) -> Option<Retention> {
+        match self.history_retention.load(Ordering::Relaxed) {
+            0 => None,
+            age @ 1.. => Some(Retention::Age(Span(age.unsigned_abs()))),
+            count => Some(Retention::Revisions(count.unsigned_abs())),
+        }
     }
 
     /// Whether `cluster-level` is `hold`.
@@ -532,6 +548,7 @@ impl Live {
         self.state_bytes_most.store(*new.state_bytes_range.end(), Ordering::Relaxed);
         self.history_bytes_max.store(new.history_bytes_max, Ordering::Relaxed);
         self.history_min_age.store(new.history_min_age.0, Ordering::Relaxed);
+        self.history_retention.store(retention_word(new.history_retention), Ordering::Relaxed);
         self.is_level_held.store(new.is_level_held, Ordering::Relaxed);
         self.reads_by.store(new.reads_by as u8, Ordering::Relaxed);
         self.set_requests(&new.requests);
@@ -569,4 +586,13 @@ pub struct AdminListen {
     pub at: ListenAt,
     /// Whether the address was set explicitly. If so, failure to bind is fatal; otherwise the server runs without the admin port.
     pub is_asked_for: bool,
+}
+
+/// Encodes a retention in one word: an age is positive, and a number of revisions is negative.
+fn retention_word(retention: Option<Retention>) -> i64 {
+    match retention {
+        None => 0,
+        Some(Retention::Age(age)) => 0_i64.saturating_add_unsigned(age.0),
+        Some(Retention::Revisions(count)) => 0_i64.saturating_sub_unsigned(count),
+    }
 }

@@ -10,7 +10,7 @@ use diagnostics::{
     judge_outages, Clients, Fitness, FromJson, Machine, Missing, NodeDetails, NodeOverview, Ordered, Overview,
     PeerDistance, Problem, Query, SlowRequests, Statuses, Text, ToJson, Top,
 };
-use engine::replica::Replica;
+use engine::replica::{Replica, Retention};
 use engine::service::{Caller, Refusal};
 use health::{Finding, Kind, Voters};
 use kv::Reader;
@@ -244,6 +244,11 @@ impl Survey {
         let (process, config) = (&self.process, &self.process.config);
         let not_after =
             process.certificates.as_ref().map(|certificates| certificates.credentials().material.validity.not_after);
+        let (retention_ms, retention_revisions) = match process.live.history_retention() {
+            None => (None, None),
+            Some(Retention::Age(age)) => (Some(age.as_millis()), None),
+            Some(Retention::Revisions(count)) => (None, Some(count)),
+        };
         Ok(Fitness {
             machine: Machine {
                 sync_us: timeline::percentiles(&process.metrics.distribution(Measure::SyncUs)),
@@ -257,6 +262,8 @@ impl Survey {
             state_bytes_max: process.live.state_bytes_max(),
             keys_bytes: Some(process.published.memory.ledger().keys),
             keys_bytes_max: Some(process.published.memory.keys_max()),
+            retention_ms,
+            retention_revisions,
             client_connections: process.gauges.clients_open() as u64,
             certificate_seconds_left: not_after
                 .map(|second| second.saturating_sub_unsigned(system::wall_clock_ms() / 1_000)),

@@ -1,5 +1,7 @@
 //! Compactions beside clients that are behind, and after the store has compacted itself.
 
+use base::time::Span;
+use engine::replica::Retention;
 use protocol::command::Command;
 use protocol::history::{HistoryAction, EVERYTHING};
 use protocol::Index;
@@ -157,4 +159,29 @@ fn a_watch_that_is_behind_ends_if_history_begins_anew_on_an_empty_store_c91() {
     server.cluster.execute(&Command::Update { key: b"k2", value: b"" });
     server.wait(1);
     assert_eq!(watched_keys(&mut watch, &mut server), None, "the removal is no longer known");
+}
+
+#[test]
+fn auto_compaction_keeps_the_revisions_that_were_current_within_the_retention_c82() {
+    let mut cluster = MemoryCluster::new(3);
+    cluster.nodes[0].replica.set_history_retention(cluster.now, Some(Retention::Age(Span::secs(10))));
+    let mut client = Player::new(Raftkv::at(1, cluster));
+    let readable = |client: &mut Player<Raftkv>| {
+        [2, 3, 4].map(|revision| client.play(&format!("KV/Range key=\"key\" revision={revision}"))[0].starts_with("@4"))
+    };
+    for step in ["KV/Put key=\"key\"", "KV/Put key=\"key\"", "wait 7", "KV/DeleteRange key=\"key\""] {
+        client.play(step);
+    }
+    assert_eq!(readable(&mut client), [true; 3]);
+    client.play("wait 5");
+    assert_eq!(readable(&mut client), [false, true, true]);
+    client.play("wait 7");
+    assert_eq!(readable(&mut client), [false, false, true]);
+
+    let cluster = &mut client.server.cluster;
+    let applied = cluster.nodes[0].replica.store().applied();
+    cluster.pass(Span::secs(15));
+    assert_eq!(cluster.nodes[0].replica.store().applied(), applied, "an idle cluster needs no further entry");
+    let findings = cluster.nodes[0].replica.published().findings(cluster.now);
+    assert!(!format!("{findings:?}").contains("HistoryShort"), "the operator has chosen it: {findings:?}");
 }

@@ -106,14 +106,22 @@ pub(super) fn of_statuses(nodes: &[Row]) -> Vec<Check> {
 }
 
 /// Says how far back an undo can go. History is optional, so a cluster without it passes too.
-pub(super) fn history(history: HistoryStatus) -> Check {
+pub(super) fn history(history: HistoryStatus, nodes: &[(u32, Fitness)]) -> Check {
     let text = if history.is_on {
         let reach = crate::cluster::status::span(history.seconds.saturating_mul(1_000));
-        format!("on, so `raftkv undo` can go back {reach}")
+        let limit = retention(nodes).map(|kept| format!("; --auto-compaction-retention limits that to {kept}"));
+        format!("on, so `raftkv undo` can go back {reach}{}", limit.unwrap_or_default())
     } else {
         "off, so `raftkv undo` needs a backup; `raftkv history on` keeps the changes from then on".to_owned()
     };
     Check::new("history", Severity::Ok, text, "")
+}
+
+/// The shortest retention of etcd's auto-compaction, since any node may come to lead.
+fn retention(nodes: &[(u32, Fitness)]) -> Option<String> {
+    let age_ms = nodes.iter().filter_map(|(_, node)| node.retention_ms).min();
+    let revisions = nodes.iter().filter_map(|(_, node)| node.retention_revisions).min();
+    age_ms.map(crate::cluster::status::span).or_else(|| revisions.map(|count| format!("{count} revisions")))
 }
 
 pub(super) fn of_nodes(nodes: &[(u32, Fitness)]) -> Vec<Check> {

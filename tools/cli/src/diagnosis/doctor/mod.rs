@@ -54,7 +54,7 @@ fn of_cluster(globals: &Globals) -> Result<Vec<Check>, Report> {
     // Without a leader, this read would only wait for its timeout. Other checks report why a node cannot answer it.
     let has_leader = nodes.iter().any(|node| node.role() == "leader");
     if has_leader {
-        checks.extend(client.history().ok().map(checks::history));
+        checks.extend(client.history().ok().map(|history| checks::history(history, &facts)));
     }
     Ok(checks)
 }
