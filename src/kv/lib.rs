@@ -164,7 +164,8 @@ impl Store {
             expiries: std::mem::replace(&mut self.expiries, loaded.expiries),
             sessions: self.sessions.replace(loaded.sessions),
         };
-        self.users = restored.users;
+        let before = std::mem::replace(&mut self.users, restored.users);
+        Arc::make_mut(&mut self.users).follow_after_gap(&before);
         self.list.users().put(&self.users);
         let stamps = std::mem::take(&mut built.stamps);
         // Readers of the new list need its stamps, but only that list has the bounds to trim them to.

@@ -2,6 +2,7 @@
 //! an entry replaces them as a whole, so readers and snapshots can share them without a lock.
 
 mod changes;
+mod ended;
 mod needs;
 mod permissions;
 mod prediction;
@@ -17,12 +18,13 @@ use protocol::command::Command;
 use protocol::keys::ends_within_prefix;
 use protocol::roles::{Permission, Role, ROOT_NAME};
 use protocol::users::{Account, Grant, Rights, User, UserList, UserTable, DEFAULT_NAME};
-use protocol::{Index, UserId};
+use protocol::{Index, LogTime, UserId};
 
 use super::digest;
 use crate::limits;
 use changes::Draft;
 pub use changes::UsersRefusal;
+use ended::EndedLogins;
 use permissions::Permissions;
 pub use prediction::Prediction;
 pub(super) use recent::RecentUsers;
@@ -43,6 +45,9 @@ pub struct Users {
     /// The roles, sorted by name.
     roles: Vec<Role>,
     tokens: Tokens,
+    /// The log time at which the last of the tokens expires.
+    tokens_expiry: LogTime,
+    ended_logins: EndedLogins,
     auth_revision: Index,
     /// The users' part of the state's digest. The value is 0 for the initial table, so that the digest matches that of earlier versions.
     digest: u64,
@@ -113,7 +118,21 @@ impl Users {
         let permissions = permissions.unwrap_or_else(|| Arc::new(Permissions::of(&table.accounts, &roles)));
         let public = permissions.public();
         let memory = bytes + memory_of_rows(&table, &roles) + permissions.memory;
-        Some(Self { table, roles, tokens, auth_revision, digest, permissions, public, bytes, memory })
+        let tokens_expiry = tokens.last_expiry();
+        let ended_logins = EndedLogins::default();
+        Some(Self {
+            table,
+            roles,
+            tokens,
+            tokens_expiry,
+            ended_logins,
+            auth_revision,
+            digest,
+            permissions,
+            public,
+            bytes,
+            memory,
+        })
     }
 
     /// The bytes that a store with these users sets aside for them (C-185). This is 0 for all but large tables.
@@ -155,6 +174,12 @@ impl Users {
 
     pub fn tokens(&self) -> &Tokens {
         &self.tokens
+    }
+
+    /// The log time from which no token is valid.
+    #[inline]
+    pub fn tokens_expiry(&self) -> LogTime {
+        self.tokens_expiry
     }
 
     /// The revision of the last entry that changed a user, a role or the tokens.

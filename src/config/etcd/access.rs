@@ -1,6 +1,6 @@
 //! Translates the flags that restrict HTTP and login tokens (C-125).
 
-use front::etcd::Access;
+use front::etcd::{Access, TokenTtl};
 
 use super::{go, Translation};
 use crate::value::Names;
@@ -26,24 +26,24 @@ impl Translation<'_> {
             is_gateway_off: given.parsed("enable-grpc-gateway", go::boolean)? == Some(false),
             is_http_separate: self.own.http_urls.is_some(),
             allows_only_listed_hosts: hosts.is_some(),
-            token_ttl_ms: self.token_ttl_ms()?,
+            token_ttl: self.token_ttl()?,
         };
         self.settings.etcd_allowed_hosts = hosts.filter(|hosts| !hosts.is_empty()).map(Names);
         self.note("etcd-allowed-hosts", "host-whitelist");
         Ok(())
     }
 
-    fn token_ttl_ms(&mut self) -> Result<Option<u64>, ConfigError> {
+    fn token_ttl(&mut self) -> Result<Option<TokenTtl>, ConfigError> {
         let given = self.given;
         let Some(Tokens::Jwt { ttl_ms }) = given.parsed("auth-token", tokens)? else {
             // As in etcd, 0 stands for the default.
             let seconds = given.parsed("auth-token-ttl", go::unsigned)?.filter(|seconds| *seconds != 0);
-            return Ok(seconds.map(|seconds| seconds.saturating_mul(1_000)));
+            return Ok(seconds.map(|seconds| TokenTtl::Idle(seconds.saturating_mul(1_000))));
         };
         let source = given.source("auth-token");
         self.warnings.push(format!("{source}: raftkv issues tokens of its own, with the lifetime of these JWTs"));
         self.ignored.extend(given.get("auth-token-ttl").map(|ttl| ttl.source.clone()));
-        Ok(Some(ttl_ms))
+        Ok(Some(TokenTtl::Absolute(ttl_ms)))
     }
 }
 

@@ -1,6 +1,7 @@
 use std::path::Path;
 
 use base::time::Span;
+use front::etcd::TokenTtl;
 use raftkv::net::port::Port;
 use raftkv::runtime::Config;
 
@@ -424,13 +425,13 @@ fn only_etcds_own_spellings_turn_the_check_of_a_source_off_c127() {
 
 #[test]
 fn tokens_get_the_lifetime_of_their_type_c125() {
-    for (line, ttl_ms) in [
+    for (line, ttl) in [
         ("--auth-token simple --auth-token-ttl 0", None),
-        ("--auth-token-ttl 60", Some(60_000)),
-        ("--auth-token jwt,priv-key=k --auth-token-ttl 60", Some(300_000)),
-        ("--auth-token jwt,priv-key=k,ttl=2h", Some(7_200_000)),
+        ("--auth-token-ttl 60", Some(TokenTtl::Idle(60_000))),
+        ("--auth-token jwt,priv-key=k --auth-token-ttl 60", Some(TokenTtl::Absolute(300_000))),
+        ("--auth-token jwt,priv-key=k,ttl=2h", Some(TokenTtl::Absolute(7_200_000))),
     ] {
-        assert_eq!(loaded(line).etcd_access.token_ttl_ms, ttl_ms, "{line}");
+        assert_eq!(loaded(line).etcd_access.token_ttl, ttl, "{line}");
     }
 }
 

@@ -108,10 +108,16 @@ impl Replica {
     /// appending the entry. The early check is safe because a lease's user never changes.
     pub(super) fn may_renew_leases(&self, user: UserId, mut leases: Leases<'_>) -> bool {
         let (users, sessions) = (self.store.users(), self.store.sessions());
+        let is_writer = users.may_somewhere(user, Rights::WRITE);
+        let is_logged_in = users.account(user).is_some();
+        let is_unnamed = |lease| sessions.owner(lease, Sequence(0)).is_some() && !sessions.is_named_lease(lease);
+        // Only its keys guard a named lease, so any user may hold one without keys (C-87).
         let may_renew = |lease| {
-            self.store.has_right_on_keys(user, Rights::WRITE, lease) && sessions.is_open_to(user, lease, Sequence(0))
+            (is_writer || !is_unnamed(lease))
+                && self.store.has_right_on_keys(user, Rights::WRITE, lease)
+                && sessions.is_open_to(user, lease, Sequence(0))
         };
-        users.are_initial() || users.may_somewhere(user, Rights::WRITE) && leases.all(may_renew)
+        users.are_initial() || (is_writer || is_logged_in) && leases.all(may_renew)
     }
 
     /// Whether the write must wait because it renews a lease. Only the leader checks the permission for that, so it

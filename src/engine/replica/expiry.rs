@@ -50,7 +50,10 @@ impl Replica {
     /// Leader only: if due, appends an entry that logs the time and removes any expired keys and leases. Returns whether it appended one.
     pub(super) fn remove_expired_if_due(&mut self, now: Time) -> bool {
         self.expiry.next = Time::NEVER;
-        let (Phase::Member(raft), Some(end)) = (&self.phase, self.store.next_expiry()) else { return false };
+        let Phase::Member(raft) = &self.phase else { return false };
+        // A new leader resumes log time at the last entry, which would revive the tokens that have expired since (C-92).
+        let of_tokens = Some(self.store.users().tokens_expiry()).filter(|expiry| *expiry > raft.last_log_time());
+        let Some(end) = self.store.next_expiry().into_iter().chain(of_tokens).min() else { return false };
         let Some(log_time) = raft.log_time(now) else { return false };
         let is_in_flight = |id: &EntryId| id.term == raft.term() && id.index > self.store.applied();
         let may_append = match self.expiry.last.map(|id| id.filter(is_in_flight)) {

@@ -5,7 +5,7 @@ use core::net::{IpAddr, SocketAddr};
 use kv::Users;
 use protocol::accesses::Access;
 use protocol::password::PasswordHash;
-use protocol::users::Rights;
+use protocol::users::{Account, Rights};
 use protocol::{Index, UserId};
 
 use super::Refusal;
@@ -41,6 +41,8 @@ pub struct Identity {
     credential: Credential,
     /// No majority has confirmed the password yet, so a change of it ends the login.
     is_unconfirmed: bool,
+    /// [`Users::logins_ended_at`] when the password was verified. Any later value ends this login.
+    after: Index,
 }
 
 /// The keys that a read names.
@@ -52,13 +54,20 @@ pub enum Keys<'a> {
 }
 
 impl Identity {
-    pub const NONE: Identity =
-        Identity { user: UserId::ANONYMOUS, name: 0, credential: Credential::NONE, is_unconfirmed: false };
+    pub const NONE: Identity = Identity {
+        user: UserId::ANONYMOUS,
+        name: 0,
+        credential: Credential::NONE,
+        is_unconfirmed: false,
+        after: Index(0),
+    };
 
-    pub fn new(user: UserId, name: &str) -> Identity {
+    /// A login that has been checked against `account`, which is one of `users`.
+    pub fn new(account: &Account, users: &Users) -> Identity {
         Identity {
-            user,
-            name: crc32c::crc32c(name.as_bytes()),
+            user: account.user.id,
+            name: crc32c::crc32c(account.user.name.as_bytes()),
+            after: users.logins_ended_at(account.user.id),
             credential: Credential::ANY_PASSWORD,
             is_unconfirmed: false,
         }
@@ -85,10 +94,16 @@ impl Identity {
 
     /// Whether `users` still have the password that the login relies on, if any.
     pub fn has_password_in(self, users: &Users) -> bool {
-        self.credential.is_valid(self.user, users)
+        self.credential.is_valid(self.user, users) && !self.has_ended_in(users)
     }
 
-    /// The credential for a write as `user`. The entry that stores a token is made as [`UserId::LOCAL`], and has none.
+    /// Whether the user's password has been removed since the login. An unconfirmed login is tied to one password
+    /// instead, because it may come from users that were only predicted.
+    fn has_ended_in(self, users: &Users) -> bool {
+        !self.is_unconfirmed && users.logins_ended_at(self.user) > self.after
+    }
+
+    /// The credential for a write as `user`. An entry in the node's name, [`UserId::LOCAL`], has none.
     #[inline]
     pub(super) fn credential_as(self, user: UserId) -> Credential {
         if user == self.user {
@@ -152,10 +167,11 @@ impl Caller {
     #[cold]
     pub(super) fn confirm(&mut self, login: &mut Identity, users: &Users) {
         if login.has_password_in(users) {
+            let confirmed = Identity { after: users.logins_ended_at(login.user), ..login.confirmed() };
             if self.login == *login {
-                self.set_login(login.confirmed());
+                self.set_login(confirmed);
             }
-            *login = login.confirmed();
+            *login = confirmed;
         }
     }
 
@@ -218,10 +234,10 @@ impl Caller {
             _ => {
                 let may_have_password =
                     !login.is_unconfirmed() || users.revision() < self.unconfirmed_at || login.has_password_in(users);
-                let user = users.account(login.user).map(|account| &account.user).filter(|_| may_have_password);
-                let user =
-                    user.filter(|user| user.has_password && Identity::new(user.id, &user.name) == login.confirmed());
-                user.map(|user| user.id)
+                let is_same_user =
+                    |account: &Account| account.user.has_password && Identity::new(account, users).name == login.name;
+                let is_valid = may_have_password && !login.has_ended_in(users);
+                (is_valid && users.account(login.user).is_some_and(is_same_user)).then_some(login.user)
             }
         };
         user.unwrap_or(UserId::ANONYMOUS)

@@ -8,7 +8,7 @@
 
 use super::methods::{Method, Shape};
 use super::status::{Code, Status};
-use super::Settings;
+use super::{Settings, TokenTtl};
 use crate::http::{host_of, NamedHost};
 
 /// The restrictions that only etcd's flags can set.
@@ -20,7 +20,7 @@ pub struct Access {
     /// A plain HTTP request must have one of [`Settings::allowed_hosts`] as its Host, even if that is an IP address.
     pub allows_only_listed_hosts: bool,
     /// The lifetime of a login token, if the operator has chosen one.
-    pub token_ttl_ms: Option<u64>,
+    pub token_ttl: Option<TokenTtl>,
 }
 
 /// The kind of listener that has accepted a connection.

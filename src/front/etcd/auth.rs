@@ -1,92 +1,137 @@
-//! The Auth service. This file has logins and their tokens (C-92), and its modules manage users and roles.
+//! The Auth service. This file issues, checks and renews [tokens](token) (C-92), and the other modules manage users and
+//! roles.
 //!
-//! A token is a user's id and 32 random bytes. The cluster stores only a hash, which also covers the cluster's id and the user's password hash. A
-//! restore or a new password therefore invalidates the token.
-//!
-//! The entry that stores a token has its lifetime. Below feature level 8 every entry gives an hour, so a token with a
-//! configured lifetime also ends with its own expiry, which the hash covers.
-//!
-//! A node returns its last token for a user again while that token is young. A token applies to one call, and its
-//! expiry ends no stream.
+//! A node gives all logins of a user the same token for as long as that is valid, because the cluster stores only a few
+//! tokens for each user. A token applies to one call, and its expiry ends no stream.
 
 pub mod admin;
 pub mod roles;
+pub mod token;
 pub mod users;
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use base::time::Time;
-use base64::prelude::{Engine as _, BASE64_URL_SAFE_NO_PAD};
+use base::time::{Span, Time};
 use engine::replica::WriteResult;
 use engine::service::{Identity, Route};
-use kv::limits::TOKEN_MS;
 use kv::Outcome;
 use protocol::command::Command;
 use protocol::reply::Reason;
-use protocol::users::{Account, UserAction, UserChange};
+use protocol::users::UserChange;
 use protocol::{LogTime, UserId};
-use ring::digest::{Context as Hasher, SHA256};
-use ring::rand::SystemRandom;
 
 use super::call::context::{Context, Halt, Operation};
+use super::call::pool::submit_detached;
 use super::call::reply::Reply;
 use super::call::work::{Task, Work};
+use super::limits::TIMEOUT_MS;
 use super::messages::{AuthStatusResponse, AuthenticateRequest, AuthenticateResponse};
 use super::status::Status;
-use crate::http::decimal;
+use token::{log_time, Level, Token};
 
-/// The token that this node has last issued to each user. It is handed out again, so that frequent logins need no entry
-/// each, and a burst of them does not displace its own tokens.
+/// The tokens that this node has issued or is storing. With these, a burst of logins or calls needs only one entry.
 #[derive(Debug, Default)]
-pub struct Issued(Mutex<BTreeMap<UserId, IssuedToken>>);
+pub struct Issued(Mutex<IssuedTokens>);
 
-#[derive(Debug)]
-struct IssuedToken {
-    token: String,
-    hash: [u8; 32],
-    /// The lifetime that the token has got, which the older entry limits to an hour.
-    ttl_ms: u64,
-    /// Until this time, the entry that stores the token may still be on its way.
-    pending_until: Time,
+#[derive(Debug, Default)]
+struct IssuedTokens {
+    /// The text of each user's last token.
+    last: BTreeMap<UserId, String>,
+    /// The submitted entries, by the hash of their token.
+    submitted: BTreeMap<[u8; 32], Submitted>,
 }
 
-/// The last valid token of a connection.
+/// An entry that stores a token.
+#[derive(Debug)]
+struct Submitted {
+    /// The token's expiry before the entry. A later expiry shows that an entry has been applied.
+    replaces: Option<LogTime>,
+    /// The time from which the entry counts as lost.
+    until: Time,
+}
+
+/// The last token of a connection.
 #[derive(Default)]
 pub struct Recognised {
-    token: Vec<u8>,
+    text: Vec<u8>,
     /// The digest of the users that the token was checked against.
     users: u64,
-    valid: Option<(Identity, LogTime)>,
+    known: Option<Known>,
 }
 
-/// A login in progress. The token is made before the password is verified, so that a change of the password in between
-/// is noticed.
+/// A token that the cluster has stored.
+struct Known {
+    login: Identity,
+    expiry: LogTime,
+    /// The time from which a call stores the token again. It is the expiry if the token is not renewable.
+    renewal: LogTime,
+}
+
+/// A login in progress.
 pub struct Login {
-    user: Option<UserId>,
-    token: String,
-    hash: [u8; 32],
+    /// The token is made before the password is verified, so that a change of the password in between is noticed. It is
+    /// `None` if no user of this name has a password.
+    new: Option<Token>,
+    text: String,
     is_verified: bool,
-    /// The cluster has refused the entry of level 8, so the token is stored by the older one.
-    uses_older_entry: bool,
+    /// The hash and the text of the token whose entry the login waits for: the new one, or the user's last.
+    storing: ([u8; 32], String),
+    level: Level,
 }
 
 impl Recognised {
-    /// Returns the login of a call's token. A token counts as invalid only after a read permit, because another node
-    /// may have just issued it.
+    /// Returns the login of a call's token, and renews the token in the second half of its time. A token counts as
+    /// invalid only after a read permit, because another node may have just stored it.
     #[inline]
-    pub fn login(&mut self, context: &mut Context<'_>, token: &[u8], work: &mut Work) -> Result<Identity, Halt> {
+    pub fn login(&mut self, context: &mut Context<'_>, text: &[u8], work: &mut Work) -> Result<Identity, Halt> {
         let users = context.pinned.users();
-        if self.token != token || self.users != users.digest() {
-            *self = Recognised { token: token.to_vec(), users: users.digest(), valid: check(context, token) };
+        if self.text != text || self.users != users.digest() {
+            *self = Recognised { text: text.to_vec(), users: users.digest(), known: Known::of(context, text) };
         }
-        let valid = self.valid.filter(|(_, expiry)| *expiry > log_time(context));
+        let log_time = log_time(context);
+        let valid = self.known.as_mut().filter(|known| known.expiry > log_time);
         if valid.is_none() || !matches!(work.operation, Operation::None) {
             work.confirm_before_login(context)?;
         }
-        (valid.is_some() || !users.is_restricted())
-            .then_some(valid.map_or(Identity::NONE, |(login, _)| login))
-            .ok_or(Status::INVALID_TOKEN.into())
+        let Some(known) = valid else {
+            return (!users.is_restricted()).then_some(Identity::NONE).ok_or(Status::INVALID_TOKEN.into());
+        };
+        // Without a leader, a serializable read must still be served.
+        if known.renewal <= log_time && context.service.published().leader().is_some() {
+            known.renew(context, text, work)?;
+        }
+        Ok(known.login)
+    }
+}
+
+impl Known {
+    fn of(context: &Context<'_>, text: &[u8]) -> Option<Known> {
+        let token = Token::parse(context, text)?;
+        let expiry = token.expiry(context)?;
+        let margin_ms = if token.is_renewable(context) { token.lifetime_ms(context) / 2 } else { 0 };
+        Some(Known { login: token.login, expiry, renewal: LogTime(expiry.0.saturating_sub(margin_ms)) })
+    }
+
+    /// Stores the token again. The call does not wait for the entry, and a later call repeats one that was lost.
+    #[cold]
+    fn renew(&mut self, context: &mut Context<'_>, text: &[u8], work: &mut Work) -> Result<(), Halt> {
+        let token = Token::parse(context, text).ok_or(Status::INVALID_TOKEN)?;
+        let retry_ms = (token.lifetime_ms(context) / 8).min(TIMEOUT_MS);
+        let shared = context.shared;
+        let mut issued = shared.issued.tokens();
+        if !issued.is_storing(context, &token) {
+            // A node that is behind would otherwise revive a token that has expired.
+            work.confirm_before_login(context)?;
+            if !context.service.may_renew() {
+                return Ok(());
+            }
+            encode_entry(context, &token, Level::Stays);
+            submit_detached(context.service, &context.scratch.command, UserId::LOCAL);
+            issued.note_entry(context, &token, context.service.now() + Span::millis(retry_ms));
+        }
+        self.renewal = LogTime(log_time(context).0.saturating_add(retry_ms));
+        Ok(())
     }
 }
 
@@ -106,10 +151,10 @@ pub fn authenticate(context: &mut Context<'_>, request: &[u8], work: &mut Work, 
         })?;
         login.is_verified = true;
     }
-    let user = login.user.ok_or(Status::AUTH_FAILED)?;
-    let token = login.issue(context, &mut work.operation, user, name)?;
-    context.connection.caller.set_login(Identity::new(user, name));
-    AuthenticateResponse::write(&mut reply.bytes).header(&context.header()).token(&token);
+    let new = login.new.ok_or(Status::AUTH_FAILED)?;
+    let text = login.issue(context, &mut work.operation, &new)?;
+    context.connection.caller.set_login(new.login.confirmed());
+    AuthenticateResponse::write(&mut reply.bytes).header(&context.header()).token(&text);
     Ok(())
 }
 
@@ -136,129 +181,98 @@ pub fn check_gateway_caller(context: &Context<'_>) -> Result<(), Status> {
 }
 
 impl Issued {
-    fn tokens(&self) -> MutexGuard<'_, BTreeMap<UserId, IssuedToken>> {
+    fn tokens(&self) -> MutexGuard<'_, IssuedTokens> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
+impl IssuedTokens {
+    /// Whether an entry for the token may still be on its way.
+    fn is_storing(&self, context: &Context<'_>, token: &Token) -> bool {
+        // Another io thread may have seen a later state than the pinned one.
+        let is_pending =
+            |entry: &Submitted| context.service.now() < entry.until && token.expiry(context) <= entry.replaces;
+        self.submitted.get(&token.hash).is_some_and(is_pending)
+    }
+
+    fn note_entry(&mut self, context: &Context<'_>, token: &Token, until: Time) {
+        self.submitted.retain(|_, entry| context.service.now() < entry.until);
+        self.submitted.insert(token.hash, Submitted { replaces: token.expiry(context), until });
+    }
+}
+
 impl Login {
-    /// Returns a stored token for a user whose password has been verified.
-    fn issue(
-        &mut self,
-        context: &mut Context<'_>,
-        operation: &mut Operation,
-        user: UserId,
-        name: &str,
-    ) -> Result<String, Halt> {
-        let shared = context.shared;
-        if let Operation::None = operation {
-            let mut issued = shared.issued.tokens();
-            let earlier = issued.get(&user).filter(|earlier| earlier.hash != self.hash);
-            if let Some(token) = self.reuse(context, user, earlier)? {
-                return Ok(token);
-            }
-            let ttl_ms = shared.settings.access.token_ttl_ms.unwrap_or(TOKEN_MS);
-            let (action, ttl_ms) = match self.uses_older_entry {
-                true => (UserAction::AddToken(&self.hash), ttl_ms.min(TOKEN_MS)),
-                false => (UserAction::AddTokenWithTtl(&self.hash, ttl_ms), ttl_ms),
-            };
-            context.encode(&Command::ChangeUsers(UserChange { name, action }));
-            context.submit(0, Route::ForwardAndApply, Some(UserId::LOCAL))?;
-            *operation = Operation::Started;
-            issued.retain(|user, _| context.pinned.users().account(*user).is_some());
-            issued.insert(
-                user,
-                IssuedToken { token: self.token.clone(), hash: self.hash, ttl_ms, pending_until: context.deadline() },
-            );
-        }
-        let failure = match operation.result(|| Ok(())) {
-            Ok(Operation::Written(WriteResult::Done(Outcome::Updated, _))) => return Ok(self.token.clone()),
-            // An older leader does not know the entry.
-            Ok(Operation::Written(WriteResult::NotExecuted {
-                reason: Reason::Version | Reason::UnknownKind, ..
-            })) if !self.uses_older_entry => {
-                self.uses_older_entry = true;
-                return self.issue(context, operation, user, name);
-            }
-            Err(Halt::Wait) => return Err(Halt::Wait),
-            Ok(other) => other.failure(),
-            Err(refusal) => refusal,
-        };
-        shared.issued.tokens().retain(|_, issued| issued.hash != self.hash);
-        Err(failure)
-    }
-
-    /// Returns the user's `earlier` token if it is still good, and pauses while another login stores it.
-    fn reuse(
-        &self,
-        context: &Context<'_>,
-        user: UserId,
-        earlier: Option<&IssuedToken>,
-    ) -> Result<Option<String>, Halt> {
-        let account = context.pinned.users().account(user).ok_or(Status::AUTH_FAILED)?;
-        if hash(context, account, self.token.as_bytes()) != self.hash {
-            return Err(Status::AUTH_FAILED.into());
-        }
-        let is_for_this_password =
-            |earlier: &&IssuedToken| hash(context, account, earlier.token.as_bytes()) == earlier.hash;
-        let Some(earlier) = earlier.filter(is_for_this_password) else { return Ok(None) };
-        // Clients count on most of a lifetime that their operator has chosen.
-        let is_chosen = context.shared.settings.access.token_ttl_ms.is_some();
-        let left_ms_min = earlier.ttl_ms - earlier.ttl_ms / if is_chosen { 8 } else { 2 };
-        match check(context, earlier.token.as_bytes()) {
-            Some((_, expiry)) => {
-                let is_young = expiry.0.saturating_sub(log_time(context).0) > left_ms_min;
-                Ok(is_young.then(|| earlier.token.clone()))
-            }
-            None if context.service.now() < earlier.pending_until => Err(Halt::Paused),
-            None => Ok(None),
-        }
-    }
-
     fn begin(context: &Context<'_>, name: &str) -> Result<Login, Status> {
         let users = context.pinned.users();
-        let Some(account) = users.named(name).filter(|account| account.password.is_some()) else {
+        let text = match users.named(name).filter(|account| account.password.is_some()) {
+            Some(account) => Token::draw(context, account.user.id)?,
             // The password of an unknown user is verified too, so that the time of the answer reveals nothing.
-            let unknown =
-                Login { user: None, token: String::new(), hash: [0; 32], is_verified: false, uses_older_entry: false };
-            return users.is_restricted().then_some(unknown).ok_or(Status::AUTH_NOT_ENABLED);
+            None if users.is_restricted() => String::new(),
+            None => return Err(Status::AUTH_NOT_ENABLED),
         };
-        let random = ring::rand::generate::<[u8; 32]>(&SystemRandom::new());
-        let random = random.map_err(|_| Status::NO_RANDOMNESS)?;
-        let mut token = format!("{}.{}", account.user.id.0, BASE64_URL_SAFE_NO_PAD.encode(random.expose()));
-        if let Some(ttl_ms) = context.shared.settings.access.token_ttl_ms {
-            token += &format!(".{}", log_time(context).0.saturating_add(ttl_ms));
+        let new = Token::parse(context, text.as_bytes());
+        Ok(Login { new, text, is_verified: false, storing: Default::default(), level: Level::MayRise })
+    }
+
+    /// Returns a stored token for a user whose password has been verified.
+    fn issue(&mut self, context: &mut Context<'_>, operation: &mut Operation, new: &Token) -> Result<String, Halt> {
+        if let Operation::None = operation {
+            if let Some(text) = self.share_or_store(context, new)? {
+                return Ok(text);
+            }
+            *operation = Operation::Started;
         }
-        Ok(Login {
-            user: Some(account.user.id),
-            hash: hash(context, account, token.as_bytes()),
-            token,
-            is_verified: false,
-            uses_older_entry: false,
-        })
+        let (hash, text) = &self.storing;
+        let failure = match operation.result(|| Ok(())) {
+            Ok(Operation::Written(WriteResult::Done(Outcome::Updated, _))) => return Ok(text.clone()),
+            Err(Halt::Wait) => return Err(Halt::Wait),
+            failure => failure,
+        };
+        context.shared.issued.tokens().submitted.remove(hash);
+        match failure? {
+            // The level cannot rise now, or an older leader does not know the entry.
+            Operation::Written(WriteResult::NotExecuted { reason: Reason::Version | Reason::UnknownKind, .. })
+                if self.level == Level::MayRise =>
+            {
+                self.level = Level::Stays;
+                self.issue(context, operation, new)
+            }
+            other => Err(other.failure()),
+        }
+    }
+
+    /// Returns the user's last token if it is fresh, and pauses while that is being stored. Otherwise submits an entry.
+    fn share_or_store(&mut self, context: &mut Context<'_>, new: &Token) -> Result<Option<String>, Halt> {
+        let has_same_password = Token::parse(context, self.text.as_bytes()).is_some_and(|now| now.hash == new.hash);
+        if !has_same_password {
+            return Err(Status::AUTH_FAILED.into());
+        }
+        let shared = context.shared;
+        let mut issued = shared.issued.tokens();
+        let mut chosen = (*new, self.text.clone());
+        let last = issued.last.get(&new.user).and_then(|text| Some((Token::parse(context, text.as_bytes())?, text)));
+        if let Some((last, text)) = last {
+            // A token that has expired, or is for an earlier password, is never stored again.
+            match last.expiry(context).filter(|expiry| *expiry > log_time(context)) {
+                Some(expiry) if last.is_fresh(context, expiry) => return Ok(Some(text.clone())),
+                _ if issued.is_storing(context, &last) => return Err(Halt::Paused),
+                Some(_) if last.is_renewable(context) => chosen = (last, text.clone()),
+                _ => {}
+            }
+        }
+        let (token, text) = chosen;
+        encode_entry(context, &token, self.level);
+        context.submit(0, Route::ForwardAndApply, Some(UserId::LOCAL))?;
+        issued.note_entry(context, &token, context.deadline());
+        issued.last.retain(|user, _| context.pinned.users().account(*user).is_some());
+        issued.last.insert(token.user, text.clone());
+        self.storing = (token.hash, text);
+        Ok(None)
     }
 }
 
-/// Returns the login and the expiry of a token that the pinned state knows.
-fn check(context: &Context<'_>, token: &[u8]) -> Option<(Identity, LogTime)> {
-    let mut parts = token.split(|byte| *byte == b'.');
-    let user = UserId(decimal(parts.next()?)?.try_into().ok()?);
-    let own_expiry = parts.nth(1).and_then(decimal).unwrap_or(u64::MAX);
-    let users = context.pinned.users();
-    let account = users.account(user)?;
-    let expiry = users.tokens().expiry_of(user, &hash(context, account, token))?;
-    let login = Identity::new(user, &account.user.name).with_token_for(account.password.as_ref()?);
-    Some((login, expiry.min(LogTime(own_expiry))))
-}
-
-fn hash(context: &Context<'_>, account: &Account, token: &[u8]) -> [u8; 32] {
-    let mut hasher = Hasher::new(&SHA256);
-    hasher.update(&context.service.published().cluster().0.to_le_bytes());
-    account.password.iter().for_each(|password| hasher.update(password.as_bytes()));
-    hasher.update(token);
-    hasher.finish().as_ref().try_into().expect("SHA-256 has 32 bytes")
-}
-
-fn log_time(context: &Context<'_>) -> LogTime {
-    context.service.published().log_time(context.service.now())
+fn encode_entry(context: &mut Context<'_>, token: &Token, level: Level) {
+    let name = context.pinned.users().name_of(token.user);
+    let action = token.action(context, level);
+    context.encode(&Command::ChangeUsers(UserChange { name, action }));
 }

@@ -127,7 +127,7 @@ fn contend(
             if lease == 0 { (lease::random_name(context), false) } else { (lease.cast_unsigned(), true) };
     }
     if !waiter.has_lease {
-        lease::open(context, &mut work.operation, waiter.lease, DEFAULT_LEASE_SECONDS)?;
+        lease::open(context, &mut work.operation, waiter.lease, DEFAULT_LEASE_SECONDS, None)?;
         waiter.has_lease = true;
     }
     let key = locks::key_of_named_lease(name, waiter.lease);

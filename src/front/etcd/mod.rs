@@ -46,6 +46,7 @@ use crate::{Protocol, BARRED};
 pub use access::Access;
 use access::Entrance;
 pub(crate) use access::Listener;
+pub use auth::token::TokenTtl;
 use call::admission::Sweep;
 use call::charges::{is_crowded, stream_limit};
 use call::context::{Context, Halt, Scratch};

@@ -94,10 +94,11 @@ impl Users {
             _ => false,
         };
         let permissions = keeps_permissions.then(|| self.permissions.clone());
-        let users = Users::of_draft(draft, permissions).ok_or(UsersRefusal::TooMany)?;
+        let mut users = Users::of_draft(draft, permissions).ok_or(UsersRefusal::TooMany)?;
         if !users.have_administrator(self, by) {
             return Err(UsersRefusal::LastAdministrator.into());
         }
+        users.follow(self);
         Ok((users, outcome))
     }
 

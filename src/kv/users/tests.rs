@@ -331,3 +331,23 @@ proptest! {
         prop_assert_eq!(covers(&prefix, &from, &to), inside.all(|key| key.starts_with(&prefix)));
     }
 }
+
+#[test]
+fn a_snapshot_ends_the_logins_of_users_whose_password_differs_c62() {
+    let [old, new] = [1, 2].map(|salt| PasswordHash::with_bcrypt(b"secret", 4, [salt; 16]).expect("a hash"));
+    let [mut behind, mut ahead] = [Log::restricted(), Log::restricted()];
+    for log in [&mut behind, &mut ahead] {
+        log.change(ROOT, "ann", SetPassword(Some(old.as_bytes())));
+        log.change(ROOT, "bob", SetPassword(Some(old.as_bytes())));
+    }
+    ahead.change(ROOT, "ann", SetPassword(None));
+    let removal = ahead.0.applied();
+    ahead.change(ROOT, "ann", SetPassword(Some(new.as_bytes())));
+    let ended = |log: &Log| [ANN, BOB].map(|user| log.0.users().logins_ended_at(user));
+    assert_eq!(ended(&ahead), [removal, Index(0)]);
+    // Only the replicated part of the users is in a snapshot.
+    let users = crate::Users::of(ahead.0.users().table().clone(), Vec::new()).expect("they fit").into();
+    drop(behind.0.replace(crate::Restored { users, ..crate::for_tests::reloaded(&mut ahead.0) }));
+    assert_eq!(ended(&behind), [ahead.0.applied(), Index(0)]);
+    assert_eq!(behind.0.digest(), ahead.0.digest());
+}

@@ -24,6 +24,10 @@ impl Tokens {
         self.0.iter().rfind(|token| token.user == user && token.hash == *hash).map(|token| token.expiry)
     }
 
+    pub(super) fn last_expiry(&self) -> LogTime {
+        self.0.iter().map(|token| token.expiry).max().unwrap_or(LogTime(0))
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -168,7 +168,7 @@ impl Passwords {
         if !is_same {
             suspects.insert(asker, now + Span::millis(limits::LOGIN_SUSPECT_MS));
         }
-        is_same.then(|| Verification::Accepted(Identity::new(account.user.id, &attempt.name).only_with(hash)))
+        is_same.then(|| Verification::Accepted(Identity::new(account, &users).only_with(hash)))
     }
 
     fn hash(&self, attempt: &Attempt) -> Verification {
@@ -185,7 +185,7 @@ impl Passwords {
                 recognised.clear(); // most entries belong to passwords that have since changed
             }
             recognised.insert(hash, hmac::sign(&self.key, &attempt.password));
-            return Verification::Accepted(Identity::new(account.user.id, &attempt.name).only_with(&hash));
+            return Verification::Accepted(Identity::new(account, &users).only_with(&hash));
         }
         // Do not log an unknown name: it may be a password typed into the wrong field.
         let name = if account.is_some() { &attempt.name } else { "(unknown)" };
@@ -273,8 +273,9 @@ mod tests {
             results.recv().expect("a result")
         };
         let current = || {
-            let hash = passwords.published.users.known().users.named("app").and_then(|account| account.password);
-            Verification::Accepted(Identity::new(UserId(2), "app").only_with(&hash.expect("it was set")))
+            let users = passwords.published.users.known().users;
+            let account = users.named("app").expect("it was added");
+            Verification::Accepted(Identity::new(account, &users).only_with(&account.password.expect("it was set")))
         };
         set_password(&passwords, b"old");
         let accepted = current();

@@ -63,8 +63,13 @@ pub struct Socket {
 impl MemoryCluster {
     /// Forms a cluster whose leader is node 0 and whose history is on.
     pub fn new(size: u32) -> MemoryCluster {
+        MemoryCluster::with_access(size, etcd::Access::default())
+    }
+
+    /// Like [`MemoryCluster::new`], with the restrictions of etcd's flags.
+    pub fn with_access(size: u32, access: etcd::Access) -> MemoryCluster {
         let shared = unlimited(1024);
-        let mut nodes: Vec<Node> = (0..size).map(|id| Node::new(id, size, shared.clone())).collect();
+        let mut nodes: Vec<Node> = (0..size).map(|id| Node::new(id, size, shared.clone(), access)).collect();
         for from in 0..nodes.len() {
             let hello = nodes[from].replica.hello();
             for (_, node) in nodes.iter_mut().enumerate().filter(|(to, _)| *to != from) {
@@ -172,7 +177,7 @@ impl MemoryCluster {
 }
 
 impl Node {
-    fn new(id: u32, size: u32, shared: Settings) -> Node {
+    fn new(id: u32, size: u32, shared: Settings, access: etcd::Access) -> Node {
         let no_cluster = ClusterIdentity { cluster: ClusterId(0), members: Vec::new() };
         let log = raft::Recovered::empty(&no_cluster);
         let recovered = Recovered { identity: None, log, snapshot: None, predicted_users: None };
@@ -182,7 +187,7 @@ impl Node {
         replica.serve_etcd();
         let node = NodeId(id);
         replica.published().clients.set_limit(CLIENT_BYTES);
-        let etcd = Arc::new(etcd::Shared::new(etcd::Settings { node, ..Default::default() }));
+        let etcd = Arc::new(etcd::Shared::new(etcd::Settings { node, access, ..Default::default() }));
         let login_timeout = Span::secs(5);
         let settings = Settings { node, etcd, login_timeout, ..shared };
         let buffers = Pool::new(1 << 26).buffers();

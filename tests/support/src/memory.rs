@@ -137,8 +137,7 @@ impl Host for MemoryHost {
         let Some(published) = &self.published else { return Some(Verification::Wrong) };
         let users = published.users.known().users;
         let account = users.named(&name).filter(|account| account.password.is_some_and(|hash| hash.verify(&password)));
-        let login =
-            account.and_then(|account| Some(Identity::new(account.user.id, &name).only_with(&account.password?)));
+        let login = account.and_then(|account| Some(Identity::new(account, &users).only_with(&account.password?)));
         Some(login.map_or(Verification::Wrong, Verification::Accepted))
     }
 

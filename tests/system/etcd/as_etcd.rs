@@ -368,7 +368,7 @@ fn a_token_has_its_lifetime_at_any_level_and_a_login_keeps_the_auth_revision_fro
     };
 
     deployed.cluster.kill(0);
-    deployed.start_plain("--auth-token-ttl=1 RAFTKV_CLUSTER_LEVEL=hold");
+    deployed.start_plain("--auth-token=jwt,priv-key=key,ttl=1s");
     let mut root = Gateway::connect(&deployed.cluster, 0);
     root.log_in("root", "p");
     let refusal = wait_for(LONG, "the token expires", || root.try_call("kv/range", json!({ "key": b64("k") })).err());
@@ -382,7 +382,7 @@ fn a_token_has_its_lifetime_at_any_level_and_a_login_keeps_the_auth_revision_fro
     assert_eq!(token(), token());
 
     deployed.cluster.kill(0);
-    deployed.start_plain("");
+    deployed.start_plain("--auth-token-ttl=86400");
     let revision_as = |name| {
         let mut gateway = Gateway::connect(&deployed.cluster, 0);
         gateway.log_in(name, "p");
@@ -390,6 +390,28 @@ fn a_token_has_its_lifetime_at_any_level_and_a_login_keeps_the_auth_revision_fro
     };
     assert_eq!(revision_as("app"), revision_as("other"));
     assert!(is_at_level(&deployed, 8));
+}
+
+#[test]
+fn auto_compaction_discards_a_removed_value_and_doctor_names_the_retention_c82() {
+    let mut deployed = Deployed::prepare("as-etcd-retention", 1);
+    let assert_doctor_says = |deployed: &Deployed, kept: &str| {
+        let socket = format!("--endpoints=unix:{}", deployed.cluster.data(0).display());
+        let output = Command::new(raftkv()).args([&socket, "--timeout=60s", "doctor", "-o", "json"]).output();
+        let report = format!("{:?}", output.expect("it runs"));
+        assert!(report.contains(&format!("--auto-compaction-retention limits that to {kept}")), "{report}");
+    };
+    deployed.start_plain("--auto-compaction-retention=1s");
+    let mut etcd = Gateway::connect(&deployed.cluster, 0);
+    let past = json!({ "key": b64("secret"), "revision": etcd.put("secret", "v") });
+    etcd.call("kv/deleterange", json!({ "key": b64("secret") }));
+    let refusal = wait_for(LONG, "the revision is compacted", || etcd.try_call("kv/range", past.clone()).err());
+    assert!(refusal.ends_with("has been compacted"), "{refusal}");
+    assert_doctor_says(&deployed, "1.0 s");
+
+    deployed.cluster.kill(0);
+    deployed.start_plain("--auto-compaction-mode=revision --auto-compaction-retention=1000");
+    assert_doctor_says(&deployed, "1000 revisions");
 }
 
 #[test]

@@ -47,8 +47,11 @@ fn the_fifth_release_is_upgraded_under_load_and_still_makes_backups() {
 }
 
 fn upgrade_and_make_backups(name: &str, old: &str) {
-    // Level 8 is reached only on demand.
+    // Level 8 is reached only on demand, and a login does not need it.
     let cluster = upgrade_and_downgrade(name, old, 7);
+    let mut etcd = Gateway::connect(&cluster, 0);
+    etcd.call("auth/user/add", json!({ "name": "app", "password": "p" }));
+    etcd.log_in("app", "p");
     let backup = cluster.dir.join("later-backup");
     for verb in ["save", "verify"] {
         succeed(old, &cluster, &["snapshot", verb, backup.to_str().expect("text")]);

@@ -26,6 +26,10 @@ fn restrict(store: &mut Store) {
     }
 }
 
+fn login_of_app(users: &kv::Users) -> Identity {
+    Identity::new(users.named("app").expect("it was added"), users)
+}
+
 #[test]
 fn a_read_is_authorised_by_the_state_that_it_returns_c59() {
     for query in [Query::Get(b"a"), Query::Expiry(b"a"), scan(None, b"b")] {
@@ -110,7 +114,7 @@ fn a_login_without_a_majority_ends_with_its_password_unless_a_permit_has_confirm
         let app = rig.store.users().named("app").expect("it was added").user.id;
         rig.service.log_in(&mut rig.connection, RequestId(1), "app", b"secret").expect("it begins");
         let login = rig.service.take_logins().pop().expect("there is no leader to ask").pending;
-        let accepted = Verification::Accepted(Identity::new(app, "app").only_with(&old));
+        let accepted = Verification::Accepted(login_of_app(rig.store.users()).only_with(&old));
         Service::finish_login(&mut rig.connection, login, accepted, &mut |_, _| {});
 
         let call = Call::new(RequestId(2), Time::NEVER);
@@ -145,7 +149,7 @@ fn an_unconfirmed_login_is_valid_in_older_users_and_its_watch_is_confirmed_too_c
     let known = users_after(UserAction::SetPassword(Some(new.as_bytes())));
     let later = users_after(UserAction::SetPassword(Some(old.as_bytes())));
     let app = known.named("app").expect("it was added").user.id;
-    let (mut caller, mut of_watch) = (Caller::default(), Identity::new(app, "app").only_with(&new));
+    let (mut caller, mut of_watch) = (Caller::default(), login_of_app(&known).only_with(&new));
     caller.unconfirmed_at = known.revision();
     caller.set_login(of_watch);
     assert_eq!([&older, &known, &later].map(|users| caller.user(users)), [app, app, UserId::ANONYMOUS]);

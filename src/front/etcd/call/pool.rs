@@ -14,8 +14,8 @@ use super::Call;
 use crate::etcd::limits::TIMEOUT_MS;
 use crate::etcd::metrics::{Cells, CANCELED};
 
-/// The connection under which the keys of contenders who have given up are removed. No real connection has this id.
-const WITHDRAWALS: ConnectionId = ConnectionId { slot: u32::MAX, generation: 2 };
+/// The connection under which writes are submitted that no call waits for. No real connection has this id.
+const DETACHED: ConnectionId = ConnectionId { slot: u32::MAX, generation: 2 };
 /// The number of ended calls that an io thread keeps for their memory.
 const SPARE_MAX: usize = 1024;
 
@@ -51,10 +51,7 @@ impl Pool {
     #[inline]
     pub fn submit_withdrawals(&mut self, service: &mut Service) {
         while let Some((body, user)) = self.withdrawals.pop_if(|_| service.may_write()) {
-            let (checksum, (session, sequence)) = (Entry::checksum(&body), Default::default());
-            let call = ServiceCall::new(Tag::default(), service.now() + Span::millis(TIMEOUT_MS));
-            let write = Write { body: &body, checksum, session, sequence, route: Route::Forward };
-            service.submit_as(&mut Connection::new(WITHDRAWALS, Caller::default()), call, user, write);
+            submit_detached(service, &body, user);
         }
     }
 
@@ -92,4 +89,12 @@ impl Pool {
         self.spare = Vec::new();
         self.buffer_bytes = 0;
     }
+}
+
+/// Submits a command whose result nobody waits for. The caller has checked that there is a credit.
+pub fn submit_detached(service: &mut Service, body: &[u8], user: UserId) {
+    let (session, sequence) = Default::default();
+    let call = ServiceCall::new(Tag::default(), service.now() + Span::millis(TIMEOUT_MS));
+    let write = Write { body, checksum: Entry::checksum(body), session, sequence, route: Route::Forward };
+    service.submit_as(&mut Connection::new(DETACHED, Caller::default()), call, user, write);
 }

@@ -44,6 +44,8 @@ pub enum Task {
     Replying(Box<Tree>, Box<Executed>),
     /// The name or the id of the lease that is being granted or revoked.
     Lease(u64),
+    /// The name of the lease that is being granted to a user who may write no key.
+    LeaseOfReader(u64),
     /// The encoded keys of a lease so far, and the key at which they continue.
     LeaseKeys(Vec<u8>, Box<[u8]>),
     Hashing {

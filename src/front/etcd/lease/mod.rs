@@ -5,11 +5,13 @@ pub mod keep_alive;
 use base::account::Shortage;
 use base::limits::KEY_BYTES_MAX;
 use engine::replica::WriteResult;
+use engine::service::Route;
 use kv::limits::{LEASES_PER_PAGE, NAMED_LEASE_MS_MAX};
 use kv::{NamedLeaseQuery, Outcome};
 use protocol::command::Command;
 use protocol::request::ReadMode;
-use protocol::SessionId;
+use protocol::users::Rights;
+use protocol::{SessionId, UserId};
 
 use crate::etcd::call::context::{Context, Halt, Operation};
 use crate::etcd::call::reply::Reply;
@@ -30,13 +32,23 @@ struct Listed(u64);
 
 pub fn grant(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     let request = LeaseGrantRequest::decode(request)?;
-    let name = match work.task {
-        Task::Lease(name) => name,
-        _ if request.id != 0 => request.id.cast_unsigned(),
-        _ => random_name(context),
+    if let Task::New = work.task {
+        let name = if request.id == 0 { random_name(context) } else { request.id.cast_unsigned() };
+        let user = context.user();
+        let is_reader = user != UserId::ANONYMOUS && !context.pinned.users().may_somewhere(user, Rights::WRITE);
+        work.task = if is_reader { Task::LeaseOfReader(name) } else { Task::Lease(name) };
+    }
+    let (name, author) = match work.task {
+        Task::Lease(name) => (name, None),
+        // The state machine grants leases only to writers, so the node asks in its own name. No later step checks the
+        // login, which must therefore be valid in the current users (C-87).
+        Task::LeaseOfReader(name) => {
+            work.confirm(context)?;
+            (name, (context.user() != UserId::ANONYMOUS).then_some(UserId::LOCAL))
+        }
+        _ => unreachable!("set above"),
     };
-    work.task = Task::Lease(name);
-    let seconds = open(context, &mut work.operation, name, request.ttl)?;
+    let seconds = open(context, &mut work.operation, name, request.ttl, author)?;
     LeaseResponse::write(&mut reply.bytes).header(&context.header()).id(name).ttl(seconds);
     Ok(())
 }
@@ -45,19 +57,32 @@ pub fn random_name(context: &mut Context<'_>) -> u64 {
     protocol::locks::lease_name_from(context.scratch.random.draw())
 }
 
-/// Opens a lease. Returns its time to live in seconds, which may have been raised to the minimum.
-pub fn open(context: &mut Context<'_>, operation: &mut Operation, name: u64, seconds: i64) -> Result<u64, Halt> {
+/// Opens a lease, as the call's user unless an `author` is given. Returns its time to live in seconds, which
+/// may have been raised to the minimum.
+pub fn open(
+    context: &mut Context<'_>,
+    operation: &mut Operation,
+    name: u64,
+    seconds: i64,
+    author: Option<UserId>,
+) -> Result<u64, Halt> {
     let ttl_ms = seconds.max(1).cast_unsigned().saturating_mul(1_000);
     if ttl_ms > NAMED_LEASE_MS_MAX {
         return Err(Status::LEASE_TTL_TOO_LARGE.into());
     }
-    match context.write(operation, &Command::OpenNamedLease { name, ttl_ms })? {
+    let start = || {
+        context.encode(&Command::OpenNamedLease { name, ttl_ms });
+        context.scratch.stored_weight = 0;
+        context.submit(0, Route::ForwardAndApply, author)
+    };
+    match operation.result(start)? {
         Operation::Written(WriteResult::Done(Outcome::LeaseOpened { ttl_ms }, _)) => Ok(ttl_ms / 1_000),
         Operation::Written(WriteResult::Done(Outcome::Exists, _)) => Err(Status::LEASE_EXISTS.into()),
         other => Err(other.failure()),
     }
 }
 
+/// Closes a lease, always as the call's user: a key may be attached to it until the entry is applied (C-87).
 pub fn revoke(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
     let id = match work.task {
         Task::Lease(id) => id,

@@ -143,10 +143,7 @@ fn a_call_above_the_limit_of_streams_is_refused_with_that_limit_c90() {
 fn a_burst_of_logins_shares_one_token_c92() {
     let mut client = Player::new(Raftkv::new());
     client.play("user app read,write app/");
-    client.play("user first read,write first/");
     client.play("restrict");
-    // The cluster's first login has one more entry, which raises the feature level.
-    client.play("Auth/Authenticate name=\"first\" password=\"first\"");
     let before = client.server.cluster.nodes[0].replica.store().applied();
     let replies = client.play(&["Auth/Authenticate name=\"app\" password=\"app\""; 3].join(" & "));
     assert_eq!(replies, ["@1 token=*"; 3]);

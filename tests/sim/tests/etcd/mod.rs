@@ -32,6 +32,7 @@ mod compaction;
 mod connection;
 mod elections;
 mod load;
+mod logins;
 mod members;
 mod probes;
 mod script;

@@ -24,14 +24,14 @@ fn restricted() -> Player<Raftkv> {
 }
 
 /// Cuts node 1 off until it holds writes back for the next leader.
-fn cut_off(cluster: &mut MemoryCluster) {
+pub fn cut_off(cluster: &mut MemoryCluster) {
     cluster.nodes[1].is_cut_off = true;
     while cluster.nodes[1].replica.published().leader().is_some() {
         cluster.pass(Span::millis(10));
     }
 }
 
-fn ask(cluster: &mut MemoryCluster, socket: Socket, command: &str) -> String {
+pub fn ask(cluster: &mut MemoryCluster, socket: Socket, command: &str) -> String {
     cluster.send(socket, &resp::packet(&[command]));
     cluster.pass(Span::millis(200));
     String::from_utf8(cluster.receive(socket)).expect("text")

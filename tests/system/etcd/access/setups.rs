@@ -129,11 +129,13 @@ impl<'a> Trial<'a> {
             Subject::OldToken => {
                 let [_, token] = add_users(caller);
                 let is_admitted = || Caller { token: &token, ..caller }.call("KV/Range", &key("app")).is_some();
-                if self.program == Program::Etcd && !self.has("jwt") {
-                    // Any use would extend a simple token of etcd, which logs when it drops one.
+                if self.has("jwt") {
+                    wait_until(LONG, "the token expires", || !is_admitted());
+                } else if self.program == Program::Etcd {
+                    // Any use would extend a simple token. etcd logs when it drops one.
                     self.deployed.wait_for_line(0, r#"deleted a simple token","user-name":"app""#);
                 } else {
-                    wait_until(LONG, "the token expires", || !is_admitted());
+                    outlast_a_lease(caller);
                 }
                 let is_admitted = is_admitted();
                 self.note(["client", "old-token", "Range"], is_admitted);
@@ -258,6 +260,18 @@ fn add_users(caller: Caller<'_>) -> [String; 2] {
     call("Auth/AuthEnable", Message::default());
     let log_in = |name| call("Auth/Authenticate", key(name).with_bytes(2, "password")).nested(2).0;
     ["root", "app"].map(|name| String::from_utf8(log_in(name)).expect("text"))
+}
+
+/// Waits until a lease of two seconds has expired. raftkv times leases and tokens by the same clock.
+fn outlast_a_lease(caller: Caller<'_>) {
+    let is_granted = || {
+        let login = caller.call("Auth/Authenticate", &key("root").with_bytes(2, "password")).expect("a login");
+        let token = String::from_utf8(login.nested(2).0).expect("text");
+        let request = Message::default().with_number(1, 2).with_number(2, LEASE + 1);
+        Caller { token: &token, ..caller }.call("Lease/LeaseGrant", &request).is_some()
+    };
+    wait_until(LONG, "the lease is granted", is_granted);
+    wait_until(LONG, "its id is free again", is_granted);
 }
 
 /// Returns the name, method and request of each call.

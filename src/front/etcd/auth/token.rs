@@ -1,0 +1,160 @@
+//! The form of a login token, and the rules for its lifetime (C-92).
+//!
+//! The cluster stores only a hash, which also covers the cluster's id and the user's password hash. A restore or a new
+//! password therefore invalidates the token, and a client cannot change any part of it.
+//!
+//! The entry that stores a token gives it its lifetime, and a further entry gives it that time again. Below feature
+//! level 8 every entry gives an hour, so a token names any stricter limit itself:
+//!
+//! | form | limit |
+//! |---|---|
+//! | `USER.RANDOM` | none but that of its last entry |
+//! | `USER.RANDOM.iMS` | MS milliseconds after its last entry, which is always one that gives an hour |
+//! | `USER.RANDOM.TIME` | the log time TIME, however much it is used |
+
+use base64::prelude::{Engine as _, BASE64_URL_SAFE_NO_PAD};
+use engine::service::Identity;
+use kv::limits::TOKEN_MS;
+use protocol::users::{Account, UserAction, TOKEN_TTL_LEVEL};
+use protocol::{LogTime, UserId};
+use ring::digest::{Context as Hasher, SHA256};
+use ring::rand::SystemRandom;
+
+use crate::etcd::call::context::Context;
+use crate::etcd::status::Status;
+use crate::http::decimal;
+
+/// Logins share an entry during the first of this many parts of its lifetime. Every entry takes one of the user's
+/// [`kv::limits::TOKENS_PER_USER_MAX`] places, so an entry for each login would displace the tokens of other nodes.
+const PARTS: u64 = 9;
+
+/// The lifetime of tokens that the operator has chosen, in milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TokenTtl {
+    /// The use of a token extends it.
+    Idle(u64),
+    /// The time counts from the token's creation, as for a JWT.
+    Absolute(u64),
+}
+
+/// A token of an existing user, without its secret.
+#[derive(Clone, Copy, Debug)]
+pub struct Token {
+    pub user: UserId,
+    pub hash: [u8; 32],
+    pub login: Identity,
+    limit: OwnLimit,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum OwnLimit {
+    None,
+    AfterEntry(u64),
+    At(LogTime),
+}
+
+impl Token {
+    /// Returns the text of a new token.
+    pub fn draw(context: &Context<'_>, user: UserId) -> Result<String, Status> {
+        let random = ring::rand::generate::<[u8; 32]>(&SystemRandom::new()).map_err(|_| Status::NO_RANDOMNESS)?;
+        let wanted_ms = wanted_ms(context);
+        let limit = match context.shared.settings.access.token_ttl {
+            Some(TokenTtl::Absolute(ms)) => format!(".{}", log_time(context).0.saturating_add(ms)),
+            _ if wanted_ms < TOKEN_MS && !has_ttl_level(context) => format!(".i{wanted_ms}"),
+            _ => String::new(),
+        };
+        Ok(format!("{}.{}{limit}", user.0, BASE64_URL_SAFE_NO_PAD.encode(random.expose())))
+    }
+
+    /// Parses a token, and hashes it for its user's present password. Only [`Token::expiry`] says whether it is genuine.
+    pub fn parse(context: &Context<'_>, text: &[u8]) -> Option<Token> {
+        let mut parts = text.split(|byte| *byte == b'.');
+        let user = UserId(decimal(parts.next()?)?.try_into().ok()?);
+        let limit = match parts.nth(1) {
+            None => OwnLimit::None,
+            Some([b'i', ms @ ..]) => OwnLimit::AfterEntry(decimal(ms)?.min(TOKEN_MS)),
+            Some(time) => OwnLimit::At(LogTime(decimal(time).unwrap_or(u64::MAX))),
+        };
+        let users = context.pinned.users();
+        let account = users.account(user)?;
+        let login = Identity::new(account, users).with_token_for(account.password.as_ref()?);
+        Some(Token { user, hash: hash(context, account, text), login, limit })
+    }
+
+    /// The token's expiry, or `None` if the pinned state does not know the token.
+    pub fn expiry(&self, context: &Context<'_>) -> Option<LogTime> {
+        let stored = context.pinned.users().tokens().expiry_of(self.user, &self.hash)?;
+        Some(match self.limit {
+            OwnLimit::None => stored,
+            OwnLimit::AfterEntry(ms) => LogTime(stored.0.saturating_sub(TOKEN_MS - ms)),
+            OwnLimit::At(time) => stored.min(time),
+        })
+    }
+
+    /// The time that the token gets from an entry of the cluster's present level.
+    pub fn lifetime_ms(&self, context: &Context<'_>) -> u64 {
+        match self.limit {
+            OwnLimit::AfterEntry(ms) => ms,
+            _ if has_ttl_level(context) => wanted_ms(context),
+            OwnLimit::At(_) => wanted_ms(context).min(TOKEN_MS),
+            OwnLimit::None => TOKEN_MS,
+        }
+    }
+
+    pub fn is_renewable(&self, context: &Context<'_>) -> bool {
+        let are_all_absolute = matches!(context.shared.settings.access.token_ttl, Some(TokenTtl::Absolute(_)));
+        !are_all_absolute && !matches!(self.limit, OwnLimit::At(_))
+    }
+
+    /// Whether a login may get this token without a further entry.
+    pub fn is_fresh(&self, context: &Context<'_>, expiry: LogTime) -> bool {
+        let lifetime_ms = self.lifetime_ms(context);
+        expiry.0.saturating_sub(log_time(context).0) >= lifetime_ms - lifetime_ms / PARTS
+    }
+
+    /// The action that stores the token. Only a chosen lifetime of over an hour is a reason to raise the level (C-36).
+    pub fn action(&self, context: &Context<'_>, level: Level) -> UserAction<'_> {
+        let ttl = context.shared.settings.access.token_ttl;
+        let needs_level = matches!(ttl, Some(TokenTtl::Idle(ms) | TokenTtl::Absolute(ms)) if ms > TOKEN_MS);
+        let may_name_ttl = has_ttl_level(context) || needs_level && level == Level::MayRise;
+        match self.limit {
+            OwnLimit::None | OwnLimit::At(_) if may_name_ttl => {
+                UserAction::AddTokenWithTtl(&self.hash, wanted_ms(context))
+            }
+            _ => UserAction::AddToken(&self.hash),
+        }
+    }
+}
+
+/// The effect that a token's entry may have on the cluster's feature level.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Level {
+    MayRise,
+    Stays,
+}
+
+pub fn log_time(context: &Context<'_>) -> LogTime {
+    context.service.published().log_time(context.service.now())
+}
+
+/// The time that an entry should give. An idle time gets one more of the [`PARTS`], so that each login that shares the
+/// entry has the whole time.
+fn wanted_ms(context: &Context<'_>) -> u64 {
+    match context.shared.settings.access.token_ttl {
+        None => TOKEN_MS,
+        Some(TokenTtl::Idle(ms)) => ms.saturating_add(ms / (PARTS - 1)),
+        Some(TokenTtl::Absolute(ms)) => ms,
+    }
+}
+
+fn has_ttl_level(context: &Context<'_>) -> bool {
+    context.service.published().level() >= TOKEN_TTL_LEVEL
+}
+
+fn hash(context: &Context<'_>, account: &Account, text: &[u8]) -> [u8; 32] {
+    let mut hasher = Hasher::new(&SHA256);
+    hasher.update(&context.service.published().cluster().0.to_le_bytes());
+    account.password.iter().for_each(|password| hasher.update(password.as_bytes()));
+    hasher.update(text);
+    hasher.finish().as_ref().try_into().expect("SHA-256 has 32 bytes")
+}
