@@ -41,7 +41,7 @@ pub(super) const TABLE: &[Row] = &[
     row("data-dir", Honoured(Value, "`data`, which is `member/raftkv` in a new directory")),
     row(
         "initial-advertise-peer-urls advertise-client-urls initial-cluster initial-cluster-state max-learners",
-        Honoured(Value, "as in etcd; all peer URLs must have the same scheme"),
+        Honoured(Value, "as in etcd; a member's own peer URLs must have one scheme"),
     ),
     row("initial-cluster-token", Honoured(Value, "with the state `new`, a node joins no cluster with another token")),
     row("force-new-cluster", Honoured(Switch, "recovery in place, as a cluster of one")),

@@ -218,7 +218,7 @@ fn what_cannot_be_honoured_is_refused_by_name_with_a_remedy_c120() {
         ("--listen-peer-urls unix://a:1", "--listen-peer-urls: `unix://a:1` is a Unix socket"),
         ("--listen-peer-urls localhost:1", "is not a URL"),
         ("--listen-peer-urls http://localhost", "is not host:port"),
-        ("--listen-peer-urls https://localhost:1", "give all peer URLs one scheme"),
+        ("--listen-peer-urls https://localhost:1", "give all its peer URLs one scheme"),
         ("--listen-client-urls http://localhost:1", "needs --advertise-client-urls"),
         ("--initial-cluster a=http://a:1,b=http://a:1", "http://a:1 is listed twice"),
         (
@@ -541,4 +541,17 @@ fn a_log_directory_may_be_written_like_the_unexpanded_data_directory() {
     let words = vec!["--data-dir='/nonexistent/x'".into(), "--wal-dir='/nonexistent/x'".into()];
     let given = Given::read(&EtcdArgs::without_variables(words)).expect("valid");
     assert_eq!(member::read(&given).expect("valid").data_dir, Path::new("/nonexistent/x"));
+}
+
+#[test]
+fn the_default_peer_url_is_on_loopback_only_with_its_listeners_c135() {
+    for (flags, is_on_loopback) in [
+        ("", true),
+        ("--listen-peer-urls=http://0.0.0.0:2380", false),
+        ("--listen-peer-urls=http://0.0.0.0:2380 --initial-advertise-peer-urls=http://127.0.0.1:2380", true),
+        ("--listen-peer-urls=http://0.0.0.0:2380 --initial-advertise-peer-urls=http://0.0.0.0:2380", true),
+        ("--initial-advertise-peer-urls=http://127.0.0.1:2380,http://192.0.2.1:2380", false),
+    ] {
+        assert_eq!(loaded(flags).etcd.expect("a member").formation().is_on_loopback, is_on_loopback, "{flags}");
+    }
 }

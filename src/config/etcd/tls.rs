@@ -89,7 +89,7 @@ impl Translation<'_> {
             if let Some(other) = urls.iter().find(|url| url.is_https != own.is_https) {
                 let (source, other, own) = (given.source(flag), &other.text, &own.text);
                 return refuse(format!(
-                    "{source} has {other}, but this member is {own}: give all peer URLs one scheme"
+                    "{source} has {other}, but this member is {own}: give all its peer URLs one scheme"
                 ));
             }
         }
