@@ -42,18 +42,23 @@ const BUCKETS: usize = 16;
 pub struct CallMetrics(Mutex<Vec<Arc<Cells>>>);
 
 /// The counts of one io thread. Only that thread adds to them.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 #[repr(align(128))]
 pub struct Cells {
     methods: Box<[OfMethod]>,
     received: AtomicU64,
     sent: AtomicU64,
+    /// The events in watch replies that are not sent yet.
+    pending_events: AtomicU64,
 }
 
 #[derive(Debug, Default)]
 #[repr(align(128))]
 struct OfMethod {
     started: AtomicU64,
+    /// The messages of streams. Those of other calls follow from the numbers of calls.
+    requests: AtomicU64,
+    replies: AtomicU64,
     nanos: AtomicU64,
     /// The calls that succeeded, by duration. One increment thus counts a call for its result and for the histogram.
     succeeded: [AtomicU64; BUCKETS],
@@ -65,7 +70,7 @@ struct OfMethod {
 impl CallMetrics {
     pub fn add_thread(&self) -> Arc<Cells> {
         let methods = METHODS.iter().map(|_| OfMethod::default()).collect();
-        let cells = Arc::new(Cells { methods, received: AtomicU64::new(0), sent: AtomicU64::new(0) });
+        let cells = Arc::new(Cells { methods, ..Cells::default() });
         self.0.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::clone(&cells));
         cells
     }
@@ -80,16 +85,25 @@ impl CallMetrics {
         let mut handled = head("grpc_server_handled_total", "counter", "Calls that have ended, by their result.");
         let mut seconds =
             head("grpc_server_handling_seconds", "histogram", "The duration of unary calls, except Lock and Campaign.");
+        let mut received = head("grpc_server_msg_received_total", "counter", "Messages that were received.");
+        let mut sent = head("grpc_server_msg_sent_total", "counter", "Messages that were sent.");
+        let mut ranges = 0;
         for (number, method) in METHODS.iter().enumerate() {
             let Some(labels) = labels(method) else { continue };
             let calls = sum(&|cells| &cells.methods[number].started);
             let _ = writeln!(started, "grpc_server_started_total{{{labels}}} {calls}");
             let succeeded: [u64; BUCKETS] =
                 std::array::from_fn(|at| sum(&|cells| &cells.methods[number].succeeded[at]));
+            let successes: u64 = succeeded.iter().sum();
+            let requests = if method.takes_stream() { sum(&|cells| &cells.methods[number].requests) } else { calls };
+            let replies = if method.is_stream() { sum(&|cells| &cells.methods[number].replies) } else { successes };
+            let _ = writeln!(received, "grpc_server_msg_received_total{{{labels}}} {requests}");
+            let _ = writeln!(sent, "grpc_server_msg_sent_total{{{labels}}} {replies}");
+            if method.grpc.starts_with("/etcdserverpb.KV/Range") {
+                ranges += successes;
+            }
             let failures = (1..CODES.len()).map(|code| (code, sum(&|cells| &cells.methods[number].codes[code])));
-            for (code, count) in
-                [(0, succeeded.iter().sum())].into_iter().chain(failures.filter(|(_, count)| *count > 0))
-            {
+            for (code, count) in [(0, successes)].into_iter().chain(failures.filter(|(_, count)| *count > 0)) {
                 let _ =
                     writeln!(handled, "grpc_server_handled_total{{grpc_code=\"{}\",{labels}}} {count}", CODES[code]);
             }
@@ -99,7 +113,15 @@ impl CallMetrics {
                 histogram(&mut seconds, &labels, buckets, Span(sum(&|cells| &cells.methods[number].nanos)));
             }
         }
-        let mut text = started + &handled + &seconds;
+        let mut text = started + &handled + &seconds + &received + &sent;
+        let pending = sum(&|cells| &cells.pending_events);
+        for (name, kind, help, value) in [
+            ("etcd_mvcc_range_total", "counter", "Range calls that were answered.", ranges),
+            ("etcd_debugging_mvcc_range_total", "counter", "The same, under its older name.", ranges),
+            ("etcd_debugging_mvcc_pending_events_total", "gauge", "Events in unsent watch replies.", pending),
+        ] {
+            let _ = writeln!(text, "{}{name} {value}", head(name, kind, help));
+        }
         for (way, bytes) in [("received", sum(&|cells| &cells.received)), ("sent", sum(&|cells| &cells.sent))] {
             let name = format!("etcd_network_client_grpc_{way}_bytes_total");
             let _ =
@@ -127,6 +149,26 @@ impl Cells {
         }
         raise(&cells.failed[bucket], 1);
         raise(&cells.codes[usize::from(code)], 1);
+    }
+
+    #[inline]
+    pub fn stream_received(&self, method: &Method) {
+        raise(&self.methods[method.number()].requests, 1);
+    }
+
+    #[inline]
+    pub fn stream_sent(&self, method: &Method) {
+        raise(&self.methods[method.number()].replies, 1);
+    }
+
+    #[inline]
+    pub fn add_pending_events(&self, count: usize) {
+        raise(&self.pending_events, count as u64);
+    }
+
+    #[inline]
+    pub fn remove_pending_events(&self, count: usize) {
+        raise(&self.pending_events, (count as u64).wrapping_neg());
     }
 
     #[inline]

@@ -149,14 +149,16 @@ impl Default for Shared {
 
 impl FrontEnd {
     pub(crate) fn new(shared: Arc<Shared>, seed: u64, counts: Counts) -> FrontEnd {
+        let cells = shared.metrics.add_thread();
         let scratch = Scratch {
+            counts: Arc::clone(&cells),
             transaction: Default::default(),
             command: Vec::new(),
             stored_weight: 0,
             keeps_value: false,
             random: SplitMix64::new(seed),
         };
-        FrontEnd { pool: Pool::new(shared.metrics.add_thread()), shared, scratch, counts, is_stopping: false }
+        FrontEnd { pool: Pool::new(cells), shared, scratch, counts, is_stopping: false }
     }
 
     pub(crate) fn close(&mut self, client: &Client) {

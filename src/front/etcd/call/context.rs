@@ -3,6 +3,8 @@
 //! A call's handler is an ordinary function that is run again whenever something has happened. An operation such as [`Context::write`] starts its
 //! work the first time and halts the handler. When the handler reaches the same operation again, it gets the result.
 
+use std::sync::Arc;
+
 use base::account::{Holder, Reservation, Share, Shortage, PREPAID_BYTES};
 use base::random::SplitMix64;
 use base::time::{Span, Time};
@@ -21,6 +23,7 @@ use protocol::{Entry, Index, NodeId, RequestId, Sequence, SessionId, UserId};
 
 use crate::etcd::cluster::Header;
 use crate::etcd::kv::keys::KeyRange;
+use crate::etcd::metrics::Cells;
 use crate::etcd::status::{Code, Status};
 use crate::etcd::{limits, Shared};
 use crate::http::StreamId;
@@ -74,8 +77,9 @@ pub enum Results {
     Long(Box<[u8]>),
 }
 
-/// The buffers that an io thread reuses for all calls.
+/// The buffers that an io thread reuses for all calls, and its counts.
 pub struct Scratch {
+    pub counts: Arc<Cells>,
     pub transaction: TransactionBuilder,
     pub command: Vec<u8>,
     /// The [`Service::stored_weight`] of the command.

@@ -226,6 +226,9 @@ impl Call {
         }
         let length = self.reply.len() - prefix;
         self.reply_bytes += length;
+        if method.is_stream() {
+            context.scratch.counts.stream_sent(method);
+        }
         if self.headers.is_grpc {
             let length = u32::try_from(length)
                 .ok()
@@ -277,6 +280,7 @@ impl Call {
         }
         if let Some(length) = request.map(<[u8]>::len) {
             self.inbox.pop(length);
+            context.scratch.counts.stream_received(method);
             self.ration.take();
             // One run may create many watches, and each must see the charges of those before it.
             self.count(&mut context.holder());

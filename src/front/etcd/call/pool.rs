@@ -75,8 +75,10 @@ impl Pool {
         if let Some(method) = call.method {
             self.counts.ended(method, call.code.unwrap_or(CANCELED), self.now.since(call.opened));
         }
-        if let Task::Waiting(waiter) = &call.work.task {
-            self.withdrawals.extend(waiter.withdrawal());
+        match &call.work.task {
+            Task::Waiting(waiter) => self.withdrawals.extend(waiter.withdrawal()),
+            Task::Watching(watches) => self.counts.remove_pending_events(watches.pending_events),
+            _ => {}
         }
     }
 

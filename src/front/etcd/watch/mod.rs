@@ -32,6 +32,8 @@ const INVALID_TOKEN: &str = "rpc error: code = Unauthenticated desc = etcdserver
 
 #[derive(Default)]
 pub struct Watches {
+    /// The events in the reply that is being sent.
+    pub pending_events: usize,
     /// The stream's token was invalid from the start.
     has_invalid_token: bool,
     /// The watches by the number in their tags, which is never reused, and that number by the id that the client knows.
@@ -153,6 +155,7 @@ impl Watches {
 
     /// Writes the next reply, or waits if there is none.
     pub fn next(&mut self, context: &mut Context<'_>, reply: &mut Reply) -> Result<(), Halt> {
+        context.scratch.counts.remove_pending_events(std::mem::take(&mut self.pending_events));
         let empty = reply.len();
         while let Some(&number) = self.due.front() {
             match self.serve(context, number, reply) {
@@ -319,6 +322,8 @@ impl Watches {
             watch.notify_at = next_notification(context);
             begin(context, base::sabotage!(WatchHeaderRunsAhead, revision, context.pinned.applied()), watch.id, reply);
             WatchResponse::write(&mut reply.bytes).fragment(events.end.is_inside_revision());
+            self.pending_events += events.count;
+            context.scratch.counts.add_pending_events(events.count);
             reply.append(context, List::Events(Box::new(events)))?;
         }
         Ok(())
