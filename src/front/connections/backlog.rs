@@ -12,6 +12,7 @@ use engine::replica::ConnectionId;
 use engine::service::{Answer, Service};
 use kv::Changes;
 
+use super::life::{Pause, Queue};
 use super::{Client, Connections};
 use crate::protocols::After;
 use crate::{limits, Host};
@@ -44,7 +45,7 @@ impl Backlog {
     }
 
     pub(super) fn note_postponed(&mut self, client: &mut Client) {
-        if !std::mem::replace(&mut client.is_backlogged, true) {
+        if client.queues.enter(Queue::Backlog) {
             self.postponed.push_back(client.id());
         }
     }
@@ -101,7 +102,7 @@ impl Connections {
                 sent += self.service.take_search_cost() + self.send_staged(id, host);
             } else {
                 self.recorder.count(Counter::CreditsPaused);
-                self.pause(id);
+                self.pause(id, Pause::ForNode);
             }
             waiting -= 1;
         }
@@ -135,7 +136,7 @@ impl Connections {
     /// again. Returns false if the first answer has to wait for memory.
     fn stage_postponed(&mut self, id: ConnectionId, host: &dyn Host) -> bool {
         let Some(client) = self.clients.get_mut(id) else { return true };
-        client.is_backlogged = false;
+        client.queues.leave(Queue::Backlog);
         if !client.output.unsent().is_empty() {
             return true;
         }

@@ -9,6 +9,7 @@ use base::time::{Span, Time};
 use engine::replica::ConnectionId;
 use engine::service::{Answer, Service};
 
+use super::timers::Timer;
 use super::{Accepted, Client, Connections};
 use crate::protocols::Admission;
 use crate::{limits, Host};
@@ -145,7 +146,7 @@ impl Connections {
         }
         client.count_input(&mut self.service);
         self.service.count_queues(&mut client.connection);
-        if !client.is_drained || client.has_partial_input || client.charges.in_transport > 0 {
+        if client.readiness.has_unread() || client.charges.in_transport > 0 {
             self.unmeasured.unread += if self.unmeasured.note(client) { LIGHT_BYTES } else { 0 };
         }
     }
@@ -230,9 +231,9 @@ impl Client {
         self.output.set_in_transport(queued.output);
         // A slow client can read from the transport for a long time after the last write.
         if self.output.delivered() > delivered {
-            self.abandoned_since = None;
+            self.timers.stop(Timer::Abandoned);
             if self.is_finished() {
-                self.lingers_until = service.now() + Span::millis(limits::CLIENT_SILENCE_MS);
+                self.timers.restart(Timer::Linger, service.now() + Span::millis(limits::CLIENT_SILENCE_MS));
             }
         }
         self.charges.in_transport = queued.input;

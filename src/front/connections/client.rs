@@ -6,8 +6,10 @@ use engine::service::{Answer, Connection, Service};
 use kv::Pinned;
 
 use super::charges::Charges;
+use super::eviction::Activity;
+use super::life::{Life, Pause, Queue, Queues, Readiness};
+use super::timers::Timers;
 use crate::buffers::{Input, Output};
-use crate::pace::Pace;
 use crate::protocols::{After, State};
 use crate::rates::Meter;
 
@@ -17,52 +19,15 @@ pub(super) struct Client {
     pub(super) input: Input,
     pub(super) output: Output,
     pub(super) meter: Meter,
-    /// The time since which the connection's next request has waited for a rate limit.
-    pub(super) limited_since: Option<Time>,
-    /// The time since which the connection has made no progress although its client has hung up.
-    pub(super) abandoned_since: Option<Time>,
+    pub(super) life: Life,
+    pub(super) readiness: Readiness,
+    pub(super) pause: Option<Pause>,
+    pub(super) queues: Queues,
+    pub(super) timers: Timers,
     pub(super) opened: Time,
-    /// The time from which the login timeout counts, or `None` if the last sweep found that no login is needed. An old
-    /// connection that loses its permissions thus has as long to log in as a new one.
-    pub(super) unauthenticated_since: Option<Time>,
     pub(super) needs_restricted_default: bool,
-    /// The deadline for the handshake, or for the rest of a request that has started to arrive.
-    pub(super) input_deadline: Time,
-    /// The time at which the connection is closed, if it was admitted only briefly.
-    pub(super) stays_until: Time,
-    /// The time by which the client of a finished connection must have read more of what the transport holds.
-    pub(super) lingers_until: Time,
     pub(super) charges: Charges,
-    pub(super) pace: Pace,
-    /// The bytes that were read from the connection.
-    pub(super) received: u64,
-
-    /// The last read emptied the socket, and no event has come since.
-    pub(super) is_drained: bool,
-    /// The transport held a partial record after the last read.
-    pub(super) has_partial_input: bool,
-    /// An event has reported end of stream or an error. No further event follows, so the socket is read until a read returns the end or the error.
-    pub(super) is_ending: bool,
-    /// No more input is taken. The connection is closed once all responses are sent.
-    pub(super) is_closing: bool,
-    /// Reading has failed, and the next flush closes the connection. If its memory were free before that, each of
-    /// thousands of lost clients could get a large reply within one iteration.
-    pub(super) is_lost: bool,
-    /// The other side is a raftkv node that connected to the client port instead of the peer port.
-    pub(super) is_peer: bool,
-    /// The connection is paused because the pool has no buffer. Its input deadline keeps running, because connections
-    /// that each hold a small buffer and wait for a large one would otherwise wait forever.
-    pub(super) is_starved: bool,
-    /// The node would take more input if the client sent it.
-    pub(super) awaits_input: bool,
-    /// Output was sent since the last inspection.
-    pub(super) has_sent: bool,
-
-    // Each flag says that the connection is in one of the loop's queues.
-    pub(super) is_readable: bool,
-    pub(super) is_paused: bool,
-    pub(super) is_unsent: bool,
-    pub(super) is_backlogged: bool,
+    pub(super) activity: Activity,
 }
 
 /// The open connections, by slot.
@@ -80,30 +45,15 @@ impl Client {
             input: Input::default(),
             output: Output::default(),
             meter: Meter::default(),
-            limited_since: None,
-            abandoned_since: None,
+            life: Life::Open,
+            readiness: Readiness::default(),
+            pause: None,
+            queues: Queues::default(),
+            timers: Timers::STOPPED,
             opened: now,
-            unauthenticated_since: Some(now),
             needs_restricted_default,
-            input_deadline: Time::NEVER,
-            stays_until: Time::NEVER,
-            lingers_until: Time::NEVER,
             charges: Charges::default(),
-            pace: Pace::default(),
-            received: 0,
-            is_drained: false,
-            has_partial_input: false,
-            is_ending: false,
-            is_closing: false,
-            is_lost: false,
-            is_peer: false,
-            is_starved: false,
-            awaits_input: false,
-            has_sent: false,
-            is_readable: false,
-            is_paused: false,
-            is_unsent: false,
-            is_backlogged: false,
+            activity: Activity::default(),
         }
     }
 
@@ -112,7 +62,7 @@ impl Client {
     }
 
     pub(super) fn note_readable(&mut self, readable: &mut Vec<ConnectionId>) {
-        if !std::mem::replace(&mut self.is_readable, true) {
+        if self.queues.enter(Queue::Readable) {
             readable.push(self.id());
         }
     }
@@ -122,13 +72,13 @@ impl Client {
         match after {
             After::Nothing => {}
             After::Read => self.note_readable(readable),
-            After::Close => self.is_closing = true,
+            After::Close => self.life.end(Life::Closing),
         }
     }
 
     /// Whether any input is still unprocessed: a whole or partial request, or a whole or partial TLS record.
     pub(super) fn holds_input(&self) -> bool {
-        !self.input.untaken().is_empty() || self.has_partial_input
+        !self.input.untaken().is_empty() || self.readiness.has_partial_record
     }
 
     /// Whether `answer` may be encoded now, if the connection may have `unsent_max` bytes of unsent output. `staged`
@@ -153,7 +103,7 @@ impl Client {
     }
 
     pub(super) fn is_finished(&self) -> bool {
-        self.is_closing && !self.has_unfinished()
+        self.life != Life::Open && !self.has_unfinished()
     }
 
     /// Whether the connection has postponed answers although all its output is sent. Such answers wait for memory or

@@ -11,6 +11,7 @@ use base::metrics::Counter;
 use base::time::{Span, Time};
 use engine::replica::ConnectionId;
 
+use super::life::Life;
 use super::{Client, Connections};
 use crate::http::StreamId;
 use crate::pace::Pace;
@@ -33,6 +34,18 @@ pub(super) struct Inspections {
     has_evicted: bool,
     /// A finished connection stays open until its client has received the last reply.
     pub(super) is_lingering: bool,
+}
+
+/// What an inspection needs to know about a connection's progress.
+#[derive(Debug, Default)]
+pub(super) struct Activity {
+    /// The bytes that were read from the connection.
+    pub(super) received: u64,
+    /// The node would take more input if the client sent it.
+    pub(super) awaits_input: bool,
+    /// Output was sent since the last inspection.
+    pub(super) has_sent: bool,
+    pace: Pace,
 }
 
 /// A connection or a call, with its bytes of each of the [`CONTESTED`] shares.
@@ -143,7 +156,7 @@ impl Connections {
         }
         let mut finished = Vec::new();
         for client in self.clients.iter_mut() {
-            let is_quiet = !std::mem::take(&mut client.has_sent);
+            let is_quiet = !std::mem::take(&mut client.activity.has_sent);
             if is_quiet || lacks_replies || client.output.has_burst_capacity() {
                 client.output.release();
                 client.count_output(&mut self.service);
@@ -163,7 +176,7 @@ impl Connections {
             let bytes = CONTESTED.map(|share| client.connection.holdings.of(share));
             if client.is_slow(now) {
                 slow.push(SlowHolder { id, stream: None, bytes });
-            } else if client.awaits_input && bytes != [0; 4] {
+            } else if client.activity.awaits_input && bytes != [0; 4] {
                 // Otherwise the client's data or window updates may be waiting for this node to read them.
                 client.state.slow_calls(now, |stream, held| {
                     slow.push(SlowHolder { id, stream: Some(stream), bytes: CONTESTED.map(held) });
@@ -208,7 +221,7 @@ impl Connections {
                 client.note_readable(&mut self.readable);
             }
             None => {
-                let has_request = client.holds_input() && !client.is_closing;
+                let has_request = client.holds_input() && client.life == Life::Open;
                 match &client.state {
                     State::Native(native) => native.fail_connection(why, client.output.out()),
                     State::Redis(redis) => redis.fail_next_command(why, has_request, client.output.out()),
@@ -222,8 +235,8 @@ impl Connections {
 
 impl Client {
     fn is_slow(&mut self, now: Time) -> bool {
-        let is_incomplete = self.awaits_input && (self.holds_input() || self.state.is_incomplete());
+        let is_incomplete = self.activity.awaits_input && (self.holds_input() || self.state.is_incomplete());
         let awaited = if is_incomplete { Pace::UNKNOWN } else { self.output.pending() as u64 };
-        self.pace.is_slow(now, self.received + self.output.delivered(), awaited)
+        self.activity.pace.is_slow(now, self.activity.received + self.output.delivered(), awaited)
     }
 }

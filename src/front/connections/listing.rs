@@ -7,6 +7,7 @@ use engine::replica::ConnectionId;
 use kv::Users;
 use protocol::{SessionId, UserId};
 
+use super::timers::Timer;
 use super::{Client, Connections};
 use crate::{Protocol, Samples, Traffic};
 
@@ -62,7 +63,7 @@ impl Client {
             protocol: self.state.protocol(),
             bytes: std::mem::take(&mut self.meter.bytes),
             visited: std::mem::take(&mut self.connection.visited),
-            was_delayed: std::mem::take(&mut self.meter.was_delayed) || self.limited_since.is_some(),
+            was_delayed: std::mem::take(&mut self.meter.was_delayed) || self.timers.is_running(Timer::RateLimit),
         }
     }
 }

@@ -16,12 +16,14 @@ mod charges;
 mod client;
 mod eviction;
 mod holds;
+mod life;
 mod limiting;
 mod listing;
 mod reading;
 #[cfg(test)]
 mod tests;
 mod timeouts;
+mod timers;
 mod writing;
 
 use std::collections::VecDeque;
@@ -48,7 +50,9 @@ use backlog::Backlog;
 use charges::Unmeasured;
 use eviction::Inspections;
 use holds::Hold;
+use life::Life;
 pub use listing::ClientInfo;
+use timers::Timer;
 use writing::Unsent;
 
 /// The output that a socket may still hold when it is closed. The kernel goes on sending it, but it is no longer
@@ -175,7 +179,8 @@ impl Connections {
         self.service.ledger.exchange();
         let admission = self.admission(&accepted, transport_bytes);
         let Accepted { id, protocol, caller, needs_restricted_default } = accepted;
-        let (mut connection, mut greeting) = (Connection::new(id, caller), Vec::new());
+        let mut connection = Connection::new(id, caller);
+        let mut greeting = Vec::new();
         self.opened += 1;
         connection.number = self.opened * u64::from(base::limits::IO_THREADS_MAX) + u64::from(self.settings.io_loop);
         connection.protocol = protocol.name();
@@ -186,11 +191,12 @@ impl Connections {
         client.count_connection(&mut self.service, transport_bytes);
         if admission != Admission::Full {
             self.service.ledger.note_refusal();
-            client.stays_until = now + Span::millis(limits::BRIEF_CONNECTION_MS);
+            client.timers.start(Timer::Brief, now + Span::millis(limits::BRIEF_CONNECTION_MS));
         }
         if client.state.is_greeting() {
-            client.input_deadline = now + self.settings.input_timeout;
+            client.timers.start(Timer::Input, now + self.settings.input_timeout);
         }
+        client.timers.start(Timer::Login, now + self.settings.login_timeout);
         client.apply(after, &mut self.readable);
         client.note_readable(&mut self.readable);
         self.clients.insert(client);
@@ -201,8 +207,8 @@ impl Connections {
     /// Reports that a socket may have input. `is_ending` means that the event reported end of stream or an error, so no further event will follow.
     pub fn readable(&mut self, id: ConnectionId, is_ending: bool) {
         let Some(client) = self.clients.get_mut(id) else { return };
-        client.is_ending |= is_ending;
-        client.is_drained = false;
+        client.readiness.has_hung_up |= is_ending;
+        client.readiness.is_drained = false;
         client.note_readable(&mut self.readable);
     }
 
@@ -261,7 +267,9 @@ impl Connections {
         for (measure, latency) in
             [Measure::WriteUs, Measure::ReadUs].into_iter().zip(self.service.take_latencies(|| host.now()))
         {
-            latency.into_iter().for_each(|latency| self.recorder.measure(measure, latency.as_micros()));
+            if let Some(latency) = latency {
+                self.recorder.measure(measure, latency.as_micros());
+            }
         }
         for (counter, count) in [
             (Counter::SlowRequests, self.service.take_slow_count()),
@@ -367,10 +375,10 @@ impl Connections {
     fn close(&mut self, id: ConnectionId, host: &mut dyn Host) {
         let is_aborted = self.would_orphan(id, host);
         let Some(client) = self.remove(id) else { return };
-        let how = match client.is_peer {
-            true => Closed::Peer,
-            false if is_aborted => Closed::Aborted,
-            false => Closed::Done,
+        let how = match client.life {
+            Life::ClosingPeer => Closed::Peer,
+            _ if is_aborted => Closed::Aborted,
+            _ => Closed::Done,
         };
         host.close(id, how);
     }
@@ -402,7 +410,7 @@ impl Connections {
         self.inspections.is_lingering = true;
         let deadline = self.service.now() + Span::millis(limits::CLIENT_SILENCE_MS);
         if let Some(client) = self.clients.get_mut(id) {
-            client.lingers_until = client.lingers_until.min(deadline);
+            client.timers.start(Timer::Linger, deadline);
         }
     }
 

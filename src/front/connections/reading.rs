@@ -1,15 +1,27 @@
 //! Reads sockets, lets the front ends decode, and pauses the connections that cannot continue.
 
+use std::ops::ControlFlow::{self, Break, Continue};
+
 use base::metrics::Counter;
-use base::time::Time;
 use engine::replica::ConnectionId;
 use engine::service::Permitted;
 use log::debug;
 
+use super::life::{Life, Pause, Queue};
+use super::timers::Timer;
 use super::Connections;
 use crate::protocols::{Step, Turn};
 use crate::rates::Gate;
 use crate::{limits, Closed, Host, Received};
+
+/// The way in which a connection's turn has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum TurnEnd {
+    /// The connection has nothing more to do now, has had its share of this iteration, or is gone.
+    Done,
+    LacksBuffer,
+    LacksCredit,
+}
 
 impl Connections {
     /// Serves the readable connections. Any that become readable meanwhile wait for the next iteration.
@@ -18,9 +30,11 @@ impl Connections {
         for position in 0..count {
             let id = self.readable[position];
             let Some(client) = self.clients.get_mut(id) else { continue };
-            client.is_readable = false;
-            if let Some(counter) = self.read_client(id, host) {
-                self.recorder.count(counter);
+            client.queues.leave(Queue::Readable);
+            match self.read_client(id, host) {
+                TurnEnd::Done => {}
+                TurnEnd::LacksBuffer => self.recorder.count(Counter::BuffersPaused),
+                TurnEnd::LacksCredit => self.recorder.count(Counter::CreditsPaused),
             }
         }
         self.readable.drain(..count);
@@ -40,7 +54,7 @@ impl Connections {
                 self.paused.push_back(id);
                 continue;
             }
-            (client.is_paused, client.is_starved) = (false, false);
+            client.pause = None;
             let credits = self.service.credits();
             // If each connection took all that its pipeline can use, the last would wait for the backlogs of all
             // others.
@@ -58,9 +72,14 @@ impl Connections {
         self.paused.rotate_left(served.min(self.paused.len()));
     }
 
-    pub(super) fn pause(&mut self, id: ConnectionId) {
-        if self.clients.get_mut(id).is_some_and(|client| !std::mem::replace(&mut client.is_paused, true)) {
+    /// Queues a connection for [`Connections::resume_paused`]. The lack of a buffer is remembered until then.
+    pub(super) fn pause(&mut self, id: ConnectionId, pause: Pause) {
+        let Some(client) = self.clients.get_mut(id) else { return };
+        if client.pause.is_none() {
             self.paused.push_back(id);
+        }
+        if client.pause != Some(Pause::ForBuffer) {
+            client.pause = Some(pause);
         }
     }
 
@@ -72,73 +91,40 @@ impl Connections {
         }
     }
 
-    /// Alternates between decoding requests and reading the socket, until the connection has used its share of this iteration. If the connection
-    /// has to pause, returns the metrics counter to increment.
-    fn read_client(&mut self, id: ConnectionId, host: &mut dyn Host) -> Option<Counter> {
-        let counter = self.read_and_decode(id, host);
+    /// Gives a connection its turn, and brings its charges up to date.
+    fn read_client(&mut self, id: ConnectionId, host: &mut dyn Host) -> TurnEnd {
+        let end = self.read_and_decode(id, host).unwrap_or(TurnEnd::Done);
         self.settle_input(id);
         self.settle_buffers();
-        counter
+        end
     }
 
-    fn read_and_decode(&mut self, id: ConnectionId, host: &mut dyn Host) -> Option<Counter> {
+    /// Alternates between decoding requests and reading the socket, until the connection has used its share of this
+    /// iteration. Returns `None` if the connection is gone.
+    fn read_and_decode(&mut self, id: ConnectionId, host: &mut dyn Host) -> Option<TurnEnd> {
         let mut requests_left = limits::CLIENT_FRAMES_PER_TURN;
         for reads in 0.. {
             let step = self.take_input(id, &mut requests_left, host)?;
             let step = self.plan_next_turn(id, step)?;
             let client = self.clients.get_mut(id)?;
-            client.awaits_input = matches!(step, Step::Needs(_));
+            client.activity.awaits_input = matches!(step, Step::Needs(_));
             match step {
-                Step::Needs(_) if client.is_drained && !client.is_ending => self.note_drained(id),
-                Step::Needs(bytes) if reads < limits::CLIENT_READS_PER_TURN => {
-                    client.state.will_receive();
-                    let Some(bytes_max) = client.admit_input(&mut self.service, &mut self.buffers, bytes) else {
-                        (client.awaits_input, client.input_deadline) = (false, Time::NEVER);
-                        self.pause(id);
-                        return Some(Counter::BuffersPaused);
-                    };
-                    let Some(buffer) = client.input.reserve(&mut self.buffers, bytes) else {
-                        (client.is_starved, client.awaits_input) = (true, false);
-                        self.start_input_timeout(id);
-                        self.pause(id);
-                        return Some(Counter::BuffersPaused);
-                    };
-                    let spare = buffer.spare_mut();
-                    let bytes_max = bytes_max.min(spare.len());
-                    let received = host.receive(id, &mut spare[..bytes_max]);
-                    client.has_partial_input = host.has_partial_input(id);
-                    match received {
-                        Ok(Received::More(bytes) | Received::All(bytes)) => {
-                            buffer.advance(bytes);
-                            client.count_received(self.service.now(), bytes);
-                            client.is_drained = matches!(received, Ok(Received::All(_)));
-                            continue;
-                        }
-                        Ok(Received::Nothing) => self.note_drained(id),
-                        Ok(Received::End) => {
-                            client.is_closing = true;
-                            self.close_if_finished(id, host);
-                        }
-                        Err(error) => {
-                            debug!("lost a client: {error}");
-                            client.is_closing = true;
-                            client.is_lost = true;
-                            self.unsent.note(client);
-                        }
-                    }
-                }
+                Step::Needs(_) if !client.readiness.is_worth_reading() => self.note_drained(id),
+                Step::Needs(bytes) if reads < limits::CLIENT_READS_PER_TURN => match self.receive(id, bytes, host) {
+                    Continue(()) => continue,
+                    Break(end) => return Some(end),
+                },
                 Step::Needs(_) | Step::Continues(_) | Step::Retries(_) | Step::Again => {
                     client.note_readable(&mut self.readable)
                 }
                 Step::Waits => {}
                 Step::Limited => client.wait_for_limit(self.service.now(), &mut self.buffers),
                 Step::Paused => {
-                    self.pause(id);
-                    return Some(Counter::CreditsPaused);
+                    self.pause(id, Pause::ForNode);
+                    return Some(TurnEnd::LacksCredit);
                 }
                 Step::Close | Step::ClosePeer => {
-                    client.is_closing = true;
-                    client.is_peer |= step == Step::ClosePeer;
+                    client.life.end(if step == Step::ClosePeer { Life::ClosingPeer } else { Life::Closing });
                     self.unsent.note(client); // The flush closes it, even if there is nothing to send.
                 }
                 Step::OtherProtocol => {
@@ -147,13 +133,56 @@ impl Connections {
                 }
                 Step::Backup => {
                     let client = self.remove(id)?;
-                    let (received, unsent) = (client.input.untaken(), client.output.unsent());
+                    let received = client.input.untaken();
+                    let unsent = client.output.unsent();
                     host.close(id, Closed::Backup { caller: client.connection.caller, received, unsent });
                 }
             }
             break;
         }
-        None
+        Some(TurnEnd::Done)
+    }
+
+    /// Reads the socket once, into a buffer of at least `needed` bytes. The turn continues if anything has arrived.
+    #[inline]
+    fn receive(&mut self, id: ConnectionId, needed: usize, host: &mut dyn Host) -> ControlFlow<TurnEnd> {
+        let Some(client) = self.clients.get_mut(id) else { return Break(TurnEnd::Done) };
+        client.state.will_receive();
+        let Some(bytes_max) = client.admit_input(&mut self.service, &mut self.buffers, needed) else {
+            client.activity.awaits_input = false;
+            client.timers.stop(Timer::Input);
+            self.pause(id, Pause::ForNode);
+            return Break(TurnEnd::LacksBuffer);
+        };
+        let Some(buffer) = client.input.reserve(&mut self.buffers, needed) else {
+            client.activity.awaits_input = false;
+            self.start_input_timeout(id);
+            self.pause(id, Pause::ForBuffer);
+            return Break(TurnEnd::LacksBuffer);
+        };
+        let spare = buffer.spare_mut();
+        let bytes_max = bytes_max.min(spare.len());
+        let received = host.receive(id, &mut spare[..bytes_max]);
+        client.readiness.has_partial_record = host.has_partial_input(id);
+        match received {
+            Ok(Received::More(bytes) | Received::All(bytes)) => {
+                buffer.advance(bytes);
+                client.count_received(self.service.now(), bytes);
+                client.readiness.is_drained = matches!(received, Ok(Received::All(_)));
+                return Continue(());
+            }
+            Ok(Received::Nothing) => self.note_drained(id),
+            Ok(Received::End) => {
+                client.life.end(Life::Closing);
+                self.close_if_finished(id, host);
+            }
+            Err(error) => {
+                debug!("lost a client: {error}");
+                client.life.end(Life::Lost);
+                self.unsent.note(client);
+            }
+        }
+        Break(TurnEnd::Done)
     }
 
     /// Gives another turn to a front end that needs input but also has work left. Returns the step for its input.
@@ -165,8 +194,10 @@ impl Connections {
                 Some(Step::Needs(bytes))
             }
             Step::Retries(bytes) => {
-                self.recorder.add(Counter::CreditsPaused, (!self.clients.get_mut(id)?.is_paused).into());
-                self.pause(id);
+                if self.clients.get_mut(id)?.pause.is_none() {
+                    self.recorder.count(Counter::CreditsPaused);
+                }
+                self.pause(id, Pause::ForNode);
                 Some(Step::Needs(bytes))
             }
             other => Some(other),
@@ -181,14 +212,15 @@ impl Connections {
         host: &mut dyn Host,
     ) -> Option<Step> {
         let client = self.clients.get_mut(id)?;
-        if client.is_closing {
+        if client.life != Life::Open {
             return Some(Step::Close);
         }
-        let (untaken, unsent) = (client.input.untaken().len(), client.output.unsent().len());
+        let untaken = client.input.untaken().len();
+        let unsent = client.output.unsent().len();
         let affordable_bytes = client.unsent_max(&self.service.ledger);
         let mut turn = Turn {
             is_barred: client.needs_restricted_default && !self.service.known_users().users.is_restricted(),
-            has_unread: !client.is_drained || client.has_partial_input,
+            has_unread: client.readiness.has_unread(),
             service: &mut self.service,
             reader: &mut self.reader,
             recorder: &mut self.recorder,
@@ -207,13 +239,15 @@ impl Connections {
         let has_taken = client.input.untaken().len() < untaken;
         if has_taken {
             client.end_request(&mut self.buffers);
-            client.abandoned_since = None;
+            client.timers.stop(Timer::Abandoned);
         }
         // The input deadline does not apply while the connection is waiting for this node.
         if has_taken || matches!(step, Step::Waits | Step::Again) {
-            client.input_deadline = Time::NEVER;
+            client.timers.stop(Timer::Input);
         }
-        client.limited_since.take_if(|_| step != Step::Limited);
+        if step != Step::Limited {
+            client.timers.stop(Timer::RateLimit);
+        }
         if client.output.unsent().len() > unsent || client.waits_for_others() {
             client.count_output(&mut self.service);
             self.unsent.note(client);
@@ -225,20 +259,20 @@ impl Connections {
     /// for completing the request.
     fn note_drained(&mut self, id: ConnectionId) {
         let Some(client) = self.clients.get_mut(id) else { return };
-        client.is_drained = true;
+        client.readiness.is_drained = true;
         client.input.release(&mut self.buffers);
         if client.holds_input() {
             return self.start_input_timeout(id);
         }
         client.state.all_taken();
         if !client.state.is_greeting() {
-            client.input_deadline = Time::NEVER;
+            client.timers.stop(Timer::Input);
         }
     }
 
     fn start_input_timeout(&mut self, id: ConnectionId) {
         if let Some(client) = self.clients.get_mut(id).filter(|client| client.holds_input()) {
-            client.input_deadline = client.input_deadline.min(self.service.now() + self.settings.input_timeout);
+            client.timers.start(Timer::Input, self.service.now() + self.settings.input_timeout);
         }
     }
 }

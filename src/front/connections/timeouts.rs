@@ -4,12 +4,15 @@ use base::metrics::Counter;
 use base::time::{Span, Time};
 use engine::slow::Ending;
 
+use super::life::Pause;
+use super::timers::Timer;
 use super::{Client, Connections};
 use crate::protocols::NO_MEMORY;
 use crate::{limits, Host, BARRED};
 
 const NO_LOGIN: &str = "this cluster needs a login, and the connection has had none";
 const LEFT_BEHIND: &str = "this node has fallen behind on a full or hung disk, so use another one";
+const TOO_SLOW: &str = "the client is too slow to send its request or to read its replies";
 /// How long a connection may make no progress after its client has hung up, in milliseconds.
 const ABANDONED_AFTER_MS: u64 = 25_000;
 
@@ -26,36 +29,31 @@ impl Connections {
         self.next_sweep = now + Span::millis(limits::SWEEP_MS);
         let is_restricted = self.service.known_users().users.is_restricted();
         let is_left_behind = self.service.published().is_left_behind();
-        let (mut late, mut unauthenticated) = (Vec::new(), Vec::new());
+        let mut late = Vec::new();
+        let mut unauthenticated = Vec::new();
         for client in self.clients.iter_mut() {
             let after = self.front_ends.sweep(&mut client.state, &mut self.service, &mut client.connection);
             client.apply(after, &mut self.readable);
             client.state.report_unfinished(&mut self.service, &mut client.connection, Ending::Pending);
             client.connection.settle();
             self.service.count_queues(&mut client.connection);
-            let waits_for_us = client.is_paused && !client.is_starved;
+            client.watch_for_abandonment(now);
             let is_barred = client.needs_restricted_default && !is_restricted && !client.state.is_greeting();
-            let reads_too_slowly = client.lingers_until <= now;
             if is_barred {
                 late.push((client.id(), BARRED));
             } else if is_left_behind && client.state.relies_on_state() {
                 late.push((client.id(), LEFT_BEHIND));
-            } else if client.input_deadline <= now && !waits_for_us || reads_too_slowly {
-                late.push((client.id(), "the client is too slow to send its request or to read its replies"));
-            } else if client.stays_until <= now {
-                late.push((client.id(), NO_MEMORY));
-            } else if client.has_given_up(now) {
-                late.push((client.id(), "the client has hung up while it waited for its rate limit"));
-            } else if client.is_abandoned(now) {
-                late.push((client.id(), "the client has hung up while its request waited"));
+            } else if let Some(why) = client.missed_deadline(now) {
+                late.push((client.id(), why));
             } else if self.service.must_log_in(&mut client.connection) {
-                unauthenticated.push((*client.unauthenticated_since.get_or_insert(now), client.id()));
+                client.timers.start(Timer::Login, now + self.settings.login_timeout);
+                unauthenticated.push((client.timers.deadline(Timer::Login), client.id()));
             } else {
-                client.unauthenticated_since = None;
+                client.timers.stop(Timer::Login);
             }
         }
-        unauthenticated.sort_by_key(|(since, _)| *since);
-        let overdue = unauthenticated.partition_point(|(since, _)| *since + self.settings.login_timeout <= now);
+        unauthenticated.sort_by_key(|(deadline, _)| *deadline);
+        let overdue = unauthenticated.partition_point(|(deadline, _)| *deadline <= now);
         let surplus = unauthenticated.len().saturating_sub(limits::UNAUTHENTICATED_CONNECTIONS_MAX);
         late.extend(unauthenticated.iter().take(overdue.max(surplus)).map(|(_, id)| (*id, NO_LOGIN)));
         for (id, why) in late {
@@ -72,12 +70,28 @@ impl Connections {
 }
 
 impl Client {
-    /// Whether the client has hung up, and its connection has since made no progress for too long. A connection that
-    /// waits for its turn or for the end of a watch does not read, so it would never reach the end of its input. It
-    /// gets some time, because a client that has only half closed expects its replies.
-    fn is_abandoned(&mut self, now: Time) -> bool {
-        let is_stuck = self.is_ending && !self.has_unfinished();
-        self.abandoned_since = is_stuck.then_some(self.abandoned_since.unwrap_or(now));
-        self.abandoned_since.is_some_and(|since| now.since(since) >= Span::millis(ABANDONED_AFTER_MS))
+    /// Returns the reason to close the connection, if one of its timers has expired while it counts.
+    fn missed_deadline(&self, now: Time) -> Option<&'static str> {
+        let timeouts = [
+            (Timer::Input, self.pause != Some(Pause::ForNode), TOO_SLOW),
+            (Timer::Linger, true, TOO_SLOW),
+            (Timer::Brief, true, NO_MEMORY),
+            // Clients that time out and reconnect would otherwise fill the queue with requests that nobody waits for.
+            (Timer::RateLimit, self.readiness.has_hung_up, "the client has hung up while it waited for its rate limit"),
+            (Timer::Abandoned, true, "the client has hung up while its request waited"),
+        ];
+        let missed = timeouts.into_iter().find(|&(timer, counts, _)| counts && self.timers.deadline(timer) <= now);
+        missed.map(|(_, _, why)| why)
+    }
+
+    /// Runs a timer while the client has hung up and nothing is in flight. A connection that waits for its turn or for
+    /// the end of a watch does not read, so it would never reach the end of its input. It gets some time, because a
+    /// client that has only half closed expects its replies.
+    fn watch_for_abandonment(&mut self, now: Time) {
+        if self.readiness.has_hung_up && !self.has_unfinished() {
+            self.timers.start(Timer::Abandoned, now + Span::millis(ABANDONED_AFTER_MS));
+        } else {
+            self.timers.stop(Timer::Abandoned);
+        }
     }
 }

@@ -8,6 +8,7 @@ use engine::service::{Answer, PendingLogin, Refusal, Response, Service, Tag, Ver
 use log::debug;
 use protocol::password::PasswordHash;
 
+use super::life::{Life, Queue};
 use super::{Client, Connections};
 use crate::protocols::After;
 use crate::{BackupRead, Host};
@@ -83,7 +84,8 @@ impl Connections {
             };
             let before = client.output.unsent().len();
             let has_capacity = client.has_capacity(&answer, [0, settings.unsent_bytes_max], service, &pinned);
-            let (has_input, mut after) = (!client.is_drained || client.holds_input(), After::Nothing);
+            let has_input = !client.readiness.is_drained || client.holds_input();
+            let mut after = After::Nothing;
             service.answer(answer, &mut client.connection, has_capacity, &pinned, &mut |tag, response| {
                 after = front_ends.respond(&mut client.state, tag, response, has_input, host, client.output.out());
             });
@@ -104,7 +106,7 @@ impl Connections {
         for position in 0..count {
             let id = self.unsent.ids[position];
             let Some(client) = self.clients.get_mut(id) else { continue };
-            client.is_unsent = false;
+            client.queues.leave(Queue::Unsent);
             self.flush_client(id, host);
         }
         self.unsent.ids.drain(..count);
@@ -113,7 +115,7 @@ impl Connections {
     /// Sends what the socket accepts. If that is not everything, the connection continues when its socket is writable.
     pub(super) fn flush_client(&mut self, id: ConnectionId, host: &mut dyn Host) {
         let Some(client) = self.clients.get_mut(id) else { return };
-        if client.is_lost {
+        if client.life == Life::Lost {
             return self.close(id, host);
         }
         let before = client.output.unsent().len();
@@ -135,7 +137,7 @@ impl Connections {
             }
         }
         if !client.connection.has_postponed() {
-            self.may_resume |= client.is_paused;
+            self.may_resume |= client.pause.is_some();
             self.close_if_finished(id, host);
         } else {
             // However fast this client reads, the others are served before it gets more.
@@ -152,7 +154,7 @@ impl Unsent {
     /// Queues a connection for the next flush.
     #[inline]
     pub(super) fn note(&mut self, client: &mut Client) {
-        if !std::mem::replace(&mut client.is_unsent, true) {
+        if client.queues.enter(Queue::Unsent) {
             self.ids.push(client.id());
         }
     }

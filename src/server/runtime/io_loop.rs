@@ -145,7 +145,9 @@ impl IoLoop {
             }
             self.host.process.gauges.set_credits(self.host.number, self.connections.service().credits());
             self.host.process.gauges.set_watches(self.host.number, self.connections.service().open_watches());
-            self.errands.take().into_iter().for_each(|errand| errand(&mut self));
+            if let Some(errand) = self.errands.take() {
+                errand(&mut self);
+            }
             if self.connections.has_backlog() {
                 self.yield_core();
             }
