@@ -101,23 +101,26 @@ struct Session {
     due: Index,
     /// The connection to the leader, if that is another node.
     leader: Option<Box<dyn Node>>,
-    pause: Pause,
+    backoff: LeaderBackoff,
     /// The time before a linearizable read, and its index, until the entries up to it have arrived.
     read: Option<(u64, Index)>,
 }
 
 /// The time in which the leader of a term is not asked.
 #[derive(Default)]
-struct Pause {
+struct LeaderBackoff {
     term: Term,
     began_ms: u64,
     ms: u64,
 }
 
-enum Found {
-    /// The node has them, or else this other one.
-    Continued(Option<Box<dyn Node>>),
+/// The result of a search for the entries that follow the archive's end.
+enum NextEntries {
+    /// They are available, from the node that was asked or from the given one.
+    Available(Option<Box<dyn Node>>),
+    /// All nodes have compacted them.
     Gap,
+    /// The cluster's log has another history than the archive.
     Fork,
 }
 
@@ -172,7 +175,8 @@ impl Archiver {
         let Progress { base, unchecked, .. } = self.progress().clone();
         let has_base = match base.map(|(_, base)| self.location.get(&base)) {
             Some(Err(Error::Damaged(_))) => false,
-            found => found.transpose().map(|_| true)?,
+            Some(Err(error)) => return Err(error),
+            Some(Ok(_)) | None => true,
         };
         let list = |first: &Object| self.location.lines_from(&format!("{}/", first.line), first.from.index);
         let lines = unchecked.first().map(list).transpose()?.unwrap_or_default();
@@ -180,7 +184,9 @@ impl Archiver {
         let checked = BTreeSet::from_iter(unchecked.iter().map(|chunk| chunk.checksum));
         let mut progress = self.progress();
         progress.unchecked.retain(|chunk| !checked.contains(&chunk.checksum));
-        progress.base.take_if(|_| !has_base || !checked.is_subset(&listed));
+        if !has_base || !checked.is_subset(&listed) {
+            progress.base = None;
+        }
         Ok(())
     }
 
@@ -273,7 +279,7 @@ impl Follower {
         self.failed = self.session.take().map(|session| session.node.address());
     }
 
-    /// Returns whether it has stopped at a full chunk.
+    /// Fetches new entries, and makes the round's read if that is due. Returns whether the open chunk is full.
     fn follow(&mut self, is_due: bool) -> Result<bool, Error> {
         if self.unsent.iter().map(|(chunk, _)| chunk.stored_bytes).sum::<u64>() >= UNSENT_BYTES_MAX {
             return Ok(false);
@@ -286,7 +292,10 @@ impl Follower {
         }
         // Without a majority the read fails, but the entries that were committed before are still worth having. A
         // fetch also notices sooner than a read that the node hangs.
-        let is_full = self.fetch_entries()? || self.leave_if_behind()? && self.fetch_entries()?;
+        let mut is_full = self.fetch_entries()?;
+        if !is_full && self.leave_if_behind()? {
+            is_full = self.fetch_entries()?;
+        }
         let session = self.session.as_mut().expect("it is connected");
         if !is_due || self.has_read || session.read.is_some() {
             return Ok(is_full);
@@ -297,7 +306,7 @@ impl Follower {
         Ok(is_full || self.fetch_entries()?)
     }
 
-    /// Returns whether it has stopped at a full chunk.
+    /// Adds the node's new entries to the open chunk. Returns whether that chunk is full.
     fn fetch_entries(&mut self) -> Result<bool, Error> {
         let (Some(session), Some(open)) = (&mut self.session, &mut self.open) else { unreachable!("it is connected") };
         // A node under load always has more, so the step ends at what it had first.
@@ -320,8 +329,8 @@ impl Follower {
         }
     }
 
-    /// A node that is cut off or lags answers like an idle or a calm one, while the others compact their logs. Returns
-    /// whether another has taken its place.
+    /// Changes to another node if this one is behind the leader, and returns whether it has. Only this comparison tells
+    /// a node that is cut off or lags from an idle one, before the others have compacted their logs.
     fn leave_if_behind(&mut self) -> Result<bool, Error> {
         let now_ms = self.cluster.now_ms();
         let session = self.session.as_mut().expect("it is connected");
@@ -333,7 +342,7 @@ impl Follower {
         let is_behind = leader.is_none() || readable < session.due;
         self.list_nodes(&address);
         let leader = leader.filter(|leader| *leader != address);
-        if is_behind && self.go_on_with(Vec::from_iter(leader.iter().cloned().chain(self.others(&address)))) {
+        if is_behind && self.switch_node(Vec::from_iter(leader.iter().cloned().chain(self.others(&address)))) {
             return Ok(true);
         }
         let due = leader.and_then(|leader| self.commit_of(&leader, term)).unwrap_or(commit);
@@ -347,7 +356,7 @@ impl Follower {
     fn commit_of(&mut self, address: &str, term: Term) -> Option<Index> {
         let asked_ms = self.cluster.now_ms();
         let session = self.session.as_mut()?;
-        if session.pause.term == term && asked_ms.abs_diff(session.pause.began_ms) < session.pause.ms {
+        if session.backoff.term == term && asked_ms.abs_diff(session.backoff.began_ms) < session.backoff.ms {
             return None;
         }
         let kept = session.leader.take().filter(|leader| leader.address() == address);
@@ -356,7 +365,7 @@ impl Follower {
         session.leader = commit.map(|_| leader);
         let began_ms = self.cluster.now_ms();
         let ms = began_ms.abs_diff(asked_ms).saturating_mul(PAUSE_PER_REQUEST).min(SESSION_MS);
-        session.pause = Pause { term, began_ms, ms };
+        session.backoff = LeaderBackoff { term, began_ms, ms };
         commit
     }
 
@@ -372,14 +381,16 @@ impl Follower {
 
     /// Changes to the first of these nodes that has more entries, if there is one. A search would wait for a node that
     /// hangs, while the others compact their logs.
-    fn go_on_with(&mut self, others: Vec<String>) -> bool {
-        let node = self.end().and_then(|(line, link)| self.any_with_more(&others, line, link));
-        node.map(|node| self.use_node(node)).is_some()
+    fn switch_node(&mut self, others: Vec<String>) -> bool {
+        let node = self.end().and_then(|(line, link)| self.node_with_entries(&others, line, link));
+        let Some(node) = node else { return false };
+        self.use_node(node);
+        true
     }
 
     /// Finds a node that continues the archive, or else begins a new run.
     fn connect(&mut self) -> Result<(), Error> {
-        if self.failed.take().is_some_and(|failed| self.go_on_with(self.others(&failed))) {
+        if self.failed.take().is_some_and(|failed| self.switch_node(self.others(&failed))) {
             return Ok(());
         }
         let addresses = self.cluster.addresses()?;
@@ -392,7 +403,7 @@ impl Follower {
                 attached => return attached,
             }
         }
-        let node = self.end().and_then(|(line, link)| self.any_with_more(&addresses, line, link)).ok_or(failure)?;
+        let node = self.end().and_then(|(line, link)| self.node_with_entries(&addresses, line, link)).ok_or(failure)?;
         self.use_node(node);
         Ok(())
     }
@@ -409,20 +420,21 @@ impl Follower {
             node,
             began_ms,
             checked_ms: began_ms,
-            pause: Pause::default(),
+            backoff: LeaderBackoff::default(),
             due: Index(0),
             leader: None,
             read: None,
         });
     }
 
+    /// Follows the node at `address`: it continues the open chunk or the stored line, or else begins a run.
     fn attach(&mut self, address: &str, addresses: &[String]) -> Result<(), Error> {
         let mut node = self.cluster.connect(address)?;
         // A listing can take minutes, so the node has to show its majority before, and gets a new connection after.
         let cluster = probe(&mut *node, LogFetch::END)?.cluster;
         let present = node.read_index()?;
         if let Some((line, link)) = self.end() {
-            if let Found::Continued(other) = self.look_for(&mut *node, addresses, line, link)? {
+            if let NextEntries::Available(other) = self.find_next_entries(&mut *node, addresses, line, link)? {
                 self.use_node(other.unwrap_or(node));
                 return Ok(());
             }
@@ -438,23 +450,24 @@ impl Follower {
         let is_own = |strand: &&Strand| strand.tip.recipients == recipients && !strand.chunks.is_empty();
         let rank = |strand: &&Strand| (strand.end(), strand.tip.time_ms);
         // The furthest strand of any recipients may show a fork, but only one of our own can be continued.
-        for strand in strands.iter().max_by_key(rank).into_iter().chain(strands.iter().filter(is_own).max_by_key(rank))
-        {
+        let furthest = strands.iter().max_by_key(rank);
+        let furthest_own = strands.iter().filter(is_own).max_by_key(rank);
+        for strand in [furthest, furthest_own].into_iter().flatten() {
             let Link { index, .. } = strand.end();
-            match self.look_for(&mut *node, addresses, line, strand.end())? {
-                Found::Continued(other) if is_own(&strand) => {
+            match self.find_next_entries(&mut *node, addresses, line, strand.end())? {
+                NextEntries::Available(other) if is_own(&strand) => {
                     self.use_node(other.unwrap_or(node));
                     self.begin_run(OpenChunk::after(&strand.tip), Some(Object::clone(&strand.tip)));
                     self.archiver.progress().is_undated = strand.lacks_times();
                     (self.archiver.notes)(&format!("continuing the line {line} after revision {index}"));
                     return Ok(());
                 }
-                Found::Gap if is_own(&strand) => {
+                NextEntries::Gap if is_own(&strand) => {
                     (self.archiver.notes)(&format!("a gap begins: no node has the log after revision {index}"));
                     return self.start(node, line, Some(Object::clone(&strand.tip)));
                 }
-                Found::Continued(_) | Found::Gap => {}
-                Found::Fork => {
+                NextEntries::Available(_) | NextEntries::Gap => {}
+                NextEntries::Fork => {
                     (self.archiver.notes)(&format!("the cluster's log is no longer that of the line {line}"));
                     line.number = line.number.saturating_add(1);
                     break;
@@ -498,23 +511,31 @@ impl Follower {
     }
 
     /// Looks for the entries after `link` at `node`, which must have a majority, and then at `all` nodes.
-    fn look_for(&mut self, node: &mut dyn Node, all: &[String], line: LineName, link: Link) -> Result<Found, Error> {
+    fn find_next_entries(
+        &mut self,
+        node: &mut dyn Node,
+        all: &[String],
+        line: LineName,
+        link: Link,
+    ) -> Result<NextEntries, Error> {
         // The read lies between two answers of one process, so it is of the same history.
         probe(node, LogFetch::END)?;
         let read_index = node.read_index()?;
         match Relation::of(&probe(node, link.index)?, line, link) {
-            Relation::Continues => Ok(Found::Continued(None)),
-            Relation::Compacted => {
-                Ok(self.any_with_more(all, line, link).map(Some).map_or(Found::Gap, Found::Continued))
-            }
+            Relation::Continues => Ok(NextEntries::Available(None)),
+            Relation::Compacted => match self.node_with_entries(all, line, link) {
+                Some(other) => Ok(NextEntries::Available(Some(other))),
+                None => Ok(NextEntries::Gap),
+            },
             // The link was committed before the read, which would cover it in the same history.
-            Relation::Behind if read_index < link.index => Ok(Found::Fork),
+            Relation::Behind if read_index < link.index => Ok(NextEntries::Fork),
             Relation::Behind => Err(Error::Cluster("the node is behind the archive".to_owned())),
-            Relation::Differs => Ok(Found::Fork),
+            Relation::Differs => Ok(NextEntries::Fork),
         }
     }
 
-    fn any_with_more(&mut self, addresses: &[String], line: LineName, link: Link) -> Option<Box<dyn Node>> {
+    /// Connects to the first of these nodes that has entries after `link`.
+    fn node_with_entries(&mut self, addresses: &[String], line: LineName, link: Link) -> Option<Box<dyn Node>> {
         addresses.iter().find_map(|address| {
             let mut node = self.cluster.connect(address).ok()?;
             let page = probe(&mut *node, link.index).ok()?;
@@ -523,7 +544,7 @@ impl Follower {
         })
     }
 
-    /// Closes the open chunk. One without entries is kept only if it says enough that is new.
+    /// Closes the open chunk. One without entries only records a time, and is kept at most once per `idle_mark_ms`.
     fn cut(&mut self, idle_mark_ms: u64) -> Result<(), Error> {
         let Some(open) = &self.open else { return Ok(()) };
         let Object { kind, time_ms, from, is_undated, .. } = open.object;

@@ -42,7 +42,15 @@ impl Series {
         self.program.clear();
         self.parts.clear();
         self.written.clear();
-        (self.commands, self.reads, self.read_bytes) = (0, 0, 0);
+        self.commands = 0;
+        self.reads = 0;
+        self.read_bytes = 0;
+    }
+
+    /// Whether the series has a read. Otherwise it has only plain SETs.
+    #[inline]
+    fn is_mixed(&self) -> bool {
+        !self.parts.is_empty()
     }
 
     fn sets(&self, key: &[u8]) -> bool {
@@ -54,32 +62,44 @@ impl Call<'_, '_> {
     /// Like [`Call::execute`], but also consumes the following commands if they can share the compiled command's log entry.
     pub(super) fn execute_series(&mut self, shape: &mut Shape) -> Done {
         self.scratch.series.clear();
-        let (window, mut taken) = (&self.following[..self.following.len().min(SERIES_BYTES_MAX)], 0);
+        let window = &self.following[..self.following.len().min(SERIES_BYTES_MAX)];
         let is_read = !matches!(shape, Shape::Ok);
         if !self.may_begin_series(is_read) || !self.join(shape, is_read, window) {
             return self.execute(shape);
         }
+        let mut taken = 0;
         while let Some(bytes) = self.join_next(&window[taken..]) {
             taken += bytes;
             base::mark!("redis: a command joined a series");
         }
+        self.client.has_lone_set = self.scratch.series.commands == 1 && !is_read;
+        self.propose_series()?;
+        // The following commands count as taken only now. A series that has to wait is collected again.
+        self.following = &self.following[taken..];
+        self.commands = self.scratch.series.commands as u32;
+        self.reads = self.scratch.series.reads;
+        Ok(())
+    }
+
+    /// Proposes the collected commands as one program.
+    #[inline]
+    fn propose_series(&mut self) -> Done {
         let series = &mut self.scratch.series;
         std::mem::swap(&mut self.scratch.program, &mut series.program);
-        let (commands, reads_stored) = (series.commands as u32, series.read_bytes > 0);
-        let (mut shape, repeats) = match series.parts.is_empty() {
-            true => (Shape::Ok, commands),
-            false => (Shape::Series(std::mem::take(&mut series.parts)), 1),
-        };
-        self.client.has_lone_set = commands == 1 && !is_read;
+        let commands = series.commands as u32;
+        let reads_stored = series.read_bytes > 0;
+        // The shape of a mixed series writes all replies. That of plain SETs is repeated for each of them.
+        let repeats = if series.is_mixed() { 1 } else { commands };
+        let mut shape = if series.is_mixed() { Shape::Series(std::mem::take(&mut series.parts)) } else { Shape::Ok };
         if commands > 1 && self.client.writes.len() >= SERIES_IN_FLIGHT_MAX {
             self.after_writes()?;
         }
-        match reads_stored {
-            true => self.propose_program(&mut shape, Numbered::default())?,
-            false => self.propose_now(&mut shape, Numbered::default(), 0)?,
+        if reads_stored {
+            self.propose_program(&mut shape, Numbered::default())?;
+        } else {
+            self.propose_now(&mut shape, Numbered::default(), 0)?;
         }
         self.client.writes.back_mut().expect("it was just proposed").commands = repeats;
-        (self.following, self.commands, self.reads) = (&self.following[taken..], commands, self.scratch.series.reads);
         Ok(())
     }
 
@@ -100,7 +120,7 @@ impl Call<'_, '_> {
         let (compile, is_read) = match (command.name, command.run) {
             (_, Run::Read(compile)) => (compile, true),
             ("set" | "setex" | "psetex", Run::Write(compile)) => (compile, false),
-            (_, Run::Write(compile)) if !self.scratch.series.parts.is_empty() => (compile, false),
+            (_, Run::Write(compile)) if self.scratch.series.is_mixed() => (compile, false),
             _ => return None,
         };
         let shape = self.compile(command.name, compile, arguments).ok()?;
@@ -111,15 +131,22 @@ impl Call<'_, '_> {
     #[inline]
     fn join(&mut self, shape: &Shape, is_read: bool, rest: &[u8]) -> bool {
         let bytes_max = SERIES_BYTES_MAX.min(self.program_bytes_max());
-        let (own, series) = (&self.scratch.program, &mut self.scratch.series);
-        if series.commands == SERIES_COMMANDS_MAX || series.program.bytes() + own.bytes() > bytes_max {
-            return false;
+        let series = &self.scratch.series;
+        let bytes = series.program.bytes() + self.scratch.program.bytes();
+        if series.commands == SERIES_COMMANDS_MAX || bytes > bytes_max {
+            false
+        } else if is_read || series.is_mixed() {
+            self.join_mixed(shape, is_read, rest)
+        } else {
+            self.join_sets(shape)
         }
-        if is_read || !series.parts.is_empty() {
-            let has_joined = self.join_any(shape, is_read, rest);
-            self.scratch.series.reads += u32::from(has_joined && is_read);
-            return has_joined;
-        }
+    }
+
+    /// Like [`Call::join`], for a series of plain SETs.
+    #[inline]
+    fn join_sets(&mut self, shape: &Shape) -> bool {
+        let own = &self.scratch.program;
+        let series = &mut self.scratch.series;
         let set =
             own.instructions().next().filter(|set| is_plain_set(set) && own.count() == 1 && matches!(shape, Shape::Ok));
         let Some(set) = set else { return false };
@@ -138,7 +165,7 @@ impl Call<'_, '_> {
     }
 
     /// Like [`Call::join`], for a series with reads.
-    fn join_any(&mut self, shape: &Shape, is_read: bool, rest: &[u8]) -> bool {
+    fn join_mixed(&mut self, shape: &Shape, is_read: bool, rest: &[u8]) -> bool {
         // An EXPIRETIME reply uses the current clock offset, and an earlier write may be about to log a new offset (C-72).
         if self.client.has_large_write
             || matches!(shape, Shape::Deadline { .. })
@@ -146,13 +173,16 @@ impl Call<'_, '_> {
         {
             return false;
         }
-        let (own, series) = (&self.scratch.program, &mut self.scratch.series);
+        let own = &self.scratch.program;
+        let series = &mut self.scratch.series;
         let users = &self.turn.service.known_users().users;
-        let (user, mut read_bytes) = (self.turn.connection.caller.user(users), series.read_bytes);
+        let user = self.turn.connection.caller.user(users);
+        let mut read_bytes = series.read_bytes;
         for Instruction { key, op, .. } in own.instructions() {
             let is_denied = op.reads() && !self.turn.connection.caller.may_read(users, Keys::One(key))
                 || op.writes() && !users.may(user, Rights::WRITE, key);
-            if is_denied || needs_own_entry(op) || op.writes() && series.written.contains(&crc32c::crc32c(key)) {
+            let writes_again = op.writes() && series.written.contains(&crc32c::crc32c(key));
+            if is_denied || needs_own_entry(op) || writes_again {
                 return false;
             }
             // Changing a key's expiry copies its value, which also counts towards a limit.
@@ -165,7 +195,8 @@ impl Call<'_, '_> {
         if read_bytes > SERIES_READ_BYTES_MAX {
             return false;
         }
-        if series.parts.is_empty() {
+        if !series.is_mixed() {
+            // The SETs so far need parts too. Only the first of them reports a result.
             let set = |position| Part { shape: if position == 0 { Shape::Ok } else { Shape::Done }, is_read: false };
             series.parts.reserve(SERIES_COMMANDS_MAX);
             series.parts.extend((0..series.commands).map(set));
@@ -173,7 +204,9 @@ impl Call<'_, '_> {
         series.written.extend(own.instructions().filter(|one| one.op.writes()).map(|one| crc32c::crc32c(one.key)));
         series.program.extend(own);
         series.parts.push(Part { shape: shape.clone(), is_read });
-        (series.commands, series.read_bytes) = (series.commands + 1, read_bytes);
+        series.commands += 1;
+        series.reads += u32::from(is_read);
+        series.read_bytes = read_bytes;
         true
     }
 }
