@@ -75,6 +75,7 @@ impl<'a> Frame<'a> {
     }
 
     /// Returns the frame's kind, or [`DecodeError::UnknownKind`] if this version does not know it.
+    #[inline]
     pub fn kind(&self) -> Result<Kind, DecodeError> {
         Kind::from_wire(self.number)
     }

@@ -73,6 +73,7 @@ impl UserId {
 
 impl Term {
     /// Returns the next term. Panics on 64-bit overflow, which a correct cluster never reaches.
+    #[inline]
     pub fn next(self) -> Self {
         Self(self.0.checked_add(1).expect("terms do not run out"))
     }
@@ -80,11 +81,13 @@ impl Term {
 
 impl Index {
     /// Returns the next index.
+    #[inline]
     pub fn next(self) -> Self {
         Self(self.0.checked_add(1).expect("indexes do not run out"))
     }
 
     /// Returns the previous index, saturating at 0.
+    #[inline]
     pub fn previous(self) -> Self {
         Self(self.0.saturating_sub(1))
     }

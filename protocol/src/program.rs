@@ -229,6 +229,7 @@ impl ProgramBuilder {
     }
 
     /// Returns the program, or `None` if it is empty or has too many instructions.
+    #[inline]
     pub fn program(&self) -> Option<Program<'_>> {
         let program = Program { encoded: &self.encoded, count: self.count as u32 };
         (1..=INSTRUCTIONS_MAX).contains(&self.count).then_some(program)

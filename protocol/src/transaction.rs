@@ -428,6 +428,7 @@ impl<'a> Step<'a> {
 
 impl<'a> Transaction<'a> {
     /// Returns the conditions.
+    #[inline]
     pub fn conditions(&self) -> Conditions<'a> {
         Conditions { rest: &self.encoded[..self.steps_at as usize] }
     }
@@ -506,6 +507,7 @@ impl TransactionBuilder {
     }
 
     /// Removes all conditions and steps, but keeps the memory for the next transaction.
+    #[inline]
     pub fn clear(&mut self) {
         [&mut self.conditions, &mut self.then, &mut self.otherwise].into_iter().for_each(Vec::clear);
         (self.counts, self.totals) = Default::default();

@@ -34,6 +34,7 @@ impl<T> Fifo<T> {
         self.length == 0
     }
 
+    #[inline]
     pub(super) fn push(&mut self, item: T) {
         if self.chunks.back().is_none_or(|chunk| chunk.len() == CHUNK) {
             self.chunks.push_back(self.spare.pop().unwrap_or_else(|| VecDeque::with_capacity(CHUNK)));
@@ -56,6 +57,7 @@ impl<T> Fifo<T> {
         }
     }
 
+    #[inline]
     pub(super) fn pop(&mut self) -> Option<T> {
         let item = self.chunks.front_mut()?.pop_front()?;
         self.length -= 1;

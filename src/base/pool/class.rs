@@ -22,6 +22,7 @@ pub(super) const CLASS_BYTES_MAX: usize = 256 * 1024;
 pub(super) const CLASSES: usize = SMALL_CLASSES + STEPS * DOUBLINGS;
 
 /// Returns the smallest class that holds `bytes`, which must be at most [`CLASS_BYTES_MAX`].
+#[inline]
 pub(super) const fn class_for(bytes: usize) -> usize {
     let last = bytes.saturating_sub(1);
     if last < SMALL_MAX {

@@ -119,6 +119,7 @@ impl CountedHeap {
 
 impl<T> CowVec<T> {
     /// Returns the charge for a vector of this capacity.
+    #[inline]
     pub const fn bytes_for(capacity: usize) -> usize {
         match capacity {
             0 => 0,

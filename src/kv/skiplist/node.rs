@@ -146,6 +146,7 @@ impl<'k> Wanted<'k> {
         self.prefix
     }
 
+    #[inline]
     pub(super) fn fingerprint(&self) -> Fingerprint {
         let end = self.key.last_chunk().copied().unwrap_or_default();
         Fingerprint { prefix: self.prefix, bytes: self.key.len(), end }
@@ -547,6 +548,7 @@ impl<'a> VersionRef<'a> {
     }
 
     /// Returns this version's contribution to the state digest, or 0 for a tombstone. `key` is the hash of the key's bytes.
+    #[inline]
     pub(super) fn hash(self, key: u64) -> u64 {
         let &Version { revision, create_revision, version, value_hash, .. } = self.header();
         if version == 0 {
