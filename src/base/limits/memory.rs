@@ -116,9 +116,9 @@ impl Budgets {
     }
 
     /// The largest request is copied while it is converted, and its changes while they are recorded. These copies do
-    /// not shrink with the memory. They fit into the other lines of a larger node, which are never all full.
+    /// not shrink with the memory. From 256 MiB on they fit into the other lines, which are never all full.
     fn passing_copies(&self) -> u64 {
-        (8 * MIB).saturating_sub(self.memory / 64)
+        (SMALL_MEMORY_BYTES.saturating_sub(self.memory) / 64 * 3).min(6 * MIB)
     }
 
     /// The most that *Clients* lends. The rest lets an administrator connect and remove keys.
@@ -265,7 +265,7 @@ mod tests {
     #[test]
     fn the_limits_of_the_keys_are_those_of_the_manual() {
         let state_mib = |mib: u64| Budgets::within(mib << 20, USUAL).state >> 20;
-        assert_eq!([128, 256, 512, 1024, 4096].map(state_mib), [62, 153, 339, 700, 2895]);
+        assert_eq!([128, 256, 512, 1024, 4096].map(state_mib), [62, 156, 339, 700, 2895]);
     }
 
     /// Earlier versions let the store take all memory but three eighths of a reserve, which was a quarter.
