@@ -139,7 +139,9 @@ impl Planner {
         let is_blocked = step > 0 && mapped + step > ceiling;
         let is_short = is_blocked || pages + used.reserve > limit;
         let borrowed = borrowed(budgets, readings);
-        let moves = self.defragmentation.plan(now, budgets, readings, limit.saturating_sub(pages + borrowed), is_short);
+        // A cycle's memory lowers the offer, which must still cover the connections.
+        let for_moves = limit.saturating_sub(pages + borrowed.max(readings.borrowed_by_connections));
+        let moves = self.defragmentation.plan(now, budgets, readings, for_moves, is_short);
         let is_moving = self.defragmentation.cycle.is_some() || self.defragmentation.awaits_views;
         let for_snapshot = readings.for_snapshot + if readings.shares_sessions { step } else { 0 };
         let has_relief = readings.can_free || is_moving || other_states > 0 || for_snapshot > significant(store);
