@@ -83,14 +83,15 @@ impl EtcdMember {
         let initial = self.initial_cluster.iter().flat_map(|member| &member.peer_urls).map(|url| &url.text);
         let listed = listed.roster.listings.iter().flat_map(|listing| &listing.description.peer_urls);
         let has_list = listed.clone().next().is_some();
-        let known = listed.chain(initial.filter(|_| !has_list));
-        let is_https = |address: &str| {
-            let url = known.clone().find(|url| roster::address(url).is_some_and(|own| own == address))?;
-            Some(url.to_ascii_lowercase().starts_with("https:"))
-        };
-        // A cluster may have got TLS by a restart of all members, without MemberUpdate. Its list must not undo that.
-        let is_outdated = self.has_peer_tls() && is_https(&Url::first(&self.peer_urls).address) != Some(true);
-        is_outdated || is_https(address).unwrap_or(self.has_peer_tls())
+        let known = listed.chain(initial.clone().filter(|_| !has_list));
+        // A restart of all members may have turned TLS on or off without MemberUpdate. The list must not undo that.
+        let own = self.has_peer_tls();
+        let is_outdated = is_https(known.clone(), &Url::first(&self.peer_urls).address).unwrap_or(false) != own;
+        let do_flags_demand_tls = own && is_https(initial, address) == Some(true);
+        if is_outdated || do_flags_demand_tls {
+            return own;
+        }
+        is_https(known, address).unwrap_or(own)
     }
 
     /// The description that the member publishes about itself.
@@ -109,4 +110,10 @@ impl Url {
     pub fn host(&self) -> &str {
         Address::parse(&self.address).map_or("", |address| address.host)
     }
+}
+
+/// Whether the URL with this address has `https`, if it is among `urls`.
+fn is_https<'a>(mut urls: impl Iterator<Item = &'a String>, address: &str) -> Option<bool> {
+    let url = urls.find(|url| roster::address(url).is_some_and(|own| own == address))?;
+    Some(url.to_ascii_lowercase().starts_with("https:"))
 }
