@@ -153,7 +153,7 @@ impl FromStr for Query {
             "locks" => Query::Locks,
             "fitness" => Query::Fitness,
             "statuses" => Query::Statuses,
-"stalled" => Query::Stalled,
+            "stalled" => Query::Stalled,
             "usage" if given.find("cursor").is_some() => Query::MoreUsage { cursor: given.number("cursor", 0)? },
             "usage" => Query::Usage { prefix: given.bytes("prefix"), depth: given.number("depth", 1)? },
             "keys" => Query::Keys { prefix: given.bytes("prefix"), from: given.bytes("from") },

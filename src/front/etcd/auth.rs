@@ -91,12 +91,17 @@ impl Recognised {
         }
         let log_time = log_time(context);
         let valid = self.known.as_mut().filter(|known| known.expiry > log_time);
-        if valid.is_none() || !matches!(work.operation, Operation::None) {
-            work.confirm_before_login(context)?;
-        }
         let Some(known) = valid else {
+            work.confirm_before_login(context)?;
             return (!users.is_restricted()).then_some(Identity::NONE).ok_or(Status::INVALID_TOKEN.into());
         };
+        if !matches!(work.operation, Operation::None) {
+            match work.confirm_before_login(context) {
+                // A valid token needs the permit only for its renewal, which a later call makes instead.
+                Err(Halt::Failed(_)) => return Ok(known.login),
+                other => other?,
+            }
+        }
         // Without a leader, a serializable read must still be served.
         if known.renewal <= log_time && context.service.published().leader().is_some() {
             known.renew(context, text, work)?;
