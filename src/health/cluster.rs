@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use protocol::log_fetch::LogFetch;
 use protocol::reply::{MemberStatus, NodeStatus, Role};
 
+use crate::advice::Advice;
 use crate::finding::named;
-use crate::{impaired_counter, peers_difference, Finding, Kind, Peer, NO_CURRENT_MAJORITY};
+use crate::{impaired_counter, peers_difference, Finding, Kind, Peer};
 
 /// The number of entries that a healthy node may lag. Some lag is normal, because the nodes are not polled at the same moment.
 const BEHIND_MAX: u64 = 10_000;
@@ -145,11 +146,12 @@ fn is_explained(own: &Finding, status: &NodeStatus, nodes: &[Node], known: &[Fin
     let is_absent = |member: &MemberStatus| {
         nodes.iter().any(|node| node.id == Some(member.id.0) && !node.has_cluster() && node.denied.is_none())
     };
+    let advice = Advice::decode(&own.text);
     match own.kind {
         // This refusal names the way out.
-        _ if own.text.contains(NO_CURRENT_MAJORITY) => false,
+        _ if advice == Some(Advice::Recover) => false,
         // Drop the advice to replace a member, because a replacement needs a majority.
-        _ if has(Kind::MajorityLost) && own.text.contains("member replace") => true,
+        _ if has(Kind::MajorityLost) && advice == Some(Advice::ReplaceMember) => true,
         Kind::NoLeader => has(Kind::NoLeader),
         Kind::NotConnected => {
             has(Kind::Down) && status.members.iter().all(|member| member.connected || is_absent(member))
@@ -265,7 +267,8 @@ fn lost_majority(statuses: &[&NodeStatus]) -> Option<Finding> {
 /// Names the node to recover from, if a node finds too many voters outdated (C-136). Those may have elected a leader
 /// while that node was down, and only the operator can choose between the two histories then.
 fn best_log(statuses: &[&NodeStatus]) -> Option<Finding> {
-    let is_stuck = |status: &&&NodeStatus| status.notes.iter().any(|note| note.contains(NO_CURRENT_MAJORITY));
+    let is_stuck =
+        |status: &&&NodeStatus| status.notes.iter().any(|note| Advice::decode(note) == Some(Advice::Recover));
     let stuck = statuses.iter().find(is_stuck)?;
     if let Some(leader) = statuses.iter().find(|status| status.role == Role::Leader) {
         let is_connected = stuck.members.iter().any(|member| member.id == leader.id && member.connected);
@@ -365,7 +368,7 @@ mod tests {
     fn a_node_that_a_rolled_back_majority_has_left_out_gets_a_way_out_c136() {
         let is_left_out = |leader| {
             let plain = NodeStatus { cluster: ClusterId(1), ..NodeStatus::default() };
-            let notes = vec![NO_CURRENT_MAJORITY.to_owned()];
+            let notes = vec![crate::NO_CURRENT_MAJORITY.to_owned()];
             let witness = NodeStatus { id: NodeId(2), role: Role::Follower, leader, notes, ..plain.clone() };
             let elected = NodeStatus { role: Role::Leader, ..plain };
             best_log(&[&elected, &witness]).is_some_and(|found| found.nodes == [2])

@@ -181,9 +181,6 @@ impl Serialize for Kind {
 /// The text of [`Kind::Stalled`].
 pub const STALLED: &str = "stalled: a sync of its log takes over a second, or never ends";
 
-/// Part of a finding of a node whose cluster can elect no leader, because too many voters have outdated data.
-pub const NO_CURRENT_MAJORITY: &str = "Too many voters have outdated data for an election";
-
 const COUNTER_PREFIX: &str = "notes_of_";
 
 /// A problem or a warning.

@@ -2,17 +2,19 @@
 //! all nodes for `raftkv status` and `raftkv member list`, so that each problem is stated once.
 #![forbid(unsafe_code)]
 
+mod advice;
 mod cluster;
 mod finding;
 mod peers;
 mod probe;
 mod voters;
 
+pub use advice::NO_CURRENT_MAJORITY;
 pub use cluster::{
     archive_lags, behind, judge, stale_archive, Node, ARCHIVE_LAG_MS_MAX, ARCHIVE_LAG_PREFIX, CANNOT_COMMIT_COUNTER,
     LAST_TERM_COUNTER, LEADER_COMMIT_COUNTER, LIMITED_COUNTER, OPEN_COUNTER, RESTORED_COUNTER,
 };
-pub use finding::{named, Finding, Kind, NO_CURRENT_MAJORITY, STALLED};
+pub use finding::{named, Finding, Kind, STALLED};
 pub use peers::{peers_difference, Peer};
 pub use probe::{Probe, Question, Vitals, CANNOT_COMMIT, HEALTHY, NO_LEADER, NO_SPACE};
 pub use voters::{impaired_counter, Voters};

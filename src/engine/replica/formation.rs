@@ -30,7 +30,7 @@ use protocol::roster::{Listing, Membership};
 use protocol::{ClusterId, Incarnation, NodeId, Term};
 
 use super::effects::Settings;
-use super::refusal::Refusal;
+use super::refusal::{ReceivedRefusal, Refusal};
 use super::start_records::StartRecords;
 use crate::limits::IDENTITY_RESEND_MS;
 use callers::Callers;
@@ -67,7 +67,7 @@ pub(super) struct Formation {
     /// The newest refusal of each node that has no connection now.
     refusals: BTreeMap<NodeId, (Time, String)>,
     /// The refusal message from each peer that refuses this node.
-    turned_away: BTreeMap<Option<NodeId>, String>,
+    turned_away: BTreeMap<Option<NodeId>, ReceivedRefusal>,
     callers: Callers,
     /// The voters' disks that were found rolled back, set aside or lost, and have not connected since.
     outdated: BTreeSet<Incarnation>,
@@ -354,10 +354,10 @@ impl Formation {
     }
 
     /// Records that a peer refuses this node. Returns whether the refusal is new.
-    pub(super) fn turned_away(&mut self, by: Option<NodeId>, text: String) -> bool {
+    pub(super) fn turned_away(&mut self, by: Option<NodeId>, refusal: ReceivedRefusal) -> bool {
         // The addresses in the settings are not dialled while a peer is connected, so a late answer would stay.
         let is_known = by.map_or(self.links.is_empty(), |by| self.members().iter().any(|member| member.id == by));
-        is_known && self.turned_away.insert(by, text.clone()) != Some(text)
+        is_known && self.turned_away.insert(by, refusal.clone()) != Some(refusal)
     }
 
     /// A node's peer address, from the configuration or, for a node that is not listed there yet, from a HELLO (C-31).

@@ -361,8 +361,9 @@ impl Replica {
             Input::Disconnected(node) => self.disconnected(now, node),
             Input::Refused { hello, text } => self.refused(now, &hello, text),
             Input::TurnedAway { by, reason, text } => {
-                self.stop_if_unfit(reason, &text);
-                self.names_changed |= self.formation.turned_away(by, text.clone());
+                let refusal = refusal::ReceivedRefusal::decode(text.clone());
+                self.stop_if_unfit(reason, &refusal);
+                self.names_changed |= self.formation.turned_away(by, refusal);
                 self.outbox.warnings.push(text);
                 self.outbox.warnings.extend(self.formation.replaced_cluster());
             }

@@ -13,7 +13,7 @@ use raft::Raft;
 
 use super::effects::{Effects, Mark, Seen, Stop};
 use super::formation::{advertised, is_known_by_url};
-use super::refusal::PERMANENT_REFUSAL;
+use super::refusal::ReceivedRefusal;
 use super::{Phase, Refusal, Replica};
 
 /// The lowest feature level at which nodes exit on [`Refusal::ShortLog`].
@@ -192,19 +192,19 @@ impl Replica {
     }
 
     /// Handles a peer's refusal of this node. If this node's data directory is stale, replaced or removed, the node must not vote, and exits.
-    pub(super) fn stop_if_unfit(&mut self, reason: Reason, text: &str) {
+    pub(super) fn stop_if_unfit(&mut self, reason: Reason, refusal: &ReceivedRefusal) {
         // A process at other addresses is a copy, which must not take the member's place as a new disk.
         let may_renew = !self.formation.has_moved();
         let (mark, outcome) = match reason {
             Reason::Outrun | Reason::ShortLog if self.formation.identity().is_none() => return,
             Reason::ShortLog if may_renew => (Some(Mark::ShortLog), ". This node exits"),
-            Reason::Outrun if !text.contains(PERMANENT_REFUSAL) => (None, ". This node exits"),
+            Reason::Outrun if !refusal.is_permanent => (None, ". This node exits"),
             Reason::Outrun | Reason::ShortLog => (Some(Mark::Stale), ". This node exits"),
             Reason::Replaced if may_renew && self.raft().is_some() => (Some(Mark::Replaced), ""),
             Reason::Replaced | Reason::Removed => (Some(Mark::Removed), ". This node exits; its data is kept"),
             _ => return,
         };
-        let mut stop = Stop { exit_code: exit::REFUSED, text: format!("{text}{outcome}"), mark };
+        let mut stop = Stop { exit_code: exit::REFUSED, text: format!("{}{outcome}", refusal.text), mark };
         if mark == Some(Mark::Removed) {
             self.member_calls.removed(self.settings.id);
             if self.settings.enrolment.is_some() {

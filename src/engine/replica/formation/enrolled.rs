@@ -8,8 +8,7 @@ use protocol::{ClusterId, NodeId};
 use super::hello::Caller;
 use super::{Formation, NEW};
 use crate::limits;
-use crate::replica::refusal::NOT_ADDED;
-use crate::replica::{Enrolment, InitialFlags, Intent, Refusal, Token};
+use crate::replica::{Enrolment, InitialFlags, Intent, Token};
 
 /// etcd's message for a member whose peers have another cluster id. Bitnami's scripts delete the data when they see it.
 const MISMATCH_FOR_DEPLOYERS: &str = "ignored streaming request; ID mismatch";
@@ -132,7 +131,7 @@ impl Formation {
     /// Whether this node, if it has no cluster, is known to wait only for other founders or for MemberAdd (C-177).
     /// Silence proves little, because a firewall may keep a leader's calls away, so the answers to its own calls count.
     pub(in crate::replica) fn awaits_deployer(&self) -> bool {
-        let is_not_added = self.turned_away.values().any(|answer| answer.contains(NOT_ADDED));
+        let is_not_added = self.turned_away.values().any(|answer| answer.is_not_added);
         match self.callers.is_wanted {
             Some(true) => false,
             _ if is_not_added => true,
@@ -177,7 +176,7 @@ impl Formation {
     pub(in crate::replica) fn replaced_cluster(&self) -> Option<String> {
         let record = &self.enrolled.as_ref()?.record;
         let answers = self.members.iter().filter_map(|member| self.turned_away.get(&Some(member.id)));
-        let clusters = Vec::from_iter(answers.filter_map(|text| Refusal::cluster_of_sender(text)));
+        let clusters = Vec::from_iter(answers.filter_map(|answer| answer.other_cluster));
         let has_most = |one: &&ClusterId| 2 * clusters.iter().filter(|it| it == one).count() > self.members.len();
         let is_deliberate = record.intent == Intent::Restored || record.is_forced;
         let other = clusters.iter().find(has_most).filter(|_| !is_deliberate)?;

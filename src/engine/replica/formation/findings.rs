@@ -65,7 +65,8 @@ impl Formation {
     /// The reason why this node is no working member: another cluster, a peer's refusal, or else what it waits for,
     /// unless that is the nodes in its `peers` setting.
     pub(in crate::replica) fn why_not_formed(&self) -> Option<String> {
-        let refused = self.turned_away.values().next().filter(|_| self.identity().is_none());
+        let refused =
+            self.turned_away.values().map(|refusal| &refusal.text).next().filter(|_| self.identity().is_none());
         let wait = match self.enrolled {
             Some(_) => self.wait(),
             None => self.joins.then(|| "waiting to be admitted".to_owned()),
@@ -118,7 +119,7 @@ impl Formation {
                 "its data was damaged or outdated, and is set aside: the cluster's leader will send it a new copy",
             );
         }
-        let refusals = self.blocker().into_iter().chain(self.turned_away.values());
+        let refusals = self.blocker().into_iter().chain(self.turned_away.values().map(|refusal| &refusal.text));
         refusals.for_each(|text| find(Kind::Refused, text));
         findings
     }

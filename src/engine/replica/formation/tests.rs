@@ -59,8 +59,8 @@ fn a_refusal_is_not_shown_once_nothing_could_clear_it() {
     let identity = format_of_three();
     let mut zero = node(0, 10, 3, Some(&identity));
     connect(&mut zero, &mut node(1, 11, 3, Some(&identity)));
-    zero.turned_away(None, "a late answer".to_owned());
-    zero.turned_away(Some(NodeId(2)), "node 2 refuses this node".to_owned());
+    zero.turned_away(None, ReceivedRefusal::decode("a late answer".to_owned()));
+    zero.turned_away(Some(NodeId(2)), ReceivedRefusal::decode("node 2 refuses this node".to_owned()));
     assert_eq!(notes(&zero), ["not connected: node 2", "node 2 refuses this node"]);
     let mut without_two = Membership::of(&identity);
     without_two.voters.pop();
@@ -115,7 +115,7 @@ fn refusals_under_etcds_flags_name_none_of_raftkvs_settings() {
     let node = hello.node;
     let own = NodeId(0);
     let other_cluster = Refusal::OtherCluster { node, theirs: ClusterId(1), own, ours: ClusterId(2) };
-    assert_eq!(Refusal::cluster_of_sender(&other_cluster.text_for(&hello)), Some(ClusterId(2)));
+    assert_eq!(ReceivedRefusal::decode(other_cluster.text_for(&hello)).other_cluster, Some(ClusterId(2)));
     for refusal in [Refusal::OwnNumber(node), Refusal::Removed(node), Refusal::NoCluster { node, own }, other_cluster] {
         let text = refusal.text_for(&hello);
         assert!(["`peers`", "`data`", "--join"].iter().all(|setting| !text.contains(setting)), "{text}");
@@ -664,7 +664,7 @@ fn a_mismatch_of_cluster_ids_is_logged_only_if_most_members_are_in_one_other_clu
         for (id, cluster) in (1..).zip(clusters) {
             let refusal =
                 enrolled(id, *cluster, Enrolment::default()).admit(&zero.hello()).expect_err("another cluster");
-            zero.turned_away(Some(NodeId(id)), refusal.to_string());
+            zero.turned_away(Some(NodeId(id)), ReceivedRefusal::decode(refusal.to_string()));
         }
         let Some(line) = zero.replaced_cluster() else { return false };
         assert!(line.contains("--initial-cluster-state=existing, and only then move"), "{line}");
@@ -725,7 +725,7 @@ fn an_empty_node_awaits_its_deployer_only_if_no_cluster_expects_it_c177() {
     let member = enrolled(0, 7, Enrolment { token: Some(Token(1)), ..Enrolment::default() });
     let ask = |mut node: Formation| {
         let refusal = member.admit(&node.hello()).expect_err("it has no data");
-        node.turned_away(None, refusal.to_string());
+        node.turned_away(None, ReceivedRefusal::decode(refusal.to_string()));
         node
     };
     let call = |mut node: Formation| {

@@ -123,8 +123,7 @@ impl World {
         self.check_vote(host, &committed);
         self.check_history_kept(host);
         self.nodes[host as usize].history.has_intent = true;
-        let readiness = self.process(host).replica.published().ready();
-        let has_given_way = readiness.is_err_and(|finding| finding.text.contains("second cluster"));
+        let has_given_way = self.process(host).replica.published().is_second_cluster();
         if has_given_way && self.observed.cluster == Some(cluster) {
             violated("C-135, C-137: the deployer's own cluster never gives way", host, "it serves no clients");
         }

@@ -1,0 +1,42 @@
+//! Decodes the advice in a node's finding. Released versions state it only in the sentence, so these phrases are part
+//! of the status format.
+
+/// Part of a finding of a node whose cluster can elect no leader, because too many voters have outdated data.
+pub const NO_CURRENT_MAJORITY: &str = "Too many voters have outdated data for an election";
+const REPLACE_COMMAND: &str = "member replace";
+
+/// The way out that a finding names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Advice {
+    /// Recover the cluster from its best log, because it can elect no leader (C-136).
+    Recover,
+    /// Replace a member's data directory, which needs a majority.
+    ReplaceMember,
+}
+
+impl Advice {
+    pub(crate) fn decode(text: &str) -> Option<Advice> {
+        // The advice to recover is appended to a refusal, and overrules the advice in it.
+        if text.contains(NO_CURRENT_MAJORITY) {
+            Some(Advice::Recover)
+        } else {
+            text.contains(REPLACE_COMMAND).then_some(Advice::ReplaceMember)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn released_sentences_keep_their_meaning() {
+        let replace = "If that is lost, `raftkv member replace 1` admits the new one; without a majority, see \
+                       `raftkv recover`";
+        let recover = "Too many voters have outdated data for an election. Unless their latest data directories can \
+                       be put back, stop all members, and use `raftkv recover`";
+        assert_eq!(Advice::decode(replace), Some(Advice::ReplaceMember));
+        assert_eq!(Advice::decode(&format!("{replace}. {recover}")), Some(Advice::Recover));
+        assert_eq!(Advice::decode("refused node 1: it is not a member of this cluster"), None);
+    }
+}
