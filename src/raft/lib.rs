@@ -421,7 +421,7 @@ impl Raft {
 
     /// Recycles the vector of an [`Append`] or a message after its entries have been written or sent. Calling this is optional: it only saves
     /// an allocation.
-    pub fn give_back(&mut self, mut entries: Vec<Entry>) {
+    pub fn recycle(&mut self, mut entries: Vec<Entry>) {
         entries.clear();
         let has_use = (1..=limits::RAFT_SPARE_ENTRIES_MAX).contains(&entries.capacity());
         if has_use && self.spare.len() < limits::RAFT_SPARE_VECTORS_MAX {

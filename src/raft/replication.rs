@@ -104,7 +104,7 @@ impl Raft {
             State::Probe { outstanding, .. } => {
                 let first = outstanding.is_none();
                 let repeat = outstanding.is_some_and(|sent| sent < heartbeat_round);
-                let probe = if first || repeat { self.checked(progress, first && !is_paused) } else { None };
+                let probe = if first || repeat { self.build_append(progress, first && !is_paused) } else { None };
                 // While the probe is in flight or waits for a log read, heartbeats keep the follower from campaigning (C-12).
                 probe.or_else(|| round_due.then(|| self.heartbeat(progress)))
             }
@@ -117,10 +117,10 @@ impl Raft {
                 let may_send = !full && !is_paused && !progress.pacing.is_backlogged();
                 let lacks = may_send && progress.next <= self.log.last().index;
                 let must_send = round_due || notice_due;
-                let entries = if lacks { self.checked(progress, true) } else { None };
+                let entries = if lacks { self.build_append(progress, true) } else { None };
                 // An AppendEntries without entries still checks the previous entry, so a lost message is detected.
                 entries
-                    .or_else(|| if must_send { self.checked(progress, false) } else { None })
+                    .or_else(|| if must_send { self.build_append(progress, false) } else { None })
                     .or_else(|| round_due.then(|| self.heartbeat(progress)))
             }
         };
@@ -189,7 +189,7 @@ impl Raft {
 
     /// Builds an AppendEntries that carries Raft's consistency check, which heartbeats omit. Returns `None` and requests a log read if the
     /// required entries are not in memory.
-    fn checked(&mut self, progress: &mut Progress, with_entries: bool) -> Option<AppendEntries> {
+    fn build_append(&mut self, progress: &mut Progress, with_entries: bool) -> Option<AppendEntries> {
         let previous = self.log.id_at(progress.next.previous()).expect("next is at most one past the end");
         let sent = progress.sent.filter(|(id, _)| *id == previous).map(|(_, chain)| chain);
         let fetched = progress.fetched.front().filter(|entry| entry.header.id == previous);
@@ -203,7 +203,7 @@ impl Raft {
         if with_entries && progress.next <= self.log.last().index {
             append.entries = self.entries_for(progress);
             if append.entries.is_empty() {
-                self.give_back(append.entries);
+                self.recycle(append.entries);
                 // Remember the chain value, because the next read replaces the entry that it came from.
                 progress.sent = Some((previous, previous_chain));
                 self.fetch(progress, progress.next, Some(previous_chain));
@@ -407,7 +407,7 @@ impl Raft {
     /// Follower: handles an AppendEntries from the leader of the current term.
     pub(super) fn append_entries(&mut self, now: Time, from: NodeId, append: AppendEntries) {
         self.follow_append(now, from, &append);
-        self.give_back(append.entries);
+        self.recycle(append.entries);
     }
 
     fn follow_append(&mut self, now: Time, from: NodeId, append: &AppendEntries) {

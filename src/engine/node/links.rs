@@ -349,7 +349,7 @@ impl<K: Copy + Ord> Links<K> {
     pub fn answer(&mut self, now: Time, key: K, mut answer: HelloReply, replica: &mut Replica) -> Answered<K> {
         let Some(Stage::HelloSent(asked)) = self.stage(key) else { return (None, LinkAction::Wait) };
         match asked {
-            Target::Check(node) => return (None, self.checked(now, node, &answer, replica)),
+            Target::Check(node) => return (None, self.finish_copy_check(now, node, &answer, replica)),
             Target::Original(node) => return (None, self.probed(now, key, node, &answer, replica)),
             Target::Recorded(node) => return (None, self.recorded_answered(now, node, &answer)),
             Target::Node(_) | Target::Join(_) => {}
@@ -403,7 +403,13 @@ impl<K: Copy + Ord> Links<K> {
     }
 
     /// Handles the reply to a probe of the new address that a connected node advertises.
-    fn checked(&mut self, now: Time, node: NodeId, answer: &HelloReply, replica: &mut Replica) -> LinkAction<K> {
+    fn finish_copy_check(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        answer: &HelloReply,
+        replica: &mut Replica,
+    ) -> LinkAction<K> {
         let known = self.of(node).and_then(|key| self.connections.get(&key)).and_then(|up| up.hello.clone());
         let is_it = |known: &Hello| match answer {
             HelloReply::Accepted(hello) => (hello.node, hello.incarnation) == (known.node, known.incarnation),

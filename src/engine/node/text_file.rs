@@ -52,10 +52,10 @@ pub fn read(disk: &Disk, path: &Path) -> io::Result<Option<String>> {
     let file = disk.open_to_read(path)?;
     let mut bytes = vec![0; usize::try_from(file.size()?.min(BYTES_MAX)).expect("it is small")];
     file.read_at(0, &mut bytes)?;
-    Ok(std::str::from_utf8(&bytes).ok().and_then(checked).map(str::to_owned))
+    Ok(std::str::from_utf8(&bytes).ok().and_then(verified_lines).map(str::to_owned))
 }
 
-fn checked(text: &str) -> Option<&str> {
+fn verified_lines(text: &str) -> Option<&str> {
     let lines = text.get(..text.trim_end().rfind('\n')? + 1)?;
     let checksum = text[lines.len()..].trim_end().strip_prefix("end ")?;
     (u32::from_str_radix(checksum, 16).ok()? == crc32c::crc32c(lines.as_bytes())).then_some(lines)

@@ -339,7 +339,7 @@ impl Formation {
     }
 
     /// Whether this node has formed a second cluster by mistake, and therefore serves no clients.
-    pub(super) fn is_shadow(&self) -> bool {
+    pub(super) fn is_second_cluster(&self) -> bool {
         self.callers.stopped.is_some()
     }
 

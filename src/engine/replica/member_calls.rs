@@ -97,7 +97,7 @@ impl MemberCalls {
 impl Replica {
     /// Begins a call of a client or, without `reply_to`, of this node.
     pub(super) fn make_call(&mut self, now: Time, reply_to: Option<ReplyTo>, call: MemberCall, deadline: Time) {
-        let can_serve = self.raft().is_some() && !self.formation.is_shadow();
+        let can_serve = self.raft().is_some() && !self.formation.is_second_cluster();
         let stage = if can_serve { Stage::Unsent(now) } else { Stage::Answered(Err(CallError::NoLeader)) };
         let calls = &mut self.member_calls;
         calls.number = calls.number.wrapping_add(1);

@@ -307,7 +307,7 @@ impl Replica {
 
     /// A node that serves no clients must not lead, or it would keep the others from serving (C-135).
     fn withdraw_if_stopped(&mut self, now: Time) {
-        if let (Phase::Member(raft), true) = (&mut self.phase, self.formation.is_shadow()) {
+        if let (Phase::Member(raft), true) = (&mut self.phase, self.formation.is_second_cluster()) {
             raft.withdraw(now);
         }
     }
@@ -471,10 +471,10 @@ impl Replica {
     }
 
     /// Returns the entry vector of an append or a message for reuse, once its entries are written or sent
-    /// ([`Raft::give_back`](raft::Raft::give_back)).
-    pub fn give_back(&mut self, entries: Vec<Entry>) {
+    /// ([`Raft::recycle`](raft::Raft::recycle)).
+    pub fn recycle(&mut self, entries: Vec<Entry>) {
         if let Phase::Member(raft) = &mut self.phase {
-            raft.give_back(entries);
+            raft.recycle(entries);
         }
     }
 
@@ -729,7 +729,7 @@ impl Replica {
                 lacking_commit: raft.lacking_commit(),
                 has_fallen_behind: self.stalls.has_fallen_behind(now),
                 needs_snapshot: raft.needs_snapshot(),
-                is_second_cluster: self.formation.is_shadow(),
+                is_second_cluster: self.formation.is_second_cluster(),
                 awaits_vote: raft.awaits_vote(),
                 replayed_at: self.replay.advance(raft, self.store.applied()),
                 lacks_history: self.settings.enrolment.is_some() && self.awaits_history(),

@@ -134,7 +134,7 @@ impl Replica {
     /// Publishes the read lease to the io threads. Call this before sending `effects`, because they can invalidate the read lease: they may hold
     /// a vote, TIMEOUT_NOW, a new configuration, or a commit index that a follower could apply before this node does.
     pub(super) fn publish_read_lease(&self, effects: &Effects) {
-        let serves = self.uses_leases() && effects.stop.is_none() && !self.formation.is_shadow();
+        let serves = self.uses_leases() && effects.stop.is_none() && !self.formation.is_second_cluster();
         let until = self.raft().filter(|_| serves).and_then(|raft| {
             let is_applied = self.store.applied() >= raft.commit_index();
             raft.lease_until().filter(|_| is_applied)

@@ -258,7 +258,7 @@ impl Replica {
     }
 
     fn route(&self) -> Option<Route> {
-        let raft = self.raft().filter(|_| !self.formation.is_shadow())?;
+        let raft = self.raft().filter(|_| !self.formation.is_second_cluster())?;
         let leader =
             raft.leader().filter(|leader| *leader == self.settings.id || self.formation.has_member(*leader))?;
         Some(Route { leader, term: raft.term() })

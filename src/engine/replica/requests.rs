@@ -198,7 +198,7 @@ impl Replica {
         if write.deadline <= now {
             return self.not_executed(write.reply_to, Reason::Deadline, None);
         }
-        if self.formation.is_shadow() {
+        if self.formation.is_second_cluster() {
             return self.not_executed(write.reply_to, Reason::Forming, None);
         }
         self.relay.intake.note_write(&write.proposal.body, &self.store);
@@ -335,7 +335,7 @@ impl Replica {
     fn read(&mut self, now: Time, reader: Reader, deadline: Time, is_for_watches: bool) {
         match self.phase {
             Phase::Forming => self.refuse(reader, Reason::Forming, None),
-            Phase::Member(_) if self.formation.is_shadow() => self.refuse(reader, Reason::Forming, None),
+            Phase::Member(_) if self.formation.is_second_cluster() => self.refuse(reader, Reason::Forming, None),
             Phase::Member(_) => self.reads.add(now, reader, deadline, is_for_watches),
         }
     }

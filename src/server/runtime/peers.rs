@@ -625,7 +625,7 @@ fn take_messages(
         trace.received(&envelope, system::now);
         replica.step(now, Input::Peer(envelope));
     }
-    replica.give_back(spare);
+    replica.recycle(spare);
     if !socket.untaken().is_empty() {
         watch.silence.received();
         replica.receiving(now, peer, socket.untaken());

@@ -357,7 +357,7 @@ impl RaftLoop {
             for Persisted { sequence, waiting, entries, queue_us, sync_us } in batch.drain(..) {
                 waiting.iter().for_each(|envelope| self.peers.send(envelope));
                 self.peers.trace.persisted(sequence, queue_us, sync_us, system::now);
-                self.replica.give_back(entries);
+                self.replica.recycle(entries);
                 self.replica.step(now, Input::Persisted { sequence, queue_us, sync_us });
             }
         }
@@ -443,7 +443,7 @@ impl RaftLoop {
             PeerMessage::Envelope(envelope) => {
                 self.peers.send(&envelope);
                 if let Message::AppendEntries(append) = envelope.message {
-                    self.replica.give_back(append.entries);
+                    self.replica.recycle(append.entries);
                 }
             }
             PeerMessage::Control { to, message } => self.peers.send_control(to, &message),

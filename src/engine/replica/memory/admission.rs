@@ -73,12 +73,12 @@ impl Replica {
     #[inline]
     pub(in crate::replica) fn must_delay(&self, write: &Waiting) -> bool {
         let is_closed = self.memory.plan.delays_writes && self.leading().is_some();
-        (is_closed || !self.memory.writes.delayed.is_empty()) && !self.may_pass(write)
+        (is_closed || !self.memory.writes.delayed.is_empty()) && !self.may_overtake(write)
     }
 
     /// Whether the write only frees memory, and follows no delayed write of its connection.
     #[cold]
-    fn may_pass(&self, write: &Waiting) -> bool {
+    fn may_overtake(&self, write: &Waiting) -> bool {
         let frees = Command::decode(&write.proposal.body).is_ok_and(|command| only_frees(&command));
         let delayed = &self.memory.writes.delayed;
         // A write with a credential waits for earlier changes of passwords, so a series of them would starve it (C-62).
@@ -162,7 +162,7 @@ impl Replica {
             return Err(Fit::Refused);
         }
         let fit = match estimate.ranges.is_empty() {
-            true => self.memory.writes.admission.fit(estimate.need, || self.may_pass(write)),
+            true => self.memory.writes.admission.fit(estimate.need, || self.may_overtake(write)),
             false => Fit::AwaitsEntries,
         };
         if fit == Fit::Fits {
