@@ -107,6 +107,17 @@ fn pure_modules_have_no_clock_thread_socket_or_file() {
 }
 
 #[test]
+fn no_part_of_the_replica_names_a_router() {
+    let folder = "src/engine/replica/";
+    let routers = ["mod", "controls", "local", "forming", "member"];
+    assert_no_line(&[folder], "a part borrows only what it needs", |line| {
+        let names_router = line.code.split(|c| !is_word(c)).any(|word| ["Replica", "Phase", "Local"].contains(&word))
+            || line.names_any(&["::member::", "::forming::"]);
+        names_router && !routers.contains(&first_word(&line.file[folder.len()..]))
+    });
+}
+
+#[test]
 fn the_engine_names_no_client_protocol() {
     let crates = ["src/base/", "src/raft/", "src/kv/", "src/storage/", "src/engine/"];
     let names = ["redis", "Redis", "RESP", "RequestHeader", "ReplyBody", "ReplyHeader", "Incoming", "request::Request"];

@@ -349,7 +349,7 @@ impl<K: Copy + Ord> Links<K> {
     pub fn answer(&mut self, now: Time, key: K, mut answer: HelloReply, replica: &mut Replica) -> Answered<K> {
         let Some(Stage::HelloSent(asked)) = self.stage(key) else { return (None, LinkAction::Wait) };
         match asked {
-            Target::Check(node) => return (None, self.finish_copy_check(now, node, &answer, replica)),
+            Target::Check(node) => return (None, self.finish_address_check(now, node, &answer, replica)),
             Target::Original(node) => return (None, self.probed(now, key, node, &answer, replica)),
             Target::Recorded(node) => return (None, self.recorded_answered(now, node, &answer)),
             Target::Node(_) | Target::Join(_) => {}
@@ -403,7 +403,7 @@ impl<K: Copy + Ord> Links<K> {
     }
 
     /// Handles the reply to a probe of the new address that a connected node advertises.
-    fn finish_copy_check(
+    fn finish_address_check(
         &mut self,
         now: Time,
         node: NodeId,

@@ -20,33 +20,31 @@ use protocol::{
 };
 use raft::Tuning;
 
-use crate::replica::credential::Credential;
-use crate::replica::enrolment::{Enrolment, InitialFlags};
-use crate::replica::messages::{Control, PeerMessage};
-use crate::replica::recent_changes::RecentChanges;
+use super::{Control, Credential, Enrolment, InitialFlags, PeerMessage, RecentChanges};
 
 /// The replica's settings, fixed at startup.
 #[derive(Clone, Debug)]
 pub struct Settings {
     pub id: NodeId,
-    /// The disk id, which identifies this node's data directory. The id must already be durable in the meta files, because the first HELLO
-    /// carries it (C-17).
+    /// The disk id, which identifies this node's data directory. The id must already be durable in the meta files,
+    /// because the first HELLO carries it (C-17).
     pub incarnation: Incarnation,
-    /// The member list from the settings, including this node. Each `incarnation` is zero, except on a restored node, where it holds a mark
-    /// that identifies the backup (C-42). The list is used only until the node has a cluster identity.
+    /// The member list from the settings, including this node. Each `incarnation` is zero, except on a restored node,
+    /// where it holds a mark that identifies the backup (C-42). The list is used only until the node has a cluster
+    /// identity.
     pub initial_members: Vec<Member>,
-    /// The non-zero id that a new cluster gets if this node forms it. The id is random, except on a restored node, which uses the
-    /// provisional id in its snapshot.
+    /// The non-zero id that a new cluster gets if this node forms it. The id is random, except on a restored node,
+    /// which uses the provisional id in its snapshot.
     pub cluster_if_formed: ClusterId,
     /// The node never forms a cluster, and waits until an existing cluster admits it (C-32).
     pub joins: bool,
-    /// The history of this node's data directory. If the directory replaces a damaged one, the node still belongs to its old cluster,
-    /// `cluster_if_formed`, and may join no other (C-34).
+    /// The history of this node's data directory. If the directory replaces a damaged one, the node still belongs to
+    /// its old cluster, `cluster_if_formed`, and may join no other (C-34).
     pub life: Life,
     /// The newest run of each other member, as recorded in this node's start history (C-38).
     pub seen: Vec<Seen>,
-    /// How long a voter must run with a new data directory before the cluster gives up the old one and admits the new one (C-33). With
-    /// `None`, only an operator can replace a directory.
+    /// How long a voter must run with a new data directory before the cluster gives up the old one and admits the new
+    /// one (C-33). With `None`, only an operator can replace a directory.
     pub replace_lost_after: Option<Span>,
     /// As leader, the node admits waiting nodes that have a new id and no data, without an operator's request (C-32).
     pub admits_new_nodes: bool,
@@ -54,11 +52,13 @@ pub struct Settings {
     pub learners_max: usize,
     /// The name and the URLs that the node publishes (C-132).
     pub description: Description,
-    /// The node's record, if it runs under etcd's flags. Its `id` is then only a rank or a placeholder until it has a place (C-130).
+    /// The node's record, if it runs under etcd's flags. Its `id` is then only a rank or a placeholder until it has a
+    /// place (C-130).
     pub enrolment: Option<Enrolment>,
     /// Used only with an `enrolment`.
     pub initial_flags: InitialFlags,
-    /// A random number, new for every process. View ids include it, so a restarted node rejects the views of its earlier process (C-21).
+    /// A random number, new for every process. View ids include it, so a restarted node rejects the views of its
+    /// earlier process (C-21).
     pub boot: u64,
     pub seed: u64,
     pub tuning: Tuning,
@@ -83,11 +83,12 @@ pub struct Seen {
 pub struct Recovered {
     /// The cluster identity, if the node belongs to a cluster.
     pub identity: Option<ClusterIdentity>,
-    /// The log and the hard state. A node without a cluster identity has an empty log, and ignores this field unless it has a snapshot.
+    /// The log and the hard state. A node without a cluster identity has an empty log, and ignores this field unless it
+    /// has a snapshot.
     pub log: raft::Recovered,
-    /// The snapshot that the state machine was restored from, which ends at the log's [`applied`](raft::Recovered::applied).
-    /// A node that was restored from a backup passes the backup's snapshot here, at a provisional position, but only until its new cluster
-    /// has chosen an id.
+    /// The snapshot that the state machine was restored from, which ends at the log's
+    /// [`applied`](raft::Recovered::applied). A node that was restored from a backup passes the backup's snapshot here,
+    /// at a provisional position, but only until its new cluster has chosen an id.
     pub snapshot: Option<SnapshotFile>,
     /// The users after the whole log, if the entries after the snapshot change them (C-59).
     pub predicted_users: Option<Arc<Users>>,
@@ -121,7 +122,8 @@ pub struct ReplyTo {
     pub request: RequestId,
 }
 
-/// A request from an io loop. Each holds one of the loop's flow-control credits from when it is decoded until it is answered (C-26).
+/// A request from an io loop. Each holds one of the loop's flow-control credits from when it is decoded until it is
+/// answered (C-26).
 #[derive(Clone, Debug)]
 pub enum Request {
     /// A write.
@@ -139,7 +141,8 @@ pub enum Request {
         /// When the client stops waiting; never [`Time::NEVER`].
         deadline: Time,
     },
-    /// A write that this node forwards to the leader (C-69). Forwarded writes are executed and answered in arrival order.
+    /// A write that this node forwards to the leader (C-69). Forwarded writes are executed and answered in arrival
+    /// order.
     Relay {
         reply_to: ReplyTo,
         /// Its body may begin with a [`Credential::prefix`].
@@ -148,10 +151,12 @@ pub enum Request {
         body_checksum: u32,
         /// The time at which the write stops waiting for a leader.
         deadline: Time,
-        /// The write is answered like a [`Request::Propose`], once this node has applied it (C-89). Needs feature level 6.
+        /// The write is answered like a [`Request::Propose`], once this node has applied it (C-89). Needs feature level
+        /// 6.
         waits_for_apply: bool,
     },
-    /// Requests a read permit, which confirms that the local state is up to date. One permit covers all linearizable reads of an iteration (C-18).
+    /// Requests a read permit, which confirms that the local state is up to date. One permit covers all linearizable
+    /// reads of an iteration (C-18).
     Read {
         io_loop: u16,
         /// Echoed in [`Completion::Read`]. Unique among the loop's pending read and view requests.
@@ -217,7 +222,8 @@ pub struct Change {
 /// One membership change. Each variant names the disk id that it applies to (C-29).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MemberChange {
-    /// Adds a node as a learner. If the node is already a member with a different data directory, the new directory replaces that one.
+    /// Adds a node as a learner. If the node is already a member with a different data directory, the new directory
+    /// replaces that one.
     Admit {
         member: Member,
         /// Whether to promote the learner as soon as it has caught up.
@@ -267,7 +273,8 @@ pub enum Input {
         from: NodeId,
         message: Control,
     },
-    /// A peer connection is up: the peer's HELLO was admitted and ours was sent. A second connection replaces the first.
+    /// A peer connection is up: the peer's HELLO was admitted and ours was sent. A second connection replaces the
+    /// first.
     Connected(Hello),
     /// This node has dialled the connection that is up, at this address.
     Dialled {
@@ -282,14 +289,15 @@ pub enum Input {
     },
     /// The connection to the peer has closed.
     Disconnected(NodeId),
-    /// This node refused a peer's HELLO, or the peer's reply to ours ([`Replica::admit`](super::Replica::admit)). Status shows the
-    /// refusal until the peer connects.
+    /// This node refused a peer's HELLO, or the peer's reply to ours ([`Replica::admit`](super::Replica::admit)).
+    /// Status shows the refusal until the peer connects.
     Refused {
         hello: Hello,
         /// The reason, as text for the operator.
         text: String,
     },
-    /// A peer refused this node's HELLO, or this node's reply to the peer's HELLO. Status shows the refusal until the peer connects.
+    /// A peer refused this node's HELLO, or this node's reply to the peer's HELLO. Status shows the refusal until the
+    /// peer connects.
     TurnedAway {
         /// The peer, or `None` if only its address is known.
         by: Option<NodeId>,
@@ -328,17 +336,18 @@ pub enum Input {
     VolumesRemembered(Vec<protocol::disk::MemberVolume>),
     /// The result of [`Effects::take_snapshot`].
     SnapshotTaken(Result<SnapshotFile, NotTaken>),
-    /// The result of [`Effects::fetch_snapshot`]: the verified state and the size of its file, which is now durable on this node, or an
-    /// error text for the operator.
+    /// The result of [`Effects::fetch_snapshot`]: the verified state and the size of its file, which is now durable on
+    /// this node, or an error text for the operator.
     SnapshotFetched(Result<(Box<Restored>, u64), String>),
     /// The fetch was ended, because this node has applied all of the snapshot's entries.
     FetchOvertaken,
-    /// The snapshot of [`Effects::fetch_snapshot`] is durable on this node, but does not fit into memory beside the current state.
+    /// The snapshot of [`Effects::fetch_snapshot`] is durable on this node, but does not fit into memory beside the
+    /// current state.
     SnapshotStored,
     /// The snapshot that this node offered cannot have come from [`FetchSnapshot::settled`]. The fetch fails too.
     SnapshotRefuted(NodeId),
-    /// This node's snapshot file could not be read, or failed the check that runs when a member fetches it repeatedly. The replica stops
-    /// offering the snapshot and takes a new one. Ignored for any snapshot but the newest.
+    /// This node's snapshot file could not be read, or failed the check that runs when a member fetches it repeatedly.
+    /// The replica stops offering the snapshot and takes a new one. Ignored for any snapshot but the newest.
     SnapshotDamaged {
         /// The last index that the snapshot covers.
         last: Index,
@@ -398,7 +407,8 @@ pub struct FetchSnapshot {
     pub chain: Chain,
     /// The file size in bytes.
     pub bytes: u64,
-    /// The bytes of memory that the fetched state may use beside the current one. A larger snapshot is only stored ([`Input::SnapshotStored`]).
+    /// The bytes of memory that the fetched state may use beside the current one. A larger snapshot is only stored
+    /// ([`Input::SnapshotStored`]).
     pub memory_max: u64,
     /// A configuration that precedes the snapshot in every rightful leader's history (C-38).
     pub settled: Arc<Membership>,
@@ -424,7 +434,8 @@ pub struct Effects {
     pub retired: Option<Retired>,
     /// A fetched state that is not needed. The bulk worker drops it, because dropping is slow.
     pub discarded: Option<Box<Restored>>,
-    /// The new member list, including this node and the reservations. The caller keeps a connection to each other member.
+    /// The new member list, including this node and the reservations. The caller keeps a connection to each other
+    /// member.
     pub members: Option<Vec<Member>>,
     /// The newest run of each other member (C-38), to be written to the start history. The write need not be immediate.
     pub seen: Option<Vec<Seen>>,
@@ -489,14 +500,15 @@ pub struct Stop {
 pub enum Mark {
     /// The state differs from the majority's. The directory stays unusable until its state is replaced (C-43).
     Diverged,
-    /// The cluster has removed this data directory from its members (C-35). The completions must be sent before the exit.
+    /// The cluster has removed this data directory from its members (C-35). The completions must be sent before the
+    /// exit.
     Removed,
     /// The cluster has replaced this data directory, and the node continues with a new disk id (C-33).
     Replaced,
     /// The data directory is a copy, or was rolled back (C-38).
     Stale,
-    /// The log lacks acknowledged entries. The directory counts as damaged if a torn tail was truncated at this startup (C-34), and as stale
-    /// otherwise.
+    /// The log lacks acknowledged entries. The directory counts as damaged if a torn tail was truncated at this startup
+    /// (C-34), and as stale otherwise.
     ShortLog,
     /// The directory is intact and holds a newer snapshot, which fits into memory only after a restart.
     Reload,
@@ -652,14 +664,16 @@ pub enum NotLed {
     OldVersion,
     /// Another transfer or change is in progress.
     Busy,
-    /// The target did not take over in time, but still may. Meanwhile this node remains the leader, or another member has been elected.
+    /// The target did not take over in time, but still may. Meanwhile this node remains the leader, or another member
+    /// has been elected.
     TooSlow,
 }
 
 /// The result of a write (C-23).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteResult {
-    /// The write was committed, and the state machine executed or refused it at this revision. A repeated write gets the original result.
+    /// The write was committed, and the state machine executed or refused it at this revision. A repeated write gets
+    /// the original result.
     Done(Outcome, Index),
     /// The answer to a query about an earlier write's outcome, as of this revision.
     Fate(Fate, Index),
@@ -723,6 +737,28 @@ impl Effects {
     pub(super) fn send_control(&mut self, to: NodeId, message: Control) {
         let first_envelope = self.messages.partition_point(|queued| matches!(queued, PeerMessage::Control { .. }));
         self.messages.insert(first_envelope, PeerMessage::Control { to, message });
+    }
+
+    pub(super) fn not_executed(&mut self, reply_to: ReplyTo, reason: Reason, leader: Option<NodeId>) {
+        self.answer_write(reply_to, WriteResult::NotExecuted { reason, leader });
+    }
+
+    /// Sends the result of a write, and returns its credit.
+    #[inline]
+    pub(super) fn answer_write(&mut self, reply_to: ReplyTo, result: WriteResult) {
+        self.completions.push((reply_to.io_loop, Completion::Write { reply_to, result, credit: true }));
+    }
+
+    /// Moves the answers to changes and calls out of `outbox`, so that they leave before a removed node is
+    /// disconnected.
+    pub(super) fn take_answers(&mut self, outbox: &mut Effects) {
+        self.completions.append(&mut outbox.completions);
+        for message in outbox.messages.drain(..) {
+            match message {
+                PeerMessage::Control { to, message } => self.send_control(to, message),
+                PeerMessage::Envelope(_) => self.messages.push(message),
+            }
+        }
     }
 }
 

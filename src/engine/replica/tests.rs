@@ -7,12 +7,16 @@ use base::time::Span;
 use kv::limits::VIEWS_MAX;
 use kv::{Outcome, Retired};
 use protocol::command::Command;
-use protocol::format::Member;
-use protocol::message::AppendEntries;
+use protocol::format::{ClusterIdentity, Member};
+use protocol::message::{AppendEntries, Message};
 use protocol::reply::Reason;
-use protocol::{Entry, EntryHeader, EntryId, EntryKind, Index, NodeId, RequestId, Round, Sequence, SessionId, Term};
+use protocol::roster::Membership;
+use protocol::{
+    Entry, EntryHeader, EntryId, EntryKind, Index, LogTime, NodeId, RequestId, Round, Sequence, SessionId, Term,
+};
 use raft::Tuning;
 
+use super::appender::Appender;
 use super::*;
 use crate::limits::VIEW_IDLE_MS;
 
@@ -168,11 +172,19 @@ impl Rig {
         }
     }
 
+    fn appender(&mut self, node: usize) -> Appender<'_> {
+        let Replica { local, phase: Phase::Member(member) } = &mut self.replicas[node] else { panic!("not formed") };
+        local.rules.appender(member.raft_mut(), &local.store, &local.formation)
+    }
+
     /// Processes one batch of a node's effects. Returns whether that may have caused more.
     fn turn(&mut self, node: usize, effects: &mut Effects) -> bool {
         self.replicas[node].effects(self.now, effects);
+        if effects.stop.is_none() {
+            self.replicas[node].assert_invariants();
+        }
         let peak = self.peaks.entry(node).or_default();
-        *peak = self.replicas[node].store.memory().pages().max(*peak);
+        *peak = self.replicas[node].local.store.memory().pages().max(*peak);
         let has_sent = effects.append.is_some() || !effects.messages.is_empty();
         let has_more = effects.deliver(|effect| self.handle(node, effect));
         self.sync(node);
@@ -297,7 +309,7 @@ fn a_new_connection_carries_the_memory_report_before_any_envelope_c98() {
     rig.replicas[1].step(rig.now, Input::Connected(hello));
     // The refusal of a forwarded write is queued at once, whereas the report is derived later.
     let forward = Message::Forward { number: 7, write: Default::default() };
-    let forward = rig.replicas[0].formation.envelope(NodeId(1), forward);
+    let forward = rig.replicas[0].local.formation.envelope(NodeId(1), forward);
     rig.replicas[1].step(rig.now, Input::Peer(forward));
     let mut effects = Effects::default();
     rig.replicas[1].effects(rig.now, &mut effects);
@@ -578,7 +590,7 @@ fn views_are_bounded_and_expire_when_idle_c21() {
 #[test]
 fn an_abandoned_view_frees_its_slot_c21() {
     let mut rig = Rig::led(1);
-    rig.replicas[0].store.set_view_bytes_max(1);
+    rig.replicas[0].local.store.set_view_bytes_max(1);
     rig.write(0, 1, TIMEOUT);
     for round in 0..2 * VIEWS_MAX as u64 {
         rig.ask(0, Request::OpenView { io_loop: 0, token: round });
@@ -628,7 +640,7 @@ fn a_message_of_another_cluster_or_disk_is_dropped() {
 #[test]
 fn a_non_founder_waits_for_its_admission_in_the_log_c32() {
     let rig = Rig::formed(1);
-    let identity = rig.replicas[0].formation.identity().expect("formed").clone();
+    let identity = rig.replicas[0].local.formation.identity().expect("formed").clone();
     let settings = Settings { id: NodeId(5), incarnation: Incarnation(5), ..Settings::for_tests() };
     let recovered = Recovered {
         log: raft::Recovered::empty(&identity),

@@ -75,6 +75,9 @@ impl World {
     fn take_effects(&mut self, id: u32, local: Time) -> bool {
         let mut effects = std::mem::take(&mut self.effects);
         self.process(id).replica.effects(local, &mut effects);
+        if effects.stop.is_none() {
+            self.process(id).replica.assert_invariants();
+        }
         // A removed node sends its last replies before it exits (C-35).
         let removal = effects.stop.take_if(|stop| matches!(stop, Stop { mark: Some(Mark::Removed), .. }));
         if effects.stop.is_none() {

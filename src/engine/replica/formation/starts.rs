@@ -8,8 +8,8 @@ use protocol::starts::{StartReport, START_REPORT_LEVEL};
 use protocol::{ClusterId, NodeId};
 
 use super::hello::{is_known_by_url, mark};
+use super::start_records::lacks;
 use super::{Formation, NEW};
-use crate::replica::start_records::lacks;
 use crate::replica::{Control, Effects, Seen};
 
 impl Formation {

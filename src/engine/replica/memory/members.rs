@@ -4,19 +4,21 @@ use std::collections::BTreeMap;
 
 use base::limits::thresholds::REPORT_GRACE_MS;
 use base::time::{Span, Time};
-use kv::memory_policy::{self, is_clearly_less, Reported};
+use kv::memory_policy;
+use kv::memory_policy::{is_clearly_less, Reported};
 use protocol::format::Member;
 use protocol::memory::{MemoryReport, MEMORY_REPORT_LEVEL};
 use protocol::NodeId;
 
-use super::{Effects, Replica};
-use crate::replica::Control;
+use super::Memory;
+use crate::replica::formation::Formation;
+use crate::replica::{Control, Effects};
 
 /// From this feature level on, a node's reports follow from its accounts instead of measurements.
 const ACCOUNTS_LEVEL: u32 = 8;
 
 #[derive(Debug)]
-pub(super) struct Reports {
+pub struct Reports {
     /// The last report of each other node.
     received: BTreeMap<NodeId, Reported>,
     /// This node's current last report.
@@ -25,30 +27,30 @@ pub(super) struct Reports {
 }
 
 impl Reports {
-    pub(super) fn new(now: Time) -> Reports {
+    pub fn new(now: Time) -> Reports {
         let grace_until = now + Span::millis(REPORT_GRACE_MS);
         Reports { received: BTreeMap::new(), sent: MemoryReport::default(), grace_until }
     }
 
     /// The member with the most memory, and that memory, if it is clearly more than `memory`.
-    pub(super) fn larger_member(&self, members: &[Member], memory: u64) -> Option<(NodeId, u64)> {
+    pub fn larger_member(&self, members: &[Member], memory: u64) -> Option<(NodeId, u64)> {
         let all = members.iter().filter_map(|member| Some((member.id, self.received.get(&member.id)?.report.memory)));
         all.max_by_key(|(_, memory)| *memory).filter(|(_, most)| is_clearly_less(memory, *most))
     }
 }
 
-impl Replica {
+impl Memory {
     /// The lowest limits of this node and the members.
-    pub(super) fn smallest_member(&self) -> MemoryReport {
-        let members = self.formation.members().iter().filter_map(|member| {
-            let reported = *self.memory.reports.received.get(&member.id)?;
-            Some(Reported { is_connected: self.formation.is_disk_connected(member), ..reported })
+    pub fn smallest_member(&self, formation: &Formation) -> MemoryReport {
+        let members = formation.members().iter().filter_map(|member| {
+            let reported = *self.reports.received.get(&member.id)?;
+            Some(Reported { is_connected: formation.is_disk_connected(member), ..reported })
         });
-        memory_policy::smallest(self.memory.plan.own, members, &self.memory.readings.store)
+        memory_policy::smallest(self.plan.own, members, &self.readings.store)
     }
 
-    pub(in crate::replica) fn memory_reported(&mut self, from: NodeId, report: MemoryReport) {
-        let (received, formation) = (&mut self.memory.reports.received, &self.formation);
+    pub fn reported(&mut self, from: NodeId, report: MemoryReport, formation: &Formation) {
+        let received = &mut self.reports.received;
         let is_known = |node: NodeId| {
             formation.members().iter().any(|member| member.id == node) || formation.connected_ids().any(|id| id == node)
         };
@@ -58,49 +60,48 @@ impl Replica {
     }
 
     /// Notes a new connection. The node may have been restarted with an older version, which reports nothing.
-    pub(in crate::replica) fn report_memory_to(&mut self, node: NodeId) {
-        if self.formation.supports_level(node, MEMORY_REPORT_LEVEL) {
+    pub fn connected(&mut self, node: NodeId, formation: &Formation) {
+        if formation.supports_level(node, MEMORY_REPORT_LEVEL) {
             // The next batch then reports to all nodes.
-            self.memory.reports.sent = MemoryReport::default();
+            self.reports.sent = MemoryReport::default();
         } else {
-            self.memory.reports.received.remove(&node);
+            self.reports.received.remove(&node);
         }
     }
 
     /// Whether the memory of every member is known, or is likely to be known soon.
-    pub(in crate::replica) fn knows_all_memory(&self, now: Time) -> bool {
-        let reports = &self.memory.reports;
+    pub fn knows_all_memory(&self, now: Time, formation: &Formation) -> bool {
+        let reports = &self.reports;
         let is_known = |member: &Member| {
-            member.id == self.settings.id
+            member.id == formation.id()
                 || reports.received.contains_key(&member.id)
-                || !self.sends_no_reports(member) && now < reports.grace_until
+                || !sends_no_reports(member, formation) && now < reports.grace_until
         };
-        self.formation.members().iter().all(is_known)
+        formation.members().iter().all(is_known)
     }
 
     /// Whether all connected members have this node's `state-bytes-max`, as far as it knows. The others do not count,
     /// because the nodes may disagree about their last reports.
-    pub(in crate::replica) fn is_state_limit_shared(&self) -> bool {
-        let has_same = |member: &Member| match self.memory.reports.received.get(&member.id) {
-            Some(Reported { report, .. }) => {
-                report.state == self.capacity.state_bytes_max() || !self.formation.is_disk_connected(member)
-            }
-            None => member.id == self.settings.id || !self.sends_no_reports(member),
+    pub fn is_state_limit_shared(&self, bytes_max: u64, formation: &Formation) -> bool {
+        let has_same = |member: &Member| match self.reports.received.get(&member.id) {
+            Some(Reported { report, .. }) => report.state == bytes_max || !formation.is_disk_connected(member),
+            None => member.id == formation.id() || !sends_no_reports(member, formation),
         };
-        self.formation.members().iter().all(has_same)
-    }
-
-    /// Whether the member is connected, and runs a version without memory reports.
-    fn sends_no_reports(&self, member: &Member) -> bool {
-        self.formation.is_disk_connected(member) && !self.formation.supports_level(member.id, MEMORY_REPORT_LEVEL)
+        formation.members().iter().all(has_same)
     }
 
     /// Sends this node's report to all nodes if it has changed.
-    pub(super) fn exchange_reports(&mut self, own: MemoryReport, effects: &mut Effects) {
-        if std::mem::replace(&mut self.memory.reports.sent, own) != own {
-            let readers =
-                self.formation.connected_ids().filter(|id| self.formation.supports_level(*id, MEMORY_REPORT_LEVEL));
-            readers.for_each(|node| effects.send_control(node, Control::Memory(own)));
+    pub fn exchange_reports(&mut self, own: MemoryReport, effects: &mut Effects, formation: &Formation) {
+        if std::mem::replace(&mut self.reports.sent, own) != own {
+            let readers = formation.connected_ids().filter(|id| formation.supports_level(*id, MEMORY_REPORT_LEVEL));
+            for node in readers {
+                effects.send_control(node, Control::Memory(own));
+            }
         }
     }
+}
+
+/// Whether the member is connected, and runs a version without memory reports.
+fn sends_no_reports(member: &Member, formation: &Formation) -> bool {
+    formation.is_disk_connected(member) && !formation.supports_level(member.id, MEMORY_REPORT_LEVEL)
 }

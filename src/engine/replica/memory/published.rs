@@ -1,11 +1,15 @@
 //! The memory ledger, as any thread may read it for status and metrics (C-94).
 
+use base::limits::memory::Budgets;
 use health::{Finding, Kind};
 use kv::StoreMemory;
 use protocol::NodeId;
 
+use super::Memory;
+use crate::replica::capacity::OwnCapacity;
+use crate::replica::formation::Formation;
 use crate::replica::published::Words;
-use crate::replica::Replica;
+use crate::replica::Published;
 
 /// Events since the process started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -102,7 +106,8 @@ impl PublishedMemory {
         });
         let smaller = (most > 0).then(|| {
             let text = format!(
-                "this node has {memory_mib} MiB of memory, and node {node} has {most_mib} MiB; the cluster keeps within the smaller"
+                "this node has {memory_mib} MiB of memory, and node {node} has {most_mib} MiB; the cluster keeps \
+                 within the smaller"
             );
             Finding::new(Kind::LessMemory, text)
         });
@@ -110,28 +115,26 @@ impl PublishedMemory {
     }
 }
 
-impl Replica {
-    pub(in crate::replica) fn publish_memory(&self) {
-        let memory = &self.memory;
-        let budgets = &self.settings.budgets;
-        let StoreMemory { keys, overhead, history, held, reserve, unused } = memory.readings.store;
-        let other_states = memory.readings.other_states;
-        let process = memory.process.states.saturating_add_signed(memory.process.outside_states);
+impl Memory {
+    pub fn publish(&self, formation: &Formation, capacity: &OwnCapacity, budgets: &Budgets, published: &Published) {
+        let StoreMemory { keys, overhead, history, held, reserve, unused } = self.readings.store;
+        let other_states = self.readings.other_states;
+        let process = self.process.states.saturating_add_signed(self.process.outside_states);
         // The overhead is a charge, which may exceed all that the process has beside the other parts (C-185).
         let buffers = process.saturating_sub(keys + history + held + unused + other_states);
         let measured = buffers.saturating_sub(overhead);
-        let keys_max = memory.binding.keys.saturating_sub(overhead + reserve).min(self.capacity.state_bytes_max());
-        let larger = memory.reports.larger_member(self.formation.members(), budgets.memory);
+        let keys_max = self.binding.keys.saturating_sub(overhead + reserve).min(capacity.state_bytes_max());
+        let larger = self.reports.larger_member(formation.members(), budgets.memory);
         let (node, most) = larger.unwrap_or((NodeId(0), 0));
         let is_full =
-            memory.readings.store.fixed() >= memory.plan.own.keys || keys >= budgets.state.max(memory.plan.own.state);
-        let lowered_from = if is_full && memory.highest_limit > budgets.memory { memory.highest_limit } else { 0 };
+            self.readings.store.fixed() >= self.plan.own.keys || keys >= budgets.state.max(self.plan.own.state);
+        let lowered_from = if is_full && self.highest_limit > budgets.memory { self.highest_limit } else { 0 };
 
-        let published = &self.published.memory;
+        let published = &published.memory;
         published.ledger.set([keys, overhead, history, held + other_states, reserve, unused]);
-        published.counts.set([memory.counts.delayed_writes, memory.counts.defragmentations, memory.counts.sheds]);
+        published.counts.set([self.counts.delayed_writes, self.counts.defragmentations, self.counts.sheds]);
         published.limits.set([budgets.memory, keys_max, node.0.into(), most, lowered_from]);
         published.accounts.set(budgets.accounts().map(|(_, bytes)| bytes));
-        published.uses.set([measured, memory.plan.spare, buffers]);
+        published.uses.set([measured, self.plan.spare, buffers]);
     }
 }

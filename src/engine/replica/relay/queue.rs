@@ -1,8 +1,9 @@
 //! The queue of one node's forwarded writes, in arrival order (C-65, C-68, C-69).
 //!
-//! A write is resent only if it was certainly not executed: the leader has said so, or the write is tagged and this node has applied an entry of a
-//! later term without meeting the tag (C-89). All writes in flight go to one leader in one term, and no
-//! write is sent to another leader until they have completed. A resent write is therefore never overtaken by a later one.
+//! A write is resent only if it was certainly not executed: the leader has said so, or the write is tagged and this
+//! node has applied an entry of a later term without meeting the tag (C-89). All writes in flight go to one leader in
+//! one term, and no write is sent to another leader until they have completed. A resent write is therefore never
+//! overtaken by a later one.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,23 +22,23 @@ use crate::replica::{Completion, ReplyTo, WriteResult};
 /// A tag is the write's number with this bit set. It is stored as the sequence number of an entry that has no session.
 const TAGGED: u64 = 1 << 62;
 /// The bit of a tag that tells the leader to send the new commit index instead of a result.
-pub(super) const WAITS_FOR_APPLY: u64 = 1 << 63;
+pub const WAITS_FOR_APPLY: u64 = 1 << 63;
 
 /// A write of this node's clients: see [`Request::Relay`](crate::replica::Request::Relay).
 #[derive(Debug, Default)]
-pub(in crate::replica) struct Relayed {
-    pub(in crate::replica) reply_to: ReplyTo,
-    pub(in crate::replica) write: Write,
-    pub(in crate::replica) body_checksum: u32,
-    pub(in crate::replica) deadline: Time,
-    pub(in crate::replica) waits_for_apply: bool,
+pub struct Relayed {
+    pub reply_to: ReplyTo,
+    pub write: Write,
+    pub body_checksum: u32,
+    pub deadline: Time,
+    pub waits_for_apply: bool,
 }
 
 /// A leader that can be reached; it may be this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Route {
-    pub(super) leader: NodeId,
-    pub(super) term: Term,
+pub struct Route {
+    pub leader: NodeId,
+    pub term: Term,
 }
 
 #[derive(Debug)]
@@ -79,8 +80,8 @@ enum State {
 }
 
 impl Queue {
-    /// Creates a queue. Numbering starts at a random value, so that neither a result meant for an earlier process nor the tag of another
-    /// process matches a write.
+    /// Creates a queue. Numbering starts at a random value, so that neither a result meant for an earlier process nor
+    /// the tag of another process matches a write.
     pub(super) fn new(random: u64, window_bytes: usize) -> Queue {
         Queue {
             slots: VecDeque::new(),
@@ -104,8 +105,8 @@ impl Queue {
         self.bytes
     }
 
-    /// The amount that is added to a write's number in messages. It differs from term to term, because a tagged write may be resent to the same
-    /// leader before that leader's refusal of the first attempt arrives.
+    /// The amount that is added to a write's number in messages. It differs from term to term, because a tagged write
+    /// may be resent to the same leader before that leader's refusal of the first attempt arrives.
     pub(super) fn term_offset(&self) -> u64 {
         self.route.map_or(0, |route| (route.term.0 & 0xfff_ffff) << 32)
     }
@@ -133,7 +134,10 @@ impl Queue {
                 self.given_up_at = Some(Time::NEVER);
             }
             if self.sent_bytes == 0 {
-                (self.route, self.next, self.paused_until, self.given_up_at) = (route, 0, None, None);
+                self.route = route;
+                self.next = 0;
+                self.paused_until = None;
+                self.given_up_at = None;
             }
         }
         self.paused_until.take_if(|until| now >= *until && self.sent_bytes == 0);
@@ -143,7 +147,8 @@ impl Queue {
     /// The next write for the leader, with its number and the checksum of its command.
     pub(super) fn send(&mut self, may_tag: bool) -> Option<(u64, Write, u32)> {
         while self.has_more() {
-            let (number, slot) = (self.first + self.next as u64, &mut self.slots[self.next]);
+            let number = self.first + self.next as u64;
+            let slot = &mut self.slots[self.next];
             self.next += 1;
             if slot.state == State::Waiting {
                 let Relayed { ref write, body_checksum, waits_for_apply, .. } = slot.relayed;
@@ -190,7 +195,8 @@ impl Queue {
         }
     }
 
-    /// Gives up the untagged writes in flight if `node` is their leader, because their results are lost with the connection.
+    /// Gives up the untagged writes in flight if `node` is their leader, because their results are lost with the
+    /// connection.
     pub(super) fn disconnected(&mut self, node: NodeId) {
         if self.leads(node) {
             self.give_up(false);
@@ -215,7 +221,9 @@ impl Queue {
         }
         let slot = self.slots.pop_front()?;
         let bytes = slot.bytes();
-        (self.first, self.next, self.bytes) = (self.first + 1, self.next.saturating_sub(1), self.bytes - bytes);
+        self.first += 1;
+        self.next = self.next.saturating_sub(1);
+        self.bytes -= bytes;
         let state = match slot.state {
             State::Waiting if self.is_leaderless() => State::Completed(ForwardResult::NotExecuted(Reason::NoLeader)),
             State::Waiting => State::Completed(ForwardResult::NotExecuted(Reason::Overload)),
@@ -364,7 +372,8 @@ mod tests {
         assert_eq!(ended(&mut queue, Time(0)), [ForwardResult::ResultsGone, ForwardResult::Stopped]);
     }
 
-    /// Three tagged writes are in flight to the old leader, whose connection has closed. Returns the queue and their tags.
+    /// Three tagged writes are in flight to the old leader, whose connection has closed. Returns the queue and their
+    /// tags.
     fn orphaned() -> (Queue, Vec<Sequence>) {
         let mut queue = Queue::new(0, limits::FORWARDED_BYTES_MAX);
         (0..3).for_each(|_| push(&mut queue));
@@ -443,8 +452,8 @@ mod tests {
 
     #[test]
     fn a_silent_leader_is_sent_one_window() {
-        let (mut queue, window) =
-            (Queue::new(0, limits::FORWARDED_BYTES_MAX), limits::FORWARDED_BYTES_MAX / limits::FORWARD_OVERHEAD_BYTES);
+        let mut queue = Queue::new(0, limits::FORWARDED_BYTES_MAX);
+        let window = limits::FORWARDED_BYTES_MAX / limits::FORWARD_OVERHEAD_BYTES;
         while queue.bytes() < base::limits::RELAYED_BYTES_MAX {
             push(&mut queue);
         }

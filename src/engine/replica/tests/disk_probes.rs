@@ -29,7 +29,7 @@ fn idle_disks_are_left_alone_and_polls_probe_each_once_a_minute_c175() {
     rig.pass_ms(POLLED_DISK_PROBE_MS);
     assert_eq!(rig.probes, 0);
     for _ in 0..POLLED_DISK_PROBE_MS * 3 / 2 / 1_000 {
-        rig.replicas[1].published.note_poll();
+        rig.replicas[1].local.published.note_poll();
         rig.pass_ms(1_000);
     }
     assert_eq!(rig.probes, 2 * 3);

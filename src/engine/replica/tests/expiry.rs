@@ -316,7 +316,12 @@ fn a_held_level_refuses_what_needs_a_higher_one_c36() {
 fn a_leader_reports_that_a_held_level_keeps_the_etcd_port_closed_c36() {
     let mut rig = Rig::led(3);
     let is_reported = |rig: &Rig| {
-        rig.replicas[0].published.findings(rig.now).iter().any(|finding| finding.text.contains("cluster-level = hold"))
+        rig.replicas[0]
+            .local
+            .published
+            .findings(rig.now)
+            .iter()
+            .any(|finding| finding.text.contains("cluster-level = hold"))
     };
     rig.replicas[0].set_level_held(true);
     rig.wait(Span::secs(1));

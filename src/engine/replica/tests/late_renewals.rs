@@ -23,7 +23,8 @@ impl Holder {
     fn new(nodes: u32, ttl: Span) -> Holder {
         let mut rig = Rig::unformed_with(nodes, |settings| settings.tuning.inflight_messages_max = 2);
         rig.lead();
-        rig.replicas[0].raise_level(rig.now, RECORDED_LEVEL).expect("all nodes know the level");
+        let now = rig.now;
+        rig.appender(0).raise_level(now, RECORDED_LEVEL).expect("all nodes know the level");
         rig.settle();
         let done = rig.command(0, 1, &Command::OpenNamedLease { name: 7, ttl_ms: ttl.as_millis() });
         let [Completion::Write { result: WriteResult::Done(_, index), .. }] = done[..] else { panic!("{done:?}") };
@@ -36,7 +37,7 @@ impl Holder {
 
     /// The last node's view, which is as new as any once the cluster has settled.
     fn exists(&self) -> bool {
-        self.rig.replicas.last().expect("a node").store.sessions().lease_times(self.lease).is_some()
+        self.rig.replicas.last().expect("a node").local.store.sessions().lease_times(self.lease).is_some()
     }
 
     fn pass(&mut self, span: Span) {
@@ -136,7 +137,7 @@ fn a_pause_leaves_a_native_lease_nearly_half_of_its_ttl_c179() {
         holder.pass(Span::secs(4));
 
         let leader = &holder.rig.replicas[0];
-        let expiry = leader.store.sessions().lease_times(holder.lease).expect("the lease exists").expiry;
+        let expiry = leader.local.store.sessions().lease_times(holder.lease).expect("the lease exists").expiry;
         let log_time = leader.raft().and_then(|raft| raft.log_time(holder.rig.now)).expect("it leads");
         let left = Span::millis(expiry.0.saturating_sub(log_time.0));
         assert!(left >= Span::millis(ttl_ms * 2 / 5), "{left:?} of {ttl:?} are left on {nodes} nodes");
@@ -207,7 +208,7 @@ fn a_backlog_of_writes_keeps_no_lease_from_being_renewed_or_removed_c179() {
         assert!(holder.rig.replicas[0].has_waiting());
     };
     let expiry =
-        |holder: &Holder| holder.rig.replicas[0].store.sessions().lease_times(holder.lease).map(|at| at.expiry);
+        |holder: &Holder| holder.rig.replicas[0].local.store.sessions().lease_times(holder.lease).map(|at| at.expiry);
     let before = expiry(&holder);
     sync_slowly(&mut holder);
     holder.rig.command(0, 2, &Command::KeepLeases(Leases::one(&holder.lease.0.to_le_bytes())));
@@ -245,9 +246,9 @@ fn a_leader_without_a_majority_gives_no_early_answer_c179() {
 #[test]
 fn a_lease_that_an_election_would_restore_has_the_time_logged_only_once_c51() {
     let entries_in = |holder: &mut Holder, span| {
-        let before = holder.rig.replicas[2].store.applied();
+        let before = holder.rig.replicas[2].local.store.applied();
         holder.pass(span);
-        holder.rig.replicas[2].store.applied().0 - before.0
+        holder.rig.replicas[2].local.store.applied().0 - before.0
     };
     let mut holder = Holder::new(3, Span::secs(20));
     holder.pass(Span::millis(500));

@@ -130,7 +130,7 @@ fn a_member_keeps_its_log_from_a_founder_that_was_rolled_back_to_before_its_prom
                 digest: 0,
                 entries: Vec::new(),
             };
-            let envelope = rig.replicas[0].formation.envelope(NodeId(1), Message::AppendEntries(append));
+            let envelope = rig.replicas[0].local.formation.envelope(NodeId(1), Message::AppendEntries(append));
             rig.replicas[1].step(rig.now, Input::Peer(Envelope { term, ..envelope }));
             rig.settle();
             let raft = rig.replicas[1].raft().expect("admitted");
@@ -343,7 +343,8 @@ fn a_node_that_is_due_to_vote_is_ready_only_with_its_vote_c32() {
 fn a_member_that_is_listed_as_a_voter_gets_its_vote_at_once_and_no_read_permit_before_c177() {
     let mut rig = Rig::led(3);
     let call = MemberCall::Add { peer_urls: vec!["http://node-3:7401".to_owned()], is_learner: false };
-    rig.replicas[0].make_call(rig.now, Some(reply_to(1)), call, Time::NEVER);
+    let request = Request::Call { reply_to: reply_to(1), call: Box::new(call), deadline: Time::NEVER };
+    rig.replicas[0].step(rig.now, Input::Request(request));
     rig.settle();
     rig.waiting(3, 103);
     rig.change(0, MemberChange::Admit { member: member(3, 103), is_to_vote: true });
@@ -681,7 +682,7 @@ fn a_disk_that_comes_back_is_a_member_again_c33() {
 fn a_node_that_another_cluster_expects_serves_no_clients_c40() {
     let cluster = Rig::led(3);
     let mut alone = Rig::led(1);
-    alone.replicas[0].settings.incarnation = Incarnation(100);
+    alone.replicas[0].local.settings.incarnation = Incarnation(100);
     let mut hello = cluster.replicas[1].hello();
     hello.cluster = ClusterId(8);
     hello.initial_members.push(member(0, 555));

@@ -149,7 +149,7 @@ impl Rig {
     }
 
     fn compacted(&self, node: usize) -> Index {
-        self.replicas[node].store.history_bounds().expect("history is on").compacted
+        self.replicas[node].local.store.history_bounds().expect("history is on").compacted
     }
 
     fn begin_snapshot(&mut self, node: usize) -> SnapshotFile {
@@ -165,14 +165,14 @@ fn writes_wait_for_a_snapshot_while_removals_and_renewals_go_on_c21() {
         panic!("a lease")
     };
     (0..130).for_each(|number| assert!(is_done(rig.put(number, 5_000))));
-    let (file, reader) = (rig.begin_snapshot(0), rig.replicas[0].store.reader());
+    let (file, reader) = (rig.begin_snapshot(0), rig.replicas[0].local.store.reader());
     let waiting = (0..130).find(|number| {
         rig.send(1, &Command::Update { key: &key(*number), value: &[8; 5_001] });
         rig.run_for(100);
         !rig.results().pop().is_some_and(|(_, result)| is_done(result) || panic!("C-21: {result:?}"))
     });
     assert!(waiting.is_some(), "C-21, C-95: no write waits");
-    assert!(reader.is_snapshot_urgent() && !rig.replicas[0].published.paused());
+    assert!(reader.is_snapshot_urgent() && !rig.replicas[0].local.published.paused());
 
     let mut body = Vec::new();
     Command::Update { key: b"forwarded", value: b"" }.encode(&mut body);
@@ -199,7 +199,7 @@ fn writes_wait_for_a_snapshot_while_removals_and_renewals_go_on_c21() {
         BTreeSet::from_iter([2, 3]),
         "C-95: removals and renewals pass the writes of other connections"
     );
-    assert!(rig.replicas[0].store.get(b"forwarded").is_none());
+    assert!(rig.replicas[0].local.store.get(b"forwarded").is_none());
 
     rig.replicas[0].step(rig.now, Input::SnapshotTaken(Ok(file)));
     rig.run_for(100);
@@ -208,7 +208,7 @@ fn writes_wait_for_a_snapshot_while_removals_and_renewals_go_on_c21() {
         .into_iter()
         .map(|(_, result)| matches!(result, WriteResult::Done(Outcome::Updated | Outcome::Removed, _)));
     assert_eq!(outcomes.collect::<Vec<_>>(), [true, true]);
-    assert!(rig.replicas[0].store.get(b"forwarded").is_some() && rig.peaks[&0] <= MIB + MIB / 32);
+    assert!(rig.replicas[0].local.store.get(b"forwarded").is_some() && rig.peaks[&0] <= MIB + MIB / 32);
 }
 
 #[test]
@@ -217,7 +217,7 @@ fn a_follower_applies_nothing_while_its_snapshot_holds_too_much_c21() {
     (0..130).for_each(|number| assert!(is_done(rig.put(number, 5_000))));
     let file = rig.begin_snapshot(1);
     (0..130).for_each(|number| assert!(is_done(rig.put(number, 5_000))));
-    let applied = |rig: &Rig| [0, 1].map(|node| rig.replicas[node].store.applied());
+    let applied = |rig: &Rig| [0, 1].map(|node| rig.replicas[node].local.store.applied());
     assert!(applied(&rig)[1] < applied(&rig)[0] && rig.peaks[&1] <= MIB + MIB / 16);
     assert!(rig.replicas[1].next_deadline() <= rig.now + MILLISECOND);
     rig.replicas[1].step(rig.now, Input::SnapshotTaken(Ok(file)));
@@ -231,10 +231,14 @@ fn a_leader_whose_memory_is_full_keeps_leading_c98() {
     for state_bytes_max in [default, u64::MAX] {
         let mut rig = cluster(&[MIB, 64 * MIB, 64 * MIB]);
         rig.replicas[0].set_state_bytes_max(state_bytes_max);
-        let term = rig.replicas[0].published.term();
+        let term = rig.replicas[0].local.published.term();
         rig.fill(2_500);
         rig.run_for(10_000);
-        assert_eq!((rig.replicas[0].published.term(), rig.put(u32::MAX, 2_500)), (term, NO_SPACE), "{state_bytes_max}");
+        assert_eq!(
+            (rig.replicas[0].local.published.term(), rig.put(u32::MAX, 2_500)),
+            (term, NO_SPACE),
+            "{state_bytes_max}"
+        );
     }
 }
 
@@ -242,7 +246,7 @@ fn a_leader_whose_memory_is_full_keeps_leading_c98() {
 fn a_larger_leader_keeps_the_keys_within_a_small_member_c98() {
     let mut rig = cluster(&[64 * MIB, 64 * MIB, 4 * MIB]);
     rig.fill(10_000);
-    let keys = rig.replicas[0].store.memory().keys;
+    let keys = rig.replicas[0].local.store.memory().keys;
     let keys_max = rig.replicas[2].budgets().keys_max();
     assert!((3 * MIB..keys_max + 20_000).contains(&keys), "C-98: {keys}");
 }
@@ -288,7 +292,7 @@ fn a_follower_leaves_it_to_the_leader_to_keep_within_its_memory_c98() {
     rig.fill(2_500);
     rig.run_for(100);
     let follower = &rig.replicas[1];
-    assert!(follower.capacity.is_full() && follower.published.own_capacity() != Capacity::Enough);
+    assert!(follower.local.capacity.is_full() && follower.local.published.own_capacity() != Capacity::Enough);
     assert_eq!(follower.raft().map(|raft| raft.capacity()), Some(Capacity::Enough), "C-98");
 }
 
@@ -298,13 +302,17 @@ fn a_follower_leaves_it_to_the_leader_to_keep_within_its_memory_c98() {
 fn a_follower_leaves_a_size_limit_that_all_share_to_the_leader_c41() {
     let mut rig = cluster(&[64 * MIB; 3]);
     rig.replicas.iter_mut().for_each(|replica| replica.set_state_bytes_max(MIB));
-    let term = rig.replicas[0].published.term();
+    let term = rig.replicas[0].local.published.term();
     rig.fill(10_000);
     rig.run_for(10_000);
-    assert_eq!((rig.replicas[0].published.term(), rig.put(u32::MAX, 10_000)), (term, NO_SPACE));
+    assert_eq!((rig.replicas[0].local.published.term(), rig.put(u32::MAX, 10_000)), (term, NO_SPACE));
     let reported = |rig: &Rig| rig.replicas[1].raft().map(|raft| raft.capacity());
     assert_eq!(reported(&rig), Some(Capacity::Enough), "C-41");
-    assert_eq!(rig.replicas[1].published.own_capacity(), Capacity::NoGrowth, "its status still says that it is full");
+    assert_eq!(
+        rig.replicas[1].local.published.own_capacity(),
+        Capacity::NoGrowth,
+        "its status still says that it is full"
+    );
 
     // The majority decides about limits that differ.
     rig.replicas[0].set_state_bytes_max(2 * MIB);
@@ -327,11 +335,11 @@ fn a_lowered_limit_stops_growth_but_neither_updates_nor_watches_c94() {
     });
     rig.run_for(10);
     let reason = "this node's memory limit has been lowered from 72 MiB to 20 MiB";
-    assert!(rig.replicas[2].published.notes(rig.now).contains(&reason.to_owned()));
+    assert!(rig.replicas[2].local.published.notes(rig.now).contains(&reason.to_owned()));
     assert_eq!(rig.put(100, 100_000), NO_SPACE, "C-98: the leader outgrows a member");
     let WriteResult::Done(_, revision) = rig.put(0, 100_000) else { panic!("an update of the same size is refused") };
     rig.run_for(100);
-    assert!(rig.compacted(2) < revision && rig.replicas[2].store.applied() >= revision);
+    assert!(rig.compacted(2) < revision && rig.replicas[2].local.store.applied() >= revision);
     rig.replicas[2].set_budgets(before);
     rig.run_for(10);
     assert!(is_done(rig.put(100, 100_000)));
@@ -341,10 +349,10 @@ fn a_lowered_limit_stops_growth_but_neither_updates_nor_watches_c94() {
 fn a_lowered_limit_bounds_the_writes_that_wait_for_the_leader_c94() {
     let mut rig = cluster(&[64 * MIB; 3]);
     let replica = &mut rig.replicas[2];
-    replica.relay.push(crate::replica::relay::Relayed::default());
-    assert!(!replica.relay.is_full());
+    replica.local.relay.push(crate::replica::relay::Relayed::default());
+    assert!(!replica.local.relay.is_full());
     replica.set_budgets(Budgets { relayed: 1, ..*replica.budgets() });
-    assert!(replica.relay.is_full());
+    assert!(replica.local.relay.is_full());
 }
 
 /// A cluster whose size limit for history is 64 KiB, with 1 MB of young history.
@@ -359,7 +367,7 @@ fn with_young_history(mut rig: Rig, prepare: impl FnOnce(&mut Rig)) -> Rig {
 
 #[test]
 fn young_history_stays_while_memory_is_free_c98() {
-    let history = |rig: &Rig| rig.replicas[0].store.history_size().bytes;
+    let history = |rig: &Rig| rig.replicas[0].local.store.history_size().bytes;
     let mut rig = with_young_history(cluster(&[8 * MIB; 3]), |_| {});
     rig.run_for(18_000);
     assert!(history(&rig) > 1_000_000, "C-98: young history is lost");
@@ -382,14 +390,14 @@ fn the_leader_keeps_within_a_small_member_that_is_down_c98() {
         rig.cut.insert(2);
         rig.replicas[0].step(rig.now, Input::Disconnected(NodeId(2)));
     });
-    assert!((MIB / 4..MIB / 2).contains(&rig.replicas[0].store.memory().pages()), "C-98");
+    assert!((MIB / 4..MIB / 2).contains(&rig.replicas[0].local.store.memory().pages()), "C-98");
     assert!(rig.fill(10_000) < 50 && rig.leads(0));
     assert!(rig.replicas[0]
-        .published
+        .published()
         .notes(rig.now)
         .contains(&"the keys fill the memory of the smallest member".to_owned()));
     let warning = "this node has 0 MiB of memory, and node 1 has 9 MiB; the cluster keeps within the smaller";
-    assert!(rig.replicas[2].published.notes(rig.now).contains(&warning.to_owned()));
+    assert!(rig.replicas[2].local.published.notes(rig.now).contains(&warning.to_owned()));
 }
 
 /// A cluster whose node 2 has 1 MiB and is cut off, and whose leader believes that it has more.
@@ -397,7 +405,7 @@ fn with_a_small_member_behind() -> Rig {
     let mut rig = cluster(&[64 * MIB, 64 * MIB, MIB]);
     rig.replicas.iter_mut().for_each(|replica| replica.set_digest_interval(4));
     rig.cut.insert(2);
-    let report = MemoryReport { memory: 72 * MIB, ..rig.replicas[1].memory.plan.own };
+    let report = MemoryReport { memory: 72 * MIB, ..rig.replicas[1].local.memory.plan().own };
     rig.replicas[0].step(rig.now, Input::Control { from: NodeId(2), message: Control::Memory(report) });
     rig
 }
@@ -406,20 +414,20 @@ fn with_a_small_member_behind() -> Rig {
 #[test]
 fn a_follower_whose_history_does_not_fit_sheds_it_and_catches_up_c99() {
     let mut rig = with_a_small_member_behind();
-    rig.replicas[2].settings.budgets.batch = 10_000;
+    rig.replicas[2].local.settings.budgets.batch = 10_000;
     let mut digests = BTreeMap::new();
     for _ in 0..300 {
         assert!(is_done(rig.put(0, 10_000)));
-        digests.extend(rig.replicas[0].published.digests.own());
+        digests.extend(rig.replicas[0].local.published.digests.own());
     }
     rig.cut.clear();
     for _ in 0..2_000 {
         rig.pass(MILLISECOND);
-        let mut published = rig.replicas[2].published.digests.own();
+        let mut published = rig.replicas[2].local.published.digests.own();
         let is_equal = published.all(|(index, digest)| digests.get(&index).is_none_or(|expected| *expected == digest));
         assert!(is_equal, "C-99: the node publishes a digest without its history");
     }
-    let states = [0, 2].map(|node| (rig.replicas[node].store.applied(), rig.replicas[node].store.digest()));
+    let states = [0, 2].map(|node| (rig.replicas[node].local.store.applied(), rig.replicas[node].local.store.digest()));
     assert!(states[0] == states[1] && rig.peaks[&2] <= MIB + MIB / 8, "C-95: {states:?}, {}", rig.peaks[&2]);
     assert!(rig.warnings.iter().any(|warning| warning.starts_with("the history does not fit")));
 }
@@ -432,7 +440,7 @@ fn a_node_that_has_shed_history_sleeps_until_it_can_retry_a_snapshot_c99() {
     rig.begin_snapshot(2);
     rig.replicas[2].step(rig.now, Input::SnapshotTaken(Err(NotTaken::NoSpace("full".to_owned()))));
     rig.cut.insert(2);
-    assert!(rig.replicas[2].store.shed_history(0));
+    assert!(rig.replicas[2].local.store.shed_history(0));
     rig.run_for(crate::limits::SNAPSHOT_RETAKE_MS + 100);
     assert!(rig.takes.is_empty() && rig.replicas[2].next_deadline() > rig.now, "C-99: a busy loop");
     rig.cut.clear();
@@ -460,7 +468,7 @@ fn a_full_store_stays_within_a_thirty_second_above_its_limit_c41() {
         let steps = [Operation::Remove { key: &number }, Operation::Update { key: &number, value: &[7; 9_900] }];
         rig.execute(&Command::Transaction(transaction(steps.map(Step::change)).transaction()));
     }
-    assert!(rig.replicas[0].store.memory().keys <= MIB + MIB / 32 + 10_000, "C-41");
+    assert!(rig.replicas[0].local.store.memory().keys <= MIB + MIB / 32 + 10_000, "C-41");
     assert_eq!([6_001, 6_000].map(|bytes| is_done(rig.put(0, bytes))), [false, true]);
     let with_ttl = Step::new(Action::Keep { key: &[0; 4] }).with_ttl(Ttl::For(1_000));
     assert_eq!(rig.execute(&Command::Transaction(transaction([with_ttl]).transaction())), NO_SPACE);
@@ -487,21 +495,21 @@ fn a_leader_that_is_cut_off_reports_no_lack_of_space_c41() {
 fn another_state_delays_writes_and_measurements_decide_nothing_c94() {
     let mut rig = cluster(&[32 * MIB]);
     (0..200).for_each(|_| assert!(is_done(rig.put(0, 100_000))));
-    let mapped = rig.replicas[0].store.mapped();
-    let before = (rig.compacted(0), rig.replicas[0].published.memory.keys_max());
+    let mapped = rig.replicas[0].local.store.mapped();
+    let before = (rig.compacted(0), rig.replicas[0].local.published.memory.keys_max());
     let process = ProcessMemory { outside_states: 30 * MIB as i64, states: mapped, ..ProcessMemory::default() };
     rig.replicas[0].set_process_memory(ProcessMemory { states: mapped + 12 * MIB, ..process });
     rig.run_for(10);
-    let ledger = rig.replicas[0].published.memory.ledger();
-    let parts = rig.replicas[0].published.memory.parts();
+    let ledger = rig.replicas[0].local.published.memory.ledger();
+    let parts = rig.replicas[0].local.published.memory.parts();
     assert_eq!(parts.iter().map(|(_, bytes)| bytes).sum::<u64>(), mapped + 42 * MIB, "{parts:?}");
     rig.send(2, &Command::Update { key: b"second", value: b"" });
     rig.run_for(100);
-    assert!(ledger.held >= 12 * MIB && rig.replicas[0].store.get(b"second").is_none());
+    assert!(ledger.held >= 12 * MIB && rig.replicas[0].local.store.get(b"second").is_none());
     rig.replicas[0].set_process_memory(process);
     rig.run_for(100);
-    let published = &rig.replicas[0].published.memory;
-    assert!(rig.replicas[0].store.get(b"second").is_some() && published.excess(0) >= 30 * MIB);
+    let published = &rig.replicas[0].local.published.memory;
+    assert!(rig.replicas[0].local.store.get(b"second").is_some() && published.excess(0) >= 30 * MIB);
     assert_eq!((rig.compacted(0), published.keys_max()), before, "C-94");
 }
 
@@ -514,10 +522,10 @@ fn changes_of_users_do_not_starve_a_delayed_write_with_a_password_c62() {
     let add = |name| Command::ChangeUsers(UserChange { name, action: UserAction::Add(Some(password.as_bytes())) });
     assert!(is_done(rig.execute(&add("app"))));
     (0..200).for_each(|_| assert!(is_done(rig.put(0, 100_000))));
-    let states = rig.replicas[0].store.mapped();
+    let states = rig.replicas[0].local.store.mapped();
     rig.replicas[0].set_process_memory(ProcessMemory { states: states + 12 * MIB, ..ProcessMemory::default() });
     rig.run_for(10);
-    let app = rig.replicas[0].store.users().named("app").expect("it was added").user.id;
+    let app = rig.replicas[0].local.store.users().named("app").expect("it was added").user.id;
     (rig.user, rig.credential) = (app, Credential::ANY_PASSWORD);
     rig.send(1, &Command::Update { key: b"delayed", value: b"" });
     rig.disk_held.insert(0);
@@ -537,16 +545,16 @@ fn the_parts_add_up_to_a_process_that_is_smaller_than_its_charges_c185() {
     let mut rig = cluster(&[32 * MIB]);
     (0..10).for_each(|_| assert!(is_done(rig.execute(&Command::OpenLease { ttl_ms: 60_000 }))));
     rig.run_for(10);
-    let ledger = rig.replicas[0].published.memory.ledger();
+    let ledger = rig.replicas[0].local.published.memory.ledger();
     let unused_charge = ledger.overhead / 2;
     assert!(unused_charge > 0, "{ledger:?}");
 
     let process = ledger.pages() - unused_charge;
-    let states = rig.replicas[0].store.mapped();
+    let states = rig.replicas[0].local.store.mapped();
     let outside_states = process.cast_signed() - states.cast_signed();
     rig.replicas[0].set_process_memory(ProcessMemory { outside_states, states, ..ProcessMemory::default() });
     rig.run_for(10);
-    let parts = rig.replicas[0].published.memory.parts();
+    let parts = rig.replicas[0].local.published.memory.parts();
     let total: u64 = parts.iter().filter(|(name, _)| *name != "reserve").map(|(_, bytes)| bytes).sum();
     assert_eq!(total, process, "C-185: {parts:?}");
 }
@@ -557,7 +565,7 @@ fn only_a_limit_that_was_set_by_hand_is_named_as_the_reason_c41() {
         let mut rig = cluster(&[MIB]);
         rig.replicas[0].set_state_bytes_max(limit);
         rig.fill(10_000);
-        let published = &rig.replicas[0].published;
+        let published = &rig.replicas[0].local.published;
         assert!(published.notes(rig.now).iter().any(|note| note.contains(reason)), "{:?}", published.notes(rig.now));
         assert_eq!(published.memory.keys_max(), limit);
     }

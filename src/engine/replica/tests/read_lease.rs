@@ -12,14 +12,14 @@ impl Rig {
     /// Sends reads to node 0 for two lease spans. Returns whether the node then has a read lease.
     fn gets_lease(&mut self) -> bool {
         for _ in 0..2 {
-            self.replicas[0].published.read_lease.want();
+            self.replicas[0].local.published.read_lease.want();
             self.pass(Span::millis(raft::limits::READ_LEASE_SPAN_MS));
         }
         self.has_lease(0)
     }
 
     fn has_lease(&self, node: usize) -> bool {
-        self.replicas[node].published.read_lease.permits(self.now)
+        self.replicas[node].local.published.read_lease.permits(self.now)
     }
 
     fn disks_with_span(&self) -> usize {
@@ -133,15 +133,15 @@ fn the_lease_rests_while_committed_entries_are_not_applied_c18() {
     rig.settle();
     let EntryId { term, index: matched } = rig.replicas[0].raft().expect("formed").last();
     let reply = Message::AppendReply(AppendReply { matched, ..AppendReply::default() });
-    let envelope = Envelope { term, ..rig.replicas[1].formation.envelope(NodeId(0), reply) };
+    let envelope = Envelope { term, ..rig.replicas[1].local.formation.envelope(NodeId(0), reply) };
     rig.replicas[0].step(rig.now, Input::Peer(envelope));
     rig.replicas[0].effects(rig.now, &mut Effects::default());
     assert!(
-        rig.replicas[0].store.applied() < matched && !rig.has_lease(0),
+        rig.replicas[0].local.store.applied() < matched && !rig.has_lease(0),
         "C-18: committed entries are not applied yet"
     );
     rig.settle();
-    assert!(rig.replicas[0].store.applied() == matched && rig.has_lease(0));
+    assert!(rig.replicas[0].local.store.applied() == matched && rig.has_lease(0));
 }
 
 #[test]

@@ -78,7 +78,7 @@ fn a_leader_accepts_only_programs_and_only_for_its_term_c69() {
         (protocol::Term(term.0 - 1), program(Op::Add(1)), Reason::NotLeader),
         (term, Write::default(), Reason::UnknownKind),
     ] {
-        let envelope = rig.replicas[1].formation.envelope(NodeId(0), Message::Forward { number: 7, write });
+        let envelope = rig.replicas[1].local.formation.envelope(NodeId(0), Message::Forward { number: 7, write });
         rig.replicas[0].step(rig.now, Input::Peer(Envelope { term, ..envelope }));
         rig.replicas[0].effects(rig.now, &mut effects);
         assert_eq!(
@@ -104,7 +104,7 @@ fn with_app() -> (Rig, [PasswordHash; 2]) {
 }
 
 fn relay_as_app(rig: &mut Rig, node: usize, password: &PasswordHash) {
-    let user = rig.replicas[0].store.users().named("app").expect("it was added").user.id;
+    let user = rig.replicas[0].local.store.users().named("app").expect("it was added").user.id;
     let body = [&Credential::of(password).prefix()[..], &program(Op::Set(b"value", 0)).body].concat();
     rig.relay_write(node, Write { user, body: body.into(), ..Write::default() });
 }
@@ -168,10 +168,10 @@ fn a_leader_refuses_forwarded_writes_while_too_many_wait_c94() {
     let write = program(Op::Set(&vec![7; 1_000_000], 0));
     for number in 0..40 {
         let forward = Message::Forward { number, write: write.clone() };
-        let envelope = rig.replicas[1].formation.envelope(NodeId(0), forward);
+        let envelope = rig.replicas[1].local.formation.envelope(NodeId(0), forward);
         rig.replicas[0].step(rig.now, Input::Peer(Envelope { term, ..envelope }));
     }
-    assert!((14_000_000..16_000_000).contains(&rig.replicas[0].waiting.bytes()));
+    assert!((14_000_000..16_000_000).contains(&rig.replicas[0].member().expect("formed").writes().waiting_bytes()));
     assert!(rig.replicas[0].excess_for_peers(0) >= 12_000_000, "what its own budget does not cover is charged");
     let mut effects = Effects::default();
     rig.replicas[0].effects(rig.now, &mut effects);

@@ -56,7 +56,7 @@ fn restored(rig: &Rig, position: Position, last: u64) -> Box<Restored> {
         let versioned = Versioned { value: &[b'v'; 1000], revision, create_revision: revision, version: 1 };
         builder.push(&Item { key: &key, versioned }).expect("ascending");
     }
-    let identity = rig.replicas[0].formation.identity().expect("formed").clone();
+    let identity = rig.replicas[0].local.formation.identity().expect("formed").clone();
     let (configuration, built) = (None, builder.finish(position.id.index));
     Box::new(Restored { position, identity, configuration, users: Default::default(), built })
 }
@@ -79,7 +79,7 @@ fn a_snapshot_is_due_by_bytes_and_captures_what_belongs_to_its_revision_c22() {
     let entry = rig.handed.last().expect("written").clone();
     assert_eq!(contents.position, position_of(&entry));
     assert_eq!(view.revision, entry.header.id.index, "the view shows what was captured, and nothing later");
-    assert_eq!(Some(&contents.identity), rig.replicas[0].formation.identity());
+    assert_eq!(Some(&contents.identity), rig.replicas[0].local.formation.identity());
     for request in 4..=9 {
         rig.write(0, request, TIMEOUT);
         rig.settle();
@@ -438,7 +438,7 @@ fn the_entries_that_overtook_a_fetch_count_towards_the_next_snapshot_c41() {
     let state = restored(&rig, position, 1);
     rig.replicas[2].step(rig.now, Input::SnapshotFetched(Ok((state, 4711))));
     rig.settle();
-    let size = rig.replicas[2].state_size();
+    let size = rig.replicas[2].published().state();
     assert_eq!(size.snapshot, position.id.index);
     assert!(size.log_bytes > 1_000, "{size:?}");
 }
@@ -552,7 +552,7 @@ fn a_follower_that_was_away_too_long_fetches_a_snapshot() {
     let mut rig = with_a_follower_far_behind();
     let (node, fetch) = next_fetch(&mut rig).expect("it is behind");
     assert_eq!((node, fetch.from, fetch.address.as_str(), fetch.bytes), (2, NodeId(0), "node-0:7401", 4711));
-    assert!(rig.replicas[2].published.lacking_commit() >= Some(fetch.last.index));
+    assert!(rig.replicas[2].local.published.lacking_commit() >= Some(fetch.last.index));
     let entry = rig.handed.iter().find(|entry| entry.header.id == fetch.last).expect("written").clone();
     assert_eq!(fetch.chain, entry.header.chain);
     rig.replicas[0].step(rig.now, Input::SnapshotServed { to: NodeId(2), last: fetch.last.index });

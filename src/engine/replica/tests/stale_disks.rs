@@ -95,7 +95,7 @@ fn only_a_sole_voter_stops_when_a_follower_refutes_it_c38() {
 /// Node 0, which has founded its cluster alone and has restarted. The only entry of its log makes node 1 a voter.
 fn restarted_founder(is_growth_marked: bool) -> Rig {
     let mut rig = Rig::formed(1);
-    let identity = rig.replicas[0].formation.identity().expect("formed").clone();
+    let identity = rig.replicas[0].local.formation.identity().expect("formed").clone();
     let grown = Rig::formed(2).replicas[0].raft().expect("formed").configuration().clone();
     let mut body = Vec::new();
     grown.encode(&mut body);
@@ -217,7 +217,7 @@ fn a_follower_is_rolled_back_only_if_it_rejects_a_later_probe_c78() {
             is_later,
             "C-78: only a later probe shows a rollback"
         );
-        rig.now += rig.replicas[0].settings.tuning.heartbeat;
+        rig.now += rig.replicas[0].local.settings.tuning.heartbeat;
         round = match &envelopes(&effects_of_leader(&mut rig)).next().expect("a heartbeat").message {
             Message::AppendEntries(heartbeat) => heartbeat.round,
             other => panic!("{other:?}"),

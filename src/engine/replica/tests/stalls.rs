@@ -7,6 +7,7 @@ use raft::limits::SYNC_HUNG_MS;
 
 use super::*;
 use crate::limits::SYNC_OVERDUE_MS;
+use crate::replica::members::would_leave_quorum;
 use crate::replica::{Change, MemberChange, NotChanged, NotLed};
 
 impl Rig {
@@ -17,14 +18,14 @@ impl Rig {
     /// For each node, whether it reports a stall, and whether it is ready.
     fn stalled_and_ready(&self) -> Vec<(bool, bool)> {
         let of = |replica: &Replica| {
-            let findings = replica.published.findings(self.now);
-            (findings.iter().any(|finding| finding.kind == Kind::Stalled), replica.published.ready().is_ok())
+            let findings = replica.local.published.findings(self.now);
+            (findings.iter().any(|finding| finding.kind == Kind::Stalled), replica.local.published.ready().is_ok())
         };
         self.replicas.iter().map(of).collect()
     }
 
     fn tolerated_by(&self, node: usize) -> Option<usize> {
-        self.replicas[node].published.voters(NodeId(node as u32), self.now).failures_tolerated()
+        self.replicas[node].local.published.voters(NodeId(node as u32), self.now).failures_tolerated()
     }
 
     fn rehearse_removal(&mut self, node: u32) -> Result<(), NotChanged> {
@@ -121,7 +122,7 @@ fn an_election_does_not_end_the_stall_of_a_slow_disk_c175() {
     rig.pass_ms(4_000);
     let raft = rig.replicas[1].raft().expect("it is a member");
     let message = Message::RequestVote { last: raft.last(), transfer: false };
-    let request = Envelope { term: raft.term(), ..rig.replicas[0].formation.envelope(NodeId(1), message) };
+    let request = Envelope { term: raft.term(), ..rig.replicas[0].local.formation.envelope(NodeId(1), message) };
     rig.replicas[1].step(rig.now, Input::Peer(request));
     rig.pass_ms(20);
     let mut appends: Vec<_> = rig.unwritten.extract_if(.., |(node, _)| *node == 1).map(|(_, append)| append).collect();
@@ -208,7 +209,7 @@ fn the_free_space_of_a_hung_disk_admits_no_write_c41() {
     assert_eq!(capacity_after(&mut rig, SYNC_OVERDUE_MS + 300), Capacity::Enough, "a slow disk still stores writes");
     assert_eq!(capacity_after(&mut rig, SYNC_HUNG_MS), Capacity::NoGrowth);
     rig.cut.insert(2);
-    let timeout = rig.replicas[0].settings.tuning.election_timeout_min;
+    let timeout = rig.replicas[0].local.settings.tuning.election_timeout_min;
     assert_ne!(capacity_after(&mut rig, timeout.as_millis() + 40), Capacity::None, "no disk is known to be full");
 }
 
@@ -245,7 +246,7 @@ impl Rig {
             }
             Fault::Silent => {
                 self.cut.insert(node);
-                lasts_ms += self.replicas[0].settings.tuning.election_timeout_min.as_millis();
+                lasts_ms += self.replicas[0].local.settings.tuning.election_timeout_min.as_millis();
             }
             Fault::Stopping => self.replicas[node].about_to_stop(self.now),
             Fault::Unreported => {
@@ -272,7 +273,7 @@ fn nothing_relies_on_a_voter_that_cannot_carry_writes_c175() {
         assert_eq!(rig.tolerated_by(0), Some(0), "{fault:?}");
         assert_eq!(rig.rehearse_removal(2), Err(NotChanged::NoQuorum), "{fault:?}");
         assert_eq!(rig.rehearse_removal(1), Ok(()), "{fault:?}");
-        assert!(!rig.replicas[0].would_leave_quorum(rig.now), "{fault:?}");
+        assert!(!would_leave_quorum(rig.now, &rig.appender(0)), "{fault:?}");
         let successors: Vec<_> = rig.replicas[0].raft().expect("a member").successors(rig.now).collect();
         assert_eq!(successors, [NodeId(2)], "{fault:?}");
     }
@@ -286,12 +287,13 @@ fn a_follower_is_ready_only_while_its_disk_takes_entries_c177() {
         rig.pass_ms(400);
         rig.write(0, 1, Span::secs(60));
         rig.pass_ms(400);
-        let is_ready = rig.replicas[1].published.last_index() == rig.replicas[0].published.last_index();
+        let is_ready = rig.replicas[1].local.published.last_index() == rig.replicas[0].local.published.last_index();
         assert_eq!(is_ready, capacity < Capacity::Removals, "whether it gets entries with {capacity:?}");
-        let waits = rig.replicas[1].published.notes(rig.now).iter().any(|note| note.contains("wait for disk space"));
+        let waits =
+            rig.replicas[1].local.published.notes(rig.now).iter().any(|note| note.contains("wait for disk space"));
         assert_eq!(waits, !is_ready, "{capacity:?}");
-        let counters = rig.replicas[1].published.status(NodeId(1)).counters;
-        let of_leader = (health::LEADER_COMMIT_COUNTER.to_owned(), rig.replicas[0].published.commit().0);
+        let counters = rig.replicas[1].local.published.status(NodeId(1)).counters;
+        let of_leader = (health::LEADER_COMMIT_COUNTER.to_owned(), rig.replicas[0].local.published.commit().0);
         assert_eq!(counters.contains(&of_leader), !is_ready, "a local backup must learn what it lacks");
         assert_eq!(rig.stalled_and_ready(), [WELL, (false, is_ready), WELL], "{capacity:?}");
     }
@@ -310,11 +312,11 @@ fn a_full_follower_knows_that_it_lacks_committed_entries_c177() {
     let leader = (1..3).find(|node| rig.leads(*node)).expect("the others elect one");
     rig.cut.clear();
     rig.pass_ms(400);
-    let tail = rig.replicas[0].published.last_index();
+    let tail = rig.replicas[0].local.published.last_index();
     rig.write(leader, 20, Span::secs(60));
     rig.pass_ms(400);
-    let commit = rig.replicas[leader].published.commit();
-    let published = rig.replicas[0].published.clone();
+    let commit = rig.replicas[leader].local.published.commit();
+    let published = rig.replicas[0].local.published.clone();
     assert!(published.commit() < commit && commit < tail && tail == published.last_index(), "the tail stays");
     assert!(published.awaits_space() && published.ready().is_err());
 
@@ -345,7 +347,7 @@ fn a_follower_that_waits_for_memory_is_reported_and_never_made_the_leader_c175()
     let mut rig = Rig::led(3);
     rig.inject(1, Fault::Memory);
     assert_eq!(rig.stalled_and_ready(), [WELL, (false, false), WELL]);
-    assert_eq!(rig.replicas[1].published.notes(rig.now), ["committed entries wait for memory on this node"]);
+    assert_eq!(rig.replicas[1].local.published.notes(rig.now), ["committed entries wait for memory on this node"]);
     rig.inject(2, Fault::Silent);
     rig.ask(0, Request::Lead { reply_to: reply_to(1), member: Some(NodeId(1)) });
     assert_eq!(rig.take_done(), [Completion::Led { reply_to: reply_to(1), result: Err(NotLed::Unfit) }]);
@@ -374,7 +376,7 @@ fn a_follower_knows_which_writes_its_leader_refuses_c41() {
     for capacity in [Capacity::NoGrowth, Capacity::None, Capacity::Enough] {
         [0, 1].into_iter().for_each(|node| rig.replicas[node].step(rig.now, Input::Capacity(capacity)));
         rig.pass_ms(600);
-        let published = &rig.replicas[2].published;
+        let published = &rig.replicas[2].local.published;
         assert_eq!((published.capacity(), published.own_capacity()), (capacity, Capacity::Enough));
     }
 }
@@ -384,9 +386,9 @@ fn a_follower_knows_which_writes_its_leader_refuses_c41() {
 fn the_alarm_names_the_members_whose_disks_are_short_c41() {
     let mut rig = Rig::led(3);
     rig.inject(1, Fault::Short(Capacity::NoGrowth));
-    assert_eq!(rig.replicas[0].published.alarmed(NodeId(0)), [], "all writes succeed");
+    assert_eq!(rig.replicas[0].local.published.alarmed(NodeId(0)), [], "all writes succeed");
     rig.inject(2, Fault::Short(Capacity::NoGrowth));
-    assert_eq!(rig.replicas[0].published.alarmed(NodeId(0)), [NodeId(1), NodeId(2)]);
+    assert_eq!(rig.replicas[0].local.published.alarmed(NodeId(0)), [NodeId(1), NodeId(2)]);
 }
 
 #[test]
@@ -394,7 +396,7 @@ fn a_follower_whose_disk_keeps_entries_from_it_is_left_behind_until_it_recovers_
     for fault in [Fault::Short(Capacity::None), Fault::Disk { held_ms: SYNC_HUNG_MS }] {
         let mut rig = Rig::unformed_with(3, |settings| settings.tuning.inflight_bytes_max = 4_000);
         rig.lead();
-        let published = rig.replicas[1].published.clone();
+        let published = rig.replicas[1].local.published.clone();
         rig.inject(1, fault);
         rig.pass_ms(2 * DISK_WAIT_MS);
         assert!(!published.is_left_behind(), "{fault:?}: it lacks nothing");
@@ -406,7 +408,7 @@ fn a_follower_whose_disk_keeps_entries_from_it_is_left_behind_until_it_recovers_
         assert!(!published.is_left_behind(), "{fault:?}");
         rig.pass_ms(DISK_WAIT_MS);
         assert!(published.is_left_behind(), "{fault:?}");
-        let shown_as_down = [0, 1, 2].map(|node| rig.replicas[2].published.fails_reads(NodeId(node)));
+        let shown_as_down = [0, 1, 2].map(|node| rig.replicas[2].local.published.fails_reads(NodeId(node)));
         assert_eq!(shown_as_down, [false, true, false], "{fault:?}: Redis clients must not choose it");
 
         rig.cut.insert(1);
@@ -425,20 +427,20 @@ fn a_follower_knows_that_its_leader_cannot_commit_c175() {
     let mut rig = Rig::led(5);
     rig.inject(1, Fault::Disk { held_ms: SYNC_HUNG_MS });
     rig.inject(2, Fault::Disk { held_ms: SYNC_HUNG_MS });
-    assert!(!rig.replicas[4].published.cannot_commit());
+    assert!(!rig.replicas[4].local.published.cannot_commit());
     // Only the leader notices that a connected voter is silent.
     rig.inject(3, Fault::Silent);
-    assert!(rig.replicas[4].published.cannot_commit());
+    assert!(rig.replicas[4].local.published.cannot_commit());
     rig.cut.clear();
     rig.pass_ms(600);
-    assert!(!rig.replicas[4].published.cannot_commit());
+    assert!(!rig.replicas[4].local.published.cannot_commit());
 }
 
 #[test]
 fn a_hung_voter_beside_a_silent_one_fails_the_health_check_c175() {
     let mut rig = Rig::led(3);
     rig.inject(1, Fault::Disk { held_ms: SYNC_HUNG_MS });
-    assert!(!rig.replicas[0].published.cannot_commit());
+    assert!(!rig.replicas[0].local.published.cannot_commit());
     rig.inject(2, Fault::Silent);
-    assert!(rig.replicas[0].published.cannot_commit());
+    assert!(rig.replicas[0].local.published.cannot_commit());
 }

@@ -7,9 +7,13 @@ fn a_lease_that_fills_the_store_expires_within_its_memory_c95() {
     let mut rig = cluster(&[2 * MIB]);
     rig.execute(&Command::OpenNamedLease { name: 1, ttl_ms: 10_000 });
     let keys = rig.fill_with_tiny_keys(Ttl::Named(1));
-    let ledger = rig.replicas[0].published.memory.ledger();
+    let ledger = rig.replicas[0].local.published.memory.ledger();
     rig.run_for(25_000);
-    assert!(rig.replicas[0].store.keys() == 0 && rig.peaks[&0] <= 2 * MIB, "C-95: {keys} keys took {}", rig.peaks[&0]);
+    assert!(
+        rig.replicas[0].local.store.keys() == 0 && rig.peaks[&0] <= 2 * MIB,
+        "C-95: {keys} keys took {}",
+        rig.peaks[&0]
+    );
     assert!(
         ledger.keys + ledger.reserve + ledger.overhead > 3 * MIB / 2 && ledger.keys < 3 * MIB / 2,
         "memory is full first: {ledger:?}"
@@ -23,13 +27,13 @@ fn a_range_that_is_too_large_is_refused_and_can_be_removed_in_parts_c95() {
     let keys = rig.fill_with_tiny_keys(Ttl::AsBefore);
     let too_large = WriteResult::NotExecuted { reason: Reason::RemovalTooLarge, leader: None };
     assert_eq!(rig.remove_range(0, keys), too_large, "C-95");
-    assert_eq!(rig.replicas[0].store.keys(), u64::from(keys));
+    assert_eq!(rig.replicas[0].local.store.keys(), u64::from(keys));
     // The first part fits only once the history has made way.
     let compacted = rig.compacted(0);
     for to in [5_000, 15_000, 25_000, keys] {
         assert!(is_done(rig.remove_range(0, to)) && rig.compacted(0) > compacted, "up to {to}");
     }
-    assert!(rig.replicas[0].store.keys() == 0 && rig.peaks[&0] <= 4 * MIB, "{}", rig.peaks[&0]);
+    assert!(rig.replicas[0].local.store.keys() == 0 && rig.peaks[&0] <= 4 * MIB, "{}", rig.peaks[&0]);
 }
 
 #[test]
@@ -55,7 +59,7 @@ fn a_refused_removal_leaves_the_history_alone_c95() {
     let mut rig = cluster(&[4 * MIB; 3]);
     let keys = rig.fill_with_tiny_keys(Ttl::AsBefore);
     rig.run_for(100);
-    let history = rig.replicas[0].store.history_size().memory;
+    let history = rig.replicas[0].local.store.history_size().memory;
     rig.cut.extend([1, 2]);
     let (from, to) = (key(0), key(keys));
     let mut removal = transaction([Step::new(Action::RemoveRange { from: &from, to: &to })]);
@@ -66,7 +70,7 @@ fn a_refused_removal_leaves_the_history_alone_c95() {
     rig.run_for(1_000);
     let too_large = WriteResult::NotExecuted { reason: Reason::RemovalTooLarge, leader: None };
     assert_eq!(rig.results().pop(), Some((2, too_large)));
-    assert!(rig.replicas[0].store.history_size().memory > history / 2, "C-95: the history is lost");
+    assert!(rig.replicas[0].local.store.history_size().memory > history / 2, "C-95: the history is lost");
 }
 
 /// Small commands can create much more than their own size, so the limit on uncommitted bytes does not bound them.
@@ -104,9 +108,9 @@ fn a_burst_of_appends_stays_within_every_members_memory_c95() {
     rig.cut.clear();
     rig.run_for(1_000);
     assert_eq!(rig.results().into_iter().filter(|(_, result)| is_done(*result)).count(), 100);
-    assert_eq!(rig.replicas[2].store.get(&key(0)).map(|found| found.value.len()), Some(100_404));
+    assert_eq!(rig.replicas[2].local.store.get(&key(0)).map(|found| found.value.len()), Some(100_404));
     assert!(rig.peaks.values().all(|peak| *peak <= 4 * MIB + MIB / 6), "C-95: {:?}", rig.peaks);
-    assert_eq!(rig.replicas[0].published.memory.counts().sheds, 0, "the leader trims in time");
+    assert_eq!(rig.replicas[0].local.published.memory.counts().sheds, 0, "the leader trims in time");
 }
 
 #[test]
@@ -130,7 +134,7 @@ fn a_transaction_that_copies_too_much_is_refused_also_if_the_values_are_still_in
 #[test]
 fn a_committed_entry_that_exceeds_the_account_borrows_and_gives_back_c95() {
     let mut rig = with_a_small_member_behind();
-    let budgets = &mut rig.replicas[2].settings.budgets;
+    let budgets = &mut rig.replicas[2].local.settings.budgets;
     budgets.clients = 2 * MIB;
     let keys: Vec<_> = (0..70).map(key).collect();
     (0..70).for_each(|number| assert!(is_done(rig.put(number, 10_000))));
@@ -138,9 +142,10 @@ fn a_committed_entry_that_exceeds_the_account_borrows_and_gives_back_c95() {
     assert!(is_done(rig.put(0, 10_000)));
     rig.cut.clear();
     rig.run_for(2_000);
-    let [leader, small] = [0, 2].map(|node| (rig.replicas[node].store.applied(), rig.replicas[node].store.digest()));
+    let [leader, small] =
+        [0, 2].map(|node| (rig.replicas[node].local.store.applied(), rig.replicas[node].local.store.digest()));
     assert!(leader == small && rig.peaks[&2] > MIB + MIB / 8, "{}", rig.peaks[&2]);
-    assert!(rig.replicas[2].store.memory().pages() <= MIB);
+    assert!(rig.replicas[2].local.store.memory().pages() <= MIB);
 }
 
 /// While the snapshot is open, a renewal may copy much of the table of leases. Afterwards it needs next to nothing.
@@ -158,9 +163,9 @@ fn a_step_that_has_waited_for_a_snapshot_is_measured_again_c95() {
     rig.fill(5_000);
     rig.run_for(100);
     let file = rig.begin_snapshot(1);
-    let captured = rig.replicas[1].store.capture_sessions();
+    let captured = rig.replicas[1].local.store.capture_sessions();
     let before = *rig.replicas[1].budgets();
-    let store = rig.replicas[1].store.memory().pages();
+    let store = rig.replicas[1].local.store.memory().pages();
     rig.replicas[1].set_budgets(Budgets { store, margin: 30_000, ..before });
     let mut renewal = Vec::new();
     Command::encode_keep_leases(&leases, &mut renewal);
@@ -171,6 +176,6 @@ fn a_step_that_has_waited_for_a_snapshot_is_measured_again_c95() {
     drop(captured);
     rig.replicas[1].step(rig.now, Input::SnapshotTaken(Ok(file)));
     rig.run_for(500);
-    assert_eq!(rig.replicas[1].store.applied(), rig.replicas[0].store.applied());
-    assert_eq!(rig.replicas[1].published.memory.counts().sheds, 0, "C-95");
+    assert_eq!(rig.replicas[1].local.store.applied(), rig.replicas[0].local.store.applied());
+    assert_eq!(rig.replicas[1].local.published.memory.counts().sheds, 0, "C-95");
 }

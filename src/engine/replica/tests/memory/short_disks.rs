@@ -18,7 +18,7 @@ fn the_history_yields_to_the_disks_that_a_write_needs_c41() {
         }
         (0..100).for_each(|_| assert!(is_done(rig.put(0, 10_000))));
         rig.run_for(2 * crate::limits::HISTORY_TRIM_MS);
-        rig.replicas[0].state_size().snapshot_bytes
+        rig.replicas[0].published().state().snapshot_bytes
     };
     let all = history_with([None; 3], false);
     let (small, large) = (all / 4, all / 2);
@@ -42,7 +42,7 @@ fn a_compaction_passes_the_writes_that_wait_c41() {
     rig.run_for(2 * crate::limits::HISTORY_TRIM_MS);
     let limits =
         SpaceLimits { snapshot_bytes_max_now: Some(100_000), log_bytes_per_second: Some(1), ..SpaceLimits::default() };
-    let before = rig.replicas[0].store.applied();
+    let before = rig.replicas[0].local.store.applied();
     rig.replicas[0].step(rig.now, Input::SpaceLimits(limits));
     (0..20).for_each(|request| rig.write(0, 1_000 + request, TIMEOUT));
     rig.settle();
@@ -62,7 +62,7 @@ fn a_removal_whose_history_fits_is_kept_c41_c98() {
         }
         (0..keys).for_each(|number| assert!(is_done(rig.put(number, 10_000))));
         rig.run_for(2 * crate::limits::HISTORY_TRIM_MS);
-        let before = rig.replicas[0].store.applied();
+        let before = rig.replicas[0].local.store.applied();
         assert!(is_done(rig.remove_range(0, keys)));
         rig.run_for(2 * crate::limits::HISTORY_TRIM_MS);
         assert!(rig.compacted(0) <= before, "{keys} keys");
@@ -83,11 +83,11 @@ fn the_history_fits_the_whole_volume_of_every_member_c41() {
         }
         (0..100).for_each(|_| assert!(is_done(rig.put(0, 10_000))));
         rig.run_for(200);
-        let findings = rig.replicas[0].published.findings(rig.now);
+        let findings = rig.replicas[0].local.published.findings(rig.now);
         let named =
             findings.iter().filter(|found| found.kind == health::Kind::DiskShort && found.text.contains("node 2"));
         assert_eq!(named.count(), usize::from(is_down), "a connected member reports its own disk: {findings:?}");
-        rig.replicas[0].state_size().snapshot_bytes
+        rig.replicas[0].published().state().snapshot_bytes
     };
     let all = state_with(None, false);
     for is_down in [false, true] {
@@ -112,7 +112,7 @@ fn a_history_of_long_keys_fits_the_volume_c41() {
             assert!(is_done(rig.execute(if is_removed && number % 2 == 1 { &remove } else { &update })));
         }
         rig.run_for(2 * crate::limits::HISTORY_TRIM_MS);
-        let in_file = rig.replicas[0].store.history_size().changes * key.len() as u64;
+        let in_file = rig.replicas[0].local.store.history_size().changes * key.len() as u64;
         assert!((snapshot_max / 2..=snapshot_max).contains(&in_file), "{in_file} bytes, removed: {is_removed}");
     }
 }
@@ -126,7 +126,7 @@ fn a_history_of_long_keys_and_of_values_is_cut_only_as_far_as_the_volume_demands
     let limits = SpaceLimits { snapshot_bytes_max: Some(MIB), ..SpaceLimits::default() };
     rig.replicas[2].step(rig.now, Input::SpaceLimits(limits));
     rig.run_for(4 * crate::limits::HISTORY_TRIM_MS);
-    let state = rig.replicas[0].state_size();
+    let state = rig.replicas[0].published().state();
     assert!(state.snapshot_bytes <= MIB && state.is_held_at(MIB), "{state:?}");
 }
 
@@ -167,7 +167,7 @@ fn a_snapshot_that_the_disk_needs_waits_briefly_for_the_history_to_yield_c41() {
         let limits = SpaceLimits { outdated, snapshot_bytes_max_now, ..SpaceLimits::default() };
         rig.replicas[node].step(rig.now, Input::SpaceLimits(limits));
         rig.run_for(if yields { 100 } else { crate::limits::HISTORY_YIELD_WAIT_MS + 100 });
-        let taking_bytes = rig.replicas[node].state_size().taking_bytes;
+        let taking_bytes = rig.replicas[node].published().state().taking_bytes;
         assert!(taking_bytes > 0 && (taking_bytes <= 250_000) == yields, "node {node}: {taking_bytes}");
     }
 }
@@ -185,7 +185,7 @@ fn the_history_fits_a_volume_that_was_reported_before_a_restart_c41() {
     rig.replicas[0].step(rig.now, Input::VolumesRemembered(vec![volume]));
     (0..100).for_each(|_| assert!(is_done(rig.put(0, 10_000))));
     rig.run_for(200);
-    let state = rig.replicas[0].state_size();
+    let state = rig.replicas[0].published().state();
     assert!(state.snapshot_bytes <= volume.snapshot_max, "{state:?}");
 }
 
@@ -205,7 +205,7 @@ fn the_history_fits_the_newest_figure_of_a_volume_that_only_a_follower_knows_c41
         rig.run_for(500);
         (0..100).for_each(|_| assert!(is_done(rig.put(0, 10_000))));
         rig.run_for(200);
-        let state = rig.replicas[0].state_size();
+        let state = rig.replicas[0].published().state();
         assert!((150_000..=250_000).contains(&state.snapshot_bytes), "{known_to_leader:?}: {state:?}");
     }
 }
@@ -224,7 +224,7 @@ fn an_outdated_volume_is_corrected_even_if_the_new_one_is_not_the_smallest_c41()
     }
     rig.run_for(1_000);
     for replica in &rig.replicas[..2] {
-        let known = replica.published.volumes().expect("the record was read");
+        let known = replica.local.published.volumes().expect("the record was read");
         assert!(known.contains(&enlarged), "{known:?}");
     }
 }
@@ -239,10 +239,10 @@ fn the_volumes_to_record_include_those_that_limit_nothing_now_c41() {
     let own = SpaceLimits { snapshot_bytes_max: Some(MIB), ..SpaceLimits::default() };
     rig.replicas[0].step(rig.now, Input::SpaceLimits(own));
     rig.run_for(200);
-    assert_eq!(rig.replicas[0].published.volumes(), None, "the record has not been read yet");
+    assert_eq!(rig.replicas[0].local.published.volumes(), None, "the record has not been read yet");
     rig.replicas[0].step(rig.now, Input::VolumesRemembered(vec![too_small_for_keys, larger_than_own]));
     rig.run_for(200);
-    assert_eq!(rig.replicas[0].published.volumes(), Some(vec![too_small_for_keys, larger_than_own]));
+    assert_eq!(rig.replicas[0].local.published.volumes(), Some(vec![too_small_for_keys, larger_than_own]));
 }
 
 /// The member has moved to another volume, which has no size or is used by an older version.
@@ -253,7 +253,7 @@ fn the_volume_of_a_connected_member_that_reports_none_is_forgotten_c41() {
     rig.replicas[0].step(rig.now, Input::VolumesRemembered(vec![volume]));
     let known = [REPORT_GRACE_MS / 2, REPORT_GRACE_MS].map(|millis| {
         rig.run_for(millis);
-        rig.replicas[0].published.volumes()
+        rig.replicas[0].local.published.volumes()
     });
     assert_eq!(
         known,
@@ -287,12 +287,12 @@ fn a_leader_that_alone_lacks_space_refuses_no_write_c41() {
     for capacity in [Capacity::NoGrowth, Capacity::Removals, Capacity::None] {
         let mut rig = Rig::led(3);
         rig.run_for(200);
-        let last = rig.replicas[0].published.last_index();
+        let last = rig.replicas[0].local.published.last_index();
         rig.replicas[0].step(rig.now, Input::Capacity(capacity));
         rig.pass(MILLISECOND);
         rig.write(0, 1, TIMEOUT);
         let leads = (0..400).all(|_| {
-            let mut followers = rig.replicas[1..].iter().map(|replica| replica.published.capacity());
+            let mut followers = rig.replicas[1..].iter().map(|replica| replica.local.published.capacity());
             assert!(followers.all(|seen| seen == Capacity::Enough), "{capacity:?}");
             rig.run_for(5);
             rig.leads(0)
@@ -301,7 +301,7 @@ fn a_leader_that_alone_lacks_space_refuses_no_write_c41() {
         let (_, result) = rig.results().pop().expect("the write has an answer");
         let may_retry = matches!(result, WriteResult::NotExecuted { reason: Reason::NoLeader, .. });
         assert!(if capacity == Capacity::NoGrowth { is_done(result) } else { may_retry }, "{capacity:?}: {result:?}");
-        let has_appended = rig.replicas[0].published.last_index() > last;
+        let has_appended = rig.replicas[0].local.published.last_index() > last;
         assert_eq!(has_appended, capacity == Capacity::NoGrowth, "only that capacity leaves a reserve to use");
     }
 }

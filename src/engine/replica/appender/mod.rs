@@ -1,0 +1,80 @@
+//! The entries that a leader appends by itself, before or between the writes of clients.
+//!
+//! The log records a feature level before any entry that needs it (C-36), and the right time before any write (C-150).
+//! Every part that appends entries therefore borrows Raft through an [`Appender`].
+//!
+//! Invariant: the entry with the time that this leader has appended last is in its log.
+
+mod clock;
+mod expiry;
+mod feature_level;
+
+use kv::Store;
+use raft::Raft;
+
+use self::clock::Clock;
+use self::expiry::ExpirySchedule;
+use super::formation::Formation;
+
+pub use self::clock::as_of;
+pub use self::feature_level::Raised;
+
+/// What decides when the feature level is raised and when the time is logged.
+#[derive(Debug, Default)]
+pub struct LogRules {
+    /// The operator has forbidden raising the feature level (`cluster-level = hold`).
+    is_level_held: bool,
+    /// As the leader, this node raises the feature level as soon as all members support it.
+    is_newest_level_wanted: bool,
+    clock: Clock,
+    expiry: ExpirySchedule,
+}
+
+/// Raft, borrowed together with what decides whether its log may take an entry.
+pub struct Appender<'a> {
+    pub raft: &'a mut Raft,
+    pub store: &'a Store,
+    pub formation: &'a Formation,
+    pub rules: &'a mut LogRules,
+}
+
+impl LogRules {
+    #[inline]
+    pub fn appender<'a>(&'a mut self, raft: &'a mut Raft, store: &'a Store, formation: &'a Formation) -> Appender<'a> {
+        Appender { raft, store, formation, rules: self }
+    }
+
+    pub fn set_level_held(&mut self, is_held: bool) {
+        self.is_level_held = is_held;
+    }
+
+    pub fn is_level_held(&self) -> bool {
+        self.is_level_held
+    }
+
+    pub fn want_newest_level(&mut self) {
+        self.is_newest_level_wanted = true;
+    }
+
+    pub fn clock(&self) -> &Clock {
+        &self.clock
+    }
+
+    pub fn clock_mut(&mut self) -> &mut Clock {
+        &mut self.clock
+    }
+}
+
+impl Appender<'_> {
+    /// Whether this node is the leader, but has not yet applied everything that earlier leaders committed.
+    #[inline]
+    pub fn is_new_leader(&self) -> bool {
+        self.raft.leads_from().is_some_and(|first| self.store.applied() < first)
+    }
+
+    /// Whether this node is the leader and has applied everything that earlier leaders committed.
+    #[inline]
+    pub fn has_applied_its_term(&self) -> bool {
+        self.raft.leads_from().is_some_and(|first| self.store.applied() >= first)
+    }
+}

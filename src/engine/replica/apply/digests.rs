@@ -1,0 +1,36 @@
+//! Takes the digests of this node's state that are compared with those of the other nodes (C-43).
+
+use kv::Store;
+use protocol::Index;
+use raft::{Digest, Raft};
+
+use crate::limits;
+use crate::replica::Published;
+
+const _: () = assert!(limits::DIGEST_INTERVAL.is_power_of_two());
+
+#[derive(Debug)]
+pub struct Digests {
+    /// The number of entries between two comparisons.
+    interval: u64,
+}
+
+impl Digests {
+    pub fn every(interval: u64) -> Digests {
+        assert!(interval.is_power_of_two(), "an interval of {interval}");
+        Digests { interval }
+    }
+
+    /// Takes a digest if one is due at `index`, which must be the last applied entry. Every node takes its digests at
+    /// the same indexes.
+    #[inline]
+    pub fn take_if_due(&self, index: Index, raft: &mut Raft, store: &Store, published: &Published) {
+        // A node that has shed history cannot be compared with the others (C-99).
+        if index.0 & (self.interval - 1) != 0 || index == Index(0) || store.has_shed_history() {
+            return;
+        }
+        let digest = Digest::new(store.digest());
+        raft.keep_digest(index, digest);
+        published.digests.set_kept(index, digest);
+    }
+}

@@ -1,0 +1,221 @@
+//! Detects stale data directories: copies, restored backups and rollbacks that lack acknowledged data (C-38, C-78).
+//! Only a leader may declare a directory stale because of its start history. `node/links/copy_check.rs` detects copies
+//! by address.
+
+use base::time::Time;
+use base::{exit, sabotage};
+use protocol::format::Hello;
+use protocol::message::{Envelope, Message};
+use protocol::reply::Reason;
+use protocol::roster::Membership;
+use protocol::starts::StartReport;
+use protocol::NodeId;
+use raft::Raft;
+
+use super::{advertised, is_known_by_url, Formation};
+use crate::replica::refusal::ReceivedRefusal;
+use crate::replica::{Effects, Mark, Published, Refusal, Seen, Settings, Stop};
+
+/// The lowest feature level at which nodes exit on [`Refusal::ShortLog`].
+const SHORT_LOG_LEVEL: u32 = 3;
+
+/// etcd's message for a removed member. Deployers look for it in the server log.
+pub const REMOVED_FOR_DEPLOYERS: &str = "the member has been permanently removed from the cluster";
+
+/// Whether a peer with this HELLO may connect (C-17). Also used for a peer's reply to this node's HELLO.
+pub fn admit(hello: &Hello, formation: &Formation, raft: Option<&Raft>) -> Result<(), Refusal> {
+    let leads = sabotage!(FollowerEndsCopy, raft.is_some_and(Raft::is_leader), true);
+    let renewal = || renewal(hello, raft?, formation);
+    match formation.admit(hello) {
+        Err(Refusal::MissingStart(node)) if leads => Err(renewal().unwrap_or(Refusal::Outrun(node))),
+        Ok(()) if sabotage!(OldDiskAccepted, raft.is_some_and(|raft| has_forgotten(hello, raft, formation)), false) => {
+            let is_copy = formation.connected_disks().any(|disk| disk == (hello.node, hello.incarnation));
+            let may_heal = !is_copy && hello.feature_level >= SHORT_LOG_LEVEL;
+            let for_good = if may_heal { Refusal::ShortLog(hello.node) } else { Refusal::Outrun(hello.node) };
+            Err(renewal().unwrap_or(for_good))
+        }
+        admitted => admitted,
+    }
+}
+
+/// Leader only: the refusal by which a stale node under etcd's flags gets a new copy of the data, or waits until
+/// the other process with its disk id is gone (C-136). Returns `None` if the node must exit like any other.
+fn renewal(hello: &Hello, raft: &Raft, formation: &Formation) -> Option<Refusal> {
+    if !sabotage!(StaleDirectoryStays, is_known_by_url(hello), false) {
+        return None;
+    }
+    let member = raft.configuration().member(hello.node)?;
+    if advertised(hello)?.peer_address != member.peer_address {
+        return None;
+    }
+    let is_connected = formation.is_disk_connected(member);
+    Some(if is_connected { Refusal::MissingStart(hello.node) } else { Refusal::Outdated(hello.node) })
+}
+
+/// Leader only: whether the peer has lost entries that it acknowledged in this term. A low index in its HELLO counts as
+/// proof only if the peer has restarted. Otherwise the HELLO may simply be older than the acknowledgement.
+fn has_forgotten(hello: &Hello, raft: &Raft, formation: &Formation) -> bool {
+    if !formation.configuration().names(hello.node, hello.incarnation) {
+        return false;
+    }
+    // A peer in a later term than this leader's may have legitimately replaced the entries that it acknowledged.
+    let has_less = hello.life.durable < raft.acknowledged_by(hello.node) && hello.life.term <= raft.term();
+    match formation.is_another_start(hello) {
+        true => has_less,
+        false => hello.life.now().is_some() && raft.rolled_back().any(|node| node == hello.node),
+    }
+}
+
+/// Reports this node's process start to its peers once a leader has accepted it, and acts on log rollbacks that Raft
+/// has found.
+pub fn check_starts(effects: &mut Effects, raft: &Raft, formation: &mut Formation, settings: &Settings) {
+    if raft.leader().is_some() {
+        formation.report_start(raft.is_leader(), effects);
+    }
+    // A rolled-back peer receives the refusal when it reconnects.
+    effects.disconnect.extend(raft.rolled_back().filter(|node| formation.supports_level(*node, SHORT_LOG_LEVEL)));
+    if let Some(follower) = raft.outrun_by() {
+        let text = format!(
+            "node {follower} holds entries that this node, the leader of term {}, does not have any more: its data \
+             directory, or its whole machine, was rolled back. This node exits",
+            raft.term()
+        );
+        effects.stop = Some(stale_stop(text, formation, settings));
+    }
+}
+
+/// The exit of a node that has found out itself that it is stale. Under etcd's flags, it fetches the data anew
+/// (C-136).
+fn stale_stop(text: String, formation: &Formation, settings: &Settings) -> Stop {
+    let may_renew = settings.enrolment.is_some() && !formation.has_moved();
+    let mark = if may_renew { Mark::Replaced } else { Mark::Stale };
+    Stop { exit_code: exit::REFUSED, text, mark: Some(mark) }
+}
+
+/// What follows from a message that is kept from Raft.
+pub enum Intercepted {
+    Nothing,
+    /// This node's data directory was rolled back.
+    Stop(Stop),
+    /// The sender acts as the leader of another history.
+    OtherHistory,
+}
+
+/// Keeps a message from Raft if its sender and this node cannot have the same history (C-38). Returns `None` if Raft
+/// is to get the message.
+pub fn intercept_other_history(
+    now: Time,
+    envelope: &Envelope,
+    raft: &mut Raft,
+    formation: &Formation,
+    settings: &Settings,
+) -> Option<Intercepted> {
+    let Envelope { from, term, incarnation, .. } = *envelope;
+    let own = (formation.id(), settings.incarnation);
+    let is_alone = |members: &Membership| matches!(&members.voters[..], [only] if (only.id, only.incarnation) == own);
+    let leads = matches!(envelope.message, Message::AppendEntries(_) | Message::InstallSnapshot(_));
+    let stop = |proof: String| Some(stop_as_rolled_back(&proof, formation, settings));
+    match &envelope.message {
+        // A sole voter votes for nobody else, so no other node can lead.
+        _ if leads && is_alone(raft.configuration()) && term >= raft.term() => {
+            return stop(format!("node {from} leads this cluster"));
+        }
+        _ if leads && raft.refutes(envelope) => {
+            raft.refute(now, from, term);
+            return Some(Intercepted::OtherHistory);
+        }
+        // Either of the two may be the rightful leader. The other one is refuted once it sends entries.
+        _ if leads && term == raft.term() && raft.leader().is_some_and(|leader| leader != from) => {
+            return Some(Intercepted::OtherHistory);
+        }
+        // A leader of several voters trusts their majority more than one follower. The configuration in force
+        // decides, because the committed one is the founder's own again after a restart.
+        Message::AppendReply(reply) if reply.round == raft::REFUTED => {
+            if is_alone(raft.configuration()) {
+                return stop(format!("node {from} holds committed entries that this node lacks"));
+            }
+        }
+        // A learner may hold a promotion that an older version lost, and a former member may not know yet.
+        Message::PreVote { .. } | Message::RequestVote { .. } if is_alone(raft.configuration()) => {
+            let known = raft.configuration();
+            let may_be_former =
+                raft::may_lack_removals(known) || known.removed.iter().any(|disk| disk.incarnation == incarnation);
+            if !may_be_former && !known.names(from, incarnation) {
+                return stop(format!("node {from} is a voter of this cluster"));
+            }
+        }
+        _ => return None,
+    }
+    Some(Intercepted::Nothing)
+}
+
+fn stop_as_rolled_back(proof: &str, formation: &Formation, settings: &Settings) -> Intercepted {
+    let text = format!(
+        "{proof}, although this node knows of no other voter: its data directory was rolled back. The writes that it \
+         has acknowledged since then are not in the cluster"
+    );
+    Intercepted::Stop(stale_stop(text, formation, settings))
+}
+
+/// Logs that this node does not follow `node`, and shows it in the status.
+pub fn report_other_history(now: Time, node: NodeId, formation: &mut Formation, outbox: &mut Effects) {
+    let own = formation.id();
+    let text = format!(
+        "node {node} acts as the leader, but contradicts the history that node {own} has, so node {node} may have \
+         been rolled back. If this lasts, choose: to keep the data of node {node}, stop the members that report this \
+         and add them again empty. To keep theirs, stop all members and recover from one of them, which loses the \
+         writes at node {node} since the rollback"
+    );
+    formation.show_in_status(now, text.clone());
+    outbox.warnings.push(text);
+}
+
+/// Handles a peer's report that a leader has accepted a process start, either the peer's own or another member's.
+pub fn start_reported(
+    from: NodeId,
+    report: StartReport,
+    raft: Option<&Raft>,
+    formation: &mut Formation,
+    published: &Published,
+    outbox: &mut Effects,
+) {
+    let StartReport { cluster, node, incarnation, start } = report;
+    if cluster != formation.cluster() {
+        return published.count_refused_message();
+    }
+    let seen = Seen { node, incarnation, start };
+    let decides = raft.is_some_and(|raft| raft.was_elected_without(seen.node));
+    if from == seen.node {
+        formation.take_own_report(seen);
+    } else if decides && formation.take_evidence(seen) {
+        outbox.disconnect.push(seen.node);
+    }
+}
+
+/// Handles a peer's refusal of this node. If this node's data directory is stale, replaced or removed, the node must
+/// not vote, and exits.
+pub fn stop_if_unfit(
+    reason: Reason,
+    refusal: &ReceivedRefusal,
+    formation: &Formation,
+    settings: &Settings,
+    is_member: bool,
+) -> Option<Stop> {
+    // A process at other addresses is a copy, which must not take the member's place as a new disk.
+    let may_renew = !formation.has_moved();
+    let (mark, outcome) = match reason {
+        Reason::Outrun | Reason::ShortLog if formation.identity().is_none() => return None,
+        Reason::ShortLog if may_renew => (Some(Mark::ShortLog), ". This node exits"),
+        Reason::Outrun if !refusal.is_permanent => (None, ". This node exits"),
+        Reason::Outrun | Reason::ShortLog => (Some(Mark::Stale), ". This node exits"),
+        Reason::Replaced if may_renew && is_member => (Some(Mark::Replaced), ""),
+        Reason::Replaced | Reason::Removed => (Some(Mark::Removed), ". This node exits; its data is kept"),
+        _ => return None,
+    };
+    let mut stop = Stop { exit_code: exit::REFUSED, text: format!("{}{outcome}", refusal.text), mark };
+    if mark == Some(Mark::Removed) && settings.enrolment.is_some() {
+        // A supervisor must not restart a member that its deployer has removed.
+        stop = Stop { exit_code: exit::OK, text: format!("{REMOVED_FOR_DEPLOYERS}{outcome}"), mark };
+    }
+    Some(stop)
+}

@@ -1,0 +1,210 @@
+//! The parts that a node has with or without a cluster, and the routing of what needs no Raft.
+
+use std::sync::Arc;
+
+use base::time::Time;
+use kv::Store;
+use protocol::command::Command;
+use protocol::format::{ClusterIdentity, Hello};
+use protocol::reply::Reason;
+use protocol::NodeId;
+use raft::Raft;
+
+use super::appender::LogRules;
+use super::apply::{Digests, Reclaim};
+use super::capacity::OwnCapacity;
+use super::disks::Disks;
+use super::formation::{stale_disks, Formation};
+use super::history::Trimming;
+use super::members::MemberCalls;
+use super::memory::Memory;
+use super::reads::LeasePolicy;
+use super::refusal::ReceivedRefusal;
+use super::relay::{Relay, Relayed};
+use super::watches::Watches;
+use super::{
+    Completion, Control, Effects, KnownUsers, Mark, NotChanged, NotLed, Published, Refusal, Request, Settings,
+};
+use crate::limits;
+
+/// The parts that last as long as the process. Only the routers see this struct. A part gets what it needs of the
+/// others as arguments.
+pub(super) struct Local {
+    pub settings: Settings,
+    pub formation: Formation,
+    pub store: Store,
+    pub rules: LogRules,
+    pub relay: Relay,
+    pub lease: LeasePolicy,
+    pub calls: MemberCalls,
+    pub memory: Memory,
+    pub capacity: OwnCapacity,
+    pub disks: Disks,
+    pub trimming: Trimming,
+    pub watches: Watches,
+    pub digests: Digests,
+    pub reclaim: Reclaim,
+    /// The users that were published last.
+    pub users: KnownUsers,
+    pub published: Arc<Published>,
+    /// Membership details or findings have changed since they were last published.
+    pub names_changed: bool,
+    /// The node is shutting down and no longer accepts a leadership transfer.
+    pub is_stopping: bool,
+    /// The effects of the inputs so far, which the next batch returns.
+    pub outbox: Effects,
+}
+
+impl Local {
+    pub fn new(now: Time, settings: Settings, identity: Option<ClusterIdentity>, store: Store) -> Local {
+        Local {
+            formation: Formation::new(now, &settings, identity),
+            store,
+            rules: LogRules::default(),
+            relay: Relay::new(settings.boot, settings.budgets.relayed),
+            lease: LeasePolicy::default(),
+            calls: MemberCalls::new(&settings),
+            memory: Memory::new(now, &settings.budgets),
+            capacity: OwnCapacity::default(),
+            disks: Disks::new(now),
+            trimming: Trimming::default(),
+            watches: Watches::default(),
+            digests: Digests::every(limits::DIGEST_INTERVAL),
+            reclaim: Reclaim::default(),
+            users: KnownUsers::default(),
+            published: Arc::new(Published::new(now)),
+            names_changed: true,
+            is_stopping: false,
+            outbox: Effects::default(),
+            settings,
+        }
+    }
+
+    /// Serves a request that needs no Raft, and refuses any other.
+    pub fn request(&mut self, now: Time, request: Request) {
+        let Local { store, outbox, published, .. } = self;
+        let mut complete = |io_loop, completion| outbox.completions.push((io_loop, completion));
+        match request {
+            Request::Relay { reply_to, write, body_checksum, deadline, waits_for_apply } => {
+                self.relay.push(Relayed { reply_to, write, body_checksum, deadline, waits_for_apply });
+            }
+            Request::Call { reply_to, call, deadline } => {
+                self.calls.make_call(now, Some(reply_to), *call, deadline, &self.formation)
+            }
+            Request::NamedLeases { reply_to, query } => {
+                let found = Box::new(store.named_leases(&query, published.log_time(now)));
+                complete(reply_to.io_loop, Completion::NamedLeases { reply_to, found });
+            }
+            Request::Leases { reply_to, after, user } => {
+                let leases = store.leases(user, after, published.log_time(now)).collect();
+                complete(reply_to.io_loop, Completion::Leases { reply_to, revision: store.applied(), leases });
+            }
+            Request::RecordValues => self.watches.expect_event_watches(store),
+            Request::Watch { io_loop, is_on } => {
+                self.watches.set_watching(io_loop, is_on, store, &self.settings.budgets, outbox)
+            }
+            Request::Propose { reply_to, body, deadline, .. } => {
+                let is_late = deadline <= now && !Command::keeps_leases(&body);
+                outbox.not_executed(reply_to, if is_late { Reason::Deadline } else { Reason::Forming }, None);
+            }
+            Request::Read { io_loop, token, .. } => {
+                complete(io_loop, Completion::Read { token, result: Err((Reason::Forming, None)) })
+            }
+            Request::OpenView { io_loop, token } => {
+                complete(io_loop, Completion::View { token, result: Err((Reason::Forming, None)) })
+            }
+            Request::TakeSnapshot { reply_to, .. } => {
+                complete(reply_to.io_loop, Completion::Snapshot { reply_to, result: Err(Reason::Forming) })
+            }
+            Request::Lead { reply_to, .. } => {
+                complete(reply_to.io_loop, Completion::Led { reply_to, result: Err(NotLed::Forming) })
+            }
+            Request::Change { reply_to, .. } => {
+                complete(reply_to.io_loop, Completion::Changed { reply_to, result: Err(NotChanged::Forming) })
+            }
+            Request::TouchView { .. } | Request::CloseView { .. } => {}
+        }
+    }
+
+    pub fn control(&mut self, now: Time, from: NodeId, message: Control, raft: Option<&Raft>) {
+        let Local { formation, published, outbox, .. } = self;
+        match message {
+            Control::Start(report) => stale_disks::start_reported(from, report, raft, formation, published, outbox),
+            Control::Memory(report) => self.memory.reported(from, report, formation),
+            Control::Disk(report, probing) => self.disks.reported(now, from, report, probing, outbox),
+            Control::Member(message) if message.cluster != formation.cluster() => published.count_refused_message(),
+            Control::Member(message) => self.calls.receive(now, from, message, formation, outbox),
+        }
+    }
+
+    /// Notes a new connection. It is refused if the peer was admitted before this node received its cluster identity.
+    pub fn connected(&mut self, now: Time, hello: &Hello) -> Result<(), Refusal> {
+        self.relay.connected(hello.node);
+        self.formation.admit(hello).inspect_err(|_| self.outbox.disconnect.push(hello.node))?;
+        self.formation.connected(now, hello);
+        self.memory.connected(hello.node, &self.formation);
+        self.rules.clock_mut().want_offset_logged();
+        self.names_changed = true;
+        self.disks.connected(hello.node, &self.formation, &mut self.outbox);
+        Ok(())
+    }
+
+    pub fn disconnected(&mut self, node: NodeId) {
+        self.watches.disconnected(node);
+        self.relay.disconnected(node);
+        self.disks.disconnected(node);
+        self.calls.disconnected(node, self.settings.id);
+        self.names_changed |= self.formation.disconnected(node);
+    }
+
+    /// Notes that this node has refused a peer.
+    pub fn refused(&mut self, now: Time, hello: &Hello, mut text: String) {
+        if let Some(way_out) = self.formation.note_outdated(hello) {
+            text = format!("{text}. {way_out}");
+        }
+        self.names_changed |= self.formation.refused(now, hello, text.clone());
+        self.outbox.warnings.push(text);
+    }
+
+    /// Handles a peer's refusal of this node.
+    pub fn turned_away(&mut self, by: Option<NodeId>, reason: Reason, text: String, is_member: bool) {
+        let refusal = ReceivedRefusal::decode(text.clone());
+        if let Some(stop) = stale_disks::stop_if_unfit(reason, &refusal, &self.formation, &self.settings, is_member) {
+            if stop.mark == Some(Mark::Removed) {
+                self.calls.removed(self.settings.id);
+            }
+            self.outbox.stop = Some(stop);
+        }
+        self.names_changed |= self.formation.turned_away(by, refusal);
+        self.outbox.warnings.push(text);
+        self.outbox.warnings.extend(self.formation.replaced_cluster());
+    }
+
+    pub fn report_other_history(&mut self, now: Time, node: NodeId) {
+        stale_disks::report_other_history(now, node, &mut self.formation, &mut self.outbox);
+        self.names_changed = true;
+    }
+
+    /// The steps with which a batch ends in either phase.
+    pub fn finish_batch(&mut self, now: Time, effects: &mut Effects) {
+        self.reclaim.poll(now, &mut self.store);
+        self.formation.give(now, &mut effects.messages);
+        effects.seen = self.formation.take_seen();
+        effects.enrolment = self.formation.take_enrolment();
+    }
+
+    pub fn next_deadline(&self) -> Time {
+        let others = [self.relay.next_deadline(), self.calls.next_deadline(), self.reclaim.next_deadline()];
+        others.into_iter().fold(self.formation.next_deadline(), Time::min)
+    }
+
+    pub fn assert_invariants(&self) {
+        self.relay.assert_invariants();
+        self.calls.assert_invariants();
+        self.memory.assert_invariants();
+        self.capacity.assert_invariants();
+        self.disks.assert_invariants();
+        self.trimming.assert_invariants();
+        self.watches.assert_invariants();
+    }
+}

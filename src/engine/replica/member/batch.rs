@@ -1,0 +1,231 @@
+//! The order in which a member's parts run after a batch of inputs.
+//!
+//! A part puts its answers either into the batch's `effects` or into the outbox. The outbox leaves with the next batch,
+//! unless a step here moves it into `effects` before.
+
+use base::exit;
+use base::time::Time;
+use kv::Store;
+
+use super::Member;
+use crate::replica::apply::{Applied, Applier};
+use crate::replica::disks::OwnState;
+use crate::replica::formation::stale_disks;
+use crate::replica::history::HistorySpace;
+use crate::replica::local::Local;
+use crate::replica::members::take_configuration;
+use crate::replica::reads::Reader;
+use crate::replica::relay::{Relay, Route, RELAY};
+use crate::replica::{Completion, Effects, Mark, PeerMessage, Stop};
+
+impl Member {
+    /// Runs one batch.
+    pub fn effects(&mut self, now: Time, local: &mut Local, effects: &mut Effects) {
+        let mut checks = checks!(self, local);
+        self.writes.renewals().propose(now, &mut checks.log, &mut self.reads, &mut local.outbox);
+        self.writes.admit_forwarded(now, &mut checks, &local.published, &mut local.outbox);
+        self.send_relayed(now, local);
+        std::mem::swap(effects, &mut local.outbox);
+
+        self.manage_memory(now, local, effects);
+        self.propose_writes(now, local);
+        self.ask_reads(now, local);
+        self.watch_disks(now, local, effects);
+        self.take_ready(now, local, effects);
+        self.apply_committed(local, effects);
+        self.take_snapshot_if_due(now, local, effects);
+        self.settle_leadership(now, local, effects);
+        self.maintain_members(now, local, effects);
+        self.append_own_entries(now, local, effects);
+        self.answer_reads(now, local, effects);
+        local.watches.announce(effects, &local.formation);
+        self.writes.answer_forwarded(now, effects, &mut self.raft, &local.formation, &mut local.relay);
+        local.relay.complete(now, || Route::current(&self.raft, &local.formation), effects);
+        local.finish_batch(now, effects);
+        self.writes.return_credits(effects);
+        let log = local.rules.appender(&mut self.raft, &local.store, &local.formation);
+        local.lease.publish(effects, &log, &local.published);
+    }
+
+    pub fn propose_waiting(&mut self, now: Time, local: &mut Local) -> bool {
+        self.send_relayed(now, local);
+        self.writes.propose_waiting(now, &mut checks!(self, local), &mut local.outbox)
+    }
+
+    pub fn propose_all(&mut self, now: Time, local: &mut Local) {
+        self.writes.propose_all(now, &mut checks!(self, local), &mut local.outbox);
+    }
+
+    /// Sends the relay's writes to the leader, which may be this node.
+    fn send_relayed(&mut self, now: Time, local: &mut Local) {
+        for queue in 0..Relay::QUEUES {
+            let current = || Route::current(&self.raft, &local.formation);
+            let Some(route) = local.relay.route_queue(now, queue, current) else { continue };
+            let mut checks = checks!(self, local);
+            while let Some(write) = local.relay.send(now, queue, route, &checks.log, &mut local.outbox) {
+                self.writes.submit_forwarded(now, write, &mut checks, &mut local.outbox);
+            }
+        }
+    }
+
+    fn manage_memory(&mut self, now: Time, local: &mut Local, effects: &mut Effects) {
+        let Local { memory, capacity, store, formation, published, .. } = local;
+        let budgets = &local.settings.budgets;
+        memory.take_readings(now, store, published);
+        let plan = memory.make_plan(now, effects, &self.raft, store, capacity, budgets);
+        memory.carry_out(plan, effects, store, published, budgets);
+        memory.update_limits(effects, &self.raft, store, formation, budgets);
+        if capacity.update(now, &mut self.raft, formation, memory, budgets) {
+            effects.conditions.push(capacity.describe_fullness(store, memory, budgets));
+        }
+    }
+
+    fn propose_writes(&mut self, now: Time, local: &mut Local) {
+        self.writes.propose_delayed(now, &mut checks!(self, local), &mut local.outbox);
+        self.propose_waiting(now, local);
+        self.writes.close_group(now);
+    }
+
+    fn ask_reads(&mut self, now: Time, local: &mut Local) {
+        self.reads.ask(now, &mut self.raft);
+        let mut log = local.rules.appender(&mut self.raft, &local.store, &local.formation);
+        local.lease.renew(&mut log, &local.published);
+    }
+
+    fn watch_disks(&mut self, now: Time, local: &mut Local, effects: &mut Effects) {
+        let Local { disks, formation, store, memory, .. } = local;
+        disks.request_probes(now, effects, &self.raft, formation, &local.published);
+        let state = OwnState {
+            applied: store.applied(),
+            do_entries_wait: memory.do_entries_wait(),
+            is_stopping: local.is_stopping,
+            capacity: &local.capacity,
+            space: self.snapshots.space(),
+        };
+        let own = disks.judge(now, state, &mut self.raft);
+        if disks.report(now, own, formation, effects) {
+            let size = self.snapshots.state_size(store, memory);
+            local.names_changed |= disks.review_members(now, own, size, &mut self.raft, formation, &local.settings);
+        }
+        for request in disks.settle_checks(now, effects, formation) {
+            self.request(now, request, local);
+        }
+    }
+
+    /// Takes Raft's `Ready`, and moves its I/O work into `effects`.
+    fn take_ready(&mut self, now: Time, local: &mut Local, effects: &mut Effects) {
+        let Member { raft, ready, .. } = self;
+        if local.memory.do_entries_wait() {
+            raft.ready_without_committed(now, ready);
+        } else {
+            effects.more |= raft.ready_append_first(now, ready);
+        }
+        self.vote_replies.handed_out(ready.append.as_ref());
+        local.disks.handed_out(ready.append.as_ref());
+        if let Some(append) = &ready.append {
+            self.writes.note_appended(&append.entries);
+        }
+        effects.warnings.extend(raft.take_warnings());
+        let mark = raft.diverged_index().map(|_| Mark::Diverged);
+        assert!(effects.append.is_none() || ready.append.is_none(), "one append at a time");
+        effects.append = effects.append.take().or(ready.append.take());
+        effects.messages.extend(ready.messages.drain(..).map(PeerMessage::Envelope));
+        effects.read_log.append(&mut ready.read_log);
+        if let Some(wanted) = ready.fetch_snapshot.take() {
+            self.snapshots.fetch(now, wanted, effects, raft, &local.formation, &local.memory);
+        }
+        if let Some(stop) = ready.stop.take() {
+            effects.stop = Some(Stop { exit_code: exit::IMPOSSIBLE, text: stop.to_string(), mark });
+        }
+        for state in ready.reads.drain(..) {
+            self.reads.answered(now, state.token, state.result.ok());
+        }
+    }
+
+    /// Applies the committed entries of Raft's `Ready`, and tells the parts of each.
+    fn apply_committed(&mut self, local: &mut Local, effects: &mut Effects) {
+        let Member { raft, writes, snapshots, ready, .. } = self;
+        let Local { store, memory, rules, settings, .. } = local;
+        let notify = |applied: Applied<'_>, store: &Store, effects: &mut Effects| {
+            let Applied { entry, command, executed, results } = applied;
+            let id = entry.header.id;
+            snapshots.note_applied(entry, command, store);
+            raft.applied(id.index);
+            local.digests.take_if_due(id.index, raft, store, &local.published);
+            local.relay.applied(&entry.header, executed, results.as_ref());
+            writes.applied(id, executed, results, raft, &mut local.outbox, effects);
+        };
+        let before = store.applied();
+        let free = memory.plan().entries.granted().unwrap_or(0);
+        let unapplied = Applier { store, memory, rules, settings }.apply_all(&ready.committed, free, effects, notify);
+        if store.applied() > before {
+            local.watches.note_changes(effects, store, &settings.budgets);
+        }
+        raft.postpone(unapplied);
+        writes.settle_growth(raft, store, memory);
+        if !ready.committed.is_empty() {
+            // A removal turns keys into history. With the earlier reading, they would count twice against its limits.
+            memory.read_store(store);
+            effects.more = true;
+        }
+        ready.committed.clear();
+    }
+
+    fn take_snapshot_if_due(&mut self, now: Time, local: &mut Local, effects: &mut Effects) {
+        self.snapshots.answer_with_newest(&mut local.outbox);
+        if self.snapshots.is_due(now, effects, &mut self.raft, &local.store, &local.capacity, &local.settings) {
+            self.snapshots.take(now, effects, &self.raft, &mut local.store, &local.formation, &local.settings);
+        }
+    }
+
+    fn settle_leadership(&mut self, now: Time, local: &mut Local, effects: &mut Effects) {
+        self.writes.abandon_uncommitted(&self.raft, &mut local.outbox, effects);
+        effects.more |= self.reads.note_leader(now, self.raft.leader());
+        let mut checks = checks!(self, local);
+        effects.more |= self.writes.propose_blocked(now, &mut checks, &mut local.outbox);
+        effects.completions.append(&mut local.outbox.completions);
+        self.members.settle_transfer(now, effects, &local.lease, &checks.log, &mut local.outbox);
+    }
+
+    fn maintain_members(&mut self, now: Time, local: &mut Local, effects: &mut Effects) {
+        let Local { calls, settings, outbox, .. } = local;
+        if take_configuration(effects, &self.raft, &mut local.formation) {
+            calls.check_listing(now);
+            local.names_changed = true;
+        }
+        self.members.answer_changes(&self.raft, outbox);
+        let mut log = local.rules.appender(&mut self.raft, &local.store, &local.formation);
+        effects.more |= calls.advance(now, &mut log, &mut self.members, &mut local.disks, settings, outbox);
+        self.members.change_if_due(now, effects, &mut log, settings);
+        effects.take_answers(outbox);
+        stale_disks::check_starts(effects, &self.raft, &mut local.formation, settings);
+    }
+
+    /// Proposes the entries that no client has asked for.
+    fn append_own_entries(&mut self, now: Time, local: &mut Local, effects: &mut Effects) {
+        let mut log = local.rules.appender(&mut self.raft, &local.store, &local.formation);
+        effects.more |= log.remove_expired_if_due(now);
+        effects.more |= log.raise_level_if_due(now, &local.published);
+        effects.more |= log.date_history_if_due(now);
+        let space = HistorySpace {
+            memory: &local.memory,
+            budgets: &local.settings.budgets,
+            capacity: &local.capacity,
+            disks: &local.disks,
+            snapshots: &self.snapshots,
+        };
+        local.trimming.trim_if_due(now, effects, &mut log, &space);
+    }
+
+    fn answer_reads(&mut self, now: Time, local: &mut Local, effects: &mut Effects) {
+        let Local { store, formation, outbox, .. } = local;
+        for (Reader { io_loop, token }, index) in self.reads.take_granted(&self.raft, store, formation) {
+            if io_loop == RELAY {
+                self.writes.renewals().answer_late(now, token, &self.raft, store, formation, outbox);
+            } else {
+                effects.completions.push((io_loop, Completion::Read { token, result: Ok(index) }));
+            }
+        }
+        effects.completions.append(&mut outbox.completions);
+    }
+}

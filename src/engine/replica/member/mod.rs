@@ -1,0 +1,338 @@
+//! A member of a cluster: Raft and the parts that exist only with it. This file routes the inputs to the parts, and
+//! [`batch`] runs the parts in their order.
+
+/// Borrows the parts that check a write. Unlike a method, a macro leaves the other fields free to be borrowed.
+macro_rules! checks {
+    ($member:ident, $local:ident) => {
+        $crate::replica::writes::Checks {
+            log: $local.rules.appender(&mut $member.raft, &$local.store, &$local.formation),
+            memory: &mut $local.memory,
+            capacity: &mut $local.capacity,
+            users: &$local.users,
+            is_handing_over: $member.members.is_handing_over(),
+        }
+    };
+}
+
+mod batch;
+mod publishing;
+
+use base::time::Time;
+use kv::Restored;
+use protocol::format::{ClusterIdentity, Hello};
+use protocol::message::{Envelope, Message};
+use protocol::{EntryId, EntryKind, Index, NodeId};
+use raft::{Proposal, Raft};
+
+use super::formation::stale_disks::Intercepted;
+use super::formation::{stale_disks, Formation, Sender, VoteReplies};
+use super::local::Local;
+use super::members::{change_members, Members};
+use super::reads::{Reader, Reads, Views};
+use super::snapshots::Snapshots;
+use super::writes::{Forward, QueuedWrite, Writes};
+use super::{readiness, Change, Completion, NotChanged, NotTaken, Request, SnapshotFile, SpaceLimits};
+
+pub(super) struct Member {
+    raft: Raft,
+    writes: Writes,
+    reads: Reads,
+    views: Views,
+    members: Members,
+    snapshots: Snapshots,
+    vote_replies: VoteReplies,
+    replay: readiness::Replay,
+    /// Reused from batch to batch.
+    ready: raft::Ready,
+}
+
+impl Member {
+    pub fn new(
+        now: Time,
+        identity: &ClusterIdentity,
+        recovered: raft::Recovered,
+        newest: Option<SnapshotFile>,
+        space: SpaceLimits,
+        local: &mut Local,
+    ) -> Member {
+        let applied = recovered.applied;
+        assert_eq!(applied.id.index, local.store.applied(), "the state machine is where the snapshot ends");
+        let mut raft = Raft::new(now, local.settings.raft(identity), recovered);
+        raft.set_wall_clock(local.rules.clock().wall(now));
+        if let Some(file) = newest {
+            raft.snapshot_taken(applied, file.bytes);
+        }
+        let mut member = Member {
+            raft,
+            writes: Writes::new(),
+            reads: Reads::default(),
+            views: Views::default(),
+            members: Members::default(),
+            snapshots: Snapshots::new(applied, newest),
+            vote_replies: VoteReplies::default(),
+            replay: readiness::Replay::default(),
+            ready: raft::Ready::default(),
+        };
+        member.snapshots.set_space_limits(space, &mut member.raft);
+        member.withdraw_if_stopped(now, &local.formation);
+        local.calls.check_listing(now);
+        local.digests.take_if_due(applied.id.index, &mut member.raft, &local.store, &local.published);
+        local.names_changed = true;
+        member
+    }
+
+    /// Compares the settings of a restarted member with the configuration in its log.
+    pub fn resume(&mut self, local: &mut Local) {
+        local.formation.set_configuration(self.raft.configuration(), self.raft.committed_configuration());
+        local.outbox.warnings.extend(local.formation.flag_warnings());
+        if local.formation.has_moved() {
+            self.members.note_moved();
+        }
+    }
+
+    /// Takes over the connections of a node that has just stored its cluster identity.
+    pub fn meet_peers(&mut self, now: Time, identity: &ClusterIdentity, local: &mut Local) {
+        let mut log = local.rules.appender(&mut self.raft, &local.store, &local.formation);
+        local.lease.enable_founder_leases(identity, &mut log, &local.settings);
+        for id in local.formation.connected_ids().filter(|id| local.formation.has_member(*id)) {
+            self.raft.step(now, raft::Input::Connected(id));
+        }
+    }
+
+    #[inline]
+    pub fn raft(&self) -> &Raft {
+        &self.raft
+    }
+
+    #[inline]
+    pub fn raft_mut(&mut self) -> &mut Raft {
+        &mut self.raft
+    }
+
+    #[inline]
+    pub fn writes(&self) -> &Writes {
+        &self.writes
+    }
+
+    #[inline]
+    pub fn writes_mut(&mut self) -> &mut Writes {
+        &mut self.writes
+    }
+
+    pub fn members(&self) -> &Members {
+        &self.members
+    }
+
+    pub fn vote_replies(&self) -> &VoteReplies {
+        &self.vote_replies
+    }
+
+    /// A node that serves no clients must not lead, or it would keep the others from serving (C-135).
+    pub fn withdraw_if_stopped(&mut self, now: Time, formation: &Formation) {
+        if !formation.serves_clients() {
+            self.raft.withdraw(now);
+        }
+    }
+
+    pub fn request(&mut self, now: Time, request: Request, local: &mut Local) {
+        match request {
+            Request::Propose { reply_to, body, body_checksum, session, sequence, user, credential, deadline } => {
+                let proposal = Proposal { kind: EntryKind::Command, session, sequence, user, body, body_checksum };
+                let write = QueuedWrite { reply_to, proposal, credential, deadline };
+                self.writes.submit(now, write, &mut checks!(self, local), &mut local.outbox);
+            }
+            Request::Read { io_loop, token, deadline, is_for_watches } if local.formation.serves_clients() => {
+                self.reads.add(now, Reader { io_loop, token }, deadline, is_for_watches);
+            }
+            Request::OpenView { io_loop, token } => {
+                let result = self.views.open(now, &mut local.store, &local.settings);
+                local.outbox.completions.push((io_loop, Completion::View { token, result }));
+            }
+            Request::TouchView { view } => self.views.touched(now, view),
+            Request::CloseView { view } => self.views.close(view, &mut local.store),
+            Request::TakeSnapshot { reply_to, deadline } => {
+                self.snapshots.request(reply_to, deadline, &mut local.outbox)
+            }
+            Request::Lead { .. } | Request::Change { .. } if local.disks.must_await_check(now, &self.raft) => {
+                local.disks.hold(request)
+            }
+            Request::Lead { reply_to, member } => {
+                let mut log = local.rules.appender(&mut self.raft, &local.store, &local.formation);
+                self.members.request_transfer(now, reply_to, member, &mut log, &mut local.outbox);
+            }
+            Request::Change { reply_to, change } => {
+                let mut log = local.rules.appender(&mut self.raft, &local.store, &local.formation);
+                self.members.request_change(now, reply_to, &change, &mut log, &local.settings, &mut local.outbox);
+            }
+            _ => local.request(now, request),
+        }
+    }
+
+    pub fn peer(&mut self, now: Time, mut envelope: Envelope, local: &mut Local) {
+        let from = envelope.from;
+        let raft = &mut self.raft;
+        local.lease.filter_promise(&mut envelope, raft, &local.formation, &local.rules);
+        match local.formation.sender(&envelope) {
+            Sender::Foreign => return local.published.count_refused_message(),
+            Sender::NewMember => {
+                raft.step(now, raft::Input::Connected(from));
+                // A request for a promise shows the new member that this cluster uses read leases.
+                if raft.is_leader() {
+                    local.published.read_lease.want();
+                }
+            }
+            Sender::Member => {}
+        }
+        match stale_disks::intercept_other_history(now, &envelope, raft, &local.formation, &local.settings) {
+            Some(Intercepted::Nothing) => {}
+            Some(Intercepted::Stop(stop)) => local.outbox.stop = Some(stop),
+            Some(Intercepted::OtherHistory) => local.report_other_history(now, from),
+            None => self.take_message(now, envelope, local),
+        }
+    }
+
+    /// Routes a message of a member that shares this node's history.
+    #[inline]
+    fn take_message(&mut self, now: Time, envelope: Envelope, local: &mut Local) {
+        let Envelope { from, term, .. } = envelope;
+        let budgets = &local.settings.budgets;
+        self.vote_replies.received(&envelope);
+        match envelope.message {
+            Message::Format(_) => {}
+            Message::Watched => {
+                local.watches.record(&mut local.store, budgets);
+                local.store.record_values();
+            }
+            Message::Forward { number, write } => {
+                self.raft.forward_arriving(now, from, term);
+                let forward = Forward { from, term, number, write };
+                let mut checks = checks!(self, local);
+                self.writes.take_forwarded(now, forward, &mut checks, budgets, &local.published, &mut local.outbox);
+            }
+            Message::ForwardReply { number, verdict } => local.relay.record_result(now, from, number, verdict),
+            Message::TimeoutNow if local.is_stopping => {}
+            _ => self.raft.step(now, raft::Input::Message(envelope)),
+        }
+    }
+
+    /// Runs the timers that are due, after all other input of the batch.
+    pub fn tick(&mut self, now: Time, local: &mut Local) {
+        self.raft.step(now, raft::Input::Tick);
+        self.writes.expire(now, &mut local.outbox);
+        self.reads.expire(now, &local.store, &local.memory, &mut local.outbox);
+        self.snapshots.expire_askers(now, &mut local.outbox);
+        self.views.close_idle(now, &mut local.store);
+    }
+
+    pub fn persisted(
+        &mut self,
+        now: Time,
+        sequence: raft::AppendSequence,
+        queue_us: u32,
+        sync_us: u32,
+        local: &mut Local,
+    ) {
+        self.vote_replies.persisted(sequence);
+        local.disks.persisted(now, sequence, &self.raft);
+        self.raft.step(now, raft::Input::Persisted { sequence, queue_us, sync_us });
+    }
+
+    /// Tells the leader if a refused peer lacks a start that this node has recorded. The leader itself logs when it
+    /// will admit the peer.
+    pub fn refused(&mut self, now: Time, hello: &Hello, local: &mut Local) {
+        let Local { formation, settings, outbox, .. } = local;
+        if let Some(leader) = self.raft.leader() {
+            formation.report_missing_start(hello, leader, outbox);
+        }
+        self.members.announce_replacement(now, hello.node, &self.raft, formation, settings, outbox);
+    }
+
+    pub fn snapshot_taken(&mut self, now: Time, result: Result<SnapshotFile, NotTaken>, local: &mut Local) {
+        self.snapshots.taken(now, result, &mut self.raft, &mut local.store, &mut local.outbox);
+    }
+
+    pub fn snapshot_fetched(&mut self, now: Time, result: Result<(Box<Restored>, u64), String>, local: &mut Local) {
+        let Local { store, outbox, .. } = local;
+        if self.snapshots.fetched(now, result, &mut self.raft, store, &local.formation, outbox) {
+            self.views.clear();
+            local.watches.forget_changes(store, outbox);
+            local.digests.take_if_due(store.applied(), &mut self.raft, store, &local.published);
+            local.relay.installed_snapshot();
+            self.writes.abandon_covered(store.applied(), outbox);
+        }
+    }
+
+    /// Handles the finding that the snapshot which `from` has offered belongs to another history.
+    pub fn snapshot_refuted(&mut self, now: Time, from: NodeId, local: &mut Local) {
+        if self.raft.leader() == Some(from) {
+            self.raft.refute(now, from, self.raft.term());
+            local.report_other_history(now, from);
+        }
+    }
+
+    pub fn snapshot_damaged(&mut self, last: Index, why: &str, local: &mut Local) {
+        self.snapshots.mark_damaged(last, why, &mut self.raft, &mut local.outbox);
+    }
+
+    pub fn fetch_overtaken(&mut self, now: Time) {
+        self.snapshots.fetch_overtaken(now, &mut self.raft);
+    }
+
+    pub fn set_space_limits(&mut self, limits: SpaceLimits) {
+        self.snapshots.set_space_limits(limits, &mut self.raft);
+    }
+
+    pub fn space_is_back(&mut self) {
+        self.snapshots.space_is_back();
+    }
+
+    pub fn about_to_stop(&mut self, now: Time, local: &mut Local) {
+        let mut log = local.rules.appender(&mut self.raft, &local.store, &local.formation);
+        self.members.about_to_stop(now, &mut log);
+    }
+
+    pub fn hand_over(&mut self, now: Time, local: &mut Local) {
+        let mut log = local.rules.appender(&mut self.raft, &local.store, &local.formation);
+        self.members.hand_over(now, &mut log);
+    }
+
+    pub fn change_members(
+        &mut self,
+        now: Time,
+        change: &Change,
+        local: &mut Local,
+    ) -> Result<Option<EntryId>, NotChanged> {
+        let mut log = local.rules.appender(&mut self.raft, &local.store, &local.formation);
+        change_members(now, change, &mut log, &local.settings)
+    }
+
+    pub fn next_deadline(&self, local: &Local) -> Time {
+        let others = [
+            self.writes.next_deadline(),
+            self.reads.next_deadline(),
+            self.views.next_deadline(),
+            self.members.next_deadline(),
+            self.snapshots.next_deadline(),
+            local.memory.next_deadline(),
+            local.disks.next_deadline(&self.raft),
+            local.rules.next_deadline(),
+            local.trimming.next_deadline(),
+            local.capacity.next_deadline(),
+        ];
+        others.into_iter().fold(self.raft.next_deadline(), Time::min)
+    }
+
+    pub fn assert_invariants(&self, local: &Local) {
+        self.writes.assert_invariants(&self.raft, &local.store);
+        self.reads.assert_invariants();
+        self.members.assert_invariants();
+        self.snapshots.assert_invariants(&local.store);
+        local.rules.assert_invariants(&self.raft);
+    }
+}
+
+impl std::fmt::Debug for Member {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Member").field("writes", &self.writes).field("reads", &self.reads).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,63 @@
+//! Collects the numbers that a member publishes after each batch.
+
+use base::time::Time;
+
+use super::Member;
+use crate::replica::local::Local;
+use crate::replica::{Numbers, Standing, StateSize, Wait};
+
+impl Member {
+    pub fn publish(&mut self, now: Time, local: &Local) {
+        let Local { settings, formation, store, memory, capacity, disks, trimming, published, .. } = local;
+        let raft = &self.raft;
+        published.set_standing(match raft.leads_from() {
+            None => Standing::Follows,
+            Some(first) if store.applied() < first => Standing::CatchesUp,
+            Some(_) => Standing::Leads,
+        });
+        let numbers = Numbers {
+            role: raft.status_role(),
+            term: raft.term(),
+            largest_entry: self.writes.largest_entry(),
+            leader: raft.leader(),
+            leader_commit: raft.leader_commit(),
+            lacking_commit: raft.lacking_commit(),
+            has_fallen_behind: disks.has_fallen_behind(now),
+            needs_snapshot: raft.needs_snapshot(),
+            is_second_cluster: formation.is_second_cluster(),
+            awaits_vote: raft.awaits_vote(),
+            replayed_at: self.replay.advance(raft, store.applied()),
+            lacks_history: settings.enrolment.is_some() && trimming.awaits_history(store),
+            is_history_held_off: trimming.is_history_held_off(raft, store, &local.rules),
+            last_index: raft.last().index,
+            last_term: raft.last().term,
+            commit: raft.commit_index(),
+            applied: store.applied(),
+            durable: raft.durable_index(),
+            keys: store.keys(),
+            deadlines: store.deadlines(),
+            sessions: store.sessions().counts(),
+            changes: store.change_counts(),
+            state: StateSize {
+                is_replaying: published.replayed_at().is_none(),
+                ..self.snapshots.state_size(store, memory)
+            },
+            own_capacity: capacity.for_writes(raft.capacity()),
+            leader_capacity: disks.condition().leader_capacity,
+            is_state_full: capacity.is_setting_reached(&settings.budgets),
+            is_memory_full: capacity.is_full(),
+            writes_refused: capacity.refused_writes(),
+            paused: self.writes.is_blocked()
+                || local.relay.is_full()
+                || memory.delayed().bytes() >= settings.budgets.uncommitted,
+        };
+        published.set_numbers(now, &numbers);
+        let last = raft.is_leader().then(|| raft.last().index);
+        published.waits.set(now, Wait::of(&numbers, last, !memory.delayed().is_empty()));
+        published.history.set(store, trimming.bytes_max());
+        published.set_log_time(now, raft.log_time(now), self.snapshots.log_time());
+        published.set_clock_offset(local.rules.clock().offset());
+        published.archive.set_readable(numbers.applied.min(numbers.durable));
+        published.digests.set(raft, store);
+    }
+}

@@ -1,0 +1,126 @@
+//! Finds the changes of the membership that a leader makes by itself (C-32, C-33, C-37, C-131).
+
+use base::sabotage;
+use base::time::{Span, Time};
+use protocol::configuration::Learner;
+use protocol::format::Member;
+use protocol::roster::Membership;
+use protocol::NodeId;
+use raft::Raft;
+
+use super::changes::user_of_addresses;
+use super::roster;
+use crate::limits;
+use crate::replica::formation::{Formation, Waiting};
+use crate::replica::{MemberChange, Settings};
+
+/// The next automatic change: promoting a learner that has caught up, recording the new addresses of a member that has
+/// moved, replacing a node's lost data directory with its current one, binding a reservation, or admitting a new node.
+pub fn change_due(now: Time, raft: &Raft, formation: &Formation, settings: &Settings) -> Option<MemberChange> {
+    let configuration = raft.configuration();
+    // A member that is listed as a voter serves nothing without its vote, so it gets no period of probation.
+    let is_fit = |node| match roster::is_listed_as_learner(configuration, node) {
+        true => raft.has_caught_up(now, node),
+        false => raft.is_in_sync(now, node),
+    };
+    let is_due = |learner: &&Learner| learner.is_to_vote && is_fit(learner.member.id);
+    if let Some(Learner { member, .. }) = configuration.learners.iter().find(is_due) {
+        return Some(MemberChange::Promote { node: member.id, incarnation: member.incarnation });
+    }
+    if let Some(moved) = formation.moved() {
+        return Some(MemberChange::Move { member: moved.clone() });
+    }
+    let is_lost = |waiting: &Waiting, member: &Member| {
+        if waiting.former == member.incarnation {
+            // The node itself reports the loss (C-34). If the reporter is a copy, the real member is silent only
+            // briefly.
+            let timeout = Span::millis(limits::DAMAGED_SILENCE_MS);
+            return !formation.is_disk_connected(member) && raft.is_silent(now, member.id, timeout);
+        }
+        let timeout = match configuration.is_voter(member.id) {
+            // The operator's time to mount the volume begins when the new disk appears.
+            true => settings.replace_lost_after.filter(|delay| now.since(waiting.since) >= *delay),
+            false => Some(settings.tuning.election_timeout_min), // a learner has no vote to lose
+        };
+        !formation.is_disk_connected(member) && timeout.is_some_and(|timeout| raft.is_silent(now, member.id, timeout))
+    };
+    let mut replaced = formation.waits_now(now).filter_map(|waiting| {
+        let known = configuration.member(waiting.member.id).filter(|member| is_lost(waiting, member))?;
+        // Keep the recorded addresses, because the advertised ones are unverified. A move is detected once the disk is
+        // a member (C-37).
+        let member = Member { incarnation: waiting.member.incarnation, ..known.clone() };
+        let is_to_vote = sabotage!(LearnerGetsVote, !roster::awaits_promotion(configuration, known.id), true);
+        Some(MemberChange::Admit { member, is_to_vote })
+    });
+    let replaced = sabotage!(LostDiskStays, replaced.next(), None);
+    let new_node =
+        || Some(MemberChange::Admit { member: new_node(now, configuration, formation, settings)?, is_to_vote: true });
+    replaced.or_else(|| binding(now, configuration, formation)).or_else(new_node)
+}
+
+/// Gives a reservation the data directory that has answered at its address (C-131).
+fn binding(now: Time, configuration: &Membership, formation: &Formation) -> Option<MemberChange> {
+    formation.waits_now(now).filter(|waiting| waiting.has_answered).find_map(|waiting| {
+        let reservation = configuration.reservation(waiting.member.id)?;
+        Some(MemberChange::Admit { member: waiting.member.clone(), is_to_vote: !reservation.is_learner })
+    })
+}
+
+/// A waiting node that may be admitted without an operator's request. A node with data was a member before, and is left
+/// to the operator.
+fn new_node(now: Time, configuration: &Membership, formation: &Formation, settings: &Settings) -> Option<Member> {
+    let may_admit = settings.admits_new_nodes && configuration.places() < base::limits::MEMBERS_MAX;
+    let is_new = |waiting: &&Waiting| {
+        !waiting.has_data
+            && waiting.is_joining
+            && configuration.member(waiting.member.id).is_none()
+            && configuration.reservation(waiting.member.id).is_none()
+            && user_of_addresses(configuration, &waiting.member).is_none()
+    };
+    may_admit.then(|| formation.waits_now(now).find(is_new))?.map(|waiting| waiting.member.clone())
+}
+
+/// Leader only: the voters that have returned with a new data directory, each with the earliest time at which it
+/// replaces the lost one (C-33).
+pub fn replacements<'a>(
+    now: Time,
+    raft: &Raft,
+    formation: &'a Formation,
+    settings: &Settings,
+) -> impl Iterator<Item = (&'a Waiting, Time)> {
+    let delay = settings.replace_lost_after.filter(|_| raft.is_leader());
+    formation.waits_now(now).filter_map(move |waiting| {
+        let mut voters = formation.configuration().voters.iter();
+        let lost = voters.find(|voter| voter.id == waiting.member.id)?;
+        let is_delayed = waiting.former != lost.incarnation && !formation.is_disk_connected(lost);
+        Some((waiting, waiting.since + delay.filter(|_| is_delayed)?))
+    })
+}
+
+/// The note for `status` and the server log while a new data directory waits to replace a lost one.
+pub fn countdown(node: NodeId, left: Span) -> String {
+    format!(
+        "node {node} has a new data directory, which replaces its former one in {} s; to keep the former one, mount its volume before then",
+        left.as_millis().div_ceil(1000)
+    )
+}
+
+/// The log line for a change that the leader makes by itself.
+pub fn describe(change: &MemberChange, current: &Membership) -> String {
+    let then = |is_to_vote| if is_to_vote { "then becomes a voter" } else { "stays a learner until it is promoted" };
+    match change {
+        MemberChange::Admit { member: Member { id, .. }, is_to_vote } if current.member(*id).is_none() => {
+            format!("admitting node {id}: it receives a copy of the data, and {}", then(*is_to_vote))
+        }
+        MemberChange::Admit { member: Member { id, incarnation, .. }, is_to_vote } => format!(
+            "replacing the data directory of node {id} by disk {:016x}: the node receives a copy of the data, and {}",
+            incarnation.0,
+            then(*is_to_vote)
+        ),
+        MemberChange::Promote { node, .. } => format!("node {node} has caught up, and gets its vote"),
+        MemberChange::Move { member: Member { id, client_address, peer_address, .. } } => {
+            format!("node {id} has moved to {client_address}/{peer_address}")
+        }
+        MemberChange::Remove { node, .. } => format!("removing node {node}"),
+    }
+}

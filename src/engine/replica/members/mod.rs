@@ -1,0 +1,202 @@
+//! Membership changes (C-29, C-32, C-33, C-35), both those that an operator requests and those that the leader makes
+//! automatically. Each change is one entry, and the next change waits until that entry is committed.
+//!
+//! Invariants: a request to remove the leader waits only during a transfer, and only the first of the calls that a
+//! leader has received can have an entry.
+
+mod automatic;
+mod calls;
+mod changes;
+pub mod roster;
+mod transfer;
+
+use base::time::{Span, Time};
+use protocol::{EntryId, NodeId};
+use raft::Raft;
+
+use self::automatic::{change_due, describe};
+use self::changes::{fate_of_change, lack_of_quorum};
+use self::transfer::Transfer;
+use super::appender::Appender;
+use super::formation::Formation;
+use super::{Change, Completion, Effects, MemberChange, NotChanged, ReplyTo, Settings};
+use crate::limits;
+
+pub use self::automatic::{countdown, replacements};
+pub use self::calls::MemberCalls;
+pub use self::changes::{change_members, changed, would_leave_quorum};
+
+/// The membership changes and the leadership transfer in progress.
+#[derive(Debug, Default)]
+pub struct Members {
+    /// The entry of a requested change, and the client that waits for it.
+    asked: Option<(EntryId, ReplyTo)>,
+    /// A request to remove this node, the leader. The node first transfers leadership, and the new leader then removes
+    /// it.
+    leaves: Option<ReplyTo>,
+    /// How many more leadership transfers this node may attempt in order to get its new addresses recorded.
+    move_attempts: u32,
+    /// The earliest time for the next such transfer. The other nodes need time to reach the new addresses.
+    next_move_attempt: Time,
+    /// When to log the next countdown message for a data directory that is about to be replaced.
+    next_countdown: Time,
+    /// The server log already has a warning that `cluster-level = hold` blocks a change.
+    has_warned_of_hold: bool,
+    transfer: Option<Transfer>,
+}
+
+impl Members {
+    /// Handles an operator's request for a membership change.
+    pub fn request_change(
+        &mut self,
+        now: Time,
+        reply_to: ReplyTo,
+        change: &Change,
+        log: &mut Appender<'_>,
+        settings: &Settings,
+        outbox: &mut Effects,
+    ) {
+        let result = match change.change {
+            MemberChange::Remove { node, incarnation }
+                if (node, incarnation) == (settings.id, settings.incarnation) && log.raft.is_leader() =>
+            {
+                let can_go = log.raft.successors(now).next().is_some();
+                match change.is_rehearsal {
+                    _ if can_go && !would_leave_quorum(now, log) => Err(lack_of_quorum(now, log.raft)),
+                    _ if !can_go && log.raft.awaits_first_replies(now) => Err(NotChanged::Busy),
+                    true if can_go => Ok(None),
+                    true => Err(NotChanged::LeadsAlone),
+                    false => return self.leave(now, reply_to, log, outbox),
+                }
+            }
+            _ => change_members(now, change, log, settings),
+        };
+        match result {
+            Ok(None) => answer_change(reply_to, Ok(()), outbox),
+            Ok(Some(id)) if self.asked.is_none() => self.asked = Some((id, reply_to)),
+            Ok(Some(_)) => answer_change(reply_to, Err(NotChanged::Unknown), outbox),
+            Err(why) => answer_change(reply_to, Err(why), outbox),
+        }
+    }
+
+    /// Leader only: makes the automatic changes that are due.
+    pub fn change_if_due(&mut self, now: Time, effects: &mut Effects, log: &mut Appender<'_>, settings: &Settings) {
+        if log.raft.is_leader() && log.raft.is_configuration_committed() && log.raft.transferring().is_none() {
+            if let Some(change) = change_due(now, log.raft, log.formation, settings) {
+                let notice = describe(&change, log.raft.configuration());
+                let was_made = change_members(now, &Change { change, is_rehearsal: false }, log, settings);
+                effects.notices.extend(matches!(was_made, Ok(Some(_))).then_some(notice));
+                effects.more |= was_made.is_ok();
+                let is_held = was_made == Err(NotChanged::LevelHeld);
+                if !std::mem::replace(&mut self.has_warned_of_hold, is_held) && is_held {
+                    let text =
+                        "`cluster-level = hold` blocks a member's new data directory or address: set it to `auto`";
+                    effects.warnings.push(text.to_owned());
+                }
+            } else {
+                effects.more |= self.hand_over_if_moved(now, log, settings);
+            }
+        }
+    }
+
+    /// Transfers leadership if this node's addresses have changed, because only another leader can verify and record
+    /// them (C-37). The number of attempts is limited, in case the addresses are wrong. Returns whether a transfer has
+    /// begun.
+    fn hand_over_if_moved(&mut self, now: Time, log: &mut Appender<'_>, settings: &Settings) -> bool {
+        let Members { move_attempts, next_move_attempt, .. } = *self;
+        if move_attempts == 0 || now < next_move_attempt || log.rules.is_level_held() || self.is_handing_over() {
+            return false;
+        }
+        if !log.formation.has_moved() {
+            self.move_attempts = 0;
+            return false;
+        }
+        self.hand_over(now, log);
+        let has_begun = self.is_handing_over();
+        let tuning = &settings.tuning;
+        self.move_attempts -= u32::from(has_begun);
+        self.next_move_attempt = now + if has_begun { tuning.election_timeout_min.times(5) } else { tuning.heartbeat };
+        has_begun
+    }
+
+    /// Leader only: logs the countdown for a node with a new data directory, once a minute.
+    pub fn announce_replacement(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        raft: &Raft,
+        formation: &Formation,
+        settings: &Settings,
+        outbox: &mut Effects,
+    ) {
+        let due = replacements(now, raft, formation, settings)
+            .find(|(waiting, _)| waiting.member.id == node)
+            .map(|(_, due)| due);
+        if let Some(due) = due.filter(|_| now >= self.next_countdown) {
+            self.next_countdown = now + Span::secs(60);
+            outbox.warnings.push(countdown(node, due.since(now)));
+        }
+    }
+
+    /// Starts the removal of this node, the leader, by transferring leadership. The new leader removes it when the
+    /// client retries.
+    fn leave(&mut self, now: Time, reply_to: ReplyTo, log: &mut Appender<'_>, outbox: &mut Effects) {
+        let is_alone = log.formation.configuration().voters.len() == 1;
+        if is_alone || self.leaves.is_some() {
+            return answer_change(
+                reply_to,
+                Err(if is_alone { NotChanged::NoQuorum } else { NotChanged::Busy }),
+                outbox,
+            );
+        }
+        self.hand_over(now, log);
+        self.leaves = Some(reply_to);
+    }
+
+    /// Answers the requests whose change or transfer has ended.
+    pub fn answer_changes(&mut self, raft: &Raft, outbox: &mut Effects) {
+        let leader = raft.leader();
+        let is_leader = raft.is_leader();
+        if let Some((id, reply_to)) = self.asked {
+            if let Some(is_committed) = fate_of_change(id, raft) {
+                self.asked = None;
+                answer_change(reply_to, is_committed.then_some(()).ok_or(NotChanged::Unknown), outbox);
+            }
+        }
+        if !self.is_handing_over() {
+            if let Some(reply_to) = self.leaves.take() {
+                let why = if is_leader { NotChanged::LeadsAlone } else { NotChanged::NotLeader(leader) };
+                answer_change(reply_to, Err(why), outbox);
+            }
+        }
+    }
+
+    /// Notes that this node has started at other addresses than the cluster has recorded.
+    pub fn note_moved(&mut self) {
+        self.move_attempts = limits::MOVE_ATTEMPTS_MAX;
+    }
+
+    pub fn assert_invariants(&self) {
+        assert!(self.leaves.is_none() || self.is_handing_over(), "a leader leaves by a transfer");
+    }
+}
+
+/// Passes Raft's configuration to the formation if it has changed, and returns whether it has.
+pub fn take_configuration(effects: &mut Effects, raft: &Raft, formation: &mut Formation) -> bool {
+    let configuration = raft.configuration();
+    let committed = raft.committed_configuration();
+    if formation.knows(configuration, committed) {
+        return false;
+    }
+    if configuration.level > formation.configuration().level {
+        effects.notices.push(format!("the cluster's feature level is {} from now on", configuration.level));
+    }
+    let removed = formation.set_configuration(configuration, committed);
+    effects.members = Some(formation.places());
+    effects.disconnect.extend(removed);
+    true
+}
+
+fn answer_change(reply_to: ReplyTo, result: Result<(), NotChanged>, outbox: &mut Effects) {
+    outbox.completions.push((reply_to.io_loop, Completion::Changed { reply_to, result }));
+}

@@ -1,0 +1,150 @@
+//! Leadership transfer, on an operator's request or before this node stops (C-39).
+
+use base::time::Time;
+use protocol::NodeId;
+use raft::Raft;
+
+use super::Members;
+use crate::replica::appender::Appender;
+use crate::replica::reads::LeasePolicy;
+use crate::replica::{Completion, Effects, NotLed, ReplyTo};
+
+/// The feature level from which nodes know TIMEOUT_NOW.
+const TRANSFER_LEVEL: u32 = 1;
+
+/// A leadership transfer that this node has started.
+#[derive(Clone, Copy, Debug)]
+pub struct Transfer {
+    to: NodeId,
+    /// The transfer fails if no leader is known by this time.
+    until: Time,
+    asker: Option<ReplyTo>,
+}
+
+impl Members {
+    /// Prepares for shutdown: transfers leadership to the most suitable member.
+    pub fn about_to_stop(&mut self, now: Time, log: &mut Appender<'_>) {
+        self.hand_over(now, log);
+        // Log the time even without a successor, because the next leader resumes log time from the last entry (C-51).
+        if !self.is_handing_over() && log.raft.is_leader() && log.store.next_expiry().is_some() {
+            log.append_time_entry(now);
+        }
+    }
+
+    /// Starts a transfer to the most suitable member. Poll [`Members::is_handing_over`] for its completion.
+    pub fn hand_over(&mut self, now: Time, log: &mut Appender<'_>) {
+        if let Ok(Some(transfer)) = self.begin_transfer(now, None, log) {
+            self.transfer = Some(transfer);
+        }
+    }
+
+    /// Whether a leadership transfer from this node is in progress.
+    pub fn is_handing_over(&self) -> bool {
+        self.transfer.is_some()
+    }
+
+    pub fn request_transfer(
+        &mut self,
+        now: Time,
+        reply_to: ReplyTo,
+        member: Option<NodeId>,
+        log: &mut Appender<'_>,
+        outbox: &mut Effects,
+    ) {
+        match self.begin_transfer(now, member, log) {
+            Ok(Some(transfer)) => self.transfer = Some(Transfer { asker: Some(reply_to), ..transfer }),
+            Ok(None) => answer_lead(reply_to, Ok(log.formation.id()), outbox),
+            Err(why) => answer_lead(reply_to, Err(why), outbox),
+        }
+    }
+
+    /// Starts a transfer. Returns `None` if the target is this node, which already leads.
+    fn begin_transfer(
+        &mut self,
+        now: Time,
+        member: Option<NodeId>,
+        log: &mut Appender<'_>,
+    ) -> Result<Option<Transfer>, NotLed> {
+        if !log.raft.is_leader() {
+            return Err(NotLed::NotLeader(log.raft.leader()));
+        }
+        if member == Some(log.formation.id()) {
+            return Ok(None);
+        }
+        if self.transfer.is_some() {
+            return Err(NotLed::Busy);
+        }
+        if !log.raft.followers().any(|(id, _)| member.is_none_or(|member| member == id)) {
+            return Err(NotLed::NoMember);
+        }
+        let fit: Vec<_> = log.raft.successors(now).filter(|id| member.is_none_or(|member| member == *id)).collect();
+        let Some(&to) = fit.iter().find(|id| log.formation.supports_level(**id, TRANSFER_LEVEL)) else {
+            return Err(match fit.is_empty() {
+                true if log.raft.awaits_first_replies(now) => NotLed::TooEarly,
+                true => NotLed::Unfit,
+                false => NotLed::OldVersion,
+            });
+        };
+        if log.store.next_expiry().is_some() {
+            log.append_time_entry(now); // the next leader's clock starts from the last entry (C-51)
+        }
+        if !log.raft.transfer(now, to) {
+            return Err(NotLed::Busy);
+        }
+        Ok(Some(Transfer::new(now, log.raft, to)))
+    }
+
+    /// Checks whether the transfer in progress has finished, and reports its result.
+    pub fn settle_transfer(
+        &mut self,
+        now: Time,
+        effects: &mut Effects,
+        lease: &LeasePolicy,
+        log: &Appender<'_>,
+        outbox: &mut Effects,
+    ) {
+        // Raft begins a transfer by itself if this node's disk is too slow (C-13).
+        self.transfer = self.transfer.or_else(|| Some(Transfer::new(now, log.raft, log.raft.transferring()?)));
+        let Some(transfer) = self.transfer else { return };
+        let is_there = log.formation.has_member(transfer.to);
+        let Some(result) = transfer.outcome(now, log.raft, is_there) else { return };
+        if log.raft.has_renounced_lease() && lease.uses_leases(log) {
+            effects.warnings.push(format!(
+                "node {} did not take over leadership: reads take a round trip until the leader changes; run `raftkv \
+                 member lead` again",
+                transfer.to
+            ));
+        }
+        self.transfer = None;
+        if let Some(asker) = transfer.asker {
+            answer_lead(asker, result, outbox);
+        }
+        effects.completions.append(&mut outbox.completions);
+        effects.more = true; // writes were queued during the transfer
+    }
+
+    pub fn next_deadline(&self) -> Time {
+        self.transfer.map_or(Time::NEVER, |transfer| transfer.until)
+    }
+}
+
+impl Transfer {
+    fn new(now: Time, raft: &Raft, to: NodeId) -> Self {
+        Self { to, until: now + raft.transfer_timeout(to).times(2), asker: None }
+    }
+
+    /// The result of the transfer, or `None` while it is in progress. `is_there` is whether the target is connected.
+    fn outcome(&self, now: Time, raft: &Raft, is_there: bool) -> Option<Result<NodeId, NotLed>> {
+        match raft.leader() {
+            Some(leader) if leader == self.to => Some(Ok(leader)),
+            Some(_) if raft.transferring().is_some() => None,
+            Some(_) => Some(Err(NotLed::TooSlow)),
+            None if is_there && now < self.until => None,
+            None => Some(Err(NotLed::TooSlow)),
+        }
+    }
+}
+
+fn answer_lead(reply_to: ReplyTo, result: Result<NodeId, NotLed>, outbox: &mut Effects) {
+    outbox.completions.push((reply_to.io_loop, Completion::Led { reply_to, result }));
+}

@@ -1,0 +1,282 @@
+//! Forwards writes to the leader for clients that cannot be redirected. The writes are queued on this node (C-68,
+//! C-69).
+//!
+//! ```text
+//! Request::Relay --> queue --FORWARD, or a call--> the leader's ordinary write path, for the pseudo io loop RELAY
+//! Completion::Relayed <-- queue <--FORWARD_REPLY, or a call-- its completion
+//! ```
+//!
+//! From feature level 6 on, a write without a session carries a *tag* in its entry. The node finds out what became of
+//! such a write by applying the log, even if the leader never answers (C-89).
+//!
+//! Invariant: the window of each queue follows from the current bound of the queues.
+
+mod queue;
+
+use std::sync::Arc;
+
+use base::time::{Span, Time};
+use bytes::Bytes;
+use kv::Executed;
+use protocol::command::Command;
+use protocol::forward::{ForwardResult, Write, FORWARD_LEVEL};
+use protocol::history::HISTORY_LEVEL;
+use protocol::message::{Envelope, Message};
+use protocol::program::DATED_LEVEL;
+use protocol::reply::Reason;
+use protocol::{EntryHeader, EntryKind, Index, NodeId, RequestId, SessionId, Term};
+use raft::{Proposal, Raft};
+
+use super::appender::Appender;
+use super::formation::Formation;
+use super::writes::{QueuedWrite, CREDENTIAL_LEVEL};
+use super::{as_of, Completion, ConnectionId, Credential, Effects, ReplyTo, WriteResult};
+use crate::limits::{FORWARDED_BYTES_MAX, WRITE_MS};
+use queue::Queue;
+
+pub use queue::{Relayed, Route, WAITS_FOR_APPLY};
+
+/// The io loop number that marks a [`ReplyTo`] as belonging to a forwarded write. Its connection then holds the
+/// forwarding node's id and the write's term. Its request id holds that node's number for the write, and the bit
+/// [`WAITS_FOR_APPLY`].
+pub const RELAY: u16 = u16::MAX;
+
+#[derive(Debug)]
+pub struct Relay {
+    /// The writes, and the renewals of leases. A queue completes in order, and the leader delays renewals in order to
+    /// batch them.
+    queues: [Queue; Relay::QUEUES],
+
+    /// Clients are paused while the queues hold at least this many bytes.
+    bytes_max: usize,
+}
+
+impl Relay {
+    pub const QUEUES: usize = 2;
+
+    pub fn new(random: u64, bytes_max: usize) -> Relay {
+        let queues = [random, random ^ 1 << 63].map(|random| Queue::new(random, Relay::window_bytes(bytes_max)));
+        Relay { queues, bytes_max }
+    }
+
+    /// Lowers the bound of the queues to `bytes_max`, if it is higher.
+    pub fn limit(&mut self, bytes_max: usize) {
+        self.bytes_max = self.bytes_max.min(bytes_max);
+        for queue in &mut self.queues {
+            queue.window_bytes = Relay::window_bytes(self.bytes_max);
+        }
+    }
+
+    /// The leader holds the writes of all followers, beside its own.
+    fn window_bytes(bytes_max: usize) -> usize {
+        (bytes_max / 2).min(FORWARDED_BYTES_MAX)
+    }
+
+    pub fn push(&mut self, relayed: Relayed) {
+        self.queues[usize::from(Command::keeps_leases(&relayed.write.body))].push(relayed);
+    }
+
+    pub fn record_result(&mut self, now: Time, from: NodeId, number: u64, result: ForwardResult) {
+        for queue in &mut self.queues {
+            let number = number.wrapping_sub(queue.term_offset());
+            if queue.has(number) {
+                return queue.record_result(now, from, number, result);
+            }
+        }
+    }
+
+    /// Notes an applied entry, which may be a tagged write of this node, or show that such writes were not executed.
+    #[inline]
+    pub fn applied(&mut self, header: &EntryHeader, executed: Option<WriteResult>, results: Option<&Arc<[u8]>>) {
+        if !self.queues[0].is_empty() {
+            self.queues[0].applied(header, executed, results);
+        }
+    }
+
+    pub fn disconnected(&mut self, node: NodeId) {
+        for queue in &mut self.queues {
+            queue.disconnected(node);
+        }
+    }
+
+    pub fn connected(&mut self, node: NodeId) {
+        for queue in &mut self.queues {
+            queue.connected(node);
+        }
+    }
+
+    /// Gives up the writes in flight, because their entries may be among those that a snapshot has replaced.
+    pub fn installed_snapshot(&mut self) {
+        self.queues[0].give_up_tagged();
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.queues.iter().map(Queue::bytes).sum::<usize>() >= self.bytes_max
+    }
+
+    pub fn next_deadline(&self) -> Time {
+        self.queues[0].next_deadline().min(self.queues[1].next_deadline())
+    }
+
+    /// Sends the writes of a queue to the leader. If that is this node, it returns the next write to submit instead.
+    #[inline]
+    pub fn send(
+        &mut self,
+        now: Time,
+        queue: usize,
+        route: Route,
+        log: &Appender<'_>,
+        outbox: &mut Effects,
+    ) -> Option<QueuedWrite> {
+        let Route { leader, term } = route;
+        // An older leader would not keep a write within its term.
+        let may_tag = queue == 0 && log.store.level() >= HISTORY_LEVEL;
+
+        while let Some((number, mut write, body_checksum)) = self.queues[queue].send(may_tag) {
+            let number = number + self.queues[queue].term_offset();
+            if leader == log.formation.id() {
+                let credential = Credential::take(&mut write.body);
+                return Some(relayed_write(now, (leader, term), number, write, credential, body_checksum));
+            } else if log.formation.supports_level(leader, FORWARD_LEVEL) {
+                if !log.formation.supports_level(leader, CREDENTIAL_LEVEL) {
+                    Credential::take(&mut write.body);
+                }
+                if Command::is_dated(&write.body) && !log.formation.supports_level(leader, DATED_LEVEL) {
+                    write.body = as_of(&write.body, log.rules.clock().wall(now).0);
+                }
+                let envelope = log.formation.envelope(leader, Message::Forward { number, write });
+                outbox.messages.push(Envelope { term, ..envelope }.into());
+            } else {
+                self.record_result(now, leader, number, ForwardResult::NotExecuted(Reason::Version));
+            }
+        }
+        None
+    }
+
+    /// Tells a queue the current route. Returns that route if the queue may send on it.
+    #[inline]
+    pub fn route_queue(&mut self, now: Time, queue: usize, route: impl FnOnce() -> Option<Route>) -> Option<Route> {
+        if self.queues[queue].is_empty() {
+            return None;
+        }
+        let route = route();
+        let may_send = self.queues[queue].update_route(now, route);
+        route.filter(|_| may_send)
+    }
+
+    /// Tells the queues that there is no leader to send to.
+    pub fn await_route(&mut self, now: Time) {
+        for queue in 0..Relay::QUEUES {
+            self.route_queue(now, queue, || None);
+        }
+    }
+
+    /// Answers the writes that have their result.
+    pub fn complete(&mut self, now: Time, route: impl FnOnce() -> Option<Route>, effects: &mut Effects) {
+        if self.queues.iter().all(Queue::is_empty) {
+            return;
+        }
+        let route = route();
+        for queue in &mut self.queues {
+            effects.completions.extend(std::iter::from_fn(|| queue.pop(now)));
+            effects.more |= queue.update_route(now, route);
+        }
+    }
+
+    pub fn assert_invariants(&self) {
+        let window_bytes = Relay::window_bytes(self.bytes_max);
+        assert!(self.queues.iter().all(|queue| queue.window_bytes == window_bytes), "a window follows its bound");
+    }
+}
+
+/// Addresses a write that the node `from` has forwarded in `term` to [`RELAY`].
+pub fn relayed_write(
+    now: Time,
+    (from, term): (NodeId, Term),
+    number: u64,
+    write: Write,
+    credential: Credential,
+    body_checksum: u32,
+) -> QueuedWrite {
+    let Write { user, session, sequence, body } = write;
+    let connection = ConnectionId { slot: from.0, generation: term.0 as u32 };
+    let number = if session == SessionId(0) { number | sequence.0 & WAITS_FOR_APPLY } else { number };
+    QueuedWrite {
+        reply_to: ReplyTo { io_loop: RELAY, connection, request: RequestId(number) },
+        proposal: Proposal { kind: EntryKind::Command, session, sequence, user, body, body_checksum },
+        credential,
+        deadline: now + Span::millis(WRITE_MS),
+    }
+}
+
+/// Whether the forwarding node takes the write's result from its committed entry.
+pub fn waits_for_apply(reply_to: ReplyTo) -> bool {
+    reply_to.request.0 & WAITS_FOR_APPLY != 0
+}
+
+/// The node that has forwarded the request, which may be this one. `None` for a request of an io loop.
+pub fn forwarding_node(reply_to: ReplyTo) -> Option<NodeId> {
+    (reply_to.io_loop == RELAY).then_some(NodeId(reply_to.connection.slot))
+}
+
+/// Returns the result to send to the forwarding node. There is none if that node takes the result from the write's
+/// committed entry.
+pub fn forward_result_of(completion: Completion) -> (ReplyTo, Option<ForwardResult>) {
+    match completion {
+        Completion::TransactionResult { reply_to, .. } if waits_for_apply(reply_to) => (reply_to, None),
+        Completion::TransactionResult { reply_to, results, .. } => {
+            (reply_to, Some(ForwardResult::Many(Bytes::from_owner(results))))
+        }
+        Completion::Write { reply_to, result: WriteResult::Done(_, Index(1..)), .. } if waits_for_apply(reply_to) => {
+            (reply_to, None)
+        }
+        Completion::Write { reply_to, result, .. } => (reply_to, Some(forwarded(result))),
+        other => unreachable!("{other:?} is not the end of a write"),
+    }
+}
+
+fn forwarded(result: WriteResult) -> ForwardResult {
+    match result {
+        WriteResult::Done(outcome, revision) => Executed { outcome, revision }.result(),
+        WriteResult::NotExecuted { reason, .. } => ForwardResult::NotExecuted(reason),
+        WriteResult::Unknown { reason } => ForwardResult::Unknown(reason),
+        WriteResult::Fate(..) => unreachable!("queries are not relayed"),
+    }
+}
+
+impl Route {
+    /// The leader to forward to, if this node serves clients and can reach one.
+    pub fn current(raft: &Raft, formation: &Formation) -> Option<Route> {
+        let leader = raft.leader().filter(|_| formation.serves_clients())?;
+        let is_reachable = leader == formation.id() || formation.has_member(leader);
+        is_reachable.then(|| Route { leader, term: raft.term() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::{ClusterId, Entry, Position};
+
+    use super::*;
+
+    #[test]
+    fn a_late_refusal_of_the_first_attempt_does_not_repeat_the_second_c89() {
+        let mut relay = Relay::new(0, usize::MAX);
+        let leader = NodeId(1);
+        let send = |relay: &mut Relay, now, term| {
+            let queue = &mut relay.queues[0];
+            let may_send = queue.update_route(now, Some(Route { leader, term: Term(term) }));
+            may_send.then(|| queue.send(true)).flatten().map(|(number, ..)| number + queue.term_offset())
+        };
+        relay.push(Relayed { deadline: Time(0) + Span::secs(9), ..Relayed::default() });
+        let first = send(&mut relay, Time(0), 1).expect("it is sent");
+        relay.applied(
+            &Entry::after(&Position::origin(ClusterId(1)), Term(2), EntryKind::Noop, Vec::new()).header,
+            None,
+            None,
+        );
+        assert!(send(&mut relay, Time(0), 2).is_some());
+        relay.record_result(Time(0), leader, first, ForwardResult::NotExecuted(Reason::NotLeader));
+        assert_eq!(send(&mut relay, Time(0) + Span::secs(1), 2), None);
+    }
+}

@@ -1,0 +1,499 @@
+//! The replica's snapshots: starts one when it is due and captures its contents (C-21, C-22), and installs a fetched
+//! snapshot in place of the state machine (C-19, C-23).
+//!
+//! Invariants: at most one snapshot is taken or fetched at a time, the next one would end where the store does, and the
+//! newest one ends no later.
+
+mod schedule;
+mod size;
+
+use std::sync::Arc;
+
+use base::exit;
+use base::time::{Span, Time};
+use kv::{Contents, Restored, Store};
+use protocol::command::Command;
+use protocol::reply::Reason;
+use protocol::request::ViewId;
+use protocol::roster::Membership;
+use protocol::{Entry, EntryKind, Index, LogTime, Position};
+use raft::{Installed, Proposal, Raft};
+
+use self::schedule::{load_cost, Replay, Schedule, Threshold};
+use self::size::SnapshotSize;
+use super::capacity::OwnCapacity;
+use super::formation::Formation;
+use super::memory::Memory;
+use super::{
+    Completion, Effects, FetchSnapshot, Mark, NotTaken, ReplyTo, Settings, SnapshotFile, SpaceLimits, StateSize, Stop,
+    TakeSnapshot,
+};
+use crate::limits;
+
+pub use self::size::history_in_file;
+
+/// The newest snapshot, the snapshot in progress, and the clients that wait for one.
+#[derive(Debug, Default)]
+pub struct Snapshots {
+    /// The last applied entry.
+    applied: Position,
+    newest: Option<SnapshotFile>,
+    /// The newest snapshot was found damaged and has not been replaced yet.
+    damaged: bool,
+    /// The entries applied since the newest snapshot, finished or in progress, was started.
+    replay: Replay,
+    /// The load cost of the state when that snapshot was started, or `None` until it is first computed.
+    load_cost: Option<u64>,
+    /// The largest load cost since then.
+    peak_cost: u64,
+    schedule: Schedule,
+    space: SpaceLimits,
+    taking: Option<ActiveSnapshot>,
+    /// This excludes `taking`, because disk space is planned for one snapshot (C-41).
+    is_fetching: bool,
+    failed_fetches: usize,
+    /// The earliest time for the next attempt after a failure.
+    not_before: Option<Time>,
+    /// Since when the snapshot that is due has waited for the history to yield.
+    awaits_trim_since: Option<Time>,
+    /// The number of snapshots that failed since the last successful one.
+    failures: u32,
+    failed_at: Time,
+    /// When to retry a failed snapshot, regardless of how much was logged since.
+    retry_at: Option<Time>,
+    /// A snapshot is due, regardless of how much was logged.
+    is_forced: bool,
+    /// The clients that wait for the next snapshot to start. The io loops' credits bound their number.
+    asked: Vec<Waiter>,
+}
+
+#[derive(Debug)]
+struct ActiveSnapshot {
+    view: ViewId,
+    /// The entries that a start must still replay if the snapshot fails.
+    replay: Replay,
+    /// The estimated size of the file.
+    bytes: u64,
+    askers: Vec<Waiter>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Waiter {
+    reply_to: ReplyTo,
+    deadline: Time,
+}
+
+impl Snapshots {
+    /// The log time of the last applied entry.
+    pub fn log_time(&self) -> LogTime {
+        self.applied.log_time
+    }
+
+    /// Creates the state at startup. `applied` is where `newest` ends, if it exists. A restored state has no snapshot,
+    /// and gets one at once.
+    pub fn new(applied: Position, newest: Option<SnapshotFile>) -> Self {
+        Self { applied, newest, is_forced: newest.is_none() && applied.id.index > Index(0), ..Self::default() }
+    }
+
+    /// Makes a fetched file the newest snapshot. It stands in for any snapshot that was due.
+    fn note_fetched(&mut self, file: SnapshotFile) {
+        self.newest = Some(file);
+        self.damaged = false;
+        self.is_forced = false;
+        self.failures = 0;
+        self.retry_at = None;
+        // Entries after the file still count towards the next snapshot. Their share is unknown, so all of them do.
+        if file.position == self.applied {
+            self.replay = Replay::default();
+            self.load_cost = None;
+            self.peak_cost = 0;
+        }
+    }
+
+    pub fn next_deadline(&self) -> Time {
+        let askers = self.asked.iter().chain(self.taking.iter().flat_map(|taking| &taking.askers));
+        let next = askers.map(|asker| asker.deadline).min().unwrap_or(Time::NEVER);
+        self.not_before.into_iter().chain(self.retry_at).chain(self.schedule.next_deadline()).fold(next, Time::min)
+    }
+
+    /// Retries a failed snapshot without waiting for its retry time, because disk space is available again.
+    pub fn space_is_back(&mut self) {
+        if self.retry_at.take().is_some() {
+            self.is_forced = true;
+            // A short pause remains, because the space may be just what the failed snapshot has left behind.
+            let soonest = self.failed_at + Span::millis(limits::SNAPSHOT_RETAKE_WITH_SPACE_MS);
+            self.not_before = self.not_before.map(|not_before| not_before.min(soonest));
+        }
+    }
+
+    /// Whether a snapshot of `size` should wait for the history to yield (C-41). The history in a snapshot stays
+    /// charged until the file is complete, and writes are refused for that long. A compaction may be unable to commit,
+    /// or the leader may not need this node's disk, so the wait is short.
+    fn awaits_trim(&mut self, now: Time, size: SnapshotSize) -> bool {
+        let is_too_large = self.space.snapshot_bytes_max_now.is_some_and(|max| size.total() / 5 * 4 > max);
+        let since = *self.awaits_trim_since.get_or_insert(now);
+        let waits = is_too_large && size.history > 0 && now.since(since) < Span::millis(limits::HISTORY_YIELD_WAIT_MS);
+        self.not_before = waits.then(|| now + Span::millis(limits::HISTORY_TRIM_MS));
+        waits
+    }
+
+    fn askers(&self) -> usize {
+        self.asked.len() + self.taking.as_ref().map_or(0, |taking| taking.askers.len())
+    }
+
+    fn take_askers(&mut self, due: impl Fn(&Waiter) -> bool) -> Vec<Waiter> {
+        let mut askers: Vec<Waiter> = self.asked.extract_if(.., |asker| due(asker)).collect();
+        if let Some(taking) = &mut self.taking {
+            askers.extend(taking.askers.extract_if(.., |asker| due(asker)));
+        }
+        askers
+    }
+
+    /// The [`StateSize`] of a node that has replayed its log.
+    pub fn state_size(&self, store: &Store, memory: &Memory) -> StateSize {
+        let Snapshots { newest, replay, taking, .. } = self;
+        let size = SnapshotSize::of(store, &memory.readings().store);
+        StateSize {
+            bytes: store.bytes(),
+            snapshot_bytes: size.total(),
+            history_bytes: size.history,
+            taking_bytes: taking.as_ref().map_or(0, |taking| taking.bytes),
+            snapshot: newest.map_or(Index(0), |newest| newest.position.id.index),
+            log_bytes: replay.bytes,
+            is_replaying: false,
+        }
+    }
+
+    pub fn set_space_limits(&mut self, limits: SpaceLimits, raft: &mut Raft) {
+        self.space = limits;
+        // The log is slowed down until the snapshot that is due is complete, so a first failure must not hold it up.
+        if limits.outdated.is_some() && self.failures == 1 {
+            self.space_is_back();
+        }
+        raft.set_retention(limits.retention);
+        raft.set_log_rate(limits.log_bytes_per_second);
+    }
+
+    /// Counts an applied entry towards the next snapshot.
+    #[inline]
+    pub fn note_applied(&mut self, entry: &Entry, command: Option<&Command<'_>>, store: &Store) {
+        let rebuilt = command.map_or(0, |command| store.users().bytes_rebuilt_by(command));
+        self.applied = entry.header.position();
+        self.replay += Replay::of_entry(entry.encoded_len(), rebuilt);
+    }
+
+    /// Handles a client's request for a snapshot of everything applied so far.
+    pub fn request(&mut self, reply_to: ReplyTo, deadline: Time, outbox: &mut Effects) {
+        if self.askers() >= limits::SNAPSHOT_ASKERS_MAX {
+            return answer_asker(reply_to, Err(Reason::Overload), outbox);
+        }
+        self.asked.push(Waiter { reply_to, deadline });
+    }
+
+    /// Whether to [take](Snapshots::take) a snapshot now: the [`Schedule`] says so, the disk needs one, or a client has
+    /// requested one.
+    pub fn is_due(
+        &mut self,
+        now: Time,
+        effects: &mut Effects,
+        raft: &mut Raft,
+        store: &Store,
+        capacity: &OwnCapacity,
+        settings: &Settings,
+    ) -> bool {
+        // Deadlines that have passed are cleared even if no snapshot can start, or the thread would never sleep.
+        self.not_before = self.not_before.filter(|not_before| now < *not_before);
+        self.is_forced |= self.retry_at.take_if(|at| *at <= now).is_some();
+        let empty = self.applied.id.index == Index(0);
+        if self.taking.is_some()
+            || self.is_fetching
+            || empty
+            || store.is_unfinished()
+            || store.has_shed_history()
+            || self.not_before.is_some()
+            || effects.stop.is_some()
+        {
+            self.schedule.pause();
+            return false;
+        }
+        let bytes = load_cost(store.bytes(), store.history_size().changes);
+        let growth = bytes.saturating_sub(*self.load_cost.get_or_insert(bytes));
+        let [load_cost, growth] =
+            [bytes, growth].map(|cost| cost.saturating_mul(settings.snapshot_state_percent) / 100);
+        let threshold = Threshold { log_bytes: settings.snapshot_log_bytes_min, load_cost, growth };
+        let is_due = self.schedule.is_due(now, self.replay, threshold);
+        let newest = self.newest.map_or(Index(0), |newest| newest.position.id.index);
+        let is_outdated = self.space.outdated == Some(newest) && self.applied.id.index > newest;
+        self.awaits_trim_since.take_if(|_| !is_outdated);
+        self.peak_cost = self.peak_cost.max(bytes);
+        // A state that has shrunk may fit on a follower that has no space for the entries. A follower that is behind
+        // the newest snapshot is already offered that, so only a smaller one helps it.
+        let has_shrunk_from = |cost: u64| bytes < cost / 8 * 7;
+        let unserved_from = if self.load_cost.is_some_and(has_shrunk_from) { Index(0) } else { newest };
+        let is_awaited = has_shrunk_from(self.peak_cost) && raft.has_paused_follower(unserved_from);
+        let enough = self.damaged || self.is_forced || is_due || is_outdated || is_awaited;
+        if !enough && self.asked.is_empty() {
+            let lacks_fallback = self.space.outdated == Some(newest) && self.space.retention.verified == newest;
+            if lacks_fallback && newest > Index(0) {
+                self.append_for_second_snapshot(now, effects, raft, capacity);
+            }
+            return false;
+        }
+        // The other nodes may commit entries that are not durable here yet. After a power loss the log would restart
+        // after a snapshot of those entries, and that one file would be their only local copy (C-5). So wait for the
+        // disk, while the log may grow. A disk is always behind during a catch-up, or while its log is slowed down for
+        // this very snapshot (C-41).
+        let may_log_grow = !is_outdated && !threshold.is_far_exceeded_by(self.replay);
+        if may_log_grow && raft.durable_index() < self.applied.id.index {
+            return false;
+        }
+        !(is_outdated && self.awaits_trim(now, SnapshotSize::of(store, &store.memory())))
+    }
+
+    /// Starts a snapshot of the published state.
+    pub fn take(
+        &mut self,
+        now: Time,
+        effects: &mut Effects,
+        raft: &Raft,
+        store: &mut Store,
+        formation: &Formation,
+        settings: &Settings,
+    ) {
+        let bytes = load_cost(store.bytes(), store.history_size().changes);
+        let size = SnapshotSize::of(store, &store.memory());
+        let Ok(view) = store.open_snapshot_view(settings.boot) else {
+            // The previous snapshot's view is still being closed.
+            self.not_before = Some(now + Span::millis(limits::SNAPSHOT_VIEW_RETRY_MS));
+            return;
+        };
+        // All contents match the view's revision, because no entry is applied in between (C-22).
+        let configuration = Some(raft.applied_configuration()).filter(|members| members.level > 0).cloned();
+        let contents = Contents {
+            position: self.applied,
+            identity: formation.identity().expect("a member has a Format").clone(),
+            configuration,
+            sessions: store.capture_sessions(),
+            features: store.features(),
+            stamps: store.capture_stamps(),
+            users: store.users().clone(),
+        };
+        assert_eq!(contents.position.id.index, store.applied(), "a view shows what is published");
+        self.is_forced = false;
+        self.retry_at = None; // this snapshot serves as the retry
+        self.awaits_trim_since = None;
+        self.load_cost = Some(bytes);
+        self.peak_cost = bytes;
+        let replay = std::mem::take(&mut self.replay);
+        let askers = std::mem::take(&mut self.asked);
+        self.taking = Some(ActiveSnapshot { view, replay, bytes: size.total(), askers });
+        effects.take_snapshot = Some(TakeSnapshot { contents, view });
+    }
+
+    /// A second snapshot needs an entry after the first. A sole member has no other copy, so it does not wait for one.
+    #[cold]
+    fn append_for_second_snapshot(
+        &mut self,
+        now: Time,
+        effects: &mut Effects,
+        raft: &mut Raft,
+        capacity: &OwnCapacity,
+    ) {
+        let is_sole = raft.is_leader() && raft.configuration().voters.len() == 1;
+        let is_idle = raft.last().index == self.applied.id.index;
+        if is_sole && is_idle && !capacity.is_disk_short() {
+            // No client was cut off, so this entry must extend no lease.
+            let proposal = Proposal { sequence: raft::AFTER_TRANSFER, ..Proposal::own(EntryKind::Noop, Vec::new()) };
+            effects.more |= raft.propose(now, proposal).is_ok();
+        }
+    }
+
+    /// Handles the bulk worker's result for the snapshot in progress.
+    pub fn taken(
+        &mut self,
+        now: Time,
+        result: Result<SnapshotFile, NotTaken>,
+        raft: &mut Raft,
+        store: &mut Store,
+        outbox: &mut Effects,
+    ) {
+        let Some(taking) = self.taking.take() else { return };
+        store.close_view(taking.view);
+        if result.is_err() {
+            self.replay += taking.replay;
+        }
+        match result {
+            Ok(file) => {
+                self.failures = 0;
+                raft.snapshot_taken(file.position, file.bytes);
+                self.newest = Some(file);
+                self.damaged = false;
+                answer_askers(taking.askers, Ok(file), outbox);
+            }
+            Err(NotTaken::NoSpace(text)) => self.failed(now, taking.askers, Reason::NoSpace, &text, outbox),
+            Err(NotTaken::Failed(text)) => self.failed(now, taking.askers, Reason::None, &text, outbox),
+        }
+    }
+
+    /// Schedules a retry with exponential backoff. Even a snapshot that only a client requested is retried, because
+    /// status reports the failure until a retry succeeds. Clients that wait for the next snapshot also get the error,
+    /// so that they do not wait for the backoff.
+    fn failed(&mut self, now: Time, mut askers: Vec<Waiter>, reason: Reason, text: &str, outbox: &mut Effects) {
+        outbox.warnings.push(format!("no snapshot could be taken: {text}"));
+
+        askers.append(&mut self.asked);
+        let pause = Span::millis(limits::SNAPSHOT_RETAKE_MS);
+        self.not_before = Some(now + pause);
+        self.retry_at = Some(now + pause.times(1 << self.failures.min(limits::SNAPSHOT_RETAKE_DOUBLED_MAX)));
+        self.failures += 1;
+        self.failed_at = now;
+        answer_askers(askers, Err(reason), outbox);
+    }
+
+    /// Marks the newest snapshot as damaged, if it ends at `last`.
+    pub fn mark_damaged(&mut self, last: Index, why: &str, raft: &mut Raft, outbox: &mut Effects) {
+        if self.newest.take_if(|newest| newest.position.id.index == last).is_none() {
+            return;
+        }
+        self.damaged = true;
+        outbox.warnings.push(format!("the snapshot at index {last} is damaged ({why}): taking a new one"));
+        raft.snapshot_damaged(last);
+    }
+
+    pub fn expire_askers(&mut self, now: Time, outbox: &mut Effects) {
+        for asker in self.take_askers(|asker| asker.deadline <= now) {
+            answer_asker(asker.reply_to, Err(Reason::Deadline), outbox);
+        }
+    }
+
+    /// Passes Raft's request for a peer's snapshot on to the bulk worker.
+    pub fn fetch(
+        &mut self,
+        now: Time,
+        wanted: raft::FetchSnapshot,
+        effects: &mut Effects,
+        raft: &mut Raft,
+        formation: &Formation,
+        memory: &Memory,
+    ) {
+        let raft::FetchSnapshot { from, offer } = wanted;
+        let memory_max = memory.plan().for_another_state;
+        let protocol::message::SnapshotOffer { last, chain, bytes } = offer;
+        // Entries that have arrived since the offer may have made the snapshot useless.
+        let is_ahead = last.index > raft.settled_index();
+        // The snapshot in progress goes first, because it may free the space that the fetch needs.
+        let may_begin = is_ahead && self.taking.is_none();
+        let address = formation.peer_address(from, self.failed_fetches);
+        let Some(address) = address.filter(|_| may_begin).cloned() else {
+            return raft.fetch_failed(now);
+        };
+        self.is_fetching = true;
+        let settled = raft.settled_configuration().clone();
+        effects.fetch_snapshot = Some(FetchSnapshot { from, address, last, chain, bytes, memory_max, settled });
+    }
+
+    pub fn fetch_overtaken(&mut self, now: Time, raft: &mut Raft) {
+        self.is_fetching = false;
+        raft.fetch_failed(now);
+    }
+
+    /// Handles the result of a fetch, and installs the snapshot if the fetch succeeded. Returns whether that has
+    /// replaced the state.
+    pub fn fetched(
+        &mut self,
+        now: Time,
+        result: Result<(Box<Restored>, u64), String>,
+        raft: &mut Raft,
+        store: &mut Store,
+        formation: &Formation,
+        outbox: &mut Effects,
+    ) -> bool {
+        self.is_fetching = false;
+        self.failed_fetches += usize::from(result.is_err());
+        let failure = match result {
+            // Compare only the cluster id: the file from which a cluster was restored has backup marks in place of disk
+            // ids (C-42).
+            Ok((restored, _)) if restored.identity.cluster != formation.cluster() => {
+                outbox.discarded = Some(restored);
+                "it belongs to another cluster".to_owned()
+            }
+            Ok((restored, bytes)) => return self.install(now, (restored, bytes), raft, store, formation, outbox),
+            Err(text) => text,
+        };
+        raft.fetch_failed(now);
+        outbox.warnings.push(format!("no snapshot could be fetched: {failure}"));
+        false
+    }
+
+    fn install(
+        &mut self,
+        now: Time,
+        (restored, bytes): (Box<Restored>, u64),
+        raft: &mut Raft,
+        store: &mut Store,
+        formation: &Formation,
+        outbox: &mut Effects,
+    ) -> bool {
+        let position = restored.position;
+        let of_format = || Arc::new(formation.identity().map(Membership::of).unwrap_or_default());
+        let configuration = restored.configuration.clone().unwrap_or_else(of_format);
+        match raft.install(now, position, bytes, configuration) {
+            Installed::Ignored => {
+                outbox.discarded = Some(restored);
+                // The log has just overtaken the fetch, but the file is the newest on disk. Unless it is the newest
+                // here too, the older snapshot cannot yield, and a third one may not fit (C-41).
+                let index = position.id.index;
+                let is_newer = self.newest.is_none_or(|newest| newest.position.id.index < index);
+                if is_newer && index <= raft.applied_index() {
+                    raft.snapshot_taken(position, bytes);
+                    self.note_fetched(SnapshotFile { position, bytes });
+                }
+                false
+            }
+            Installed::KeptTail | Installed::Restarted => {
+                assert!(outbox.retired.is_none() && self.taking.is_none(), "one snapshot at a time");
+                outbox.retired = Some(store.replace(*restored));
+                self.applied = position;
+                self.note_fetched(SnapshotFile { position, bytes });
+                true
+            }
+        }
+    }
+
+    /// Answers snapshot requests with the newest snapshot if no entry was applied since it was taken.
+    pub fn answer_with_newest(&mut self, outbox: &mut Effects) {
+        let Some(newest) = self.newest else { return };
+        if newest.position == self.applied && !self.asked.is_empty() {
+            let askers = std::mem::take(&mut self.asked);
+            answer_askers(askers, Ok(newest), outbox);
+        }
+    }
+
+    pub fn space(&self) -> &SpaceLimits {
+        &self.space
+    }
+
+    pub fn assert_invariants(&self, store: &Store) {
+        assert!(self.taking.is_none() || !self.is_fetching, "one snapshot at a time");
+        assert_eq!(self.applied.id.index, store.applied(), "the next snapshot ends where the store does");
+        let is_applied = |file: SnapshotFile| file.position.id.index <= store.applied();
+        assert!(self.newest.is_none_or(is_applied), "a snapshot has only applied entries");
+    }
+}
+
+/// Stops the process, so that a new process can load the fetched snapshot, which is durable on this node (C-5).
+pub fn stop_to_reload(outbox: &mut Effects) {
+    let text =
+        "the leader's snapshot does not fit into memory beside this node's state, so the process restarts to load it";
+    outbox.stop = Some(Stop { exit_code: exit::TRY_AGAIN, text: text.to_owned(), mark: Some(Mark::Reload) });
+}
+
+fn answer_askers(askers: Vec<Waiter>, result: Result<SnapshotFile, Reason>, outbox: &mut Effects) {
+    for asker in askers {
+        answer_asker(asker.reply_to, result, outbox);
+    }
+}
+
+fn answer_asker(reply_to: ReplyTo, result: Result<SnapshotFile, Reason>, outbox: &mut Effects) {
+    outbox.completions.push((reply_to.io_loop, Completion::Snapshot { reply_to, result }));
+}

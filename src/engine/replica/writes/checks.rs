@@ -1,0 +1,173 @@
+//! The checks that a write passes on its way into the log. Their order decides which refusal a client gets.
+
+use base::time::Time;
+use kv::memory_policy::Fit;
+use protocol::command::{level_of, Command};
+use protocol::reply::Reason;
+use protocol::users::{TOKEN_TTL_LEVEL, USERS_LEVEL};
+use protocol::{EntryId, UserId};
+use raft::{Proposal, ProposeError};
+
+use super::{access, session_offers, QueuedWrite};
+use crate::replica::appender::{Appender, Raised};
+use crate::replica::capacity::OwnCapacity;
+use crate::replica::memory::Memory;
+use crate::replica::relay::RELAY;
+use crate::replica::{Credential, KnownUsers, ReplyTo, WriteResult};
+
+/// The parts that have a say in whether a write enters the log.
+pub struct Checks<'a> {
+    pub log: Appender<'a>,
+    pub memory: &'a mut Memory,
+    pub capacity: &'a mut OwnCapacity,
+    pub users: &'a KnownUsers,
+    /// A leadership transfer from this node is in progress.
+    pub is_handing_over: bool,
+}
+
+/// What becomes of a write that is not appended.
+pub(super) enum Diversion {
+    /// The write gets this result without an entry.
+    Answer(WriteResult),
+    /// The write is tried again later, and all later writes wait behind it.
+    Block,
+    /// The write waits for memory, and writes that free memory may overtake it (C-95).
+    Delay,
+    /// The write renews leases, and shares an entry with other renewals (C-44).
+    Renew,
+    /// The write has Unix times, and is proposed with relative ones (C-72).
+    ConvertTimes,
+    /// The write asks for the offer of a session, and opens an ordinary one instead (C-53).
+    OpenSession,
+}
+
+impl Checks<'_> {
+    /// Appends the write if it passes all checks. `password_change` is the last entry that may change a password.
+    #[inline]
+    pub(super) fn append(
+        &mut self,
+        now: Time,
+        write: &QueuedWrite,
+        password_change: Option<EntryId>,
+    ) -> Result<EntryId, Diversion> {
+        let proposal = &write.proposal;
+        self.check_forwarded_term(write.reply_to)?;
+        divert_if(access::must_wait_for_permissions(proposal, self.users, &self.log), Diversion::Block)?;
+        divert_if(Command::keeps_leases(&proposal.body), Diversion::Renew)?;
+        divert_if(self.memory.must_delay(write, self.log.raft), Diversion::Delay)?;
+        divert_if(Command::is_dated(&proposal.body), Diversion::ConvertTimes)?;
+        self.check_permissions(proposal)?;
+        divert_if(self.log.raft.awaits_successor(), Diversion::Block)?;
+        self.check_capacity(now, proposal)?;
+        self.check_login(write, password_change)?;
+        let of_command = level_of(&proposal.body);
+        let level = of_command.max(level_of_user(proposal.user));
+        self.check_session_offer(now, proposal, level)?;
+        let charge = self.check_memory(write, of_command)?;
+        self.check_level(now, proposal, level)?;
+        divert_if(!self.log.log_time_if_wrong(now), Diversion::Block)?;
+        let id = self.pass_to_raft(now, proposal)?;
+        self.memory.charge(charge);
+        Ok(id)
+    }
+
+    /// A forwarded write is valid only in the term for which it was accepted, and may have waited long since.
+    #[inline]
+    fn check_forwarded_term(&self, reply_to: ReplyTo) -> Result<(), Diversion> {
+        let is_outdated = reply_to.io_loop == RELAY && self.log.raft.term().0 as u32 != reply_to.connection.generation;
+        divert_if(is_outdated, refusal(Reason::NotLeader))
+    }
+
+    #[inline]
+    fn check_permissions(&self, proposal: &Proposal) -> Result<(), Diversion> {
+        match access::screen(proposal, &self.log) {
+            Some(result) => Err(Diversion::Answer(result)),
+            None => Ok(()),
+        }
+    }
+
+    #[inline]
+    fn check_capacity(&mut self, now: Time, proposal: &Proposal) -> Result<(), Diversion> {
+        if self.capacity.has_capacity_for(proposal, self.log.raft, self.log.store, self.memory) {
+            return Ok(());
+        }
+        divert_if(self.capacity.awaits_yield(now, self.log.raft, self.log.store), Diversion::Block)?;
+        self.capacity.count_refused_write();
+        Err(refusal(Reason::NoSpace))
+    }
+
+    #[inline]
+    fn check_login(&self, write: &QueuedWrite, password_change: Option<EntryId>) -> Result<(), Diversion> {
+        if write.credential == Credential::NONE || !self.log.raft.is_leader() {
+            return Ok(());
+        }
+        divert_if(!access::knows_passwords(password_change, &self.log), Diversion::Block)?;
+        let is_valid = write.credential.is_valid(write.proposal.user, self.log.store.users());
+        divert_if(!is_valid, refusal(Reason::LoginFailed))
+    }
+
+    #[inline]
+    fn check_session_offer(&mut self, now: Time, proposal: &Proposal, level: u32) -> Result<(), Diversion> {
+        if level > 0 && Command::asks_for_offer(&proposal.body) {
+            return Err(session_offers::choose(now, &mut self.log));
+        }
+        Ok(())
+    }
+
+    /// Returns the bytes to charge for the write, whose command has this feature level.
+    #[inline]
+    fn check_memory(&mut self, write: &QueuedWrite, level: u32) -> Result<u64, Diversion> {
+        self.memory.write_fit(write, level, self.log.raft, self.log.store).map_err(|fit| match fit {
+            Fit::Refused => refusal(Reason::RemovalTooLarge),
+            _ => Diversion::Delay,
+        })
+    }
+
+    /// Raises the cluster's feature level to the one that the write needs.
+    #[inline]
+    fn check_level(&mut self, now: Time, proposal: &Proposal, level: u32) -> Result<(), Diversion> {
+        if level == 0 {
+            return Ok(());
+        }
+        divert_if(level == TOKEN_TTL_LEVEL && self.log.is_premature_login(&proposal.body), refusal(Reason::Version))?;
+        let raised = self.log.raise_level(now, level).map_err(refusal)?;
+        divert_if(raised == Raised::NotYet, Diversion::Block)
+    }
+
+    #[inline]
+    fn pass_to_raft(&mut self, now: Time, proposal: &Proposal) -> Result<EntryId, Diversion> {
+        self.log.raft.propose(now, proposal.clone()).map_err(|error| match error {
+            ProposeError::Full => Diversion::Block,
+            // A leadership transfer is in progress, so the new leader will be known shortly.
+            ProposeError::NotLeader { leader: None } if self.is_handing_over => Diversion::Block,
+            ProposeError::NotLeader { leader: None } => refusal(Reason::NoLeader),
+            ProposeError::NotLeader { leader } => {
+                Diversion::Answer(WriteResult::NotExecuted { reason: Reason::NotLeader, leader })
+            }
+        })
+    }
+}
+
+#[inline]
+fn divert_if(condition: bool, diversion: Diversion) -> Result<(), Diversion> {
+    if condition {
+        Err(diversion)
+    } else {
+        Ok(())
+    }
+}
+
+#[inline]
+fn refusal(reason: Reason) -> Diversion {
+    Diversion::Answer(WriteResult::NotExecuted { reason, leader: None })
+}
+
+/// A restored cluster can have users before it has the feature level for users.
+#[inline]
+fn level_of_user(user: UserId) -> u32 {
+    if user == UserId::ANONYMOUS {
+        0
+    } else {
+        USERS_LEVEL
+    }
+}

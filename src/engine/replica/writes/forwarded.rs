@@ -1,0 +1,166 @@
+//! The leader's side of forwarding: takes the writes that a [`Relay`] has sent, and returns their results (C-69).
+
+use base::limits::memory::Budgets;
+use base::time::Time;
+use protocol::command::Command;
+use protocol::forward::{ForwardResult, Write, FORWARD_LEVEL};
+use protocol::history::HistoryAction;
+use protocol::message::Message;
+use protocol::reply::Reason;
+use protocol::{Entry, NodeId, Term};
+use raft::Raft;
+
+use super::{Checks, QueuedWrite, Writes};
+use crate::limits::{FORWARDED_BYTES_MAX, FORWARD_RESULT_BYTES_MAX};
+use crate::replica::formation::Formation;
+use crate::replica::memory::Memory;
+use crate::replica::relay::{forward_result_of, relayed_write, waits_for_apply, Relay, Route, RELAY, WAITS_FOR_APPLY};
+use crate::replica::{reads_values, Credential, Effects, Published};
+
+/// A write that the node `from` has forwarded in `term`, with that node's number for it.
+pub struct Forward {
+    pub from: NodeId,
+    pub term: Term,
+    pub number: u64,
+    pub write: Write,
+}
+
+impl Writes {
+    /// Handles a write that a peer has forwarded. The write is refused unless this node leads exactly `term`. Accepting
+    /// it in a later term could reorder writes, because the peer's previous write may have been refused between the two
+    /// terms.
+    pub fn take_forwarded(
+        &mut self,
+        now: Time,
+        forward: Forward,
+        checks: &mut Checks<'_>,
+        budgets: &Budgets,
+        published: &Published,
+        outbox: &mut Effects,
+    ) {
+        let Forward { from, term, number, mut write } = forward;
+        let credential = Credential::take(&mut write.body);
+        let reason = match Command::decode(&write.body) {
+            _ if Route::current(checks.log.raft, checks.log.formation)
+                != Some(Route { leader: checks.log.formation.id(), term }) =>
+            {
+                Reason::NotLeader
+            }
+            _ if self.is_crowded(checks.log.formation, checks.memory, budgets)
+                && !Command::keeps_leases(&write.body) =>
+            {
+                Reason::Overload
+            }
+            Ok(command) if may_be_forwarded(&command) => {
+                let body_checksum = Entry::checksum(&write.body);
+                let reads_values = reads_values(&command);
+                // Leases would expire meanwhile, and a trim frees the memory that its node waits for (C-95).
+                let is_urgent = matches!(command, Command::KeepLeases(_) | Command::History(HistoryAction::Trim(_)));
+                let write = relayed_write(now, (from, term), number, write, credential, body_checksum);
+                let returns_values = reads_values && !waits_for_apply(write.reply_to);
+                let follows_another = !is_urgent && self.intake.has_waiting(from);
+                if returns_values || follows_another {
+                    self.intake.push(from, write, returns_values);
+                    return self.admit_forwarded(now, checks, published, outbox);
+                }
+                return self.submit_forwarded(now, write, checks, outbox);
+            }
+            _ => Reason::UnknownKind,
+        };
+        let reply = Message::ForwardReply { number, verdict: ForwardResult::NotExecuted(reason) };
+        outbox.messages.push(checks.log.formation.envelope(from, reply).into());
+    }
+
+    /// Proposes the forwarded writes whose results fit into the memory now.
+    #[inline]
+    pub fn admit_forwarded(&mut self, now: Time, checks: &mut Checks<'_>, published: &Published, outbox: &mut Effects) {
+        while self.intake.bytes() > 0 {
+            // Half of the clients' account is left to this node's own clients.
+            let peers = checks.log.formation.members().len().saturating_sub(1).max(1);
+            let share = (published.clients.limit() as usize / 2 / peers).min(FORWARD_RESULT_BYTES_MAX);
+            let term = checks.log.raft.term().0 as u32;
+            let will_be_refused =
+                |write: &QueuedWrite| write.deadline <= now || term != write.reply_to.connection.generation;
+            if checks.log.is_new_leader() {
+                self.intake.note_unknown_writes();
+            }
+            let Some(write) = self.intake.pop(share, checks.log.store, will_be_refused) else { return };
+            self.submit_forwarded(now, write, checks, outbox);
+        }
+    }
+
+    pub fn submit_forwarded(&mut self, now: Time, write: QueuedWrite, checks: &mut Checks<'_>, outbox: &mut Effects) {
+        // Only the etcd port waits for its writes to be applied, and the leader itself may not have that port.
+        if waits_for_apply(write.reply_to) {
+            checks.log.rules.want_newest_level();
+        }
+        self.forwarded += 1;
+        self.submit(now, write, checks, outbox);
+    }
+
+    /// Converts the completions for [`RELAY`] into results for the forwarding nodes, which may include this one.
+    pub fn answer_forwarded(
+        &mut self,
+        now: Time,
+        effects: &mut Effects,
+        raft: &mut Raft,
+        formation: &Formation,
+        relay: &mut Relay,
+    ) {
+        if self.forwarded == 0 {
+            return;
+        }
+        let earlier = effects.messages.len();
+        for (_, completion) in effects.completions.extract_if(.., |(io_loop, _)| *io_loop == RELAY) {
+            self.forwarded -= 1;
+            let (reply_to, result) = forward_result_of(completion);
+            let node = NodeId(reply_to.connection.slot);
+            let number = reply_to.request.0 & !WAITS_FOR_APPLY;
+            self.intake.answered(node, reply_to);
+            effects.more |= self.intake.has_waiting(node);
+            match result {
+                None => effects.more |= raft.announce_commit(node),
+                Some(result) if node == formation.id() => relay.record_result(now, node, number, result),
+                Some(verdict) if formation.supports_level(node, FORWARD_LEVEL) => {
+                    let reply = Message::ForwardReply { number, verdict };
+                    effects.messages.push(formation.envelope(node, reply).into());
+                }
+                Some(_) => {}
+            }
+        }
+        // A follower's reply both completes requests and frees its link for entries that may take seconds (C-12).
+        effects.messages.rotate_left(earlier);
+    }
+
+    /// The bytes of the waiting writes that this node's own budgets do not cover. They come from other nodes.
+    pub fn excess_of_waiting_writes(&self, memory: &Memory, budgets: &Budgets) -> usize {
+        let waiting = self.intake.bytes() + self.waiting_bytes() + memory.delayed().bytes();
+        waiting.saturating_sub(2 * budgets.relayed)
+    }
+
+    /// Whether more writes wait than the windows of all members hold. A follower frees its window when a write times
+    /// out there, although the write may still wait here.
+    fn is_crowded(&self, formation: &Formation, memory: &Memory, budgets: &Budgets) -> bool {
+        // The windows of larger members must not take more than an eighth of this node's memory.
+        let windows = formation.members().len() * FORWARDED_BYTES_MAX;
+        self.excess_of_waiting_writes(memory, budgets) >= windows.min((budgets.memory / 8) as usize)
+    }
+
+    /// See [`Intake::set_unsent`](super::Intake::set_unsent).
+    #[inline]
+    pub fn set_unsent_results(&mut self, unsent_to: impl Fn(NodeId) -> usize) -> bool {
+        self.intake.set_unsent(unsent_to)
+    }
+}
+
+/// Whether the command may be forwarded.
+fn may_be_forwarded(command: &Command<'_>) -> bool {
+    use Command::*;
+    command.operation().is_some()
+        || matches!(
+            command,
+            Batch(_) | Transaction(_) | Program(_) | DatedProgram(_) | History(_) | OpenSession | CloseSession
+        )
+        || matches!(command, OpenNamedLease { .. } | KeepLeases(_) | CloseLease { .. })
+        || matches!(command, ChangeUsers(_) | ChangeAuth(_))
+}

@@ -1,0 +1,261 @@
+//! The writes of clients and of other nodes, from their arrival to their results (C-23).
+//!
+//! Backpressure (C-26): when Raft has reached its limit of uncommitted bytes, a write waits outside the log. The write
+//! keeps its credit, and its deadline still applies. [`Published::paused`](super::Published::paused) makes the io loops
+//! stop reading from clients at once; without the flag they would stop when they run out of credits. The write is
+//! proposed as soon as an entry commits. It is answered "not executed" at its deadline or when this node loses
+//! leadership. Other writes wait briefly to be proposed together ([`group_commit`]).
+//!
+//! Invariants: a pending write is not applied, and is either committed or of the term that this node leads. A timer
+//! covers each unanswered write. No credit is kept beyond the batch that has freed it.
+
+mod access;
+mod checks;
+mod credential;
+mod forwarded;
+mod group_commit;
+mod growth;
+mod intake;
+mod pending;
+mod results;
+mod session_offers;
+mod waiting;
+
+use base::time::Time;
+use kv::Store;
+use protocol::command::Command;
+use protocol::reply::Reason;
+use protocol::{Entry, EntryId};
+use raft::Raft;
+
+use self::checks::Diversion;
+use self::growth::{Growth, InFlight};
+use self::intake::Intake;
+use self::pending::{Pending, Release};
+use super::memory::Memory;
+use super::renewals::LeaseRenewals;
+use super::{Effects, ReplyTo};
+
+pub use self::checks::Checks;
+pub use self::credential::{may_change_password, Credential, CREDENTIAL_LEVEL};
+pub use self::forwarded::Forward;
+pub use self::group_commit::Hold;
+pub(crate) use self::growth::reads_values;
+pub use self::waiting::{QueuedWrite, WaitingWrites};
+
+/// The writes that this node has taken and not finished. Only those that wait for memory are with [`Memory`].
+#[derive(Debug)]
+pub struct Writes {
+    intake: Intake,
+    /// The number of forwarded writes, from any node, that were submitted and have no result yet.
+    forwarded: usize,
+    waiting: WaitingWrites,
+    renewals: LeaseRenewals,
+    pending: Pending,
+    /// The growth of the entries that are in the log, and not applied.
+    unapplied: InFlight,
+    /// The last entry that this node has appended as the leader and that may change a password.
+    password_change: Option<EntryId>,
+    /// Credits to return, by io loop.
+    credits: Vec<u32>,
+    /// These vectors are empty between calls, and are reused to avoid allocations.
+    ends: Vec<Release>,
+    expired: Vec<ReplyTo>,
+}
+
+/// Whether the caller still has to queue a write that it has proposed.
+#[must_use]
+enum Proposed {
+    Taken,
+    Blocked(QueuedWrite),
+}
+
+impl Writes {
+    pub fn new() -> Writes {
+        Writes {
+            intake: Intake::default(),
+            forwarded: 0,
+            waiting: WaitingWrites::default(),
+            renewals: LeaseRenewals::default(),
+            pending: Pending::new(),
+            unapplied: InFlight::default(),
+            password_change: None,
+            credits: Vec::new(),
+            ends: Vec::new(),
+            expired: Vec::new(),
+        }
+    }
+
+    /// Takes a write of a client or of another node.
+    pub fn submit(&mut self, now: Time, write: QueuedWrite, checks: &mut Checks<'_>, outbox: &mut Effects) {
+        if Command::keeps_leases(&write.proposal.body) && !checks.log.is_new_leader() {
+            return self.renewals.request(now, &write, &checks.log, outbox);
+        }
+        if write.deadline <= now {
+            return outbox.not_executed(write.reply_to, Reason::Deadline, None);
+        }
+        if !checks.log.formation.serves_clients() {
+            return outbox.not_executed(write.reply_to, Reason::Forming, None);
+        }
+        self.intake.note_write(&write.proposal.body, checks.log.store);
+        if !self.waiting.is_empty() || self.hold(now, checks.log.raft).is_some() {
+            return self.waiting.push(write);
+        }
+        if let Proposed::Blocked(write) = self.propose(now, write, checks, outbox) {
+            self.waiting.block(write);
+        }
+    }
+
+    /// Proposes the queued writes, unless group commit is holding them. Returns whether the queue is empty.
+    pub fn propose_waiting(&mut self, now: Time, checks: &mut Checks<'_>, outbox: &mut Effects) -> bool {
+        let commit = checks.log.raft.is_leader().then(|| checks.log.raft.commit_index());
+        self.waiting.note_commit(now, commit);
+        if self.waiting.is_blocked() || self.waiting.hold(now).is_none() {
+            self.propose_all(now, checks, outbox);
+        }
+        self.waiting.is_empty()
+    }
+
+    /// Proposes as many queued writes as fit, regardless of group commit. Timers may not have run yet, so writes whose
+    /// deadline has passed are first answered "not executed".
+    pub fn propose_all(&mut self, now: Time, checks: &mut Checks<'_>, outbox: &mut Effects) {
+        self.expire_waiting(now, outbox);
+        // A backlog of writes would take all the space that a commit frees, so that no lease is renewed or removed.
+        if self.waiting.is_blocked() && checks.log.raft.takes_entries() {
+            self.renewals.propose_postponed(now, &mut checks.log, outbox);
+            checks.log.remove_expired_if_due(now);
+        }
+        while let Some(write) = self.waiting.pop() {
+            if let Proposed::Blocked(write) = self.propose(now, write, checks, outbox) {
+                return self.waiting.block(write);
+            }
+        }
+    }
+
+    /// Tries the blocked writes again. Returns whether the log has grown: even a write that stays blocked may have
+    /// appended the entry that raises the level.
+    pub fn propose_blocked(&mut self, now: Time, checks: &mut Checks<'_>, outbox: &mut Effects) -> bool {
+        if !self.waiting.is_blocked() {
+            return false;
+        }
+        let last = checks.log.raft.last();
+        self.propose_all(now, checks, outbox);
+        checks.log.raft.last() != last
+    }
+
+    /// Proposes the delayed writes, as far as memory allows.
+    pub fn propose_delayed(&mut self, now: Time, checks: &mut Checks<'_>, outbox: &mut Effects) {
+        if checks.memory.delayed().is_empty() {
+            return;
+        }
+        let mut delayed = checks.memory.take_delayed();
+        delayed.expire(now, &mut self.expired);
+        for reply_to in self.expired.drain(..) {
+            outbox.not_executed(reply_to, Reason::Overload, None);
+        }
+        while let Some(write) = delayed.pop() {
+            checks.memory.keep_estimate_of(&write);
+            let remaining = match self.propose(now, write, checks, outbox) {
+                Proposed::Blocked(write) => Some(write),
+                Proposed::Taken => checks.memory.take_delayed_again(),
+            };
+            if let Some(write) = remaining {
+                delayed.block(write);
+                break;
+            }
+        }
+        checks.memory.restore_delayed(delayed);
+    }
+
+    /// Runs the checks, and carries out their outcome.
+    fn propose(&mut self, now: Time, write: QueuedWrite, checks: &mut Checks<'_>, outbox: &mut Effects) -> Proposed {
+        match checks.append(now, &write, self.password_change) {
+            Ok(id) => {
+                self.waiting.group_commit.add(id.index);
+                self.pending.push(id, write.reply_to, write.deadline);
+                if may_change_password(&write.proposal.body) {
+                    self.password_change = Some(id);
+                }
+            }
+            Err(Diversion::Answer(result)) => outbox.answer_write(write.reply_to, result),
+            Err(Diversion::Block) => return Proposed::Blocked(write),
+            Err(Diversion::Delay) => checks.memory.delay(write),
+            Err(Diversion::Renew) => self.renewals.request(now, &write, &checks.log, outbox),
+            Err(Diversion::ConvertTimes) => {
+                let proposal = checks.log.with_relative_times(now, &write.proposal);
+                if let Proposed::Blocked(_) = self.propose(now, QueuedWrite { proposal, ..write }, checks, outbox) {
+                    // The next attempt converts the times anew.
+                    return Proposed::Blocked(write);
+                }
+            }
+            Err(Diversion::OpenSession) => {
+                let proposal = session_offers::ordinary(&write.proposal);
+                return self.propose(now, QueuedWrite { proposal, ..write }, checks, outbox);
+            }
+        }
+        Proposed::Taken
+    }
+
+    /// Closes the group of the writes that this batch has proposed.
+    pub fn close_group(&mut self, now: Time) {
+        self.waiting.group_commit.close(now);
+    }
+
+    /// The group-commit wait that would apply to a write arriving now, or `None` if the write would be proposed at
+    /// once.
+    #[inline]
+    pub fn hold(&self, now: Time, raft: &Raft) -> Option<Hold> {
+        if raft.is_leader() {
+            self.waiting.hold(now)
+        } else {
+            None
+        }
+    }
+
+    pub fn renewals(&mut self) -> &mut LeaseRenewals {
+        &mut self.renewals
+    }
+
+    #[inline]
+    pub fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    pub fn waiting_bytes(&self) -> usize {
+        self.waiting.bytes()
+    }
+
+    pub fn is_blocked(&self) -> bool {
+        self.waiting.is_blocked()
+    }
+
+    /// Notes entries that have entered this node's log.
+    pub fn note_appended(&mut self, entries: &[Entry]) {
+        self.unapplied.add(Growth::of_entries(entries));
+    }
+
+    /// Forgets the growth of the entries that have been applied.
+    pub fn settle_growth(&mut self, raft: &Raft, store: &Store, memory: &Memory) {
+        self.unapplied.settle(store.applied(), raft.last().index);
+        if self.waiting.is_empty() && memory.delayed().is_empty() {
+            self.intake.settle(store.applied(), raft.last().index);
+        }
+    }
+
+    /// The size of the largest entry that may not be applied yet.
+    pub fn largest_entry(&self) -> u64 {
+        self.unapplied.growth().of_value(0) as u64
+    }
+
+    pub fn next_deadline(&self) -> Time {
+        let queued = self.intake.next_deadline().min(self.waiting.next_deadline());
+        queued.min(self.renewals.next_deadline()).min(self.pending.next_deadline())
+    }
+
+    pub fn assert_invariants(&self, raft: &Raft, store: &Store) {
+        self.waiting.assert_invariants();
+        self.renewals.assert_invariants();
+        self.pending.assert_invariants(store.applied(), raft.commit_index(), raft.is_leader().then(|| raft.term()));
+        assert!(self.credits.iter().all(|credits| *credits == 0), "a batch returns the credits that it frees");
+    }
+}

@@ -1,0 +1,126 @@
+//! Answers the writes whose entry was applied or given up, or whose deadline has passed, and returns their credits.
+
+use std::sync::Arc;
+
+use base::sabotage;
+use base::time::Time;
+use kv::Outcome;
+use protocol::reply::Reason;
+use protocol::{EntryId, Index};
+use raft::Raft;
+
+use super::pending::{Committed, Release};
+use super::Writes;
+use crate::replica::relay::RELAY;
+use crate::replica::{Completion, Effects, WriteResult};
+
+impl Writes {
+    /// Answers the requests that have waited for the index of the applied entry `id`.
+    #[inline]
+    pub fn applied(
+        &mut self,
+        id: EntryId,
+        executed: Option<WriteResult>,
+        results: Option<Arc<[u8]>>,
+        raft: &Raft,
+        outbox: &mut Effects,
+        effects: &mut Effects,
+    ) {
+        self.renewals.applied(id, results.as_deref(), outbox);
+        let end = match self.pending.pop(id) {
+            Some(Committed::Own(end)) => end,
+            Some(Committed::Other(end)) => {
+                let replaced = WriteResult::NotExecuted { reason: Reason::Replaced, leader: raft.leader() };
+                return self.end(end, replaced, effects);
+            }
+            None => return,
+        };
+        let Some(executed) = executed else { panic!("a client waited for entry {id:?}, which is no command") };
+        match (end, executed, results) {
+            (
+                Release::Answer(reply_to),
+                WriteResult::Done(Outcome::TransactionResult { held }, revision),
+                Some(results),
+            ) => {
+                let completion = Completion::TransactionResult { reply_to, held, revision, results };
+                effects.completions.push((reply_to.io_loop, completion));
+            }
+            _ => self.end(end, executed, effects),
+        }
+    }
+
+    /// Answers "unknown" for the writes that this node left uncommitted when it lost leadership (C-23). Call this after
+    /// Raft's `Ready` is processed.
+    pub fn abandon_uncommitted(&mut self, raft: &Raft, outbox: &mut Effects, effects: &mut Effects) {
+        let leads = raft.is_leader().then(|| raft.term());
+        self.renewals.abandon(leads, raft.commit_index(), Index(0), outbox);
+        // All pending writes above the commit index were proposed in the same term, the newest.
+        if self.pending.newest_term().is_some_and(|term| leads != Some(term)) {
+            self.pending.step_down(raft.commit_index(), &mut self.ends);
+            self.end_as_unknown(effects);
+        }
+    }
+
+    /// Answers "unknown" for the writes that an installed snapshot covers, because they may have been executed (C-23).
+    pub fn abandon_covered(&mut self, last: Index, outbox: &mut Effects) {
+        self.pending.cover(last, &mut self.ends);
+        self.renewals.abandon(None, Index(u64::MAX), last, outbox);
+        self.end_as_unknown(outbox);
+    }
+
+    fn end_as_unknown(&mut self, effects: &mut Effects) {
+        let mut ends = std::mem::take(&mut self.ends);
+        for end in ends.drain(..) {
+            self.end(end, WriteResult::Unknown { reason: Reason::LeaderChanged }, effects);
+        }
+        self.ends = ends;
+    }
+
+    /// Answers a write that waited for an index, or only returns its credit.
+    fn end(&mut self, end: Release, result: WriteResult, effects: &mut Effects) {
+        match end {
+            Release::Answer(reply_to) => {
+                effects.completions.push((reply_to.io_loop, Completion::Write { reply_to, result, credit: true }));
+            }
+            Release::Credit(RELAY) => {}
+            Release::Credit(io_loop) => {
+                let io_loop = usize::from(io_loop);
+                if self.credits.len() <= io_loop {
+                    self.credits.resize(io_loop + 1, 0);
+                }
+                self.credits[io_loop] += 1;
+            }
+        }
+    }
+
+    pub fn return_credits(&mut self, effects: &mut Effects) {
+        for (io_loop, credits) in (0..).zip(&mut self.credits) {
+            if *credits > 0 {
+                effects.completions.push((io_loop, Completion::Credit(std::mem::take(credits))));
+            }
+        }
+    }
+
+    /// Answers the writes whose deadline has passed.
+    pub fn expire(&mut self, now: Time, outbox: &mut Effects) {
+        self.pending.expire(now, &mut self.expired);
+        for reply_to in self.expired.drain(..) {
+            let reason = Reason::Deadline;
+            let result = WriteResult::Unknown { reason };
+            let result = sabotage!(DefiniteAtDeadline, result, WriteResult::NotExecuted { reason, leader: None });
+            let credit = sabotage!(CreditAtDeadline, false, true);
+            outbox.completions.push((reply_to.io_loop, Completion::Write { reply_to, result, credit }));
+        }
+
+        self.expire_waiting(now, outbox);
+    }
+
+    /// Answers "not executed" for queued writes whose deadline has passed. They were never in the log.
+    pub(super) fn expire_waiting(&mut self, now: Time, outbox: &mut Effects) {
+        let reason = if self.waiting.is_blocked() { Reason::Overload } else { Reason::Deadline };
+        self.waiting.expire(now, &mut self.expired);
+        for reply_to in self.expired.drain(..) {
+            outbox.not_executed(reply_to, reason, None);
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! Answers a client's request for a session (C-53). Where possible, the leader saves log entries by offering a session
+//! that is good for a single write. Otherwise it opens an ordinary session.
+
+use base::time::Time;
+use kv::Outcome;
+use protocol::command::{Command, SINGLE_WRITE_LEVEL};
+use protocol::message::Capacity;
+use protocol::EntryKind;
+use raft::Proposal;
+
+use super::checks::Diversion;
+use crate::replica::appender::Appender;
+use crate::replica::WriteResult;
+
+/// The leader's choice in reply to [`Command::OfferSession`]. The request is blocked until the leader has applied its
+/// term's first entry, or the entry that raises the feature level.
+pub(super) fn choose(now: Time, log: &mut Appender<'_>) -> Diversion {
+    match log.raft.leads_from() {
+        None => return Diversion::OpenSession, // the client is then redirected
+        Some(first) if log.store.applied() < first => return Diversion::Block,
+        Some(_) => {}
+    }
+    // Without a majority, a single write's outcome would be unknown. If a session fails to open, the write is certainly
+    // not applied.
+    if log.raft.capacity() != Capacity::Enough || !log.raft.would_have_quorum(now, log.raft.configuration()) {
+        return Diversion::OpenSession;
+    }
+    if log.store.sessions().has_capacity_for_single() {
+        return Diversion::Answer(WriteResult::Done(Outcome::SessionOffered, log.store.applied()));
+    }
+    let may_rise = log.raft.applied_configuration().level < SINGLE_WRITE_LEVEL && log.all_support(SINGLE_WRITE_LEVEL);
+    if may_rise && log.raise_level(now, SINGLE_WRITE_LEVEL).is_ok() {
+        Diversion::Block
+    } else {
+        Diversion::OpenSession
+    }
+}
+
+/// The proposal that opens an ordinary session, in place of a request for an offer.
+pub(super) fn ordinary(request: &Proposal) -> Proposal {
+    let mut body = Vec::new();
+    Command::OpenSession.encode(&mut body);
+    Proposal { user: request.user, ..Proposal::own(EntryKind::Command, body) }
+}
