@@ -1,6 +1,6 @@
 # Three nodes on one machine, for development. docs/operating/compose.md describes their use.
 #     packaging/static && docker build -f packaging/Containerfile -t raftkv target/static
-#     docker compose -f packaging/compose.yaml up --wait
+#     docker compose -f packaging/compose.yaml up --detach
 # The nodes use neither TLS nor logins, so their ports are published only on 127.0.0.1. The port numbers are those of `raftkv dev`.
 name: raftkv
 
@@ -10,12 +10,15 @@ x-node: &node
   restart: unless-stopped
   stop_grace_period: 60s
   read_only: true
+  # Commands that run in the container can write files only to the volume.
+  working_dir: /var/lib/raftkv
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   # A node derives the capacity of the store from this limit.
   mem_limit: 512m
   ulimits: {nofile: 65536}
   environment:
+    TMPDIR: /var/lib/raftkv
     RAFTKV_ID: hostname
     RAFTKV_PEERS: 0=raftkv-0:7400/raftkv-0:7401,1=raftkv-1:7400/raftkv-1:7401,2=raftkv-2:7400/raftkv-2:7401
     RAFTKV_INSECURE: "true"

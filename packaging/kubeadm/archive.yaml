@@ -20,7 +20,9 @@ spec:
       # The same image as in etcd.yaml.
       image: REGISTRY/etcd:3.6.0-raftkv.VERSION
       command: [/usr/local/bin/raftkv, archive, run, s3://backups/prod, --recipient, age1..., --keep, 30d]
+      workingDir: /tmp
       env:
+        - {name: XDG_STATE_HOME, value: /tmp}
         # The node's Unix socket needs no certificate, and only root can open it.
         - {name: RAFTKV_ENDPOINTS, value: "unix:/var/lib/etcd"}
         - {name: AWS_SHARED_CREDENTIALS_FILE, value: /etc/kubernetes/archive/credentials}
@@ -37,9 +39,16 @@ spec:
         - {name: settings, mountPath: /etc/kubernetes/archive, readOnly: true}
         - {name: ca, mountPath: /etc/ssl/certs/ca-certificates.crt, readOnly: true}
         - {name: scratch, mountPath: /tmp}
+        # With these, a command such as `raftkv undo` can write while another host has the leader.
+        - {name: etcd-ca, mountPath: /etc/kubernetes/pki/etcd/ca.crt, readOnly: true}
+        - {name: client-cert, mountPath: /etc/kubernetes/pki/etcd/healthcheck-client.crt, readOnly: true}
+        - {name: client-key, mountPath: /etc/kubernetes/pki/etcd/healthcheck-client.key, readOnly: true}
   volumes:
     - {name: data, hostPath: {path: /var/lib/etcd, type: Directory}}
     - {name: settings, hostPath: {path: /etc/kubernetes/archive, type: Directory}}
     # On Red Hat's systems, the file is /etc/pki/tls/certs/ca-bundle.crt.
     - {name: ca, hostPath: {path: /etc/ssl/certs/ca-certificates.crt, type: File}}
     - {name: scratch, emptyDir: {}}
+    - {name: etcd-ca, hostPath: {path: /etc/kubernetes/pki/etcd/ca.crt, type: File}}
+    - {name: client-cert, hostPath: {path: /etc/kubernetes/pki/etcd/healthcheck-client.crt, type: File}}
+    - {name: client-key, hostPath: {path: /etc/kubernetes/pki/etcd/healthcheck-client.key, type: File}}
