@@ -78,6 +78,8 @@ podLabels: {}
 # Replaces the name of the StatefulSet and the client service, and the prefix of all other names.
 fullnameOverride: ""
 clusterDomain: cluster.local
+# How long DNS may answer with the address of a pod that was replaced. A pod waits this long before it stops, and a rollout after each pod.
+dnsCacheSeconds: 30
 # Use "[::]" if pods have IPv6 addresses.
 listenHost: 0.0.0.0
 

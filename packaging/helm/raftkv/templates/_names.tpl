@@ -14,6 +14,11 @@
 {{ include "raftkv.name" . }}-{id}.{{ include "raftkv.domain" . }}
 {{- end }}
 
+{{/* `default` would also replace 0. */}}
+{{- define "raftkv.dnsCacheSeconds" -}}
+{{ ternary 30 .Values.dnsCacheSeconds (kindIs "invalid" .Values.dnsCacheSeconds) | int }}
+{{- end }}
+
 {{/* Repeats `pattern` for each founder's id, separated by commas. */}}
 {{- define "raftkv.forFounders" -}}
 {{- range $id := until (int .root.Values.founders) }}{{ if $id }},{{ end }}{{ replace "{id}" (toString $id) $.pattern }}{{ end -}}

@@ -79,9 +79,15 @@ securityContext:
 {{- $names = append $names $name }}
 - {name: {{ $name }}, value: {{ include "raftkv.text" $value | quote }}}
 {{- end }}
+{{- $hasTmpdir := false }}
 {{- range .Values.extraEnv }}
 {{- if has .name $names }}{{ fail (printf "extraEnv has %s, which the chart or `settings` sets too" .name) }}{{ end }}
+{{- if eq .name "TMPDIR" }}{{ $hasTmpdir = true }}{{ end }}
 - {{ toJson . }}
+{{- end }}
+{{- /* Commands keep their temporary files on the volume, because an emptyDir would make `kubectl drain` refuse the pod. */}}
+{{- if not $hasTmpdir }}
+- {name: TMPDIR, value: /var/lib/raftkv}
 {{- end }}
 {{- end }}
 
@@ -132,10 +138,15 @@ securityContext:
       {{- end }}
 {{- end }}
 
+{{/* `helm uninstall` does not delete the pods of hooks, so each is deleted when it ends. Helm first prints the log of a failed one. */}}
+{{- define "raftkv.hookPolicies" -}}
+helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded,hook-failed
+helm.sh/hook-output-log-policy: hook-failed
+{{- end }}
+
 {{/* The specification of a pod that runs one client command. Takes `root`, the container's `name` and its `args`. */}}
 {{- define "raftkv.clientPod" -}}
 {{ include "raftkv.pod" .root }}
-restartPolicy: Never
 containers:
   - name: {{ .name }}
     {{- include "raftkv.container" .root | nindent 4 }}

@@ -35,7 +35,9 @@ spec:
         - name: archive
           {{- include "raftkv.container" . | nindent 10 }}
           args: {{ toJson $args }}
+          workingDir: /tmp
           env:
+            - {name: XDG_STATE_HOME, value: /tmp}
             {{- include "raftkv.clientEnv" . | nindent 12 }}
             {{- if $archive.caConfigMapName }}
             - {name: AWS_CA_BUNDLE, value: /etc/raftkv/s3/ca.crt}

@@ -12,8 +12,9 @@ metadata:
     app.kubernetes.io/component: members-check
   annotations:
     helm.sh/hook: pre-rollback{{ if gt $running $replicas }},pre-upgrade{{ end }}
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    {{- include "raftkv.hookPolicies" . | nindent 4 }}
 spec:
+  restartPolicy: Never
   {{- $args := list "member" "check" "--ids-below" (toString $replicas) }}
   {{- include "raftkv.clientPod" (dict "root" . "name" "check" "args" $args) | nindent 2 }}
 {{- end }}

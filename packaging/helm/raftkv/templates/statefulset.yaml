@@ -11,7 +11,8 @@ spec:
   # No node is ready without a majority, so the pods must start together. Updates still replace one pod at a time.
   podManagementPolicy: Parallel
   updateStrategy: {type: RollingUpdate}
-  minReadySeconds: 5
+  # A new pod may become the leader when the next one stops. By then, its name must lead clients to its new address.
+  minReadySeconds: {{ include "raftkv.dnsCacheSeconds" . | add 5 }}
   persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
   selector:
     matchLabels: {{- include "raftkv.nodeLabels" . | nindent 6 }}
@@ -23,7 +24,7 @@ spec:
       {{- end }}
     spec:
       {{- include "raftkv.pod" . | nindent 6 }}
-      terminationGracePeriodSeconds: 60
+      terminationGracePeriodSeconds: {{ include "raftkv.dnsCacheSeconds" . | add 60 }}
       {{- $nodes := dict "matchLabels" (include "raftkv.nodeLabels" . | fromYaml) }}
       affinity: {{- include "raftkv.affinity" . | nindent 8 }}
       topologySpreadConstraints:
@@ -66,6 +67,7 @@ spec:
         - name: raftkv
           {{- include "raftkv.container" . | nindent 10 }}
           args: [serve]
+          workingDir: /var/lib/raftkv
           env: {{- include "raftkv.nodeEnv" . | trim | nindent 12 }}
           ports:
             {{- range $name, $port := include "raftkv.ports" . | fromYaml }}
@@ -90,9 +92,10 @@ spec:
             timeoutSeconds: 2
             failureThreshold: 3
           # The service stops sending new connections during this delay. On the SIGTERM that follows, a leader transfers leadership.
+          # It waits for DNS too, because a drain ignores minReadySeconds, and so does a rollout before Kubernetes 1.34.
           lifecycle:
             preStop:
-              sleep: {seconds: 3}
+              sleep: {seconds: {{ include "raftkv.dnsCacheSeconds" . | add 3 }}}
           resources: {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/raftkv}

@@ -1,4 +1,4 @@
-# `helm test` runs this pod. It fails if `raftkv status` finds a problem.
+# `helm test` runs this pod. It fails if `raftkv status` keeps finding a problem.
 apiVersion: v1
 kind: Pod
 metadata:
@@ -9,4 +9,10 @@ metadata:
     app.kubernetes.io/component: test
   annotations:
     helm.sh/hook: test
-spec: {{- include "raftkv.clientPod" (dict "root" . "name" "status" "args" (list "status")) | nindent 2 }}
+    {{- include "raftkv.hookPolicies" . | nindent 4 }}
+spec:
+  # A node seems to be down while a cache has its former address. The kubelet doubles its delay between attempts, and
+  # this deadline leaves time for one after the cache has expired.
+  restartPolicy: OnFailure
+  activeDeadlineSeconds: {{ include "raftkv.dnsCacheSeconds" . | mul 2 | add 60 }}
+  {{- include "raftkv.clientPod" (dict "root" . "name" "status" "args" (list "status")) | nindent 2 }}
