@@ -1,6 +1,6 @@
 """The clients with which the scenarios use a cluster."""
 import contextlib, http.client, itertools, json, re, socket, threading, time, urllib.error, urllib.request
-from support import attempt, background, output, same, until
+from support import PROGRAM, attempt, background, output, same, until
 
 
 def http_get(url, timeout=5, tls=None, headers=None):
@@ -36,12 +36,12 @@ def redis(host, port, *words, tls=None):
 class Client:
     """The command line, outside the pods. It remembers its acknowledged writes."""
 
-    def __init__(self, binary, **variables):
-        self.binary, self.env = binary, {f"RAFTKV_{name.upper()}": str(value) for name, value in variables.items()}
+    def __init__(self, **variables):
+        self.env = {f"RAFTKV_{name.upper()}": str(value) for name, value in variables.items()}
         self.acknowledged, self.serials = {}, itertools.count()
 
     def attempt(self, *args):
-        return attempt(self.binary, *args, env=self.env)
+        return attempt(PROGRAM, *args, env=self.env)
 
     def run(self, *args):
         return output(self.attempt(*args))

@@ -3,6 +3,8 @@ import contextlib, os, pathlib, subprocess, threading, time, traceback
 
 REPOSITORY = pathlib.Path(__file__).resolve().parents[2]
 CHART = REPOSITORY / "packaging/helm/raftkv"
+STATE = pathlib.Path(os.environ.get("STATE", ""))
+PROGRAM = STATE / "raftkv"
 background_failures = []
 
 
@@ -27,6 +29,11 @@ def refused(result, reason):
 
 def same(got, wanted):
     assert got == wanted, f"got {str(got)[:1000]}, wanted {str(wanted)[:1000]}"
+
+
+def assert_confined(pid):
+    assert os.stat(f"/proc/{pid}").st_uid != 0, "the node runs as root"
+    assert os.statvfs(f"/proc/{pid}/root").f_flag & os.ST_RDONLY, "the root file system is writable"
 
 
 def until(what, probe, seconds=120, interval=0.25):

@@ -30,8 +30,8 @@ class Api:
         self.ip = ip
         self.administrator = administrator
 
-    def call(self, method: str, path: str, body: object = None, unless: int | None = None) -> dict[str, Any]:
-        """Returns the reply. Any failure is an error, `unless` it has that status."""
+    def call(self, method: str, path: str, body: object = None) -> dict[str, Any]:
+        """Returns the reply. Any failure is an error."""
         if not self.administrator.tls:
             raise CheckError("there is no administrator yet")
         client = http.client.HTTPSConnection(self.ip, 6443, context=self.administrator.tls, timeout=15)
@@ -42,7 +42,7 @@ class Api:
             text = response.read().decode()
         finally:
             client.close()
-        if response.status >= 300 and response.status != unless:
+        if response.status >= 300:
             raise CheckError(f"{method} {path} at {self.ip}: {response.status} {text[:200]}")
         reply: dict[str, Any] = json.loads(text)
         return reply

@@ -1,46 +1,55 @@
 """Runs the CronJob's pod, also while a node does not answer, and restores its backup into a new installation."""
-import json, os, pathlib, signal
-from release import Release
-from support import check, run, same, until
+
+import base64
+import json
+import os
+import pathlib
+import signal
+
+from release import BACKUPS, Release
+from support import PROGRAM, check, run, same, until
 
 
-def test(world):
-    release = Release(world, "backup")
+def test(work):
+    release = Release("backup")
     client = release.client
-    volume = release.create_claim("backups")
-    backups = lambda: sorted(volume.glob("*.snap"))
-    release.install("insecure=true", "backup.enabled=true", "backup.claimName=backups", "backup.keep=2")
+    release.create_claim("backups")
+
+    def backups():
+        return sorted(release.directory_of("backups").glob("*.snap"))
+
+    release.install("insecure=true", *BACKUPS, "backup.keep=2")
     release.await_healthy(3)
 
     with check("the job keeps the newest backups"):
-        seen = []
+        seen: list[pathlib.Path] = []
         for _ in range(3):
             client.write()
             release.back_up()
             (new,) = set(backups()) - set(seen)
-            run(world.binary, "snapshot", "verify", new)
+            run(PROGRAM, "snapshot", "verify", new)
             seen.append(new)
         same(backups(), seen[1:])
 
     with check("a backup succeeds while the first endpoint hangs"):
         release.attempt("member", "lead", "2")
         client.write()
-        pid = release.pods()[0].container.pid()
+        pid = release.pods()[0].pid()
         os.kill(pid, signal.SIGSTOP)
         release.back_up()
         os.kill(pid, signal.SIGCONT)
         assert backups()[-1] not in seen, "there is no new backup"
 
     with check("a container uploads the backup, without a claim"):
-        # The test's only image has no program that uploads, so the test looks at the container's mount.
-        upload = {"image": "raftkv:test", "args": ["--version"]}
+        upload = {
+            "image": "localhost/busybox:local",
+            "command": ["/bin/sh", "-ec", "! touch /backups/a 2>/dev/null && base64 /backups/*.snap"],
+        }
+        before = backups()
         release.upgrade("backup.claimName=", options=["--set-json", f"backup.upload={json.dumps(upload)}"])
-        pod = release.back_up()
-        ((mounted, target, is_read_only),) = pod.container.spec["mounts"]
-        same((pod.container.argv[1:], target, is_read_only), (["--version"], "/backups", True))
-        (uploaded,) = pathlib.Path(mounted).glob("*.snap")
-        assert uploaded.parent != volume, "the job has used the claim"
-        run(world.binary, "snapshot", "verify", uploaded)
+        (work / "uploaded.snap").write_bytes(base64.b64decode(release.back_up()))
+        run(PROGRAM, "snapshot", "verify", work / "uploaded.snap")
+        same(backups(), before)
 
     with check("a restore into empty volumes"):
         release.await_healthy(3)
@@ -60,3 +69,4 @@ def test(world):
         until("the restore fails", lambda: release.pods().get(2, old) is not old and release.pods()[2].exit_codes)
         release.upgrade("restore.file=")
         release.await_healthy(3)
+    release.uninstall()

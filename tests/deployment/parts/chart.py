@@ -70,7 +70,7 @@ def render(values, namespace="default", chart=CHART):
     return run("helm", "template", "db", chart, "--namespace", namespace, "--values", "-", stdin=json.dumps(values))
 
 
-def test(world):
+def test(work):
     with check(f"{len(VALID)} sets of values pass the linter and render"):
         for values in VALID.values():
             run("helm", "lint", "--strict", CHART, "--values", "-", stdin=json.dumps(values))
@@ -84,7 +84,7 @@ def test(world):
         same(render(TLS | {"replicas": 5}), render(TLS).replace("replicas: 3", "replicas: 5").replace('below","3"', 'below","5"'))
 
     with check("the values that an earlier chart lacks may be missing, as after --reuse-values"):
-        later = dict.fromkeys(["enabled", "extraEnv", "userId", "affinity"]) | {
+        later = dict.fromkeys(["enabled", "extraEnv", "userId", "affinity", "dnsCacheSeconds"]) | {
             "image": IMAGE["image"] | {"digest": None}, "etcd": ON | {"port": None}, "service": {"type": None},
             "backup": BACKUP["backup"] | {"upload": None, "volumes": None}, "restore": {"file": "a", "options": None}}
         same(render(PLAIN | later), render(PLAIN | BACKUP | {"etcd": ON, "restore": {"file": "a"}}))
@@ -98,8 +98,11 @@ def test(world):
         for others, expected in [({}, "/archive"), ({"archives": "a,b"}, "/archive,a,b")]:
             same(re.findall(r'RAFTKV_ARCHIVES, value: "(.*)"', render(VALID["archive"] | {"settings": others})), [expected])
 
+    with check("`extraEnv` may name another directory for temporary files"):
+        same(render(PLAIN | {"extraEnv": [{"name": "TMPDIR", "value": "/dev/shm"}]}).count("TMPDIR"), 1)
+
     with check("a parent chart turns it on and off"):
-        parent = world.work / "parent"
+        parent = work / "parent"
         shutil.copytree(CHART, parent / "charts/raftkv")
         dependency = {"name": "raftkv", "version": "*", "condition": "raftkv.enabled"}
         (parent / "Chart.yaml").write_text(json.dumps({"apiVersion": "v2", "name": "parent", "version": "1.0.0", "dependencies": [dependency]}))
@@ -111,8 +114,8 @@ def test(world):
         assert '"raftkv:20260101"' in text and 'RAFTKV_SNAPSHOT_LOG_BYTES, value: "100000000"' in text, text
 
     with check("the packaged chart contains the alert rules"):
-        run("helm", "package", CHART, "--destination", world.work)
-        (package,) = world.work.glob("raftkv-*.tgz")
+        run("helm", "package", CHART, "--destination", work)
+        (package,) = work.glob("raftkv-*.tgz")
         with tarfile.open(package) as archive:
             same(archive.extractfile("raftkv/files/alerts.yml").read(), ALERTS.read_bytes())
         same(render(VALID["everything"], chart=package), text)

@@ -1,6 +1,7 @@
 """Has kube-apiserver validate the rendered manifests strictly, and under the `restricted` Pod Security Standard."""
 import json, re
 from parts.chart import ALERTS, DIGEST, OTHER_ZONE, VALID, render
+from release import create_namespace
 from support import attempt, check, refused, run, same, until
 
 
@@ -26,14 +27,15 @@ CUSTOM_RESOURCES = {
 VALIDATE = ["kubectl", "create", "--dry-run=server", "--validate=strict", "--warnings-as-errors", "--output=json", "--filename=-"]
 
 
-def define_custom_resources(control):
+def define_custom_resources():
     for kind, spec in CUSTOM_RESOURCES.items():
         group, plural = "monitoring.coreos.com", f"{kind.lower()}s"
-        control.api("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", {
+        run("kubectl", "create", "--filename=-", stdin=json.dumps({
+            "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
             "metadata": {"name": f"{plural}.{group}"},
             "spec": {"group": group, "scope": "Namespaced", "names": {"plural": plural, "kind": kind},
-                     "versions": [{"name": "v1", "served": True, "storage": True, "schema": {"openAPIV3Schema": record(spec=spec)}}]}})
-        until(f"{kind} is served", lambda: control.api("GET", f"/apis/{group}/v1/{plural}"))
+                     "versions": [{"name": "v1", "served": True, "storage": True, "schema": {"openAPIV3Schema": record(spec=spec)}}]}}))
+        until(f"{kind} is served", lambda: run("kubectl", "get", "--raw", f"/apis/{group}/v1/{plural}"))
 
 
 def validate(text):
@@ -41,9 +43,9 @@ def validate(text):
     return [json.loads(document) for document in re.findall(r"^\{.*?^\}", run(*VALIDATE, stdin=text), re.M | re.S)]
 
 
-def test(world):
-    define_custom_resources(world.control)
-    world.control.create_namespace("valid")
+def test(work):
+    define_custom_resources()
+    create_namespace("valid")
 
     with check(f"kube-apiserver accepts the manifests of {len(VALID)} sets of values"):
         objects = {name: validate(render(values, "valid")) for name, values in VALID.items()}
