@@ -8,7 +8,7 @@ import subprocess
 from support import PROGRAM, REPOSITORY, attempt, output, run, same
 
 NOT_RUN = {
-    "they start or prepare a node": "dev|serve|config (check|show)|snapshot restore|recover",
+    "they start or prepare a node": "dev|serve|config (check|show|etcd)|snapshot restore|recover",
     "they start servers, or need programs that the images lack": "bench (?!put|update|get|mix)|flamegraph",
     "they would change the cluster for the next container": "member (?!list|check)|history (off|compact)",
     "it needs a write that was interrupted": "outcome",
@@ -29,7 +29,6 @@ transaction < {"then":[{"op":"get","key":"manual/a"}]}
 lock manual -- raftkv get manual/a
 elect manual me -- raftkv get manual/a
 config template
-config etcd --name=a
 status
 member list
 member check --ids-below 3

@@ -40,7 +40,7 @@ def eventually(action: Callable[[], T], seconds: float = 60) -> T:
         except TRANSIENT:
             if time.monotonic() > deadline:
                 raise
-        time.sleep(0.3)
+        time.sleep(1)
 
 
 def write(path: Path, text: str) -> None:

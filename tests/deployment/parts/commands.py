@@ -9,6 +9,7 @@ from support import PROGRAM, REPOSITORY, check, run, until
 
 PKI = "/etc/kubernetes/pki/etcd"
 CLIENT = f"{PKI}/healthcheck-client"
+WITH_CERTIFICATE = f"--endpoints 127.0.0.1:2379 --tls-ca {PKI}/ca.crt --tls-cert {CLIENT}.crt"
 ARCHIVER = Path("/etc/kubernetes/manifests/archive.yaml")
 
 
@@ -69,14 +70,15 @@ def test(work):
         run(*etcd, "etcdutl", "snapshot", "restore", "/tmp/backup.db", "--data-dir=/tmp/restored")
 
     with check("kubeadm's pod"):
-        Container(*etcd).check_all_commands(
-            work, f"--endpoints 127.0.0.1:2379 --tls-ca {PKI}/ca.crt --tls-cert {CLIENT}.crt"
-        )
+        Container(*etcd).run("config etcd --name=a")
+        Container(*etcd).check_all_commands(work, WITH_CERTIFICATE)
 
     with check("the archiver for kubeadm"):
         manifest = (REPOSITORY / "packaging/kubeadm/archive.yaml").read_text()
         manifest = manifest.replace("REGISTRY", "localhost").replace("VERSION", "test\n      imagePullPolicy: Never")
         Path("/etc/kubernetes/archive").mkdir(exist_ok=True)
         ARCHIVER.write_text(manifest.replace("s3://backups/prod, --recipient, age1...", "/tmp/archive"))
-        check_archiver(Container(*inside("kube-system", "raftkv-archive-host1")), "/tmp/archive", work)
+        archiver = Container(*inside("kube-system", "raftkv-archive-host1"))
+        check_archiver(archiver, "/tmp/archive", work)
+        archiver.check_undo(f"{{}} {WITH_CERTIFICATE}")
         ARCHIVER.unlink()
