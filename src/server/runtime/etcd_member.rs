@@ -84,14 +84,10 @@ impl EtcdMember {
         let listed = listed.roster.listings.iter().flat_map(|listing| &listing.description.peer_urls);
         let has_list = listed.clone().next().is_some();
         let known = listed.chain(initial.clone().filter(|_| !has_list));
-        // A restart of all members may have turned TLS on or off without MemberUpdate. The list must not undo that.
-        let own = self.has_peer_tls();
-        let is_outdated = is_https(known.clone(), &Url::first(&self.peer_urls).address).unwrap_or(false) != own;
-        let do_flags_demand_tls = own && is_https(initial, address) == Some(true);
-        if is_outdated || do_flags_demand_tls {
-            return own;
-        }
-        is_https(known, address).unwrap_or(own)
+        // A cluster may have got TLS by a restart of all members, without MemberUpdate. Its list must not undo that.
+        let is_outdated = is_https(known.clone(), &Url::first(&self.peer_urls).address) != Some(true);
+        let keeps_tls = self.has_peer_tls() && (is_outdated || is_https(initial, address) == Some(true));
+        keeps_tls || is_https(known, address).unwrap_or(self.has_peer_tls())
     }
 
     /// The description that the member publishes about itself.

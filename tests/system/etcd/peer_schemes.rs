@@ -85,6 +85,33 @@ fn members_that_got_tls_without_an_update_keep_it_c121() {
 }
 
 #[test]
+fn a_member_that_joins_an_outdated_list_dials_by_its_flags_c121() {
+    let mut deployed = Deployed::prepare("schemes-late", 2);
+    let ca = Identity::ca();
+    ca.node().install(&deployed.cluster.dir, "peer", &ca.pem);
+    deployed.cluster.founders = 1;
+    deployed.start_plain(PEER_TLS);
+    deployed.cluster.kill_all();
+    start_with_https(&mut deployed, 0, "");
+    deployed.wait_until_ready(0);
+    let added = json!({ "peerURLs": [format!("https://{}", deployed.cluster.ports.peer(1))] });
+    Gateway::connect(&deployed.cluster, 0).call("cluster/member/add", added);
+    deployed.cluster.founders = 2;
+    let founder = deployed.cluster.ports.peer(0);
+    let listed = deployed.flags(1, ["http"; 2]).replace(&format!("http://{founder}"), &format!("https://{founder}"));
+    let own = deployed.cluster.ports.peer(1);
+    let flags = listed.replace(&format!("http://{own}"), &format!("https://{own}"));
+    // The second start has the cluster's list.
+    for _ in 0..2 {
+        deployed.start(1, &format!("{flags} {PEER_TLS} --initial-cluster-state=existing"));
+        deployed.wait_until_ready(1);
+        deployed.cluster.kill(1);
+    }
+    let metrics = deployed.page(0, "/metrics").expect("a page");
+    assert!(metrics.contains("peer_connections_turned_away_total{cause=\"plain\"} 0"), "{}", deployed.log(0));
+}
+
+#[test]
 fn a_member_without_tls_starts_although_its_peer_certificate_is_missing_c121() {
     let mut deployed = Deployed::prepare("schemes-missing", 1);
     deployed.start_plain(PEER_TLS);
