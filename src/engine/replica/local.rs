@@ -16,7 +16,7 @@ use super::capacity::OwnCapacity;
 use super::disks::Disks;
 use super::formation::{stale_disks, Formation};
 use super::history::Trimming;
-use super::members::MemberCalls;
+use super::membership::MemberCalls;
 use super::memory::Memory;
 use super::reads::LeasePolicy;
 use super::refusal::ReceivedRefusal;

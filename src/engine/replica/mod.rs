@@ -13,7 +13,7 @@
 //! ```
 //!
 //! [`Replica`] and its phases only route (`controls`, `local`, `forming` and `member`). The other folders are the
-//! *parts*. A part keeps its fields private, and borrows Raft and the store as arguments. Its invariants stand at its
+//! *parts*. A part keeps its state private, and borrows Raft and the store as arguments. Any invariants stand at its
 //! head, and [`Replica::assert_invariants`] checks them.
 #![forbid(unsafe_code)]
 
@@ -28,7 +28,7 @@ mod forming;
 mod history;
 mod local;
 mod member;
-mod members;
+mod membership;
 mod memory;
 mod messages;
 mod published;
@@ -65,8 +65,8 @@ pub use formation::stale_disks::REMOVED_FOR_DEPLOYERS;
 pub(crate) use formation::{advertised, is_known_by_url};
 pub use formation::{Enrolment, InitialFlags, Intent, Token, Waiting as WaitingNode};
 pub use history::Retention;
-pub use members::changed;
-pub use members::roster::{awaits_promotion, is_listed_as_learner, peer_addresses};
+pub use membership::changed;
+pub use membership::roster::{awaits_promotion, is_listed_as_learner, peer_addresses};
 pub use memory::{MemoryCounts, ProcessMemory};
 pub use messages::{Control, PeerMessage};
 pub use published::{readiness, KnownUsers, Published, PublishedDigests, ReadLease, Standing, StateSize, Wait, Waits};
@@ -135,7 +135,7 @@ impl Replica {
     pub fn called(&mut self, now: Time, hello: &Hello) {
         self.local.names_changed |= self.local.formation.called(now, hello, &mut self.local.outbox);
         if let Phase::Member(member) = &mut self.phase {
-            member.withdraw_if_stopped(now, &self.local.formation);
+            member.withdraw_if_second_cluster(now, &self.local.formation);
         }
     }
 
@@ -392,7 +392,7 @@ impl Replica {
     fn publish_names(&self, now: Time) -> bool {
         let Local { settings, formation, disks, published, .. } = &self.local;
         let replacements =
-            self.raft().into_iter().flat_map(|raft| members::replacements(now, raft, formation, settings));
+            self.raft().into_iter().flat_map(|raft| membership::replacements(now, raft, formation, settings));
         let cluster = if matches!(self.phase, Phase::Member(_)) { formation.cluster() } else { ClusterId(0) };
         let own = (settings.id, settings.incarnation);
         let names = Names {

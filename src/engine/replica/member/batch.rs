@@ -13,7 +13,7 @@ use crate::replica::disks::OwnState;
 use crate::replica::formation::stale_disks;
 use crate::replica::history::HistorySpace;
 use crate::replica::local::Local;
-use crate::replica::members::take_configuration;
+use crate::replica::membership::take_configuration;
 use crate::replica::reads::Reader;
 use crate::replica::relay::{Relay, Route, RELAY};
 use crate::replica::{Completion, Effects, Mark, PeerMessage, Stop};

@@ -27,7 +27,7 @@ use raft::{Proposal, Raft};
 use super::formation::stale_disks::Intercepted;
 use super::formation::{stale_disks, Formation, Sender, VoteReplies};
 use super::local::Local;
-use super::members::{change_members, Members};
+use super::membership::{change_members, Members};
 use super::reads::{Reader, Reads, Views};
 use super::snapshots::Snapshots;
 use super::writes::{Forward, QueuedWrite, Writes};
@@ -74,7 +74,7 @@ impl Member {
             ready: raft::Ready::default(),
         };
         member.snapshots.set_space_limits(space, &mut member.raft);
-        member.withdraw_if_stopped(now, &local.formation);
+        member.withdraw_if_second_cluster(now, &local.formation);
         local.calls.check_listing(now);
         local.digests.take_if_due(applied.id.index, &mut member.raft, &local.store, &local.published);
         local.names_changed = true;
@@ -128,7 +128,7 @@ impl Member {
     }
 
     /// A node that serves no clients must not lead, or it would keep the others from serving (C-135).
-    pub fn withdraw_if_stopped(&mut self, now: Time, formation: &Formation) {
+    pub fn withdraw_if_second_cluster(&mut self, now: Time, formation: &Formation) {
         if !formation.serves_clients() {
             self.raft.withdraw(now);
         }

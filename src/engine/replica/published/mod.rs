@@ -33,7 +33,7 @@ use self::readiness::{Facts, Lag};
 use self::users::PublishedUsers;
 use super::disks::Condition;
 use super::formation::Waiting;
-use super::members::countdown;
+use super::membership::countdown;
 use super::memory::PublishedMemory;
 use crate::limits;
 use atomic::Packed;

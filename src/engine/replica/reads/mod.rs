@@ -14,7 +14,7 @@ use raft::Raft;
 
 use self::permits::{Permits, Refused};
 use super::formation::Formation;
-use super::members::roster;
+use super::membership::roster;
 use super::memory::Memory;
 use super::relay::RELAY;
 use super::{Completion, Effects};

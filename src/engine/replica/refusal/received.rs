@@ -7,6 +7,8 @@ use protocol::ClusterId;
 
 pub(super) const PERMANENT_REFUSAL: &str = "That directory is refused for good";
 pub(super) const NOT_ADDED: &str = "`etcdctl member add` adds it";
+/// The two clusters follow, and the sender's is the last word before a semicolon.
+pub(super) const OF_CLUSTER: &str = "it belongs to cluster";
 
 /// A peer's refusal of this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,7 +36,7 @@ impl ReceivedRefusal {
 }
 
 fn cluster_of_sender(text: &str) -> Option<ClusterId> {
-    let (_, clusters) = text.split_once("it belongs to cluster ")?;
+    let (_, clusters) = text.split_once(OF_CLUSTER)?;
     let (clusters, _) = clusters.split_once(';')?;
     let (_, senders) = clusters.rsplit_once(' ')?;
     u64::from_str_radix(senders, 16).ok().map(ClusterId)
@@ -88,6 +90,12 @@ mod tests {
                 (false, false, None),
             ),
         ];
+        let under_etcd_flags = "it belongs to cluster 000000000000000a, node 2 to 000000000000000b; check --data-dir";
+        assert_eq!(cluster_of_sender(under_etcd_flags), Some(ClusterId(0xb)));
+        let of_a_third =
+            "it belongs to cluster 000000000000000a, and the settings of the empty node 2 lead to cluster \
+                          000000000000000b, at a:1; stop the cluster that is retired";
+        assert_eq!(cluster_of_sender(of_a_third), None);
         for (released, current, meaning) in vectors {
             for text in [released.to_owned(), current.to_string()] {
                 let found = ReceivedRefusal::decode(text);

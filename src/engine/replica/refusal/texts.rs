@@ -4,7 +4,7 @@ use std::fmt;
 
 use protocol::format::Hello;
 
-use super::received::{NOT_ADDED, PERMANENT_REFUSAL};
+use super::received::{NOT_ADDED, OF_CLUSTER, PERMANENT_REFUSAL};
 use super::Refusal;
 use crate::replica::formation::{is_known_by_url, NEW};
 
@@ -25,7 +25,7 @@ impl Refusal {
                  --initial-cluster-state=new from their first start"
             ),
             Refusal::OtherCluster { theirs, own, ours, .. } => format!(
-                "it belongs to cluster {:016x}, node {own} to {:016x}; check --data-dir and the peer URLs on both, and \
+                "{OF_CLUSTER} {:016x}, node {own} to {:016x}; check --data-dir and the peer URLs on both, and \
                  stop the one whose cluster is retired",
                 theirs.0, ours.0
             ),
@@ -184,7 +184,7 @@ impl fmt::Display for Refusal {
             ),
             Refusal::OtherCluster { node, theirs, own, ours } => write!(
                 f,
-                "refused node {node}: it belongs to cluster {:016x}, node {own} to {:016x}; check `peers` and `data` \
+                "refused node {node}: {OF_CLUSTER} {:016x}, node {own} to {:016x}; check `peers` and `data` \
                  on both",
                 theirs.0, ours.0
             ),

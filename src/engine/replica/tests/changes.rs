@@ -10,7 +10,7 @@ use protocol::format::Member;
 use protocol::roster::Membership;
 use protocol::{Incarnation, NodeId};
 
-use crate::replica::members::changed;
+use crate::replica::membership::changed;
 use crate::replica::{MemberChange, NotChanged};
 
 /// The length of a sequence of changes, short enough that no removed disk id is forgotten.

@@ -162,7 +162,7 @@ fn every_configuration_can_follow_all_earlier_ones_c38() {
             2 => MemberChange::Remove { node, incarnation },
             _ => MemberChange::Promote { node, incarnation },
         };
-        let Ok(Some(next)) = crate::replica::members::changed(current, &change) else { continue };
+        let Ok(Some(next)) = crate::replica::membership::changed(current, &change) else { continue };
         assert!(history.iter().all(|earlier| raft::can_follow(earlier, &next)), "{change:?} gives {next:?}");
         let is_promotion = next.voters.len() > current.voters.len();
         assert!(!is_promotion || !raft::can_follow(&next, current), "C-38: {change:?} must not be undone");

@@ -5,7 +5,7 @@ use protocol::member_calls::{CallError, MemberCall};
 use protocol::roster::{Description, Membership};
 
 use super::*;
-use crate::replica::members::roster::{decide, Step};
+use crate::replica::membership::roster::{decide, Step};
 
 fn url(host: u32) -> Vec<String> {
     vec![format!("https://h{host}:2380")]

@@ -7,7 +7,7 @@ use raft::limits::SYNC_HUNG_MS;
 
 use super::*;
 use crate::limits::SYNC_OVERDUE_MS;
-use crate::replica::members::would_leave_quorum;
+use crate::replica::membership::would_leave_quorum;
 use crate::replica::{Change, MemberChange, NotChanged, NotLed};
 
 impl Rig {

@@ -58,9 +58,9 @@ impl Writes {
                 let is_urgent = matches!(command, Command::KeepLeases(_) | Command::History(HistoryAction::Trim(_)));
                 let write = relayed_write(now, (from, term), number, write, credential, body_checksum);
                 let returns_values = reads_values && !waits_for_apply(write.reply_to);
-                let follows_another = !is_urgent && self.intake.has_waiting(from);
+                let follows_another = !is_urgent && self.result_shares.has_waiting(from);
                 if returns_values || follows_another {
-                    self.intake.push(from, write, returns_values);
+                    self.result_shares.push(from, write, returns_values);
                     return self.admit_forwarded(now, checks, published, outbox);
                 }
                 return self.submit_forwarded(now, write, checks, outbox);
@@ -74,7 +74,7 @@ impl Writes {
     /// Proposes the forwarded writes whose results fit into the memory now.
     #[inline]
     pub fn admit_forwarded(&mut self, now: Time, checks: &mut Checks<'_>, published: &Published, outbox: &mut Effects) {
-        while self.intake.bytes() > 0 {
+        while self.result_shares.bytes() > 0 {
             // Half of the clients' account is left to this node's own clients.
             let peers = checks.log.formation.members().len().saturating_sub(1).max(1);
             let share = (published.clients.limit() as usize / 2 / peers).min(FORWARD_RESULT_BYTES_MAX);
@@ -82,9 +82,9 @@ impl Writes {
             let will_be_refused =
                 |write: &QueuedWrite| write.deadline <= now || term != write.reply_to.connection.generation;
             if checks.log.is_new_leader() {
-                self.intake.note_unknown_writes();
+                self.result_shares.note_unknown_writes();
             }
-            let Some(write) = self.intake.pop(share, checks.log.store, will_be_refused) else { return };
+            let Some(write) = self.result_shares.pop(share, checks.log.store, will_be_refused) else { return };
             self.submit_forwarded(now, write, checks, outbox);
         }
     }
@@ -116,8 +116,8 @@ impl Writes {
             let (reply_to, result) = forward_result_of(completion);
             let node = NodeId(reply_to.connection.slot);
             let number = reply_to.request.0 & !WAITS_FOR_APPLY;
-            self.intake.answered(node, reply_to);
-            effects.more |= self.intake.has_waiting(node);
+            self.result_shares.answered(node, reply_to);
+            effects.more |= self.result_shares.has_waiting(node);
             match result {
                 None => effects.more |= raft.announce_commit(node),
                 Some(result) if node == formation.id() => relay.record_result(now, node, number, result),
@@ -134,7 +134,7 @@ impl Writes {
 
     /// The bytes of the waiting writes that this node's own budgets do not cover. They come from other nodes.
     pub fn excess_of_waiting_writes(&self, memory: &Memory, budgets: &Budgets) -> usize {
-        let waiting = self.intake.bytes() + self.waiting_bytes() + memory.delayed().bytes();
+        let waiting = self.result_shares.bytes() + self.waiting_bytes() + memory.delayed().bytes();
         waiting.saturating_sub(2 * budgets.relayed)
     }
 
@@ -146,10 +146,10 @@ impl Writes {
         self.excess_of_waiting_writes(memory, budgets) >= windows.min((budgets.memory / 8) as usize)
     }
 
-    /// See [`Intake::set_unsent`](super::Intake::set_unsent).
+    /// See [`ResultShares::set_unsent`](super::ResultShares::set_unsent).
     #[inline]
     pub fn set_unsent_results(&mut self, unsent_to: impl Fn(NodeId) -> usize) -> bool {
-        self.intake.set_unsent(unsent_to)
+        self.result_shares.set_unsent(unsent_to)
     }
 }
 

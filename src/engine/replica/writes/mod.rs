@@ -10,13 +10,13 @@
 //! covers each unanswered write. No credit is kept beyond the batch that has freed it.
 
 mod access;
-mod checks;
+mod admission;
 mod credential;
 mod forwarded;
 mod group_commit;
 mod growth;
-mod intake;
 mod pending;
+mod result_shares;
 mod results;
 mod session_offers;
 mod waiting;
@@ -28,15 +28,15 @@ use protocol::reply::Reason;
 use protocol::{Entry, EntryId};
 use raft::Raft;
 
-use self::checks::Diversion;
+use self::admission::Diversion;
 use self::growth::{Growth, InFlight};
-use self::intake::Intake;
 use self::pending::{Pending, Release};
+use self::result_shares::ResultShares;
 use super::memory::Memory;
 use super::renewals::LeaseRenewals;
 use super::{Effects, ReplyTo};
 
-pub use self::checks::Checks;
+pub use self::admission::Checks;
 pub use self::credential::{may_change_password, Credential, CREDENTIAL_LEVEL};
 pub use self::forwarded::Forward;
 pub use self::group_commit::Hold;
@@ -46,7 +46,7 @@ pub use self::waiting::{QueuedWrite, WaitingWrites};
 /// The writes that this node has taken and not finished. Only those that wait for memory are with [`Memory`].
 #[derive(Debug)]
 pub struct Writes {
-    intake: Intake,
+    result_shares: ResultShares,
     /// The number of forwarded writes, from any node, that were submitted and have no result yet.
     forwarded: usize,
     waiting: WaitingWrites,
@@ -73,7 +73,7 @@ enum Proposed {
 impl Writes {
     pub fn new() -> Writes {
         Writes {
-            intake: Intake::default(),
+            result_shares: ResultShares::default(),
             forwarded: 0,
             waiting: WaitingWrites::default(),
             renewals: LeaseRenewals::default(),
@@ -97,7 +97,7 @@ impl Writes {
         if !checks.log.formation.serves_clients() {
             return outbox.not_executed(write.reply_to, Reason::Forming, None);
         }
-        self.intake.note_write(&write.proposal.body, checks.log.store);
+        self.result_shares.note_write(&write.proposal.body, checks.log.store);
         if !self.waiting.is_empty() || self.hold(now, checks.log.raft).is_some() {
             return self.waiting.push(write);
         }
@@ -238,7 +238,7 @@ impl Writes {
     pub fn settle_growth(&mut self, raft: &Raft, store: &Store, memory: &Memory) {
         self.unapplied.settle(store.applied(), raft.last().index);
         if self.waiting.is_empty() && memory.delayed().is_empty() {
-            self.intake.settle(store.applied(), raft.last().index);
+            self.result_shares.settle(store.applied(), raft.last().index);
         }
     }
 
@@ -248,7 +248,7 @@ impl Writes {
     }
 
     pub fn next_deadline(&self) -> Time {
-        let queued = self.intake.next_deadline().min(self.waiting.next_deadline());
+        let queued = self.result_shares.next_deadline().min(self.waiting.next_deadline());
         queued.min(self.renewals.next_deadline()).min(self.pending.next_deadline())
     }
 

@@ -8,7 +8,7 @@ use protocol::message::Capacity;
 use protocol::EntryKind;
 use raft::Proposal;
 
-use super::checks::Diversion;
+use super::admission::Diversion;
 use crate::replica::appender::Appender;
 use crate::replica::WriteResult;
 

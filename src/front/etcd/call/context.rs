@@ -354,6 +354,7 @@ impl<'a> Context<'a> {
     }
 
     /// Checks the call's token again after a read, because the users at its arrival may have been out of date (C-92).
+    /// Call this before revealing state. Logins, renewals and transactions that have changed something are exempt.
     #[inline]
     pub fn check_token(&self) -> Result<(), Status> {
         let is_valid = self.connection.caller.login().has_password_in(self.pinned.users());

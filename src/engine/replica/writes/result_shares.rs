@@ -18,7 +18,7 @@ use super::QueuedWrite;
 use crate::replica::ReplyTo;
 
 #[derive(Debug, Default)]
-pub(super) struct Intake {
+pub(super) struct ResultShares {
     /// The peers that have writes here, or values on their way.
     peers: BTreeMap<NodeId, Peer>,
     /// The total size of the waiting commands.
@@ -39,7 +39,7 @@ struct Peer {
     unsent: usize,
 }
 
-impl Intake {
+impl ResultShares {
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -91,7 +91,7 @@ impl Intake {
         }
     }
 
-    /// Notes that writes may be in flight which [`Intake::note_write`] has not seen.
+    /// Notes that writes may be in flight which [`ResultShares::note_write`] has not seen.
     pub(super) fn note_unknown_writes(&mut self) {
         self.in_flight.get_or_insert_default().add(Growth::UNKNOWN);
     }
