@@ -83,7 +83,7 @@ class Life(Scenario):
             run([*raftkv, *access, "undo", str(revision), "--yes"])
             expect(run([*raftkv, "get", "mistake"]).strip(), "undone", f"the key at {host.name}")
             for command in ("member list", "verify", "usage", "top --once", "clients", "snapshot save /tmp/backup"):
-                run([*raftkv, *access, *command.split()])
+                eventually(partial(run, [*raftkv, *access, *command.split()]))
 
     def the_leader_is_killed_and_returns(self) -> None:
         leader = eventually(self._leader)

@@ -30,7 +30,9 @@ class Scenario(ABC):
 
     def kubeadm_installs_etcd(self) -> None:
         """Runs the real etcd on all hosts. Version 3.4 lacks the routes that kubeadm probes."""
-        probes = {f"{kind}Probe": {"httpGet": {"path": "/health"}} for kind in ("startup", "liveness", "readiness")}
+        # /health depends on a leader, which liveness must not.
+        paths = {"startupProbe": "/health", "readinessProbe": "/health", "livenessProbe": "/metrics"}
+        probes = {probe: {"httpGet": {"path": path}} for probe, path in paths.items()}
         for host in self.hosts:
             host.patch_etcd({"spec": {"containers": [{"name": "etcd", **probes}]}})
         self._init(ETCD_TAG)
