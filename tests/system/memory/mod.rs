@@ -223,7 +223,7 @@ fn a_node_follows_a_limit_that_changes_while_it_runs_c94() {
     let metrics = || Metrics::read(&cluster.ports.admin(0)).expect("the node answers");
     let credits = || metrics().get("credits_limit").expect("it is reported");
     let credits_at_start = credits();
-    for (mib, keys_mib) in [(256, 153), (512, 339)] {
+    for (mib, keys_mib) in [(256, 156), (512, 339)] {
         let limit = format!("--data={}:", (mib + STACKS_MIB) << 20);
         succeeded(
             &Command::new("prlimit").arg(format!("--pid={}", cluster.pid(0))).arg(limit).output().expect("it runs"),

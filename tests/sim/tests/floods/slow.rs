@@ -156,13 +156,14 @@ fn a_held_redis_write_is_not_blamed_on_a_client_that_has_caught_up_c140() {
     let mut cluster = cluster();
     let mut flooder = Client::connect(&mut cluster, 0, REDIS, "app", 7);
     let mut client = Client::connect(&mut cluster, 0, REDIS, "root", 8);
+    flooder.put(&mut cluster, "app/k", &vec![0; 400_000]);
     flooder.put(&mut cluster, "app/large", &vec![0; 100_000]);
     cluster.pass(Span::millis(20));
     cluster.socket(client.socket).output_max = 0;
     client.get(&mut cluster, "app/large");
     cluster.pass(Span::millis(20));
 
-    // Repeated appends to one key fill the window, so the client's own append is held back.
+    // Appends to a large value fill the window, so the client's own append is held back.
     cluster.nodes.iter_mut().for_each(|node| node.is_disk_stalled = true);
     (0..100).for_each(|_| flooder.redis(&mut cluster, "APPEND app/k v"));
     cluster.settle();

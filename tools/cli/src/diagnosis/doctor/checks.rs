@@ -313,6 +313,8 @@ mod tests {
 
     fn fit() -> Fitness {
         Fitness {
+            retention_ms: None,
+            retention_revisions: None,
             machine: Machine {
                 file_system: Some("ext4".to_owned()),
                 disk_free_bytes: Some(1 << 40),
