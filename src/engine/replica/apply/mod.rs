@@ -7,7 +7,6 @@ mod reclaim;
 
 use std::sync::Arc;
 
-use base::time::Time;
 use base::{exit, sabotage};
 use kv::sessions::Origin;
 use kv::{Reply, Store};
@@ -128,7 +127,8 @@ impl Applier<'_> {
     }
 
     fn execute(&mut self, entry: &Entry, command: Option<&Command<'_>>) -> Result<Option<Reply>, String> {
-        let log_time = sabotage!(ExpiryByWallClock, entry.header.log_time, self.rules.clock().wall(Time(0)));
+        let log_time =
+            sabotage!(ExpiryByWallClock, entry.header.log_time, self.rules.clock().wall(base::time::Time(0)));
         if let Some(Command::RemoveEnded) = command {
             self.rules.clock_mut().note_applied(&entry.header);
         }
