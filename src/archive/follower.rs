@@ -73,6 +73,10 @@ pub(crate) struct Progress {
     is_undated: bool,
     /// The time at which the line has resumed after the newest gap that the keeper has found.
     last_gap_ms: Option<u64>,
+    /// The log time from which the next base is overdue. The follower compares it, because the keeper may hang.
+    pub(crate) base_overdue_ms: Option<u64>,
+    /// While retention has not succeeded: the time from which it is overdue.
+    pub(crate) retention_overdue_ms: Option<u64>,
 }
 
 pub(crate) struct Follower {
@@ -139,11 +143,16 @@ impl Progress {
         self.last_gap_ms = self.last_gap_ms.max(resumed_ms);
     }
 
-    /// The age of the newest time that can be restored, in seconds. That takes a base, and writes with times (C-196).
+    /// The age of the newest time that can be restored, in seconds. That takes a base, writes with times, and
+    /// upkeep that is not overdue (C-196).
     fn lag(&self, now_ms: u64) -> u32 {
         // A time after undated writes can be restored once the log has times and a later read is stored.
         let has_times = |tip: &&Object| !self.is_undated || tip.offset_ms.is_some() && !tip.has_entries();
-        let tip = self.tip.as_ref().filter(has_times).filter(|_| self.has_base());
+        let is_kept_up = |tip: &&Object| {
+            self.base_overdue_ms.is_none_or(|overdue_ms| tip.log_time_ms < overdue_ms)
+                && self.retention_overdue_ms.is_none_or(|overdue_ms| now_ms < overdue_ms)
+        };
+        let tip = self.tip.as_ref().filter(has_times).filter(is_kept_up).filter(|_| self.has_base());
         let age = tip.map(|tip| now_ms.saturating_sub(tip.time_ms) / 1_000);
         age.and_then(|age| age.try_into().ok()).unwrap_or(LogFetch::NOT_RESTORABLE)
     }

@@ -22,6 +22,8 @@ const LOOKUP_MS: u64 = 60_000;
 const OPENED_MS_MAX: u64 = 120_000;
 /// A base is due once the replay since the last one costs this many times as much as loading that.
 const REPLAY_FACTOR: u64 = 4;
+/// Even with a very short `--keep`, work may take this long before it is overdue.
+const OVERDUE_MS_MIN: u64 = 20_000;
 pub(crate) const DAILY: Schedule = Schedule { age_ms: 86_400_000, cost_min: 256 << 20 };
 
 /// When a base is due.
@@ -93,11 +95,13 @@ impl Keeper {
         self.surveyed_ms.take_if(|_| self.base.is_some() && !self.archiver.progress().has_base());
         let interval_ms = self.archiver.keep_ms.map_or(SURVEY_MS, |keep_ms| SURVEY_MS.min(keep_ms / 4));
         let is_survey_due = self.surveyed_ms.is_none_or(|then_ms| now_ms.abs_diff(then_ms) >= interval_ms);
-        // Retention deletes up to a base, so a short one needs them more often.
-        let age_ms = self.archiver.keep_ms.map_or(self.schedule.age_ms, |keep_ms| keep_ms.min(self.schedule.age_ms));
+        let age_ms = self.base_period_ms();
         let is_due = |(base, due_at): &(Object, u64)| tip.log_time_ms >= base.log_time_ms + age_ms || cost >= *due_at;
         // A sealed base may be waiting for the space that retention frees.
         if is_survey_due && !matches!(self.stage, Stage::Opened(..)) {
+            if self.archiver.keep_ms.is_some() {
+                self.archiver.progress().retention_overdue_ms.get_or_insert(now_ms + overdue_after(interval_ms));
+            }
             self.survey(&tip, cost)?;
             self.surveyed_ms = Some(self.cluster.now_ms());
         }
@@ -108,6 +112,11 @@ impl Keeper {
             Stage::Sealed { base, file, is_retry } => self.store(base, file, is_retry, cost)?,
         }
         Ok(!matches!(self.stage, Stage::Idle))
+    }
+
+    /// Retention deletes up to a base, so a short one needs them more often.
+    fn base_period_ms(&self) -> u64 {
+        self.archiver.keep_ms.map_or(self.schedule.age_ms, |keep_ms| keep_ms.min(self.schedule.age_ms))
     }
 
     /// Finds the newest base of the tip and the newest gap in the listing, and deletes what has expired.
@@ -145,7 +154,10 @@ impl Keeper {
             // The listing cannot show a loss of all that came before.
             archiver.progress().note_gap(known.map(|_| self.cluster.now_ms()));
         }
-        archiver.keep_ms.inspect(|keep_ms| self.prune(&strands, tip, *keep_ms));
+        match archiver.keep_ms.map_or(Ok(()), |keep_ms| self.prune(&strands, tip, keep_ms)) {
+            Ok(()) => archiver.progress().retention_overdue_ms = None,
+            Err(error) => (archiver.notes)(&format!("expired objects stay for now: {error}")),
+        }
         Ok(())
     }
 
@@ -157,24 +169,24 @@ impl Keeper {
         (page.cluster == tip.line.cluster).then(|| Object { time_ms, log_time_ms: page.log_time.0, ..tip.clone() })
     }
 
-    fn prune(&mut self, strands: &[Strand], tip: &Object, keep_ms: u64) {
+    fn prune(&mut self, strands: &[Strand], tip: &Object, keep_ms: u64) -> Result<(), Error> {
         let addresses = self.cluster.addresses().unwrap_or_default();
         let tip = &addresses.iter().find_map(|address| self.present(address, tip)).unwrap_or_else(|| tip.clone());
         let Archiver { location, notes, .. } = &*self.archiver;
         // Reading bases back is expensive, so idle marks alone are no reason for it.
         let is_worth_it = |object: &Arc<Object>| object.kind == Kind::Base || object.has_entries();
         if !retention::expired(strands, tip, keep_ms, &mut |_| true).iter().any(is_worth_it) {
-            return;
+            return Ok(());
         }
         let mut checked = BTreeMap::new();
         let read_back = |base: &Object| location.check(base).inspect_err(|error| notes(&error.to_string())).is_ok();
         let is_intact = &mut |base: &Object| *checked.entry(base.checksum).or_insert_with(|| read_back(base));
         let expired = retention::expired(strands, tip, keep_ms, is_intact);
-        match expired.iter().try_for_each(|object| location.delete(object)) {
-            Ok(()) if expired.is_empty() => {}
-            Ok(()) => notes(&format!("deleted {} expired objects", expired.len())),
-            Err(error) => notes(&format!("expired objects stay for now: {error}")),
+        expired.iter().try_for_each(|object| location.delete(object))?;
+        if !expired.is_empty() {
+            notes(&format!("deleted {} expired objects", expired.len()));
         }
+        Ok(())
     }
 
     fn open(&mut self, tip: &Object) -> Result<Stage, Error> {
@@ -235,9 +247,15 @@ impl Keeper {
     /// Records the newest base. `replay` is the part of `cost` that comes after it.
     fn adopt(&mut self, base: Object, cost: u64, replay: u64) {
         let replay_max = base.bytes.saturating_mul(REPLAY_FACTOR).max(self.schedule.cost_min);
+        self.archiver.progress().base_overdue_ms = Some(base.log_time_ms + overdue_after(self.base_period_ms()));
         self.archiver.progress().base = Some((self.run, base.clone()));
         self.base = Some((base, cost.saturating_add(replay_max.saturating_sub(replay))));
     }
+}
+
+/// The time after which work with this period is overdue.
+pub(crate) fn overdue_after(period_ms: u64) -> u64 {
+    OVERDUE_MS_MIN.max(2 * period_ms)
 }
 
 /// Copies and verifies the snapshot that a node has open, and returns its size.

@@ -28,6 +28,8 @@ pub(crate) struct Line {
     pub(crate) name: LineName,
     /// The strands that have a base, in the order in which they are tried.
     pub(crate) strands: Vec<Strand>,
+    /// The last revision of any object, which cannot be restored if it follows a gap.
+    end: Index,
     pub(crate) reader: Reader,
     /// The state that was built last, and the position of its strand.
     state: Option<(usize, State)>,
@@ -105,12 +107,22 @@ impl Line {
         if strands.is_empty() {
             return Err(Error::point("NOT_FOUND", format!("the line {name} has no base"), STATUS_HINT));
         }
-        let line = Line { name, strands, reader, state: None, dated: Vec::new() };
+        let line = Line { name, strands, end, reader, state: None, dated: Vec::new() };
         let (_, last) = line.extent();
         if last < end {
             (line.reader.notes)(&format!("the revisions after {last}, up to {end}, follow a gap and have no base"));
         }
         Ok(line)
+    }
+
+    /// The newest revision. If that cannot be restored, only the user may choose to go without the last writes.
+    pub(crate) fn newest(&self) -> Result<Index, Error> {
+        let (_, last) = self.extent();
+        if last < self.end {
+            let what = format!("the archive reaches revision {}, but lacks the chunk after revision {last}", self.end);
+            return Err(Error::point("GAP", what, format!("add --at {last} to go without the later writes")));
+        }
+        Ok(last)
     }
 
     /// Finds the last revision up to the end of a second.

@@ -12,7 +12,6 @@ use storage::snapshot;
 
 use crate::line::Line;
 use crate::object::LineName;
-use crate::past::Past as _;
 use crate::replay::{Reader, State};
 use crate::{location, Error, Notes, ReadOptions};
 
@@ -73,7 +72,7 @@ impl Replayed {
     ) -> Result<Option<Replayed>, Error> {
         let Some(mut line) = open_line(path, options, at, scratch, notes)? else { return Ok(None) };
         let (revision, dated) = match at {
-            None => (line.extent().1, None),
+            None => (line.newest()?, None),
             Some(Point::Revision(revision)) => (*revision, None),
             Some(Point::Time { seconds, .. }) => line.date(*seconds).map(|dated| (dated.revision, Some(dated)))?,
         };

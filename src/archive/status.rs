@@ -7,6 +7,7 @@ use notation::{full_time, rfc_3339, Millis};
 use serde_json::{json, Value};
 
 use crate::chunk::TIMES_HINT;
+use crate::keeper::{overdue_after, DAILY};
 use crate::location::Location;
 use crate::object::{Kind, LineName, Object};
 use crate::spans::{gaps, spans, Span};
@@ -26,12 +27,18 @@ pub fn status(path: &Path, lag_max: Option<Millis>) -> Result<Findings, Error> {
     let is_fresh = lag_ms.is_some_and(|lag_ms| lag_ms <= lag_ms_max);
     let all = || lines.iter().flat_map(|(.., strands)| strands);
     let lacks_base = current.is_some_and(|current| all().any(|strand| strand.awaits_base_after(current)));
-    let is_ok = is_fresh && !lacks_base && !current.is_some_and(Strand::lacks_times);
+    let bases = lines.last().into_iter().flat_map(|(.., strands)| strands).flat_map(|strand| &strand.bases);
+    let overdue_ms = bases.map(|base| base.log_time_ms + overdue_after(DAILY.age_ms)).max();
+    let is_overdue = current.map(|strand| strand.tip.log_time_ms) > overdue_ms;
+    let is_ok = is_fresh && !is_overdue && !lacks_base && !current.is_some_and(Strand::lacks_times);
     let headline = match lag_ms.map(|lag_ms| lag_ms / 1_000) {
         None => "the archive has nothing that can be restored; is `raftkv archive run` running?".to_owned(),
         Some(seconds) if is_ok => format!("the archive is {seconds} s behind"),
         Some(_) if is_fresh && lacks_base => {
             "the archive's newest writes have no base yet; is `raftkv archive run` running?".to_owned()
+        }
+        Some(_) if is_fresh && is_overdue => {
+            "the archive's newest base is more than two days old; the archiver's log says why".to_owned()
         }
         Some(_) if is_fresh => format!("the archive's newest writes have no times; {TIMES_HINT}"),
         Some(seconds) => format!("the archive is stale: it is {seconds} s behind; is `raftkv archive run` running?"),

@@ -43,7 +43,7 @@ pub fn run(file: &Path, reads_all: bool, args: ReadArgs, as_json: bool) -> u8 {
     });
     let error = match report {
         Ok(report) if as_json => return print(&object(&report).to_string()),
-        Ok(report) => return print(&format!("{}{}{report}", dates(&report, file), history(&report))),
+        Ok(report) => return print(&format!("{}{}{report}", file_date(file), history(&report))),
         Err(error) => error,
     };
     refuse(error.code(), &error.to_string(), error.hint(), as_json)
@@ -118,19 +118,12 @@ fn history(report: &Report) -> String {
     format!("history      revisions {} to {}\n{}", past.first, past.last, times.unwrap_or_default())
 }
 
-/// Formats the earliest and latest dates at which the snapshot can have been taken. The earliest is its last entry's timestamp, from a clock
-/// that stops while the cluster is down (C-25). The latest is the file's modification time, which for a copy is the time of copying.
-fn dates(report: &Report, file: &Path) -> String {
-    let logged = i64::try_from(report.log_time().0).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
+/// Formats the file's modification time, which for a copy is the time of copying. Only a history has the times of
+/// writes: log time is no date, because it falls behind with every downtime and change of the leader (C-25).
+fn file_date(file: &Path) -> String {
     let modified = file.metadata().ok().filter(|file| file.is_file()).and_then(|file| file.modified().ok());
-    let lines = [
-        ("last write  ", logged, " (cluster time, which lags by any downtime)"),
-        ("file date   ", modified.and_then(|time| time.try_into().ok()), ""),
-    ];
-    let line = |(name, time, note): (&str, Option<Timestamp>, &str)| {
-        Some(format!("{name} {}{note}\n", time?.strftime("%Y-%m-%d %H:%M:%S UTC")))
-    };
-    lines.into_iter().filter_map(line).collect()
+    let modified = modified.and_then(|time| Timestamp::try_from(time).ok());
+    modified.map(|time| format!("file date    {}\n", time.strftime("%Y-%m-%d %H:%M:%S UTC"))).unwrap_or_default()
 }
 
 /// Prints `text` and returns the exit code. A closed pipe, as with `head`, is not an error.

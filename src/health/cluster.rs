@@ -119,7 +119,7 @@ pub fn archive_lags(nodes: &[Node]) -> BTreeMap<&str, u64> {
 pub fn stale_archive(name: &str, lag: u64) -> Option<Finding> {
     let problem = match lag < u64::from(LogFetch::NOT_RESTORABLE) {
         true => format!("is {} min behind", lag / 60),
-        false => "lacks a base, the times of its newest writes, or an archiver".to_owned(),
+        false => "lacks a base, the times of its newest writes or an archiver, or its upkeep is overdue".to_owned(),
     };
     (lag > ARCHIVE_LAG_MS_MAX / 1_000)
         .then(|| Finding::new(Kind::ArchiveStale, format!("the archive {name} {problem}")))

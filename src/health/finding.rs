@@ -79,7 +79,8 @@ kinds! {
     SettingDiffers = "setting_differs";
     /// A changed setting takes effect at the next start.
     RestartNeeded = "restart_needed";
-    /// An archive is not known to restore any time of the last five minutes, or its newest writes have no times.
+    /// An archive is not known to restore any time of the last five minutes, its newest writes have no times, or a base
+    /// or a deletion is overdue.
     ArchiveStale = "archive_stale";
     /// An archive has a gap that ended within the last day.
     ArchiveGap = "archive_gap";

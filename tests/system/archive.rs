@@ -201,6 +201,17 @@ fn a_removal_is_found_and_undone_after_the_history_was_compacted_c194() {
 }
 
 #[test]
+fn a_complete_undo_from_an_archive_succeeds_without_history_c194() {
+    let cluster = Cluster::start("archive-no-history", 1);
+    let _archiver = start(&cluster);
+    let before = revision(&cluster, "put app/a 1");
+    cluster.succeed("remove app/a");
+    let archive = location(&cluster);
+    cluster.succeed(&format!("undo --prefix app/ --to {before} --backup {archive} --yes --plan {archive}.plan"));
+    assert_eq!(cluster.succeed("get app/a"), "1");
+}
+
+#[test]
 fn an_archiver_at_the_socket_of_a_follower_gets_times_c192() {
     let cluster = Cluster::start("archive-follower", 3);
     let archive = location(&cluster);

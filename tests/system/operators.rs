@@ -25,7 +25,8 @@ fn backups_pass_through_pipes_and_a_restore_refuses_the_settings_of_an_added_nod
     let (dir, kv) = (&cluster.dir, format!("$0 --endpoints {}", cluster.endpoints()));
     expect(dir, &format!("{kv} update k v --ttl 1h && {kv} snapshot save b"), 0, "");
     expect(dir, &format!("{kv} member add 0"), 4, "is already a member");
-    expect(dir, "$0 snapshot inspect b", 0, "last write   20");
+    expect(dir, "$0 snapshot inspect b", 0, "file date    20");
+    assert!(!shell(dir, "$0 snapshot inspect b").1.contains("last write"), "log time is no date");
     expect(dir, "cat b | $0 snapshot verify /dev/stdin", 0, "every byte");
     expect(dir, "cat b b | $0 snapshot verify -", 9, "DAMAGED");
     expect(dir, "head -c 100 b | $0 snapshot inspect -", 9, "DAMAGED");

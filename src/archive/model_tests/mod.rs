@@ -2,6 +2,7 @@
 //! back or replaced, archivers are killed or run twice, and uploads fail or land late.
 
 mod schedules;
+mod upkeep;
 mod world;
 
 use std::cell::RefCell;

@@ -14,7 +14,7 @@ use crate::past::Past as _;
 use crate::replayed;
 
 impl Rig {
-    fn strands(&self) -> Vec<Strand> {
+    pub(super) fn strands(&self) -> Vec<Strand> {
         Location(self.bucket.clone())
             .lines("")
             .expect("listed")
@@ -23,7 +23,7 @@ impl Rig {
             .collect()
     }
 
-    fn second(&self) -> u64 {
+    pub(super) fn second(&self) -> u64 {
         self.world().now_ms / 1_000
     }
 

@@ -438,7 +438,7 @@ pub(super) fn last_deletion(
             format!("`raftkv history {}` shows when it changed; name a time before that with --to", text::name(&key));
         return Err(Report::usage("the namespace is encrypted, so its deletion cannot be recognised").with_hint(&hint));
     }
-    let hint = "--from takes its objects from a backup, and --to names a time in the history";
+    let hint = "--backup finds the deletion in an archive, --from reads a backup, and --to names a time in the history";
     match deletion {
         Some(deletion) if has_beginning => Ok(deletion),
         Some(_) => Err(Report::new(

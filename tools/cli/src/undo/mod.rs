@@ -258,7 +258,11 @@ impl Undo<'_> {
         let target = Target::of(self.cluster, self.arguments, self.selection, history)?;
         let spool = if self.arguments.dry_run { Spool::without_file() } else { Spool::beside(place)? };
         let spool = Planner::new(self, spool)?.run(&target, open_backup, &place.scratch())?;
-        let tally = Tally { revision: history.revision.0, time: self.cluster.now_ms() / 1_000, ..spool.tally() };
+        // An archive only serves the plan. If the cluster has no history, none can be expected for the later changes.
+        self.cluster.end_planning();
+        let lacks_history = self.arguments.backup.is_some() && !self.cluster.history().map_err(failed)?.is_on;
+        let revision = if lacks_history { 0 } else { history.revision.0 };
+        let tally = Tally { revision, time: self.cluster.now_ms() / 1_000, ..spool.tally() };
         self.view.planned(&tally)?;
         if self.arguments.dry_run {
             return self.view.dry_run(&tally);
