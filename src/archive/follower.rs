@@ -201,12 +201,11 @@ impl Archiver {
 
     /// Lists the end of a cluster's newest line. A busy node would compact its log while a whole month is listed.
     pub(crate) fn list_end(&self, cluster: ClusterId, present: Index) -> Result<(LineName, Vec<Strand>), Error> {
-        let recipients = self.recipients.hash();
         for first in REACHES.map(|reach| Index(present.0.saturating_sub(reach))) {
             let mut lines = self.location.lines_from(&format!("{:016x}", cluster.0), first)?;
             let (line, objects) = lines.pop_last().unwrap_or((LineName { cluster, number: 1 }, Vec::new()));
             let mut chunks = objects.iter().filter(|object| object.kind != Kind::Base);
-            if first == Index(0) || chunks.any(|chunk| chunk.recipients == recipients && chunk.from.index >= first) {
+            if first == Index(0) || chunks.any(|chunk| chunk.from.index >= first) {
                 return Ok((line, Strand::all(&objects)));
             }
         }
@@ -455,23 +454,22 @@ impl Follower {
         drop(node);
         let (mut line, strands) = self.archiver.list_end(cluster, present)?;
         let mut node = self.cluster.connect(address)?;
-        let recipients = self.archiver.recipients.hash();
-        let is_own = |strand: &&Strand| strand.tip.recipients == recipients && !strand.chunks.is_empty();
+        let has_chunks = |strand: &&Strand| !strand.chunks.is_empty();
         let rank = |strand: &&Strand| (strand.end(), strand.tip.time_ms);
-        // The furthest strand of any recipients may show a fork, but only one of our own can be continued.
+        // A base alone may show a fork, but only a chunk can be continued.
         let furthest = strands.iter().max_by_key(rank);
-        let furthest_own = strands.iter().filter(is_own).max_by_key(rank);
-        for strand in [furthest, furthest_own].into_iter().flatten() {
+        let furthest_chunks = strands.iter().filter(has_chunks).max_by_key(rank);
+        for strand in [furthest, furthest_chunks].into_iter().flatten() {
             let Link { index, .. } = strand.end();
             match self.find_next_entries(&mut *node, addresses, line, strand.end())? {
-                NextEntries::Available(other) if is_own(&strand) => {
+                NextEntries::Available(other) if has_chunks(&strand) => {
                     self.use_node(other.unwrap_or(node));
                     self.begin_run(OpenChunk::after(&strand.tip), Some(Object::clone(&strand.tip)));
                     self.archiver.progress().is_undated = strand.lacks_times();
                     (self.archiver.notes)(&format!("continuing the line {line} after revision {index}"));
                     return Ok(());
                 }
-                NextEntries::Gap if is_own(&strand) => {
+                NextEntries::Gap if has_chunks(&strand) => {
                     (self.archiver.notes)(&format!("a gap begins: no node has the log after revision {index}"));
                     return self.start(node, line, Some(Object::clone(&strand.tip)));
                 }

@@ -122,17 +122,17 @@ impl Keeper {
     /// Finds the newest base of the tip and the newest gap in the listing, and deletes what has expired.
     fn survey(&mut self, tip: &Object, cost: u64) -> Result<(), Error> {
         let archiver = self.archiver.clone();
-        let mut objects = archiver.location.lines(&format!("{}/", tip.line))?.remove(&tip.line).unwrap_or_default();
-        let gap_of_all = last_gap_ms(&Strand::all(&objects));
-        objects.retain(|object| object.recipients == tip.recipients);
+        let objects = archiver.location.lines(&format!("{}/", tip.line))?.remove(&tip.line).unwrap_or_default();
         let strands = Strand::all(&objects);
         let own = strands.iter().find(|strand| strand.chunks.iter().any(|chunk| chunk.checksum == tip.checksum));
-        // Until the first base of new recipients, the archiver of the old ones may still close the gap between them.
-        let has_base = own.is_some_and(|own| !own.bases.is_empty());
-        let gap = if has_base { gap_of_all } else { last_gap_ms(&strands) };
-        archiver.progress().note_gap(gap);
+        archiver.progress().note_gap(last_gap_ms(&strands));
         let known = self.base.take();
-        for base in own.iter().flat_map(|own| own.bases.iter().rev()) {
+        // The present keys alone must restore the newest state, so new recipients make a base due.
+        let recipients = archiver.recipients.hash();
+        for base in own.iter().flat_map(|own| own.bases.iter().rev()).filter(|base| base.recipients == recipients) {
+            if own.is_some_and(|own| !own.needs_only_key_of(base, tip)) {
+                break;
+            }
             let checked = match &known {
                 Some((known, _)) if known.checksum == base.checksum => Ok(()),
                 _ => archiver.location.check(base),

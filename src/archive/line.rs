@@ -41,7 +41,7 @@ impl Line {
     /// Opens the line that `name` names, the only line, or the only one that has the time `point`.
     pub(crate) fn choose(reader: Reader, name: Option<&str>, point: Option<&Point>) -> Result<Line, Error> {
         let lines = reader.location.lines("")?;
-        let mut lines = Vec::from_iter(lines.iter().map(|(name, objects)| (*name, Strand::all(objects))));
+        let mut lines = Vec::from_iter(lines.iter().map(|(name, objects)| (*name, Strand::for_reading(objects))));
         let choices = Vec::from_iter(lines.iter().map(|(name, strands)| format!("{name} ({})", times_of(strands))));
         match (name, point) {
             _ if lines.is_empty() => {
@@ -78,8 +78,8 @@ impl Line {
             "check that `raftkv archive run` is running for this cluster; --from with --to needs no later revisions";
         let mut failure = Error::point("COMPACTED", what, hint);
         let addresses = cluster.addresses()?;
-        let strands = lines.values().rev().flat_map(|objects| Strand::all(objects));
-        for mut strand in strands.filter(|strand| !strand.bases.is_empty() && !strand.chunks.is_empty()) {
+        let strands = lines.values().rev().flat_map(|objects| Strand::for_reading(objects));
+        for strand in strands.filter(|strand| !strand.chunks.is_empty()) {
             for address in &addresses {
                 // Of several sets of recipients, only some may have a key here.
                 let rest = rest_of_log(cluster, address, &strand.tip);
@@ -89,9 +89,12 @@ impl Line {
                         let name = tip.line;
                         let now = LogTime(tip.log_time_ms);
                         reader.unstored.insert(tip.to, Bytes::from(contents));
-                        strand.tip = Arc::new(tip);
-                        strand.chunks.push(strand.tip.clone());
-                        return Ok((Line::new(reader, name, vec![strand])?, now));
+                        let tip = Arc::new(Object { recipients: strand.tip.recipients, ..tip });
+                        let strands = Strand::ending_with(&tip, &lines[&name]);
+                        if strands.iter().all(|strand| strand.bases.is_empty()) {
+                            break;
+                        }
+                        return Ok((Line::new(reader, name, strands)?, now));
                     }
                     Ok(None) => {}
                     Err(error) => failure = error,

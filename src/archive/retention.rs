@@ -8,7 +8,7 @@ use crate::strand::Strand;
 
 /// Returns the objects to delete, in an order in which every step leaves the rest usable.
 ///
-/// `strands` are those of the archiver's line and recipients, and `tip` is the last chunk that it has stored. Ages
+/// `strands` are those of the archiver's line, and `tip` is the last chunk that it has stored. Ages
 /// count from the times in `tip`, which the caller advances to the present if a node has a majority. `is_intact` reads
 /// a base back.
 pub(crate) fn expired(
@@ -35,7 +35,12 @@ pub(crate) fn expired(
         };
         let first = strand.bases[oldest].from.index;
         let is_superseded_mark = |chunk: &Object| chunk.kind == Kind::Chunk && !chunk.has_entries() && is_old(chunk);
-        let chunks = strand.chunks.iter().filter(|chunk| chunk.to.index >= first && !is_superseded_mark(chunk));
+        // In an idle cluster, the chunk that ends at the base would keep an old key useful for ever.
+        let is_retired =
+            |chunk: &Object| chunk.to.index == first && chunk.recipients != tip.recipients && is_old(chunk);
+        let is_needed =
+            |chunk: &&Arc<Object>| chunk.to.index >= first && !is_superseded_mark(chunk) && !is_retired(chunk);
+        let chunks = strand.chunks.iter().filter(is_needed);
         needed.extend(strand.bases[oldest..].iter().chain(chunks).chain([&strand.tip]).map(|object| object.checksum));
     }
     let mut expired: Vec<_> =

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use ring::digest::{Context, SHA256};
 
-use crate::age::{decryptor, encryptor, Identity, Recipient, RECIPIENTS_MAX};
+use crate::age::{decryptor, encryptor, Identity, Recipient};
 use crate::object::Object;
 use crate::Error;
 
@@ -14,7 +14,7 @@ const COPY_BYTES: u64 = 1 << 20;
 const KEY_FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The public keys to which an archiver encrypts. Without any, objects are not encrypted.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub struct Recipients(Vec<Recipient>);
 
 /// Hashes and counts the bytes that pass.
@@ -37,8 +37,8 @@ impl Recipients {
         if let Some(file) = file {
             all.extend(read_keys(file, Recipient::parse, "age1...")?);
         }
-        if all.len() > RECIPIENTS_MAX {
-            return Err(Error::Usage(format!("there may be at most {RECIPIENTS_MAX} recipients")));
+        if !all.is_empty() {
+            crate::age::check(&all).map_err(|why| Error::Usage(why.to_owned()))?;
         }
         Ok(Recipients::new(all))
     }
@@ -48,8 +48,8 @@ impl Recipients {
     }
 
     pub(crate) fn new(mut all: Vec<Recipient>) -> Recipients {
-        all.sort_by_key(|recipient| recipient.bytes);
-        all.dedup();
+        all.sort_by(|one, other| one.bytes.cmp(&other.bytes));
+        all.dedup_by(|one, other| one.bytes == other.bytes);
         Recipients(all)
     }
 
@@ -193,7 +193,7 @@ impl<W: Write> Write for Summed<W> {
 mod tests {
     use super::*;
 
-    /// With another hash, an upgraded archiver would neither continue nor expire its own objects.
+    /// With another hash, an upgraded archiver would take its recipients for new ones.
     #[test]
     fn recipients_have_the_hash_that_the_last_release_gave_them_c195() {
         let texts = [

@@ -21,20 +21,17 @@ pub(crate) struct Strand {
     pub(crate) tip: Arc<Object>,
 }
 
-/// A link among the objects of the same recipients. A reader may have the key of only one set, so sets never mix.
-type Point = (u64, Link);
-
 impl Strand {
     /// Returns the strands of a line's objects, the one that is complete for longest first. Each object is in at least
     /// one of them.
     pub(crate) fn all(objects: &[Arc<Object>]) -> Vec<Strand> {
         // A month has half a million objects, for which sorted lists take far less memory than maps.
         let mut ending = Vec::from_iter(objects);
-        ending.sort_unstable_by_key(|object| end_of(object));
+        ending.sort_unstable_by_key(|object| object.to);
         let with_entries = objects.iter().filter(|object| object.has_entries());
-        let mut continued = Vec::from_iter(with_entries.map(|chunk| (chunk.recipients, chunk.from)));
+        let mut continued = Vec::from_iter(with_entries.map(|chunk| chunk.from));
         continued.sort_unstable();
-        let ends = ending.chunk_by(|one, other| end_of(one) == end_of(other)).map(|same| end_of(same[0]));
+        let ends = ending.chunk_by(|one, other| one.to == other.to).map(|same| same[0].to);
         let ends = ends.filter(|end| continued.binary_search(end).is_err());
         let mut strands: Vec<Strand> = ends.filter_map(|end| Strand::leading_to(end, &ending)).collect();
         let placed: BTreeSet<u64> = strands.iter().flat_map(|strand| &strand.bases).map(|base| base.checksum).collect();
@@ -42,6 +39,26 @@ impl Strand {
         strands.extend(alone.map(|base| Strand { chunks: Vec::new(), bases: vec![base.clone()], tip: base.clone() }));
         strands.sort_by_key(|strand| std::cmp::Reverse((strand.tip.time_ms, strand.last())));
         strands
+    }
+
+    /// Returns the strands in the order in which a reader tries them. It may have the key of only one set of
+    /// recipients, so the parts that need a single key come first.
+    pub(crate) fn for_reading(objects: &[Arc<Object>]) -> Vec<Strand> {
+        let sets = BTreeSet::from_iter(objects.iter().map(|object| object.recipients));
+        let of_set = |set: &u64| Vec::from_iter(objects.iter().filter(|object| object.recipients == *set).cloned());
+        let parts = sets.iter().filter(|_| sets.len() > 1).flat_map(|set| Strand::all(&of_set(set)));
+        let mut strands = Vec::from_iter(parts);
+        strands.sort_by_key(|strand| std::cmp::Reverse((strand.tip.time_ms, strand.last())));
+        strands.extend(Strand::all(objects));
+        strands
+    }
+
+    /// Like [`Strand::for_reading`], for a chunk that is not stored and the objects that lead to it.
+    pub(crate) fn ending_with(tip: &Arc<Object>, objects: &[Arc<Object>]) -> Vec<Strand> {
+        let mut ending = Vec::from_iter(objects.iter().chain([tip]));
+        ending.sort_unstable_by_key(|object| object.to);
+        let strand = Strand::leading_to(tip.to, &ending).expect("the tip is a chunk");
+        Strand::for_reading(&Vec::from_iter(strand.objects().cloned()))
     }
 
     pub(crate) fn end(&self) -> Link {
@@ -84,6 +101,17 @@ impl Strand {
         self.bases.is_empty() && is_later
     }
 
+    /// Whether the chunks for the recipients of `base` have all entries from there up to `tip`.
+    pub(crate) fn needs_only_key_of(&self, base: &Object, tip: &Object) -> bool {
+        let mut reached = base.from.index;
+        for chunk in self.chunks.iter().filter(|chunk| chunk.recipients == base.recipients) {
+            if chunk.from.index <= reached {
+                reached = reached.max(chunk.to.index);
+            }
+        }
+        reached >= tip.to.index
+    }
+
     pub(crate) fn objects(&self) -> impl Iterator<Item = &Arc<Object>> {
         self.bases.iter().chain(&self.chunks)
     }
@@ -102,15 +130,15 @@ impl Strand {
         path
     }
 
-    fn leading_to(end: Point, ending: &[&Arc<Object>]) -> Option<Strand> {
+    fn leading_to(end: Link, ending: &[&Arc<Object>]) -> Option<Strand> {
         let mut chunks = Vec::new();
         let mut bases = Vec::new();
         // Links only lead to lower ones, so taking the highest first visits each once.
         let mut open = BTreeSet::from([end]);
         while let Some(point) = open.pop_last() {
-            let rest = &ending[ending.partition_point(|object| end_of(object) < point)..];
-            for &object in rest.iter().take_while(|object| end_of(object) == point) {
-                open.extend(object.has_entries().then_some((object.recipients, object.from)));
+            let rest = &ending[ending.partition_point(|object| object.to < point)..];
+            for &object in rest.iter().take_while(|object| object.to == point) {
+                open.extend(object.has_entries().then_some(object.from));
                 if object.kind == Kind::Base { &mut bases } else { &mut chunks }.push(object.clone());
             }
         }
@@ -120,8 +148,4 @@ impl Strand {
         bases.sort_by_key(|base| (base.from.index, base.time_ms, base.checksum));
         Some(Strand { chunks, bases, tip })
     }
-}
-
-fn end_of(object: &Object) -> Point {
-    (object.recipients, object.to)
 }

@@ -81,7 +81,7 @@ impl Verified {
     fn check_beginning(&mut self, strand: &Strand, all: &[Strand]) {
         let Some(first) = strand.chunks.first() else { return };
         let is_marked = strand.chunks.iter().any(|chunk| chunk.kind == Kind::Start && chunk.from == first.from);
-        let is_before = |other: &&Strand| other.tip.recipients == first.recipients && other.last() < first.from.index;
+        let is_before = |other: &&Strand| other.last() < first.from.index;
         if let Some(end) = all.iter().filter(is_before).max_by_key(|other| other.last()).filter(|_| !is_marked) {
             self.problems
                 .insert(format!("the objects after {} are missing up to revision {}", end.tip, first.from.index));

@@ -8,7 +8,6 @@ use storage::snapshot::{Backup, Jump};
 
 use super::world::member;
 use super::*;
-use crate::age::Identity;
 use crate::object::{Kind, Object};
 use crate::past::Past as _;
 use crate::replayed;
@@ -232,31 +231,6 @@ fn a_damaged_oldest_base_spares_the_times_that_its_refusal_names_c193() {
     let Err(Error::Point(refusal)) = rig.check_second(&mut line, first) else { panic!("it needs the base") };
     assert!(refusal.hint.ends_with(&format!("from {} on", notation::full_time(next))), "{}", refusal.hint);
     rig.check_second(&mut line, next).expect("it has a base of its own");
-}
-
-#[test]
-fn new_recipients_get_a_base_of_their_own_and_leave_the_objects_of_the_old_ones_c195() {
-    let mut rig = Rig::new(8, Some(2_000));
-    rig.run(2_000, true);
-    let plain = rig.bucket.contents().objects.clone();
-    let identity = Identity::generate();
-    rig.recipients = Recipients::new(vec![identity.recipient()]);
-    (0..3).for_each(|_| rig.world().write());
-    rig.start(0);
-    for _ in 0..30 {
-        rig.world().pass(300);
-        rig.world().write();
-        rig.follow(0);
-        rig.archivers[0].as_mut().expect("it runs").1.step().expect("nothing fails");
-    }
-    let contents = rig.bucket.contents().clone();
-    assert!(plain.keys().all(|name| contents.objects.contains_key(name)) && !contents.deleted.is_empty());
-    assert!(rig.world().gap_age.is_some(), "neither set of recipients has the writes in between");
-    let mut line = rig.line(None).expect("it is the same line");
-    let second = rig.second() - 3;
-    assert_eq!(rig.check_second(&mut line, second).expect_err("there is no key").code().0, "ENCRYPTED");
-    line.reader.identities.push(identity);
-    rig.check_second(&mut line, second).expect("the key opens it");
 }
 
 #[test]

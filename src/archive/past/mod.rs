@@ -80,7 +80,7 @@ impl Queries {
         let Some(line) = open_line(path, options, point, &std::env::temp_dir(), notes)? else {
             return Ok(Queries::new(file::Loaded::open(path)?, None));
         };
-        let end_ms = line.strands[0].tip.time_ms;
+        let end_ms = line.strands.iter().map(|strand| strand.tip.time_ms).max().unwrap_or_default();
         if end_ms + health::ARCHIVE_LAG_MS_MAX < crate::now_ms() {
             (line.reader.notes)(&format!("the archive ends at {}", notation::full_time(end_ms / 1_000)));
         }
