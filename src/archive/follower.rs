@@ -12,6 +12,7 @@ use protocol::{ClusterId, Index, Term};
 
 use crate::chunk::{OpenChunk, TIMES_HINT};
 use crate::cluster::{probe, Cluster, Node, Relation, Standing};
+use crate::listing::Listing;
 use crate::location::Location;
 use crate::object::{Kind, LineName, Link, Object};
 use crate::seal::Recipients;
@@ -34,8 +35,6 @@ const ROUND_WAIT_MS: u64 = 1_000;
 pub(crate) const PAGE_BYTES: u32 = 256 * 1024;
 /// The cost of replaying an entry beyond its bytes, as in a node's schedule of snapshots.
 const ENTRY_COST: u64 = 512;
-/// The end of a line is looked for within this many revisions of the present, and then further back.
-const REACHES: [u64; 3] = [1 << 20, 1 << 25, u64::MAX];
 
 /// The settings and the state that both halves of an archiver have.
 pub(crate) struct Archiver {
@@ -187,9 +186,9 @@ impl Archiver {
             Some(Err(error)) => return Err(error),
             Some(Ok(_)) | None => true,
         };
-        let list = |first: &Object| self.location.lines_from(&format!("{}/", first.line), first.from.index);
-        let lines = unchecked.first().map(list).transpose()?.unwrap_or_default();
-        let listed = BTreeSet::from_iter(lines.values().flatten().map(|object| object.checksum));
+        let list = |first: &Object| self.location.range(first.line, first.from.index, None, None);
+        let page = unchecked.first().map(list).transpose()?.unwrap_or_default();
+        let listed = BTreeSet::from_iter(page.objects.iter().map(|object| object.checksum));
         let checked = BTreeSet::from_iter(unchecked.iter().map(|chunk| chunk.checksum));
         let mut progress = self.progress();
         progress.unchecked.retain(|chunk| !checked.contains(&chunk.checksum));
@@ -200,16 +199,13 @@ impl Archiver {
     }
 
     /// Lists the end of a cluster's newest line. A busy node would compact its log while a whole month is listed.
-    pub(crate) fn list_end(&self, cluster: ClusterId, present: Index) -> Result<(LineName, Vec<Strand>), Error> {
-        for first in REACHES.map(|reach| Index(present.0.saturating_sub(reach))) {
-            let mut lines = self.location.lines_from(&format!("{:016x}", cluster.0), first)?;
-            let (line, objects) = lines.pop_last().unwrap_or((LineName { cluster, number: 1 }, Vec::new()));
-            let mut chunks = objects.iter().filter(|object| object.kind != Kind::Base);
-            if first == Index(0) || chunks.any(|chunk| chunk.from.index >= first) {
-                return Ok((line, Strand::all(&objects)));
-            }
-        }
-        unreachable!("the last reach covers all revisions")
+    fn list_end(&self, cluster: ClusterId) -> Result<(LineName, Vec<Strand>), Error> {
+        let Some(mut listing) = Listing::of_lines(&self.location, &format!("{:016x}", cluster.0))?.pop() else {
+            return Ok((LineName { cluster, number: 1 }, Vec::new()));
+        };
+        // The last writes say whether the log has times.
+        let has_writes = |strand: &Strand| strand.chunks.iter().any(|chunk| chunk.latest_ms > 0);
+        Ok((listing.line, listing.reach_until(|strands| strands.iter().any(has_writes))?))
     }
 }
 
@@ -440,7 +436,7 @@ impl Follower {
         let mut node = self.cluster.connect(address)?;
         // A listing can take minutes, so the node has to show its majority before, and gets a new connection after.
         let cluster = probe(&mut *node, LogFetch::END)?.cluster;
-        let present = node.read_index()?;
+        node.read_index()?;
         if let Some((line, link)) = self.end() {
             if let NextEntries::Available(other) = self.find_next_entries(&mut *node, addresses, line, link)? {
                 self.use_node(other.unwrap_or(node));
@@ -452,7 +448,7 @@ impl Follower {
             self.open = None;
         }
         drop(node);
-        let (mut line, strands) = self.archiver.list_end(cluster, present)?;
+        let (mut line, strands) = self.archiver.list_end(cluster)?;
         let mut node = self.cluster.connect(address)?;
         let has_chunks = |strand: &&Strand| !strand.chunks.is_empty();
         let rank = |strand: &&Strand| (strand.end(), strand.tip.time_ms);

@@ -10,6 +10,7 @@ use storage::snapshot::DownloadVerifier;
 
 use crate::cluster::{probe, Cluster, Node, Relation};
 use crate::follower::{replay_cost, Archiver, Progress};
+use crate::listing::{Listing, Need};
 use crate::object::{Kind, Link, Object};
 use crate::spans::last_gap_ms;
 use crate::strand::Strand;
@@ -122,9 +123,13 @@ impl Keeper {
     /// Finds the newest base of the tip and the newest gap in the listing, and deletes what has expired.
     fn survey(&mut self, tip: &Object, cost: u64) -> Result<(), Error> {
         let archiver = self.archiver.clone();
-        let objects = archiver.location.lines(&format!("{}/", tip.line))?.remove(&tip.line).unwrap_or_default();
-        let strands = Strand::all(&objects);
-        let own = strands.iter().find(|strand| strand.chunks.iter().any(|chunk| chunk.checksum == tip.checksum));
+        let is_own = |strand: &&Strand| strand.chunks.iter().rev().any(|chunk| chunk.checksum == tip.checksum);
+        let is_enough = |strands: &[Strand]| {
+            Need::Recent.is_met_by(strands) && strands.iter().find(is_own).is_some_and(Strand::is_grounded)
+        };
+        let mut listing = Listing::of_lines(&archiver.location, &format!("{}/", tip.line))?.pop();
+        let strands = listing.as_mut().map(|listing| listing.reach_until(is_enough)).transpose()?.unwrap_or_default();
+        let own = strands.iter().find(is_own);
         archiver.progress().note_gap(last_gap_ms(&strands));
         let known = self.base.take();
         // The present keys alone must restore the newest state, so new recipients make a base due.
@@ -154,7 +159,7 @@ impl Keeper {
             // The listing cannot show a loss of all that came before.
             archiver.progress().note_gap(known.map(|_| self.cluster.now_ms()));
         }
-        match archiver.keep_ms.map_or(Ok(()), |keep_ms| self.prune(&strands, tip, keep_ms)) {
+        match listing.zip(archiver.keep_ms).map_or(Ok(()), |(listing, keep_ms)| self.prune(&listing, tip, keep_ms)) {
             Ok(()) => archiver.progress().retention_overdue_ms = None,
             Err(error) => (archiver.notes)(&format!("expired objects stay for now: {error}")),
         }
@@ -169,19 +174,22 @@ impl Keeper {
         (page.cluster == tip.line.cluster).then(|| Object { time_ms, log_time_ms: page.log_time.0, ..tip.clone() })
     }
 
-    fn prune(&mut self, strands: &[Strand], tip: &Object, keep_ms: u64) -> Result<(), Error> {
+    fn prune(&mut self, listing: &Listing, tip: &Object, keep_ms: u64) -> Result<(), Error> {
         let addresses = self.cluster.addresses().unwrap_or_default();
-        let tip = &addresses.iter().find_map(|address| self.present(address, tip)).unwrap_or_else(|| tip.clone());
+        let mut tip = addresses.iter().find_map(|address| self.present(address, tip)).unwrap_or_else(|| tip.clone());
+        let (strands, end) = listing.beginning(tip.time_ms.saturating_sub(keep_ms))?;
+        // Retention spares the strands that reach the tip, and any that leaves the listed part may do so.
+        tip.to.index = end.map_or(tip.to.index, |end| end.min(tip.to.index));
         let Archiver { location, notes, .. } = &*self.archiver;
         // Reading bases back is expensive, so idle marks alone are no reason for it.
         let is_worth_it = |object: &Arc<Object>| object.kind == Kind::Base || object.has_entries();
-        if !retention::expired(strands, tip, keep_ms, &mut |_| true).iter().any(is_worth_it) {
+        if !retention::expired(&strands, &tip, keep_ms, &mut |_| true).iter().any(is_worth_it) {
             return Ok(());
         }
         let mut checked = BTreeMap::new();
         let read_back = |base: &Object| location.check(base).inspect_err(|error| notes(&error.to_string())).is_ok();
         let is_intact = &mut |base: &Object| *checked.entry(base.checksum).or_insert_with(|| read_back(base));
-        let expired = retention::expired(strands, tip, keep_ms, is_intact);
+        let expired = retention::expired(&strands, &tip, keep_ms, is_intact);
         expired.iter().try_for_each(|object| location.delete(object))?;
         if !expired.is_empty() {
             notes(&format!("deleted {} expired objects", expired.len()));

@@ -1,4 +1,4 @@
-//! The archive: a continuous backup from which any second can be restored (C-190 to C-196).
+//! The archive: a continuous backup from which any second can be restored (C-190 to C-197).
 //!
 //! An archive holds *bases*, which are ordinary backups, and *chunks* of the committed log. The stored objects are its
 //! only state, and their names say how they fit together.
@@ -11,7 +11,7 @@
 //! | part | modules |
 //! |---|---|
 //! | the format | `object` (names), `chunk` (contents), `seal` (zstd and `age`) |
-//! | the places, and what their listings prove | `location` (a directory or S3), `strand` |
+//! | the places, and what their listings prove | `location` (a directory or S3), `listing`, `strand` |
 //! | the writer | `follower` stores chunks, `keeper` stores bases and applies `retention`, and both read a `cluster`, whose log `holders` keep |
 //! | the reader | `line` finds a point, `replay` builds its state, and `past` answers queries of the history |
 //! | the entry points | `writer`, `status`, `verify`, `replayed` and `past` |
@@ -26,6 +26,7 @@ mod follower;
 mod holders;
 mod keeper;
 mod line;
+mod listing;
 mod location;
 #[cfg(test)]
 mod model_tests;
@@ -45,6 +46,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 pub use error::Error;
+pub use listing::Need;
 pub use location::{is_archive, is_in_s3};
 pub use past::{KeyDifference, KeyVersions, Queries};
 pub use replayed::Replayed;

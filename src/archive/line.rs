@@ -11,6 +11,7 @@ use protocol::{ClusterId, Index, LogTime};
 use crate::chunk::{Chunk, OpenChunk, TIMES_HINT};
 use crate::cluster::{probe, Cluster, Relation};
 use crate::follower::PAGE_BYTES;
+use crate::listing::{Listing, Need};
 use crate::object::{LineName, Link, Object};
 use crate::past::Past as _;
 use crate::replay::{Reader, State, VisitEntry};
@@ -30,6 +31,8 @@ pub(crate) struct Line {
     pub(crate) strands: Vec<Strand>,
     /// The last revision of any object, which cannot be restored if it follows a gap.
     end: Index,
+    /// The listing, if `strands` are only a part of the line.
+    partial: Option<Listing>,
     pub(crate) reader: Reader,
     /// The state that was built last, and the position of its strand.
     state: Option<(usize, State)>,
@@ -39,15 +42,28 @@ pub(crate) struct Line {
 
 impl Line {
     /// Opens the line that `name` names, the only line, or the only one that has the time `point`.
-    pub(crate) fn choose(reader: Reader, name: Option<&str>, point: Option<&Point>) -> Result<Line, Error> {
-        let lines = reader.location.lines("")?;
-        let mut lines = Vec::from_iter(lines.iter().map(|(name, objects)| (*name, Strand::for_reading(objects))));
-        let choices = Vec::from_iter(lines.iter().map(|(name, strands)| format!("{name} ({})", times_of(strands))));
+    pub(crate) fn choose(
+        reader: Reader,
+        name: Option<&str>,
+        point: Option<&Point>,
+        need: Need<'_>,
+    ) -> Result<Line, Error> {
+        let mut listings = Listing::of_lines(&reader.location, "")?;
+        let is_named = |listing: &Listing| name.is_some_and(|name| listing.line.to_string() == name);
+        if listings.iter().any(is_named) {
+            listings.retain(is_named);
+        }
+        let mut lines = Vec::new();
+        for mut listing in listings {
+            let strands = listing.reach(need)?;
+            lines.push((listing, strands));
+        }
+        let choices = Vec::from_iter(lines.iter().map(|(listing, strands)| describe(listing, strands)));
         match (name, point) {
             _ if lines.is_empty() => {
                 return Err(Error::point("NOT_FOUND", "the location has no archive", "check its name"))
             }
-            (Some(name), _) => lines.retain(|(line, _)| line.to_string() == name),
+            (Some(_), _) => lines.retain(|(listing, _)| is_named(listing)),
             (None, Some(Point::Time { seconds, .. })) if lines.len() > 1 => {
                 lines.retain(|(_, strands)| strands.iter().any(|strand| strand.has_second(*seconds)));
             }
@@ -55,7 +71,10 @@ impl Line {
         }
         let hint = format!("its lines are {}", choices.join(", "));
         match <[_; 1]>::try_from(lines) {
-            Ok([(name, strands)]) => Line::new(reader, name, strands),
+            Ok([(listing, _)]) => {
+                let line = Line::new(reader, listing.line, Strand::for_reading(&listing.objects))?;
+                Ok(Line { partial: (!listing.is_whole()).then_some(listing), ..line })
+            }
             Err(lines) if lines.is_empty() => {
                 let wanted =
                     name.map_or("line with that time".to_owned(), |name| format!("line `{}`", name.escape_debug()));
@@ -110,7 +129,7 @@ impl Line {
         if strands.is_empty() {
             return Err(Error::point("NOT_FOUND", format!("the line {name} has no base"), STATUS_HINT));
         }
-        let line = Line { name, strands, end, reader, state: None, dated: Vec::new() };
+        let line = Line { name, strands, end, partial: None, reader, state: None, dated: Vec::new() };
         let (_, last) = line.extent();
         if last < end {
             (line.reader.notes)(&format!("the revisions after {last}, up to {end}, follow a gap and have no base"));
@@ -130,6 +149,22 @@ impl Line {
 
     /// Finds the last revision up to the end of a second.
     pub(crate) fn date(&mut self, second: u64) -> Result<Dated, Error> {
+        self.or_with_all(|line| line.date_listed(second))
+    }
+
+    /// Repeats a failed read with the whole line, in which other objects may stand in for a damaged or locked one.
+    fn or_with_all<T>(&mut self, read: impl Fn(&mut Line) -> Result<T, Error>) -> Result<T, Error> {
+        let result = read(self);
+        let may_help = result.as_ref().is_err_and(|error| !["STORAGE", "FUTURE_REVISION"].contains(&error.code().0));
+        let Some(mut listing) = self.partial.take_if(|_| may_help) else { return result };
+        listing.reach(Need::Everything)?;
+        self.strands = Strand::for_reading(&listing.objects);
+        self.strands.retain(|strand| !strand.bases.is_empty());
+        self.state = None;
+        read(self)
+    }
+
+    fn date_listed(&mut self, second: u64) -> Result<Dated, Error> {
         let mut failure = None;
         for strand in self.strands.iter().filter(|strand| strand.has_second(second)) {
             match self.date_in(strand, second) {
@@ -146,7 +181,7 @@ impl Line {
 
     /// Builds the state at a revision.
     pub(crate) fn state_at(&mut self, revision: Index) -> Result<&State, Error> {
-        self.replay(revision, revision, &mut |_, _, _, _| {})?;
+        self.or_with_all(|line| line.replay(revision, revision, &mut |_, _, _, _| {}))?;
         Ok(&self.state.as_ref().expect("it was just built").1)
     }
 
@@ -318,8 +353,12 @@ fn rest_of_log(cluster: &mut dyn Cluster, address: &str, tip: &Object) -> Result
     }
 }
 
-/// The first and the last time of a line, for choosing among several.
-fn times_of(strands: &[Strand]) -> String {
-    let span = strands.iter().filter_map(Strand::seconds).reduce(|one, other| (one.0.min(other.0), one.1.max(other.1)));
-    span.map_or("no times".to_owned(), |(first, last)| format!("{} to {}", full_time(first), full_time(last)))
+/// The name of a line with its first and last time, for choosing among several.
+fn describe(listing: &Listing, strands: &[Strand]) -> String {
+    let beginning = Strand::all(&listing.first_page);
+    let spans = strands.iter().chain(&beginning).filter_map(Strand::seconds);
+    match spans.reduce(|one, other| (one.0.min(other.0), one.1.max(other.1))) {
+        Some((first, last)) => format!("{} ({} to {})", listing.line, full_time(first), full_time(last)),
+        None => format!("{} (no times)", listing.line),
+    }
 }

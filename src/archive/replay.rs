@@ -1,7 +1,7 @@
 //! Builds the state at a revision from a base and the chunks after it (C-193). Nothing is used before it is verified.
 
 use std::collections::BTreeMap;
-use std::io::Read as _;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use base::disk::{Disk, Temporary};
@@ -13,7 +13,7 @@ use storage::snapshot::{self, SnapshotError};
 
 use crate::age::Identity;
 use crate::chunk::{self, Chunk};
-use crate::location::{Location, PARALLELISM};
+use crate::location::{is_in_s3, Cache, Location, PARALLELISM};
 use crate::object::{Link, Object};
 use crate::strand::Strand;
 use crate::{seal, Error, Notes};
@@ -24,6 +24,7 @@ const READ_AHEAD_BYTES: u64 = 32 << 20;
 /// Reads the contents of objects.
 pub(crate) struct Reader {
     pub(crate) location: Location,
+    pub(crate) cache: Option<Cache>,
     pub(crate) identities: Vec<Identity>,
     /// The directory for temporary files.
     pub(crate) scratch: PathBuf,
@@ -47,12 +48,25 @@ impl Reader {
         let identities = identity.map(|file| seal::read_keys(file, Identity::parse, "AGE-SECRET-KEY-1..."));
         let identities = identities.transpose()?.unwrap_or_default();
         let location = Location::open(path)?;
-        Ok(Reader { location, identities, scratch: scratch.to_owned(), notes, unstored: BTreeMap::new() })
+        Ok(Reader { location, cache: None, identities, scratch: scratch.to_owned(), notes, unstored: BTreeMap::new() })
+    }
+
+    /// Makes the reader of the archive at `path` download each object only once.
+    pub(crate) fn for_repeated_reads(self, path: &Path) -> Result<Reader, Error> {
+        let cache = is_in_s3(path).then(|| Cache::create(&self.scratch)).transpose()?;
+        Ok(Reader { cache, ..self })
+    }
+
+    fn get(&self, object: &Object) -> Result<Box<dyn Read>, Error> {
+        match &self.cache {
+            Some(cache) => cache.get(&self.location, object),
+            None => self.location.get(object),
+        }
     }
 
     pub(crate) fn base(&self, base: &Object) -> Result<State, Error> {
         let mut copy = Temporary::create(&self.scratch).map_err(|failed| Error::Storage(failed.to_string()))?;
-        seal::open(base, self.location.get(base)?, &self.identities, &mut copy.file)?;
+        seal::open(base, self.get(base)?, &self.identities, &mut copy.file)?;
         let restored = snapshot::load(&Disk::real(), &copy.path).map_err(|error| match error {
             SnapshotError::Newer { .. } => Error::Newer(base.to_string()),
             SnapshotError::Disk(failed) => Error::Storage(failed.to_string()),
@@ -73,7 +87,7 @@ impl Reader {
             return Err(Error::damaged(chunk, "it is larger than any chunk"));
         }
         let mut contents = Vec::with_capacity(chunk.bytes as usize);
-        seal::open(chunk, self.location.get(chunk)?.take(chunk::BYTES_MAX), &self.identities, &mut contents)?;
+        seal::open(chunk, self.get(chunk)?.take(chunk::BYTES_MAX), &self.identities, &mut contents)?;
         Chunk::decode(chunk, contents.into())
     }
 

@@ -13,7 +13,7 @@ use storage::snapshot;
 use crate::line::Line;
 use crate::object::LineName;
 use crate::replay::{Reader, State};
-use crate::{location, Error, Notes, ReadOptions};
+use crate::{location, Error, Need, Notes, ReadOptions};
 
 /// A temporary backup file with an archive's state at one revision.
 pub struct Replayed {
@@ -30,12 +30,14 @@ pub(crate) fn open_line(
     path: &Path,
     options: ReadOptions<'_>,
     point: Option<&Point>,
+    need: Need<'_>,
     scratch: &Path,
     notes: Notes,
 ) -> Result<Option<Line>, Error> {
     if location::is_archive(path) {
         let reader = Reader::open(path, options.identity, scratch, notes)?;
-        return Line::choose(reader, options.line, point).map(Some);
+        let reader = if matches!(need, Need::Everything) { reader.for_repeated_reads(path)? } else { reader };
+        return Line::choose(reader, options.line, point, need).map(Some);
     }
     if options != ReadOptions::default() {
         return Err(Error::Usage(format!("--line and --identity are for an archive, and {} is none", path.display())));
@@ -70,7 +72,7 @@ impl Replayed {
         scratch: &Path,
         notes: Notes,
     ) -> Result<Option<Replayed>, Error> {
-        let Some(mut line) = open_line(path, options, at, scratch, notes)? else { return Ok(None) };
+        let Some(mut line) = open_line(path, options, at, Need::State(at), scratch, notes)? else { return Ok(None) };
         let (revision, dated) = match at {
             None => (line.newest()?, None),
             Some(Point::Revision(revision)) => (*revision, None),

@@ -1,26 +1,29 @@
 //! `raftkv archive status`: what can be restored, by the names of the objects alone.
 
 use std::path::Path;
-use std::sync::Arc;
 
 use notation::{full_time, rfc_3339, Millis};
 use serde_json::{json, Value};
 
 use crate::chunk::TIMES_HINT;
 use crate::keeper::{overdue_after, DAILY};
+use crate::listing::{Listing, Need};
 use crate::location::Location;
-use crate::object::{Kind, LineName, Object};
+use crate::object::Kind;
 use crate::spans::{gaps, spans, Span};
 use crate::strand::Strand;
 use crate::{Error, Findings};
 
 /// Describes an archive, which is stale if it lags by more than `lag_max`.
-pub fn status(path: &Path, lag_max: Option<Millis>) -> Result<Findings, Error> {
+pub fn status(path: &Path, lag_max: Option<Millis>, need: Need<'_>) -> Result<Findings, Error> {
     let lag_ms_max = lag_max.map_or(health::ARCHIVE_LAG_MS_MAX, |Millis(ms)| ms);
     // A listing can take minutes, which are no lag.
     let now_ms = crate::now_ms();
-    let lines = Location::open(path)?.lines("")?;
-    let mut lines = Vec::from_iter(lines.iter().map(|(name, objects)| (*name, objects, Strand::all(objects))));
+    let mut lines = Vec::new();
+    for mut listing in Listing::of_lines(&Location::open(path)?, "")? {
+        let strands = listing.reach(need)?;
+        lines.push((listing, strands));
+    }
     lines.sort_by_key(|(.., strands)| newest(strands).map(|strand| strand.tip.time_ms));
     let current = lines.last().and_then(|(.., strands)| newest(strands));
     let lag_ms = current.map(|strand| now_ms.saturating_sub(strand.tip.time_ms));
@@ -44,7 +47,7 @@ pub fn status(path: &Path, lag_max: Option<Millis>) -> Result<Findings, Error> {
         Some(seconds) => format!("the archive is stale: it is {seconds} s behind; is `raftkv archive run` running?"),
     };
     let (texts, objects): (Vec<String>, Vec<Value>) =
-        lines.iter().map(|(name, objects, strands)| describe(*name, objects, strands)).unzip();
+        lines.iter().map(|(listing, strands)| describe(listing, strands)).unzip();
     let object = json!({ "ok": is_ok, "lag_ms": lag_ms, "lines": objects });
     Ok(Findings { text: [vec![headline], texts].concat().join("\n\n"), object, is_ok })
 }
@@ -53,7 +56,8 @@ fn newest(strands: &[Strand]) -> Option<&Strand> {
     strands.iter().find(|strand| !strand.bases.is_empty())
 }
 
-fn describe(name: LineName, objects: &[Arc<Object>], strands: &[Strand]) -> (String, Value) {
+fn describe(listing: &Listing, strands: &[Strand]) -> (String, Value) {
+    let Listing { line: name, objects, first_page, .. } = listing;
     let bases = objects.iter().filter(|object| object.kind == Kind::Base).count();
     let chunks = objects.len() - bases;
     let bytes = objects.iter().map(|object| object.stored_bytes).fold(0, u64::saturating_add);
@@ -61,6 +65,10 @@ fn describe(name: LineName, objects: &[Arc<Object>], strands: &[Strand]) -> (Str
     let encryption = if is_encrypted { "encrypted" } else { "not encrypted" };
     let mut text =
         vec![format!("line {name}: {}, {encryption}; bases: {bases}, chunks: {chunks}", terminal::size(bytes))];
+    let began = first_page[0].time_ms / 1_000;
+    if !listing.is_whole() {
+        text.push(format!("  these are only its last days; --all lists and counts it from {} on", full_time(began)));
+    }
     let spans = spans(strands);
     let gaps = gaps(strands);
     let mut rows =
@@ -83,6 +91,7 @@ fn describe(name: LineName, objects: &[Arc<Object>], strands: &[Strand]) -> (Str
     let object = json!({
         "line": name.to_string(), "bases": bases, "chunks": chunks, "bytes": bytes, "encrypted": is_encrypted,
         "spans": Vec::from_iter(spans.iter().map(span)), "gaps": gaps, "last_undated_revision": undated,
+        "fully_listed": listing.is_whole(), "oldest_object_time": rfc_3339(began),
     });
     (text.join("\n"), object)
 }

@@ -112,6 +112,11 @@ impl Strand {
         reached >= tip.to.index
     }
 
+    /// Whether it has a base, or begins where an archiver had nothing to continue.
+    pub(crate) fn is_grounded(&self) -> bool {
+        !self.bases.is_empty() || self.chunks.first().is_some_and(|first| first.kind == Kind::Start)
+    }
+
     pub(crate) fn objects(&self) -> impl Iterator<Item = &Arc<Object>> {
         self.bases.iter().chain(&self.chunks)
     }

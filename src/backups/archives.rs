@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use archive::{Error, Findings, Notes, ReadOptions, Recipients, Writer, WriterOptions};
+use archive::{Error, Findings, Need, Notes, ReadOptions, Recipients, Writer, WriterOptions};
 use clap::{Args, Subcommand};
 use cli::{ArchiveArgs, Globals};
 use notation::{Millis, Notation as _};
@@ -34,6 +34,9 @@ pub(crate) enum ArchiveVerb {
         /// The lag at which the archive is stale [default: 5m]
         #[arg(long, value_name = "TIME", value_parser = time_with_unit)]
         lag_max: Option<Millis>,
+        /// List and count all objects of a long line, instead of its last days
+        #[arg(long)]
+        all: bool,
     },
     /// Read every object, replay each base up to the next, and compare the states; exit code 9 for any damage
     Verify {
@@ -71,8 +74,9 @@ pub(crate) struct RunArgs {
 pub(crate) fn run(verb: &ArchiveVerb, globals: &Globals) -> ExitCode {
     let result = match verb {
         ArchiveVerb::Run(arguments) => write(arguments, globals),
-        ArchiveVerb::Status { location, lag_max } => {
-            archive::status(location, *lag_max).map(|findings| conclude(&findings, globals))
+        ArchiveVerb::Status { location, lag_max, all } => {
+            let need = if *all { Need::Everything } else { Need::Recent };
+            archive::status(location, *lag_max, need).map(|findings| conclude(&findings, globals))
         }
         ArchiveVerb::Verify { location, options } => archive::verify(location, read_options(options), notes(globals))
             .map(|findings| conclude(&findings, globals)),

@@ -1,13 +1,16 @@
 //! An archive in a directory, with a subdirectory for each line. Only their owner can read the files.
 
+use std::collections::BinaryHeap;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::Storage;
-use crate::object::LineName;
+use protocol::Index;
+
+use super::{Names, Storage};
+use crate::object::{LineName, Object};
 use crate::Error;
 
 const PARTIAL: &str = ".partial";
@@ -40,18 +43,37 @@ pub(super) fn prepare(path: &Path) -> io::Result<()> {
 }
 
 impl Directory {
-    fn visit_all(&self, prefix: &str, visit: &mut dyn FnMut(&str, u64)) -> io::Result<()> {
-        for line in lines_in(&self.0)?.iter().filter(|line| format!("{line}/").starts_with(prefix)) {
+    /// The names in a line's directory, in no order.
+    fn names_in<'a>(&self, line: &'a str) -> io::Result<impl Iterator<Item = io::Result<String>> + use<'a>> {
+        let entries = fs::read_dir(self.0.join(line))?;
+        Ok(entries.map(move |entry| Ok([line, "/", &entry?.file_name().to_string_lossy()].concat())))
+    }
+
+    fn visit_all(&self, names: Names<'_>, visit: &mut dyn FnMut(&str, u64)) -> io::Result<()> {
+        let size = |name: &str| unless_missing(fs::metadata(self.0.join(name)).map(|file| file.len()));
+        let mut first = BinaryHeap::new();
+        let may_have_names = |line: &&String| Names { before: None, ..names }.contains(&format!("{line}/~"));
+        for line in lines_in(&self.0)?.iter().filter(may_have_names) {
             // A pass may miss a new chunk and see the next, as if one were lost. So a first pass fixes the end.
-            let mut entries = fs::read_dir(self.0.join(line))?;
-            let last = entries.try_fold(None, |last, entry| entry.map(|entry| Some(entry.file_name()).max(last)))?;
-            for entry in fs::read_dir(self.0.join(line))? {
-                let entry = entry?;
-                if let Some(file) = unless_missing(entry.metadata())?.filter(|_| Some(entry.file_name()) <= last) {
-                    visit(&format!("{line}/{}", entry.file_name().to_string_lossy()), file.len());
+            let last = self.names_in(line)?.try_fold(String::new(), |last, name| name.map(|name| name.max(last)))?;
+            for name in self.names_in(line)? {
+                let name = name?;
+                let is_full = Some(first.len()) == names.count_max;
+                let is_too_late = name > last || is_full && first.peek().is_some_and(|(latest, _)| name > *latest);
+                if is_too_late || !names.contains(&name) {
+                    continue;
+                }
+                let Some(bytes) = size(&name)? else { continue };
+                if is_full {
+                    first.pop();
+                }
+                match names.count_max {
+                    Some(_) => first.push((name, bytes)),
+                    None => visit(&name, bytes),
                 }
             }
         }
+        first.into_sorted_vec().iter().for_each(|(name, bytes)| visit(name, *bytes));
         Ok(())
     }
 
@@ -72,8 +94,15 @@ impl Directory {
 }
 
 impl Storage for Directory {
-    fn list(&self, prefix: &str, _: &str, visit: &mut dyn FnMut(&str, u64)) -> Result<(), Error> {
-        self.visit_all(prefix, visit).map_err(Error::storage("list", &self.0.to_string_lossy()))
+    fn list(&self, names: Names<'_>, visit: &mut dyn FnMut(&str, u64)) -> Result<(), Error> {
+        self.visit_all(names, visit).map_err(Error::storage("list", &self.0.to_string_lossy()))
+    }
+
+    fn last_base(&self, line: LineName) -> Result<Option<Index>, Error> {
+        let line = line.to_string();
+        let names = self.names_in(&line).map_err(Error::storage("list", &self.0.to_string_lossy()))?;
+        let bases = names.map_while(Result::ok).filter(|name| name.contains("_base_"));
+        Ok(bases.filter_map(|name| Some(Object::parse(&name, 0).ok()??.from.index)).max())
     }
 
     fn put(&self, name: &str, contents: &mut dyn Read, _: u64) -> Result<(), Error> {
@@ -109,7 +138,7 @@ mod tests {
         let create = |number| drop(File::create(dir.path().join(name(number))).expect("created"));
         (0..400).for_each(create);
         let mut listed = Vec::new();
-        let listing = Directory(dir.path().to_owned()).list("", "", &mut |name, _| {
+        let listing = Directory(dir.path().to_owned()).list(Names::default(), &mut |name, _| {
             (400..450).filter(|_| listed.is_empty()).for_each(create);
             listed.push(name.to_owned());
         });

@@ -1,5 +1,6 @@
 //! The place where an archive's objects are: a directory, or a prefix in a bucket of S3.
 
+mod cache;
 mod directory;
 mod profile;
 mod s3;
@@ -14,6 +15,7 @@ use protocol::Index;
 
 use crate::object::{LineName, Object, VERSION};
 use crate::{seal, Error};
+pub(crate) use cache::Cache;
 
 const S3_SCHEME: &str = "s3://";
 /// The most objects that are read at once.
@@ -21,15 +23,41 @@ pub(crate) const PARALLELISM: usize = 16;
 
 /// Named, immutable byte strings. A name has the form `LINE/FILE`.
 pub(crate) trait Storage: Send + Sync {
-    /// Passes each name that begins with `prefix` to `visit`, with its size. After a line's first name, it may skip
-    /// the files that sort before `first_file`.
-    fn list(&self, prefix: &str, first_file: &str, visit: &mut dyn FnMut(&str, u64)) -> Result<(), Error>;
+    /// Passes the selected names to `visit`, with their sizes. They are in order if their number is limited.
+    fn list(&self, names: Names<'_>, visit: &mut dyn FnMut(&str, u64)) -> Result<(), Error>;
+    /// The revision of a line's last base, if one pass over the names finds it faster than a search by `list` would.
+    fn last_base(&self, _line: LineName) -> Result<Option<Index>, Error> {
+        Ok(None)
+    }
     /// Stores `bytes` bytes. The name appears only with all of them, and possibly even after an error.
     fn put(&self, name: &str, contents: &mut dyn Read, bytes: u64) -> Result<(), Error>;
     /// Returns `None` if there is no such name.
     fn get(&self, name: &str) -> Result<Option<Box<dyn Read>>, Error>;
     /// Succeeds also if there is no such name.
     fn delete(&self, name: &str) -> Result<(), Error>;
+}
+
+/// The first `count_max` names that begin with `prefix`, and sort between `after` and `before`.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Names<'a> {
+    pub(crate) prefix: &'a str,
+    pub(crate) after: &'a str,
+    pub(crate) before: Option<&'a str>,
+    pub(crate) count_max: Option<usize>,
+}
+
+impl Names<'_> {
+    pub(crate) fn contains(&self, name: &str) -> bool {
+        name.starts_with(self.prefix) && name > self.after && self.before.is_none_or(|before| name < before)
+    }
+}
+
+/// The result of a listing.
+#[derive(Default)]
+pub(crate) struct Page {
+    pub(crate) objects: Vec<Arc<Object>>,
+    /// The last name, if the listing has ended at [`Names::count_max`].
+    pub(crate) resume: Option<String>,
 }
 
 #[derive(Clone)]
@@ -64,21 +92,40 @@ impl Location {
 
     /// Lists the objects whose names begin with `prefix`.
     pub(crate) fn lines(&self, prefix: &str) -> Result<Lines, Error> {
-        self.lines_from(prefix, Index(0))
+        let mut lines = Lines::new();
+        for object in self.page(Names { prefix, ..Names::default() })?.objects {
+            lines.entry(object.line).or_default().push(object);
+        }
+        Ok(lines)
     }
 
-    /// Like [`Location::lines`], but may leave out objects that begin before `first`.
-    pub(crate) fn lines_from(&self, prefix: &str, first: Index) -> Result<Lines, Error> {
-        let mut lines = Lines::new();
+    /// Lists the objects of a line that begin at `first` or later, and before `end`.
+    pub(crate) fn range(
+        &self,
+        line: LineName,
+        first: Index,
+        end: Option<Index>,
+        count_max: Option<usize>,
+    ) -> Result<Page, Error> {
+        let bound = |index: Index| format!("{line}/v{VERSION}_{:020}", index.0);
+        let before = end.map(bound);
+        self.page(Names { prefix: &format!("{line}/"), after: &bound(first), before: before.as_deref(), count_max })
+    }
+
+    pub(crate) fn page(&self, names: Names<'_>) -> Result<Page, Error> {
+        let mut page = Page::default();
+        let mut count = 0;
         let mut newer = None;
-        let first_file = format!("v{VERSION}_{:020}", first.0);
-        self.0.list(prefix, &first_file, &mut |name, bytes| match Object::parse(name, bytes) {
-            Ok(Some(object)) => lines.entry(object.line).or_default().push(Arc::new(object)),
-            Ok(None) => {}
-            Err(error) => newer = Some(error),
+        self.0.list(names, &mut |name, bytes| {
+            count += 1;
+            page.resume = (Some(count) == names.count_max).then(|| name.to_owned());
+            match Object::parse(name, bytes) {
+                Ok(object) => page.objects.extend(object.map(Arc::new)),
+                Err(error) => newer = Some(error),
+            }
         })?;
         // Without those objects, the archive would seem to end earlier than it does.
-        newer.map_or(Ok(lines), Err)
+        newer.map_or(Ok(page), Err)
     }
 
     pub(crate) fn put(&self, object: &Object, stored: &mut dyn Read) -> Result<(), Error> {

@@ -14,12 +14,13 @@ use ureq::{Agent, Body, BodyReader};
 
 use super::profile::{variable, Profile};
 use super::signature::{encode, sign};
-use super::{Storage, PARALLELISM};
+use super::{Names, Storage, PARALLELISM};
 use crate::Error;
 
 /// A larger object goes in parts of this size, or larger ones if it would otherwise have too many.
 const PART_BYTES: u64 = 16 << 20;
 const PARTS_MAX: u64 = 10_000;
+const PAGE_NAMES_MAX: usize = 1_000;
 const ATTEMPTS: u32 = 4;
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const SILENCE_MAX: Duration = Duration::from_secs(30);
@@ -191,29 +192,33 @@ impl Bucket {
 }
 
 impl Storage for Bucket {
-    fn list(&self, prefix: &str, first_file: &str, visit: &mut dyn FnMut(&str, u64)) -> Result<(), Error> {
-        let prefix = format!("{}{prefix}", self.prefix);
-        let mut start: Option<(&str, String)> = None;
+    fn list(&self, names: Names<'_>, visit: &mut dyn FnMut(&str, u64)) -> Result<(), Error> {
+        let prefix = format!("{}{}", self.prefix, names.prefix);
+        let mut start = (!names.after.is_empty()).then(|| ("start-after", format!("{}{}", self.prefix, names.after)));
+        let mut left = names.count_max.unwrap_or(usize::MAX);
         loop {
-            let mut query = vec![("list-type", "2"), ("prefix", prefix.as_str())];
+            let count = left.min(PAGE_NAMES_MAX).to_string();
+            let mut query = vec![("list-type", "2"), ("max-keys", count.as_str()), ("prefix", prefix.as_str())];
             query.extend(start.as_ref().map(|(name, value)| (*name, value.as_str())));
             query.sort_unstable();
             let page = self.document(Call { method: "GET", query: &query, ..Call::default() })?;
             // A listing that is taken for complete although it is not would hide a part of the archive.
             let invalid = || self.failed("GET", "the reply is no complete listing");
             let page = elements(&page, "ListBucketResult").next().ok_or_else(invalid)?;
-            let mut key = String::new();
             for item in elements(page, "Contents") {
-                key = first(item, "Key").ok_or_else(invalid)?;
+                let key = first(item, "Key").ok_or_else(invalid)?;
                 let bytes = first(item, "Size").and_then(|size| size.parse().ok()).ok_or_else(invalid)?;
-                key.strip_prefix(&self.prefix).inspect(|name| visit(name, bytes));
+                let Some(name) = key.strip_prefix(&self.prefix).filter(|name| *name > names.after) else { continue };
+                if left == 0 || !names.contains(name) {
+                    return Ok(());
+                }
+                visit(name, bytes);
+                left -= 1;
             }
-            if first(page, "IsTruncated").ok_or_else(invalid)? == "false" {
+            if left == 0 || first(page, "IsTruncated").ok_or_else(invalid)? == "false" {
                 return Ok(());
             }
-            let skipped = key.rsplit_once('/').filter(|(_, file)| file.starts_with('v') && *file < first_file);
-            let next = skipped.map(|(line, _)| ("start-after", format!("{line}/{first_file}")));
-            let next = next.or(first(page, "NextContinuationToken").map(|token| ("continuation-token", token)));
+            let next = first(page, "NextContinuationToken").map(|token| ("continuation-token", token));
             start = Some(next.filter(|next| Some(next) != start.as_ref()).ok_or_else(invalid)?);
         }
     }

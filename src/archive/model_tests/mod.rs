@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 
+use notation::Point;
 use protocol::{EntryKind, Index};
 
 use crate::follower::{Archiver, Follower};
@@ -22,7 +23,7 @@ use crate::replay::Reader;
 use crate::seal::Recipients;
 use crate::strand::Strand;
 use crate::verify::verify_lines;
-use crate::Error;
+use crate::{Error, Need};
 use world::{Bucket, Committed, History, Process, Shared, World, BEGINNING_MS, NODES};
 
 const EVERY_MS: u64 = 1_000;
@@ -46,6 +47,7 @@ fn scratch() -> PathBuf {
 fn reader_of(bucket: Arc<Bucket>) -> Reader {
     Reader {
         location: Location(bucket),
+        cache: None,
         identities: Vec::new(),
         scratch: scratch(),
         notes: Arc::new(|_| {}),
@@ -182,7 +184,18 @@ impl Rig {
     }
 
     fn line(&self, name: Option<LineName>) -> Result<Line, Error> {
-        Line::choose(reader_of(self.bucket.clone()), name.map(|name| name.to_string()).as_deref(), None)
+        Line::choose(
+            reader_of(self.bucket.clone()),
+            name.map(|name| name.to_string()).as_deref(),
+            None,
+            Need::Everything,
+        )
+    }
+
+    /// Opens a line as a restore does, which lists only a part of it.
+    fn line_for(&self, name: LineName, point: Option<&Point>) -> Line {
+        let reader = reader_of(self.bucket.clone());
+        Line::choose(reader, Some(&name.to_string()), point, Need::State(point)).expect("it has a base")
     }
 
     fn names(&self) -> Vec<LineName> {
@@ -272,8 +285,14 @@ fn a_restore_is_the_state_at_its_time_or_is_refused_c191_c192_c195() {
         let promised = restorable(&rig.bucket, 0);
         for name in rig.names() {
             let Ok(mut line) = rig.line(Some(name)) else { continue };
+            assert_eq!(rig.line_for(name, None).newest().ok(), line.newest().ok(), "C-197");
             for second in (0..seconds + 3).map(|second| BEGINNING_MS / 1_000 + second) {
                 match rig.check_second(&mut line, second) {
+                    Ok(link) if second.is_multiple_of(4) => {
+                        let time = Point::Time { seconds: second, has_fraction: false, typed: String::new() };
+                        let partly = rig.check_second(&mut rig.line_for(name, Some(&time)), second);
+                        assert_eq!(partly.ok(), Some(link), "C-197");
+                    }
                     Ok(_) => restored += 1,
                     Err(error) => {
                         assert!(!promised.contains(&(name, Some(second))), "{second} of {name} is refused: {error}");

@@ -1,7 +1,6 @@
 //! Schedules that break a simpler rule for lines, bases or retention.
 
 use base::disk::Disk;
-use notation::Point;
 use protocol::command::Command;
 use protocol::log_fetch::LogFetch;
 use storage::snapshot::{Backup, Jump};
@@ -41,7 +40,9 @@ fn an_empty_cluster_after_a_disaster_is_not_taken_for_the_newest_and_deletes_not
     rig.run(2 * KEEP_MS, true);
     assert_eq!(rig.line(None).err().expect("there are two lines").code().0, "AMBIGUOUS_LINE");
     assert_eq!(
-        Line::choose(reader_of(rig.bucket.clone()), None, Some(&before)).expect("one line has the time").name,
+        Line::choose(reader_of(rig.bucket.clone()), None, Some(&before), Need::State(Some(&before)))
+            .expect("one line has the time")
+            .name,
         lost
     );
     let deleted = rig.bucket.contents().deleted.clone();
@@ -372,34 +373,6 @@ fn objects_that_expire_during_a_verification_are_no_damage_and_hide_none_c195() 
         let problems = verify_lines(&reader_of(rig.bucket.clone()), None).expect("checked").problems;
         assert!(rig.strands()[0].bases.len() < strand.bases.len());
         assert_eq!(problems.len(), usize::from(is_damaged), "{problems:?}");
-    }
-}
-
-#[test]
-fn an_archiver_finds_the_end_of_its_newest_line_without_listing_all_of_it_c191() {
-    const ENTRIES: u64 = 100_000;
-    let rig = Rig::new(16, None);
-    let cluster = rig.world().present().cluster;
-    let link = |chunks: u64| Link { index: Index(chunks * ENTRIES), chain: chunks };
-    for (number, chunks) in [(1, 300), (2, 200)] {
-        for at in 0..chunks {
-            let chunk = Object { to: link(at + 1), ..Object::at(LineName { cluster, number }, Kind::Chunk, link(at)) };
-            rig.bucket.contents().objects.insert(chunk.to_string(), Vec::new());
-        }
-    }
-    let archiver = Archiver {
-        name: "model".to_owned(),
-        holder: 1,
-        location: Location(rig.bucket.clone()),
-        recipients: Recipients::default(),
-        every_ms: EVERY_MS,
-        keep_ms: None,
-        notes: Arc::new(|_| {}),
-        progress: Mutex::default(),
-    };
-    for (present, listed) in [(200, 10), (190, 20), (300, 200), (9_000, 200)] {
-        let (line, strands) = archiver.list_end(cluster, link(present).index).expect("listed");
-        assert_eq!((line.number, strands[0].end(), strands[0].chunks.len()), (2, link(200), listed));
     }
 }
 

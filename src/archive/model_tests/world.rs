@@ -20,7 +20,7 @@ use protocol::transaction::{Step, TransactionBuilder, Ttl};
 use protocol::{ClusterId, Entry, EntryKind, Incarnation, Index, LogTime, NodeId, Position, Sequence, Term};
 
 use crate::cluster::{Cluster, Node, Standing};
-use crate::location::Storage;
+use crate::location::{Names, Storage};
 use crate::Error;
 
 pub(super) const NODES: usize = 3;
@@ -363,6 +363,8 @@ pub(super) struct Contents {
     /// Bases are acknowledged, but stored with a flipped bit.
     pub(super) damages_bases: bool,
     pub(super) deleted: Vec<String>,
+    /// The number of names that were listed.
+    pub(super) listed: usize,
     /// The objects that another process deletes just before the next download.
     pub(super) expiring: Vec<String>,
 }
@@ -384,14 +386,12 @@ impl Bucket {
 }
 
 impl Storage for Bucket {
-    fn list(&self, prefix: &str, first_file: &str, visit: &mut dyn FnMut(&str, u64)) -> Result<(), Error> {
-        let contents = self.reach()?;
-        let mut last_line = "";
-        for (name, bytes) in contents.objects.iter().filter(|(name, _)| name.starts_with(prefix)) {
-            let (line, file) = name.split_once('/').expect("a name has a line");
-            if std::mem::replace(&mut last_line, line) != line || file >= first_file {
-                visit(name, bytes.len() as u64);
-            }
+    fn list(&self, names: Names<'_>, visit: &mut dyn FnMut(&str, u64)) -> Result<(), Error> {
+        let contents = &mut *self.reach()?;
+        let selected = contents.objects.iter().filter(|(name, _)| names.contains(name));
+        for (name, bytes) in selected.take(names.count_max.unwrap_or(usize::MAX)) {
+            contents.listed += 1;
+            visit(name, bytes.len() as u64);
         }
         Ok(())
     }

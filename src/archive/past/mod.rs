@@ -21,7 +21,7 @@ use crate::cluster::Remote;
 use crate::line::Line;
 use crate::replay::Reader;
 use crate::replayed::open_line;
-use crate::{location, Error, Notes, ReadOptions};
+use crate::{location, Error, Need, Notes, ReadOptions};
 
 pub(crate) trait Past {
     fn extent(&self) -> (Index, Index);
@@ -76,8 +76,14 @@ struct Wanted<'a> {
 
 impl Queries {
     /// Opens a backup file or an archive. A `point` that is a time may choose the archive's line.
-    pub fn open(path: &Path, options: ReadOptions<'_>, point: Option<&Point>, notes: Notes) -> Result<Self, Error> {
-        let Some(line) = open_line(path, options, point, &std::env::temp_dir(), notes)? else {
+    pub fn open(
+        path: &Path,
+        options: ReadOptions<'_>,
+        point: Option<&Point>,
+        need: Need<'_>,
+        notes: Notes,
+    ) -> Result<Self, Error> {
+        let Some(line) = open_line(path, options, point, need, &std::env::temp_dir(), notes)? else {
             return Ok(Queries::new(file::Loaded::open(path)?, None));
         };
         let end_ms = line.strands.iter().map(|strand| strand.tip.time_ms).max().unwrap_or_default();
@@ -99,7 +105,7 @@ impl Queries {
         if !location::is_archive(path) {
             return Err(Error::Usage(format!("{} is no archive; --from takes a backup file", path.display())));
         }
-        let reader = Reader::open(path, options.identity, &std::env::temp_dir(), notes)?;
+        let reader = Reader::open(path, options.identity, &std::env::temp_dir(), notes)?.for_repeated_reads(path)?;
         let (line, now) = Line::of_running(reader, id, &mut Remote::new(settings, access))?;
         if options.line.is_some_and(|name| name != line.name.to_string()) {
             return Err(Error::Usage(format!("the cluster's line is {}; --from takes keys from another", line.name)));

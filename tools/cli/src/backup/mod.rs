@@ -51,6 +51,8 @@ pub struct ReaderRequest<'a> {
     pub archive: &'a ArchiveArgs,
     /// The point that the command begins with. A time may choose the line of an archive.
     pub point: Option<&'a Point>,
+    /// Whether the command reads more than the state at `point`.
+    pub reads_history: bool,
     /// If set, the reader takes this running cluster's line, and continues it up to the present.
     pub cluster: Option<(ClusterId, Settings, Access)>,
     pub globals: &'a Globals,
@@ -116,7 +118,8 @@ impl ClientCommand {
 pub(crate) fn run(command: &ClientCommand, globals: &Globals, read_backup: ReadBackup) -> Result<ExitCode, Report> {
     let (BackupArgs { backup, archive }, point) = command.backup().expect("the caller has checked");
     let path = backup.as_deref().ok_or_else(|| Report::usage("--line and --identity need --backup"))?;
-    let reader = &mut *read_backup(ReaderRequest { path, archive, point, cluster: None, globals })?;
+    let reads_history = matches!(command, ClientCommand::History(_));
+    let reader = &mut *read_backup(ReaderRequest { path, archive, point, reads_history, cluster: None, globals })?;
     match command {
         ClientCommand::Get { key, at, .. } => verbs::get(&mut Source::Backup(reader), globals, key, at.as_ref()),
         ClientCommand::Scan(arguments) => scan(reader, globals, arguments),

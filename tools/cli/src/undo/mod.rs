@@ -209,7 +209,8 @@ pub(crate) fn run(
         remote.history().map_err(|error| Report::of(&error, "history"))?;
         let (settings, access) = crate::connection_of(globals)?;
         let cluster = Some((remote.id(), settings, access));
-        let request = ReaderRequest { path, archive: &arguments.archive, point: None, cluster, globals };
+        let request =
+            ReaderRequest { path, archive: &arguments.archive, point: None, reads_history: true, cluster, globals };
         let reader = (program.read_backup)(request)?;
         remote.archive = Some(Archived { reader, opened: std::time::Instant::now(), failure: None });
     }
