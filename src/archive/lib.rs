@@ -1,4 +1,4 @@
-//! The archive: a continuous backup from which any second can be restored (C-190 to C-197).
+//! The archive: a continuous backup from which any second can be restored (C-190 to C-198).
 //!
 //! An archive holds *bases*, which are ordinary backups, and *chunks* of the committed log. The stored objects are its
 //! only state, and their names say how they fit together.
@@ -47,7 +47,7 @@ use std::sync::Arc;
 
 pub use error::Error;
 pub use listing::Need;
-pub use location::{is_archive, is_in_s3};
+pub use location::{is_archive, is_in_s3, InstanceRole};
 pub use past::{KeyDifference, KeyVersions, Queries};
 pub use replayed::Replayed;
 pub use seal::Recipients;
@@ -65,6 +65,7 @@ pub struct ReadOptions<'a> {
     pub line: Option<&'a str>,
     /// A file with secret keys.
     pub identity: Option<&'a Path>,
+    pub instance_role: InstanceRole,
 }
 
 /// The result of a check, for people and as JSON.

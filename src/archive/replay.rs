@@ -16,7 +16,7 @@ use crate::chunk::{self, Chunk};
 use crate::location::{is_in_s3, Cache, Location, PARALLELISM};
 use crate::object::{Link, Object};
 use crate::strand::Strand;
-use crate::{seal, Error, Notes};
+use crate::{seal, Error, Notes, ReadOptions};
 
 /// The most bytes of chunks that are fetched ahead at once.
 const READ_AHEAD_BYTES: u64 = 32 << 20;
@@ -44,10 +44,10 @@ pub(crate) struct State {
 pub(crate) type VisitEntry<'a> = dyn FnMut(&Entry, Option<u64>, &Changes, &Pinned<'_>) + 'a;
 
 impl Reader {
-    pub(crate) fn open(path: &Path, identity: Option<&Path>, scratch: &Path, notes: Notes) -> Result<Reader, Error> {
-        let identities = identity.map(|file| seal::read_keys(file, Identity::parse, "AGE-SECRET-KEY-1..."));
+    pub(crate) fn open(path: &Path, options: ReadOptions<'_>, scratch: &Path, notes: Notes) -> Result<Reader, Error> {
+        let identities = options.identity.map(|file| seal::read_keys(file, Identity::parse, "AGE-SECRET-KEY-1..."));
         let identities = identities.transpose()?.unwrap_or_default();
-        let location = Location::open(path)?;
+        let location = Location::open(path, options.instance_role)?;
         Ok(Reader { location, cache: None, identities, scratch: scratch.to_owned(), notes, unstored: BTreeMap::new() })
     }
 

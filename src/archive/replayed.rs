@@ -35,11 +35,11 @@ pub(crate) fn open_line(
     notes: Notes,
 ) -> Result<Option<Line>, Error> {
     if location::is_archive(path) {
-        let reader = Reader::open(path, options.identity, scratch, notes)?;
+        let reader = Reader::open(path, options, scratch, notes)?;
         let reader = if matches!(need, Need::Everything) { reader.for_repeated_reads(path)? } else { reader };
         return Line::choose(reader, options.line, point, need).map(Some);
     }
-    if options != ReadOptions::default() {
+    if options.line.is_some() || options.identity.is_some() {
         return Err(Error::Usage(format!("--line and --identity are for an archive, and {} is none", path.display())));
     }
     Ok(None)

@@ -12,15 +12,15 @@ use crate::location::Location;
 use crate::object::Kind;
 use crate::spans::{gaps, spans, Span};
 use crate::strand::Strand;
-use crate::{Error, Findings};
+use crate::{Error, Findings, InstanceRole};
 
 /// Describes an archive, which is stale if it lags by more than `lag_max`.
-pub fn status(path: &Path, lag_max: Option<Millis>, need: Need<'_>) -> Result<Findings, Error> {
+pub fn status(path: &Path, role: InstanceRole, lag_max: Option<Millis>, need: Need<'_>) -> Result<Findings, Error> {
     let lag_ms_max = lag_max.map_or(health::ARCHIVE_LAG_MS_MAX, |Millis(ms)| ms);
     // A listing can take minutes, which are no lag.
     let now_ms = crate::now_ms();
     let mut lines = Vec::new();
-    for mut listing in Listing::of_lines(&Location::open(path)?, "")? {
+    for mut listing in Listing::of_lines(&Location::open(path, role)?, "")? {
         let strands = listing.reach(need)?;
         lines.push((listing, strands));
     }

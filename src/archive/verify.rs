@@ -22,7 +22,7 @@ pub(crate) struct Verified {
 
 /// Verifies an archive. Damage is a finding, and an error means that the check could not be made.
 pub fn verify(path: &Path, options: ReadOptions<'_>, notes: Notes) -> Result<Findings, Error> {
-    let reader = Reader::open(path, options.identity, &std::env::temp_dir(), notes)?;
+    let reader = Reader::open(path, options, &std::env::temp_dir(), notes)?;
     let Verified { objects, compared, gaps, problems } = verify_lines(&reader, options.line)?;
     let objects = objects.len();
     let is_ok = problems.is_empty();

@@ -13,7 +13,7 @@ use crate::holders::Holders;
 use crate::keeper::{Keeper, DAILY};
 use crate::location::Location;
 use crate::seal::Recipients;
-use crate::{Error, Notes};
+use crate::{Error, InstanceRole, Notes};
 
 /// The time between two steps that have found nothing more to do.
 const POLL: Duration = Duration::from_millis(200);
@@ -30,6 +30,7 @@ const REPEAT: Duration = Duration::from_secs(60);
 /// The settings of an archiver.
 pub struct WriterOptions {
     pub location: PathBuf,
+    pub instance_role: InstanceRole,
     /// The archive's name in the nodes' statuses and settings.
     pub name: String,
     pub recipients: Recipients,
@@ -58,8 +59,8 @@ impl Writer {
     pub fn open(options: WriterOptions, settings: Settings, access: Access, notes: Notes) -> Result<Writer, Error> {
         let mut cluster = Remote::new(settings, access);
         // Wrong credentials are an error at once. A cluster that is down is not, because both may start together.
-        let location = Location::create(&options.location)?;
-        location.lines("0000000000000000/")?;
+        let location = Location::create(&options.location, options.instance_role)?;
+        Location::open(&options.location, options.instance_role)?.lines("0000000000000000/")?;
         if let Err(denied @ Error::Denied(_)) = cluster.addresses() {
             return Err(denied);
         }

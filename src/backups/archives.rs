@@ -5,9 +5,9 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use archive::{Error, Findings, Need, Notes, ReadOptions, Recipients, Writer, WriterOptions};
+use archive::{Error, Findings, InstanceRole, Need, Notes, ReadOptions, Recipients, Writer, WriterOptions};
 use clap::{Args, Subcommand};
-use cli::{ArchiveArgs, Globals};
+use cli::{ArchiveArgs, Globals, S3Args};
 use notation::{Millis, Notation as _};
 
 pub(crate) const EXAMPLES: &str = "\
@@ -37,6 +37,8 @@ pub(crate) enum ArchiveVerb {
         /// List and count all objects of a long line, instead of its last days
         #[arg(long)]
         all: bool,
+        #[command(flatten)]
+        s3: S3Args,
     },
     /// Read every object, replay each base up to the next, and compare the states; exit code 9 for any damage
     Verify {
@@ -69,14 +71,16 @@ pub(crate) struct RunArgs {
     /// The archive's name in `raftkv status` and in the nodes' setting `archives` [default: the location]
     #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
     name: Option<String>,
+    #[command(flatten)]
+    s3: S3Args,
 }
 
 pub(crate) fn run(verb: &ArchiveVerb, globals: &Globals) -> ExitCode {
     let result = match verb {
         ArchiveVerb::Run(arguments) => write(arguments, globals),
-        ArchiveVerb::Status { location, lag_max, all } => {
+        ArchiveVerb::Status { location, lag_max, all, s3 } => {
             let need = if *all { Need::Everything } else { Need::Recent };
-            archive::status(location, *lag_max, need).map(|findings| conclude(&findings, globals))
+            archive::status(location, instance_role(*s3), *lag_max, need).map(|findings| conclude(&findings, globals))
         }
         ArchiveVerb::Verify { location, options } => archive::verify(location, read_options(options), notes(globals))
             .map(|findings| conclude(&findings, globals)),
@@ -85,7 +89,19 @@ pub(crate) fn run(verb: &ArchiveVerb, globals: &Globals) -> ExitCode {
 }
 
 pub(super) fn read_options(arguments: &ArchiveArgs) -> ReadOptions<'_> {
-    ReadOptions { line: arguments.line.as_deref(), identity: arguments.identity.as_deref() }
+    ReadOptions {
+        line: arguments.line.as_deref(),
+        identity: arguments.identity.as_deref(),
+        instance_role: instance_role(arguments.s3),
+    }
+}
+
+fn instance_role(arguments: S3Args) -> InstanceRole {
+    if arguments.instance_role {
+        InstanceRole::Used
+    } else {
+        InstanceRole::Ignored
+    }
 }
 
 pub(super) fn notes(globals: &Globals) -> Notes {
@@ -114,6 +130,7 @@ fn write(arguments: &RunArgs, globals: &Globals) -> Result<ExitCode, Error> {
     let options = WriterOptions {
         location: arguments.location.clone(),
         name: arguments.name.clone().unwrap_or_else(|| arguments.location.display().to_string()),
+        instance_role: instance_role(arguments.s3),
         recipients,
         every: arguments.every,
         keep: arguments.keep,

@@ -290,6 +290,7 @@ fn backups_take_no_place_of_an_archiver_c190() {
 fn arguments_that_would_expose_or_delete_data_are_refused() {
     for (words, why) in [
         ("s3://bucket/prefix", "--unencrypted"),
+        ("s3:bucket/prefix", "s3://bucket/prefix"),
         ("gs://bucket/prefix", "is a URL"),
         ("/dev/null/x --keep 30", "with its unit"),
         ("/dev/null/x --recipient AGE-SECRET-KEY-1X", "takes a public key"),

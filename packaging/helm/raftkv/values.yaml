@@ -131,14 +131,23 @@ archive:
   keep: ""
   # A secret whose keys become variables: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL.
   secretName: ""
-  # A ConfigMap with the key ca.crt, which S3 over TLS needs because the image has no CA certificates.
+  # A ConfigMap with the key ca.crt, for a store with a private CA.
   caConfigMapName: ""
+  # The account for IRSA or Pod Identity: an existing one, or one that the chart creates, by default with the archiver's name.
+  # During a restore from S3, the nodes' pods have it too.
+  serviceAccount:
+    create: false
+    name: ""
+    # IRSA needs eks.amazonaws.com/role-arn.
+    annotations: {}
+  # Use the role of the EC2 instance instead.
+  instanceRole: false
   resources:
     requests: {cpu: 100m, memory: 200Mi}
 
 restore:
   # A file on `backup.claimName` from which the nodes fill their empty volumes. Unset it once they are ready.
-  # For an archive, this is "." on that claim, or s3://BUCKET/PREFIX with `archive.secretName` and `archive.caConfigMapName`.
+  # For an archive, this is "." on that claim, or s3://BUCKET/PREFIX with the login and the CA under `archive`.
   # An archive needs --line and --at in `options`, because the restored cluster adds a line.
   file: ""
   # For an encrypted archive: a secret with the key key.txt, from `age-keygen`. Delete it after the restore.

@@ -2,22 +2,30 @@
 
 mod cache;
 mod directory;
+mod host;
+mod http;
+mod login;
 mod profile;
+mod replies;
+mod retry;
 mod s3;
-mod signature;
 
 use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use protocol::Index;
 
 use crate::object::{LineName, Object, VERSION};
 use crate::{seal, Error};
 pub(crate) use cache::Cache;
+pub use login::InstanceRole;
 
 const S3_SCHEME: &str = "s3://";
+/// An archiver repeats its work for ever, and has to follow the log and report the failure in between.
+const ARCHIVER_RETRY_TIME: Duration = Duration::from_secs(2);
 /// The most objects that are read at once.
 pub(crate) const PARALLELISM: usize = 16;
 
@@ -75,19 +83,23 @@ pub fn is_archive(path: &Path) -> bool {
 }
 
 impl Location {
-    pub(crate) fn open(path: &Path) -> Result<Location, Error> {
+    pub(crate) fn open(path: &Path, role: InstanceRole) -> Result<Location, Error> {
+        Location::with_retries(path, role, s3::RETRY_TIME)
+    }
+
+    fn with_retries(path: &Path, role: InstanceRole, retry_time: Duration) -> Result<Location, Error> {
         Ok(match path.to_string_lossy().strip_prefix(S3_SCHEME) {
-            Some(rest) => Location(Arc::new(s3::Bucket::open(rest)?)),
+            Some(rest) => Location(Arc::new(s3::Bucket::open(rest, role, retry_time)?)),
             None => Location(Arc::new(directory::Directory(path.to_owned()))),
         })
     }
 
     /// Like [`Location::open`], for an archiver. It creates a directory, but no bucket.
-    pub(crate) fn create(path: &Path) -> Result<Location, Error> {
+    pub(crate) fn create(path: &Path, role: InstanceRole) -> Result<Location, Error> {
         if !is_in_s3(path) {
             directory::prepare(path).map_err(Error::storage("prepare", &path.to_string_lossy()))?;
         }
-        Location::open(path)
+        Location::with_retries(path, role, ARCHIVER_RETRY_TIME)
     }
 
     /// Lists the objects whose names begin with `prefix`.

@@ -1,85 +1,69 @@
-//! The settings for S3, from the variables and files that AWS's own tools read. Nothing is fetched from a network, so
-//! the roles of instances and pods do not apply.
+//! The settings for S3, from the variables and files that AWS's own tools read.
 
-use std::collections::BTreeMap;
-use std::path::PathBuf;
+use pollster::block_on;
+use reqsign_aws_v4::SharedConfig;
 
+use super::host::{context, variable};
 use crate::Error;
 
-pub(super) struct Credentials {
-    pub(super) id: String,
-    pub(super) secret: String,
-    pub(super) token: Option<String>,
+pub(super) struct Profile {
+    settings: reqsign_aws_v4::Profile,
+    /// The section that the setting `services` names.
+    services: Option<reqsign_aws_v4::Profile>,
 }
-
-/// The settings of the chosen profile, with those of the credentials file on top.
-pub(super) struct Profile(BTreeMap<String, String>);
 
 impl Profile {
     pub(super) fn load() -> Result<Profile, Error> {
-        let name = variable("AWS_PROFILE").unwrap_or("default".to_owned());
-        let mut settings = BTreeMap::new();
-        for (overriding, file) in [("AWS_CONFIG_FILE", "config"), ("AWS_SHARED_CREDENTIALS_FILE", "credentials")] {
-            let in_home = || Some(PathBuf::from(variable("HOME")?).join(".aws").join(file));
-            let text = match variable(overriding) {
-                Some(path) => std::fs::read_to_string(&path)
-                    .map_err(|error| Error::Usage(format!("cannot read {path}: {error}")))?,
-                None => in_home().and_then(|path| std::fs::read_to_string(path).ok()).unwrap_or_default(),
-            };
-            settings.extend(section(&text, &name));
+        // The library takes a file that it cannot read for an empty one, and the requests would go elsewhere.
+        for path in ["AWS_CONFIG_FILE", "AWS_SHARED_CREDENTIALS_FILE"].into_iter().filter_map(variable) {
+            std::fs::File::open(&path).map_err(|error| Error::Usage(format!("cannot read {path}: {error}")))?;
         }
-        Ok(Profile(settings))
+        let load =
+            |config: SharedConfig| block_on(config.load(&context())).map_err(|error| Error::Usage(error.to_string()));
+        let settings = load(SharedConfig::new())?;
+        // The library returns a section by its whole name only from a file of credentials.
+        let file = variable("AWS_CONFIG_FILE").unwrap_or("~/.aws/config".to_owned());
+        let section = |name| SharedConfig::new().with_credentials_file(file).with_profile(format!("services {name}"));
+        let services = settings.get("services").map(section).map(load).transpose()?;
+        Ok(Profile { settings, services })
     }
 
-    /// The first of the variables that is set, or else the profile's setting.
-    pub(super) fn get(&self, variables: &[&str], setting: &str) -> Option<String> {
-        variables.iter().find_map(|name| variable(name)).or_else(|| self.0.get(setting).cloned())
+    /// The variable `AWS_SETTING`, or else the profile's setting.
+    pub(super) fn get(&self, setting: &str) -> Option<String> {
+        variable(&format!("AWS_{}", setting.to_uppercase())).or_else(|| self.settings.get(setting).map(str::to_owned))
     }
 
-    /// The parts of a key come from one source, because a mix of two would never work.
-    pub(super) fn credentials(&self) -> Result<Credentials, Error> {
-        let from = |get: &dyn Fn(&str) -> Option<String>| {
-            Some(Credentials {
-                id: get("aws_access_key_id")?,
-                secret: get("aws_secret_access_key")?,
-                token: get("aws_session_token"),
-            })
+    pub(super) fn region(&self) -> &str {
+        self.settings.region().unwrap_or("us-east-1")
+    }
+
+    pub(super) fn bucket_url(&self, bucket: &str) -> String {
+        let endpoint = self.endpoint();
+        let is_in_host = match of_s3(&self.settings, "addressing_style").as_deref() {
+            Some("virtual") => true,
+            Some("path") => false,
+            // The certificate's wildcard does not cover a name with dots.
+            _ => endpoint.is_none() && !bucket.contains('.'),
         };
-        let found = from(&|name| variable(&name.to_uppercase())).or_else(|| from(&|name| self.0.get(name).cloned()));
-        let missing =
-            "there are no credentials for S3: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE";
-        found.ok_or_else(|| Error::Usage(missing.to_owned()))
-    }
-}
-
-pub(super) fn variable(name: &str) -> Option<String> {
-    std::env::var(name).ok().map(|value| value.trim().to_owned()).filter(|value| !value.is_empty())
-}
-
-/// Returns the settings under `[NAME]` or `[profile NAME]`.
-fn section(text: &str, name: &str) -> Vec<(String, String)> {
-    let mut is_inside = false;
-    let mut settings = Vec::new();
-    for line in text.lines().map(str::trim).filter(|line| !line.starts_with(['#', ';'])) {
-        if let Some((heading, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-            is_inside = heading.trim().trim_start_matches("profile ").trim() == name;
-        } else if let Some((key, value)) = line.split_once('=').filter(|_| is_inside) {
-            settings.push((key.trim().to_lowercase(), value.trim().to_owned()));
+        let region = self.region();
+        let domain = if region.starts_with("cn-") { "amazonaws.com.cn" } else { "amazonaws.com" };
+        let endpoint = endpoint.unwrap_or_else(|| format!("https://s3.{region}.{domain}"));
+        let endpoint = endpoint.trim_end_matches('/');
+        match is_in_host {
+            true => endpoint.replacen("://", &format!("://{bucket}."), 1),
+            false => format!("{endpoint}/{bucket}"),
         }
     }
-    settings
+
+    fn endpoint(&self) -> Option<String> {
+        let in_variable = variable("AWS_ENDPOINT_URL_S3").or_else(|| variable("AWS_ENDPOINT_URL"));
+        let for_s3 = || self.services.iter().chain([&self.settings]).find_map(|section| of_s3(section, "endpoint_url"));
+        in_variable.or_else(for_s3).or_else(|| self.get("endpoint_url"))
+    }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_named_section_counts() {
-        let text =
-            "[default]\nregion=a\n[profile prod] # ours\r\n# region = c\nRegion = b\r\nkey = x=y\n[other]\nregion=d";
-        let pair = |key: &str, value: &str| (key.to_owned(), value.to_owned());
-        assert_eq!(section(text, "prod"), [pair("region", "b"), pair("key", "x=y")]);
-        assert_eq!(section(text, "missing"), []);
-    }
+/// Returns one of the settings that are indented below `s3 =`.
+fn of_s3(section: &reqsign_aws_v4::Profile, setting: &str) -> Option<String> {
+    let mut pairs = section.get("s3")?.lines().filter_map(|line| line.split_once('='));
+    pairs.find(|(name, _)| name.trim() == setting).map(|(_, value)| value.trim().to_owned())
 }

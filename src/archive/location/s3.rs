@@ -1,45 +1,45 @@
-//! An archive in a bucket of S3 or of a compatible store. Requests go to the endpoint only: there are no redirects and
-//! no proxies.
+//! An archive in a bucket of S3 or of a compatible store.
 
 use std::io::{self, Read};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
 use std::time::Duration;
 
 use base64::engine::general_purpose::STANDARD as BASE64;
 use base64::Engine as _;
+use percent_encoding::{utf8_percent_encode, AsciiSet, NON_ALPHANUMERIC};
 use ring::digest::{digest, SHA256};
 use ureq::http::{Request, Response, StatusCode, Uri};
-use ureq::tls::{parse_pem, PemItem, RootCerts, TlsConfig};
-use ureq::{Agent, Body, BodyReader};
+use ureq::{Body, BodyReader};
 
-use super::profile::{variable, Profile};
-use super::signature::{encode, sign};
-use super::{Names, Storage, PARALLELISM};
+use super::http::{text_of, Http};
+use super::login::{InstanceRole, Login};
+use super::profile::Profile;
+use super::replies::{Item, Reply};
+use super::retry::{Backoff, Failure};
+use super::{Names, Storage};
 use crate::Error;
 
 /// A larger object goes in parts of this size, or larger ones if it would otherwise have too many.
 const PART_BYTES: u64 = 16 << 20;
 const PARTS_MAX: u64 = 10_000;
 const PAGE_NAMES_MAX: usize = 1_000;
-const ATTEMPTS: u32 = 4;
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const SILENCE_MAX: Duration = Duration::from_secs(30);
-const REPLY_BYTES_MAX: u64 = 16 << 20;
-const SYSTEM_CA_FILES: [&str; 3] =
-    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
+/// A request is repeated for this long after a failure that may pass.
+pub(super) const RETRY_TIME: Duration = Duration::from_secs(60);
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 #[derive(Clone)]
 pub(super) struct Bucket {
-    agent: Agent,
-    scheme: String,
+    http: Http,
+    login: Arc<Login>,
+    /// The URL of the bucket, without a final slash.
+    url: String,
     host: String,
-    /// The path of the bucket, which is empty if the host names it.
-    root: String,
     /// The start of all keys. It is empty, or ends with a slash.
     prefix: String,
-    region: String,
-    /// A bucket with object lock demands checksums, and some compatible stores refuse them.
-    sends_checksums: bool,
+    /// A bucket with object lock demands checksums, so they are sent until a store refuses one.
+    sends_checksums: Arc<AtomicBool>,
+    retry_time: Duration,
     /// The location as it was given, for messages.
     shown: String,
 }
@@ -65,7 +65,7 @@ struct Download {
 
 impl Bucket {
     /// Opens `BUCKET/PREFIX`, without sending a request.
-    pub(super) fn open(location: &str) -> Result<Bucket, Error> {
+    pub(super) fn open(location: &str, role: InstanceRole, retry_time: Duration) -> Result<Bucket, Error> {
         let (bucket, prefix) = location.split_once('/').unwrap_or((location, ""));
         let is_letter = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
         let is_name = |text: &str| !text.is_empty() && text.bytes().all(is_letter);
@@ -75,90 +75,105 @@ impl Bucket {
             return Err(Error::Usage(format!("`s3://{}` is not s3://BUCKET/PREFIX", location.escape_debug())));
         }
         let profile = Profile::load()?;
-        profile.credentials()?;
-        let region = profile.get(&["AWS_REGION", "AWS_DEFAULT_REGION"], "region").unwrap_or("us-east-1".to_owned());
-        if !is_name(&region) {
+        let region = profile.region();
+        if !is_name(region) {
             return Err(Error::Usage(format!("`{}` is not a region", region.escape_debug())));
         }
-        let domain = if region.starts_with("cn-") { "amazonaws.com.cn" } else { "amazonaws.com" };
-        let url = match profile.get(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"], "endpoint_url") {
-            Some(endpoint) => format!("{}/{bucket}", endpoint.trim_end_matches('/')),
-            // The certificate's wildcard does not cover a name with dots.
-            None if bucket.contains('.') => format!("https://s3.{region}.{domain}/{bucket}"),
-            None => format!("https://{bucket}.s3.{region}.{domain}"),
-        };
+        let url = profile.bucket_url(bucket);
         let is_plain = |uri: &Uri| matches!(uri.scheme_str(), Some("http" | "https")) && !url.contains(['@', '?']);
         let invalid = || Error::Usage("the endpoint of S3 is not http://HOST:PORT or https://HOST:PORT".to_owned());
         let uri = url.parse().ok().filter(is_plain).ok_or_else(invalid)?;
-        let scheme = uri.scheme_str().unwrap_or_default().to_owned();
-        let checksums = profile.get(&["AWS_REQUEST_CHECKSUM_CALCULATION"], "request_checksum_calculation");
+        let http = Http::new(&profile, uri.scheme_str() == Some("https"))?;
+        let checksums = profile.get("request_checksum_calculation");
+        let sends_checksums = !checksums.is_some_and(|when| when.eq_ignore_ascii_case("when_required"));
         Ok(Bucket {
-            agent: agent(&profile, scheme == "https")?,
-            scheme,
+            login: Arc::new(Login::new(http.clone(), region, role)),
+            http,
+            url,
             host: uri.authority().map(ToString::to_string).unwrap_or_default(),
-            root: uri.path().trim_end_matches('/').to_owned(),
             prefix: segments.flat_map(|segment| [segment, "/"]).collect(),
-            region,
-            sends_checksums: !checksums.is_some_and(|when| when.eq_ignore_ascii_case("when_required")),
+            sends_checksums: Arc::new(AtomicBool::new(sends_checksums)),
+            retry_time,
             shown: format!("s3://{location}"),
         })
     }
 
     /// Sends a request and reads its reply, again after a failure that may pass. Returns `None` for a missing object.
     fn call<T>(&self, call: Call<'_>, read: fn(Response<Body>) -> Result<T, ureq::Error>) -> Result<Option<T>, Error> {
-        let mut attempt = 0;
+        let mut backoff = Backoff::new(self.retry_time);
+        let mut was_refused = false;
         loop {
-            let request = self.request(call)?;
-            let has_body = matches!(call.method, "PUT" | "POST");
-            let sent = if has_body { self.agent.run(request) } else { self.agent.run(request.map(|_| ())) };
-            let (why, may_pass) = match sent {
-                Ok(response) if response.status().is_success() => match read(response) {
-                    Ok(reply) => return Ok(Some(reply)),
-                    Err(error) => (error.to_string(), true),
-                },
-                Ok(response) => {
-                    let status = response.status().as_u16();
-                    let reply = text_of(response).unwrap_or_default();
-                    let [code, message] = ["Code", "Message"].map(|tag| first(&reply, tag).unwrap_or_default());
-                    if code == "NoSuchKey" {
-                        return Ok(None);
-                    }
-                    let why = format!("{status} {code} {message:.300}").replace(notation::is_unprintable, " ");
-                    (why, status >= 500 || [408, 429].contains(&status) || code == "RequestTimeout")
+            match self.attempt(call).and_then(|response| Ok(response.map(read).transpose()?)) {
+                Ok(reply) => return Ok(reply),
+                Err(Failure::Temporary(_)) if backoff.wait() => {}
+                Err(Failure::Refused(_)) if !was_refused => {
+                    was_refused = true;
+                    self.login.forget();
                 }
-                Err(error) => (error.to_string(), true),
-            };
-            attempt += 1;
-            if !may_pass || attempt == ATTEMPTS {
-                return Err(self.failed(call.method, why.trim_end()));
+                Err(Failure::Usage(why)) => return Err(Error::Usage(why.to_owned())),
+                Err(Failure::Temporary(why) | Failure::Refused(why) | Failure::Permanent(why)) => {
+                    return Err(self.failed(call.method, &why));
+                }
             }
-            std::thread::sleep(FIRST_PAUSE * 3_u32.pow(attempt - 1));
         }
     }
 
-    /// Like [`Bucket::call`], for a request whose reply is a document.
-    fn document(&self, call: Call<'_>) -> Result<String, Error> {
-        self.call(call, text_of)?.ok_or_else(|| self.failed(call.method, "404 NoSuchKey"))
+    fn attempt(&self, call: Call<'_>) -> Result<Option<Response<Body>>, Failure> {
+        let response = self.http.send(self.request(call)?)?;
+        if response.status().is_success() {
+            return Ok(Some(response));
+        }
+        let status = response.status().as_u16();
+        let (code, message) = match Reply::parse(&text_of(response).unwrap_or_default()) {
+            Some(Reply::Error { code, message }) => (code, message),
+            _ => Default::default(),
+        };
+        let why = format!("{status} {code} {message}");
+        let has_checksum = call.header.is_some_and(|(name, _)| name.starts_with("x-amz-checksum"));
+        let is_mismatch = code == "BadDigest" || code.ends_with("Mismatch");
+        let is_unsupported = status == 501 || status == 400 && !is_mismatch && why.to_lowercase().contains("checksum");
+        if has_checksum && is_unsupported {
+            // The signature still covers a hash of the bytes.
+            self.sends_checksums.store(false, Ordering::Relaxed);
+            return Err(Failure::Permanent(format!("{why}; further uploads have no SHA-256 checksum")));
+        }
+        match (status, code.as_str()) {
+            (_, "NoSuchKey") => Ok(None),
+            (408 | 429 | 500 | 502.., _) | (_, "RequestTimeout") => Err(Failure::Temporary(why)),
+            (400 | 401 | 403, _) => Err(Failure::Refused(why)),
+            _ => Err(Failure::Permanent(why)),
+        }
     }
 
-    fn request<'b>(&self, Call { method, name, query, header, body }: Call<'b>) -> Result<Request<&'b [u8]>, Error> {
+    /// Like [`Bucket::call`], for a request whose reply is a document. Returns `None` if that is invalid.
+    fn document(&self, call: Call<'_>) -> Result<Option<Reply>, Error> {
+        match Reply::parse(&self.call(call, text_of)?.ok_or_else(|| self.failed(call.method, "404 NoSuchKey"))?) {
+            // A request can fail after its status was sent.
+            Some(Reply::Error { code, message }) => Err(self.failed(call.method, &format!("{code} {message}"))),
+            reply => Ok(reply),
+        }
+    }
+
+    fn request<'b>(&self, Call { method, name, query, header, body }: Call<'b>) -> Result<Request<&'b [u8]>, Failure> {
         let key = name.map(|name| format!("{}{name}", self.prefix)).unwrap_or_default();
-        let path = format!("{}/{}", self.root, Vec::from_iter(key.split('/').map(encode)).join("/"));
+        let path = Vec::from_iter(key.split('/').map(encode)).join("/");
         let query = Vec::from_iter(query.iter().map(|(name, value)| format!("{name}={}", encode(value)))).join("&");
-        let mut headers = vec![("host", self.host.clone())];
-        headers.extend(header.map(|(name, value)| (name, value.to_owned())));
-        // The files are read for each request, because temporary credentials in them get replaced.
-        let credentials = Profile::load()?.credentials()?;
-        let url = format!("{}://{}{path}{}{query}", self.scheme, self.host, if query.is_empty() { "" } else { "?" });
-        let headers = sign([method, path.as_str(), query.as_str()], headers, body, &credentials, &self.region);
-        let request = Request::builder().method(method).uri(url);
-        let request = headers.into_iter().fold(request, |request, (name, value)| request.header(name, value));
-        request.body(body).map_err(|error| self.failed(method, error))
+        let url = format!("{}/{path}{}{query}", self.url, if query.is_empty() { "" } else { "?" });
+        let hash: String = digest(&SHA256, body).as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+        let request = Request::builder().method(method).uri(url).header("x-amz-content-sha256", hash);
+        let request = header.into_iter().fold(request, |request, (name, value)| request.header(name, value));
+        let (mut head, body) = request.body(body).map_err(|error| Failure::Permanent(error.to_string()))?.into_parts();
+        self.login.sign(&mut head)?;
+        Ok(Request::from_parts(head, body))
+    }
+
+    fn sends_checksums(&self) -> bool {
+        self.sends_checksums.load(Ordering::Relaxed)
     }
 
     /// Uploads an object or a part. Returns the elements by which the end of a multipart upload names it.
     fn upload(&self, name: &str, query: &[(&str, &str)], body: &[u8]) -> Result<String, Error> {
-        let checksum = self.sends_checksums.then(|| BASE64.encode(digest(&SHA256, body)));
+        let checksum = self.sends_checksums().then(|| BASE64.encode(digest(&SHA256, body)));
         let header = checksum.as_deref().map(|checksum| ("x-amz-checksum-sha256", checksum));
         let response = self.call(Call { method: "PUT", name: Some(name), query, header, body }, Ok)?;
         let response = response.ok_or_else(|| self.failed("PUT", "404 NoSuchKey"))?;
@@ -179,14 +194,14 @@ impl Bucket {
         let query = &[("uploadId", id)];
         let reply =
             self.document(Call { method: "POST", name: Some(name), query, header: None, body: body.as_bytes() })?;
-        // This request can fail after its status was sent.
-        match first(&reply, "CompleteMultipartUploadResult") {
-            Some(_) => Ok(()),
-            None => Err(self.failed("POST", first(&reply, "Code").unwrap_or_default().escape_debug())),
+        match reply {
+            Some(Reply::CompleteMultipartUploadResult {}) => Ok(()),
+            _ => Err(self.failed("POST", "the reply does not confirm the upload")),
         }
     }
 
-    fn failed(&self, method: &str, why: impl std::fmt::Display) -> Error {
+    fn failed(&self, method: &str, why: &str) -> Error {
+        let why = format!("{:.500}", why.trim_end()).replace(notation::is_unprintable, " ");
         Error::Storage(format!("{method} in {} at {} failed: {why}", self.shown, self.host))
     }
 }
@@ -204,21 +219,21 @@ impl Storage for Bucket {
             let page = self.document(Call { method: "GET", query: &query, ..Call::default() })?;
             // A listing that is taken for complete although it is not would hide a part of the archive.
             let invalid = || self.failed("GET", "the reply is no complete listing");
-            let page = elements(&page, "ListBucketResult").next().ok_or_else(invalid)?;
-            for item in elements(page, "Contents") {
-                let key = first(item, "Key").ok_or_else(invalid)?;
-                let bytes = first(item, "Size").and_then(|size| size.parse().ok()).ok_or_else(invalid)?;
+            let Some(Reply::ListBucketResult { contents, is_truncated, next_continuation_token }) = page else {
+                return Err(invalid());
+            };
+            for Item { key, size } in contents {
                 let Some(name) = key.strip_prefix(&self.prefix).filter(|name| *name > names.after) else { continue };
                 if left == 0 || !names.contains(name) {
                     return Ok(());
                 }
-                visit(name, bytes);
+                visit(name, size);
                 left -= 1;
             }
-            if left == 0 || first(page, "IsTruncated").ok_or_else(invalid)? == "false" {
+            if left == 0 || !is_truncated {
                 return Ok(());
             }
-            let next = first(page, "NextContinuationToken").map(|token| ("continuation-token", token));
+            let next = next_continuation_token.map(|token| ("continuation-token", token));
             start = Some(next.filter(|next| Some(next) != start.as_ref()).ok_or_else(invalid)?);
         }
     }
@@ -227,12 +242,16 @@ impl Storage for Bucket {
         if bytes <= PART_BYTES {
             return self.upload(name, &[], &read_part(contents, bytes)?).map(drop);
         }
-        let header = self.sends_checksums.then_some(("x-amz-checksum-algorithm", "SHA256"));
+        let header = self.sends_checksums().then_some(("x-amz-checksum-algorithm", "SHA256"));
         let begun =
             self.document(Call { method: "POST", name: Some(name), query: &[("uploads", "")], header, body: &[] })?;
-        let id = first(&begun, "UploadId").ok_or_else(|| self.failed("POST", "the reply names no upload"))?;
+        let Some(Reply::InitiateMultipartUploadResult { upload_id: id }) = begun else {
+            return Err(self.failed("POST", "the reply names no upload"));
+        };
+        // The caller's own retry would begin with the first part again.
+        let bucket = Bucket { retry_time: RETRY_TIME, ..self.clone() };
         let abort = Call { method: "DELETE", name: Some(name), query: &[("uploadId", &id)], ..Call::default() };
-        self.upload_parts(name, &id, contents, bytes).inspect_err(|_| drop(self.call(abort, Ok)))
+        bucket.upload_parts(name, &id, contents, bytes).inspect_err(|_| drop(self.call(abort, Ok)))
     }
 
     fn get(&self, name: &str) -> Result<Option<Box<dyn Read>>, Error> {
@@ -249,9 +268,11 @@ impl Storage for Bucket {
 impl Read for Download {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let mut result = self.body.read(buffer);
-        for attempt in 1..ATTEMPTS {
-            let Err(broken) = result else { break };
-            std::thread::sleep(FIRST_PAUSE * 3_u32.pow(attempt - 1));
+        let mut backoff = Backoff::new(self.bucket.retry_time);
+        while let Err(broken) = result {
+            if !backoff.wait() {
+                return Err(broken);
+            }
             let range = format!("bytes={}-", self.offset);
             let header = Some(("range", range.as_str()));
             let call = Call { method: "GET", name: Some(&self.name), header, ..Call::default() };
@@ -264,80 +285,12 @@ impl Read for Download {
     }
 }
 
-fn agent(profile: &Profile, uses_tls: bool) -> Result<Agent, Error> {
-    let mut certificates = Vec::new();
-    if uses_tls {
-        let named = profile.get(&["AWS_CA_BUNDLE"], "ca_bundle").or_else(|| variable("SSL_CERT_FILE"));
-        let files = named.as_deref().map_or(SYSTEM_CA_FILES.to_vec(), |file| vec![file]);
-        let pem = files.iter().find_map(|file| std::fs::read(file).ok()).unwrap_or_default();
-        certificates.extend(parse_pem(&pem).filter_map(|item| match item {
-            Ok(PemItem::Certificate(certificate)) => Some(certificate),
-            _ => None,
-        }));
-        if certificates.is_empty() {
-            return Err(Error::Usage(format!("{} has no CA certificates; AWS_CA_BUNDLE names others", files[0])));
-        }
-    }
-    #[allow(deprecated, reason = "ring lacks post-quantum key exchange, which no other connection has either")]
-    let provider = rustls::crypto::ring::default_provider();
-    let tls = TlsConfig::builder()
-        .root_certs(RootCerts::new_with_certs(&certificates))
-        .unversioned_rustls_crypto_provider(Arc::new(provider));
-    let config = Agent::config_builder()
-        .tls_config(tls.build())
-        .proxy(None)
-        .max_redirects(0)
-        .http_status_as_error(false)
-        .user_agent(concat!("raftkv/", env!("CARGO_PKG_VERSION")))
-        .max_idle_connections(PARALLELISM)
-        .max_idle_connections_per_host(PARALLELISM)
-        .timeout_resolve(Some(SILENCE_MAX))
-        .timeout_connect(Some(SILENCE_MAX))
-        .timeout_per_read(Some(SILENCE_MAX))
-        .timeout_per_write(Some(SILENCE_MAX));
-    Ok(config.build().new_agent())
-}
-
 fn read_part(contents: &mut dyn Read, bytes_max: u64) -> Result<Vec<u8>, Error> {
     let mut part = Vec::with_capacity(bytes_max as usize);
     contents.take(bytes_max).read_to_end(&mut part).map_err(Error::storage("read", "a temporary file"))?;
     Ok(part)
 }
 
-fn text_of(response: Response<Body>) -> Result<String, ureq::Error> {
-    response.into_body().into_with_config().limit(REPLY_BYTES_MAX).lossy_utf8(true).read_to_string()
-}
-
-/// The contents of the elements with this tag. S3's replies nest no element in another of the same name.
-fn elements<'a>(xml: &'a str, tag: &str) -> impl Iterator<Item = &'a str> {
-    let start = format!("<{tag}");
-    let end = format!("</{tag}>");
-    let mut rest = xml;
-    std::iter::from_fn(move || loop {
-        rest = rest.split_once(&start)?.1;
-        if rest.starts_with(['>', ' ']) {
-            let (contents, after) = rest.split_once('>')?.1.split_once(&end)?;
-            rest = after;
-            return Some(contents);
-        }
-    })
-}
-
-/// The text of the first element with this tag.
-fn first(xml: &str, tag: &str) -> Option<String> {
-    let text = elements(xml, tag).next()?.replace("&lt;", "<").replace("&gt;", ">");
-    let text = text.replace("&quot;", "\"").replace("&#34;", "\"").replace("&apos;", "'").replace("&#39;", "'");
-    Some(text.replace("&amp;", "&"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_element_is_found_by_its_whole_name_and_only_if_it_ends() {
-        let xml = r#"<R xmlns="x"><KeyCount>2</KeyCount><C><Key>a&amp;lt;b</Key></C><C><Key>c</Key></C><C><Key>d"#;
-        assert_eq!(Vec::from_iter(elements(xml, "C").filter_map(|item| first(item, "Key"))), ["a&lt;b", "c"]);
-        assert_eq!(first(xml, "R"), None);
-    }
+fn encode(text: &str) -> String {
+    utf8_percent_encode(text, RESERVED).to_string()
 }

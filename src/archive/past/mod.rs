@@ -105,7 +105,7 @@ impl Queries {
         if !location::is_archive(path) {
             return Err(Error::Usage(format!("{} is no archive; --from takes a backup file", path.display())));
         }
-        let reader = Reader::open(path, options.identity, &std::env::temp_dir(), notes)?.for_repeated_reads(path)?;
+        let reader = Reader::open(path, options, &std::env::temp_dir(), notes)?.for_repeated_reads(path)?;
         let (line, now) = Line::of_running(reader, id, &mut Remote::new(settings, access))?;
         if options.line.is_some_and(|name| name != line.name.to_string()) {
             return Err(Error::Usage(format!("the cluster's line is {}; --from takes keys from another", line.name)));

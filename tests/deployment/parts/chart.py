@@ -94,6 +94,11 @@ def test(work):
         needed = ['"restore","s3://b/p","--identity=', "secretRef", "AWS_CA_BUNDLE", "name: s3-ca", "name: identity"]
         same([(part in init, part in node) for part in needed], [(True, False)] * len(needed))
 
+    with check("the archiver has its service account, and the nodes have it only during a restore from S3"):
+        role = PLAIN | {"archive": ON | {"location": "s3://b/p", "unencrypted": True, "serviceAccount": {"create": True, "name": "s3"}}}
+        for restore, expected in [("", ["default", "s3"]), ("s3://b/p", ["s3", "s3"])]:
+            same(sorted(re.findall(r'serviceAccountName: "(.*)"', render(role | {"restore": {"file": restore}}))), expected)
+
     with check("the nodes expect the chart's archive beside those of the settings"):
         for others, expected in [({}, "/archive"), ({"archives": "a,b"}, "/archive,a,b")]:
             same(re.findall(r'RAFTKV_ARCHIVES, value: "(.*)"', render(VALID["archive"] | {"settings": others})), [expected])

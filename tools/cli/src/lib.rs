@@ -37,7 +37,7 @@ pub use args::synonyms::suggest;
 pub use args::{ClientCommand, Globals, Output};
 use backup::snapshot;
 pub use backup::snapshot::{SaveArgs, SnapshotCheck, TakeArgs, WholeSnapshot};
-pub use backup::{ArchiveArgs, BackupReader, KeyDifference, KeyVersions, ReadBackup, ReaderRequest, VisitKey};
+pub use backup::{ArchiveArgs, BackupReader, KeyDifference, KeyVersions, ReadBackup, ReaderRequest, S3Args, VisitKey};
 use cluster::{log_level, member, status, verify};
 use connection::profile;
 pub use connection::socket::socket_if_needed;
@@ -95,6 +95,13 @@ pub fn apply_profile(globals: &mut Globals, matches: &clap::ArgMatches) -> Resul
 pub fn check_paths(globals: &Globals, matches: &clap::ArgMatches, archives: &[&str]) -> Result<(), ExitCode> {
     let path_of = |id: &str| matches.try_get_one::<PathBuf>(id).ok().flatten();
     let is_in_s3 = |id: &str| path_of(id).is_some_and(|path| path.to_string_lossy().starts_with("s3://"));
+    // Other backup tools write `s3:BUCKET/PREFIX`, which here would become a directory without encryption.
+    for path in archives.iter().filter(|id| !is_in_s3(id)).filter_map(|id| path_of(id)) {
+        if let Some(rest) = path.to_string_lossy().strip_prefix("s3:").filter(|_| !path.exists()) {
+            let rest = rest.trim_start_matches('/').escape_debug();
+            return Err(Report::usage(format!("a location in S3 is written as s3://{rest}")).show(globals.output));
+        }
+    }
     let is_typed = |id: &&str| matches.value_source(id) == Some(clap::parser::ValueSource::CommandLine);
     let typed =
         matches.ids().map(clap::Id::as_str).filter(is_typed).filter(|id| !(archives.contains(id) && is_in_s3(id)));

@@ -31,8 +31,10 @@
   {{- fail "set backup.upload.image" }}
 {{- end }}
 {{- $restoresFromS3 := hasPrefix "s3://" (.restore.file | default "") }}
-{{- if and $restoresFromS3 (not (get (.archive | default dict) "secretName")) }}
-  {{- fail "a restore from S3 needs the credentials in archive.secretName" }}
+{{- $archive := .archive | default dict }}
+{{- $account := $archive.serviceAccount | default dict }}
+{{- if and $restoresFromS3 (not (or $archive.secretName $archive.instanceRole $account.create $account.name)) }}
+  {{- fail "a restore from S3 needs archive.secretName, archive.serviceAccount or archive.instanceRole" }}
 {{- end }}
 {{- if and (or (and .backup.enabled (not .backup.upload)) (and .restore.file (not $restoresFromS3))) (not .backup.claimName) }}
   {{- fail "set backup.claimName to the PersistentVolumeClaim that holds the backups" }}

@@ -27,6 +27,12 @@ imagePullSecrets:
 {{- end }}
 {{- end }}
 
+{{/* The service account that may use the archive's bucket, if there is one. */}}
+{{- define "raftkv.archiveAccount" -}}
+{{- $account := get (.Values.archive | default dict) "serviceAccount" | default dict }}
+{{- if $account.name }}{{ $account.name }}{{ else if $account.create }}{{ include "raftkv.name" . }}-archive{{ end }}
+{{- end }}
+
 {{- define "raftkv.container" -}}
 {{- $image := .Values.image.repository }}
 {{- with .Values.image.tag }}{{ $image = printf "%s:%s" $image (include "raftkv.text" .) }}{{ end }}

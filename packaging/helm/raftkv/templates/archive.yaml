@@ -10,6 +10,7 @@
 {{- range $archive.recipients }}{{ $args = append $args (printf "--recipient=%s" .) }}{{ end }}
 {{- with $archive.keep }}{{ $args = append $args (printf "--keep=%s" .) }}{{ end }}
 {{- if $archive.unencrypted }}{{ $args = append $args "--unencrypted" }}{{ end }}
+{{- if $archive.instanceRole }}{{ $args = append $args "--instance-role" }}{{ end }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -31,6 +32,9 @@ spec:
         app.kubernetes.io/component: archive
     spec:
       {{- include "raftkv.pod" . | nindent 6 }}
+      {{- with include "raftkv.archiveAccount" . }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       containers:
         - name: archive
           {{- include "raftkv.container" . | nindent 10 }}

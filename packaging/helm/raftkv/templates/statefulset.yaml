@@ -34,12 +34,17 @@ spec:
           labelSelector: {{- toYaml $nodes | nindent 12 }}
       {{- $isInS3 := hasPrefix "s3://" (.Values.restore.file | default "") }}
       {{- $s3 := ternary (.Values.archive | default dict) (dict) $isInS3 }}
+      {{- with include "raftkv.archiveAccount" . }}
+      # Kubernetes would keep the archive's account after a restore if this field were merely left out.
+      serviceAccountName: {{ ternary . "default" $isInS3 | quote }}
+      {{- end }}
       {{- if .Values.restore.file }}
       initContainers:
         - name: restore
           {{- include "raftkv.container" . | nindent 10 }}
           {{- $args := list "snapshot" "restore" (printf "%s%s" (ternary "" "/backups/" $isInS3) .Values.restore.file) }}
           {{- if .Values.restore.identitySecretName }}{{ $args = append $args "--identity=/etc/raftkv/identity/key.txt" }}{{ end }}
+          {{- if $s3.instanceRole }}{{ $args = append $args "--instance-role" }}{{ end }}
           args: {{ concat $args (.Values.restore.options | default list) | toJson }}
           env:
             {{- include "raftkv.nodeEnv" . | trim | nindent 12 }}

@@ -32,6 +32,15 @@ pub struct ArchiveArgs {
     /// For an encrypted archive: a file with the secret key, from `age-keygen`
     #[arg(long, value_name = "FILE")]
     pub identity: Option<PathBuf>,
+    #[command(flatten)]
+    pub s3: S3Args,
+}
+
+#[derive(Args, Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct S3Args {
+    /// For S3: ask the metadata service for the role of this EC2 instance or ECS task
+    #[arg(long)]
+    pub instance_role: bool,
 }
 
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
@@ -117,7 +126,8 @@ impl ClientCommand {
 /// Runs a command for which [`ClientCommand::backup`] is set.
 pub(crate) fn run(command: &ClientCommand, globals: &Globals, read_backup: ReadBackup) -> Result<ExitCode, Report> {
     let (BackupArgs { backup, archive }, point) = command.backup().expect("the caller has checked");
-    let path = backup.as_deref().ok_or_else(|| Report::usage("--line and --identity need --backup"))?;
+    let path =
+        backup.as_deref().ok_or_else(|| Report::usage("--instance-role, --line and --identity need --backup"))?;
     let reads_history = matches!(command, ClientCommand::History(_));
     let reader = &mut *read_backup(ReaderRequest { path, archive, point, reads_history, cluster: None, globals })?;
     match command {

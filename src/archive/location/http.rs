@@ -1,0 +1,110 @@
+//! The HTTP client for S3 and for logins. It follows no redirects. Only requests with TLS use a proxy, which therefore
+//! sees no credentials.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use reqsign_core::HttpSend;
+use ureq::http::{Method, Request, Response};
+use ureq::tls::{parse_pem, Certificate, PemItem, RootCerts, TlsConfig};
+use ureq::{Agent, Body, Proxy, ProxyProtocol};
+
+use super::host::variable;
+use super::profile::Profile;
+use super::PARALLELISM;
+use crate::Error;
+
+const SILENCE_MAX: Duration = Duration::from_secs(30);
+const REPLY_BYTES_MAX: u64 = 16 << 20;
+const SYSTEM_CA_FILES: [&str; 3] =
+    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
+
+#[derive(Clone, Debug)]
+pub(super) struct Http {
+    plain: Agent,
+    with_tls: Agent,
+}
+
+impl Http {
+    /// `needs_tls` is about the bucket. A login may use TLS without that.
+    pub(super) fn new(profile: &Profile, needs_tls: bool) -> Result<Http, Error> {
+        let named = profile.get("ca_bundle").or_else(|| variable("SSL_CERT_FILE"));
+        let files = named.as_deref().map_or(SYSTEM_CA_FILES.to_vec(), |file| vec![file]);
+        let pem = files.iter().find_map(|file| std::fs::read(file).ok()).unwrap_or_default();
+        let certificates = Vec::from_iter(parse_pem(&pem).filter_map(|item| match item {
+            Ok(PemItem::Certificate(certificate)) => Some(certificate),
+            _ => None,
+        }));
+        if needs_tls && certificates.is_empty() {
+            return Err(Error::Usage(format!("{} has no CA certificates; AWS_CA_BUNDLE names others", files[0])));
+        }
+        // The message does not quote the variable, which may have a password.
+        let invalid = || Error::Usage("HTTPS_PROXY is not http://HOST:PORT or https://HOST:PORT".to_owned());
+        let proxy = in_either_case("HTTPS_PROXY").map(|url| proxy(&url).ok_or_else(invalid)).transpose()?;
+        Ok(Http { plain: agent(&[], None), with_tls: agent(&certificates, proxy) })
+    }
+
+    pub(super) fn send(&self, request: Request<&[u8]>) -> Result<Response<Body>, ureq::Error> {
+        let agent = if request.uri().scheme_str() == Some("https") { &self.with_tls } else { &self.plain };
+        let has_body = [Method::PUT, Method::POST].contains(request.method());
+        if has_body {
+            agent.run(request)
+        } else {
+            agent.run(request.map(|_| ()))
+        }
+    }
+}
+
+impl HttpSend for Http {
+    async fn http_send(&self, request: Request<Bytes>) -> reqsign_core::Result<Response<Bytes>> {
+        let failed = |error: ureq::Error| reqsign_core::Error::unexpected(error.to_string()).set_retryable(true);
+        let (head, body) = request.into_parts();
+        let (head, body) = self.send(Request::from_parts(head, &body[..])).map_err(failed)?.into_parts();
+        let body = body.into_with_config().limit(REPLY_BYTES_MAX).read_to_vec().map_err(failed)?;
+        Ok(Response::from_parts(head, body.into()))
+    }
+}
+
+pub(super) fn text_of(response: Response<Body>) -> Result<String, ureq::Error> {
+    response.into_body().into_with_config().limit(REPLY_BYTES_MAX).lossy_utf8(true).read_to_string()
+}
+
+fn in_either_case(name: &str) -> Option<String> {
+    variable(&name.to_lowercase()).or_else(|| variable(name))
+}
+
+/// The library's own choice among the variables would also send TLS to `HTTP_PROXY`, which AWS's tools do not.
+fn proxy(url: &str) -> Option<Proxy> {
+    let parsed =
+        Proxy::new(url).ok().filter(|proxy| matches!(proxy.protocol(), ProxyProtocol::Http | ProxyProtocol::Https))?;
+    let mut proxy = Proxy::builder(parsed.protocol()).host(parsed.host()).port(parsed.port());
+    if let Some(user) = parsed.username() {
+        proxy = proxy.username(user).password(parsed.password().unwrap_or_default());
+    }
+    let exceptions = in_either_case("NO_PROXY").unwrap_or_default();
+    let exceptions = exceptions.split(',').map(str::trim).filter(|host| !host.is_empty());
+    // A domain stands for its subdomains too, and the name of a bucket is one.
+    exceptions.fold(proxy, |proxy, host| proxy.no_proxy(host).no_proxy(&format!(".{host}"))).build().ok()
+}
+
+fn agent(certificates: &[Certificate<'static>], proxy: Option<Proxy>) -> Agent {
+    #[allow(deprecated, reason = "ring lacks post-quantum key exchange, which no other connection has either")]
+    let provider = rustls::crypto::ring::default_provider();
+    let tls = TlsConfig::builder()
+        .root_certs(RootCerts::new_with_certs(certificates))
+        .unversioned_rustls_crypto_provider(Arc::new(provider));
+    let config = Agent::config_builder()
+        .tls_config(tls.build())
+        .proxy(proxy)
+        .max_redirects(0)
+        .http_status_as_error(false)
+        .user_agent(concat!("raftkv/", env!("CARGO_PKG_VERSION")))
+        .max_idle_connections(PARALLELISM)
+        .max_idle_connections_per_host(PARALLELISM)
+        .timeout_resolve(Some(SILENCE_MAX))
+        .timeout_connect(Some(SILENCE_MAX))
+        .timeout_per_read(Some(SILENCE_MAX))
+        .timeout_per_write(Some(SILENCE_MAX));
+    config.build().new_agent()
+}
