@@ -112,6 +112,8 @@ assert keys == ["instance"]
 status(9, AWS_ROLE_ARN=ROLE, AWS_WEB_IDENTITY_TOKEN_FILE="token")
 assert keys == ["irsa"]
 assert "cannot read missing" in status(1, AWS_ROLE_ARN=ROLE, AWS_WEB_IDENTITY_TOKEN_FILE="missing")
+status(1, "--instance-role", AWS_ROLE_ARN=ROLE, AWS_WEB_IDENTITY_TOKEN_FILE="missing")
+assert not requests, "no other role stands in for a login that fails"
 assert "not for this token" in status(1, AWS_CONTAINER_CREDENTIALS_FULL_URI=URL)
 failures.extend([503, 429, 500, 503])
 status(9, AWS_CONTAINER_CREDENTIALS_FULL_URI=URL, AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE="token", HTTPS_PROXY=URL)

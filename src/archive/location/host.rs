@@ -1,21 +1,33 @@
-//! What the library for AWS's logins needs of its host: variables, files, programs and hashes. Its interface is
+//! What the library for AWS's logins needs of its host: variables, programs and hashes. Its interface is
 //! asynchronous, but each call here blocks, so there is no runtime.
 
 use std::collections::HashMap;
+use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use reqsign_core::crypto::CryptoProvider;
-use reqsign_core::{CommandExecute, CommandOutput, Context, Env, Error, FileRead, Result, Sleep};
+use reqsign_core::{CommandExecute, CommandOutput, Context, Env, Error, Result, Sleep};
 use ring::{digest, hmac};
+
+use super::files::Files;
+
+const PROGRAM_TIME_MAX: Duration = Duration::from_secs(60);
+const PROGRAM_POLL: Duration = Duration::from_millis(10);
 
 #[derive(Debug)]
 struct Host;
 
 /// A context without a network.
 pub(super) fn context() -> Context {
-    Context::new().with_env(Host).with_file_read(Host).with_command_execute(Host).with_sleep(Host).with_crypto(Host)
+    context_in(Host)
+}
+
+fn context_in(variables: impl Env) -> Context {
+    let context = Context::new().with_env(variables);
+    let files = Files::of(&context);
+    context.with_file_read(files).with_command_execute(Host).with_sleep(Host).with_crypto(Host)
 }
 
 /// An empty variable counts as unset, and one from a Kubernetes secret often ends with a line break.
@@ -38,18 +50,31 @@ impl Env for Host {
     }
 }
 
-impl FileRead for Host {
-    async fn file_read(&self, path: &str) -> Result<Vec<u8>> {
-        std::fs::read(path).map_err(|error| Error::config_invalid(format!("cannot read {path}: {error}")))
+impl CommandExecute for Host {
+    async fn command_execute(&self, program: &str, arguments: &[&str]) -> Result<CommandOutput> {
+        run(program, arguments, PROGRAM_TIME_MAX).map_err(|error| {
+            Error::config_invalid(format!("cannot run {program}: {error}"))
+                .set_retryable(error.kind() == ErrorKind::TimedOut)
+        })
     }
 }
 
-impl CommandExecute for Host {
-    async fn command_execute(&self, program: &str, arguments: &[&str]) -> Result<CommandOutput> {
-        let output = Command::new(program).args(arguments).stderr(Stdio::inherit()).output();
-        let output = output.map_err(|error| Error::config_invalid(format!("cannot run {program}: {error}")))?;
-        Ok(CommandOutput { status: output.status.code().unwrap_or(-1), stdout: output.stdout, stderr: Vec::new() })
+fn run(program: &str, arguments: &[&str], time_max: Duration) -> io::Result<CommandOutput> {
+    let deadline = Instant::now() + time_max;
+    let mut child = Command::new(program).args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).spawn()?;
+    let pipe = child.stdout.take().expect("the output is piped");
+    // The program's own children may hold the pipe open, so the deadline also applies to the reader.
+    let reader = std::thread::spawn(move || io::read_to_string(pipe));
+    while Instant::now() < deadline {
+        if let Some(status) = child.try_wait()?.filter(|_| reader.is_finished()) {
+            let stdout = reader.join().expect("reading does not panic")?.into_bytes();
+            return Ok(CommandOutput { status: status.code().unwrap_or(-1), stdout, stderr: Vec::new() });
+        }
+        std::thread::sleep(PROGRAM_POLL);
     }
+    child.kill()?;
+    child.wait()?;
+    Err(io::Error::new(ErrorKind::TimedOut, format!("it has not finished within {} s", time_max.as_secs())))
 }
 
 impl Sleep for Host {
@@ -80,4 +105,27 @@ impl CryptoProvider for Host {
 
 fn array<const N: usize>(hash: impl AsRef<[u8]>) -> [u8; N] {
     hash.as_ref().try_into().expect("a hash has the size of its algorithm")
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+
+    /// A home directory with these files, and a context that has only these variables and no network.
+    pub(crate) fn home(config: &str, credentials: &str, variables: &[(&str, &str)]) -> (tempfile::TempDir, Context) {
+        let dir = tempfile::tempdir().expect("a directory");
+        std::fs::create_dir(dir.path().join(".aws")).expect("created");
+        std::fs::write(dir.path().join(".aws/config"), config).expect("written");
+        std::fs::write(dir.path().join(".aws/credentials"), credentials).expect("written");
+        let envs = variables.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
+        let context = context_in(reqsign_core::StaticEnv { home_dir: Some(dir.path().to_owned()), envs });
+        (dir, context)
+    }
+
+    #[test]
+    fn a_program_is_ended_at_its_deadline() {
+        assert_eq!(run("echo", &["key"], PROGRAM_TIME_MAX).expect("it ends").stdout, b"key\n");
+        let error = run("tail", &["-f", "/dev/null"], Duration::ZERO).expect_err("it hangs");
+        assert_eq!(error.kind(), ErrorKind::TimedOut);
+    }
 }

@@ -2,6 +2,7 @@
 
 mod cache;
 mod directory;
+mod files;
 mod host;
 mod http;
 mod login;

@@ -2,39 +2,54 @@
 
 use pollster::block_on;
 use reqsign_aws_v4::SharedConfig;
+use reqsign_core::Context;
 
-use super::host::{context, variable};
 use crate::Error;
 
+/// With a variable from each of these groups, no profile is needed.
+const SUFFICIENT: [&[&str]; 4] = [
+    &["AWS_ACCESS_KEY_ID"],
+    &["AWS_SECRET_ACCESS_KEY"],
+    &["AWS_REGION", "AWS_DEFAULT_REGION"],
+    &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"],
+];
+
 pub(super) struct Profile {
+    context: Context,
     settings: reqsign_aws_v4::Profile,
     /// The section that the setting `services` names.
     services: Option<reqsign_aws_v4::Profile>,
 }
 
 impl Profile {
-    pub(super) fn load() -> Result<Profile, Error> {
+    pub(super) fn load(context: Context) -> Result<Profile, Error> {
+        let variable = |name: &str| context.env_var(name);
+        let is_needed = !SUFFICIENT.iter().all(|names| names.iter().any(|name| variable(name).is_some()));
         // The library takes a file that it cannot read for an empty one, and the requests would go elsewhere.
-        for path in ["AWS_CONFIG_FILE", "AWS_SHARED_CREDENTIALS_FILE"].into_iter().filter_map(variable) {
-            std::fs::File::open(&path).map_err(|error| Error::Usage(format!("cannot read {path}: {error}")))?;
+        for path in
+            ["AWS_CONFIG_FILE", "AWS_SHARED_CREDENTIALS_FILE"].into_iter().filter_map(variable).filter(|_| is_needed)
+        {
+            std::fs::read(&path).map_err(|error| Error::Usage(format!("cannot read {path}: {error}")))?;
         }
         let load =
-            |config: SharedConfig| block_on(config.load(&context())).map_err(|error| Error::Usage(error.to_string()));
+            |config: SharedConfig| block_on(config.load(&context)).map_err(|error| Error::Usage(error.to_string()));
         let settings = load(SharedConfig::new())?;
         // The library returns a section by its whole name only from a file of credentials.
         let file = variable("AWS_CONFIG_FILE").unwrap_or("~/.aws/config".to_owned());
         let section = |name| SharedConfig::new().with_credentials_file(file).with_profile(format!("services {name}"));
         let services = settings.get("services").map(section).map(load).transpose()?;
-        Ok(Profile { settings, services })
+        Ok(Profile { context, settings, services })
     }
 
     /// The variable `AWS_SETTING`, or else the profile's setting.
     pub(super) fn get(&self, setting: &str) -> Option<String> {
-        variable(&format!("AWS_{}", setting.to_uppercase())).or_else(|| self.settings.get(setting).map(str::to_owned))
+        let in_profile = || of_s3(&self.settings, setting).or_else(|| self.settings.get(setting).map(str::to_owned));
+        self.context.env_var(&format!("AWS_{}", setting.to_uppercase())).or_else(in_profile)
     }
 
-    pub(super) fn region(&self) -> &str {
-        self.settings.region().unwrap_or("us-east-1")
+    pub(super) fn region(&self) -> String {
+        let in_variable = self.context.env_var("AWS_REGION").or_else(|| self.context.env_var("AWS_DEFAULT_REGION"));
+        in_variable.or_else(|| self.get("region")).unwrap_or("us-east-1".to_owned())
     }
 
     pub(super) fn bucket_url(&self, bucket: &str) -> String {
@@ -56,14 +71,57 @@ impl Profile {
     }
 
     fn endpoint(&self) -> Option<String> {
-        let in_variable = variable("AWS_ENDPOINT_URL_S3").or_else(|| variable("AWS_ENDPOINT_URL"));
+        let in_variable =
+            self.context.env_var("AWS_ENDPOINT_URL_S3").or_else(|| self.context.env_var("AWS_ENDPOINT_URL"));
         let for_s3 = || self.services.iter().chain([&self.settings]).find_map(|section| of_s3(section, "endpoint_url"));
         in_variable.or_else(for_s3).or_else(|| self.get("endpoint_url"))
     }
 }
 
-/// Returns one of the settings that are indented below `s3 =`.
+/// Returns one of the settings that are indented below `s3 =` or `s3api =`.
 fn of_s3(section: &reqsign_aws_v4::Profile, setting: &str) -> Option<String> {
-    let mut pairs = section.get("s3")?.lines().filter_map(|line| line.split_once('='));
+    let groups = ["s3", "s3api"].into_iter().filter_map(|group| section.get(group));
+    let mut pairs = groups.flat_map(str::lines).filter_map(|line| line.split_once('='));
     pairs.find(|(name, _)| name.trim() == setting).map(|(_, value)| value.trim().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::location::host::tests::home;
+
+    fn url(config: &str, credentials: &str, variables: &[(&str, &str)]) -> Option<String> {
+        let (_dir, context) = home(config, credentials, variables);
+        Profile::load(context).ok().map(|profile| profile.bucket_url("b"))
+    }
+
+    #[test]
+    fn every_spelling_of_a_profile_gives_its_endpoint_c198() {
+        let chosen = [("AWS_PROFILE", "minio")];
+        let expected = Some("http://localhost/b".to_owned());
+        for start in [
+            "[minio]\n",
+            "[profile minio] # ours\r\n  ",
+            "stray = 1\n[]\n[a[b]\nc = d\n [ minio ]\nno setting\nregion = a\n\t",
+            "[profile minio]\nendpoint_url = replaced\n[minio]\n",
+            "[minio]\n  s3 =\n    ",
+            "[minio]\ns3api =\n  ",
+        ] {
+            let text = format!("{start}Endpoint_URL = http://localhost\n# endpoint_url = a\n[other]\nendpoint_url = b");
+            assert_eq!(url(&text, "", &chosen), expected, "{text}");
+            assert_eq!(url("", &text, &chosen), expected, "{text}");
+        }
+        let services = "[minio]\nservices = own\n[services own]\ns3 =\n  endpoint_url = http://localhost";
+        assert_eq!(url(services, "", &chosen), expected);
+    }
+
+    #[test]
+    fn an_unreadable_file_matters_unless_variables_supply_everything_c198() {
+        let mut variables = vec![("AWS_CONFIG_FILE", "/dev/null/missing")];
+        for names in SUFFICIENT {
+            assert_eq!(url("", "", &variables), None);
+            variables.push((names[0], "set"));
+        }
+        assert_eq!(url("", "[broken\n  text", &variables).as_deref(), Some("set/b"));
+    }
 }

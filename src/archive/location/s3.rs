@@ -12,6 +12,7 @@ use ring::digest::{digest, SHA256};
 use ureq::http::{Request, Response, StatusCode, Uri};
 use ureq::{Body, BodyReader};
 
+use super::host::context;
 use super::http::{text_of, Http};
 use super::login::{InstanceRole, Login};
 use super::profile::Profile;
@@ -74,8 +75,8 @@ impl Bucket {
         if !is_name(bucket) || segments.clone().any(is_odd) {
             return Err(Error::Usage(format!("`s3://{}` is not s3://BUCKET/PREFIX", location.escape_debug())));
         }
-        let profile = Profile::load()?;
-        let region = profile.region();
+        let profile = Profile::load(context())?;
+        let region = &profile.region();
         if !is_name(region) {
             return Err(Error::Usage(format!("`{}` is not a region", region.escape_debug())));
         }

@@ -1,0 +1,73 @@
+//! Reads files for the library of AWS's logins. That library is stricter about profiles than raftkv has been, so it
+//! gets their two files in a regular form (C-198).
+
+use std::collections::BTreeMap;
+
+use reqsign_core::{Context, Error, FileRead, Result};
+
+type Sections = BTreeMap<String, BTreeMap<String, String>>;
+
+/// The paths of the files that have profiles.
+#[derive(Debug)]
+pub(super) struct Files {
+    config: Option<String>,
+    credentials: Option<String>,
+}
+
+impl Files {
+    pub(super) fn of(context: &Context) -> Files {
+        let path = |name: &str, usual: &str| context.expand_home_dir(context.env_var(name).as_deref().unwrap_or(usual));
+        Files {
+            config: path("AWS_CONFIG_FILE", "~/.aws/config"),
+            credentials: path("AWS_SHARED_CREDENTIALS_FILE", "~/.aws/credentials"),
+        }
+    }
+}
+
+impl FileRead for Files {
+    async fn file_read(&self, path: &str) -> Result<Vec<u8>> {
+        let bytes =
+            std::fs::read(path).map_err(|error| Error::config_invalid(format!("cannot read {path}: {error}")))?;
+        let prefix = match Some(path) {
+            path if path == self.config.as_deref() => "profile ",
+            path if path == self.credentials.as_deref() => "",
+            _ => return Ok(bytes),
+        };
+        let mut lines = Vec::new();
+        for (name, settings) in sections(&String::from_utf8_lossy(&bytes)) {
+            let is_profile = !name.starts_with("services ") && !name.starts_with("sso-session ");
+            lines.push(format!("[{}{name}]\n", if is_profile { prefix } else { "" }));
+            lines.extend(settings.iter().map(|(key, value)| format!("{key}={value}\n")));
+        }
+        Ok(lines.concat().into_bytes())
+    }
+}
+
+/// `[NAME]` and `[profile NAME]` are one section. Lines that are no settings of a section are skipped.
+fn sections(text: &str) -> Sections {
+    let is_key = |key: &str| !key.is_empty() && key.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+    let mut sections = Sections::new();
+    let mut name = "";
+    // Indentation matters only below a key without a value, such as `s3 =`.
+    let mut group: Option<(String, usize)> = None;
+    for line in text.trim_start_matches('\u{feff}').lines() {
+        if let Some((heading, _)) = line.trim().strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+            name = heading.trim().trim_start_matches("profile ").trim();
+            group = None;
+        }
+        let Some((key, value)) = line.split_once('=').filter(|(key, _)| !name.is_empty() && is_key(key.trim())) else {
+            continue;
+        };
+        let key = key.trim().to_lowercase();
+        let depth = line.len() - line.trim_start().len();
+        let settings = sections.entry(name.to_owned()).or_default();
+        if let Some((parent, _)) = group.as_ref().filter(|(_, outer)| depth > *outer) {
+            settings.entry(parent.clone()).or_default().extend(["\n  ", key.as_str(), "=", value]);
+        } else {
+            let is_blank = value.trim_start().chars().next().is_none_or(|first| "#;".contains(first));
+            group = is_blank.then(|| (key.clone(), depth));
+            settings.insert(key, value.to_owned());
+        }
+    }
+    sections
+}
