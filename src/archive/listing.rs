@@ -187,7 +187,8 @@ impl Need<'_> {
         let passes = |strand: &Strand, revision| (strand.chunks[0].from.index..=strand.last()).contains(&revision);
         match self {
             Need::Everything => false,
-            Need::State(None) => true,
+            // The final chunk of a second archiver may begin before the newest base, and yet end last.
+            Need::State(None) => Need::Recent.is_met_by(strands),
             Need::State(Some(&Point::Revision(revision))) => {
                 let strand = with_chunks().find(|strand| passes(strand, revision));
                 strand.map_or(revision > furthest.last(), |strand| strand.has_revision(revision))

@@ -91,7 +91,7 @@ fn describe(listing: &Listing, strands: &[Strand]) -> (String, Value) {
     let object = json!({
         "line": name.to_string(), "bases": bases, "chunks": chunks, "bytes": bytes, "encrypted": is_encrypted,
         "spans": Vec::from_iter(spans.iter().map(span)), "gaps": gaps, "last_undated_revision": undated,
-        "fully_listed": listing.is_whole(), "oldest_object_time": rfc_3339(began),
+        "oldest_object_time": rfc_3339(began),
     });
     (text.join("\n"), object)
 }

@@ -79,7 +79,8 @@ pub(crate) fn run(verb: &ArchiveVerb, globals: &Globals) -> ExitCode {
     let result = match verb {
         ArchiveVerb::Run(arguments) => write(arguments, globals),
         ArchiveVerb::Status { location, lag_max, all, s3 } => {
-            let need = if *all { Need::Everything } else { Need::Recent };
+            // The fields of the JSON count the whole line.
+            let need = if *all || globals.output == cli::Output::Json { Need::Everything } else { Need::Recent };
             archive::status(location, instance_role(*s3), *lag_max, need).map(|findings| conclude(&findings, globals))
         }
         ArchiveVerb::Verify { location, options } => archive::verify(location, read_options(options), notes(globals))

@@ -58,7 +58,7 @@ def start_nodes() -> list[subprocess.Popen[bytes]]:
 
 def line_of(location: str) -> dict:
     said = subprocess.run(
-        [RAFTKV, "archive", "status", location, "--all", "-ojson"], capture_output=True, timeout=120, check=False
+        [RAFTKV, "archive", "status", location, "-ojson"], capture_output=True, timeout=120, check=False
     ).stdout
     return (json.loads(said or "{}").get("lines") or [{"spans": [], "chunks": 0, "bases": 0}])[0]
 

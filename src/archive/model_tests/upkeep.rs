@@ -111,7 +111,7 @@ fn a_status_a_start_and_a_restore_list_no_more_of_an_older_archive_c197() {
 #[test]
 fn a_base_that_was_not_listed_stands_in_for_damaged_ones_c197() {
     let mut rig = Rig::new(1, None);
-    rig.run(40_000, true);
+    rig.run(80_000, true);
     let strand = rig.strands().remove(0);
     for base in &strand.bases[1..] {
         rig.bucket.contents().objects.get_mut(&base.to_string()).expect("it is there")[9] ^= 1;
@@ -124,9 +124,9 @@ fn a_base_that_was_not_listed_stands_in_for_damaged_ones_c197() {
 #[test]
 fn a_directory_is_listed_in_parts_like_a_bucket_c197() {
     let mut rig = Rig::new(1, None);
-    rig.run(40_000, true);
+    rig.run(80_000, true);
     rig.world().roll_back(5);
-    rig.run(40_000, true);
+    rig.run(80_000, true);
     let dir = tempfile::tempdir_in(scratch()).expect("a directory");
     let location = Location::open(dir.path(), crate::InstanceRole::Ignored).expect("opened");
     for (name, bytes) in &rig.bucket.contents().objects {
