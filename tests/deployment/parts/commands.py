@@ -17,9 +17,9 @@ def inside(namespace, pod):
     return ["kubectl", "--namespace", namespace, "exec", "-i", pod, "--"]
 
 
-def check_archiver(container, location, work):
+def check_archiver(container, location, work, bench_options=""):
     until("the archiver has stored a base", lambda: container.run(f"archive status {location}"), interval=1)
-    container.check_all_commands(work)
+    container.check_all_commands(work, bench_options)
     container.run(f"archive verify {location}")
     revision = container.revision_of("remove manual/a")
     until("an undo from the archive", lambda: container.run(f"undo {revision} --backup {location} --yes"), interval=1)
@@ -79,6 +79,6 @@ def test(work):
         Path("/etc/kubernetes/archive").mkdir(exist_ok=True)
         ARCHIVER.write_text(manifest.replace("s3://backups/prod, --recipient, age1...", "/tmp/archive"))
         archiver = Container(*inside("kube-system", "raftkv-archive-host1"))
-        check_archiver(archiver, "/tmp/archive", work)
+        check_archiver(archiver, "/tmp/archive", work, WITH_CERTIFICATE)
         archiver.check_undo(f"{{}} {WITH_CERTIFICATE}")
         ARCHIVER.unlink()
