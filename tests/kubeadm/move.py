@@ -47,7 +47,9 @@ class Move(Scenario):
         settings = self.cp1.api.call("GET", path)["data"]["ClusterConfiguration"]
         settings = settings.replace(ETCD_TAG, newer)
         self.cp1.api.call("PATCH", path, {"data": {"ClusterConfiguration": settings}})
+        before = self.cp2.etcd.container()
         self.cp2.upgrade()
+        expect(self.cp2.etcd.container() != before, True, "the replacement of the container")
         expect(self.cp2.etcd.image(), f"{IMAGE}:{newer}", "the image after the upgrade")
 
     def move_back(self) -> None:

@@ -31,7 +31,8 @@ class StaticPod:
         raise CheckError(f"{self.name} does not run on {self.machine.name}")
 
     def image(self) -> str:
-        return str(json.loads(self.machine.run([*CTR, "containers", "info", self.container()]))["Image"])
+        """The image in the manifest. containerd would name the first of an image's tags."""
+        return str(re.findall(r"image: (.*)", self.manifest.read_text())[0])
 
     def flag(self, name: str) -> str | None:
         found = re.search(rf"- --{name}=(.*)", self.manifest.read_text())
