@@ -64,7 +64,8 @@ class Client:
             same(sorted(node["role"] for node in nodes), ["follower"] * (voters - 1) + ["leader"])
             return True
         until(f"{voters} healthy voters", healthy, interval=0.5)
-        self.run("verify")
+        # `verify` dials the members by name, and a cache may still say that a new name does not exist.
+        until("equal states on all nodes", lambda: self.run("verify"), interval=0.5)
 
     @contextlib.contextmanager
     def writing(self):
