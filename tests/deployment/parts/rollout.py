@@ -8,7 +8,8 @@ from support import STATE, check, output, same, until
 
 
 def versions(release):
-    return {node["version"] for node in json.loads(release.client.run("status", "-o", "json"))["nodes"]}
+    status = until("a status without problems", lambda: release.client.run("status", "-o", "json"), interval=0.5)
+    return {node["version"] for node in json.loads(status)["nodes"]}
 
 
 def test(work):
