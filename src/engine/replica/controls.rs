@@ -106,7 +106,7 @@ impl Replica {
         self.local.watches.limit(&mut self.local.store, &budgets);
     }
 
-    /// What clients may borrow. A node makes no plans while its cluster forms, so it offers nothing then.
+    /// The offer to clients. A node makes no plans while its cluster forms, so it offers nothing then.
     #[inline]
     pub fn offer_to_clients(&self) -> Offer {
         self.raft().map_or_else(Offer::default, |_| self.local.memory.plan().offer)

@@ -16,7 +16,7 @@ use super::{Effects, Settings, SnapshotFile, SpaceLimits};
 /// The sequence number of the append that stores the cluster identity. Raft's own appends start above it.
 const IDENTITY_SEQUENCE: raft::AppendSequence = raft::AppendSequence(0);
 
-/// What a node keeps for the moment at which it becomes a member.
+/// The state that a node keeps for the moment at which it becomes a member.
 #[derive(Debug)]
 pub(super) struct Forming {
     /// The initial log and snapshot of a restored node.

@@ -36,7 +36,7 @@ pub(super) struct Inspections {
     pub(super) is_lingering: bool,
 }
 
-/// What an inspection needs to know about a connection's progress.
+/// A connection's progress, by which an inspection finds slow clients.
 #[derive(Debug, Default)]
 pub(super) struct Activity {
     /// The bytes that were read from the connection.

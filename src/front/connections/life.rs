@@ -24,14 +24,14 @@ pub(super) enum Life {
 /// The reason why a connection is in the queue of paused ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Pause {
-    /// It waits for a credit, for memory or for output capacity. Its input deadline does not count meanwhile.
+    /// The connection lacks a credit, memory or output capacity. Its input deadline does not count meanwhile.
     ForNode,
     /// The pool has no read buffer. The input deadline counts, because connections that each hold a small buffer and
     /// wait for a large one would otherwise wait forever.
     ForBuffer,
 }
 
-/// What the loop knows about the input that a transport holds. These facts are independent of each other.
+/// The known state of the input that a transport holds. These facts are independent of each other.
 #[derive(Debug, Default)]
 pub(super) struct Readiness {
     /// The last read emptied the socket, and no event has come since.

@@ -19,7 +19,7 @@ use super::formation::Formation;
 pub use self::clock::as_of;
 pub use self::feature_level::Raised;
 
-/// What decides when the feature level is raised and when the time is logged.
+/// The rules for raising the feature level and for logging the time.
 #[derive(Debug, Default)]
 pub struct LogRules {
     /// The operator has forbidden raising the feature level (`cluster-level = hold`).

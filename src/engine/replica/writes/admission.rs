@@ -25,7 +25,7 @@ pub struct Checks<'a> {
     pub is_handing_over: bool,
 }
 
-/// What becomes of a write that is not appended.
+/// The outcome of a write that is not appended.
 pub(super) enum Diversion {
     /// The write gets this result without an entry.
     Answer(WriteResult),

@@ -10,7 +10,7 @@ use protocol::{Entry, Index};
 
 use crate::limits::FORWARD_OVERHEAD_BYTES;
 
-/// What some writes can do to a value, in bytes.
+/// The most that some writes can enlarge a value, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Growth {
     /// The largest value that they write or copy.
