@@ -2,7 +2,9 @@
 
 mod bolt;
 mod buckets;
+mod cluster;
 pub mod convert;
+mod freeze;
 pub(crate) mod placeholder;
 mod users;
 
@@ -21,6 +23,8 @@ use crate::limits::RESTORE_ETCD_REVISIONS_SKIPPED;
 pub use bolt::Hash;
 use bolt::{is_bolt, ReadError, RECOGNISED_BY};
 pub use buckets::read as read_buckets;
+pub use cluster::{Alarm, StoredCluster, StoredMember};
+pub use freeze::Freeze;
 
 /// Progress is shown each time this many more bytes have been read.
 const PROGRESS_BYTES: u64 = 64 << 20;
@@ -105,6 +109,15 @@ pub(super) fn read_at(
     Ok(Some((state, revision)))
 }
 
+/// Reads only the few pages that describe the cluster, and checks no hash.
+pub fn read_cluster(disk: &Disk, path: &Path) -> Result<StoredCluster, RestoreError> {
+    let file = disk.open_to_read(path).map_err(RestoreError::io("open", path))?;
+    let bytes = file.size().map_err(RestoreError::io("read", path))?;
+    let mut read_at = |offset, buffer: &mut [u8]| file.read_at(offset, buffer);
+    let opened = bolt::File::open(&mut read_at, bytes, Hash::Ignored);
+    opened.and_then(|mut file| cluster::read(&mut file)).map_err(|error| unreadable(path, error))
+}
+
 fn read_file(file: &File, path: &Path, args: ReadArgs, until: Index) -> Result<(ForeignState, Index), RestoreError> {
     let (bytes, mut read, shows_progress) =
         (file.size().map_err(RestoreError::io("read", path))?, 0, std::io::stderr().is_terminal());
@@ -118,7 +131,11 @@ fn read_file(file: &File, path: &Path, args: ReadArgs, until: Index) -> Result<(
         file.read_at(offset, buffer)
     };
     let hash = if args.skip_hash_check { Hash::Ignored } else { Hash::Required };
-    buckets::read_until(&mut read_at, bytes, hash, until).map_err(|error| match error {
+    buckets::read_until(&mut read_at, bytes, hash, until).map_err(|error| unreadable(path, error))
+}
+
+fn unreadable(path: &Path, error: ReadError) -> RestoreError {
+    match error {
         ReadError::NoHash => RestoreError::EtcdWithoutHash(path.to_owned()),
         ReadError::Io(error) => RestoreError::io("read", path)(error),
         ReadError::Damaged(0, why) => RestoreError::EtcdDamaged(format!("{} is damaged: {why}", path.display())),
@@ -128,7 +145,7 @@ fn read_file(file: &File, path: &Path, args: ReadArgs, until: Index) -> Result<(
         ReadError::Unsupported(why) => {
             RestoreError::EtcdUnsupported(format!("{} cannot be restored: {why}", path.display()))
         }
-    })
+    }
 }
 
 /// Refuses a snapshot of etcd that arrives as a stream, because its pages are read out of order. Returns any other stream whole.

@@ -1,0 +1,77 @@
+//! Reads the members and the alarms from a file of etcd.
+
+use front::etcd::messages::{AlarmMember, AlarmType};
+use serde_json::Value;
+
+use super::bolt::{File, ReadError};
+use super::Freeze;
+
+/// The records of a file of etcd that are about its cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StoredCluster {
+    pub members: Vec<StoredMember>,
+    pub alarms: Vec<Alarm>,
+    /// `None` if authentication is off.
+    pub auth_revision: Option<u64>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoredMember {
+    pub id: u64,
+    pub name: String,
+    pub peer_urls: Vec<String>,
+    pub is_learner: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Alarm {
+    Freeze(Freeze),
+    /// One of etcd's own alarms, with its name in `etcdctl alarm list`.
+    Other(&'static str),
+}
+
+impl Alarm {
+    pub fn of(kind: Option<AlarmType>, member_id: u64) -> Alarm {
+        match kind {
+            Some(AlarmType::Corrupt) => Freeze::of_member_id(member_id).map_or(Alarm::Other("CORRUPT"), Alarm::Freeze),
+            Some(AlarmType::NoSpace) => Alarm::Other("NOSPACE"),
+            Some(AlarmType::None) | None => Alarm::Other("UNKNOWN"),
+        }
+    }
+}
+
+pub(super) fn read(file: &mut File<'_>) -> Result<StoredCluster, ReadError> {
+    let mut cluster = StoredCluster::default();
+    file.bucket("members", &mut |_, record| {
+        cluster.members.push(member(record).ok_or(ReadError::Damaged(0, "the record of a member is invalid"))?);
+        Ok(())
+    })?;
+    // An alarm is stored as a key without a value.
+    file.bucket("alarm", &mut |record, _| {
+        let alarm = AlarmMember::decode(record)?;
+        cluster.alarms.push(Alarm::of(alarm.alarm, alarm.member_id));
+        Ok(())
+    })?;
+    let mut is_enabled = false;
+    let mut revision = 0;
+    file.bucket("auth", &mut |name, value| {
+        match name {
+            b"authEnabled" => is_enabled = value == [1],
+            b"authRevision" => revision = value.try_into().map_or(0, u64::from_be_bytes),
+            _ => {}
+        }
+        Ok(())
+    })?;
+    Ok(StoredCluster { auth_revision: is_enabled.then_some(revision), ..cluster })
+}
+
+fn member(record: &[u8]) -> Option<StoredMember> {
+    let record: Value = serde_json::from_slice(record).ok()?;
+    let urls = record["peerURLs"].as_array()?.iter().map(|url| url.as_str().map(str::to_owned));
+    Some(StoredMember {
+        id: record["id"].as_u64()?,
+        name: record["name"].as_str().unwrap_or_default().to_owned(),
+        peer_urls: urls.collect::<Option<_>>()?,
+        is_learner: record["isLearner"] == true,
+    })
+}
