@@ -129,7 +129,9 @@ pub(crate) fn rows(reports: &[NodeReport], only_known: bool) -> Vec<Row> {
         let is_shown = id.is_some() || status.is_some() || !only_known && !outdated.contains_key(&report.address);
         is_shown.then(|| Row { id, address: report.address.clone(), status, denied })
     };
-    let mut rows: Vec<Row> = reports.iter().filter_map(row).collect();
+    // A founder under etcd's flags has no client address yet, so it cannot be asked. The others say if it is missing.
+    let was_asked = |report: &&NodeReport| is_formed || !report.address.is_empty();
+    let mut rows: Vec<Row> = reports.iter().filter(was_asked).filter_map(row).collect();
     // One node may have been queried at two addresses.
     rows.sort_by_key(|row| (row.id.is_none(), row.id, row.status.is_none()));
     rows.dedup_by(|later, first| later.id.is_some() && later.id == first.id);
@@ -249,6 +251,14 @@ mod tests {
         assert_eq!(problems(&rows), Vec::<String>::new());
         assert!(view::text(&rows, false).starts_with("all is well\nid  role"));
         assert_eq!(as_json(&rows)["problems"], json!([]));
+    }
+
+    #[test]
+    fn a_founder_without_a_client_address_is_not_called_down() {
+        let members = (0..3).map(|id| MemberStatus { client_address: String::new(), ..member(id) }).collect();
+        let status = NodeStatus { members, ..NodeStatus::default() };
+        let reports = [NodeReport { address: "h:0".to_owned(), status: Ok(status) }, down("")];
+        assert_eq!(Vec::from_iter(rows(&reports, false).iter().map(|row| row.id)), [Some(0)]);
     }
 
     #[test]
