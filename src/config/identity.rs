@@ -153,8 +153,9 @@ impl Identity {
         let data = settings.data.as_ref().ok_or_else(|| absent(typed, "data", "this node's data directory"))?;
         let members = members(id, typed, warnings)?;
         let data = paths::path(typed, "data", data, id, paths::holds_data, warnings)?;
-        let if_new = if typed.etcd.is_some() { Layout::Member } else { Layout::Flat };
-        let node_dir = layout::node_dir(&data, if_new).map_err(ConfigError::Refused)?;
+        let found =
+            if typed.etcd.is_some() { layout::node_dir_as_etcd(&data) } else { layout::node_dir(&data, Layout::Flat) };
+        let node_dir = found.map_err(ConfigError::Refused)?;
         Ok(Identity { id, data, node_dir, members })
     }
 }

@@ -5,6 +5,7 @@
 //! DATA/member/raftkv/    the node's files, if it was created under the name etcd or etcdutl
 //! DATA/member/wal/       empty; deployers take it for a sign that the member exists
 //! DATA/member/snap/db    text; it is another such sign, and makes a real etcd refuse the directory
+//! DATA/member/etcd-copy/ etcd's files, after a [takeover](crate::takeover)
 //! ```
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a layout is the directories of a machine")]
 
@@ -21,10 +22,11 @@ use storage::limits::RESTORE_REVISIONS_SKIPPED;
 use crate::data_directory::is_sign_of_node;
 use crate::restore::etcd::{self, placeholder, RestoreArgs};
 use crate::restore::{self, owner, NewNode, RestoreError, RestoredNode, Source};
+use crate::takeover;
 
-const MEMBER: &str = "member";
-/// The directory that becomes [`MEMBER`] once it is complete.
-const UNFINISHED: &str = "member.tmp";
+pub(crate) const MEMBER: &str = "member";
+/// The directory that gets its final name once it is complete.
+pub(crate) const UNFINISHED: &str = "member.tmp";
 const NODE: &str = "raftkv";
 const DATABASE: &str = "snap/db";
 
@@ -46,9 +48,37 @@ impl Layout {
     }
 }
 
+/// The contents of a data directory.
+enum Contents {
+    Nothing,
+    Node(Layout),
+    /// etcd's files, or a conversion of them with which no cluster has formed yet.
+    Etcd,
+}
+
 /// Returns the directory with the node's files, which has the layout `if_new` if there are none yet. Fails if `data`
 /// has the files of two nodes, or those of etcd. The error has the remedy.
 pub fn node_dir(data: &Path, if_new: Layout) -> Result<PathBuf, String> {
+    match contents(data)? {
+        Contents::Nothing => Ok(if_new.node_dir(data)),
+        Contents::Node(layout) => Ok(layout.node_dir(data)),
+        Contents::Etcd => Err(of_etcd(data, "which raftkv takes over only when it is started as `etcd`")),
+    }
+}
+
+/// Like [`node_dir`] for a server that is started as etcd, which may take over etcd's files.
+pub fn node_dir_as_etcd(data: &Path) -> Result<PathBuf, String> {
+    match contents(data)? {
+        Contents::Node(layout) => Ok(layout.node_dir(data)),
+        Contents::Nothing | Contents::Etcd => Ok(Layout::Member.node_dir(data)),
+    }
+}
+
+pub(crate) fn is_etcds(data: &Path) -> bool {
+    matches!(contents(data), Ok(Contents::Etcd))
+}
+
+fn contents(data: &Path) -> Result<Contents, String> {
     // Whoever opens a directory that cannot be listed reports that.
     let is_flat = list(data).unwrap_or_default().iter().any(|name| is_sign_of_node(name));
     let (member, nested) = (data.join(MEMBER), Layout::Member.node_dir(data));
@@ -56,7 +86,7 @@ pub fn node_dir(data: &Path, if_new: Layout) -> Result<PathBuf, String> {
         return Err(format!("{} is a broken link: mount its disk, or create its target", member.display()));
     }
     if !member.is_dir() || is_flat && !nested.is_dir() {
-        return Ok(if is_flat { Layout::Flat } else { if_new }.node_dir(data));
+        return Ok(if is_flat { Contents::Node(Layout::Flat) } else { Contents::Nothing });
     }
     let [wal, snap] = ["wal", "snap"].map(|name| list(&member.join(name)));
     let unknown = |error: io::Error| format!("cannot tell whether {} holds data: {error}", member.display());
@@ -64,10 +94,11 @@ pub fn node_dir(data: &Path, if_new: Layout) -> Result<PathBuf, String> {
     let has_database = snap.map_err(unknown)?.len() > usize::from(is_placeholder(&member));
     match (is_flat, nested.is_dir()) {
         (true, _) => Err(both(data, &nested)),
+        (false, true) if nested.join(takeover::MARKER).exists() => Ok(Contents::Etcd),
         (false, true) if has_wal => Err(both(&member.join("wal"), &nested)),
-        (false, true) => Ok(nested),
-        (false, false) if has_wal || has_database => Err(of_etcd(data)),
-        (false, false) => Ok(if_new.node_dir(data)),
+        (false, true) => Ok(Contents::Node(Layout::Member)),
+        (false, false) if has_wal || has_database => Ok(Contents::Etcd),
+        (false, false) => Ok(Contents::Nothing),
     }
 }
 
@@ -139,9 +170,13 @@ fn prepare(disk: &Disk, member: &Path) -> Result<(), Failed> {
     disk.create_dir(member)?;
     [NODE, "wal", "snap"].into_iter().try_for_each(|name| disk.create_dir(&member.join(name)))?;
     let path = member.join(DATABASE);
-    let write = |mut file: File| file.write_all(placeholder::TEXT.concat().as_bytes()).and_then(|()| file.sync_all());
-    File::create(&path).and_then(write).map_err(Failed::to("write", &path))?;
+    write_placeholder(&path)?;
     disk.sync_dir(&member.join("snap")).map_err(Failed::to("sync", &path))
+}
+
+pub(crate) fn write_placeholder(path: &Path) -> Result<(), Failed> {
+    let write = |mut file: File| file.write_all(placeholder::TEXT.concat().as_bytes()).and_then(|()| file.sync_all());
+    File::create(path).and_then(write).map_err(Failed::to("write", path))
 }
 
 /// Removes what is left of `member` after someone has removed the node's files from it. Anything else stays, and makes
@@ -160,7 +195,7 @@ fn is_placeholder(member: &Path) -> bool {
 }
 
 /// Returns the names in a directory. A missing directory has none.
-fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
+pub(crate) fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
     match fs::read_dir(dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
         entries => entries?.map(|entry| Ok(entry?.file_name().into())).collect(),
@@ -177,21 +212,23 @@ fn both(one: &Path, other: &Path) -> String {
 
 /// The remedy leaves `data` in place, because it may be a mount point, or a link to a disk of its own. If `member` is
 /// one of these, it stays too.
-fn of_etcd(data: &Path) -> String {
+pub(crate) fn of_etcd(data: &Path, why: &str) -> String {
     let shown = data.display().to_string();
     let dir = quoted(&shown);
     let member = data.join(MEMBER);
     let device = |path: &Path| fs::metadata(path).map(|found| found.dev()).ok();
     let stays = member.is_symlink() || device(&member) != device(data);
-    let moved = if stays { vec![member.join("snap"), member.join("wal")] } else { vec![member] };
+    let moved = if stays { ["snap", "wal", NODE].map(|name| member.join(name)).into() } else { vec![member] };
     let command = |path: &PathBuf| {
         let path = path.display().to_string();
         format!("mv {} {}", quoted(&path), quoted(&format!("{path}.etcd")))
     };
     let moves = moved.iter().filter(|path| path.exists()).map(command).collect::<Vec<_>>().join(" && ");
     format!(
-        "{shown} holds the data of etcd, which raftkv cannot serve in place, and has left unchanged. All members must \
-         move together. member/snap/db alone lacks the latest writes, so start etcd again, stop its clients, and run:\n  \
+        "{shown} holds the data of etcd, {why}. Nothing was changed. To move in place, start etcd again, and run:\n  \
+         raftkv move freeze --endpoints HOST:2379\n\
+         Then start raftkv as `etcd` on every member, with etcd's flags. To move through a snapshot instead, freeze etcd \
+         too, and run:\n  \
          etcdctl snapshot save etcd.db\n\
          Then stop etcd everywhere, and run on each machine, with that file and the member's flags:\n  \
          {moves}\n  \

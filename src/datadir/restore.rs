@@ -21,7 +21,7 @@ use log::warn;
 use notation::Point;
 use protocol::format::{ClusterIdentity, Member};
 use protocol::NodeId;
-use storage::snapshot::{read_stream, Backup, Jump, RestorePoint, Taker};
+use storage::snapshot::{read_stream, Backup, ForeignState, Jump, RestorePoint, Taker};
 use storage::wal::{self, Directory};
 
 use crate::data_directory::{begins_with, is_node_file, DataDirectory, State, LOG_FILES, SNAPSHOT_FILES};
@@ -149,6 +149,17 @@ pub fn restore_on(
         })
     };
     create(directory, || rewound(disk, dir, plain()?, at), node, random, set_owner)
+}
+
+/// Creates a node's data directory from the whole state of a frozen etcd. No write is missing, so revisions do not jump.
+pub(crate) fn continue_from(state: ForeignState, node: &NewNode, random: [u64; 2]) -> Result<(), RestoreError> {
+    let disk = &Disk::real();
+    let directory = &DataDirectory::new(disk, &node.data);
+    let origin = Origin::Etcd(etcd::EtcdSummary::of(&state, etcd::ReadArgs::default()), 0, None);
+    let converted = node.data.join(CONVERTED);
+    let convert = move || state.write(disk, &converted).and_then(|_| Backup::open(disk, &converted));
+    directory.create()?;
+    create(directory, || Ok((convert()?, origin)), node, random, &|_| Ok(())).map(drop)
 }
 
 /// Returns the backup as of `at`.

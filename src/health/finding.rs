@@ -96,6 +96,8 @@ kinds! {
     LessMemory = "less_memory";
     /// A node has given up its second snapshot or a part of the history for lack of disk space.
     DiskShort = "disk_short";
+    /// The files that etcd had before a move still take up disk space.
+    EtcdCopy = "etcd_copy";
 }
 
 impl Kind {
@@ -116,6 +118,7 @@ impl Kind {
                 | RateLimited
                 | LessMemory
                 | DiskShort
+                | EtcdCopy
         )
     }
 
@@ -157,6 +160,7 @@ impl Kind {
             Kind::ArchiveStale => "check its archiver; to retire it, restart the nodes without it in `archives`",
             Kind::ArchiveGap => "`raftkv archive status` shows it; check the archiver's log, and the nodes' free space",
             Kind::DiskShort => "give its data directory space for four times the keys and the history, plus 256 MiB",
+            Kind::EtcdCopy => "they are out of date, so delete them once you have a backup of raftkv",
             Kind::LessMemory => "give all nodes the same memory",
             Kind::OpenToEveryone => "unless the whole network is trusted, set up users or require TLS",
             Kind::ClockJumped => "synchronise the clocks of all nodes, and name those revisions by number",

@@ -7,6 +7,7 @@ use base::limits::MEMBERS_MAX;
 use client::Address;
 use datadir::enrol::{self, Enrolment, Flags, Token};
 use datadir::layout::{self, Layout};
+use datadir::takeover;
 use engine::limits::DESCRIPTION_BYTES_MAX;
 use engine::node::enrolment;
 use notation::Peers;
@@ -60,6 +61,7 @@ pub(super) fn read(given: &Given) -> Result<EtcdMember, ConfigError> {
     let learners_max = given.parsed("max-learners", go::unsigned)?.unwrap_or(1);
     let mut member = EtcdMember {
         data_dir: data_dir(given.get("data-dir"), given.get("name")),
+        wal_dir: given.get("wal-dir").map(|dir| PathBuf::from(&dir.text)),
         client_urls: advertised(given, "advertise-client-urls", CLIENT_URL)?,
         advertised: given.get("initial-advertise-peer-urls").map(|_| Url::first(&peer_urls).address.clone()),
         peer_urls,
@@ -72,10 +74,14 @@ pub(super) fn read(given: &Given) -> Result<EtcdMember, ConfigError> {
         forces_new_cluster: given.is_on("force-new-cluster")?,
         learners_max: usize::try_from(learners_max).unwrap_or(usize::MAX),
     };
-    let dir = layout::node_dir(&member.data_dir, Layout::Member).ok();
+    let dir = layout::node_dir_as_etcd(&member.data_dir).ok();
     let record = dir.as_deref().map(enrol::peek).unwrap_or_default();
     let recorded = record.kept_address(member.advertised.as_deref());
-    let restored = dir.and_then(|dir| restored_address(&dir, &member));
+    let former = member.former(name);
+    let restored = match takeover::peek_address(former) {
+        Some(address) => Some(address).filter(|address| address != former.peer_address),
+        None => dir.and_then(|dir| restored_address(&dir, &member)),
+    };
     match recorded.or(restored.as_deref()) {
         Some(address) => {
             member.is_updated = record.advertised.as_deref() != Some(address);

@@ -95,7 +95,7 @@ impl Cause {
             (Cause::Address, _) => "its address has reached the connection limit; check that host, or raise `clients-per-address`",
             (Cause::Http, Port::Peers) => {
                 "it sent HTTP; /metrics, /livez, /readyz and /status are at the admin port (`listen-admin`). If it is \
-                 a member of etcd, it cannot share a cluster with raftkv: move all members together, through a snapshot"
+                 a member of etcd, it cannot share a cluster with raftkv: a move is complete only when all members run raftkv"
             }
             (Cause::Http, _) => {
                 "it sent HTTP; /metrics, /livez, /readyz and /status are at the admin port (`listen-admin`), and etcd clients need \

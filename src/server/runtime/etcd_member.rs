@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use client::Address;
 use datadir::enrol::Flags;
+use datadir::takeover::FormerMember;
 use protocol::roster::{self, Description, Membership};
 
 use crate::net::tls::is_loopback;
@@ -14,6 +15,8 @@ use crate::net::tls::is_loopback;
 pub struct EtcdMember {
     /// `--data-dir`. The node's own files are in [`Config::data`](super::Config::data).
     pub data_dir: PathBuf,
+    /// `--wal-dir`, which matters only for a takeover.
+    pub wal_dir: Option<PathBuf>,
     pub peer_urls: Vec<Url>,
     /// The address in `--initial-advertise-peer-urls`, if that is given. The data directory may outrank it (C-134).
     pub advertised: Option<String>,
@@ -62,6 +65,12 @@ impl EtcdMember {
             forces_new_cluster: self.forces_new_cluster,
             is_on_loopback: self.is_on_loopback(),
         }
+    }
+
+    /// The member that a real etcd was with these flags.
+    pub fn former<'a>(&'a self, name: &'a str) -> FormerMember<'a> {
+        let peer_address = &Url::first(&self.peer_urls).address;
+        FormerMember { data: &self.data_dir, wal: self.wal_dir.as_deref(), name, peer_address }
     }
 
     /// Whether the peer URLs are on loopback. The default URL proves that only together with the listeners, because a

@@ -55,6 +55,7 @@ mod sources;
 mod start;
 mod start_signal;
 mod stop;
+mod takeover;
 mod threads;
 mod wal_loop;
 
@@ -139,6 +140,7 @@ fn start(mut config: Config, hooks: &Hooks) -> Result<Server, StartError> {
     arm_sabotage();
     memory::spawn(config.budgets).map_err(cannot_start)?;
     let supervisor = Arc::new(Supervisor::from_environment());
+    let takeover = supervisor.while_loading(work_done, || takeover::begin(&config))?;
     let start::Opened { disk, storage, space, formation, former, place } =
         supervisor.while_loading(work_done, || start::open(&mut config))?;
     let Storage { wal, snapshots, store, recovered, incarnation, mut starts, is_torn, .. } = storage;
@@ -164,7 +166,7 @@ fn start(mut config: Config, hooks: &Hooks) -> Result<Server, StartError> {
     let diagnostics_readers = [store.reader(), store.reader()];
     let settings =
         config.of_replica(incarnation, &starts, formation, former, place, system::random).map_err(cannot_start)?;
-    let outset = Outset::of(&settings);
+    let outset = Outset::of(&settings).map(|outset| if takeover.is_some() { outset.in_takeover() } else { outset });
     let mut replica = Replica::new(now, settings, recovered, store);
     if config.listen_etcd.is_some() {
         replica.serve_etcd();
@@ -212,7 +214,7 @@ fn start(mut config: Config, hooks: &Hooks) -> Result<Server, StartError> {
         let links = bulk_worker::Links { jobs: jobs_in, clients: io.fetchers, done };
         let to_bulk = bulk.parking.clone();
         let bulk = BulkWorker::new(bulk, &wal, space, (snapshots, starts), links, process.clone())?;
-        let wal = WalLoop::new(log, wal, (appends_in, persisted), to_bulk, &process);
+        let wal = WalLoop::new(log, wal, (appends_in, persisted), to_bulk, &process).with_takeover(takeover);
         if let Some(listeners) = for_admin {
             admin::spawn(listeners, process.clone(), hooks.status_as_json)?;
         }

@@ -26,6 +26,7 @@ use super::passwords::Passwords;
 use super::pinning::Cores;
 use super::settings::{Config, Live};
 use super::slow_disk::SlowDisk;
+use super::takeover::EtcdCopy;
 use crate::background::{Background, Task};
 use crate::net::hosts::Hosts;
 use crate::net::port::Port;
@@ -71,6 +72,7 @@ pub(super) struct Process {
     pub(super) clients_max: usize,
     /// Connection counts per client address. `None` if there is no per-address limit.
     hosts: Option<Hosts>,
+    etcd_copy: EtcdCopy,
 }
 
 impl Process {
@@ -114,6 +116,7 @@ impl Process {
             certificates: config.tls.as_ref().map(Certificates::new).map(Arc::new),
             started,
             hosts: Hosts::bounded(config.clients_per_address),
+            etcd_copy: EtcdCopy::new(&config),
             files_max: files,
             cores: if config.pins_threads { Cores::choose(config.io_threads) } else { Cores::default() },
             reached_limits: ReachedLimits::default(),
@@ -200,6 +203,7 @@ impl Process {
         findings.extend(self.gauges.yielded().map(as_kind(Kind::DiskShort)));
         findings.extend(self.reached_limits.findings(now));
         findings.extend(self.live.rejected_reload().map(as_kind(Kind::ReloadFailed)));
+        findings.extend(self.published.leader().and_then(|_| self.etcd_copy.finding()));
         findings
     }
 

@@ -10,6 +10,7 @@ use base::mailbox::{Parking, Sender, ThreadPark};
 use base::metrics::{Counter, Measure, Recorder};
 use base::time::{Span, Time};
 use crossbeam_channel::Receiver;
+use datadir::takeover::Takeover;
 use engine::node::log_writer::LogWriter;
 use log::{info, warn};
 use protocol::message::Envelope;
@@ -71,6 +72,8 @@ pub(super) struct WalLoop {
     pauses: EventThrottle,
     /// How long the last group commit took.
     last_sync: Span,
+    /// Present until the node stores its cluster identity, if it has converted etcd's data.
+    takeover: Option<Takeover>,
 }
 
 /// An append whose data was added to the current group commit. Holds the fields that are still needed after the sync.
@@ -118,7 +121,12 @@ impl WalLoop {
             log_rate: process.log_rate.clone(),
             pauses: EventThrottle::default(),
             last_sync: Span::ZERO,
+            takeover: None,
         }
+    }
+
+    pub(super) fn with_takeover(self, takeover: Option<Takeover>) -> WalLoop {
+        WalLoop { takeover, ..self }
     }
 
     pub(super) fn spawn(self) -> io::Result<Running> {
@@ -204,6 +212,9 @@ impl WalLoop {
             let Some(Queued { append, at }) = queue.pop_front() else { return };
             self.recorder.add(Counter::Appends, (!append.is_probe()).into());
             self.recorder.add(Counter::EntriesAppended, append.entries.len() as u64);
+            if let Some(takeover) = self.takeover.take_if(|_| append.identity.is_some()) {
+                super::takeover::finish(takeover);
+            }
             self.writer.join(&append).unwrap_or_else(|error| fail(&error));
             let Append { sequence, mut entries, waiting, .. } = append;
             entries.clear();
@@ -393,6 +404,7 @@ mod tests {
             log_rate: Arc::new(LogRate::new(Span::millis(base::limits::ELECTION_TIMEOUT_MIN_MS))),
             pauses: EventThrottle::default(),
             last_sync: Span::ZERO,
+            takeover: None,
             writer: LogWriter::new(wal),
             group_bytes_max: usize::MAX,
             appends,

@@ -54,8 +54,9 @@ impl Formation {
         if self.members.len() == flags.others.len() + 1 && self.members.iter().all(is_listed) {
             ""
         } else if self.is_restored_founder() {
-            ". The restore has named them, and the data directory outranks --initial-cluster. For other founders, restore \
-             again. To go on alone, stop the other founders, and start this node once with --force-new-cluster"
+            ". A restore or a move from etcd has named them, and the data directory outranks --initial-cluster. For other \
+             founders, restore a snapshot. If one is lost for good, stop the others, and start this node once with \
+             --force-new-cluster"
         } else {
             ". An earlier start has named them, and the data directory outranks --initial-cluster. To form a new, empty \
              cluster alone, stop this node, move its data directory away, and start it again"

@@ -412,7 +412,8 @@ fn another_backup_a_new_node_and_another_cluster_are_refused_by_name_c42() {
     assert_eq!(
         why(&ours, &other.hello()),
         "refused node 2: it was restored from another snapshot than node 0, or with another --bump-revision; restore \
-         both from the same file"
+         both from the same file. In a move from etcd, their files differ, as the lines with `etcd's data` in their logs \
+         show: start etcd again on every member, and move through a snapshot of the right one"
     );
     // The HELLO of a new node, which an older version sends too.
     let new = node(2, 12, 3, None);

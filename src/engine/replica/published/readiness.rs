@@ -73,6 +73,8 @@ pub enum Outset {
     Alone,
     /// The node needs other founders, or a MemberAdd.
     AwaitsOthers,
+    /// The node has taken over from etcd, and the other members may be restarted only after its start has ended.
+    AwaitsSwap,
     /// A leader has called the node, and should admit it within this time.
     Called(Span),
 }
@@ -133,12 +135,21 @@ impl Outset {
         })
     }
 
+    /// The outset of the same node if it has converted etcd's data. No leader can call it, but etcd's members do.
+    pub fn in_takeover(self) -> Outset {
+        if self == Outset::AwaitsOthers {
+            Outset::AwaitsSwap
+        } else {
+            self
+        }
+    }
+
     /// The signal of a node that has listened for `uptime`. `unready` is the kind of [`judge`]'s finding.
     pub fn signal(self, unready: Option<Kind>, uptime: Span) -> StartSignal {
         // Only the absence of a call shows that MemberAdd has not preceded the start.
         let has_listened = uptime >= Span::millis(limits::LEADER_CALLS_WITHIN_MS);
         match (unready, self) {
-            (None, _) => StartSignal::Ready,
+            (None, _) | (_, Outset::AwaitsSwap) => StartSignal::Ready,
             (Some(Kind::NotFormed), Outset::AwaitsOthers) if has_listened => StartSignal::Ready,
             (Some(Kind::NotFormed), Outset::Called(admission)) if uptime < admission => StartSignal::Extend,
             (Some(Kind::CatchingUp), _) => StartSignal::Extend,

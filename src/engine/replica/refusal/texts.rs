@@ -8,6 +8,11 @@ use super::received::{NOT_ADDED, OF_CLUSTER, PERMANENT_REFUSAL};
 use super::Refusal;
 use crate::replica::formation::{is_known_by_url, NEW};
 
+/// A node cannot tell from a HELLO whether its peer was restored, or has taken over from etcd.
+const IN_A_MOVE: &str =
+    "In a move from etcd, their files differ, as the lines with `etcd's data` in their logs show: start \
+                         etcd again on every member, and move through a snapshot of the right one";
+
 impl Refusal {
     /// The message for the sender of `hello`. A node under etcd's flags has none of raftkv's settings, so its remedies
     /// differ.
@@ -94,7 +99,7 @@ impl fmt::Display for Refusal {
             Refusal::OtherFounders { theirs, ours, .. } => write!(
                 f,
                 "refused the node at {}: its --initial-cluster has {}, and that of the node at {} has {}; all \
-                 founders need the same peer URLs",
+                 founders need the same peer URLs. {IN_A_MOVE}",
                 theirs[0].escape_debug(),
                 theirs.join(", ").escape_debug(),
                 ours[0],
@@ -180,7 +185,7 @@ impl fmt::Display for Refusal {
             Refusal::OtherBackup { node, own, .. } => write!(
                 f,
                 "refused node {node}: it was restored from another snapshot than node {own}, or with another \
-                 --bump-revision; restore both from the same file"
+                 --bump-revision; restore both from the same file. {IN_A_MOVE}"
             ),
             Refusal::OtherCluster { node, theirs, own, ours } => write!(
                 f,

@@ -1,0 +1,117 @@
+//! The node's files while etcd's are still in place. They are replaced exactly if etcd's contents have changed: an old
+//! conversion would lose writes, and a needless one is a new disk, which the other founders may no longer accept (C-211).
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+
+use base::disk::{Disk, Failed};
+use kv::snapshot::fold;
+use log::info;
+use storage::snapshot::ForeignState;
+use storage::wal::OfflineDirectory;
+
+use super::etcd_files::{remove_tree, sync};
+use super::{Founders, TakeoverError};
+use crate::layout::{Layout, MEMBER, UNFINISHED};
+use crate::restore::{self, NewNode, RestoreError};
+
+/// The file in the node's directory that says what it was converted from.
+pub(crate) const MARKER: &str = "FROM-ETCD";
+
+#[derive(Debug)]
+pub(super) struct Conversion {
+    member: PathBuf,
+    node: PathBuf,
+}
+
+impl Conversion {
+    pub(super) fn of(data: &Path) -> Conversion {
+        Conversion { member: data.join(MEMBER), node: Layout::Member.node_dir(data) }
+    }
+
+    pub(super) fn exists(&self) -> bool {
+        self.node.join(MARKER).exists()
+    }
+
+    /// Converts `state`, unless that is what the directory has. A conversion appears and disappears by one rename.
+    pub(super) fn update(
+        &self,
+        state: ForeignState,
+        founders: &Founders,
+        random: &dyn Fn() -> io::Result<u64>,
+    ) -> Result<(), TakeoverError> {
+        let source = describe(&state, founders);
+        let marker = format!("node {} from {source}\n", founders.own().id);
+        let unfinished = self.member.join(UNFINISHED);
+        remove_tree(&unfinished)?;
+        if self.exists() {
+            self.check_unused()?;
+            let path = self.node.join(MARKER);
+            if fs::read(&path).map_err(Failed::to("read", &path))? == marker.as_bytes() {
+                info!("etcd's data is converted already: {source}");
+                return Ok(sync(&self.member)?);
+            }
+            self.rename(&self.node, &unfinished)?;
+            remove_tree(&unfinished)?;
+        }
+        let node = NewNode { id: founders.own().id, data: unfinished.clone(), members: founders.all.clone() };
+        convert(state, &node, &marker, random).inspect_err(|_| drop(remove_tree(&unfinished)))?;
+        self.rename(&unfinished, &self.node)?;
+        info!("converted etcd's data: {source}");
+        Ok(())
+    }
+
+    pub(super) fn remove_marker(&self) -> Result<(), Failed> {
+        let path = self.node.join(MARKER);
+        fs::remove_file(&path).map_err(Failed::to("remove", &path))?;
+        sync(&self.node)
+    }
+
+    /// An earlier version of raftkv does not know the marker, and may have served from the directory.
+    fn check_unused(&self) -> Result<(), TakeoverError> {
+        let opened = OfflineDirectory::open(&Disk::real(), &self.node);
+        let is_unused = opened.is_ok_and(|found| found.is_none_or(|found| found.meta().identity.is_none()));
+        is_unused.then_some(()).ok_or_else(|| TakeoverError::Used(self.node.clone()))
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> Result<(), Failed> {
+        fs::rename(from, to).map_err(Failed::to("rename", from))?;
+        sync(&self.member)
+    }
+}
+
+fn convert(
+    state: ForeignState,
+    node: &NewNode,
+    marker: &str,
+    random: &dyn Fn() -> io::Result<u64>,
+) -> Result<(), RestoreError> {
+    let random = || random().map_err(Failed::to("draw", Path::new("a random number")));
+    restore::continue_from(state, node, [random()?, random()?])?;
+    let path = node.data.join(MARKER);
+    let write = |mut file: File| file.write_all(marker.as_bytes()).and_then(|()| file.sync_all());
+    File::create(&path).and_then(write).map_err(Failed::to("write", &path))?;
+    Ok(sync(&node.data)?)
+}
+
+/// Returns a line that is equal on two members exactly if they can form a cluster.
+fn describe(state: &ForeignState, founders: &Founders) -> String {
+    let number = |hash, number: u64| fold(hash, &number.to_le_bytes());
+    let mut hash = state.users.digest();
+    for (key, stored) in &state.keys {
+        let numbers = [stored.revision.0, stored.create_revision.0, stored.version, stored.lease];
+        hash = numbers.into_iter().fold(fold(fold(hash, key), &stored.value), number);
+    }
+    for (&name, &ttl_ms) in &state.leases {
+        hash = number(number(hash, name), ttl_ms);
+    }
+    let members = Vec::from_iter(founders.all.iter().map(|founder| founder.peer_address.as_str()));
+    format!(
+        "revision {}, keys {}, leases {}, checksum {hash:016x}, members {}",
+        state.revision,
+        state.keys.len(),
+        state.leases.len(),
+        members.join(" ")
+    )
+}
