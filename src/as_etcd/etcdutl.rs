@@ -11,7 +11,7 @@ use datadir::layout;
 use datadir::restore::etcd::{ReadArgs, RestoreArgs, JUMP_MAX};
 use datadir::restore::RestoreError;
 use raftkv::runtime::ETCD_VERSION;
-use raftkv::system;
+use raftkv::{logging, system};
 use serde_json::json;
 
 use crate::refuse;
@@ -140,7 +140,10 @@ fn restore(flags: &Restore) -> ExitCode {
         args,
         system::random,
     ) {
-        Ok(restored) => cli::print(&format!("{restored}\n{}", next_step(&data))),
+        Ok(restored) => {
+            let restored = restored.compared_with(config::node_limits(None).ok());
+            cli::print(&format!("{restored}\n{}", next_step(&data)))
+        }
         Err(error) => fail(&error),
     }
 }
@@ -150,8 +153,9 @@ fn next_step(data: &Path) -> String {
 }
 
 fn fail(error: &RestoreError) -> ExitCode {
-    let (name, exit) = error.code();
-    refuse(exit.into(), name, &format!("{error}; {}", error.hint()), false)
+    // A list of obstacles can be longer than a server's last message.
+    logging::write_stderr_untruncated(&format!("raftkv: {error}; {}", error.hint()));
+    ExitCode::from(error.code().1)
 }
 
 fn describe(totals: Totals, format: Format) -> ExitCode {

@@ -65,6 +65,9 @@ pub(crate) enum SnapshotVerb {
         etcd: etcd::ReadArgs,
         #[command(flatten)]
         point: ArchivePoint,
+        /// A node's settings file; warns if a snapshot of etcd exceeds that node's limits on this machine
+        #[arg(long, value_name = "FILE")]
+        config: Option<PathBuf>,
     },
 }
 
@@ -180,10 +183,15 @@ pub(crate) fn run_snapshot(verb: &SnapshotVerb, globals: &cli::Globals) -> ExitC
         }),
         SnapshotVerb::Take(arguments) => cli::take_snapshot(arguments, globals),
         SnapshotVerb::Inspect { file, etcd, point } => {
-            with_file(file, point, globals, |file| inspect::run(file, false, *etcd, as_json).into())
+            with_file(file, point, globals, |file| inspect::run(file, false, *etcd, None, as_json).into())
         }
-        SnapshotVerb::Verify { file, etcd, point } => {
-            with_file(file, point, globals, |file| inspect::run(file, true, *etcd, as_json).into())
+        SnapshotVerb::Verify { file, etcd, point, config } => {
+            match config.as_deref().map(|config| config::node_limits(Some(config))).transpose() {
+                Ok(node) => {
+                    with_file(file, point, globals, |file| inspect::run(file, true, *etcd, node, as_json).into())
+                }
+                Err(error) => refuse(error.exit_code(), "CONFIG", &error.to_string(), as_json),
+            }
         }
     }
 }
@@ -283,7 +291,11 @@ fn restore(
     let at = revision.as_ref().or(at);
     let source =
         Source::open(replayed.as_ref().map_or(file, |replayed| &replayed.file.path)).map_err(RestoreError::Disk);
-    match source.and_then(|source| restore::restore(source, &NewNode { id, data, members }, etcd, at, system::random)) {
+    let restored =
+        source.and_then(|source| restore::restore(source, &NewNode { id, data, members }, etcd, at, system::random));
+    // The node reports an invalid setting when it starts.
+    let limits = config::node_limits(node.config.as_deref()).ok();
+    match restored.map(|restored| restored.compared_with(limits)) {
         Ok(restored) if as_json => {
             let mut object = restored.json();
             replayed.inspect(|replayed| object["line"] = replayed.line.as_str().into());

@@ -10,19 +10,22 @@ use ring::digest::{Context, SHA256};
 use serde_json::{json, Value};
 use storage::snapshot::{self, Past, Report, SnapshotError};
 
-use crate::restore::etcd::{self, ReadArgs};
+use crate::restore::etcd::{self, NodeLimits, ReadArgs};
 use crate::restore::{RestoreError, Source};
 
 /// Prints a snapshot file's metadata or the reason why the file is unusable. Returns the exit code, which is 9 for a damaged file.
-/// A pipe is always read to the end.
-pub fn run(file: &Path, reads_all: bool, args: ReadArgs, as_json: bool) -> u8 {
-    let (source, of_etcd) = match Source::open(file).map_err(SnapshotError::Disk) {
+/// A pipe is always read to the end. A snapshot of etcd is compared with the limits of `node`.
+pub fn run(file: &Path, reads_all: bool, args: ReadArgs, node: Option<NodeLimits>, as_json: bool) -> u8 {
+    let (source, mut of_etcd) = match Source::open(file).map_err(SnapshotError::Disk) {
         Ok(Source::Stream(stream)) => match etcd::refuse_stream(stream) {
             Ok(stream) => (Ok(Source::Stream(stream)), Ok(None)),
             Err(error) => return refuse(error.code(), &error.to_string(), &error.hint(), as_json),
         },
         source => (source, etcd::summarise(&Disk::real(), file, args)),
     };
+    if let (Ok(Some((summary, _))), Some(node)) = (&mut of_etcd, node) {
+        summary.compare_with(&node);
+    }
     match of_etcd {
         Ok(None) => {}
         Ok(Some((summary, [first, last]))) if as_json => {

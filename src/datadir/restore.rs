@@ -116,7 +116,10 @@ pub fn restore_on(
         Source::File(path) => match etcd::read_at(disk, path, args.read, at)? {
             Some((mut snapshot, revision)) => {
                 let rewound = (revision < snapshot.revision).then(|| snapshot.finish_rewinding(revision));
-                let origin = Origin::Etcd(etcd::EtcdSummary::of(&snapshot, args.read), args.jump(), rewound);
+                // A restore needs none of the cluster's records, so their damage must not prevent it.
+                let cluster = etcd::read_cluster(disk, path).unwrap_or_default();
+                let summary = etcd::EtcdSummary::of(&snapshot, args.read).in_cluster(&cluster);
+                let origin = Origin::Etcd(summary, args.jump(), rewound);
                 let convert = move || snapshot.write(disk, &converted).and_then(|_| Backup::open(disk, &converted));
                 directory.create()?;
                 return create(directory, || Ok((convert()?, origin)), node, random, set_owner);

@@ -46,13 +46,19 @@ pub(super) struct Given {
     /// The warnings about keys that are ignored because etcd does not read them where they stand.
     pub(super) misplaced: Vec<String>,
     pub(super) has_file: bool,
+    /// The messages about the flags that cannot be honoured, which are reported together.
+    refused: Vec<String>,
 }
 
 impl EtcdArgs {
     /// Takes these arguments, and the variables of this process.
     pub fn new(words: Vec<OsString>) -> EtcdArgs {
+        EtcdArgs::with_variables(words, std::env::vars_os())
+    }
+
+    pub(crate) fn with_variables(words: Vec<OsString>, all: impl Iterator<Item = (OsString, OsString)>) -> EtcdArgs {
         let is_etcds = |(name, _): &(OsString, OsString)| name.as_encoded_bytes().starts_with(PREFIX.as_bytes());
-        EtcdArgs { words, variables: std::env::vars_os().filter(is_etcds).collect() }
+        EtcdArgs { words, variables: all.filter(is_etcds).collect() }
     }
 
     pub fn without_variables(words: Vec<OsString>) -> EtcdArgs {
@@ -122,7 +128,7 @@ impl Given {
         if let Some(file) = file {
             let replaced = flags.into_iter().chain(variables).filter(|(name, _)| name != "config-file");
             given.ignored.extend(replaced.map(|(_, value)| value.source));
-            return given.read_file(&file).map(|()| given);
+            return given.read_file(&file).and_then(|()| given.unless_refused());
         }
         for (name, value) in variables {
             let is_honoured = Rule::of(&name).is_some_and(|rule| rule.takes().is_some());
@@ -133,8 +139,15 @@ impl Given {
                 _ => flags.insert(name, value),
             };
         }
-        flags.into_iter().try_for_each(|(name, value)| given.add(&name, value))?;
-        Ok(given)
+        flags.into_iter().for_each(|(name, value)| given.add(&name, value));
+        given.unless_refused()
+    }
+
+    fn unless_refused(self) -> Result<Given, ConfigError> {
+        if !self.refused.is_empty() {
+            return refuse(self.refused.join("\n"));
+        }
+        Ok(self)
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&Value> {
@@ -209,13 +222,13 @@ impl Given {
                 Some(other) if other.text != value.text => {
                     return refuse(format!("{} repeats {}: remove one of them", value.source, other.source));
                 }
-                _ => self.add(&name, value)?,
+                _ => self.add(&name, value),
             }
         }
         Ok(())
     }
 
-    fn add(&mut self, name: &str, value: Value) -> Result<(), ConfigError> {
+    fn add(&mut self, name: &str, value: Value) {
         match Rule::of(name) {
             _ if value.counts_as_none(name) => {}
             Some(Rule::Honoured(..)) => {
@@ -225,11 +238,10 @@ impl Given {
             Some(Rule::Ignored(_)) | None => self.ignored.push(value.source),
             Some(Rule::Refused(accepted, remedy)) => {
                 if !accepted.iter().any(|accepted| accepted.eq_ignore_ascii_case(&value.text)) {
-                    return refuse(format!("{} cannot be honoured: {remedy}", value.source));
+                    self.refused.push(format!("{} cannot be honoured: {remedy}", value.source));
                 }
             }
         }
-        Ok(())
     }
 }
 

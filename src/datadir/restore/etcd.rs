@@ -4,27 +4,31 @@ mod bolt;
 mod buckets;
 mod cluster;
 pub mod convert;
+mod footprint;
 mod freeze;
+mod obstacle;
 pub(crate) mod placeholder;
+mod summary;
 mod users;
 
-use std::fmt;
 use std::io::{Cursor, IsTerminal as _, Read, Write as _};
 use std::path::Path;
 
 use base::disk::{Disk, File};
 use notation::Point;
 use protocol::Index;
-use serde_json::{json, Value};
 use storage::snapshot::ForeignState;
 
 use super::{past, RestoreError};
 use crate::limits::RESTORE_ETCD_REVISIONS_SKIPPED;
 pub use bolt::Hash;
-use bolt::{is_bolt, ReadError, RECOGNISED_BY};
+use bolt::{is_bolt, ReadAt, ReadError, RECOGNISED_BY};
 pub use buckets::read as read_buckets;
 pub use cluster::{Alarm, StoredCluster, StoredMember};
+pub use footprint::{Footprint, NodeLimits};
 pub use freeze::Freeze;
+pub use obstacle::Obstacle;
+pub use summary::{EtcdSummary, Survey};
 
 /// Progress is shown each time this many more bytes have been read.
 const PROGRESS_BYTES: u64 = 64 << 20;
@@ -51,16 +55,14 @@ pub struct RestoreArgs {
     pub read: ReadArgs,
 }
 
-/// The contents of a snapshot of etcd, for people.
-#[derive(Clone, Debug)]
-pub struct EtcdSummary {
-    revision: u64,
-    keys: usize,
-    leases: usize,
-    users: usize,
-    roles: usize,
-    needs_login: bool,
-    is_hash_checked: bool,
+impl ReadArgs {
+    fn hash(self) -> Hash {
+        if self.skip_hash_check {
+            Hash::Ignored
+        } else {
+            Hash::Required
+        }
+    }
 }
 
 impl RestoreArgs {
@@ -80,11 +82,24 @@ pub fn read(disk: &Disk, path: &Path, args: ReadArgs) -> Result<Option<ForeignSt
     read_at(disk, path, args, None).map(|read| read.map(|(state, _)| state))
 }
 
+/// Like [`read`], but keeps no values, and returns the obstacles instead of failing.
+pub fn survey(disk: &Disk, path: &Path, args: ReadArgs) -> Result<Option<Survey>, RestoreError> {
+    let Some(file) = open(disk, path) else { return placeholder::refuse(disk, path).map(|()| None) };
+    let bytes = file.size().map_err(RestoreError::io("read", path))?;
+    survey_bytes(&mut |offset, buffer| file.read_at(offset, buffer), bytes, path, args).map(Some)
+}
+
+/// Like [`survey`], for a file that has no path. Errors call it `name`.
+pub fn survey_bytes(read_at: ReadAt<'_>, bytes: u64, name: &Path, args: ReadArgs) -> Result<Survey, RestoreError> {
+    with_progress(read_at, bytes, |read_at| Survey::read(read_at, bytes, args)).map_err(|error| unreadable(name, error))
+}
+
 /// Like [`read`], but returns a summary, and the revisions at which the file can be read.
 pub fn summarise(disk: &Disk, path: &Path, args: ReadArgs) -> Result<Option<(EtcdSummary, [Index; 2])>, RestoreError> {
-    let Some(file) = open(disk, path) else { return placeholder::refuse(disk, path).map(|()| None) };
-    let (state, first) = read_file(&file, path, args, Index(u64::MAX))?;
-    Ok(Some((EtcdSummary::of(&state, args), [first, state.revision])))
+    match survey(disk, path, args)? {
+        Some(survey) if !survey.obstacles.is_empty() => Err(unreadable(path, ReadError::Unsupported(survey.obstacles))),
+        survey => Ok(survey.map(|survey| (survey.summary, survey.history))),
+    }
 }
 
 /// Like [`read`], but the keys are those at a point of the file's history, whose revision is returned too (C-156). The
@@ -119,19 +134,29 @@ pub fn read_cluster(disk: &Disk, path: &Path) -> Result<StoredCluster, RestoreEr
 }
 
 fn read_file(file: &File, path: &Path, args: ReadArgs, until: Index) -> Result<(ForeignState, Index), RestoreError> {
-    let (bytes, mut read, shows_progress) =
-        (file.size().map_err(RestoreError::io("read", path))?, 0, std::io::stderr().is_terminal());
-    let mut read_at = |offset, buffer: &mut [u8]| {
-        let before = read;
-        read += buffer.len() as u64;
+    let bytes = file.size().map_err(RestoreError::io("read", path))?;
+    let read = |read_at: ReadAt<'_>| buckets::read_until(read_at, bytes, args.hash(), until);
+    with_progress(&mut |offset, buffer| file.read_at(offset, buffer), bytes, read)
+        .map_err(|error| unreadable(path, error))
+}
+
+/// Runs `read`, and shows on a terminal how far it has come in a large file.
+fn with_progress<T>(read_at: ReadAt<'_>, bytes: u64, read: impl FnOnce(ReadAt<'_>) -> T) -> T {
+    let is_shown = std::io::stderr().is_terminal();
+    let mut done = 0;
+    let result = read(&mut |offset, buffer| {
+        let before = done;
+        done += buffer.len() as u64;
         // The file is read twice: for its hash, and for its keys.
-        if shows_progress && read / PROGRESS_BYTES > before / PROGRESS_BYTES {
-            let _ = write!(std::io::stderr(), "reading the snapshot of etcd: {} %\r", (50 * read / bytes).min(99));
+        if is_shown && done / PROGRESS_BYTES > before / PROGRESS_BYTES {
+            let _ = write!(std::io::stderr(), "reading the snapshot of etcd: {} %\r", (50 * done / bytes).min(99));
         }
-        file.read_at(offset, buffer)
-    };
-    let hash = if args.skip_hash_check { Hash::Ignored } else { Hash::Required };
-    buckets::read_until(&mut read_at, bytes, hash, until).map_err(|error| unreadable(path, error))
+        read_at(offset, buffer)
+    });
+    if is_shown && done >= PROGRESS_BYTES {
+        let _ = write!(std::io::stderr(), "{:40}\r", "");
+    }
+    result
 }
 
 fn unreadable(path: &Path, error: ReadError) -> RestoreError {
@@ -142,8 +167,9 @@ fn unreadable(path: &Path, error: ReadError) -> RestoreError {
         ReadError::Damaged(offset, why) => {
             RestoreError::EtcdDamaged(format!("{} is damaged at byte {offset}: {why}", path.display()))
         }
-        ReadError::Unsupported(why) => {
-            RestoreError::EtcdUnsupported(format!("{} cannot be restored: {why}", path.display()))
+        ReadError::Unsupported(obstacles) => {
+            let lines: Vec<String> = obstacles.iter().map(|obstacle| format!("\n- {obstacle}")).collect();
+            RestoreError::EtcdUnsupported(format!("{} cannot be restored:{}", path.display(), lines.concat()))
         }
     }
 }
@@ -159,41 +185,4 @@ pub fn refuse_stream(mut stream: Box<dyn Read>) -> Result<Box<dyn Read>, Restore
         return Err(RestoreError::EtcdStream);
     }
     Ok(Box::new(Cursor::new(start).chain(stream)))
-}
-
-impl EtcdSummary {
-    pub fn of(state: &ForeignState, args: ReadArgs) -> EtcdSummary {
-        EtcdSummary {
-            revision: state.revision.0,
-            keys: state.keys.len(),
-            leases: state.leases.len(),
-            users: state.users.table().accounts.len() - 1,
-            roles: state.users.roles().iter().filter(|role| !role.is_implicit).count(),
-            needs_login: state.users.is_restricted(),
-            is_hash_checked: !args.skip_hash_check,
-        }
-    }
-
-    pub fn json(&self) -> Value {
-        // Scripts may run the released field `user_commands`, for which nothing is left to do.
-        json!({
-            "revision": self.revision, "keys": self.keys, "leases": self.leases, "users": self.users,
-            "roles": self.roles, "authentication": self.needs_login, "user_commands": [], "hash_checked": self.is_hash_checked,
-        })
-    }
-}
-
-impl fmt::Display for EtcdSummary {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "a snapshot of etcd at revision {}; keys: {}, leases: {}", self.revision, self.keys, self.leases)?;
-        if self.users + self.roles > 0 {
-            let state = if self.needs_login { "on" } else { "off" };
-            write!(f, "\nusers: {}, roles: {}; authentication is {state}", self.users, self.roles)?;
-        }
-        if !self.is_hash_checked {
-            write!(f, "\nwarning: no SHA-256 was checked, so the file may be damaged. A member's own file")?;
-            write!(f, "\nalso lacks the writes that are only in etcd's log, unless etcd stopped cleanly.")?;
-        }
-        Ok(())
-    }
 }

@@ -6,7 +6,7 @@ use protocol::ClusterId;
 use serde_json::{json, Value};
 use storage::snapshot::{LogTail, Rewound, Summary};
 
-use super::etcd::EtcdSummary;
+use super::etcd::{EtcdSummary, NodeLimits};
 use super::past::{self, Chosen};
 
 #[derive(Clone, Debug)]
@@ -42,6 +42,14 @@ impl RestoredNode {
     /// Returns true if the restore repaired a diverged node by replacing its state. Such a node stays in its cluster.
     pub fn is_replaced_state(&self) -> bool {
         self.cluster == self.source.cluster
+    }
+
+    /// Adds a warning for each of the node's limits that the data of etcd exceeds.
+    pub fn compared_with(mut self, node: Option<NodeLimits>) -> RestoredNode {
+        if let (Origin::Etcd(summary, ..), Some(node)) = (&mut self.origin, node) {
+            summary.compare_with(&node);
+        }
+        self
     }
 
     /// Describes the restore as if the file had ended at the chosen revision.

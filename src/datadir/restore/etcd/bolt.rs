@@ -6,6 +6,7 @@ use std::io;
 
 use ring::digest::{Context as Hasher, Digest, SHA256};
 
+use super::Obstacle;
 pub(super) use writer::{Bucket, Writer};
 
 const MAGIC: u32 = 0xed0c_daed;
@@ -31,8 +32,8 @@ pub enum ReadError {
     Damaged(u64, &'static str),
     /// The size of the file shows that it does not end with a hash.
     NoHash,
-    /// The file is intact, but raftkv cannot hold what this text names.
-    Unsupported(String),
+    /// The file is intact, but raftkv cannot hold these parts of it.
+    Unsupported(Vec<Obstacle>),
 }
 
 /// Whether a file must end with a valid SHA-256.

@@ -10,8 +10,12 @@ use protocol::users::{is_name, Account, User, UserTable, DEFAULT_NAME, NAME_BYTE
 use protocol::{Index, UserId};
 
 use super::bolt::{File, ReadError};
+use super::Obstacle;
 
-pub(super) fn read(file: &mut File<'_>) -> Result<Users, ReadError> {
+const RENAME: &str = "add it again under another name, and delete the old one";
+
+/// The result must not be used for a cluster if this adds to `obstacles`.
+pub(super) fn read(file: &mut File<'_>, obstacles: &mut Vec<Obstacle>) -> Result<Users, ReadError> {
     let mut is_enabled = false;
     file.bucket("auth", &mut |name, value| {
         is_enabled |= name == b"authEnabled" && value == [1];
@@ -19,41 +23,42 @@ pub(super) fn read(file: &mut File<'_>) -> Result<Users, ReadError> {
     })?;
     let mut roles = Vec::new();
     file.bucket("authRoles", &mut |name, record| {
-        check_count(roles.len(), ROLES_MAX, "roles")?;
-        roles.push(read_role(name, record)?);
+        roles.push(read_role(name, record, obstacles)?);
         Ok(())
     })?;
-    if !roles.is_sorted_by(|first, second| first.name < second.name) {
+    if obstacles.is_empty() && !roles.is_sorted_by(|first, second| first.name < second.name) {
         return Err(ReadError::Damaged(0, "the roles are out of order"));
     }
     let initial = Users::default();
     let mut table = UserTable { revision: Index(1), ..initial.table().clone() };
-    file.bucket("authUsers", &mut |name, record| {
-        check_count(table.accounts.len() - 1, USERS_MAX - 1, "users")?;
-        add_user(&mut table, &mut roles, name, record)
-    })?;
+    file.bucket("authUsers", &mut |name, record| add_user(&mut table, &mut roles, name, record, obstacles))?;
     if !is_enabled && roles.is_empty() && table.accounts.len() == 1 {
         return Ok(initial);
     }
     if is_enabled {
         table.accounts[0].user.grants.clear();
     }
-    let too_large = || format!("its users and roles take more than {} KiB", USERS_BYTES_MAX / 1024);
-    let users = Users::of(table, roles).ok_or_else(|| ReadError::Unsupported(too_large()))?;
+    let too_many = excess(table.accounts.len() - 1, roles.len());
+    let Some(users) = Users::of(table, roles) else {
+        obstacles.push(too_many);
+        return Ok(initial);
+    };
     let has_root = users.named(ROOT_NAME).is_some_and(|root| users.is_root(root.user.id));
-    if is_enabled && !has_root {
+    if is_enabled && !has_root && obstacles.is_empty() {
         return Err(ReadError::Damaged(0, "authentication is on, but there is no user root with the role root"));
     }
     Ok(users)
 }
 
-fn read_role(name: &[u8], record: &[u8]) -> Result<Role, ReadError> {
-    let mut role = Role::new(checked_name("role", name)?);
+fn read_role(name: &[u8], record: &[u8], obstacles: &mut Vec<Obstacle>) -> Result<Role, ReadError> {
+    let mut role = Role::new(&checked_name("role", name, obstacles));
     for permission in messages::Role::decode(record)?.key_permission.iter() {
         let permission = messages::Permission::decode(permission)?;
         let keys = KeyRange { key: permission.key.to_vec(), end: permission.range_end.to_vec() };
         if !keys.is_within_limit() {
-            return Err(refusal("role", name, "has a permission whose key or end is longer than 4 KiB"));
+            let why = "has a permission whose key or end is longer than 4 KiB";
+            obstacles.push(obstacle("role", name, why, "revoke it with `etcdctl role revoke-permission`"));
+            continue;
         }
         // A permission of an unknown type allows nothing in etcd.
         role.permissions.extend(permission.perm_type.map(|kind| Permission { rights: kind.rights(), keys }));
@@ -71,31 +76,39 @@ fn read_role(name: &[u8], record: &[u8]) -> Result<Role, ReadError> {
     Ok(role)
 }
 
-fn add_user(table: &mut UserTable, roles: &mut Vec<Role>, name: &[u8], record: &[u8]) -> Result<(), ReadError> {
+fn add_user(
+    table: &mut UserTable,
+    roles: &mut Vec<Role>,
+    name: &[u8],
+    record: &[u8],
+    obstacles: &mut Vec<Obstacle>,
+) -> Result<(), ReadError> {
     let record = messages::User::decode(record)?;
-    let text = checked_name("user", name)?;
+    let text = checked_name("user", name, obstacles);
     if text == DEFAULT_NAME {
-        return Err(refusal("user", name, "has the name that raftkv gives to clients without a login"));
+        obstacles.push(obstacle("user", name, "has the name that raftkv gives to clients without a login", RENAME));
     }
-    if table.accounts[1..].last().is_some_and(|last| *last.user.name >= *text) {
+    if obstacles.is_empty() && table.accounts[1..].last().is_some_and(|last| *last.user.name >= *text) {
         return Err(ReadError::Damaged(0, "the users are out of order"));
     }
     if record.roles.count > ROLES_PER_USER_MAX {
-        return Err(refusal("user", name, &format!("has more than {ROLES_PER_USER_MAX} roles")));
+        let why = format!("has more than {ROLES_PER_USER_MAX} roles");
+        obstacles.push(obstacle("user", name, &why, "merge some of its roles"));
     }
     let has_password =
         !record.password.is_empty() && !UserAddOptions::decode(record.options.unwrap_or_default())?.no_password;
     let password = str::from_utf8(record.password).ok().and_then(PasswordHash::from_bcrypt).filter(|_| has_password);
     if has_password && password.is_none() {
         let why = format!("has a password that is no bcrypt hash with a cost of at most {}", BCRYPT_COSTS.end());
-        return Err(refusal("user", name, &why));
+        obstacles.push(obstacle("user", name, &why, "lower etcd's --bcrypt-cost, and run `etcdctl user passwd`"));
     }
     let id = table.next;
     table.next = UserId(id.0 + 1);
-    table
-        .accounts
-        .push(Account { user: User { id, name: text.to_owned(), has_password, grants: Vec::new() }, password });
-    record.roles.iter().for_each(|role| grant(roles, role, id));
+    table.accounts.push(Account {
+        user: User { id, name: text, has_password: password.is_some(), grants: Vec::new() },
+        password,
+    });
+    record.roles.iter().take(ROLES_PER_USER_MAX).for_each(|role| grant(roles, role, id));
     Ok(())
 }
 
@@ -115,15 +128,24 @@ fn grant(roles: &mut Vec<Role>, name: &[u8], user: UserId) {
     }
 }
 
-fn checked_name<'a>(of: &str, name: &'a [u8]) -> Result<&'a str, ReadError> {
-    let why = || format!("needs a name of 1 to {NAME_BYTES_MAX} characters from A-Z a-z 0-9 . _ - @ : / +");
-    str::from_utf8(name).ok().filter(|name| is_name(name)).ok_or_else(|| refusal(of, name, &why()))
+/// Returns the name. An invalid one is cut, so that the rest of its record can still be checked.
+fn checked_name(of: &'static str, name: &[u8], obstacles: &mut Vec<Obstacle>) -> String {
+    if !str::from_utf8(name).is_ok_and(is_name) {
+        let why = format!("needs a name of 1 to {NAME_BYTES_MAX} characters from A-Z a-z 0-9 . _ - @ : / +");
+        obstacles.push(obstacle(of, name, &why, RENAME));
+    }
+    name.escape_ascii().take(NAME_BYTES_MAX).map(char::from).collect()
 }
 
-fn check_count(before: usize, most: usize, what: &str) -> Result<(), ReadError> {
-    (before < most).then_some(()).ok_or_else(|| ReadError::Unsupported(format!("it has more than {most} {what}")))
+fn excess(users: usize, roles: usize) -> Obstacle {
+    let what = format!(
+        "the {users} users and {roles} roles exceed a limit: {} users, {ROLES_MAX} roles, or {} KiB for all of them",
+        USERS_MAX - 1,
+        USERS_BYTES_MAX / 1024
+    );
+    Obstacle::new("users", what, "delete the users, roles and permissions that are not needed")
 }
 
-fn refusal(of: &str, name: &[u8], why: &str) -> ReadError {
-    ReadError::Unsupported(format!("the {of} `{}` {why}", name[..name.len().min(NAME_BYTES_MAX)].escape_ascii()))
+fn obstacle(of: &'static str, name: &[u8], why: &str, remedy: &str) -> Obstacle {
+    Obstacle::new(of, format!("the {of} `{}` {why}", name[..name.len().min(NAME_BYTES_MAX)].escape_ascii()), remedy)
 }

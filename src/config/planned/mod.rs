@@ -1,0 +1,148 @@
+//! Judges the settings of a node that does not exist yet, because it is to be restored or to replace a member of etcd.
+
+mod environment;
+mod manifest;
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+use base::limits::memory::{default_io_threads, Budgets, Shape};
+use datadir::layout::Layout;
+use datadir::restore::etcd::NodeLimits;
+use notation::{decode, read_at_most, set_variable_of};
+
+use crate::source::{variable, MergedSettings};
+use crate::{check, preflight, quota, ConfigError, EtcdArgs, ServeArgs, Settings};
+
+const HEADING: &str = "The settings of this host's member";
+/// One of these variables shows that the process has the environment of a member.
+const SIGNS_OF_MEMBER: [&str; 3] = ["ETCD_NAME", "ETCD_DATA_DIR", "ETCD_CONFIG_FILE"];
+
+/// The places that have the settings of a member.
+#[derive(Clone, Debug, clap::Args)]
+pub struct MemberArgs {
+    /// etcd's static pod, such as /etc/kubernetes/manifests/etcd.yaml
+    #[arg(long, help_heading = HEADING, value_name = "FILE", conflicts_with = "env_file")]
+    manifest: Option<PathBuf>,
+    /// A file with etcd's variables, such as /etc/default/etcd
+    #[arg(long, help_heading = HEADING, value_name = "FILE")]
+    env_file: Option<PathBuf>,
+    /// etcd's own YAML file
+    #[arg(long, help_heading = HEADING, value_name = "FILE")]
+    config_file: Option<PathBuf>,
+    /// raftkv's settings file
+    #[arg(long, help_heading = HEADING, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// etcd's flags; its ETCD_* variables count too
+    #[arg(last = true, help_heading = HEADING, value_name = "FLAG")]
+    flags: Vec<OsString>,
+}
+
+/// The result of judging the settings of a member.
+#[derive(Debug, Default)]
+pub struct PlannedNode {
+    /// The reason why the node would not start.
+    pub refusal: Option<ConfigError>,
+    pub warnings: Vec<String>,
+    /// `None` if the settings cannot be read as far as that.
+    pub limits: Option<NodeLimits>,
+}
+
+/// The way in which a deployer starts etcd.
+#[derive(Debug, Default)]
+struct Launch {
+    words: Vec<String>,
+    variables: BTreeMap<String, String>,
+    /// The memory limit of the container.
+    memory: Option<u64>,
+}
+
+impl MemberArgs {
+    /// Returns `None` if no settings are given. An error is about a deployer's file, and not about the settings in it.
+    /// Call this before spawning threads, because it sets the file's `RAFTKV_*` variables.
+    pub fn judge(&self) -> Result<Option<PlannedNode>, ConfigError> {
+        let launch = match (&self.manifest, &self.env_file) {
+            (Some(path), _) => Some(read(path, manifest::parse)?),
+            (None, Some(path)) => Some(read(path, |text| environment::parse(text, path))?),
+            (None, None) => None,
+        };
+        let memory = launch.as_ref().and_then(|launch| launch.memory).or_else(diagnostics::memory_limit);
+        let mut words = self.flags.clone();
+        words.extend(self.config_file.iter().flat_map(|path| ["--config-file".into(), path.into()]));
+        let has_variables = SIGNS_OF_MEMBER.iter().any(|name| std::env::var_os(name).is_some());
+        let etcd = match launch {
+            Some(launch) => Some(launch.adopt(words)),
+            None if !words.is_empty() => Some(EtcdArgs::new(words)),
+            None if self.config.is_some() => None,
+            None if has_variables => Some(EtcdArgs::new(words)),
+            None => return Ok(None),
+        };
+        Ok(Some(match merged(self.config.as_deref(), etcd) {
+            Ok(typed) => PlannedNode::of(typed, memory),
+            Err(error) => PlannedNode { refusal: Some(error), ..PlannedNode::default() },
+        }))
+    }
+}
+
+impl Launch {
+    /// Gives raftkv's variables to this process, and returns etcd's part with `more` flags.
+    fn adopt(self, more: Vec<OsString>) -> EtcdArgs {
+        for key in Settings::keys().into_iter().chain(["config".to_owned()]) {
+            let is_usable = |value: &&String| !value.is_empty() && !value.contains('\0');
+            set_variable_of(&key, self.variables.get(&variable(&key)).filter(is_usable).map(|value| value.as_ref()));
+        }
+        let words = self.words.into_iter().map(OsString::from).chain(more).collect();
+        EtcdArgs::with_variables(words, self.variables.into_iter().map(|(name, value)| (name.into(), value.into())))
+    }
+}
+
+impl PlannedNode {
+    fn of(mut typed: MergedSettings, memory: Option<u64>) -> PlannedNode {
+        let mut limits = limits_within(&typed, memory);
+        if let Some(data) = &mut typed.settings.data {
+            // The data directory is still etcd's, and would be refused. The node's files will be at this place in it.
+            if typed.etcd.is_some() {
+                *data = Layout::Member.node_dir(data);
+            }
+            limits = limits.with_disk_of(data);
+        }
+        let limits = Some(limits);
+        match check(&typed) {
+            Ok(mut config) => {
+                let refusal = preflight::check_ports(&config, &typed).err().map(ConfigError::Refused);
+                config.warnings.extend(preflight::unreadable_key(&config, &typed));
+                PlannedNode { refusal, warnings: config.warnings, limits }
+            }
+            Err(error) => PlannedNode { refusal: Some(error), warnings: typed.warnings, limits },
+        }
+    }
+}
+
+/// Returns the limits of a node on this machine, by this settings file and the variables. No other setting is checked.
+pub fn node_limits(file: Option<&Path>) -> Result<NodeLimits, ConfigError> {
+    Ok(limits_within(&merged(file, None)?, diagnostics::memory_limit()))
+}
+
+fn merged(file: Option<&Path>, etcd: Option<EtcdArgs>) -> Result<MergedSettings, ConfigError> {
+    let mut args = ServeArgs::of_variables(&[])?;
+    args.config = file.map(Path::to_owned).or(args.config);
+    args.etcd = etcd;
+    MergedSettings::read(args)
+}
+
+fn limits_within(typed: &MergedSettings, memory: Option<u64>) -> NodeLimits {
+    // The split of the memory is the same for every default number of threads.
+    let io_threads = typed.settings.io_threads.unwrap_or_else(|| default_io_threads(1, memory));
+    let shape = Shape { io_threads, client_bytes: typed.settings.client_bytes.map(|size| size.0) };
+    let budgets = memory.map_or(Budgets::UNLIMITED, |memory| Budgets::within(memory, shape));
+    NodeLimits::new(budgets, quota(typed, budgets.state, &mut Vec::new()).0)
+}
+
+fn read(path: &Path, parse: impl FnOnce(&str) -> Result<Launch, String>) -> Result<Launch, ConfigError> {
+    let refuse = |why: String| ConfigError::Usage(format!("{}: {why}", path.display()));
+    let bytes = std::fs::File::open(path).and_then(|file| read_at_most(file, 1));
+    let bytes = bytes.map_err(|error| refuse(error.to_string()))?;
+    let text = decode(&bytes).map_err(|(line, why)| refuse(format!("line {line}: {why}")))?;
+    parse(&text).map_err(refuse)
+}
