@@ -3,6 +3,7 @@
 mod as_etcd;
 mod backups;
 mod endpoints;
+mod moving;
 
 use std::ffi::OsString;
 use std::io::Write as _;
@@ -58,6 +59,9 @@ enum Command {
     /// Recover data from the surviving nodes after a majority is permanently lost
     #[command(subcommand, before_help = RECOVER_EXAMPLES)]
     Recover(RecoverVerb),
+    /// Move from etcd: check it, and freeze it for the change of programs
+    #[command(subcommand, before_help = moving::EXAMPLES)]
+    Move(moving::MoveVerb),
     #[command(flatten)]
     Client(cli::ClientCommand),
 }
@@ -66,7 +70,7 @@ impl Command {
     /// Whether the command connects to the cluster that the endpoints or the profile name.
     fn connects(&self, globals: &cli::Globals) -> bool {
         match self {
-            Command::Serve(_) | Command::Config(_) | Command::Recover(_) => false,
+            Command::Serve(_) | Command::Config(_) | Command::Recover(_) | Command::Move(_) => false,
             Command::Bench(args) => args.connects(),
             Command::Flamegraph(_) => true,
             Command::Snapshot(verb) => matches!(verb, SnapshotVerb::Save(_) | SnapshotVerb::Take(_)),
@@ -198,6 +202,7 @@ fn main() -> ExitCode {
         }
         Command::Archive(verb) => archives::run(&verb, &globals),
         Command::Recover(verb) => recover(&verb, &globals),
+        Command::Move(verb) => moving::run(&verb, &globals, last_command(&matches)),
         Command::Client(command) => cli::run(command, &globals, PROGRAM),
     }
 }

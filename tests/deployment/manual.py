@@ -13,6 +13,7 @@ NOT_RUN = {
     "they would change the cluster for the next container": "member (?!list|check)|history (off|compact)",
     "it needs a write that was interrupted": "outcome",
     "they need an archiver's pod": "archive",
+    "they need a cluster of etcd": "move",
 }
 # These must succeed in this order. What follows `<` is the standard input.
 LINES = """

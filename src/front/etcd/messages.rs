@@ -176,7 +176,7 @@ messages! {
         11 storage_version "storageVersion": Text,
         12 db_size_quota "dbSizeQuota": Int,
     }
-    AlarmRequest { 1 action: Choice<AlarmAction> }
+    AlarmRequest { 1 action: Choice<AlarmAction>, 2 member_id "memberID": Unsigned, 3 alarm: Choice<AlarmType> }
     AlarmResponse { 1 header: Header, 2 alarms: List<Nested<AlarmMember>> }
     AlarmMember { 1 member_id "memberID": Unsigned, 2 alarm: Choice<AlarmType> }
     HashKvRequest { 1 revision: Int }

@@ -39,6 +39,7 @@ use backup::snapshot;
 pub use backup::snapshot::{SaveArgs, SnapshotCheck, TakeArgs, WholeSnapshot};
 pub use backup::{ArchiveArgs, BackupReader, KeyDifference, KeyVersions, ReadBackup, ReaderRequest, S3Args, VisitKey};
 use cluster::{log_level, member, status, verify};
+pub use connection::etcdctl::{EtcdTarget, EtcdctlArgs};
 use connection::profile;
 pub use connection::socket::socket_if_needed;
 use coordination::{lease, lock};
@@ -47,7 +48,7 @@ use history::source::Source;
 use keys::verbs::Verb;
 use keys::{batch, outcome, scan, transaction, ttl, verbs, watch};
 use output::report::Report;
-pub use output::{build_warning, note, note_build};
+pub use output::{build_warning, is_confirmed, note, note_build};
 use process::signals;
 use security::{certificate, role, user};
 use transfer::{export, import};
@@ -141,7 +142,17 @@ pub fn save_snapshot(arguments: &SaveArgs, globals: &Globals, check: fn() -> Sna
 
 /// Reports that a command on local files failed without effect, and returns the exit code.
 pub fn refuse(name: &str, exit: u8, what: String, hint: String, globals: &Globals) -> ExitCode {
-    Report::new(name, exit, what, &hint).show(globals.output)
+    fail(name, exit, Effect::None, what, &hint, globals)
+}
+
+/// Reports that a command failed with this effect, and returns the exit code.
+pub fn fail(name: &str, exit: u8, effect: Effect, what: String, hint: &str, globals: &Globals) -> ExitCode {
+    Report { effect, ..Report::new(name, exit, what, hint) }.show(globals.output)
+}
+
+/// Makes a line safe for a terminal, and wraps it into 80 columns. Its continuations are indented.
+pub fn paragraph(line: &str) -> String {
+    text::wrap(&text::printable(line), terminal::table::COLUMNS)
 }
 
 fn dispatch(command: ClientCommand, globals: &Globals, program: Program) -> Result<ExitCode, Report> {

@@ -38,13 +38,7 @@ impl Caller {
     pub fn connect(endpoints: &Endpoints, client: usize) -> io::Result<Caller> {
         let address = endpoints.address(client);
         let connect = || {
-            let mut sockets = Sockets::new(1)?;
-            let channel = Channel::new(sockets.dial(0, endpoints, address));
-            let mut caller = Caller { sockets, channel, is_lost: false, token: None, timeout: endpoints.timeout };
-            while !caller.channel.is_open() {
-                caller.receive(&mut |_| Ok(()))?;
-            }
-            caller.timeout = endpoints.call_timeout();
+            let mut caller = Caller::dial(endpoints, client)?;
             caller.log_in(&endpoints.access)?;
             Ok(caller)
         };
@@ -58,6 +52,18 @@ impl Caller {
             };
             io::Error::new(error.kind(), format!("{address}: {error}{hint}"))
         })
+    }
+
+    /// Connects as the client with this number, without a login.
+    pub fn dial(endpoints: &Endpoints, client: usize) -> io::Result<Caller> {
+        let mut sockets = Sockets::new(1)?;
+        let channel = Channel::new(sockets.dial(0, endpoints, endpoints.address(client)));
+        let mut caller = Caller { sockets, channel, is_lost: false, token: None, timeout: endpoints.timeout };
+        while !caller.channel.is_open() {
+            caller.receive(&mut |_| Ok(()))?;
+        }
+        caller.timeout = endpoints.call_timeout();
+        Ok(caller)
     }
 
     /// The token of the login.
@@ -77,6 +83,26 @@ impl Caller {
             Ok(())
         })?;
         found.ok_or_else(|| io::Error::other(format!("{path} ended without a reply")))
+    }
+
+    /// Makes a call with an empty request, and passes each of its replies to `take`. If that fails, the call is
+    /// abandoned, and the connection is of no further use.
+    pub fn download(&mut self, path: &str, take: &mut dyn FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
+        let method = Method::new(path, self.token());
+        self.channel.call(&method, 0, self.sockets.out(0), &mut |_| {});
+        let mut end = None;
+        loop {
+            let deliver = &mut |_: &mut u64, received: Received<'_>| match received {
+                _ if end.is_some() => {}
+                Received::Message(reply) => end = take(reply).err().map(Err),
+                Received::End(result) => end = Some(result.map_err(io::Error::other)),
+            };
+            self.exchange(&mut |channel, input| channel.take_all(input.bytes, input.out, deliver))?;
+            if let Some(result) = end {
+                self.is_lost = self.channel.calls() > 0;
+                return result;
+            }
+        }
     }
 
     pub fn status(&mut self) -> io::Result<MemberStatus> {
@@ -155,7 +181,9 @@ impl Caller {
         self.exchange(&mut |channel, input| channel.take_streamed(input.bytes, input.out, read))
     }
 
-    fn log_in(&mut self, access: &client::Access) -> io::Result<()> {
+    /// Gets a new token, if there is a user.
+    pub fn log_in(&mut self, access: &client::Access) -> io::Result<()> {
+        self.token = None;
         if access.user().is_none() {
             return Ok(());
         }
@@ -163,7 +191,7 @@ impl Caller {
             Ok(token) => self.token = Some(token),
             // etcd's own client also goes on without a token if the cluster has no authentication.
             Err(error) if status_of(&error).is_some_and(|status| status.code == Status::FAILED_PRECONDITION) => {}
-            Err(error) if status_of(&error).is_some() => {
+            Err(error) if status_of(&error).is_some_and(Status::is_denial) => {
                 return Err(io::Error::new(ErrorKind::PermissionDenied, error))
             }
             Err(error) => return Err(error),
@@ -212,6 +240,6 @@ impl Caller {
 }
 
 /// Returns the status with which a call failed, or `None` if the error is that of the connection.
-pub(crate) fn status_of(error: &io::Error) -> Option<&Status> {
+pub fn status_of(error: &io::Error) -> Option<&Status> {
     error.get_ref()?.downcast_ref()
 }

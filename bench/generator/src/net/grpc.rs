@@ -21,9 +21,13 @@ pub mod path {
     pub(crate) const COMPACT: &str = "/etcdserverpb.KV/Compact";
     pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
     pub(crate) const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
-    pub(crate) const REVOKE: &str = "/etcdserverpb.Lease/LeaseRevoke";
+    pub const REVOKE: &str = "/etcdserverpb.Lease/LeaseRevoke";
     pub(crate) const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
-    pub(crate) const STATUS: &str = "/etcdserverpb.Maintenance/Status";
+    pub const MEMBER_LIST: &str = "/etcdserverpb.Cluster/MemberList";
+    pub const ALARM: &str = "/etcdserverpb.Maintenance/Alarm";
+    pub const HASH: &str = "/etcdserverpb.Maintenance/Hash";
+    pub const SNAPSHOT: &str = "/etcdserverpb.Maintenance/Snapshot";
+    pub const STATUS: &str = "/etcdserverpb.Maintenance/Status";
     pub const MOVE_LEADER: &str = "/etcdserverpb.Maintenance/MoveLeader";
     pub(crate) const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
 }
@@ -81,9 +85,9 @@ pub(crate) type Deliver<'a, T> = &'a mut dyn FnMut(&mut T, Received<'_>);
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
 pub struct Status {
-    pub(crate) code: u32,
+    pub code: u32,
     /// The server's text, without control characters.
-    pub(crate) text: String,
+    pub text: String,
 }
 
 /// A WINDOW_UPDATE is sent after this many received bytes.
@@ -394,11 +398,18 @@ impl<T> Call<T> {
 }
 
 impl Status {
-    pub(crate) const NOT_FOUND: u32 = 5;
+    pub const NOT_FOUND: u32 = 5;
     pub(crate) const PERMISSION_DENIED: u32 = 7;
     pub(crate) const FAILED_PRECONDITION: u32 = 9;
     pub(crate) const OUT_OF_RANGE: u32 = 11;
     const UNAVAILABLE: u32 = 14;
+    pub const DATA_LOSS: u32 = 15;
+
+    /// Whether etcd has refused the login or the user. It gives some of these errors no code of their own.
+    pub fn is_denial(&self) -> bool {
+        let texts = ["user name is empty", "permission denied", "invalid auth token", "authentication failed"];
+        texts.iter().any(|text| self.text.contains(text))
+    }
 
     /// Creates the status of a call to which the server gave none. The call may have taken effect.
     pub(crate) fn local(text: &str) -> Status {
@@ -421,7 +432,7 @@ fn acknowledge(taken: &mut u32, stream: u32, frame: &Frame<'_>, out: &mut Vec<u8
 }
 
 /// Converts a server's text so that it cannot control a terminal.
-pub(crate) fn printable(text: &[u8]) -> String {
+pub fn printable(text: &[u8]) -> String {
     String::from_utf8_lossy(text).replace(char::is_control, " ")
 }
 

@@ -7,6 +7,7 @@ mod caller;
 pub mod grpc;
 pub(crate) mod http2;
 pub(crate) mod messages;
+mod page;
 mod sockets;
 
 use std::collections::BTreeMap;
@@ -16,8 +17,8 @@ use std::time::Duration;
 
 use client::{Access, Address};
 
-pub(crate) use caller::status_of;
-pub use caller::Caller;
+pub use caller::{status_of, Caller};
+pub use page::Page;
 pub(crate) use sockets::{Input, Sockets};
 
 /// The addresses of a cluster, and how to connect to them.
@@ -54,6 +55,16 @@ impl Endpoints {
             endpoints.hosts.extend(Address::parse(name).ok().map(|parsed| (address, parsed.host.to_owned())));
         }
         Ok(endpoints)
+    }
+
+    /// Resolves `host:port`, and returns endpoints for each of its addresses.
+    pub fn each_of(name: &str, access: &Access, timeout: Duration) -> io::Result<Vec<Endpoints>> {
+        let host = Address::parse(name).map_err(io::Error::other)?.host;
+        let at = |address| {
+            let hosts = BTreeMap::from([(address, host.to_owned())]);
+            Endpoints { addresses: vec![address], access: access.clone(), timeout, hosts }
+        };
+        Ok(name.to_socket_addrs()?.map(at).collect())
     }
 
     pub fn with_access(self, access: &Access) -> Endpoints {

@@ -7,7 +7,7 @@ pub const COMMAND_GROUPS: &[(&str, &[&str])] = &[
     ("Read and write keys", &["put", "get", "update", "remove", "scan", "watch", "ttl", "import", "export"]),
     ("Change keys atomically", &["cas", "increment", "batch", "transaction", "outcome"]),
     ("Coordinate programs", &["lock", "elect", "lease"]),
-    ("Run a cluster", &["dev", "serve", "config", "status", "member"]),
+    ("Run a cluster", &["dev", "serve", "config", "status", "member", "move"]),
     ("Control access", &["user", "role", "certificate"]),
     ("Back up and recover", &["history", "undo", "snapshot", "archive", "recover"]),
     ("Find problems", &["doctor", "top", "usage", "clients", "verify", "log"]),

@@ -34,6 +34,7 @@ const APPLY: &[(&[&str], &[&str])] = &[
     (&["bench", "snapshot"], &[OUTPUT]),
     (&["bench", "storage"], &[OUTPUT]),
     (&["bench"], READ_ONLY),
+    (&["move"], READ_ONLY),
     (&["flamegraph"], READ_ONLY),
     (&["get"], READ_ONLY),
     (&["scan"], READ_ONLY),
@@ -46,6 +47,7 @@ const APPLY: &[(&[&str], &[&str])] = &[
     (&["log"], READ_ONLY),
 ];
 const ENDPOINTS: &str = "endpoints";
+const ETCD_ENDPOINTS: &str = "Client URLs of etcd; one is enough [default: ETCDCTL_ENDPOINTS, else 127.0.0.1:2379]";
 const TIMEOUT: &str = "timeout";
 const OUTPUT: &str = "output";
 /// The common options for commands that write no keys. Followers never redirect such commands, so `--no-redirect` is omitted.
@@ -80,6 +82,7 @@ fn fit_one(command: Command, path: &[&str], common: &[Arg]) -> Command {
     command.args(common.into_iter().map(|option| {
         let option = option.clone();
         match apply.contains(&option.get_id().as_str()) {
+            true if path[0] == "move" && option.get_id() == ENDPOINTS => option.help(ETCD_ENDPOINTS).hide_env(true),
             true if is_alone => option.help_heading(None),
             true => option,
             false if !is_alone && option.get_help_heading() == Some(crate::connection::access::HEADING) => option,

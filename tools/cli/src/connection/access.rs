@@ -238,7 +238,7 @@ pub(crate) fn read_pem(flag: &str, path: &Path) -> Result<Vec<u8>, Report> {
     Ok(decode(&bytes).map(|text| text.as_bytes().to_vec()).unwrap_or(bytes))
 }
 
-fn invalid(flag: &str, path: &Path, why: impl std::fmt::Display) -> Report {
+pub(super) fn invalid(flag: &str, path: &Path, why: impl std::fmt::Display) -> Report {
     Report::usage(format!("{flag} {}: {why}", path.display())).with_hint("fix that file or name another")
 }
 

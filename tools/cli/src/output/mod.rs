@@ -6,7 +6,7 @@ pub(crate) mod progress;
 pub(crate) mod report;
 pub(crate) mod screen;
 
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, BufRead as _, ErrorKind, Read as _, Write};
 use std::process::ExitCode;
 
 use protocol::reply::Effect;
@@ -32,6 +32,21 @@ pub fn note(globals: &Globals, text: &str) {
         Output::Json => serde_json::json!({ "note": text }).to_string(),
     };
     let _ = write_line(&mut io::stderr(), &line);
+}
+
+/// Asks on standard error whether to go ahead.
+pub fn is_confirmed(globals: &Globals) -> bool {
+    // A script that reads JSON cannot answer.
+    if globals.output == Output::Json {
+        return false;
+    }
+    let mut answer = String::new();
+    eprint!("Go ahead? [y/N] ");
+    let _ = io::stdin().lock().take(64).read_line(&mut answer);
+    if !answer.ends_with('\n') || !terminal::is_screen(&io::stdin()) {
+        eprintln!();
+    }
+    ["y", "yes"].contains(&&*answer.trim().to_lowercase())
 }
 
 /// The warning of `dev`, `serve` and `bench` in any build but the release build. Such a build is slower, and contains

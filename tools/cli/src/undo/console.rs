@@ -1,6 +1,6 @@
 //! The terminal on which an undo reports and asks.
 
-use std::io::{self, BufRead as _, Read as _};
+use std::io;
 
 use crate::args::{Globals, Output};
 use crate::output;
@@ -32,16 +32,6 @@ impl Console for Terminal<'_> {
     }
 
     fn is_confirmed(&mut self) -> bool {
-        // A script that reads JSON cannot answer.
-        if self.0.output == Output::Json {
-            return false;
-        }
-        let mut answer = String::new();
-        eprint!("Go ahead? [y/N] ");
-        let _ = io::stdin().lock().take(64).read_line(&mut answer);
-        if !answer.ends_with('\n') || !terminal::is_screen(&io::stdin()) {
-            eprintln!();
-        }
-        ["y", "yes"].contains(&&*answer.trim().to_lowercase())
+        output::is_confirmed(self.0)
     }
 }

@@ -1,0 +1,209 @@
+//! The calls to one member of etcd.
+
+use std::io::{self, ErrorKind};
+use std::time::Duration;
+
+use cli::EtcdTarget;
+use datadir::restore::etcd::{Alarm, Freeze, StoredMember};
+use front::etcd::messages::{self, AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType};
+use front::etcd::messages::{MemberListResponse, ResponseHeader, SnapshotResponse, StatusResponse};
+use generator::net::grpc::{path, printable, Status};
+use generator::net::{status_of, Caller, Endpoints, Page};
+
+use super::error::Failure;
+
+/// A method that no server has. raftkv calls the method unknown, and etcd's gRPC library the service. This tells them
+/// apart without a login or a leader, whereas raftkv's other replies imitate etcd's.
+const PROBE: &str = "/raftkv.Move/Probe";
+/// The least time limit for a call that reads the member's whole file.
+const WHOLE_FILE_TIMEOUT: Duration = Duration::from_secs(120);
+
+pub(super) struct Connection {
+    pub(super) url: String,
+    endpoints: Endpoints,
+    caller: Caller,
+    timeout: Duration,
+}
+
+/// An entry of the cluster's list of members.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Listed {
+    pub(super) cluster_id: u64,
+    pub(super) record: StoredMember,
+    /// The list is empty until the member has started.
+    pub(super) client_urls: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct MemberStatus {
+    pub(super) cluster_id: u64,
+    pub(super) id: u64,
+    pub(super) version: String,
+    pub(super) leads: bool,
+    pub(super) revision: i64,
+    pub(super) file_bytes: u64,
+    /// Versions before 3.6 report 0. A negative quota means none.
+    pub(super) quota_bytes: i64,
+}
+
+impl Connection {
+    /// Connects without a login. Fails unless the server is etcd.
+    pub(super) fn open(target: &EtcdTarget, url: &str) -> Result<Connection, Failure> {
+        let unreachable = |why: &str| Failure::Unreachable { url: url.to_owned(), why: why.to_owned() };
+        let address = protocol::roster::address(url).ok_or_else(|| unreachable("only http and https are supported"))?;
+        let mut access = target.login.clone();
+        if url.to_ascii_lowercase().starts_with("https") {
+            access = access.with_tls(target.tls.clone().ok_or_else(|| unreachable("it has TLS"))?);
+        }
+        let mut failures = Vec::new();
+        for endpoints in Endpoints::each_of(&address, &access, target.dial_timeout).map_err(failure_at(url))? {
+            match Caller::dial(&endpoints.clone().for_grpc(), 0) {
+                Ok(mut caller) => {
+                    caller.set_timeout(target.timeout);
+                    return Connection { url: url.to_owned(), endpoints, caller, timeout: target.timeout }.if_etcd();
+                }
+                Err(error) if error.kind() == ErrorKind::PermissionDenied => failures.push(failure_at(url)(error)),
+                Err(error) => failures.push(unreachable(&error.to_string())),
+            }
+        }
+        Err(failures.into_iter().max_by_key(Failure::rank).unwrap_or_else(|| unreachable("it has no address")))
+    }
+
+    fn if_etcd(mut self) -> Result<Connection, Failure> {
+        let refusal = self.refusal_of(PROBE)?;
+        if refusal.is_some_and(|status| status.text.ends_with(PROBE) || status.text.starts_with("raftkv:")) {
+            return Err(Failure::Replaced(self.url));
+        }
+        Ok(self)
+    }
+
+    pub(super) fn log_in(&mut self) -> Result<(), Failure> {
+        self.caller.log_in(&self.endpoints.access).map_err(failure_at(&self.url))
+    }
+
+    /// Returns the members, sorted by their names.
+    pub(super) fn members(&mut self) -> Result<Vec<Listed>, Failure> {
+        self.ask(path::MEMBER_LIST, |reply| {
+            let list = MemberListResponse::decode(reply)?;
+            let cluster_id = ResponseHeader::decode(list.header.unwrap_or_default())?.cluster_id;
+            let mut members = Vec::new();
+            for member in list.members.iter() {
+                let member = messages::Member::decode(member)?;
+                let record = StoredMember {
+                    id: member.id,
+                    name: printable(member.name),
+                    peer_urls: member.peer_urls.iter().map(printable).collect(),
+                    is_learner: member.is_learner,
+                };
+                members.push(Listed {
+                    cluster_id,
+                    record,
+                    client_urls: member.client_urls.iter().map(printable).collect(),
+                });
+            }
+            members.sort_by_key(|member| (member.record.name.clone(), member.record.id));
+            Ok(members)
+        })
+    }
+
+    pub(super) fn status(&mut self) -> Result<MemberStatus, Failure> {
+        self.ask(path::STATUS, |reply| {
+            let status = StatusResponse::decode(reply)?;
+            let header = ResponseHeader::decode(status.header.unwrap_or_default())?;
+            Ok(MemberStatus {
+                cluster_id: header.cluster_id,
+                id: header.member_id,
+                version: printable(status.version),
+                leads: status.leader == header.member_id,
+                revision: header.revision,
+                file_bytes: status.db_size.max(0).cast_unsigned(),
+                quota_bytes: status.db_size_quota,
+            })
+        })
+    }
+
+    /// Lists the alarms. The request passes through etcd's log, so the member has then applied all earlier entries.
+    pub(super) fn alarms(&mut self) -> Result<Vec<Alarm>, Failure> {
+        self.ask(path::ALARM, |reply| {
+            let alarm = |record| AlarmMember::decode(record).map(|alarm| Alarm::of(alarm.alarm, alarm.member_id));
+            Ok(AlarmResponse::decode(reply)?.alarms.iter().map(alarm).collect::<Result<_, _>>()?)
+        })
+    }
+
+    pub(super) fn change_alarm(&mut self, action: AlarmAction, freeze: Freeze) -> Result<(), Failure> {
+        let encode = &mut |out: &mut Vec<u8>| {
+            AlarmRequest::write(out).action(action).member_id(freeze.member_id()).alarm(AlarmType::Corrupt);
+        };
+        self.caller.call(path::ALARM, encode, |_| Ok(())).map_err(failure_at(&self.url))
+    }
+
+    /// Tries a write that can change nothing: it revokes lease 0, which never exists.
+    pub(super) fn refuses_writes(&mut self) -> Result<bool, Failure> {
+        match self.refusal_of(path::REVOKE)? {
+            Some(Status { code: Status::DATA_LOSS, .. }) => Ok(true),
+            Some(Status { code: Status::NOT_FOUND, .. }) | None => Ok(false),
+            Some(other) => Err(failure_at(&self.url)(io::Error::other(other))),
+        }
+    }
+
+    /// Makes the member write all that it has applied to its file. etcd does that before it hashes the file.
+    pub(super) fn commit_file(&mut self) -> Result<(), Failure> {
+        self.over_whole_file(|caller| caller.call(path::HASH, &mut |_| {}, |_| Ok(())))
+    }
+
+    /// Passes each piece of a snapshot to `take`, with the number of bytes that remain.
+    pub(super) fn snapshot(&mut self, take: &mut dyn FnMut(&[u8], u64) -> io::Result<()>) -> Result<(), Failure> {
+        self.over_whole_file(|caller| {
+            caller.download(path::SNAPSHOT, &mut |reply| {
+                let piece = SnapshotResponse::decode(reply).map_err(|error| io::Error::other(Status::from(error)))?;
+                take(piece.blob, piece.remaining_bytes)
+            })
+        })
+    }
+
+    /// Returns `None` if the port serves only gRPC.
+    pub(super) fn page(&self, path: &str) -> Option<Page> {
+        Page::fetch(&self.endpoints, path).ok()
+    }
+
+    /// Makes a call with an empty request.
+    fn ask<R>(&mut self, path: &str, read: fn(&[u8]) -> Result<R, Status>) -> Result<R, Failure> {
+        self.caller.call(path, &mut |_| {}, read).map_err(failure_at(&self.url))
+    }
+
+    /// Makes a call with an empty request, and returns the status with which the server refuses it.
+    fn refusal_of(&mut self, path: &str) -> Result<Option<Status>, Failure> {
+        let Err(error) = self.caller.call(path, &mut |_| {}, |_| Ok(())) else { return Ok(None) };
+        status_of(&error).cloned().map(Some).ok_or_else(|| failure_at(&self.url)(error))
+    }
+
+    fn over_whole_file(&mut self, call: impl FnOnce(&mut Caller) -> io::Result<()>) -> Result<(), Failure> {
+        self.caller.set_timeout(self.timeout.max(WHOLE_FILE_TIMEOUT));
+        let result = call(&mut self.caller);
+        self.caller.set_timeout(self.timeout);
+        result.map_err(failure_at(&self.url))
+    }
+}
+
+impl MemberStatus {
+    /// Whether the version is older than 3.`minor`. A version that cannot be read counts as old.
+    pub(super) fn is_before(&self, minor: u32) -> bool {
+        let numbers: Vec<u32> = self.version.split('.').take(2).map_while(|number| number.parse().ok()).collect();
+        numbers[..] < [3, minor][..]
+    }
+}
+
+fn failure_at(url: &str) -> impl FnOnce(io::Error) -> Failure + '_ {
+    move |error| {
+        let url = url.to_owned();
+        let why = error.to_string();
+        let status = status_of(&error);
+        if error.kind() == ErrorKind::PermissionDenied || status.is_some_and(Status::is_denial) {
+            Failure::Denied { url, why }
+        } else if error.kind() == ErrorKind::TimedOut || status.is_some() {
+            Failure::Call { url, why }
+        } else {
+            Failure::Unreachable { url, why }
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! Downloads and surveys a member's snapshot.
+#![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a file without a name is no file of a disk")]
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::path::Path;
+
+use datadir::restore::etcd::{self, ReadArgs, Survey};
+use terminal::{size, ProgressLine};
+
+use super::cluster::Voter;
+use super::error::MoveError;
+
+pub(super) fn survey(voter: &mut Voter) -> Result<Survey, MoveError> {
+    let name = format!("the snapshot of {}", voter.name);
+    let mut file = private_file().map_err(MoveError::Scratch)?;
+    let mut progress = ProgressLine::default();
+    let mut bytes = 0;
+    let mut write_error = None;
+    // The token may have expired during the download from another member.
+    voter.connection.log_in()?;
+    let downloaded = voter.connection.snapshot(&mut |piece, remaining| {
+        bytes += piece.len() as u64;
+        progress.update(|_| {
+            format!("downloading {name:.40}: {} of {}", size(bytes), size(bytes.saturating_add(remaining)))
+        });
+        file.write_all(piece).map_err(|error| write_error.insert(error).kind().into())
+    });
+    progress.clear();
+    if let Some(error) = write_error {
+        return Err(MoveError::Scratch(error));
+    }
+    downloaded?;
+    let mut read_at = |offset, buffer: &mut [u8]| file.read_exact_at(buffer, offset);
+    Ok(etcd::survey_bytes(&mut read_at, bytes, Path::new(&name), ReadArgs::default())?)
+}
+
+/// Creates a file for secrets. The file loses its name while it is empty, so not even SIGKILL leaves data behind.
+fn private_file() -> io::Result<File> {
+    let path = std::env::temp_dir().join(format!("raftkv-move-{:016x}", raftkv::system::random()?));
+    let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
+    fs::remove_file(&path)?;
+    Ok(file)
+}

@@ -1,0 +1,142 @@
+//! The failures of the commands, each with its effect on the alarm and the next step.
+
+use std::io;
+use std::process::ExitCode;
+
+use config::ConfigError;
+use datadir::restore::etcd::Obstacle;
+use datadir::restore::RestoreError;
+use protocol::reply::Effect;
+
+pub(super) const EXIT_OBSTACLES: u8 = 9;
+
+/// The reason why a member cannot be used. Each variant has the member's URL.
+#[derive(Clone, Debug, thiserror::Error)]
+pub(super) enum Failure {
+    #[error("{url} is unreachable: {why}")]
+    Unreachable { url: String, why: String },
+    #[error("{url} has failed a call: {why}")]
+    Call { url: String, why: String },
+    #[error("no access to {url}: {why}")]
+    Denied { url: String, why: String },
+    #[error("{0} already runs raftkv")]
+    Replaced(String),
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum MoveError {
+    #[error(transparent)]
+    Settings(#[from] ConfigError),
+    #[error(transparent)]
+    Snapshot(#[from] RestoreError),
+    #[error("{0} is not a snapshot of etcd")]
+    NotSnapshot(String),
+    #[error("cannot store etcd's snapshot in {dir}: {0}", dir = std::env::temp_dir().display())]
+    Scratch(io::Error),
+    #[error(transparent)]
+    Member(#[from] Failure),
+    #[error("etcd was not frozen, because of the obstacles above")]
+    Obstacles,
+    #[error("etcd was not frozen, because its members or alarms have changed since the check")]
+    Changed,
+    #[error("etcd was not frozen, because that was not confirmed")]
+    NotConfirmed,
+    #[error("the alarm may have been raised, so etcd may be refusing writes: {0}")]
+    MaybeRaised(Failure),
+    #[error("etcd is frozen, but not every member has confirmed that: {0}")]
+    PartlyFrozen(Failure),
+    #[error("the alarm is raised, but the move must not go on: {}", .0.what)]
+    Unsafe(Obstacle),
+    #[error("the freeze was not cancelled, because every member must be a running etcd: {0}")]
+    NotCancelled(Failure),
+    #[error("the alarm may or may not have ended on every member: {0}")]
+    MaybeCancelled(Failure),
+}
+
+impl Failure {
+    /// Of several failures, the one with the highest rank explains the most.
+    pub(super) fn rank(&self) -> u8 {
+        match self {
+            Failure::Call { .. } => 0,
+            Failure::Unreachable { .. } => 1,
+            Failure::Denied { .. } => 2,
+            Failure::Replaced(_) => 3,
+        }
+    }
+
+    pub(super) fn hint(&self) -> &'static str {
+        match self {
+            Failure::Unreachable { .. } => {
+                "start etcd there, or give --endpoints a URL at which this machine reaches it; TLS needs --cacert"
+            }
+            Failure::Call { .. } => "check `etcdctl endpoint health --cluster`, or raise --timeout",
+            Failure::Denied { .. } => {
+                "use the --cacert, --cert, --key and --user with which `etcdctl snapshot save` works; a password \
+                 without TLS needs --allow-unencrypted-password"
+            }
+            Failure::Replaced(_) => {
+                "to go on, start raftkv on the other hosts. To go back, start etcd there again, and run `raftkv move \
+                 cancel`. Once all members have run raftkv together, only `raftkv snapshot convert` leads back"
+            }
+        }
+    }
+
+    fn code(&self) -> (&'static str, u8) {
+        match self {
+            Failure::Unreachable { .. } => ("UNREACHABLE", 5),
+            Failure::Call { .. } => ("UNAVAILABLE", 5),
+            Failure::Denied { .. } => ("DENIED", 7),
+            Failure::Replaced(_) => ("ALREADY_RAFTKV", 4),
+        }
+    }
+}
+
+impl MoveError {
+    pub(super) fn show(&self, globals: &cli::Globals) -> ExitCode {
+        let (name, exit) = self.code();
+        let effect = match self {
+            MoveError::MaybeRaised(_) | MoveError::MaybeCancelled(_) => Effect::Unknown,
+            MoveError::PartlyFrozen(_) | MoveError::Unsafe(_) => Effect::Applied,
+            _ => Effect::None,
+        };
+        cli::fail(name, exit, effect, self.to_string(), &self.hint(), globals)
+    }
+
+    fn code(&self) -> (&'static str, u8) {
+        match self {
+            MoveError::Settings(_) | MoveError::NotSnapshot(_) => ("USAGE", 2),
+            MoveError::Snapshot(error) => error.code(),
+            MoveError::Scratch(_) => ("LOCAL", 1),
+            MoveError::Member(failure) | MoveError::NotCancelled(failure) => failure.code(),
+            MoveError::Obstacles => ("OBSTACLES", EXIT_OBSTACLES),
+            MoveError::Unsafe(_) => ("UNSAFE_FREEZE", EXIT_OBSTACLES),
+            MoveError::Changed => ("CHANGED", 5),
+            MoveError::NotConfirmed => ("NOT_CONFIRMED", 1),
+            MoveError::PartlyFrozen(_) => ("PARTLY_FROZEN", 6),
+            MoveError::MaybeRaised(_) | MoveError::MaybeCancelled(_) => ("UNKNOWN", 6),
+        }
+    }
+
+    fn hint(&self) -> String {
+        match self {
+            MoveError::Settings(_) => "`raftkv move check --help` lists the ways to give a member's settings".into(),
+            MoveError::Snapshot(error) => error.hint(),
+            MoveError::NotSnapshot(_) => "name a file from `etcdctl snapshot save`, or none for a running etcd".into(),
+            MoveError::Scratch(_) => "set TMPDIR to a directory with space for etcd's database".into(),
+            MoveError::NotCancelled(failure @ Failure::Unreachable { .. }) => {
+                format!("{}. If the member is lost for good, run `etcdctl member remove` first", failure.hint())
+            }
+            MoveError::Member(failure) | MoveError::NotCancelled(failure) => failure.hint().into(),
+            MoveError::Obstacles => "remove them, and run this command again".into(),
+            MoveError::Changed => "run this command again".into(),
+            MoveError::NotConfirmed => "answer `y`, or add --yes to freeze without being asked".into(),
+            MoveError::MaybeRaised(failure) | MoveError::PartlyFrozen(failure) => {
+                format!("{}. Then run this command again, or `raftkv move cancel`", failure.hint())
+            }
+            MoveError::Unsafe(obstacle) => obstacle.remedy.clone(),
+            MoveError::MaybeCancelled(_) => {
+                "repeat `raftkv move cancel` until it succeeds, and start raftkv on no member's data".into()
+            }
+        }
+    }
+}

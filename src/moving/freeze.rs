@@ -1,0 +1,148 @@
+//! Raises and ends the alarm. Both succeed only once the change is in the file of every voter, and can be repeated.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use cli::EtcdTarget;
+use datadir::restore::etcd::{Alarm, Freeze};
+use front::etcd::messages::AlarmAction;
+use serde_json::{json, Value};
+
+use super::cluster::Cluster;
+use super::error::{Failure, MoveError};
+use super::report::Report;
+use super::{check, rules, Plan};
+
+pub(super) struct Frozen {
+    freeze: Freeze,
+    was_frozen: bool,
+    revision: i64,
+    members: Vec<String>,
+    plan: Plan,
+}
+
+pub(super) struct Cancelled {
+    was_frozen: bool,
+    other_alarms: BTreeSet<&'static str>,
+}
+
+/// `approve` gets the result of the check. A cluster that is frozen already is only confirmed, because its writers wait.
+pub(super) fn freeze(
+    target: &EtcdTarget,
+    plan: Plan,
+    approve: impl FnOnce(Report) -> Result<(), MoveError>,
+) -> Result<Frozen, MoveError> {
+    let mut cluster = Cluster::find(target)?;
+    let earlier = freezes(&cluster.alarms()?).first().copied();
+    let freeze = match earlier {
+        Some(freeze) => freeze,
+        None => {
+            let report = check::running(&mut cluster, plan)?;
+            let freeze = Freeze::new(report.stored.auth_revision.filter(|_| cluster.has_member_before_3_6()));
+            approve(report)?;
+            cluster = raise(target, &cluster, freeze)?;
+            freeze
+        }
+    };
+    confirm(&mut cluster)?;
+    let revision = cluster.voters[0].status.revision;
+    let members = cluster.voters.into_iter().map(|voter| voter.name).collect();
+    Ok(Frozen { freeze, was_frozen: earlier.is_some(), revision, members, plan })
+}
+
+/// Connects anew, because the downloads and the question may have taken long.
+fn raise(target: &EtcdTarget, checked: &Cluster, freeze: Freeze) -> Result<Cluster, MoveError> {
+    let mut cluster = Cluster::find(target)?;
+    cluster.failure().map_or(Ok(()), Err)?;
+    if cluster.listed != checked.listed || cluster.alarms()?.iter().any(|alarm| *alarm != Alarm::Freeze(freeze)) {
+        return Err(MoveError::Changed);
+    }
+    match cluster.voters[0].connection.change_alarm(AlarmAction::Activate, freeze) {
+        Ok(()) => Ok(cluster),
+        Err(failure @ Failure::Denied { .. }) => Err(failure.into()),
+        Err(failure) => Err(MoveError::MaybeRaised(failure)),
+    }
+}
+
+/// Makes sure that each voter has only this alarm, refuses writes, and has the alarm in its file.
+fn confirm(cluster: &mut Cluster) -> Result<(), MoveError> {
+    if let Some(failure) = cluster.failure() {
+        return Err(MoveError::PartlyFrozen(failure));
+    }
+    let obstacles = cluster.on_each(|voter| {
+        let mut obstacles = rules::of_alarms(&voter.connection.alarms()?);
+        if !voter.connection.refuses_writes()? {
+            obstacles.push(rules::thawed(&voter.name));
+        }
+        voter.status = voter.connection.status()?;
+        voter.connection.commit_file()?;
+        Ok(obstacles)
+    });
+    let first = obstacles.map_err(MoveError::PartlyFrozen)?.into_iter().flatten().next();
+    first.map_or(Ok(()), |obstacle| Err(MoveError::Unsafe(obstacle)))
+}
+
+pub(super) fn cancel(target: &EtcdTarget) -> Result<Cancelled, MoveError> {
+    let refuse = |failure| match failure {
+        Failure::Denied { .. } => MoveError::Member(failure),
+        _ => MoveError::NotCancelled(failure),
+    };
+    let mut cluster = Cluster::find(target).map_err(refuse)?;
+    // An absent member would keep a file that looks frozen, but lacks the writes from now on.
+    if let Some(failure) = cluster.failure() {
+        return Err(refuse(failure));
+    }
+    let alarms = cluster.alarms()?;
+    let freezes = freezes(&alarms);
+    for freeze in &freezes {
+        let ended = cluster.voters[0].connection.change_alarm(AlarmAction::Deactivate, *freeze);
+        ended.map_err(|failure| match failure {
+            Failure::Denied { .. } => MoveError::Member(failure),
+            _ => MoveError::MaybeCancelled(failure),
+        })?;
+    }
+    // This is also done without an alarm, because an earlier attempt may have failed here.
+    let committed = cluster.on_each(|voter| voter.connection.alarms().and_then(|_| voter.connection.commit_file()));
+    committed.map_err(MoveError::MaybeCancelled)?;
+    Ok(Cancelled { was_frozen: !freezes.is_empty(), other_alarms: rules::other_alarms(&alarms) })
+}
+
+fn freezes(alarms: &[Alarm]) -> Vec<Freeze> {
+    alarms.iter().filter_map(|alarm| if let Alarm::Freeze(freeze) = alarm { Some(*freeze) } else { None }).collect()
+}
+
+impl Frozen {
+    pub(super) fn json(&self) -> Value {
+        json!({
+            "ok": true, "frozen": true, "was_frozen": self.was_frozen, "revision": self.revision,
+            "members": self.members, "alarm_member_id": self.freeze.member_id().to_string(),
+        })
+    }
+}
+
+impl fmt::Display for Frozen {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let state = if self.was_frozen { "was already" } else { "is" };
+        let result = format!("etcd {state} frozen at revision {}, on {}", self.revision, self.members.join(", "));
+        let next = if self.plan.for_restore {
+            "Now run `etcdctl snapshot save`, and `raftkv snapshot restore` on each new host."
+        } else {
+            "Now replace etcd's image or program by raftkv's on every host, and restart it\n\
+             with the same flags and data directory. Writes resume when all have started."
+        };
+        write!(f, "{}\n{next}\nTo stay with etcd, run `raftkv move cancel`.", cli::paragraph(&result))
+    }
+}
+
+impl Cancelled {
+    pub(super) fn json(&self) -> Value {
+        json!({ "ok": true, "frozen": false, "was_frozen": self.was_frozen, "alarms": self.other_alarms })
+    }
+}
+
+impl fmt::Display for Cancelled {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if self.was_frozen { "the freeze has ended on every member" } else { "etcd is not frozen" })?;
+        self.other_alarms.iter().try_for_each(|name| write!(f, "\nwarning: etcd still has its own alarm {name}"))
+    }
+}

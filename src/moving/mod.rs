@@ -1,0 +1,172 @@
+//! The commands that prepare a running etcd for the move to raftkv.
+//!
+//! | module | job |
+//! |---|---|
+//! | `connection` | the calls to one member |
+//! | `cluster` | finds all members, and connects to each |
+//! | `download` | surveys a member's snapshot |
+//! | `rules` | decides which members and alarms are obstacles, without any I/O |
+//! | `check`, `report` | collect all findings, and show them |
+//! | `freeze` | raises and ends the alarm |
+
+mod check;
+mod cluster;
+mod connection;
+mod download;
+mod error;
+mod freeze;
+mod report;
+mod rules;
+
+use std::io::{self, Write as _};
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::{ArgMatches, Args, Subcommand};
+use cli::{EtcdctlArgs, Globals, Output};
+use config::MemberArgs;
+use datadir::restore::etcd::ReadArgs;
+use serde_json::Value;
+
+use cluster::Cluster;
+use error::{MoveError, EXIT_OBSTACLES};
+use report::Report;
+
+#[derive(Subcommand)]
+pub(crate) enum MoveVerb {
+    /// List every obstacle to the move; changes nothing; exit code 9 if there is one
+    #[command(before_help = CHECK_EXAMPLES)]
+    Check {
+        /// A snapshot of etcd to check instead of the running cluster
+        file: Option<PathBuf>,
+        #[command(flatten)]
+        read: ReadArgs,
+        #[command(flatten)]
+        plan: Plan,
+        #[command(flatten)]
+        etcdctl: EtcdctlArgs,
+        #[command(flatten)]
+        member: MemberArgs,
+    },
+    /// Check etcd, and make it read-only so that raftkv can take over its data
+    #[command(before_help = FREEZE_EXAMPLES)]
+    Freeze {
+        /// Freeze without asking
+        #[arg(short, long)]
+        yes: bool,
+        #[command(flatten)]
+        plan: Plan,
+        #[command(flatten)]
+        etcdctl: EtcdctlArgs,
+        #[command(flatten)]
+        member: MemberArgs,
+    },
+    /// Let a frozen etcd accept writes again, while all its members are still etcd
+    #[command(before_help = CANCEL_EXAMPLES)]
+    Cancel(EtcdctlArgs),
+}
+
+/// The choices that decide which findings are obstacles.
+#[derive(Args, Clone, Copy, Default)]
+pub(crate) struct Plan {
+    /// The data moves by snapshot and restore, as to other hosts, so raftkv need not take over etcd's members
+    #[arg(long)]
+    for_restore: bool,
+    /// Accept that etcd before 3.6 lets any client change users and roles while it is frozen
+    #[arg(long)]
+    accept_unprotected_users: bool,
+}
+
+pub(crate) const EXAMPLES: &str = "\
+Examples:
+  raftkv move check --endpoints db1:2379    at any time before the move
+  raftkv move freeze --endpoints db1:2379   etcd refuses writes from now on
+  raftkv move cancel --endpoints db1:2379   etcd accepts writes again
+After the freeze, replace etcd's program or image by raftkv's on each host.
+etcdctl's flags for TLS and login work, and so do its ETCDCTL_* variables.";
+
+const CHECK_EXAMPLES: &str = "\
+Examples:
+  raftkv move check --endpoints db1:2379 --user root
+  raftkv move check --env-file /etc/default/etcd
+                                     also this host's settings, memory and disk
+  raftkv move check etcd.db -- --quota-backend-bytes 8000000000
+                                     a snapshot, and a member's flags
+Under kubeadm, in /etc/kubernetes/pki/etcd:
+  raftkv move check --cacert ca.crt --cert peer.crt --key peer.key \\
+    --manifest /etc/kubernetes/manifests/etcd.yaml
+etcdctl's ETCDCTL_* variables work too. The download needs space in TMPDIR.";
+
+const FREEZE_EXAMPLES: &str = "\
+Examples:
+  raftkv move freeze --endpoints db1:2379
+                                     then replace the program on each host
+  raftkv move freeze --endpoints db1:2379 --for-restore
+                                     then take a snapshot, and restore it";
+
+const CANCEL_EXAMPLES: &str = "\
+Examples:
+  raftkv move cancel --endpoints db1:2379";
+
+pub(crate) fn run(verb: &MoveVerb, globals: &Globals, matches: &ArgMatches) -> ExitCode {
+    execute(verb, globals, matches).unwrap_or_else(|code| code)
+}
+
+/// On failure, prints the error and returns the exit code.
+fn execute(verb: &MoveVerb, globals: &Globals, matches: &ArgMatches) -> Result<ExitCode, ExitCode> {
+    let fail = |error: MoveError| error.show(globals);
+    let judge = |member: &MemberArgs| member.judge().map_err(|error| fail(error.into()));
+    match verb {
+        MoveVerb::Check { file: Some(file), read, plan, member, .. } => {
+            let node = judge(member)?;
+            Ok(show(&check::file(file, *read, *plan).map_err(fail)?.with_node(node), globals))
+        }
+        MoveVerb::Check { file: None, plan, etcdctl, member, .. } => {
+            let node = judge(member)?;
+            let target = etcdctl.target(globals, matches)?;
+            let mut cluster = Cluster::find(&target).map_err(|failure| fail(failure.into()))?;
+            Ok(show(&check::running(&mut cluster, *plan).map_err(fail)?.with_node(node), globals))
+        }
+        MoveVerb::Freeze { yes, plan, etcdctl, member } => {
+            let node = judge(member)?;
+            let approve = |report: Report| approve(&report.with_node(node), *yes, globals);
+            let frozen = freeze::freeze(&etcdctl.target(globals, matches)?, *plan, approve).map_err(fail)?;
+            Ok(print(&frozen.to_string(), &frozen.json(), globals))
+        }
+        MoveVerb::Cancel(etcdctl) => {
+            let cancelled = freeze::cancel(&etcdctl.target(globals, matches)?).map_err(fail)?;
+            Ok(print(&cancelled.to_string(), &cancelled.json(), globals))
+        }
+    }
+}
+
+/// Shows the check that precedes a freeze, and decides whether to go on. The report goes to standard error, as the
+/// question does: a closed pipe on standard output would end the program with success, and without a freeze.
+fn approve(report: &Report, is_confirmed: bool, globals: &Globals) -> Result<(), MoveError> {
+    let text = match globals.output {
+        Output::Json => report.json().to_string(),
+        Output::Text if report.obstacles.is_empty() => format!("{report}\n\n{}\n", report::CONSEQUENCES),
+        Output::Text => format!("{report}\n"),
+    };
+    let _ = writeln!(io::stderr(), "{text}");
+    if !report.obstacles.is_empty() {
+        return Err(MoveError::Obstacles);
+    }
+    (is_confirmed || cli::is_confirmed(globals)).then_some(()).ok_or(MoveError::NotConfirmed)
+}
+
+fn show(report: &Report, globals: &Globals) -> ExitCode {
+    let printed = print(&report.to_string(), &report.json(), globals);
+    if report.obstacles.is_empty() {
+        printed
+    } else {
+        ExitCode::from(EXIT_OBSTACLES)
+    }
+}
+
+fn print(text: &str, json: &Value, globals: &Globals) -> ExitCode {
+    match globals.output {
+        Output::Text => cli::print(text),
+        Output::Json => cli::print(&json.to_string()),
+    }
+}

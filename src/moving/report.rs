@@ -1,0 +1,144 @@
+//! The findings of a check, as text and as JSON.
+
+use std::fmt;
+
+use cli::paragraph;
+use config::PlannedNode;
+use datadir::restore::etcd::{Alarm, EtcdSummary, Obstacle, StoredCluster, Survey};
+use serde_json::{json, Value};
+use terminal::table;
+
+use super::connection::{Listed, MemberStatus};
+
+pub(super) const CONSEQUENCES: &str = "\
+A frozen etcd serves reads, but refuses every write with `corrupt cluster`.
+Alerts will fire, and /health fails: a liveness probe on it restarts etcd, under
+older kubeadm after 80 s. The freeze outlasts restarts. Writes pause until
+raftkv runs, so first put its image or its program on every host.";
+
+pub(super) struct Report {
+    summary: EtcdSummary,
+    pub(super) stored: StoredCluster,
+    /// The list is empty if a file was checked.
+    pub(super) members: Vec<MemberRow>,
+    has_settings: bool,
+    pub(super) obstacles: Vec<Obstacle>,
+    pub(super) warnings: Vec<Obstacle>,
+}
+
+pub(super) struct MemberRow {
+    pub(super) listed: Listed,
+    pub(super) status: Option<MemberStatus>,
+}
+
+impl Report {
+    pub(super) fn of(Survey { mut summary, cluster, mut obstacles, .. }: Survey) -> Report {
+        obstacles.append(&mut summary.warnings);
+        Report { summary, stored: cluster, members: Vec::new(), has_settings: false, obstacles, warnings: Vec::new() }
+    }
+
+    /// Adds the findings about a member's settings, and about the data on such a member.
+    pub(super) fn with_node(mut self, node: Option<PlannedNode>) -> Report {
+        let Some(PlannedNode { refusal, warnings, limits }) = node else { return self };
+        let refusal = refusal.map(|error| error.to_string()).unwrap_or_default();
+        let remedy = "change the member's settings, with which raftkv would not start";
+        self.obstacles.extend(refusal.lines().map(|what| Obstacle::new("settings", what, remedy)));
+        self.warnings.extend(warnings.into_iter().map(|what| Obstacle::new("settings", what, "")));
+        if let Some(limits) = limits {
+            let footprint = self.summary.footprint;
+            self.obstacles.extend(footprint.obstacles(&limits));
+            self.warnings.extend(footprint.lack_of_disk(&limits).filter(|lack| !self.obstacles.contains(lack)));
+        }
+        Report { has_settings: true, ..self }
+    }
+
+    pub(super) fn json(&self) -> Value {
+        json!({
+            "ok": self.obstacles.is_empty(),
+            "frozen": self.is_frozen(),
+            "etcd": self.summary.json(),
+            "members": Value::from_iter(self.members.iter().map(MemberRow::json)),
+            "settings_checked": self.has_settings,
+            "obstacles": Value::from_iter(self.obstacles.iter().map(Obstacle::json)),
+            "warnings": Value::from_iter(self.warnings.iter().map(Obstacle::json)),
+        })
+    }
+
+    fn is_frozen(&self) -> bool {
+        self.stored.alarms.iter().any(|alarm| matches!(alarm, Alarm::Freeze(_)))
+    }
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if !self.members.is_empty() {
+            let rows = self.members.iter().map(MemberRow::cells).collect();
+            writeln!(f, "{}\n", table::fitted(&["MEMBER", "CLIENT URL", "STATE", "VERSION", "FILE"], &[4], rows))?;
+        }
+        writeln!(f, "read {}", self.summary)?;
+        if let Some(seconds) = self.summary.shortest_ttl_seconds {
+            writeln!(f, "the shortest TTL is {seconds} s; locks survive a swap that is quicker than that")?;
+        }
+        if self.is_frozen() {
+            writeln!(f, "etcd is frozen")?;
+        }
+        list(f, "warning", &self.warnings)?;
+        list(f, "obstacle", &self.obstacles)?;
+        match self.obstacles.len() {
+            0 => write!(f, "\nfound no obstacle")?,
+            1 => write!(f, "\nfound 1 obstacle")?,
+            count => write!(f, "\nfound {count} obstacles")?,
+        }
+        if !self.has_settings {
+            write!(f, "\nTo check a member's flags, certificates, memory and disk too, run this on its")?;
+            write!(f, "\nhost with --manifest, --env-file, --config-file or `-- FLAGS`.")?;
+        }
+        Ok(())
+    }
+}
+
+/// Lists findings. Neighbours with the same remedy share its line.
+fn list(f: &mut fmt::Formatter<'_>, label: &str, findings: &[Obstacle]) -> fmt::Result {
+    for group in findings.chunk_by(|one, next| one.remedy == next.remedy) {
+        writeln!(f)?;
+        group.iter().try_for_each(|finding| writeln!(f, "{}", paragraph(&format!("{label}: {}", finding.what))))?;
+        if !group[0].remedy.is_empty() {
+            writeln!(f, "{}", paragraph(&format!("hint: {}", group[0].remedy)))?;
+        }
+    }
+    Ok(())
+}
+
+impl MemberRow {
+    fn state(&self) -> &'static str {
+        match &self.status {
+            Some(status) if status.leads => "leader",
+            Some(_) => "follower",
+            None if self.listed.client_urls.is_empty() => "unstarted",
+            None if self.listed.record.is_learner => "learner",
+            None => "unreachable",
+        }
+    }
+
+    fn cells(&self) -> Vec<String> {
+        let status = self.status.as_ref();
+        let cells = [
+            Some(self.listed.record.name.clone()).filter(|name| !name.is_empty()),
+            self.listed.client_urls.first().cloned(),
+            Some(self.state().to_owned()),
+            status.map(|status| status.version.clone()),
+            status.map(|status| terminal::size(status.file_bytes)),
+        ];
+        cells.map(|cell| cell.unwrap_or_else(|| "-".to_owned())).into()
+    }
+
+    fn json(&self) -> Value {
+        let Listed { record, client_urls, .. } = &self.listed;
+        let status = self.status.as_ref();
+        json!({
+            "id": format!("{:x}", record.id), "name": record.name, "state": self.state(),
+            "client_urls": client_urls, "peer_urls": record.peer_urls,
+            "version": status.map(|status| &status.version), "file_bytes": status.map(|status| status.file_bytes),
+        })
+    }
+}
