@@ -31,8 +31,10 @@ pub(crate) struct Line {
     pub(crate) strands: Vec<Strand>,
     /// The last revision of any object, which cannot be restored if it follows a gap.
     end: Index,
-    /// The listing, if `strands` are only a part of the line.
-    partial: Option<Listing>,
+    /// The objects of `strands`. Reads extend it backwards as far as they need (C-197).
+    listing: Listing,
+    /// The rest of a running cluster's log. If it is set, the line has only the objects that lead to it.
+    unstored_tip: Option<Arc<Object>>,
     pub(crate) reader: Reader,
     /// The state that was built last, and the position of its strand.
     state: Option<(usize, State)>,
@@ -71,10 +73,7 @@ impl Line {
         }
         let hint = format!("its lines are {}", choices.join(", "));
         match <[_; 1]>::try_from(lines) {
-            Ok([(listing, _)]) => {
-                let line = Line::new(reader, listing.line, Strand::for_reading(&listing.objects))?;
-                Ok(Line { partial: (!listing.is_whole()).then_some(listing), ..line })
-            }
+            Ok([(listing, _)]) => Line::new(reader, listing, None),
             Err(lines) if lines.is_empty() => {
                 let wanted =
                     name.map_or("line with that time".to_owned(), |name| format!("line `{}`", name.escape_debug()));
@@ -91,45 +90,47 @@ impl Line {
         id: ClusterId,
         cluster: &mut dyn Cluster,
     ) -> Result<(Line, LogTime), Error> {
-        let lines = reader.location.lines(&format!("{:016x}", id.0))?;
+        let listings = Listing::of_lines(&reader.location, &format!("{:016x}", id.0))?;
         let what = "the archive and the nodes' logs together do not have this cluster's revisions up to the present";
         let hint =
             "check that `raftkv archive run` is running for this cluster; --from with --to needs no later revisions";
         let mut failure = Error::point("COMPACTED", what, hint);
         let addresses = cluster.addresses()?;
-        let strands = lines.values().rev().flat_map(|objects| Strand::for_reading(objects));
-        for strand in strands.filter(|strand| !strand.chunks.is_empty()) {
-            for address in &addresses {
-                // Of several sets of recipients, only some may have a key here.
-                let rest = rest_of_log(cluster, address, &strand.tip);
-                match rest.and_then(|rest| rest.map(|rest| reader.chunk(&strand.tip).map(|_| rest)).transpose()) {
-                    Ok(Some(rest)) => {
-                        let (tip, contents) = rest.contents();
-                        let name = tip.line;
-                        let now = LogTime(tip.log_time_ms);
-                        reader.unstored.insert(tip.to, Bytes::from(contents));
-                        let tip = Arc::new(Object { recipients: strand.tip.recipients, ..tip });
-                        let strands = Strand::ending_with(&tip, &lines[&name]);
-                        if strands.iter().all(|strand| strand.bases.is_empty()) {
-                            break;
+        for mut listing in listings.into_iter().rev() {
+            listing.reach(Need::History(None))?;
+            for strand in Strand::for_reading(&listing.objects).iter().filter(|strand| !strand.chunks.is_empty()) {
+                for address in &addresses {
+                    // Of several sets of recipients, only some may have a key here.
+                    let rest = rest_of_log(cluster, address, &strand.tip);
+                    match rest.and_then(|rest| rest.map(|rest| reader.chunk(&strand.tip).map(|_| rest)).transpose()) {
+                        Ok(Some(rest)) => {
+                            let (tip, contents) = rest.contents();
+                            let now = LogTime(tip.log_time_ms);
+                            let tip = Arc::new(Object { recipients: strand.tip.recipients, ..tip });
+                            if !finds_base_for(&tip, &mut listing)? {
+                                break;
+                            }
+                            reader.unstored.insert(tip.to, Bytes::from(contents));
+                            return Ok((Line::new(reader, listing, Some(tip))?, now));
                         }
-                        return Ok((Line::new(reader, name, strands)?, now));
+                        Ok(None) => {}
+                        Err(error) => failure = error,
                     }
-                    Ok(None) => {}
-                    Err(error) => failure = error,
                 }
             }
         }
         Err(failure)
     }
 
-    fn new(reader: Reader, name: LineName, mut strands: Vec<Strand>) -> Result<Line, Error> {
+    fn new(reader: Reader, listing: Listing, unstored_tip: Option<Arc<Object>>) -> Result<Line, Error> {
+        let name = listing.line;
+        let mut strands = strands_of(&listing, unstored_tip.as_ref());
         let end = strands.iter().map(Strand::last).max().unwrap_or_default();
         strands.retain(|strand| !strand.bases.is_empty());
         if strands.is_empty() {
             return Err(Error::point("NOT_FOUND", format!("the line {name} has no base"), STATUS_HINT));
         }
-        let line = Line { name, strands, end, partial: None, reader, state: None, dated: Vec::new() };
+        let line = Line { name, strands, end, listing, unstored_tip, reader, state: None, dated: Vec::new() };
         let (_, last) = line.extent();
         if last < end {
             (line.reader.notes)(&format!("the revisions after {last}, up to {end}, follow a gap and have no base"));
@@ -149,18 +150,46 @@ impl Line {
 
     /// Finds the last revision up to the end of a second.
     pub(crate) fn date(&mut self, second: u64) -> Result<Dated, Error> {
+        let time = Point::Time { seconds: second, has_fraction: false, typed: String::new() };
+        self.list(|listing| listing.reach(Need::State(Some(&time))).map(drop))?;
         self.or_with_all(|line| line.date_listed(second))
+    }
+
+    /// The [`Listing::origin`], unless the whole line is listed.
+    pub(crate) fn unlisted_origin(&self) -> Option<&Object> {
+        (!self.listing.is_whole()).then(|| self.listing.origin())
+    }
+
+    /// Lists backwards until one strand has both revisions, or it is certain that none has.
+    pub(crate) fn cover(&mut self, after: Index, up_to: Index) -> Result<(), Error> {
+        let may_exist = self.listing.origin().from.index <= after && up_to <= self.end;
+        let has_both = |strand: &Strand| strand.has_revision(after) && strand.has_revision(up_to);
+        while may_exist && !self.listing.is_whole() && !self.strands.iter().any(has_both) {
+            self.list(Listing::go_back)?;
+        }
+        Ok(())
+    }
+
+    /// Extends the listing, and derives the strands from it again.
+    fn list(&mut self, extend: impl FnOnce(&mut Listing) -> Result<(), Error>) -> Result<(), Error> {
+        let listed = self.listing.objects.len();
+        extend(&mut self.listing)?;
+        if self.listing.objects.len() > listed {
+            self.strands = strands_of(&self.listing, self.unstored_tip.as_ref());
+            self.strands.retain(|strand| !strand.bases.is_empty());
+            self.state = None;
+        }
+        Ok(())
     }
 
     /// Repeats a failed read with the whole line, in which other objects may stand in for a damaged or locked one.
     fn or_with_all<T>(&mut self, read: impl Fn(&mut Line) -> Result<T, Error>) -> Result<T, Error> {
         let result = read(self);
         let may_help = result.as_ref().is_err_and(|error| !["STORAGE", "FUTURE_REVISION"].contains(&error.code().0));
-        let Some(mut listing) = self.partial.take_if(|_| may_help) else { return result };
-        listing.reach(Need::Everything)?;
-        self.strands = Strand::for_reading(&listing.objects);
-        self.strands.retain(|strand| !strand.bases.is_empty());
-        self.state = None;
+        if !may_help || self.listing.is_whole() {
+            return result;
+        }
+        self.list(|listing| listing.reach(Need::Everything).map(drop))?;
         read(self)
     }
 
@@ -181,12 +210,23 @@ impl Line {
 
     /// Builds the state at a revision.
     pub(crate) fn state_at(&mut self, revision: Index) -> Result<&State, Error> {
-        self.or_with_all(|line| line.replay(revision, revision, &mut |_, _, _, _| {}))?;
+        self.replay(revision, revision, &mut |_, _, _, _| {})?;
         Ok(&self.state.as_ref().expect("it was just built").1)
     }
 
     /// Passes the entries after `after`, up to and including `up_to`, to `visit`.
     pub(crate) fn replay(&mut self, after: Index, up_to: Index, visit: &mut VisitEntry<'_>) -> Result<(), Error> {
+        self.cover(after, up_to)?;
+        let (position, mut state) = self.or_with_all(|line| line.start_of_replay(after, up_to))?;
+        let strand = &self.strands[position];
+        let advanced = self.reader.advance(strand, &mut state, up_to, (after < up_to).then_some(visit));
+        advanced.map_err(|error| explain(strand, state.position.id.index, error))?;
+        self.state = Some((position, state));
+        Ok(())
+    }
+
+    /// Returns the position of a strand that has both revisions, and its state at `after`.
+    fn start_of_replay(&mut self, after: Index, up_to: Index) -> Result<(usize, State), Error> {
         let mut failure = None;
         for position in 0..self.strands.len() {
             if !self.strands[position].has_revision(after) || !self.strands[position].has_revision(up_to) {
@@ -195,13 +235,7 @@ impl Line {
             let is_other = |own: Link, dated: &[Link]| dated.iter().any(|link| link.index == after && *link != own);
             match self.seek(position, after) {
                 Ok(state) if is_other(Link::of(state.position), &self.dated) => {}
-                Ok(mut state) => {
-                    let visit = (after < up_to).then_some(visit);
-                    let advanced = self.reader.advance(&self.strands[position], &mut state, up_to, visit);
-                    advanced.map_err(|error| explain(&self.strands[position], state.position.id.index, error))?;
-                    self.state = Some((position, state));
-                    return Ok(());
-                }
+                Ok(state) => return Ok((position, state)),
                 Err(error) => failure = failure.or(Some(error)),
             }
         }
@@ -310,6 +344,24 @@ impl Line {
             }
         }
     }
+}
+
+fn strands_of(listing: &Listing, unstored_tip: Option<&Arc<Object>>) -> Vec<Strand> {
+    match unstored_tip {
+        Some(tip) => Strand::ending_with(tip, &listing.objects),
+        None => Strand::for_reading(&listing.objects),
+    }
+}
+
+/// Lists backwards until a base leads to the chunk `tip`, and returns whether one does.
+fn finds_base_for(tip: &Arc<Object>, listing: &mut Listing) -> Result<bool, Error> {
+    while Strand::ending_with(tip, &listing.objects).iter().all(|strand| strand.bases.is_empty()) {
+        if listing.is_whole() {
+            return Ok(false);
+        }
+        listing.go_back()?;
+    }
+    Ok(true)
 }
 
 /// Adds the points that still work to the error of a chunk that comes after the revision `reached`.

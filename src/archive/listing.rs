@@ -35,6 +35,8 @@ pub enum Need<'a> {
     State(Option<&'a Point>),
     /// The newest state, and the gaps of the last day.
     Recent,
+    /// The changes from a point on, or the newest ones. A query lists earlier ones when it gets to them.
+    History(Option<&'a Point>),
 }
 
 pub(crate) struct Listing {
@@ -97,15 +99,26 @@ impl Listing {
             if self.is_whole() || is_enough(&strands) {
                 return Ok(strands);
             }
-            let end = self.from.map_or_else(|| self.find_end(), Ok)?;
-            let from = Index(end.0.saturating_sub(self.stride));
-            let listed = self.objects.len();
-            self.extend_to(if from <= self.first_page[0].from.index { Index(0) } else { from })?;
-            // Each step wastes a part of a page and derives all strands again, so the steps grow with the listing.
-            if self.objects.len() - listed < (2 * PAGE_NAMES).max(listed / 8) {
-                self.stride = self.stride.saturating_mul(2);
-            }
+            self.go_back()?;
         }
+    }
+
+    /// Lists one more stride of a line that is not whole.
+    pub(crate) fn go_back(&mut self) -> Result<(), Error> {
+        let end = self.from.map_or_else(|| self.find_end(), Ok)?;
+        let from = Index(end.0.saturating_sub(self.stride));
+        let listed = self.objects.len();
+        self.extend_to(if from <= self.first_page[0].from.index { Index(0) } else { from })?;
+        // Each step wastes a part of a page and derives all strands again, so the steps grow with the listing.
+        if self.objects.len() - listed < (2 * PAGE_NAMES).max(listed / 8) {
+            self.stride = self.stride.saturating_mul(2);
+        }
+        Ok(())
+    }
+
+    /// An object before which nothing can be restored. That is the first base, if the first page has it.
+    pub(crate) fn origin(&self) -> &Object {
+        self.first_page.iter().find(|object| object.kind == Kind::Base).unwrap_or(&self.first_page[0])
     }
 
     /// Lists the beginning of the line, up to a revision after the objects from before `time_ms`. Returns its strands,
@@ -187,6 +200,7 @@ impl Need<'_> {
         let passes = |strand: &Strand, revision| (strand.chunks[0].from.index..=strand.last()).contains(&revision);
         match self {
             Need::Everything => false,
+            Need::History(point) => Need::State(None).is_met_by(strands) && Need::State(point).is_met_by(strands),
             // The final chunk of a second archiver may begin before the newest base, and yet end last.
             Need::State(None) => Need::Recent.is_met_by(strands),
             Need::State(Some(&Point::Revision(revision))) => {

@@ -36,7 +36,7 @@ pub(crate) fn open_line(
 ) -> Result<Option<Line>, Error> {
     if location::is_archive(path) {
         let reader = Reader::open(path, options, scratch, notes)?;
-        let reader = if matches!(need, Need::Everything) { reader.for_repeated_reads(path)? } else { reader };
+        let reader = if matches!(need, Need::History(_)) { reader.for_repeated_reads(path)? } else { reader };
         return Line::choose(reader, options.line, point, need).map(Some);
     }
     if options.line.is_some() || options.identity.is_some() {

@@ -13,7 +13,7 @@ struct Reader(Queries);
 /// Opens the file or the archive of `--backup`.
 pub(crate) fn read_backup(request: ReaderRequest<'_>) -> Result<Box<dyn BackupReader>, BackupError> {
     let ReaderRequest { path, archive, point, reads_history, cluster, globals } = request;
-    let need = if reads_history { Need::Everything } else { Need::State(point) };
+    let need = if reads_history { Need::History(point) } else { Need::State(point) };
     let options = read_options(archive);
     let queries = match cluster {
         Some((id, settings, access)) => Queries::of_running(path, options, id, settings, access, notes(globals))?,
@@ -25,6 +25,10 @@ pub(crate) fn read_backup(request: ReaderRequest<'_>) -> Result<Box<dyn BackupRe
 impl BackupReader for Reader {
     fn extent(&self) -> (Index, Index) {
         self.0.extent()
+    }
+
+    fn reach(&mut self, revision: Index) -> Result<(), BackupError> {
+        Ok(self.0.reach(revision)?)
     }
 
     fn first_time(&self) -> Option<u64> {

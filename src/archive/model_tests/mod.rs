@@ -1,6 +1,7 @@
 //! Real archivers and readers on a model of a cluster and a bucket. Nodes die, logs are compacted, clusters are rolled
 //! back or replaced, archivers are killed or run twice, and uploads fail or land late.
 
+mod costs;
 mod schedules;
 mod upkeep;
 mod world;
@@ -366,13 +367,14 @@ fn the_history_of_an_archive_is_that_of_the_model_despite_compactions_c194() {
     for seed in seeds(2, 100) {
         let _seed = Seed(seed);
         let mut rig = Rig::new(seed, None);
-        rig.run(20_000, true);
+        rig.run(50_000, true);
         // The last writes come from the cluster's log.
         (0..5).for_each(|_| rig.world().write());
         let id = rig.world().present().cluster;
         let (line, now) =
             Line::of_running(reader_of(rig.bucket.clone()), id, &mut rig.world.clone()).expect("it is covered");
         assert!(line.strands[0].bases.len() > 2, "there are several windows");
+        assert!(line.unlisted_origin().is_some(), "the queries have to list the first ones");
         let mut queries = crate::past::Queries::new(line, Some(now));
         let log = rig.world().present().log.clone();
         let (first, last) = queries.extent();

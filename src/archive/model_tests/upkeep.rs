@@ -4,8 +4,6 @@ use protocol::log_fetch::LogFetch;
 
 use super::*;
 use crate::age::Identity;
-use crate::listing::Listing;
-use crate::location::Cache;
 
 #[test]
 fn overdue_bases_and_deletions_are_reported_until_they_work_again_c196() {
@@ -84,70 +82,4 @@ fn either_key_restores_what_two_archivers_have_written_side_by_side_c193() {
     for identity in &identities {
         rig.check_with(&[identity], rig.second() - 2).expect("its own objects are enough");
     }
-}
-
-#[test]
-fn a_status_a_start_and_a_restore_list_no_more_of_an_older_archive_c197() {
-    let [young, old] = [40_000, 400_000].map(|age_ms| {
-        let mut rig = Rig::new(1, None);
-        rig.run(age_ms, true);
-        let name = rig.names()[0];
-        let listed = |rig: &Rig| std::mem::take(&mut rig.bucket.contents().listed);
-        listed(&rig);
-        let mut listings = Listing::of_lines(&Location(rig.bucket.clone()), "").expect("listed");
-        listings[0].reach(Need::Recent).expect("listed");
-        let status = listed(&rig);
-        let mut line = rig.line_for(name, None);
-        line.state_at(line.newest().expect("it is whole")).expect("restored");
-        let restore = listed(&rig);
-        rig.keep_ms = Some(2 * age_ms);
-        rig.start(0);
-        rig.run(1_000, true);
-        [status, restore, listed(&rig)]
-    });
-    assert!(young.iter().zip(old).all(|(young, old)| 2 * old <= 3 * young), "{young:?} and {old:?}");
-}
-
-#[test]
-fn a_base_that_was_not_listed_stands_in_for_damaged_ones_c197() {
-    let mut rig = Rig::new(1, None);
-    rig.run(80_000, true);
-    let strand = rig.strands().remove(0);
-    for base in &strand.bases[1..] {
-        rig.bucket.contents().objects.get_mut(&base.to_string()).expect("it is there")[9] ^= 1;
-    }
-    let mut line = rig.line_for(strand.tip.line, None);
-    assert!(line.strands[0].bases.len() < strand.bases.len());
-    line.state_at(strand.last()).expect("the first base is intact");
-}
-
-#[test]
-fn a_directory_is_listed_in_parts_like_a_bucket_c197() {
-    let mut rig = Rig::new(1, None);
-    rig.run(80_000, true);
-    rig.world().roll_back(5);
-    rig.run(80_000, true);
-    let dir = tempfile::tempdir_in(scratch()).expect("a directory");
-    let location = Location::open(dir.path(), crate::InstanceRole::Ignored).expect("opened");
-    for (name, bytes) in &rig.bucket.contents().objects {
-        location.0.put(name, &mut &bytes[..], bytes.len() as u64).expect("stored");
-    }
-    let listings = Listing::of_lines(&location, "").expect("listed");
-    assert_eq!(listings.len(), 2);
-    for (mut listing, whole) in listings.into_iter().zip(rig.strands()) {
-        let end = listing.reach(Need::State(None)).expect("listed").remove(0);
-        assert!(!listing.is_whole() && end.tip == whole.tip && end.bases.last() == whole.bases.last());
-        assert_eq!(listing.reach(Need::Everything).expect("listed")[0].chunks, whole.chunks);
-    }
-}
-
-#[test]
-fn a_second_replay_downloads_nothing_c197() {
-    let mut rig = Rig::new(1, None);
-    rig.run(6_000, true);
-    let mut line = rig.line(None).expect("one line");
-    line.reader.cache = Some(Cache::create(&scratch()).expect("a file"));
-    rig.check_second(&mut line, rig.second() - 2).expect("restored");
-    rig.bucket.contents().is_down = true;
-    rig.check_second(&mut line, rig.second() - 4).expect("the copies are enough");
 }

@@ -365,6 +365,7 @@ pub(super) struct Contents {
     pub(super) deleted: Vec<String>,
     /// The number of names that were listed.
     pub(super) listed: usize,
+    pub(super) downloaded: Vec<String>,
     /// The objects that another process deletes just before the next download.
     pub(super) expiring: Vec<String>,
 }
@@ -414,6 +415,7 @@ impl Storage for Bucket {
 
     fn get(&self, name: &str) -> Result<Option<Box<dyn Read>>, Error> {
         let mut contents = self.reach()?;
+        contents.downloaded.push(name.to_owned());
         for expired in std::mem::take(&mut contents.expiring) {
             contents.objects.remove(&expired);
         }

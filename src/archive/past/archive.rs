@@ -14,23 +14,31 @@ use crate::{chunk, Error};
 impl Past for Line {
     fn extent(&self) -> (Index, Index) {
         let spans = self.strands.iter().filter_map(Strand::revisions);
-        spans.reduce(|one, other| (one.0.min(other.0), one.1.max(other.1))).expect("a line has a base")
+        let listed = spans.reduce(|one, other| (one.0.min(other.0), one.1.max(other.1)));
+        let (first, last) = listed.expect("a line has a base");
+        (self.unlisted_origin().map_or(first, |origin| origin.from.index), last)
     }
 
     fn first_time(&self) -> Option<u64> {
-        self.strands.iter().filter_map(Strand::seconds).map(|(first, _)| first).min()
+        let listed = self.strands.iter().filter_map(Strand::seconds).map(|(first, _)| first);
+        listed.chain(self.unlisted_origin().map(|origin| origin.time_ms / 1_000)).min()
+    }
+
+    fn reach(&mut self, revision: Index) -> Result<(), Error> {
+        self.cover(revision, revision)
     }
 
     fn date(&mut self, second: u64) -> Result<Dated, Error> {
         Line::date(self, second)
     }
 
-    fn window(&self, up_to: Index) -> Option<(Index, Index)> {
+    fn window(&mut self, up_to: Index) -> Result<Option<(Index, Index)>, Error> {
+        self.cover(Index(up_to.0.saturating_sub(1)), up_to)?;
         let window = |strand: &Strand| {
             let last = strand.last().min(up_to);
             Some((strand.bases.iter().rfind(|base| base.from.index < last)?.from.index, last))
         };
-        self.strands.iter().filter_map(window).max_by_key(|&(after, last)| (last, after))
+        Ok(self.strands.iter().filter_map(window).max_by_key(|&(after, last)| (last, after)))
     }
 
     fn note_gap(&self, after: Index, up_to: Index) {

@@ -49,9 +49,9 @@ impl Past for Loaded {
         dated.and_then(|dated| dated.not_after(end, |time| self.store.revision_at(time))).map_err(Error::Point)
     }
 
-    fn window(&self, up_to: Index) -> Option<(Index, Index)> {
+    fn window(&mut self, up_to: Index) -> Result<Option<(Index, Index)>, Error> {
         let (first, last) = self.extent();
-        Some((first, last.min(up_to))).filter(|(first, last)| first < last)
+        Ok(Some((first, last.min(up_to))).filter(|(first, last)| first < last))
     }
 
     fn state(&mut self, revision: Index, visit: &mut dyn FnMut(ViewPinned<'_>, LogTime)) -> Result<(), Error> {

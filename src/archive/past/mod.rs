@@ -28,7 +28,11 @@ pub(crate) trait Past {
     fn first_time(&self) -> Option<u64>;
     fn date(&mut self, second: u64) -> Result<Dated, Error>;
     /// The last window at or before `up_to`: the revision before it, and its last one.
-    fn window(&self, up_to: Index) -> Option<(Index, Index)>;
+    fn window(&mut self, up_to: Index) -> Result<Option<(Index, Index)>, Error>;
+    /// See [`Queries::reach`].
+    fn reach(&mut self, _revision: Index) -> Result<(), Error> {
+        Ok(())
+    }
     /// Tells the user that the revisions in between are not listed.
     fn note_gap(&self, _after: Index, _up_to: Index) {}
     /// Passes the keys at a revision, and its log time, to `visit`.
@@ -122,6 +126,11 @@ impl Queries {
         self.past.extent()
     }
 
+    /// Looks back as far as a revision. The first revision of a running cluster's line rises if that reveals a gap.
+    pub fn reach(&mut self, revision: Index) -> Result<(), Error> {
+        self.past.reach(revision)
+    }
+
     /// The first time that can be looked up, in seconds since 1970.
     pub fn first_time(&self) -> Option<u64> {
         self.past.first_time()
@@ -149,7 +158,7 @@ impl Queries {
     }
 
     pub fn revisions(&mut self, span: Span<'_>) -> Result<RevisionPage, Error> {
-        let Some((start, up_to)) = self.window(span.after, span.up_to) else { return Ok(RevisionPage::default()) };
+        let Some((start, up_to)) = self.window(span.after, span.up_to)? else { return Ok(RevisionPage::default()) };
         let mut revisions: Vec<RevisionSummary> = Vec::new();
         self.past.changes(start.max(span.after), up_to, &mut |Change { key, what }, has_existed, stamp| {
             if !span.contains(key) {
@@ -173,11 +182,15 @@ impl Queries {
 
     /// Reads a page of each key's versions, which starts at the given revision, or at the newest version for 0.
     pub fn versions(&mut self, starts: &[(&[u8], Index)], with_stamps: bool) -> Result<Vec<KeyVersions>, Error> {
-        let (first, last) = self.past.extent();
+        let (_, last) = self.past.extent();
         let mut by_window: BTreeMap<Index, Vec<Wanted<'_>>> = BTreeMap::new();
         for (position, &(key, newest)) in starts.iter().enumerate() {
             let newest = if newest == Index(0) { last } else { newest };
-            let (after, up_to) = self.window(Index(0), newest).unwrap_or((first, first));
+            self.past.reach(newest)?;
+            let window = self.window(Index(0), newest)?;
+            // The longer listing may have shown that the history begins after `newest`.
+            let (first, _) = self.past.extent();
+            let Some((after, up_to)) = window.or((first <= newest).then_some((first, first))) else { continue };
             by_window.entry(after).or_default().push(Wanted { key, position, last: up_to });
         }
         let mut pages = vec![KeyVersions::default(); starts.len()];
@@ -222,13 +235,17 @@ impl Queries {
     }
 
     /// Like [`Past::window`], with a note if a gap after `after` is skipped.
-    fn window(&self, after: Index, up_to: Index) -> Option<(Index, Index)> {
+    fn window(&mut self, after: Index, up_to: Index) -> Result<Option<(Index, Index)>, Error> {
         let up_to = up_to.min(self.past.extent().1);
-        let window = self.past.window(up_to).filter(|_| after < up_to)?;
+        let Some(window) = self.past.window(up_to)?.filter(|_| after < up_to) else { return Ok(None) };
         if window.1 < up_to {
             self.past.note_gap(window.1, up_to);
         }
-        Some(window).filter(|(_, last)| after < *last)
+        Ok(Some(window).filter(|(_, last)| after < *last))
+    }
+
+    fn is_in_window(&mut self, revision: Index) -> Result<bool, Error> {
+        Ok(self.past.window(revision)?.is_some_and(|(_, last)| last == revision))
     }
 
     /// Reads the pages of keys that begin in one window. The keys are sorted.
@@ -258,11 +275,10 @@ impl Queries {
             let page = &mut pages[wanted.position];
             page.versions.reverse();
             // The windows up to the key's last write before this one need no replay.
-            let is_in_window = |revision| self.past.window(revision).is_some_and(|(_, last)| last == revision);
             page.resume = match entry {
                 None if after == first => Index(0),
                 None => after,
-                Some(entry) if with_stamps && is_in_window(entry.revision) => entry.revision,
+                Some(entry) if with_stamps && self.is_in_window(entry.revision)? => entry.revision,
                 Some(entry) => {
                     let before = entry.revision.previous();
                     page.versions.push((Version::Written(entry), Stamp::default()));

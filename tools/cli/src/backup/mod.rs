@@ -71,6 +71,8 @@ pub struct ReaderRequest<'a> {
 pub trait BackupReader {
     /// The first and the last revision. There may be gaps between them.
     fn extent(&self) -> (Index, Index);
+    /// Looks back as far as a revision. The first revision of a running cluster's line rises if that reveals a gap.
+    fn reach(&mut self, revision: Index) -> Result<(), BackupError>;
     /// The first time that can be looked up, in seconds since 1970.
     fn first_time(&self) -> Option<u64>;
     fn date(&mut self, seconds: u64) -> Result<Dated, BackupError>;

@@ -36,6 +36,11 @@ impl Archived {
         status
     }
 
+    pub(super) fn history_since(&mut self, revision: Index) -> Result<HistoryStatus, Error> {
+        let reached = self.reader.reach(revision);
+        self.noted(reached).map(|()| self.history())
+    }
+
     pub(super) fn revision_at(&mut self, seconds: u64) -> Result<RevisionAt, Error> {
         let dated = self.reader.date(seconds);
         self.noted(dated).map(|dated| RevisionAt::Found { revision: dated.revision, time: dated.time })

@@ -46,6 +46,10 @@ pub(super) trait Cluster {
     /// The name of the user who runs the undo.
     fn user(&mut self) -> Result<String, Error>;
     fn history(&mut self) -> Result<HistoryStatus, Error>;
+    /// Like `history`, but an archive is first searched for gaps back to a revision. Its history begins after them.
+    fn history_since(&mut self, _revision: Index) -> Result<HistoryStatus, Error> {
+        self.history()
+    }
     fn revision_at(&mut self, seconds: u64) -> Result<RevisionAt, Error>;
     /// Describes the last revision of a span.
     fn summary(&mut self, span: Span<'_>) -> Result<Option<RevisionSummary>, Error>;
@@ -235,6 +239,10 @@ impl Cluster for Remote<'_> {
 
     fn history(&mut self) -> Result<HistoryStatus, Error> {
         self.archive.as_ref().map_or_else(|| self.client.history(), |archive| Ok(archive.history()))
+    }
+
+    fn history_since(&mut self, revision: Index) -> Result<HistoryStatus, Error> {
+        self.archive.as_mut().map_or_else(|| self.client.history(), |archive| archive.history_since(revision))
     }
 
     fn revision_at(&mut self, seconds: u64) -> Result<RevisionAt, Error> {

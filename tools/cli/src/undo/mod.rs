@@ -234,7 +234,7 @@ fn undo(
     let place = Place::of(arguments.plan.as_deref(), &origin);
     let mut undo = Undo { cluster, view: View::new(console, arguments.dry_run), arguments, selection };
     match SavedPlan::open(&place)? {
-        Some(plan) if !arguments.replan => undo.continue_plan(plan, &origin, &history),
+        Some(plan) if !arguments.replan => undo.continue_plan(plan, &origin),
         None if arguments.continues => {
             let hint = "repeat its words exactly, also --plan; or leave --continue out to plan anew";
             Err(Report::new("NOT_FOUND", exit::NOT_FOUND, "this command has no saved plan", hint))
@@ -279,8 +279,9 @@ impl Undo<'_> {
         Applier::new(self, plan).run()
     }
 
-    fn continue_plan(&mut self, plan: SavedPlan, origin: &Origin, history: &HistoryStatus) -> Result<u8, Report> {
+    fn continue_plan(&mut self, plan: SavedPlan, origin: &Origin) -> Result<u8, Report> {
         origin.check_same_command(&plan)?;
+        let history = &self.cluster.history_since(Index(plan.tally.revision)).map_err(failed)?;
         if !self.arguments.continues {
             origin.check_fits(&plan, history, || Target::of(self.cluster, self.arguments, self.selection, history))?;
         }

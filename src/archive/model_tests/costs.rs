@@ -1,0 +1,157 @@
+//! The names that commands list, and the objects that they download.
+
+use protocol::timeline::Span;
+
+use super::*;
+use crate::listing::Listing;
+use crate::location::Cache;
+use crate::past::Queries;
+
+const ALL: Span<'static> = Span { from: b"", to: b"", after: Index(0), up_to: Index(u64::MAX), skip: 0 };
+
+impl Rig {
+    /// The number of names that were listed since the last call.
+    fn listed(&self) -> usize {
+        std::mem::take(&mut self.bucket.contents().listed)
+    }
+
+    fn caching_reader(&self) -> Reader {
+        Reader { cache: Some(Cache::create(&scratch()).expect("a file")), ..reader_of(self.bucket.clone()) }
+    }
+
+    fn open_for_history(&self) -> Queries {
+        Queries::new(Line::choose(self.caching_reader(), None, None, Need::History(None)).expect("one line"), None)
+    }
+
+    fn open_for_undo(&self) -> Queries {
+        let id = self.world().present().cluster;
+        let (line, now) = Line::of_running(self.caching_reader(), id, &mut self.world.clone()).expect("it is covered");
+        Queries::new(line, Some(now))
+    }
+}
+
+fn all_versions(queries: &mut Queries, key: &[u8], with_stamps: bool) -> Vec<Index> {
+    let mut revisions = Vec::new();
+    let mut start = Some(Index(0));
+    while let Some(newest) = start {
+        let page = queries.versions(&[(key, newest)], with_stamps).expect("listed").remove(0);
+        revisions.extend(page.versions.iter().map(|(version, _)| version.revision()));
+        start = Some(page.resume).filter(|resume| *resume > Index(0));
+    }
+    revisions
+}
+
+#[test]
+fn a_status_a_start_and_a_restore_list_no_more_of_an_older_archive_c197() {
+    let [young, old] = [40_000, 400_000].map(|age_ms| {
+        let mut rig = Rig::new(1, None);
+        rig.run(age_ms, true);
+        let name = rig.names()[0];
+        rig.listed();
+        let mut listings = Listing::of_lines(&Location(rig.bucket.clone()), "").expect("listed");
+        listings[0].reach(Need::Recent).expect("listed");
+        let status = rig.listed();
+        let mut line = rig.line_for(name, None);
+        line.state_at(line.newest().expect("it is whole")).expect("restored");
+        let restore = rig.listed();
+        rig.keep_ms = Some(2 * age_ms);
+        rig.start(0);
+        rig.run(1_000, true);
+        [status, restore, rig.listed()]
+    });
+    assert!(young.iter().zip(old).all(|(young, old)| 2 * old <= 3 * young), "{young:?} and {old:?}");
+}
+
+#[test]
+fn a_base_that_was_not_listed_stands_in_for_damaged_ones_c197() {
+    let mut rig = Rig::new(1, None);
+    rig.run(80_000, true);
+    let strand = rig.strands().remove(0);
+    for base in &strand.bases[1..] {
+        rig.bucket.contents().objects.get_mut(&base.to_string()).expect("it is there")[9] ^= 1;
+    }
+    let mut line = rig.line_for(strand.tip.line, None);
+    assert!(line.strands[0].bases.len() < strand.bases.len());
+    line.state_at(strand.last()).expect("the first base is intact");
+}
+
+#[test]
+fn a_directory_is_listed_in_parts_like_a_bucket_c197() {
+    let mut rig = Rig::new(1, None);
+    rig.run(80_000, true);
+    rig.world().roll_back(5);
+    rig.run(80_000, true);
+    let dir = tempfile::tempdir_in(scratch()).expect("a directory");
+    let location = Location::open(dir.path(), crate::InstanceRole::Ignored).expect("opened");
+    for (name, bytes) in &rig.bucket.contents().objects {
+        location.0.put(name, &mut &bytes[..], bytes.len() as u64).expect("stored");
+    }
+    let listings = Listing::of_lines(&location, "").expect("listed");
+    assert_eq!(listings.len(), 2);
+    for (mut listing, whole) in listings.into_iter().zip(rig.strands()) {
+        let end = listing.reach(Need::State(None)).expect("listed").remove(0);
+        assert!(!listing.is_whole() && end.tip == whole.tip && end.bases.last() == whole.bases.last());
+        assert_eq!(listing.reach(Need::Everything).expect("listed")[0].chunks, whole.chunks);
+    }
+}
+
+#[test]
+fn a_second_replay_downloads_nothing_c197() {
+    let mut rig = Rig::new(1, None);
+    rig.run(6_000, true);
+    let mut line = rig.line(None).expect("one line");
+    line.reader.cache = Some(Cache::create(&scratch()).expect("a file"));
+    rig.check_second(&mut line, rig.second() - 2).expect("restored");
+    rig.bucket.contents().is_down = true;
+    rig.check_second(&mut line, rig.second() - 4).expect("the copies are enough");
+}
+
+#[test]
+fn a_history_and_an_undo_list_no_more_of_an_older_archive_and_download_once_c197() {
+    let [young, old] = [60_000, 400_000].map(|age_ms| {
+        let mut rig = Rig::new(1, None);
+        rig.run(age_ms, true);
+        [Rig::open_for_history, Rig::open_for_undo].map(|open| {
+            rig.listed();
+            rig.bucket.contents().downloaded.clear();
+            let mut queries = open(&rig);
+            let after = queries.date(rig.second() - 25).expect("dated").revision;
+            let span = Span { after, up_to: queries.extent().1, ..ALL };
+            assert!(!queries.revisions(span).expect("listed").revisions.is_empty());
+            assert!(!queries.differences(&[span]).expect("compared")[0].is_empty());
+            queries.versions(&[(b"a", Index(0))], true).expect("listed");
+            let downloaded = rig.bucket.contents().downloaded.clone();
+            assert_eq!(BTreeSet::from_iter(&downloaded).len(), downloaded.len());
+            rig.listed()
+        })
+    });
+    assert!(young.iter().zip(old).all(|(young, old)| 2 * old <= 3 * young), "{young:?} and {old:?}");
+}
+
+#[test]
+fn a_gap_that_was_not_listed_at_first_is_crossed_by_a_history_and_ends_an_undo_c197() {
+    let mut rig = Rig::new(1, None);
+    rig.run(20_000, true);
+    rig.archivers[0] = None;
+    rig.run(2_000, true);
+    let last = rig.world().last();
+    rig.world().nodes.iter_mut().for_each(|node| node.first = last);
+    rig.start(0);
+    rig.run(50_000, true);
+    let [(resumed, _), (began, ended)] = [0, 1].map(|at| rig.strands()[at].revisions().expect("it has a base"));
+    let mut whole = Queries::new(rig.line(None).expect("one line"), None);
+    assert_eq!(rig.open_for_history().extent(), whole.extent());
+    assert_eq!(rig.open_for_history().first_time(), whole.first_time());
+
+    let mut after_gap = rig.open_for_undo();
+    assert_eq!(after_gap.extent().0, began);
+    after_gap.reach(ended).expect("listed");
+    assert_eq!(after_gap.extent().0, resumed);
+    let across = Span { after: ended, up_to: resumed, ..ALL };
+    assert_eq!(rig.open_for_undo().differences(&[across]).expect_err("changes are missing").code().0, "COMPACTED");
+    for (key, with_stamps) in world::KEYS.into_iter().flat_map(|key| [(key, false), (key, true)]) {
+        let versions = |queries: &mut Queries| all_versions(queries, key, with_stamps);
+        assert_eq!(versions(&mut rig.open_for_history()), versions(&mut whole));
+        assert_eq!(versions(&mut rig.open_for_undo()), versions(&mut after_gap));
+    }
+}
