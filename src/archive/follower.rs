@@ -13,7 +13,7 @@ use protocol::{ClusterId, Index, Term};
 use crate::chunk::{OpenChunk, TIMES_HINT};
 use crate::cluster::{probe, Cluster, Node, Relation, Standing};
 use crate::listing::Listing;
-use crate::location::Location;
+use crate::location::{Location, Names};
 use crate::object::{Kind, LineName, Link, Object};
 use crate::seal::Recipients;
 use crate::strand::Strand;
@@ -186,8 +186,11 @@ impl Archiver {
             Some(Err(error)) => return Err(error),
             Some(Ok(_)) | None => true,
         };
-        let list = |first: &Object| self.location.range(first.line, first.from.index, None, None);
-        let page = unchecked.first().map(list).transpose()?.unwrap_or_default();
+        // The revision would be no good start, because all marks of an idle cluster have the same one.
+        let list = |first: &Object| {
+            self.location.page(Names { prefix: &format!("{}/", first.line), after: &first.stem(), ..Names::default() })
+        };
+        let page = unchecked.iter().min_by_key(|chunk| chunk.stem()).map(list).transpose()?.unwrap_or_default();
         let listed = BTreeSet::from_iter(page.objects.iter().map(|object| object.checksum));
         let checked = BTreeSet::from_iter(unchecked.iter().map(|chunk| chunk.checksum));
         let mut progress = self.progress();
@@ -569,7 +572,7 @@ impl Follower {
         let mut stored = Vec::new();
         let sealed = self.archiver.recipients.seal(object, &mut stored, |out| std::io::copy(&mut &contents[..], out));
         let object = sealed.map_err(Error::storage("seal", "a chunk"))?;
-        self.idle_mark_ms = Some(time_ms).filter(|_| kind == Kind::Chunk && !object.has_entries());
+        self.idle_mark_ms = Some(time_ms).filter(|_| object.is_idle_mark());
         self.open = Some(OpenChunk::after(&object));
         self.unsent.push_back((object, stored));
         Ok(())

@@ -128,7 +128,12 @@ impl Keeper {
             Need::Recent.is_met_by(strands) && strands.iter().find(is_own).is_some_and(Strand::is_grounded)
         };
         let mut listing = Listing::of_lines(&archiver.location, &format!("{}/", tip.line))?.pop();
-        let strands = listing.as_mut().map(|listing| listing.reach_until(is_enough)).transpose()?.unwrap_or_default();
+        let list = |listing: &mut Listing| match listing.reach_until(is_enough)? {
+            strands if strands.iter().any(|strand| is_own(&strand)) => Ok(strands),
+            // After a clock was set back, the tip may be among the skipped marks.
+            _ => listing.reach(Need::Everything),
+        };
+        let strands = listing.as_mut().map(list).transpose()?.unwrap_or_default();
         let own = strands.iter().find(is_own);
         archiver.progress().note_gap(last_gap_ms(&strands));
         let known = self.base.take();

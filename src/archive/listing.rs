@@ -7,7 +7,11 @@
 //!  |first page|. . . . . . not listed . . . . . .|<-- stride --|<-- stride --|<--|
 //!                                               from
 //! ```
+//!
+//! The objects of an idle cluster all have one revision. Its daily bases sort first, and then its idle marks by their
+//! times. Only the first and the last marks say anything, so a listing skips to the time of the newest of those bases.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use notation::Point;
@@ -26,6 +30,8 @@ const PROBE_NAMES: usize = PAGE_NAMES / 3;
 const SEARCH_PAGES: u64 = 1_024;
 /// Gaps are reported for this long, and a clock that was set back is looked for this long before a time.
 const RECENT_MS: u64 = if cfg!(test) { 15_000 } else { 86_400_000 };
+/// A running archiver has stored an idle mark within this time before a base.
+const MARK_BEFORE_BASE_MS: u64 = health::ARCHIVE_LAG_MS_MAX;
 
 /// The part of a line that a command reads.
 #[derive(Clone, Copy, Debug)]
@@ -47,6 +53,8 @@ pub(crate) struct Listing {
     /// All objects that begin at `from` or later. That is 0 for the whole line, and `None` before the search.
     pub(crate) objects: Vec<Arc<Object>>,
     from: Option<Index>,
+    /// Whether `objects` may lack idle marks between the first and the last one of a revision.
+    has_skipped_marks: bool,
     /// The number of revisions that the next step goes back.
     stride: u64,
 }
@@ -73,6 +81,7 @@ impl Listing {
                 stride: revisions_in(&objects),
                 from: is_whole.then_some(Index(0)),
                 objects: if is_whole { objects.clone() } else { Vec::new() },
+                has_skipped_marks: false,
                 first_page: objects,
             });
         }
@@ -81,30 +90,37 @@ impl Listing {
     }
 
     pub(crate) fn is_whole(&self) -> bool {
+        self.is_at_beginning() && !self.has_skipped_marks
+    }
+
+    fn is_at_beginning(&self) -> bool {
         self.from == Some(Index(0))
     }
 
     /// Lists as much as `need` asks for, and returns the strands.
     pub(crate) fn reach(&mut self, need: Need<'_>) -> Result<Vec<Strand>, Error> {
         if matches!(need, Need::Everything) && !self.is_whole() {
-            self.extend_to(Index(0))?;
+            self.complete()?;
         }
         self.reach_until(|strands| need.is_met_by(strands))
     }
 
-    /// Goes back until the strands are enough, or the line is whole.
+    /// Goes back until the strands are enough, or the line begins.
     pub(crate) fn reach_until(&mut self, is_enough: impl Fn(&[Strand]) -> bool) -> Result<Vec<Strand>, Error> {
         loop {
             let strands = self.strands();
-            if self.is_whole() || is_enough(&strands) {
+            if self.is_at_beginning() || is_enough(&strands) {
                 return Ok(strands);
             }
             self.go_back()?;
         }
     }
 
-    /// Lists one more stride of a line that is not whole.
+    /// Lists one more stride of a line that is not whole, or at last the marks that were skipped.
     pub(crate) fn go_back(&mut self) -> Result<(), Error> {
+        if self.is_at_beginning() {
+            return self.complete();
+        }
         let end = self.from.map_or_else(|| self.find_end(), Ok)?;
         let from = Index(end.0.saturating_sub(self.stride));
         let listed = self.objects.len();
@@ -127,7 +143,6 @@ impl Listing {
         if self.is_whole() {
             return Ok((self.strands(), None));
         }
-        let prefix = &format!("{}/", self.line);
         let mut objects = self.first_page.clone();
         let mut next = objects.last().map(ToString::to_string);
         while let Some(after) = &next {
@@ -137,7 +152,10 @@ impl Listing {
                 objects.retain(|object| object.kind != Kind::Base || object.to.index < end);
                 return Ok((Strand::all(&objects), Some(end)));
             }
-            let page = self.location.page(Names { prefix, after, before: None, count_max: Some(PAGE_NAMES) })?;
+            // Retention needs all old marks, and enough of the later ones to see which keys are in use.
+            let is_young = objects.iter().rev().take(PAGE_NAMES).all(|object| object.time_ms > time_ms);
+            let skipped = if is_young { self.skip_marks(&objects, None)? } else { None };
+            let page = skipped.map_or_else(|| self.page(after, None, Some(PAGE_NAMES)), Ok)?;
             objects.extend(page.objects);
             next = page.resume;
         }
@@ -146,7 +164,7 @@ impl Listing {
 
     fn strands(&self) -> Vec<Strand> {
         let mut strands = Strand::all(&self.objects);
-        if !self.is_whole() {
+        if !self.is_at_beginning() {
             // A base at the edge only seems to be alone, if the chunk around it begins before `from`.
             let with_chunks = strands.iter().filter(|strand| !strand.chunks.is_empty());
             let end = with_chunks.map(Strand::last).max();
@@ -156,9 +174,58 @@ impl Listing {
     }
 
     fn extend_to(&mut self, from: Index) -> Result<(), Error> {
-        self.objects.extend(self.location.range(self.line, from, self.from, None)?.objects);
+        let count_max = self.location.0.can_seek().then_some(PAGE_NAMES);
+        let Page { mut objects, mut resume } = self.page(&self.line.bound(from), self.from, count_max)?;
+        while let Some(after) = resume {
+            let skipped = self.skip_marks(&objects, self.from)?;
+            self.has_skipped_marks |= skipped.is_some();
+            let page = skipped.map_or_else(|| self.page(&after, self.from, count_max), Ok)?;
+            objects.extend(page.objects);
+            resume = page.resume;
+        }
+        self.objects.extend(objects);
         self.from = Some(from);
         Ok(())
+    }
+
+    /// Lists all that is missing.
+    fn complete(&mut self) -> Result<(), Error> {
+        let mut rest = self.page(&self.line.bound(Index(0)), self.from, None)?.objects;
+        if let Some(from) = self.from.filter(|_| self.has_skipped_marks) {
+            let known = BTreeSet::from_iter(self.objects.iter().map(|object| object.checksum));
+            let again = self.page(&self.line.bound(from), None, None)?.objects;
+            // The end of the line stays where the reader has seen it.
+            let end = self.objects.iter().map(|object| object.to.index).max();
+            let marks = again.into_iter().filter(|object| object.is_idle_mark() && Some(object.to.index) <= end);
+            rest.extend(marks.filter(|mark| !known.contains(&mark.checksum)));
+        }
+        self.objects.extend(rest);
+        self.from = Some(Index(0));
+        self.has_skipped_marks = false;
+        Ok(())
+    }
+
+    /// If these sorted objects end among idle marks, returns a page that begins with a later one of those marks.
+    fn skip_marks(&self, objects: &[Arc<Object>], end: Option<Index>) -> Result<Option<Page>, Error> {
+        let Some(mark) = objects.last().filter(|last| last.is_idle_mark()) else { return Ok(None) };
+        let mut same = objects.iter().rev().take_while(|object| object.from == mark.from);
+        let Some(base) = same.find(|object| object.kind == Kind::Base) else { return Ok(None) };
+        let after = Object { time_ms: base.time_ms.saturating_sub(MARK_BEFORE_BASE_MS), ..Object::clone(mark) }.stem();
+        if after <= mark.to_string() {
+            return Ok(None);
+        }
+        let page = self.page(&after, end, Some(PAGE_NAMES))?;
+        // A base that a wrong clock has dated may be later than the last mark, which must not be skipped.
+        let is_later_mark = |first: &Arc<Object>| {
+            first.is_idle_mark() && first.from == mark.from && first.is_undated == mark.is_undated
+        };
+        Ok(page.objects.first().is_some_and(is_later_mark).then_some(page))
+    }
+
+    /// Lists the objects of the line that sort after a name, and begin before the revision `end`.
+    fn page(&self, after: &str, end: Option<Index>, count_max: Option<usize>) -> Result<Page, Error> {
+        let before = end.map(|end| self.line.bound(end));
+        self.location.page(Names { prefix: &format!("{}/", self.line), after, before: before.as_deref(), count_max })
     }
 
     /// Returns a revision near the end of the line. A bad result would only make the listing longer.
@@ -173,7 +240,7 @@ impl Listing {
         while high.is_none_or(|high| low + 1 < high) {
             leap = leap.saturating_mul(SEARCH_PAGES);
             let probe = high.map_or(low.saturating_add(leap), |high| low.midpoint(high));
-            let Page { objects, resume } = self.location.range(self.line, Index(probe), None, Some(PROBE_NAMES))?;
+            let Page { objects, resume } = self.page(&self.line.bound(Index(probe)), None, Some(PROBE_NAMES))?;
             match objects.last() {
                 None => high = Some(probe),
                 Some(last) if resume.is_none() => return Ok(last.from.index),

@@ -82,6 +82,11 @@ impl LineName {
             LineName { cluster: ClusterId(u64::from_str_radix(cluster, 16).ok()?), number: number.parse().ok()? };
         (name.to_string() == text).then_some(name)
     }
+
+    /// A name that sorts just before the objects that begin at `index`.
+    pub(crate) fn bound(self, index: Index) -> String {
+        format!("{self}/v{VERSION}_{:020}", index.0)
+    }
 }
 
 impl fmt::Display for LineName {
@@ -119,6 +124,11 @@ impl Object {
 
     pub(crate) fn has_entries(&self) -> bool {
         self.kind == Kind::Chunk && self.from != self.to
+    }
+
+    /// Whether this is a chunk that only records a time.
+    pub(crate) fn is_idle_mark(&self) -> bool {
+        self.kind == Kind::Chunk && self.from == self.to
     }
 
     /// The name up to the checksum.

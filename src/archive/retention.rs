@@ -40,7 +40,7 @@ pub(crate) fn expired(
         };
         let oldest = in_use.iter().filter_map(of_key).min().unwrap_or(of_any_key);
         let first = strand.bases[oldest].from.index;
-        let is_superseded_mark = |chunk: &Object| chunk.kind == Kind::Chunk && !chunk.has_entries() && is_old(chunk);
+        let is_superseded_mark = |chunk: &Object| chunk.is_idle_mark() && is_old(chunk);
         // In an idle cluster, the chunk that ends at the base would keep an old key useful for ever.
         let is_retired = |chunk: &Object| {
             chunk.to.index == first && chunk.recipients != tip.recipients && !in_use.contains(&chunk.recipients)

@@ -98,6 +98,10 @@ impl Storage for Directory {
         self.visit_all(names, visit).map_err(Error::storage("list", &self.0.to_string_lossy()))
     }
 
+    fn can_seek(&self) -> bool {
+        false
+    }
+
     fn last_base(&self, line: LineName) -> Result<Option<Index>, Error> {
         let line = line.to_string();
         let names = self.names_in(&line).map_err(Error::storage("list", &self.0.to_string_lossy()))?;

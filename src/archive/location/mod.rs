@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use protocol::Index;
 
-use crate::object::{LineName, Object, VERSION};
+use crate::object::{LineName, Object};
 use crate::{seal, Error};
 pub(crate) use cache::Cache;
 pub use login::InstanceRole;
@@ -34,6 +34,10 @@ pub(crate) const PARALLELISM: usize = 16;
 pub(crate) trait Storage: Send + Sync {
     /// Passes the selected names to `visit`, with their sizes. They are in order if their number is limited.
     fn list(&self, names: Names<'_>, visit: &mut dyn FnMut(&str, u64)) -> Result<(), Error>;
+    /// Whether `list` reads only the selected names, so that several short listings cost no more than a long one.
+    fn can_seek(&self) -> bool {
+        true
+    }
     /// The revision of a line's last base, if one pass over the names finds it faster than a search by `list` would.
     fn last_base(&self, _line: LineName) -> Result<Option<Index>, Error> {
         Ok(None)
@@ -110,19 +114,6 @@ impl Location {
             lines.entry(object.line).or_default().push(object);
         }
         Ok(lines)
-    }
-
-    /// Lists the objects of a line that begin at `first` or later, and before `end`.
-    pub(crate) fn range(
-        &self,
-        line: LineName,
-        first: Index,
-        end: Option<Index>,
-        count_max: Option<usize>,
-    ) -> Result<Page, Error> {
-        let bound = |index: Index| format!("{line}/v{VERSION}_{:020}", index.0);
-        let before = end.map(bound);
-        self.page(Names { prefix: &format!("{line}/"), after: &bound(first), before: before.as_deref(), count_max })
     }
 
     pub(crate) fn page(&self, names: Names<'_>) -> Result<Page, Error> {

@@ -5,14 +5,34 @@ use protocol::timeline::Span;
 use super::*;
 use crate::listing::Listing;
 use crate::location::Cache;
+use crate::object::Object;
 use crate::past::Queries;
 
+const HOUR_MS: u64 = 3_600_000;
 const ALL: Span<'static> = Span { from: b"", to: b"", after: Index(0), up_to: Index(u64::MAX), skip: 0 };
 
 impl Rig {
     /// The number of names that were listed since the last call.
     fn listed(&self) -> usize {
         std::mem::take(&mut self.bucket.contents().listed)
+    }
+
+    /// An archiver that has seen no write, and stores a base every hour.
+    fn hourly(keep_ms: Option<u64>) -> Rig {
+        let mut rig = Rig::new(1, keep_ms);
+        rig.schedule.age_ms = HOUR_MS;
+        rig.start(0);
+        rig.run(3_000, false);
+        rig
+    }
+
+    fn idle(&mut self, ms: u64) {
+        let (follower, keeper) = self.archivers[0].as_mut().expect("it runs");
+        for _ in 0..ms / 60_000 {
+            self.world.0.borrow_mut().pass(60_000);
+            follower.step().expect("nothing fails");
+            while keeper.step().expect("nothing fails") {}
+        }
     }
 
     fn caching_reader(&self) -> Reader {
@@ -154,4 +174,51 @@ fn a_gap_that_was_not_listed_at_first_is_crossed_by_a_history_and_ends_an_undo_c
         assert_eq!(versions(&mut rig.open_for_history()), versions(&mut whole));
         assert_eq!(versions(&mut rig.open_for_undo()), versions(&mut after_gap));
     }
+}
+
+#[test]
+fn the_marks_of_an_idle_cluster_are_skipped_and_all_of_its_times_are_restored_c197() {
+    let [young, old] = [3, 12].map(|hours| {
+        let mut rig = Rig::hourly(Some(99 * HOUR_MS));
+        rig.idle(hours * HOUR_MS + HOUR_MS / 2);
+        let tip = rig.strands().remove(0).tip;
+        rig.listed();
+        let mut line = rig.line_for(tip.line, None);
+        assert_eq!(line.strands[0].tip, tip);
+        rig.check_second(&mut line, rig.second() - 7_200).expect("the last mark covers it");
+        let restore = rig.listed();
+        rig.start(0);
+        rig.run(1_000, false);
+        let start = rig.listed();
+        rig.idle(HOUR_MS);
+        assert_eq!(rig.world().gap_age, None);
+        [restore, start, rig.listed()]
+    });
+    assert!(young.iter().zip(old).all(|(young, old)| 2 * old <= 3 * young), "{young:?} and {old:?}");
+}
+
+#[test]
+fn skipped_marks_expire_and_are_counted_and_hide_neither_the_last_mark_nor_a_write_c197() {
+    let mut rig = Rig::hourly(Some(4 * HOUR_MS));
+    rig.idle(9 * HOUR_MS);
+    assert!(rig.strands()[0].chunks.len() < 6 * 60, "the old marks are deleted");
+    let check = |rig: &Rig| {
+        let mut listing = Listing::of_lines(&Location(rig.bucket.clone()), "").expect("listed").remove(0);
+        assert_eq!(listing.reach(Need::Recent).expect("listed")[0].tip, rig.strands()[0].tip);
+        let skips = !listing.is_whole();
+        listing.reach(Need::Everything).expect("listed");
+        assert_eq!(listing.objects.len(), rig.bucket.contents().objects.len());
+        skips
+    };
+    assert!(check(&rig));
+
+    let base = rig.strands().remove(0).bases.pop().expect("a base");
+    let misdated = Object { time_ms: base.time_ms + 9 * HOUR_MS, checksum: 1, ..Object::clone(&base) }.to_string();
+    rig.bucket.contents().objects.insert(misdated.clone(), Vec::new());
+    check(&rig);
+    rig.bucket.contents().objects.remove(&misdated);
+
+    rig.world().write();
+    rig.idle(60_000);
+    assert!(check(&rig));
 }
