@@ -34,9 +34,12 @@ pub(crate) enum ArchiveVerb {
         /// The lag at which the archive is stale [default: 5m]
         #[arg(long, value_name = "TIME", value_parser = time_with_unit)]
         lag_max: Option<Millis>,
-        /// List and count all objects of a long line, instead of its last days
+        /// List and count all objects of a long line, instead of its last days [default with -o json]
         #[arg(long)]
         all: bool,
+        /// List and count only the last days with -o json too, which is cheaper for monitoring
+        #[arg(long, conflicts_with = "all")]
+        recent: bool,
         #[command(flatten)]
         s3: S3Args,
     },
@@ -78,9 +81,10 @@ pub(crate) struct RunArgs {
 pub(crate) fn run(verb: &ArchiveVerb, globals: &Globals) -> ExitCode {
     let result = match verb {
         ArchiveVerb::Run(arguments) => write(arguments, globals),
-        ArchiveVerb::Status { location, lag_max, all, s3 } => {
-            // The fields of the JSON count the whole line.
-            let need = if *all || globals.output == cli::Output::Json { Need::Everything } else { Need::Recent };
+        ArchiveVerb::Status { location, lag_max, all, recent, s3 } => {
+            // Scripts rely on the fields of the JSON to count the whole line.
+            let lists_all = *all || globals.output == cli::Output::Json && !recent;
+            let need = if lists_all { Need::Everything } else { Need::Recent };
             archive::status(location, instance_role(*s3), *lag_max, need).map(|findings| conclude(&findings, globals))
         }
         ArchiveVerb::Verify { location, options } => archive::verify(location, read_options(options), notes(globals))

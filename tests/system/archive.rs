@@ -305,6 +305,28 @@ fn arguments_that_would_expose_or_delete_data_are_refused() {
     }
 }
 
+#[test]
+fn the_json_of_a_status_counts_a_long_line_unless_only_its_last_days_are_asked_for_c197() {
+    let cluster = Cluster::prepare("archive-recent", 1, Setup::default());
+    let line = cluster.dir.join("archive/00000000000000ab");
+    std::fs::create_dir_all(&line).expect("a directory");
+    // A status reads only names. These are a chunk for each hour, and a base for each day.
+    let create = |kind: &str, from: u64, to: u64| {
+        let ms = to * 3_600_000;
+        let links = format!("{from:020}_{to}_{kind}_{from:016x}_{to:016x}");
+        File::create(line.join(format!("v1_{links}_{ms}_{ms}_0_0_0_9_{:016x}_{:016x}.zst", 0, from + to)))
+    };
+    (0..1_500).for_each(|hour| _ = create("chunk", hour, hour + 1).expect("a file"));
+    (1..1_500).step_by(24).for_each(|hour| _ = create("base", hour, hour).expect("a file"));
+    let [all, recent] = ["", " --recent"].map(|flag| {
+        let status = offline(&format!("archive status {} -ojson{flag}", location(&cluster)));
+        serde_json::from_slice::<Value>(&status.stdout).expect("JSON")["lines"][0].take()
+    });
+    assert_eq!(all["chunks"], 1_500);
+    assert!(matches!(recent["chunks"].as_u64(), Some(24..1_100)), "{recent}");
+    assert_eq!(recent["spans"][0]["last_time"], all["spans"][0]["last_time"]);
+}
+
 /// raftkv 0.5.0 wrote this archive, for two recipients.
 #[test]
 fn an_encrypted_archive_of_the_last_release_is_restored_c195() {
