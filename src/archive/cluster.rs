@@ -34,6 +34,8 @@ pub(crate) trait Cluster {
 pub(crate) trait Node {
     fn address(&self) -> String;
     fn standing(&mut self) -> Result<Standing, Error>;
+    /// Whether the archive with this name could be restored when an archiver last reported to this process.
+    fn knows_as_restorable(&mut self, archive: &str) -> Result<bool, Error>;
     /// Returns an index that covers every write that was acknowledged before this call.
     fn read_index(&mut self) -> Result<Index, Error>;
     fn fetch(&mut self, fetch: LogFetch<'_>) -> Result<LogPage, Error>;
@@ -237,6 +239,13 @@ impl Node for RemoteNode {
             term: status.term,
             leader: leader.map(|leader| if leader.id == status.id { address } else { leader.client_address.clone() }),
         })
+    }
+
+    fn knows_as_restorable(&mut self, archive: &str) -> Result<bool, Error> {
+        let address = self.address();
+        let status = self.read(|client| client.status_of(&address))?;
+        let counter = format!("{}{}", health::ARCHIVE_LAG_PREFIX, engine::replica::archive_label(archive));
+        Ok(status.counters.iter().any(|(name, lag)| *name == counter && *lag < u64::from(LogFetch::NOT_RESTORABLE)))
     }
 
     fn read_index(&mut self) -> Result<Index, Error> {

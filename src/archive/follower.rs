@@ -58,6 +58,8 @@ pub(crate) struct Progress {
     pub(crate) run: u64,
     /// The last run that is known to have a base, and its newest base.
     pub(crate) base: Option<(u64, Object)>,
+    /// The line in which an earlier archiver had a base, as the nodes recall, until the keeper has looked for one.
+    pub(crate) expects_base_in: Option<LineName>,
     /// The chunks of this run that were stored after the last [`Archiver::look_for_losses`].
     unchecked: Vec<Object>,
     /// The sum of the [`replay_cost`] of all chunks that were stored.
@@ -452,6 +454,11 @@ impl Follower {
         }
         drop(node);
         let (mut line, strands) = self.archiver.list_end(cluster)?;
+        // The first report of this process replaces the nodes' record of the last one.
+        let is_first_run = self.archiver.progress().run == 0;
+        if is_first_run && self.was_restorable(addresses) {
+            self.archiver.progress().expects_base_in = Some(line);
+        }
         let mut node = self.cluster.connect(address)?;
         let has_chunks = |strand: &&Strand| !strand.chunks.is_empty();
         let rank = |strand: &&Strand| (strand.end(), strand.tip.time_ms);
@@ -481,6 +488,14 @@ impl Follower {
             }
         }
         self.start(node, line, None)
+    }
+
+    /// Whether one of these nodes recalls that the archive could be restored. A node forgets that when it restarts.
+    fn was_restorable(&mut self, addresses: &[String]) -> bool {
+        addresses.iter().any(|address| {
+            let node = self.cluster.connect(address);
+            node.and_then(|mut node| node.knows_as_restorable(&self.archiver.name)).unwrap_or(false)
+        })
     }
 
     /// Begins a run at the end of the node's log. Until its start is stored, retention works from the chunk `before`.

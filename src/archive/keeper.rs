@@ -26,6 +26,8 @@ const REPLAY_FACTOR: u64 = 4;
 /// Even with a very short `--keep`, work may take this long before it is overdue.
 const OVERDUE_MS_MIN: u64 = 20_000;
 pub(crate) const DAILY: Schedule = Schedule { age_ms: 86_400_000, cost_min: 256 << 20 };
+const EMPTIED: &str = "the nodes know an archive of this name, but the location has none of its bases, so no earlier \
+                       time can be restored from it; was it emptied, or is it not mounted?";
 
 /// When a base is due.
 #[derive(Clone, Copy)]
@@ -136,6 +138,11 @@ impl Keeper {
         let strands = listing.as_mut().map(list).transpose()?.unwrap_or_default();
         let own = strands.iter().find(is_own);
         archiver.progress().note_gap(last_gap_ms(&strands));
+        let expects_base = archiver.progress().expects_base_in.take() == Some(tip.line);
+        if expects_base && strands.iter().all(|strand| strand.bases.is_empty()) {
+            (archiver.notes)(EMPTIED);
+            archiver.progress().note_gap(Some(self.cluster.now_ms()));
+        }
         let known = self.base.take();
         // The present keys alone must restore the newest state, so new recipients make a base due.
         let recipients = archiver.recipients.hash();

@@ -249,6 +249,22 @@ fn an_expected_archive_is_missed_from_the_start_beside_another_and_after_a_resta
 }
 
 #[test]
+fn a_location_that_was_emptied_while_the_archiver_was_stopped_is_reported_c196() {
+    let cluster = Cluster::start("archive-emptied", 1);
+    let archiver = start(&cluster);
+    let working = format!("the archive {} is", location(&cluster));
+    wait_until(LONG, "the archive works", || cluster.succeed("status").contains(&working));
+    let has_gap = || cluster.succeed("status -o json").contains("archive_gap");
+    assert!(!has_gap());
+    drop(archiver);
+    std::fs::remove_dir_all(location(&cluster)).expect("it is there");
+    let _archiver = start(&cluster);
+    wait_until(LONG, "the status warns", has_gap);
+    let log = std::fs::read_to_string(cluster.dir.join("archiver.log")).expect("a file");
+    assert!(log.contains("was it emptied"), "{log}");
+}
+
+#[test]
 fn no_index_harms_a_node_and_archivers_take_no_place_of_a_backup_c190() {
     let cluster = Cluster::start("archive-fetch", 1);
     let last = revision(&cluster, "put k v");

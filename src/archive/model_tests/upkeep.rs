@@ -36,6 +36,18 @@ fn the_newest_state_is_refused_if_a_chunk_before_it_is_missing_c193() {
     line.state_at(lost.from.index).expect("the hint works");
 }
 
+#[test]
+fn a_restarted_archiver_reports_a_gap_if_its_location_has_lost_all_bases_c196() {
+    for (removed, is_loss) in [("nothing", false), ("_base_", true), ("/", true)] {
+        let mut rig = Rig::new(1, None);
+        rig.run(3_000, true);
+        assert_eq!(rig.world().gap_age, None, "a new archive has lost nothing");
+        rig.bucket.contents().objects.retain(|name, _| !name.contains(removed));
+        rig.check_present();
+        assert_eq!(rig.world().gap_age.is_some(), is_loss, "{removed}");
+    }
+}
+
 impl Rig {
     fn start_with_new_key(&mut self, place: usize) -> Identity {
         let (identity, recipient) = Identity::generate();

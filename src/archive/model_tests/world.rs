@@ -156,6 +156,7 @@ impl World {
             engine::replica::replay(&mut self.store, std::slice::from_ref(&each.entry)).expect("valid")
         });
         self.histories.push(history);
+        self.lag = None;
         self.nodes = self.nodes.map(|node| Process { starts: node.starts + 1, ..Process::default() });
         self.elect();
     }
@@ -294,6 +295,11 @@ impl Node for Connection {
             term: protocol::Term(1),
             leader: (stuck_at.is_none() && world.has_majority()).then(|| self.address()),
         })
+    }
+
+    fn knows_as_restorable(&mut self, _: &str) -> Result<bool, Error> {
+        self.process()?;
+        Ok(self.world.0.borrow().lag.is_some_and(|lag| lag < LogFetch::NOT_RESTORABLE))
     }
 
     fn read_index(&mut self) -> Result<Index, Error> {

@@ -69,7 +69,9 @@ pub use membership::changed;
 pub use membership::roster::{awaits_promotion, is_listed_as_learner, peer_addresses};
 pub use memory::{MemoryCounts, ProcessMemory};
 pub use messages::{Control, PeerMessage};
-pub use published::{readiness, KnownUsers, Published, PublishedDigests, ReadLease, Standing, StateSize, Wait, Waits};
+pub use published::{
+    archive_label, readiness, KnownUsers, Published, PublishedDigests, ReadLease, Standing, StateSize, Wait, Waits,
+};
 pub(crate) use published::{Names, Numbers};
 pub use reads::ReadsBy;
 pub use refusal::Refusal;

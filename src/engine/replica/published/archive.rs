@@ -32,6 +32,13 @@ struct Report {
     warns_until: Option<Time>,
 }
 
+/// The name under which nodes show an archive. That name is safe in labels of metrics and on terminals.
+pub fn archive_label(name: &str) -> String {
+    let mut label = name.replace(|letter: char| !letter.is_ascii_graphic() || "\"\\".contains(letter), "_");
+    label.drain(..label.len().saturating_sub(ARCHIVE_NAME_BYTES_MAX));
+    label
+}
+
 impl PublishedArchive {
     /// The last entry that is both applied and durable here. Up to it, the log's files have the committed entries for
     /// good. It is one number, because an applied and a durable index from two moments prove nothing: the files may
@@ -56,15 +63,13 @@ impl PublishedArchive {
         if name.is_empty() {
             return;
         }
-        // The name appears in labels of metrics and on terminals.
-        let name = name.replace(|letter: char| !letter.is_ascii_graphic() || "\"\\".contains(letter), "_");
-        let name = &name[name.len().saturating_sub(ARCHIVE_NAME_BYTES_MAX)..];
+        let name = archive_label(name);
         let mut reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
-        if reports.len() < ARCHIVES_MAX || reports.contains_key(name) {
+        if reports.len() < ARCHIVES_MAX || reports.contains_key(&name) {
             let left = gap_age.and_then(|age| GAP_WARNING.0.checked_sub(Span::secs(age.into()).0));
-            let earlier = reports.get(name).and_then(|report| report.warns_until);
+            let earlier = reports.get(&name).and_then(|report| report.warns_until);
             let warns_until = left.map(|left| now + Span(left)).max(earlier);
-            reports.insert(name.to_owned(), Report { lag, at: now, warns_until });
+            reports.insert(name, Report { lag, at: now, warns_until });
         }
         self.is_expected.store(true, Ordering::Relaxed);
     }

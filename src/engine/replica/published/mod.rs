@@ -27,6 +27,7 @@ use protocol::reply::{MemberStatus, NodeStatus, Role};
 use protocol::roster::Membership;
 use protocol::{ClusterId, Incarnation, Index, LogTime, NodeId, Term};
 
+pub use self::archive::archive_label;
 use self::archive::PublishedArchive;
 use self::history::PublishedHistory;
 use self::readiness::{Facts, Lag};
