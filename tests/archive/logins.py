@@ -2,6 +2,8 @@
 
 import json
 import os
+import queue
+import socket
 import subprocess
 import sys
 import threading
@@ -10,10 +12,13 @@ from pathlib import Path
 
 RAFTKV = sys.argv[1]
 EXPIRY = "2099-01-01T00:00:00Z"
+TLS_HANDSHAKE = b"\x16"
 # The request lines that have arrived, the key of each listing, and the statuses that the next listings get.
 requests: list[str] = []
 keys: list[str] = []
 failures: list[int] = []
+# Whether each upload had a checksum, which the stand-in refuses.
+uploads: queue.Queue[bool] = queue.Queue()
 
 
 def credentials(key: str) -> str:
@@ -24,8 +29,23 @@ def credentials(key: str) -> str:
 class StandIn(BaseHTTPRequestHandler):
     """S3, STS, the agent of Pod Identity, the metadata service, and a proxy whose tunnels have no TLS."""
 
+    def handle(self) -> None:
+        if self.connection.recv(1, socket.MSG_PEEK) == TLS_HANDSHAKE:
+            requests.append("TLS")
+            self.refuse_tls()
+        else:
+            super().handle()
+
+    def refuse_tls(self) -> None:
+        self.connection.recv(65536)
+        self.wfile.write(b"this is no TLS")
+
     def answer(self) -> tuple[int, str]:
-        body = self.rfile.read(int(self.headers.get("content-length", 0))).decode()
+        body = self.rfile.read(int(self.headers.get("content-length", 0))).decode(errors="replace")
+        if self.command == "PUT" and self.path.startswith("/b/"):
+            has_checksum = "x-amz-checksum-sha256" in self.headers
+            uploads.put(has_checksum)
+            return (501, "<Error><Code>NotImplemented</Code></Error>") if has_checksum else (200, "")
         if "list-type" in self.path:
             keys.append(self.headers["authorization"].split("Credential=")[1].split("/")[0])
             if keys[-1] == "expired":
@@ -62,8 +82,7 @@ class StandIn(BaseHTTPRequestHandler):
     def do_CONNECT(self) -> None:
         requests.append(self.requestline)
         self.wfile.write(b"HTTP/1.1 200 OK\r\n\r\n")
-        self.connection.recv(65536)
-        self.wfile.write(b"this is no TLS")
+        self.refuse_tls()
 
 
 def write_keys(key: str) -> None:
@@ -128,3 +147,27 @@ assert keys == ["expired", "renewed"]
 for profile, host in ("file", "localhost"), ("virtual", "b.localhost"):
     status(1, AWS_PROFILE=profile, AWS_ENDPOINT_URL=f"https://localhost:{server.server_port}", HTTPS_PROXY=URL)
     assert requests == [f"CONNECT {host}:{server.server_port} HTTP/1.1"], requests
+
+ADDRESS = f"127.0.0.1:{server.server_port}"
+TUNNEL = f"CONNECT {ADDRESS} HTTP/1.1"
+for name, exceptions, expected in (
+    ("NO_PROXY", "other, 127.0.0.1", "TLS"),
+    ("no_proxy", "*", "TLS"),
+    ("NO_PROXY", ADDRESS, "TLS"),
+    ("NO_PROXY", "other,127.0.0.1:1", TUNNEL),
+):
+    status(1, AWS_PROFILE="file", AWS_ENDPOINT_URL=f"https://{ADDRESS}", HTTPS_PROXY=URL, **{name: exceptions})
+    assert requests == [expected], (exceptions, requests)
+
+commands = [
+    "serve --id 0 --data data --peers 0=127.0.0.1:7000/127.0.0.1:7001",
+    "archive run s3://b/p --unencrypted --endpoints 127.0.0.1:7000",
+]
+login = {"HOME": str(Path.cwd()), "AWS_ENDPOINT_URL": URL, "AWS_PROFILE": "file"}
+children = [subprocess.Popen([RAFTKV, *command.split()], env=login) for command in commands]
+try:
+    assert [uploads.get(timeout=120) for _ in range(3)] == [True, False, False], "a refused checksum is left out"
+finally:
+    for child in children:
+        child.kill()
+        child.wait()

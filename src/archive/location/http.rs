@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use reqsign_core::HttpSend;
-use ureq::http::{Method, Request, Response};
+use ureq::http::{Method, Request, Response, Uri};
 use ureq::tls::{parse_pem, Certificate, PemItem, RootCerts, TlsConfig};
 use ureq::{Agent, Body, Proxy, ProxyProtocol};
 
@@ -22,8 +22,10 @@ const SYSTEM_CA_FILES: [&str; 3] =
 
 #[derive(Clone, Debug)]
 pub(super) struct Http {
-    plain: Agent,
-    with_tls: Agent,
+    direct: Agent,
+    proxied: Agent,
+    /// The value of `NO_PROXY`.
+    exceptions: String,
 }
 
 impl Http {
@@ -42,11 +44,12 @@ impl Http {
         // The message does not quote the variable, which may have a password.
         let invalid = || Error::Usage("HTTPS_PROXY is not http://HOST:PORT or https://HOST:PORT".to_owned());
         let proxy = in_either_case("HTTPS_PROXY").map(|url| proxy(&url).ok_or_else(invalid)).transpose()?;
-        Ok(Http { plain: agent(&[], None), with_tls: agent(&certificates, proxy) })
+        let exceptions = in_either_case("NO_PROXY").unwrap_or_default();
+        Ok(Http { direct: agent(&certificates, None), proxied: agent(&certificates, proxy), exceptions })
     }
 
     pub(super) fn send(&self, request: Request<&[u8]>) -> Result<Response<Body>, ureq::Error> {
-        let agent = if request.uri().scheme_str() == Some("https") { &self.with_tls } else { &self.plain };
+        let agent = if uses_proxy(request.uri(), &self.exceptions) { &self.proxied } else { &self.direct };
         let has_body = [Method::PUT, Method::POST].contains(request.method());
         if has_body {
             agent.run(request)
@@ -76,16 +79,19 @@ fn in_either_case(name: &str) -> Option<String> {
 
 /// The library's own choice among the variables would also send TLS to `HTTP_PROXY`, which AWS's tools do not.
 fn proxy(url: &str) -> Option<Proxy> {
-    let parsed =
-        Proxy::new(url).ok().filter(|proxy| matches!(proxy.protocol(), ProxyProtocol::Http | ProxyProtocol::Https))?;
-    let mut proxy = Proxy::builder(parsed.protocol()).host(parsed.host()).port(parsed.port());
-    if let Some(user) = parsed.username() {
-        proxy = proxy.username(user).password(parsed.password().unwrap_or_default());
-    }
-    let exceptions = in_either_case("NO_PROXY").unwrap_or_default();
-    let exceptions = exceptions.split(',').map(str::trim).filter(|host| !host.is_empty());
-    // A domain stands for its subdomains too, and the name of a bucket is one.
-    exceptions.fold(proxy, |proxy, host| proxy.no_proxy(host).no_proxy(&format!(".{host}"))).build().ok()
+    Proxy::new(url).ok().filter(|proxy| matches!(proxy.protocol(), ProxyProtocol::Http | ProxyProtocol::Https))
+}
+
+/// An exception stands for its subdomains too, of which the name of a bucket is one. As for AWS's tools, it may have a
+/// port, which the library's own list does not allow.
+fn uses_proxy(uri: &Uri, exceptions: &str) -> bool {
+    let host = uri.host().unwrap_or_default().to_lowercase();
+    let names = [format!(".{}", host.trim_matches(['[', ']'])), format!(".{host}:{}", uri.port_u16().unwrap_or(443))];
+    let applies = |exception: &str| {
+        let suffix = format!(".{}", exception.trim_start_matches(['*', '.']).to_lowercase());
+        exception == "*" || suffix != "." && names.iter().any(|name| name.ends_with(&suffix))
+    };
+    uri.scheme_str() == Some("https") && !exceptions.split(',').map(str::trim).any(applies)
 }
 
 fn agent(certificates: &[Certificate<'static>], proxy: Option<Proxy>) -> Agent {
@@ -107,4 +113,20 @@ fn agent(certificates: &[Certificate<'static>], proxy: Option<Proxy>) -> Agent {
         .timeout_per_read(Some(SILENCE_MAX))
         .timeout_per_write(Some(SILENCE_MAX));
     config.build().new_agent()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_exception_from_the_proxy_covers_its_subdomains_and_only_its_port() {
+        let uri = Uri::from_static("https://bucket.store.test:9000/name");
+        for exceptions in ["*", "store.test", ".store.test", "*.test", "other, Bucket.Store.test", "store.test:9000"] {
+            assert!(!uses_proxy(&uri, exceptions), "{exceptions}");
+        }
+        for exceptions in ["", ",", "ore.test", "bucket", "store.test:443"] {
+            assert!(uses_proxy(&uri, exceptions), "{exceptions}");
+        }
+    }
 }
