@@ -23,10 +23,9 @@ use std::path::{Path, PathBuf};
 
 use base::disk::{Disk, Failed};
 use log::info;
-use storage::snapshot::ForeignState;
 
 use crate::layout;
-use crate::restore::etcd::{self, Alarm, ReadArgs, StoredCluster};
+use crate::restore::etcd::{self, Alarm, NodeLimits, StoredCluster};
 use conversion::Conversion;
 pub(crate) use conversion::MARKER;
 pub use error::TakeoverError;
@@ -63,10 +62,10 @@ pub fn peek_address(member: FormerMember<'_>) -> Option<String> {
 }
 
 /// Brings `member/raftkv` up to date with etcd's file. Returns `None` if the directory is not etcd's, or no longer.
-/// `misfits` returns the reasons why the node cannot hold a state, and `random` supplies system entropy.
+/// `random` supplies system entropy.
 pub fn begin(
     member: FormerMember<'_>,
-    misfits: &dyn Fn(&ForeignState) -> Vec<String>,
+    limits: &NodeLimits,
     random: &dyn Fn() -> io::Result<u64>,
 ) -> Result<Option<Takeover>, TakeoverError> {
     if !layout::is_etcds(member.data) {
@@ -79,21 +78,17 @@ pub fn begin(
     }
     let disk = Disk::real();
     let database = files.database();
-    let not_frozen = || TakeoverError::NotFrozen(member.data.to_owned());
     if files.is_replaced() || !database.try_exists().map_err(Failed::to("open", &database))? {
-        return Err(not_frozen());
+        return Err(TakeoverError::NotFrozen(member.data.to_owned()));
     }
     let lock = files.lock()?;
     let cluster = etcd::read_cluster(&disk, &database)?;
     check_frozen(&cluster, member.data)?;
     let founders = Founders::of(&cluster.members, member)?;
     info!("etcd is frozen: reading {}", database.display());
-    let state = etcd::read(&disk, &database, ReadArgs { skip_hash_check: true })?.ok_or_else(not_frozen)?;
-    let misfits = misfits(&state);
-    if !misfits.is_empty() {
-        return Err(TakeoverError::DoesNotFit(misfits));
-    }
-    conversion.update(state, &founders, random)?;
+    // An earlier conversion has the space already, or frees it.
+    let limits = if conversion.has_files() { *limits } else { limits.with_disk_of(&member.data.join(layout::MEMBER)) };
+    conversion.update(etcd::read_within(&disk, &database, &limits)?, &founders, random)?;
     if founders.all.len() > 1 {
         info!(
             "the cluster forms once all {} members run raftkv. To go back before that, start etcd again on every \

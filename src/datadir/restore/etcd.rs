@@ -22,6 +22,8 @@ use storage::snapshot::ForeignState;
 use super::{past, RestoreError};
 use crate::limits::RESTORE_ETCD_REVISIONS_SKIPPED;
 pub use bolt::Hash;
+#[cfg(test)]
+pub(crate) use bolt::Writer;
 use bolt::{is_bolt, ReadAt, ReadError, RECOGNISED_BY};
 pub use buckets::read as read_buckets;
 pub use cluster::{Alarm, StoredCluster, StoredMember};
@@ -56,6 +58,11 @@ pub struct RestoreArgs {
 }
 
 impl ReadArgs {
+    /// The number of bytes that are read only for the hash of a file of this size.
+    fn hashed(self, bytes: u64) -> u64 {
+        bytes * u64::from(!self.skip_hash_check)
+    }
+
     fn hash(self) -> Hash {
         if self.skip_hash_check {
             Hash::Ignored
@@ -82,6 +89,12 @@ pub fn read(disk: &Disk, path: &Path, args: ReadArgs) -> Result<Option<ForeignSt
     read_at(disk, path, args, None).map(|read| read.map(|(state, _)| state))
 }
 
+/// Reads a member's own file, if its state fits a node with these limits.
+pub(crate) fn read_within(disk: &Disk, path: &Path, limits: &NodeLimits) -> Result<ForeignState, RestoreError> {
+    let file = disk.open_to_read(path).map_err(RestoreError::io("open", path))?;
+    read_file(&file, path, ReadArgs { skip_hash_check: true }, Index(u64::MAX), Some(limits)).map(|(state, _)| state)
+}
+
 /// Like [`read`], but keeps no values, and returns the obstacles instead of failing.
 pub fn survey(disk: &Disk, path: &Path, args: ReadArgs) -> Result<Option<Survey>, RestoreError> {
     let Some(file) = open(disk, path) else { return placeholder::refuse(disk, path).map(|()| None) };
@@ -91,7 +104,8 @@ pub fn survey(disk: &Disk, path: &Path, args: ReadArgs) -> Result<Option<Survey>
 
 /// Like [`survey`], for a file that has no path. Errors call it `name`.
 pub fn survey_bytes(read_at: ReadAt<'_>, bytes: u64, name: &Path, args: ReadArgs) -> Result<Survey, RestoreError> {
-    with_progress(read_at, bytes, |read_at| Survey::read(read_at, bytes, args)).map_err(|error| unreadable(name, error))
+    with_progress(read_at, args.hashed(bytes) + bytes, |read_at| Survey::read(read_at, bytes, args))
+        .map_err(|error| unreadable(name, error))
 }
 
 /// Like [`read`], but returns a summary, and the revisions at which the file can be read.
@@ -116,7 +130,7 @@ pub(super) fn read_at(
         Some(Point::Revision(revision)) => Some(*revision),
         Some(Point::Time { .. }) => return Err(past::no_times_in_etcd()),
     };
-    let (state, first) = read_file(&file, path, args, until.unwrap_or(Index(u64::MAX)))?;
+    let (state, first) = read_file(&file, path, args, until.unwrap_or(Index(u64::MAX)), None)?;
     let revision = until.unwrap_or(state.revision);
     if !(first..=state.revision).contains(&revision) {
         return Err(past::not_in_file(revision, first, state.revision));
@@ -133,23 +147,28 @@ pub fn read_cluster(disk: &Disk, path: &Path) -> Result<StoredCluster, RestoreEr
     opened.and_then(|mut file| cluster::read(&mut file)).map_err(|error| unreadable(path, error))
 }
 
-fn read_file(file: &File, path: &Path, args: ReadArgs, until: Index) -> Result<(ForeignState, Index), RestoreError> {
+fn read_file(
+    file: &File,
+    path: &Path,
+    args: ReadArgs,
+    until: Index,
+    limits: Option<&NodeLimits>,
+) -> Result<(ForeignState, Index), RestoreError> {
     let bytes = file.size().map_err(RestoreError::io("read", path))?;
-    let read = |read_at: ReadAt<'_>| buckets::read_until(read_at, bytes, args.hash(), until);
-    with_progress(&mut |offset, buffer| file.read_at(offset, buffer), bytes, read)
+    let read = |read_at: ReadAt<'_>| buckets::read_until(read_at, bytes, args.hash(), until, limits);
+    with_progress(&mut |offset, buffer| file.read_at(offset, buffer), args.hashed(bytes) + 2 * bytes, read)
         .map_err(|error| unreadable(path, error))
 }
 
-/// Runs `read`, and shows on a terminal how far it has come in a large file.
+/// Runs `read`, which reads about `bytes` in all, and shows on a terminal how far it has come.
 fn with_progress<T>(read_at: ReadAt<'_>, bytes: u64, read: impl FnOnce(ReadAt<'_>) -> T) -> T {
     let is_shown = std::io::stderr().is_terminal();
     let mut done = 0;
     let result = read(&mut |offset, buffer| {
         let before = done;
         done += buffer.len() as u64;
-        // The file is read twice: for its hash, and for its keys.
         if is_shown && done / PROGRESS_BYTES > before / PROGRESS_BYTES {
-            let _ = write!(std::io::stderr(), "reading the snapshot of etcd: {} %\r", (50 * done / bytes).min(99));
+            let _ = write!(std::io::stderr(), "reading the snapshot of etcd: {} %\r", (100 * done / bytes).min(99));
         }
         read_at(offset, buffer)
     });

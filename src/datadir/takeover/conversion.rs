@@ -34,6 +34,11 @@ impl Conversion {
         self.node.join(MARKER).exists()
     }
 
+    /// Whether a conversion takes up space, even an interrupted one.
+    pub(super) fn has_files(&self) -> bool {
+        self.exists() || self.member.join(UNFINISHED).exists()
+    }
+
     /// Converts `state`, unless that is what the directory has. A conversion appears and disappears by one rename.
     pub(super) fn update(
         &self,

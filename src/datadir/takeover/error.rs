@@ -35,11 +35,9 @@ pub enum TakeoverError {
         .0.escape_debug()
     )]
     NotListed(String),
-    #[error("the data does not fit this member: {}. Change that and start it again, or {GO_BACK}", .0.join("; "))]
-    DoesNotFit(Vec<String>),
     #[error("{0} is damaged, or has served clients since it was converted. If etcd's data is newer, move it away")]
     Used(PathBuf),
-    #[error("{0}. {remedy}", remedy = remedy(.0))]
+    #[error("{0}\n{remedy}", remedy = remedy(.0))]
     Conversion(#[from] RestoreError),
     #[error("cannot put etcd's files aside: {0}. No data is lost: correct that, and start raftkv again")]
     Unfinished(#[source] Failed),
@@ -51,8 +49,7 @@ fn remedy(error: &RestoreError) -> String {
             format!("To go back, {GO_BACK}. Then replace this member, or restore a backup if it is the only one")
         }
         _ if error.is_full() => format!("Free some space and start this member again, or {GO_BACK}"),
-        RestoreError::Disk(_) => format!("Correct that and start this member again, or {GO_BACK}"),
-        _ => format!("To go back, {GO_BACK}. `raftkv move check` then lists all obstacles"),
+        _ => format!("Correct that and start this member again, or {GO_BACK}"),
     }
 }
 

@@ -4,6 +4,7 @@
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use datadir::restore::etcd::NodeLimits;
 use datadir::takeover::{self, Takeover};
 use health::{Finding, Kind};
 use log::info;
@@ -15,7 +16,8 @@ use crate::{logging, system};
 /// Converts etcd's data, if the node was started as etcd in a directory of etcd.
 pub(super) fn begin(config: &Config) -> Result<Option<Takeover>, StartError> {
     let Some(member) = &config.etcd else { return Ok(None) };
-    let takeover = takeover::begin(member.former(&config.name), &|_| Vec::new(), &system::random)?;
+    let limits = NodeLimits::new(config.budgets, config.state_bytes_max);
+    let takeover = takeover::begin(member.former(&config.name), &limits, &system::random)?;
     // The keys are about to be loaded again, into the pool.
     system::trim_allocator();
     Ok(takeover)

@@ -7,7 +7,7 @@ use std::io;
 use ring::digest::{Context as Hasher, Digest, SHA256};
 
 use super::Obstacle;
-pub(super) use writer::{Bucket, Writer};
+pub(crate) use writer::{Bucket, Writer};
 
 const MAGIC: u32 = 0xed0c_daed;
 const VERSION: u32 = 2;

@@ -12,14 +12,16 @@ use protocol::Index;
 use storage::snapshot::{ForeignKey, ForeignState};
 
 use super::bolt::{File, Hash, ReadAt, ReadError};
-use super::Obstacle;
+use super::{Footprint, NodeLimits, Obstacle};
 
-/// The contents of a file, with a `K` for each key.
-pub(super) struct Contents<K> {
+/// The contents of a file, without its keys and values.
+pub(super) struct Contents {
     /// The oldest revision at which the keys can be read.
     pub(super) first: Index,
     pub(super) revision: Index,
-    pub(super) keys: BTreeMap<Vec<u8>, K>,
+    /// The sorted numbers of the records that have the current version of a key.
+    pub(super) current: Vec<usize>,
+    pub(super) footprint: Footprint,
     /// The time to live of each lease in milliseconds.
     pub(super) leases: BTreeMap<u64, u64>,
     /// The users are incomplete if there are obstacles.
@@ -27,40 +29,72 @@ pub(super) struct Contents<K> {
     pub(super) obstacles: Vec<Obstacle>,
 }
 
+/// The latest version of a key, without its value.
+struct Measured {
+    record: usize,
+    value_bytes: usize,
+    has_lease: bool,
+}
+
 /// Reads and checks a whole file of `bytes` bytes.
 pub fn read(read_at: ReadAt<'_>, bytes: u64, hash: Hash) -> Result<ForeignState, ReadError> {
-    read_until(read_at, bytes, hash, Index(u64::MAX)).map(|(state, _)| state)
+    read_until(read_at, bytes, hash, Index(u64::MAX), None).map(|(state, _)| state)
 }
 
 /// Like [`read`], but leaves out the changes to keys after `until`. Also returns the oldest revision for which that
 /// gives the right keys.
+///
+/// The values are read in a second pass, so that neither the history nor a state beyond `limits` fills the memory.
 pub(super) fn read_until(
     read_at: ReadAt<'_>,
     bytes: u64,
     hash: Hash,
     until: Index,
+    limits: Option<&NodeLimits>,
 ) -> Result<(ForeignState, Index), ReadError> {
-    let Contents { first, revision, keys, leases, users, obstacles } =
-        contents(&mut File::open(read_at, bytes, hash)?, until, |stored| stored, |stored| stored.value.len())?;
+    let Contents { first, revision, current, footprint, leases, users, mut obstacles } =
+        contents(&mut File::open(read_at, bytes, hash)?, until)?;
+    obstacles.extend(limits.into_iter().flat_map(|limits| footprint.obstacles(limits)));
     if !obstacles.is_empty() {
         return Err(ReadError::Unsupported(obstacles));
     }
+    let keys = read_keys(&mut File::open(read_at, bytes, Hash::Ignored)?, current)?;
     Ok((ForeignState { revision, keys, leases, users: Arc::new(users) }, first))
 }
 
-/// Reads the changes up to `until`. `keep` reduces a key to the part that stays in memory.
-pub(super) fn contents<K>(
-    file: &mut File<'_>,
-    until: Index,
-    keep: fn(ForeignKey) -> K,
-    value_bytes: fn(&K) -> usize,
-) -> Result<Contents<K>, ReadError> {
+/// Reads the records with these numbers, which [`contents`] has checked.
+fn read_keys(file: &mut File<'_>, numbers: Vec<usize>) -> Result<BTreeMap<Vec<u8>, ForeignKey>, ReadError> {
+    let mut keys = BTreeMap::new();
+    let mut wanted = numbers.into_iter().peekable();
+    let mut number = 0;
+    file.bucket("key", &mut |_, key_value| {
+        number += 1;
+        if wanted.next_if_eq(&number).is_some() {
+            let record = KeyValue::decode(key_value)?;
+            let stored = ForeignKey {
+                value: record.value.to_vec(),
+                revision: Index(record.mod_revision.cast_unsigned()),
+                create_revision: Index(record.create_revision.cast_unsigned()),
+                version: record.version.cast_unsigned(),
+                lease: record.lease.cast_unsigned(),
+            };
+            keys.insert(record.key.to_vec(), stored);
+        }
+        Ok(())
+    })?;
+    Ok(keys)
+}
+
+/// Checks and measures the changes up to `until`.
+pub(super) fn contents(file: &mut File<'_>, until: Index) -> Result<Contents, ReadError> {
     let mut first = Index(1);
     let mut last = Index(1);
     let mut keys = BTreeMap::new();
     let mut leases = BTreeMap::new();
+    let mut number = 0;
     // Each change is stored under its revision, an underscore and a sequence number. A removal has one more byte.
     let has_keys = file.bucket("key", &mut |position, key_value| {
+        number += 1;
         let record = KeyValue::decode(key_value)?;
         last = last.max(revision(position)?);
         // etcd's own `--bump-revision` leaves an empty record, of which only the revision counts.
@@ -71,17 +105,12 @@ pub(super) fn contents<K>(
             keys.remove(record.key);
             return Ok(());
         }
-        let [create_revision, revision, version, lease] =
-            [record.create_revision, record.mod_revision, record.version, record.lease].map(i64::cast_unsigned);
-        let (create_revision, revision) = (Index(create_revision), Index(revision));
-        if record.key.is_empty() || version == 0 || !(Index(1)..=revision).contains(&create_revision) || revision > last
-        {
+        let are_ordered = [1, record.create_revision, record.mod_revision, last.0.cast_signed()].is_sorted();
+        if record.key.is_empty() || record.version == 0 || !are_ordered {
             return Err(ReadError::Damaged(0, "a key has impossible revisions"));
         }
-        keys.insert(
-            record.key.to_vec(),
-            keep(ForeignKey { value: record.value.to_vec(), revision, create_revision, version, lease }),
-        );
+        let measured = Measured { record: number, value_bytes: record.value.len(), has_lease: record.lease != 0 };
+        keys.insert(record.key.to_vec(), measured);
         Ok(())
     })?;
     if !has_keys {
@@ -101,14 +130,20 @@ pub(super) fn contents<K>(
         leases.extend((lease.id != 0).then_some((lease.id.cast_unsigned(), ttl_ms)));
         Ok(())
     })?;
-    let mut obstacles = Vec::from_iter(keys.iter().filter_map(|(key, kept)| oversized(key, value_bytes(kept))));
+    let mut obstacles = Vec::from_iter(keys.iter().filter_map(|(key, measured)| oversized(key, measured.value_bytes)));
     let leases_max = named_leases_max(protocol::FEATURE_LEVEL);
     if leases.len() > leases_max {
         let what = format!("there are {} leases, but the limit is {leases_max}", leases.len());
         obstacles.push(Obstacle::new("leases", what, "revoke those that are not needed, or let keys share leases"));
     }
     let users = super::users::read(file, &mut obstacles)?;
-    Ok(Contents { first, revision: last, keys, leases, users, obstacles })
+    let mut footprint = Footprint::of_leases(leases.len());
+    for (key, measured) in &keys {
+        footprint.add_key(key.len(), measured.value_bytes, measured.has_lease);
+    }
+    let mut current = Vec::from_iter(keys.into_values().map(|measured| measured.record));
+    current.sort_unstable();
+    Ok(Contents { first, revision: last, current, footprint, leases, users, obstacles })
 }
 
 fn oversized(key: &[u8], value_bytes: usize) -> Option<Obstacle> {

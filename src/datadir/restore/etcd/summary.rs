@@ -6,7 +6,7 @@ use std::fmt;
 use kv::Users;
 use protocol::Index;
 use serde_json::{json, Value};
-use storage::snapshot::{ForeignKey, ForeignState};
+use storage::snapshot::ForeignState;
 
 use super::bolt::{File, Hash, ReadAt, ReadError};
 use super::buckets::{self, Contents};
@@ -39,25 +39,13 @@ pub struct EtcdSummary {
     pub warnings: Vec<Obstacle>,
 }
 
-/// The part of a key that a survey keeps.
-struct Measured {
-    value_bytes: usize,
-    has_lease: bool,
-}
-
 impl Survey {
     pub(super) fn read(read_at: ReadAt<'_>, bytes: u64, args: ReadArgs) -> Result<Survey, ReadError> {
-        let measure = |stored: ForeignKey| Measured { value_bytes: stored.value.len(), has_lease: stored.lease != 0 };
-        let mut file = File::open(read_at, bytes, args.hash())?;
-        let Contents { first, revision, keys, leases, users, obstacles } =
-            buckets::contents(&mut file, Index(u64::MAX), measure, |measured| measured.value_bytes)?;
-        let mut footprint = Footprint::of_leases(leases.len());
-        for (key, measured) in &keys {
-            footprint.add_key(key.len(), measured.value_bytes, measured.has_lease);
-        }
+        let Contents { first, revision, current, footprint, leases, users, obstacles } =
+            buckets::contents(&mut File::open(read_at, bytes, args.hash())?, Index(u64::MAX))?;
         // Both readers visit the bucket `auth`, and an open file yields each page only once.
         let cluster = cluster::read(&mut File::open(read_at, bytes, Hash::Ignored)?)?;
-        let summary = EtcdSummary::new(revision, keys.len(), &leases, &users, footprint, args).in_cluster(&cluster);
+        let summary = EtcdSummary::new(revision, current.len(), &leases, &users, footprint, args).in_cluster(&cluster);
         Ok(Survey { summary, history: [first, revision], cluster, obstacles })
     }
 }
