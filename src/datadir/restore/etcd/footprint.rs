@@ -22,6 +22,8 @@ const TOWER_BYTES: u64 = 3;
 const VERSION_BYTES: usize = 40;
 /// The bytes that a lease adds to a version.
 const LEASE_BYTES: usize = 16;
+/// The bytes of a row in the index of the leases' keys, beside its copy of the key.
+const EXPIRY_ROW_BYTES: u64 = 16;
 /// The disk space of a node without keys, with its reserves.
 const EMPTY_DISK_BYTES: u64 = 256 * MIB;
 
@@ -76,8 +78,9 @@ impl Footprint {
         }
         self.state_bytes += TOWER_BYTES;
         if has_lease {
-            self.state_bytes += expiry_bytes(key_bytes);
-            self.overhead_bytes += REMOVAL_BYTES;
+            let unused_in_index = expiry_bytes(0) - EXPIRY_ROW_BYTES;
+            self.state_bytes += expiry_bytes(key_bytes) - unused_in_index;
+            self.overhead_bytes += unused_in_index + REMOVAL_BYTES;
         }
     }
 
