@@ -37,7 +37,7 @@ pub use etcd::{founder, help as etcd_help, EtcdArgs};
 pub use identity::{identity, Identity, IdentityArgs};
 pub use logging::LogSinks;
 pub use own_node::OwnNode;
-pub use planned::{node_limits, MemberArgs, PlannedNode};
+pub use planned::{node_limits, MemberArgs, PlannedMember, PlannedNode};
 use raftkv::runtime::{Config, EtcdMember, ReadsBy, RequestConfig};
 pub use settings::Settings;
 use source::MergedSettings;

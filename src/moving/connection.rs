@@ -12,9 +12,9 @@ use generator::net::{status_of, Caller, Endpoints, Page};
 
 use super::error::Failure;
 
-/// A method that no server has. raftkv calls the method unknown, and etcd's gRPC library the service. This tells them
-/// apart without a login or a leader, whereas raftkv's other replies imitate etcd's.
-const PROBE: &str = "/raftkv.Move/Probe";
+/// A page that no server has. raftkv names itself in the error, whereas its other replies imitate etcd's. A call would
+/// not do, because a founder that waits for the others does not answer gRPC.
+const ABSENT_PAGE: &str = "/move-probe";
 /// The least time limit for a call that reads the member's whole file.
 const WHOLE_FILE_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -47,7 +47,7 @@ pub(super) struct MemberStatus {
 }
 
 impl Connection {
-    /// Connects without a login. Fails unless the server is etcd.
+    /// Connects without a login. Fails if the server is raftkv.
     pub(super) fn open(target: &EtcdTarget, url: &str) -> Result<Connection, Failure> {
         let unreachable = |why: &str| Failure::Unreachable { url: url.to_owned(), why: why.to_owned() };
         let address = protocol::roster::address(url).ok_or_else(|| unreachable("only http and https are supported"))?;
@@ -57,24 +57,22 @@ impl Connection {
         }
         let mut failures = Vec::new();
         for endpoints in Endpoints::each_of(&address, &access, target.dial_timeout).map_err(failure_at(url))? {
-            match Caller::dial(&endpoints.clone().for_grpc(), 0) {
+            let dialled = match Page::fetch(&endpoints, ABSENT_PAGE) {
+                Ok(page) if page.body.contains("raftkv: ") => return Err(Failure::Replaced(url.to_owned())),
+                Err(error) if error.kind() == ErrorKind::TimedOut => Err(error),
+                // A port of etcd may serve only gRPC.
+                Ok(_) | Err(_) => Caller::dial(&endpoints.clone().for_grpc(), 0),
+            };
+            match dialled {
                 Ok(mut caller) => {
                     caller.set_timeout(target.timeout);
-                    return Connection { url: url.to_owned(), endpoints, caller, timeout: target.timeout }.if_etcd();
+                    return Ok(Connection { url: url.to_owned(), endpoints, caller, timeout: target.timeout });
                 }
                 Err(error) if error.kind() == ErrorKind::PermissionDenied => failures.push(failure_at(url)(error)),
                 Err(error) => failures.push(unreachable(&error.to_string())),
             }
         }
         Err(failures.into_iter().max_by_key(Failure::rank).unwrap_or_else(|| unreachable("it has no address")))
-    }
-
-    fn if_etcd(mut self) -> Result<Connection, Failure> {
-        let refusal = self.refusal_of(PROBE)?;
-        if refusal.is_some_and(|status| status.text.ends_with(PROBE) || status.text.starts_with("raftkv:")) {
-            return Err(Failure::Replaced(self.url));
-        }
-        Ok(self)
     }
 
     pub(super) fn log_in(&mut self) -> Result<(), Failure> {
@@ -139,10 +137,11 @@ impl Connection {
 
     /// Tries a write that can change nothing: it revokes lease 0, which never exists.
     pub(super) fn refuses_writes(&mut self) -> Result<bool, Failure> {
-        match self.refusal_of(path::REVOKE)? {
-            Some(Status { code: Status::DATA_LOSS, .. }) => Ok(true),
-            Some(Status { code: Status::NOT_FOUND, .. }) | None => Ok(false),
-            Some(other) => Err(failure_at(&self.url)(io::Error::other(other))),
+        let Err(error) = self.caller.call(path::REVOKE, &mut |_| {}, |_| Ok(())) else { return Ok(false) };
+        match status_of(&error).map(|status| status.code) {
+            Some(Status::DATA_LOSS) => Ok(true),
+            Some(Status::NOT_FOUND) => Ok(false),
+            _ => Err(failure_at(&self.url)(error)),
         }
     }
 
@@ -169,12 +168,6 @@ impl Connection {
     /// Makes a call with an empty request.
     fn ask<R>(&mut self, path: &str, read: fn(&[u8]) -> Result<R, Status>) -> Result<R, Failure> {
         self.caller.call(path, &mut |_| {}, read).map_err(failure_at(&self.url))
-    }
-
-    /// Makes a call with an empty request, and returns the status with which the server refuses it.
-    fn refusal_of(&mut self, path: &str) -> Result<Option<Status>, Failure> {
-        let Err(error) = self.caller.call(path, &mut |_| {}, |_| Ok(())) else { return Ok(None) };
-        status_of(&error).cloned().map(Some).ok_or_else(|| failure_at(&self.url)(error))
     }
 
     fn over_whole_file(&mut self, call: impl FnOnce(&mut Caller) -> io::Result<()>) -> Result<(), Failure> {

@@ -47,7 +47,7 @@ pub(super) enum MoveError {
     PartlyFrozen(Failure),
     #[error("the alarm is raised, but the move must not go on: {}", .0.what)]
     Unsafe(Obstacle),
-    #[error("the freeze was not cancelled, because every member must be a running etcd: {0}")]
+    #[error("the freeze was not cancelled, because that needs every member: {0}")]
     NotCancelled(Failure),
     #[error("the alarm may or may not have ended on every member: {0}")]
     MaybeCancelled(Failure),

@@ -26,7 +26,7 @@ pub(super) struct Cancelled {
     other_alarms: BTreeSet<&'static str>,
 }
 
-/// `approve` gets the result of the check. A cluster that is frozen already is only confirmed, because its writers wait.
+/// `approve` gets the result of the check. A frozen cluster is only confirmed, because its writers wait.
 pub(super) fn freeze(
     target: &EtcdTarget,
     plan: Plan,
@@ -83,14 +83,10 @@ fn confirm(cluster: &mut Cluster) -> Result<(), MoveError> {
 }
 
 pub(super) fn cancel(target: &EtcdTarget) -> Result<Cancelled, MoveError> {
-    let refuse = |failure| match failure {
-        Failure::Denied { .. } => MoveError::Member(failure),
-        _ => MoveError::NotCancelled(failure),
-    };
-    let mut cluster = Cluster::find(target).map_err(refuse)?;
+    let mut cluster = Cluster::find(target)?;
     // An absent member would keep a file that looks frozen, but lacks the writes from now on.
     if let Some(failure) = cluster.failure() {
-        return Err(refuse(failure));
+        return Err(MoveError::NotCancelled(failure));
     }
     let alarms = cluster.alarms()?;
     let freezes = freezes(&alarms);

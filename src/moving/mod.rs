@@ -90,7 +90,7 @@ Examples:
   raftkv move check --endpoints db1:2379 --user root
   raftkv move check --env-file /etc/default/etcd
                                      also this host's settings, memory and disk
-  raftkv move check etcd.db -- --quota-backend-bytes 8000000000
+  raftkv move check etcd.db -- --name db1 --quota-backend-bytes 8000000000
                                      a snapshot, and a member's flags
 Under kubeadm, in /etc/kubernetes/pki/etcd:
   raftkv move check --cacert ca.crt --cert peer.crt --key peer.key \\
@@ -119,17 +119,17 @@ fn execute(verb: &MoveVerb, globals: &Globals, matches: &ArgMatches) -> Result<E
     match verb {
         MoveVerb::Check { file: Some(file), read, plan, member, .. } => {
             let node = judge(member)?;
-            Ok(show(&check::file(file, *read, *plan).map_err(fail)?.with_node(node), globals))
+            Ok(show(&check::file(file, *read, *plan).map_err(fail)?.with_node(node, *plan), globals))
         }
         MoveVerb::Check { file: None, plan, etcdctl, member, .. } => {
             let node = judge(member)?;
             let target = etcdctl.target(globals, matches)?;
             let mut cluster = Cluster::find(&target).map_err(|failure| fail(failure.into()))?;
-            Ok(show(&check::running(&mut cluster, *plan).map_err(fail)?.with_node(node), globals))
+            Ok(show(&check::running(&mut cluster, *plan).map_err(fail)?.with_node(node, *plan), globals))
         }
         MoveVerb::Freeze { yes, plan, etcdctl, member } => {
             let node = judge(member)?;
-            let approve = |report: Report| approve(&report.with_node(node), *yes, globals);
+            let approve = |report: Report| approve(&report.with_node(node, *plan), *yes, globals);
             let frozen = freeze::freeze(&etcdctl.target(globals, matches)?, *plan, approve).map_err(fail)?;
             Ok(print(&frozen.to_string(), &frozen.json(), globals))
         }

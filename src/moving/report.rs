@@ -9,6 +9,7 @@ use serde_json::{json, Value};
 use terminal::table;
 
 use super::connection::{Listed, MemberStatus};
+use super::{rules, Plan};
 
 pub(super) const CONSEQUENCES: &str = "\
 A frozen etcd serves reads, but refuses every write with `corrupt cluster`.
@@ -38,12 +39,15 @@ impl Report {
     }
 
     /// Adds the findings about a member's settings, and about the data on such a member.
-    pub(super) fn with_node(mut self, node: Option<PlannedNode>) -> Report {
-        let Some(PlannedNode { refusal, warnings, limits }) = node else { return self };
+    pub(super) fn with_node(mut self, node: Option<PlannedNode>, plan: Plan) -> Report {
+        let Some(PlannedNode { refusal, warnings, limits, member }) = node else { return self };
         let refusal = refusal.map(|error| error.to_string()).unwrap_or_default();
         let remedy = "change the member's settings, with which raftkv would not start";
         self.obstacles.extend(refusal.lines().map(|what| Obstacle::new("settings", what, remedy)));
         self.warnings.extend(warnings.into_iter().map(|what| Obstacle::new("settings", what, "")));
+        if let Some(member) = member.filter(|_| !plan.for_restore) {
+            self.obstacles.extend(rules::of_own_member(&member, &self.stored.members));
+        }
         if let Some(limits) = limits {
             let footprint = self.summary.footprint;
             self.obstacles.extend(footprint.obstacles(&limits));
@@ -90,8 +94,8 @@ impl fmt::Display for Report {
             count => write!(f, "\nfound {count} obstacles")?,
         }
         if !self.has_settings {
-            write!(f, "\nTo check a member's flags, certificates, memory and disk too, run this on its")?;
-            write!(f, "\nhost with --manifest, --env-file, --config-file or `-- FLAGS`.")?;
+            write!(f, "\nTo check a member's flags, certificates, memory and disk too, run `move check`")?;
+            write!(f, "\non its host with --manifest, --env-file, --config-file or `-- FLAGS`.")?;
         }
         Ok(())
     }

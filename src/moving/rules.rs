@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use base::limits::MEMBERS_MAX;
+use config::PlannedMember;
 use datadir::restore::etcd::{Alarm, Obstacle, StoredMember};
 use protocol::roster;
 use serde_json::Value;
@@ -16,6 +17,10 @@ const QUOTA_MARGIN_BYTES: u64 = 64 << 20;
 /// Returns the reasons why these members cannot found a cluster of raftkv.
 pub(super) fn of_founders(members: &[StoredMember]) -> Vec<Obstacle> {
     let mut obstacles = Vec::new();
+    // A sole member takes its address from its flags.
+    if members.len() == 1 {
+        return obstacles;
+    }
     if members.len() > MEMBERS_MAX {
         let what = format!("etcd has {} members, but raftkv allows {MEMBERS_MAX}", members.len());
         obstacles.push(Obstacle::new("members", what, format!("remove some, or {BY_RESTORE}")));
@@ -38,7 +43,7 @@ pub(super) fn of_founders(members: &[StoredMember]) -> Vec<Obstacle> {
         let why = match roster::peer_address(peer_urls) {
             None => "are not all http://HOST:PORT or https://HOST:PORT",
             Some(_) if with_tls != 0 && with_tls != peer_urls.len() => "mix http and https",
-            Some(address) if members.len() > 1 && is_wildcard(&address) => "have a wildcard address",
+            Some(address) if is_wildcard(&address) => "have a wildcard address",
             Some(address) if !addresses.insert(address.clone()) => "have the address of another member",
             Some(_) => continue,
         };
@@ -47,6 +52,16 @@ pub(super) fn of_founders(members: &[StoredMember]) -> Vec<Obstacle> {
         obstacles.push(Obstacle::new("peer_url", what, remedy));
     }
     obstacles
+}
+
+/// A takeover finds its member by a name that only one has, or else by its peer address.
+pub(super) fn of_own_member(own: &PlannedMember, members: &[StoredMember]) -> Option<Obstacle> {
+    let PlannedMember { name, peer_address } = own;
+    let is_named = members.iter().filter(|member| member.name == *name).count() == 1;
+    let has_address = |member: &StoredMember| roster::peer_address(&member.peer_urls).as_ref() == Some(peer_address);
+    let is_found = members.len() == 1 || is_named || members.iter().any(has_address);
+    let what = format!("the settings are those of {name} at {peer_address}, which is no member of this etcd");
+    (!is_found).then(|| Obstacle::new("not_member", what, "give all flags and variables with which the member runs"))
 }
 
 /// Compares the members in the file of the member `owner` with the real ones. A restore by etcd 3.4 leaves those of the

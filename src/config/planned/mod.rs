@@ -8,7 +8,6 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use base::limits::memory::{default_io_threads, Budgets, Shape};
-use datadir::layout::Layout;
 use datadir::restore::etcd::NodeLimits;
 use notation::{decode, read_at_most, set_variable_of};
 
@@ -47,6 +46,15 @@ pub struct PlannedNode {
     pub warnings: Vec<String>,
     /// `None` if the settings cannot be read as far as that.
     pub limits: Option<NodeLimits>,
+    /// Present under valid flags of etcd.
+    pub member: Option<PlannedMember>,
+}
+
+/// The values by which a takeover finds its member among etcd's.
+#[derive(Debug)]
+pub struct PlannedMember {
+    pub name: String,
+    pub peer_address: String,
 }
 
 /// The way in which a deployer starts etcd.
@@ -98,23 +106,18 @@ impl Launch {
 }
 
 impl PlannedNode {
-    fn of(mut typed: MergedSettings, memory: Option<u64>) -> PlannedNode {
-        let mut limits = limits_within(&typed, memory);
-        if let Some(data) = &mut typed.settings.data {
-            // The data directory is still etcd's, and would be refused. The node's files will be at this place in it.
-            if typed.etcd.is_some() {
-                *data = Layout::Member.node_dir(data);
-            }
-            limits = limits.with_disk_of(data);
-        }
-        let limits = Some(limits);
+    fn of(typed: MergedSettings, memory: Option<u64>) -> PlannedNode {
+        let limits = limits_within(&typed, memory);
+        let limits = Some(typed.settings.data.as_ref().map_or(limits, |data| limits.with_disk_of(data)));
         match check(&typed) {
             Ok(mut config) => {
                 let refusal = preflight::check_ports(&config, &typed).err().map(ConfigError::Refused);
                 config.warnings.extend(preflight::unreadable_key(&config, &typed));
-                PlannedNode { refusal, warnings: config.warnings, limits }
+                let former = config.etcd.as_ref().map(|etcd| etcd.former(&config.name).peer_address.to_owned());
+                let member = former.map(|peer_address| PlannedMember { name: config.name, peer_address });
+                PlannedNode { refusal, warnings: config.warnings, limits, member }
             }
-            Err(error) => PlannedNode { refusal: Some(error), warnings: typed.warnings, limits },
+            Err(error) => PlannedNode { refusal: Some(error), warnings: typed.warnings, limits, member: None },
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `raftkv move check`, `freeze` and `cancel` against Debian's etcd, which is older than 3.6.
+//! `raftkv move check`, `freeze` and `cancel` against Debian's etcd 3.4.
 
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
@@ -93,25 +93,32 @@ fn a_freeze_and_its_end_are_in_the_file_of_every_member() {
 
 #[test]
 fn a_freeze_and_a_cancel_need_every_member_as_etcd() {
-    let Some(mut etcd) = RealEtcd::prepare("move-absent", 3).map(RealEtcd::started) else { return };
+    let Some(etcd) = RealEtcd::prepare("move-absent", 3) else { return };
+    let mut etcd = etcd.with_tls().started().with_users();
     let absent = format!("{} is unreachable", etcd.client_url(2));
+    assert_eq!(obstacles(&etcd, &[ACCEPT, "--", "--name=m3"]), "not_member");
     etcd.stop(2);
     (0..2).for_each(|member| etcd.wait_until_serving(member));
-    assert_refused(&etcd.run_move(&["freeze", "--yes"]), 9, &absent);
+    assert_refused(&etcd.run_move(&["freeze", "--yes", ACCEPT]), 9, &absent);
     put(&etcd, "k", 1);
     etcd.start(2);
     etcd.wait_until_serving(2);
-    succeeded(&etcd.run_move(&["freeze", "--yes"]));
+    succeeded(&etcd.run_move(&["freeze", "--yes", ACCEPT]));
 
     etcd.kill(2);
     etcd.wait_until_serving(0);
     assert_refused(&etcd.run_move(&["cancel"]), 5, &absent);
     assert_refused(&etcd.run_move(&["freeze"]), 6, "effect: applied");
-    etcd.more_flags = vec![format!("--data-dir={}/empty", etcd.dir.display())];
     etcd.start_raftkv(2);
     wait_until(LONG, "raftkv answers", || etcd.run_move(&["cancel"]).status.code() != Some(5));
     assert_refused(&etcd.run_move(&["cancel"]), 4, &format!("{} already runs raftkv", etcd.client_url(2)));
     assert_refused(&etcd.etcdctl(0, &["del", "k"]), 1, "corrupt cluster");
+
+    etcd.kill(2);
+    etcd.start(2);
+    etcd.wait_until_serving(2);
+    succeeded(&etcd.run_move(&["cancel"]));
+    put(&etcd, "k", 2);
 }
 
 #[test]
@@ -210,9 +217,7 @@ fn a_member_near_its_quota_or_with_old_members_in_its_file_is_an_obstacle() {
             .expect("it runs"),
     );
     let mut new = new.started();
-    // Later versions of etcd remove the old members during a restore.
-    let has_old_member = stored(&new, 0).members.len() > 1;
-    assert_eq!(obstacles(&new, &[]), if has_old_member { "stored_members" } else { "" });
+    assert_eq!(obstacles(&new, &[]), "stored_members");
     put(&new, "k", 1_000_000);
     let frozen = new.run_move(&["freeze", "--yes", "--for-restore"]);
     assert!(succeeded(&frozen).contains("etcdctl snapshot save"), "{}", text(&frozen.stdout));

@@ -407,7 +407,14 @@ impl Status {
 
     /// Whether etcd has refused the login or the user. It gives some of these errors no code of their own.
     pub fn is_denial(&self) -> bool {
-        let texts = ["user name is empty", "permission denied", "invalid auth token", "authentication failed"];
+        let texts = [
+            "auth: ",
+            "user name is empty",
+            "user name not found",
+            "permission denied",
+            "invalid auth token",
+            "authentication failed",
+        ];
         texts.iter().any(|text| self.text.contains(text))
     }
 
