@@ -3,9 +3,9 @@
 # /etc/kubernetes/archive needs the files `credentials` and `config`, in the form of ~/.aws.
 # A directory as the location needs a writable hostPath volume of its own.
 #
-# To restore, write a snapshot with this command. Then follow "Move a kubeadm cluster" in docs/operating/in-place-of-etcd.md,
-# with that file in place of step 2.
-#     raftkv snapshot convert --to etcd s3://backups/prod move.db --identity key.txt --at 14:05
+# To restore, write a snapshot with this command. Then follow "Restore a backup under kubeadm" in
+# docs/operating/in-place-of-etcd.md.
+#     raftkv snapshot convert --to etcd s3://backups/prod restore.db --identity key.txt --at 14:05
 # Restart this pod after a restore that replaces /var/lib/etcd. Until then, it still has the former directory mounted.
 apiVersion: v1
 kind: Pod

@@ -1,10 +1,12 @@
-"""Moves a control plane from etcd to raftkv and back, with the commands of the manual's page."""
+"""Moves a control plane from etcd to raftkv, restores a backup and moves back, with the commands of the manual."""
 
 import json
 import re
 import shutil
 import textwrap
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -12,13 +14,24 @@ from host import Host
 from machine import STATE
 from scenario import CONFIG_MAPS, ETCD_TAG, RAFTKV_TAG, Scenario
 from static_pod import CTR, StaticPod
-from support import CheckError, expect, write
+from support import CheckError, eventually, expect
+from writer import Writer
 
-PAGE = Path(__file__).parents[2] / "docs/operating/in-place-of-etcd.md"
 IMAGE = "localhost/etcd"
 # Kubernetes itself writes no events in this namespace.
 EVENTS = "/api/v1/namespaces/kube-public/events"
 LISTS = (CONFIG_MAPS, EVENTS, "/api/v1/namespaces", "/apis/rbac.authorization.k8s.io/v1/clusterroles")
+
+
+def commands_of(page: str) -> list[str]:
+    text = (Path(__file__).parents[2] / "docs/operating" / page).read_text()
+    return [textwrap.dedent(block) for block in re.findall(r"```sh\n(.*?) *```", text, re.DOTALL)]
+
+
+CHECK, FREEZE, SWAP, CONVERT = commands_of("move-from-etcd.md")
+STOP_API_SERVER, STOP_MEMBER, CHOOSE_RAFTKV, RESTORE = commands_of("in-place-of-etcd.md")
+# The operator's shell keeps the variables of the first step.
+CREDENTIALS = CHECK.partition("raftkv move")[0]
 
 
 class Move(Scenario):
@@ -27,17 +40,37 @@ class Move(Scenario):
         for host in self.hosts:
             host.path("/usr/bin/raftkv").unlink(missing_ok=True)
             host.path("/usr/bin/raftkv").symlink_to(STATE / "raftkv")
-            write(host.path("/usr/bin/etcdutl"), '#!/bin/sh\nexec etcdctl "$@"\n')
-            host.path("/usr/bin/etcdutl").chmod(0o755)
-        blocks = re.findall(r"```sh\n(.*?) *```", PAGE.read_text(), re.DOTALL)
-        self.blocks = [textwrap.dedent(block) for block in blocks]
 
     def steps(self) -> list[Callable[[], None]]:
-        return [self.kubeadm_installs_etcd, self.move_to_raftkv, self.kubeadm_upgrades_raftkv, self.move_back]
+        return [
+            self.kubeadm_installs_etcd,
+            self.move_to_raftkv,
+            self.kubeadm_upgrades_raftkv,
+            self.restore_backup,
+            self.move_back,
+        ]
 
     def move_to_raftkv(self) -> None:
-        self._move(self.blocks[3], f"{IMAGE}:{RAFTKV_TAG}", "3.6.0")
+        api_servers = [host.api_server.container() for host in self.hosts]
+        for host in self.hosts:
+            self._shell(host, CHECK)
+        with self._keeping_objects("3.6.0"), Writer(self.hosts) as writer:
+            writer.wait_for_writes()
+            self._shell(self.cp1, FREEZE)
+            eventually(lambda: expect(writer.refused_by("corrupt cluster"), self.hosts, "the frozen hosts"))
+            for host in self.hosts:
+                expect(host.api_server.passes("liveness"), True, f"the API server of the frozen {host.name} is live")
+                host.etcd.allow_exit()
+            for host in self.hosts:
+                self._shell(host, f"IMAGE={IMAGE}:{RAFTKV_TAG}\n{SWAP}")
+            writer.wait_for_writes()
+        print(f"   {len(writer.created)} writes were acknowledged, with a pause of {writer.pause():.1f} s", flush=True)
+        self.written.update(writer.created)
+        for host in self.hosts:
+            self._check_has_all_writes(host)
+            self._check_lists_all_writes(host)
         self._check_voters(*self.hosts)
+        expect([host.api_server.container() for host in self.hosts], api_servers, "the containers of the API servers")
 
     def kubeadm_upgrades_raftkv(self) -> None:
         """kubeadm replaces the pod only if it finds the new tag higher than the old one."""
@@ -52,26 +85,43 @@ class Move(Scenario):
         expect(self.cp2.etcd.container() != before, True, "the replacement of the container")
         expect(self.cp2.etcd.image(), f"{IMAGE}:{newer}", "the image after the upgrade")
 
-    def move_back(self) -> None:
-        self._move(self.blocks[5], f"{IMAGE}:{ETCD_TAG}", "3.4.")
+    def restore_backup(self) -> None:
+        with self._keeping_objects("3.6.0"):
+            self._shell(self.cp1, "etcdctl snapshot save restore.db")
+            mistake = self.cp1.api.call("POST", CONFIG_MAPS, {"metadata": {"name": "mistake"}})
+            self._stop_everywhere(STOP_API_SERVER, [host.api_server for host in self.hosts])
+            self._restore(CHOOSE_RAFTKV, RAFTKV_TAG)
+        expect(mistake["metadata"]["uid"] in self._objects(self.cp1), False, "the object from after the backup")
 
-    def _move(self, choose_program: str, image: str, version: str) -> None:
-        stop_api_server, save, stop_member, _, restore, _ = self.blocks
+    def move_back(self) -> None:
+        with self._keeping_objects("3.4."):
+            self._stop_everywhere(STOP_API_SERVER, [host.api_server for host in self.hosts])
+            self._shell(self.cp1, CONVERT)
+            self._restore("ETCDUTL=etcdctl", ETCD_TAG)
+
+    def _restore(self, choose_program: str, tag: str) -> None:
+        for host in (self.cp2, self.cp3):
+            shutil.copy(self.cp1.path("/run/restore.db"), host.path("/run/restore.db"))
+        self._stop_everywhere(STOP_MEMBER, [host.etcd for host in self.hosts])
+        for host in self.hosts:
+            self._shell(host, f"IMAGE={IMAGE}:{tag}\n{choose_program}\n{RESTORE}")
+            host.path("/run/restore.db").unlink()
+
+    @contextmanager
+    def _keeping_objects(self, version: str) -> Iterator[None]:
+        """Checks that the block changes no object and no lease, and leaves members of this version."""
         # The API server stores each event with a lease.
         event = {"metadata": {"generateName": "moved-"}, "involvedObject": {"namespace": "kube-public"}}
         self.cp1.api.call("POST", EVENTS, event)
-        objects, leases, manifests = self._objects(self.cp1), self._leases(self.cp1), self._manifests()
-        self._stop_everywhere(stop_api_server, [host.api_server for host in self.hosts])
-        self._shell(self.cp1, save)
-        for host in (self.cp2, self.cp3):
-            shutil.copy(self.cp1.path("/run/move.db"), host.path("/run/move.db"))
-        self._stop_everywhere(stop_member, [host.etcd for host in self.hosts])
-        for host in self.hosts:
-            self._shell(host, f"IMAGE={image}\n{choose_program}{restore}")
+        objects = self._objects(self.cp1)
+        leases = self._leases(self.cp1)
+        manifests = self._manifests()
+        yield
         for host in self.hosts:
             host.api_server.wait_until_ready()
             expect(host.status()["version"].startswith(version), True, f"the program on {host.name}")
-            expect(self._objects(host), objects, f"the objects at {host.name}")
+            found = eventually(partial(self._objects, host))
+            expect({uid: found.get(uid) for uid in objects}, objects, f"the objects at {host.name}")
             expect(self._leases(host), leases, f"the leases at {host.name}")
         expect(self._manifests(), manifests, "the manifests of the API servers")
         self.every_api_server_writes()
@@ -82,7 +132,8 @@ class Move(Scenario):
 
     def _shell(self, host: Host, commands: str) -> None:
         members = ",".join(f"{member.name}={member.peer_url}" for member in self.hosts)
-        host.run(["bash", "-euc", f"cd /run; NAME={host.name} IP={host.ip} MEMBERS={members}\n{commands}"])
+        variables = f"NAME={host.name} IP={host.ip} MEMBERS={members}\n{CREDENTIALS}"
+        host.run(["bash", "-euc", f"cd /run\n{variables}{commands}"])
 
     def _stop_everywhere(self, commands: str, pods: list[StaticPod]) -> None:
         for host, pod in zip(self.hosts, pods, strict=True):
