@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use base::disk::{Disk, Failed};
-use datadir::restore::etcd::{self, Alarm, Obstacle, ReadArgs, StoredMember};
+use datadir::restore::etcd::{self, Alarm, Obstacle, ReadArgs, StoredMember, Substitutes};
 use datadir::restore::RestoreError;
 
 use super::cluster::{Cluster, Voter};
@@ -67,14 +67,18 @@ fn read_files(cluster: &mut Cluster, plan: Plan) -> Result<Report, MoveError> {
     let real: Vec<StoredMember> = cluster.listed.iter().map(|listed| listed.record.clone()).collect();
     report.obstacles.extend(rules::of_founders(&real));
     report.obstacles.extend(rules::of_stored_members(&first.name, &report.stored.members, &real));
-    // From 3.6 on, etcd itself takes its members from the file.
-    for voter in others.iter_mut().filter(|voter| voter.status.is_before(6)) {
+    let mut passwords = vec![report.stored.passwords.clone()];
+    let has_passwords = !report.stored.passwords.is_empty();
+    // From 3.6 on, etcd itself takes its members from the file, but its passwords may be older.
+    for voter in others.iter_mut().filter(|voter| voter.status.is_before(6) || has_passwords) {
         let stored = download::survey(voter)?.cluster;
         report.obstacles.extend(rules::of_stored_members(&voter.name, &stored.members, &real));
-        if stored.auth_revision != report.stored.auth_revision {
+        if voter.status.is_before(6) && stored.auth_revision != report.stored.auth_revision {
             report.obstacles.push(rules::differing_users(&first.name, &voter.name));
         }
+        passwords.push(stored.passwords);
     }
+    report.substitutes = Substitutes::among(&passwords);
     Ok(report)
 }
 

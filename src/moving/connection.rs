@@ -4,8 +4,9 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use cli::EtcdTarget;
-use datadir::restore::etcd::{Alarm, Freeze, StoredMember};
+use datadir::restore::etcd::{Alarm, Freeze, StoredMember, Substitutes};
 use front::etcd::messages::{self, AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType};
+use front::etcd::messages::{AuthRoleGrantPermissionRequest, AuthRoleRequest, AuthRolesResponse, Permission};
 use front::etcd::messages::{MemberListResponse, ResponseHeader, SnapshotResponse, StatusResponse};
 use generator::net::grpc::{path, printable, Status};
 use generator::net::{status_of, Caller, Endpoints, Page};
@@ -132,7 +133,29 @@ impl Connection {
         let encode = &mut |out: &mut Vec<u8>| {
             AlarmRequest::write(out).action(action).member_id(freeze.member_id()).alarm(AlarmType::Corrupt);
         };
-        self.caller.call(path::ALARM, encode, |_| Ok(())).map_err(failure_at(&self.url))
+        self.send(path::ALARM, encode)
+    }
+
+    /// Replaces the role that has the substitutes for passwords. Without any, there is no such role.
+    pub(super) fn store(&mut self, substitutes: &Substitutes) -> Result<(), Failure> {
+        let role = &mut |out: &mut Vec<u8>| {
+            AuthRoleRequest::write(out).role(Substitutes::ROLE);
+        };
+        let has_role = self.ask(path::ROLE_LIST, |reply| {
+            Ok(AuthRolesResponse::decode(reply)?.roles.iter().any(|name| name == Substitutes::ROLE.as_bytes()))
+        })?;
+        if has_role {
+            self.send(path::ROLE_DELETE, role)?;
+        }
+        if !substitutes.records().is_empty() {
+            self.send(path::ROLE_ADD, role)?;
+        }
+        substitutes.records().iter().try_for_each(|record| {
+            let permission = Permission::build(|permission| permission.key(&record[..]));
+            self.send(path::ROLE_GRANT, &mut |out| {
+                AuthRoleGrantPermissionRequest::write(out).name(Substitutes::ROLE).perm(&permission);
+            })
+        })
     }
 
     /// Tries a write that can change nothing: it revokes lease 0, which never exists.
@@ -163,6 +186,11 @@ impl Connection {
     /// Returns `None` if the port serves only gRPC.
     pub(super) fn page(&self, path: &str) -> Option<Page> {
         Page::fetch(&self.endpoints, path).ok()
+    }
+
+    /// Makes a call, and ignores the contents of its reply.
+    fn send(&mut self, path: &str, encode: &mut dyn FnMut(&mut Vec<u8>)) -> Result<(), Failure> {
+        self.caller.call(path, encode, |_| Ok(())).map_err(failure_at(&self.url))
     }
 
     /// Makes a call with an empty request.

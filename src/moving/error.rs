@@ -37,7 +37,7 @@ pub(super) enum MoveError {
     Member(#[from] Failure),
     #[error("etcd was not frozen, because of the obstacles above")]
     Obstacles,
-    #[error("etcd was not frozen, because its members or alarms have changed since the check")]
+    #[error("etcd was not frozen, because its members, users or alarms have changed since the check")]
     Changed,
     #[error("etcd was not frozen, because that was not confirmed")]
     NotConfirmed,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use cli::EtcdTarget;
-use datadir::restore::etcd::{Alarm, Freeze};
+use datadir::restore::etcd::{Alarm, Freeze, Substitutes};
 use front::etcd::messages::AlarmAction;
 use serde_json::{json, Value};
 
@@ -38,8 +38,13 @@ pub(super) fn freeze(
         Some(freeze) => freeze,
         None => {
             let report = check::running(&mut cluster, plan)?;
-            let freeze = Freeze::new(report.stored.auth_revision.filter(|_| cluster.has_member_before_3_6()));
+            let substitutes = report.substitutes.clone();
+            let mut auth_revision = report.stored.auth_revision;
             approve(report)?;
+            if !substitutes.records().is_empty() {
+                auth_revision = unify_passwords(target, plan, &substitutes)?;
+            }
+            let freeze = Freeze::new(auth_revision.filter(|_| cluster.has_member_before_3_6()));
             cluster = raise(target, &cluster, freeze)?;
             freeze
         }
@@ -48,6 +53,20 @@ pub(super) fn freeze(
     let revision = cluster.voters[0].status.revision;
     let members = cluster.voters.into_iter().map(|voter| voter.name).collect();
     Ok(Frozen { freeze, was_frozen: earlier.is_some(), revision, members, plan })
+}
+
+/// Stores the substitutes (C-214), and returns the auth revision after that. A second check must come to the same ones,
+/// because a password that changed between two downloads would otherwise get the hash of its predecessor.
+fn unify_passwords(target: &EtcdTarget, plan: Plan, substitutes: &Substitutes) -> Result<Option<u64>, MoveError> {
+    Cluster::find(target)?.voters[0].connection.store(substitutes)?;
+    // The change of a role ends the logins that are JWTs.
+    let mut cluster = Cluster::find(target)?;
+    let report = check::running(&mut cluster, plan)?;
+    if !report.obstacles.is_empty() || report.substitutes != *substitutes {
+        cluster.voters[0].connection.store(&Substitutes::default())?;
+        return Err(MoveError::Changed);
+    }
+    Ok(report.stored.auth_revision)
 }
 
 /// Connects anew, because the downloads and the question may have taken long.
@@ -100,6 +119,7 @@ pub(super) fn cancel(target: &EtcdTarget) -> Result<Cancelled, MoveError> {
     // This is also done without an alarm, because an earlier attempt may have failed here.
     let committed = cluster.on_each(|voter| voter.connection.alarms().and_then(|_| voter.connection.commit_file()));
     committed.map_err(MoveError::MaybeCancelled)?;
+    cluster.voters[0].connection.store(&Substitutes::default()).map_err(MoveError::MaybeCancelled)?;
     Ok(Cancelled { was_frozen: !freezes.is_empty(), other_alarms: rules::other_alarms(&alarms) })
 }
 

@@ -4,7 +4,7 @@ use std::fmt;
 
 use cli::paragraph;
 use config::PlannedNode;
-use datadir::restore::etcd::{Alarm, EtcdSummary, Obstacle, StoredCluster, Survey};
+use datadir::restore::etcd::{Alarm, EtcdSummary, Obstacle, StoredCluster, Substitutes, Survey};
 use serde_json::{json, Value};
 use terminal::table;
 
@@ -20,6 +20,7 @@ raftkv runs, so first put its image or its program on every host.";
 pub(super) struct Report {
     summary: EtcdSummary,
     pub(super) stored: StoredCluster,
+    pub(super) substitutes: Substitutes,
     /// The list is empty if a file was checked.
     pub(super) members: Vec<MemberRow>,
     has_settings: bool,
@@ -35,7 +36,15 @@ pub(super) struct MemberRow {
 impl Report {
     pub(super) fn of(Survey { mut summary, cluster, mut obstacles, .. }: Survey) -> Report {
         obstacles.append(&mut summary.warnings);
-        Report { summary, stored: cluster, members: Vec::new(), has_settings: false, obstacles, warnings: Vec::new() }
+        Report {
+            summary,
+            stored: cluster,
+            substitutes: Substitutes::default(),
+            members: Vec::new(),
+            has_settings: false,
+            obstacles,
+            warnings: Vec::new(),
+        }
     }
 
     /// Adds the findings about a member's settings, and about the data on such a member.

@@ -8,6 +8,7 @@ mod footprint;
 mod freeze;
 mod obstacle;
 pub(crate) mod placeholder;
+mod salts;
 mod summary;
 mod users;
 
@@ -30,6 +31,7 @@ pub use cluster::{Alarm, StoredCluster, StoredMember};
 pub use footprint::{Footprint, NodeLimits};
 pub use freeze::Freeze;
 pub use obstacle::Obstacle;
+pub use salts::{Passwords, Substitutes};
 pub use summary::{EtcdSummary, Survey};
 
 /// Progress is shown each time this many more bytes have been read.

@@ -43,12 +43,10 @@ impl Founders {
     }
 }
 
-/// Returns the lowest of the member's peer addresses, which is the one that a cluster records.
 fn address(member: &StoredMember) -> Result<String, TakeoverError> {
     let refused = |what| TakeoverError::Members(format!("the member {:x} {what}", member.id));
     if member.is_learner {
         return Err(refused("as a learner"));
     }
-    let addresses = member.peer_urls.iter().filter_map(|url| roster::address(url));
-    addresses.min().ok_or_else(|| refused("without a peer URL that has a host and a port"))
+    roster::peer_address(&member.peer_urls).ok_or_else(|| refused("with a peer URL that lacks a host or a port"))
 }

@@ -87,6 +87,7 @@ fn a_freeze_and_its_end_are_in_the_file_of_every_member() {
         assert_eq!(object(&etcd.run_move(&["cancel", "-o", "json"]))["was_frozen"], was_frozen);
         assert!((0..3).all(|member| stored(&etcd, member).alarms.is_empty()));
     }
+    assert_eq!(succeeded(&etcd.etcdctl(0, &["role", "list"])), "late\nroot\n", "C-214: the substitutes are gone");
     put(&etcd, "k", 3);
     assert_eq!(fs::read_dir(etcd.dir.join("tmp")).expect("a directory").count(), 0, "no snapshot is left");
 }

@@ -30,6 +30,10 @@ pub mod path {
     pub const STATUS: &str = "/etcdserverpb.Maintenance/Status";
     pub const MOVE_LEADER: &str = "/etcdserverpb.Maintenance/MoveLeader";
     pub(crate) const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
+    pub const ROLE_LIST: &str = "/etcdserverpb.Auth/RoleList";
+    pub const ROLE_ADD: &str = "/etcdserverpb.Auth/RoleAdd";
+    pub const ROLE_DELETE: &str = "/etcdserverpb.Auth/RoleDelete";
+    pub const ROLE_GRANT: &str = "/etcdserverpb.Auth/RoleGrantPermission";
 }
 
 /// The encoded headers with which the calls of a method begin.

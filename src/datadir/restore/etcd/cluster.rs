@@ -1,10 +1,10 @@
-//! Reads the members and the alarms from a file of etcd.
+//! Reads the members, the alarms and the records that can differ between members from a file of etcd.
 
-use front::etcd::messages::{AlarmMember, AlarmType};
+use front::etcd::messages::{AlarmMember, AlarmType, User};
 use serde_json::Value;
 
 use super::bolt::{File, ReadError};
-use super::Freeze;
+use super::{Freeze, Passwords};
 
 /// The records of a file of etcd that are about its cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -13,6 +13,7 @@ pub struct StoredCluster {
     pub alarms: Vec<Alarm>,
     /// `None` if authentication is off.
     pub auth_revision: Option<u64>,
+    pub passwords: Passwords,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,6 +51,11 @@ pub(super) fn read(file: &mut File<'_>) -> Result<StoredCluster, ReadError> {
     file.bucket("alarm", &mut |record, _| {
         let alarm = AlarmMember::decode(record)?;
         cluster.alarms.push(Alarm::of(alarm.alarm, alarm.member_id));
+        Ok(())
+    })?;
+    file.bucket("authUsers", &mut |name, record| {
+        let hash = User::decode(record)?.password;
+        cluster.passwords.extend((!hash.is_empty()).then(|| (name.to_vec(), hash.to_vec())));
         Ok(())
     })?;
     let mut is_enabled = false;

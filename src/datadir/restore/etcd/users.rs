@@ -10,7 +10,7 @@ use protocol::users::{is_name, Account, User, UserTable, DEFAULT_NAME, NAME_BYTE
 use protocol::{Index, UserId};
 
 use super::bolt::{File, ReadError};
-use super::Obstacle;
+use super::{Obstacle, Substitutes};
 
 const RENAME: &str = "add it again under another name, and delete the old one";
 
@@ -22,8 +22,13 @@ pub(super) fn read(file: &mut File<'_>, obstacles: &mut Vec<Obstacle>) -> Result
         Ok(())
     })?;
     let mut roles = Vec::new();
+    let mut substitutes = Substitutes::default();
     file.bucket("authRoles", &mut |name, record| {
-        roles.push(read_role(name, record, obstacles)?);
+        if name == Substitutes::ROLE.as_bytes() {
+            substitutes = Substitutes::of_role(record)?;
+        } else {
+            roles.push(read_role(name, record, obstacles)?);
+        }
         Ok(())
     })?;
     if obstacles.is_empty() && !roles.is_sorted_by(|first, second| first.name < second.name) {
@@ -31,7 +36,9 @@ pub(super) fn read(file: &mut File<'_>, obstacles: &mut Vec<Obstacle>) -> Result
     }
     let initial = Users::default();
     let mut table = UserTable { revision: Index(1), ..initial.table().clone() };
-    file.bucket("authUsers", &mut |name, record| add_user(&mut table, &mut roles, name, record, obstacles))?;
+    file.bucket("authUsers", &mut |name, record| {
+        add_user(&mut table, &mut roles, name, record, &substitutes, obstacles)
+    })?;
     if !is_enabled && roles.is_empty() && table.accounts.len() == 1 {
         return Ok(initial);
     }
@@ -81,6 +88,7 @@ fn add_user(
     roles: &mut Vec<Role>,
     name: &[u8],
     record: &[u8],
+    substitutes: &Substitutes,
     obstacles: &mut Vec<Obstacle>,
 ) -> Result<(), ReadError> {
     let record = messages::User::decode(record)?;
@@ -97,7 +105,8 @@ fn add_user(
     }
     let has_password =
         !record.password.is_empty() && !UserAddOptions::decode(record.options.unwrap_or_default())?.no_password;
-    let password = str::from_utf8(record.password).ok().and_then(PasswordHash::from_bcrypt).filter(|_| has_password);
+    let hash = substitutes.apply(record.password);
+    let password = str::from_utf8(&hash).ok().and_then(PasswordHash::from_bcrypt).filter(|_| has_password);
     if has_password && password.is_none() {
         let why = format!("has a password that is no bcrypt hash with a cost of at most {}", BCRYPT_COSTS.end());
         obstacles.push(obstacle("user", name, &why, "lower etcd's --bcrypt-cost, and run `etcdctl user passwd`"));
