@@ -22,6 +22,7 @@ mod real_etcd;
 mod roles;
 mod streams;
 mod survivor;
+mod takeover;
 mod upgrade;
 mod users;
 mod zabbix;

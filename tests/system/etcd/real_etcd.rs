@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::{Command, ExitStatus, Output};
 
 use rustix::process::{kill_process, Pid, Signal};
 use testkit::Ports;
@@ -129,6 +129,13 @@ impl RealEtcd {
 
     pub fn kill(&mut self, member: usize) {
         self.members[member] = None;
+    }
+
+    /// Returns the status of a member that has ended by itself, and can then be started again.
+    pub fn ended(&mut self, member: usize) -> Option<ExitStatus> {
+        let status = self.members[member].as_mut().expect("it was started").0.try_wait().expect("a child")?;
+        self.members[member] = None;
+        Some(status)
     }
 
     /// Waits for a linearizable read, which a frozen member serves too.
