@@ -5,7 +5,7 @@
 //! DATA/member/raftkv/    the node's files, if it was created under the name etcd or etcdutl
 //! DATA/member/wal/       empty; deployers take it for a sign that the member exists
 //! DATA/member/snap/db    text; it is another such sign, and makes a real etcd refuse the directory
-//! DATA/member/etcd-copy/ etcd's files, after a [takeover](crate::takeover)
+//! DATA/member/etcd-copy/ etcd's files, after a takeover (C-212)
 //! ```
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a layout is the directories of a machine")]
 
@@ -22,13 +22,14 @@ use storage::limits::RESTORE_REVISIONS_SKIPPED;
 use crate::data_directory::is_sign_of_node;
 use crate::restore::etcd::{self, placeholder, RestoreArgs};
 use crate::restore::{self, owner, NewNode, RestoreError, RestoredNode, Source};
-use crate::takeover;
 
 pub(crate) const MEMBER: &str = "member";
 /// The directory that gets its final name once it is complete.
 pub(crate) const UNFINISHED: &str = "member.tmp";
 const NODE: &str = "raftkv";
 const DATABASE: &str = "snap/db";
+/// The file in a node's directory that says what it was converted from, until etcd's files are retired (C-211).
+pub(crate) const FROM_ETCD: &str = "FROM-ETCD";
 
 /// Where a data directory has a node's files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,7 +95,7 @@ fn contents(data: &Path) -> Result<Contents, String> {
     let has_database = snap.map_err(unknown)?.len() > usize::from(is_placeholder(&member));
     match (is_flat, nested.is_dir()) {
         (true, _) => Err(both(data, &nested)),
-        (false, true) if nested.join(takeover::MARKER).exists() => Ok(Contents::Etcd),
+        (false, true) if nested.join(FROM_ETCD).exists() => Ok(Contents::Etcd),
         (false, true) if has_wal => Err(both(&member.join("wal"), &nested)),
         (false, true) => Ok(Contents::Node(Layout::Member)),
         (false, false) if has_wal || has_database => Ok(Contents::Etcd),

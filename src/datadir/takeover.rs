@@ -27,7 +27,6 @@ use log::info;
 use crate::layout;
 use crate::restore::etcd::{self, Alarm, NodeLimits, StoredCluster};
 use conversion::Conversion;
-pub(crate) use conversion::MARKER;
 pub use error::TakeoverError;
 pub use etcd_files::copy_in;
 use etcd_files::EtcdFiles;

@@ -15,7 +15,10 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
     ),
     ("src/storage/", &[&["limits"], &["snapshot", "space", "wal"]]),
     ("src/engine/", &[&["limits"], &["audit", "replica"], &["node", "slow"], &["service"]]),
-    ("src/datadir/", &[&["data_directory", "limits"], &["restore"], &["inspect", "layout"], &["recover"], &["enrol"]]),
+    (
+        "src/datadir/",
+        &[&["data_directory", "limits"], &["restore"], &["inspect", "layout"], &["recover"], &["enrol", "takeover"]],
+    ),
     ("src/server/", &[&["background", "limits", "supervisor"], &["logging"], &["net", "system"], &["runtime"]]),
 ];
 

@@ -13,11 +13,8 @@ use storage::wal::OfflineDirectory;
 
 use super::etcd_files::{remove_tree, sync};
 use super::{Founders, TakeoverError};
-use crate::layout::{Layout, MEMBER, UNFINISHED};
+use crate::layout::{Layout, FROM_ETCD, MEMBER, UNFINISHED};
 use crate::restore::{self, NewNode, RestoreError};
-
-/// The file in the node's directory that says what it was converted from.
-pub(crate) const MARKER: &str = "FROM-ETCD";
 
 #[derive(Debug)]
 pub(super) struct Conversion {
@@ -31,7 +28,7 @@ impl Conversion {
     }
 
     pub(super) fn exists(&self) -> bool {
-        self.node.join(MARKER).exists()
+        self.node.join(FROM_ETCD).exists()
     }
 
     /// Whether a conversion takes up space, even an interrupted one.
@@ -52,7 +49,7 @@ impl Conversion {
         remove_tree(&unfinished)?;
         if self.exists() {
             self.check_unused()?;
-            let path = self.node.join(MARKER);
+            let path = self.node.join(FROM_ETCD);
             if fs::read(&path).map_err(Failed::to("read", &path))? == marker.as_bytes() {
                 info!("etcd's data is converted already: {source}");
                 return Ok(sync(&self.member)?);
@@ -68,7 +65,7 @@ impl Conversion {
     }
 
     pub(super) fn remove_marker(&self) -> Result<(), Failed> {
-        let path = self.node.join(MARKER);
+        let path = self.node.join(FROM_ETCD);
         fs::remove_file(&path).map_err(Failed::to("remove", &path))?;
         sync(&self.node)
     }
@@ -94,7 +91,7 @@ fn convert(
 ) -> Result<(), RestoreError> {
     let random = || random().map_err(Failed::to("draw", Path::new("a random number")));
     restore::continue_from(state, node, [random()?, random()?])?;
-    let path = node.data.join(MARKER);
+    let path = node.data.join(FROM_ETCD);
     let write = |mut file: File| file.write_all(marker.as_bytes()).and_then(|()| file.sync_all());
     File::create(&path).and_then(write).map_err(Failed::to("write", &path))?;
     Ok(sync(&node.data)?)
