@@ -157,6 +157,8 @@ pub const CLIENT_ACCEPTS_PER_TURN: usize = 256;
 pub const OPEN_FILES_KEPT: usize = 128 + ADMIN_CONNECTIONS_MAX;
 /// How long a stopping leader waits for another node to take over, in milliseconds. A handover usually takes a few round trips.
 pub const HANDOVER_MS_MAX: u64 = 2_000;
+/// How long a stopping sole member waits for its safety copy, in milliseconds (C-201).
+pub const LAST_COPY_MS_MAX: u64 = 2_000;
 /// The process exits this many milliseconds after SIGTERM, whatever it waits for. Docker kills it after 10 s.
 pub const STOP_MS_MAX: u64 = 7_000;
 /// Timeout for a client to send HELLO or to complete a frame that it has started, in milliseconds. The connection is then closed.

@@ -57,6 +57,8 @@ pub const SNAPSHOT_SYNC_BYTES: u64 = 1024 * 1024;
 pub const SNAPSHOT_DIRECT_SYNC_BYTES: u64 = 16 * 1024 * 1024;
 /// The least size of a direct write to a snapshot file, in bytes. Each such write waits for the disk.
 pub const SNAPSHOT_DIRECT_BYTES: usize = 384 * 1024;
+/// The largest state of which a sole member keeps a safety copy. A clean stop waits for that many bytes (C-201).
+pub const SAFETY_COPY_BYTES_MAX: u64 = 64 << 20;
 /// Number of damaged snapshots that are kept for inspection. Older ones are deleted, because each may be as large as the state.
 pub const SNAPSHOTS_DAMAGED_KEPT: usize = 2;
 /// Revisions skipped between a backup and the first write of a cluster restored from it. This is more than the old cluster can have

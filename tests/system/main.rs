@@ -42,6 +42,7 @@ mod restarts;
 mod service;
 mod settings;
 mod snapshots;
+mod sole_member;
 mod stalls;
 mod stored;
 mod tls;

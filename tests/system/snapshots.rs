@@ -281,6 +281,8 @@ fn one_corrupt_snapshot_is_tolerated_and_two_are_refused() {
     assert!(names(&cluster.data(0)).iter().any(|name| name.ends_with(".damaged")));
     cluster.kill(0);
     flip(&file_of(&cluster, 0, older));
+    // A node that has come to rest would start from its safety copy.
+    let _ = std::fs::remove_file(cluster.data(0).join("snapshot-safety.copy"));
     let refused = cluster.command(0).output().expect("the server runs");
     assert_refused(&refused, 78, "damaged");
 }
@@ -295,7 +297,7 @@ fn bytes_in(dir: &Path) -> u64 {
 #[test]
 fn the_files_of_removed_keys_are_freed_and_a_sole_member_regains_its_second_snapshot_c41() {
     let cluster = cluster("snapshot-shrink", 1, &["--snapshot-log-bytes", "128KiB"]);
-    let snapshots = || names(&cluster.data(0)).iter().filter(|name| name.starts_with("snapshot-")).count();
+    let snapshots = || names(&cluster.data(0)).iter().filter(|name| name.starts_with("snapshot-0")).count();
     fill(&cluster, 500);
     take(&cluster, 0);
     cluster.succeed("remove --prefix fill/");

@@ -119,9 +119,10 @@ fn a_second_stall_is_logged_and_shown_and_does_not_keep_the_node_from_stopping_c
     assert!(top.contains("node 0: stalled"), "{top}");
     cluster.signal(0, libc::SIGTERM);
     cluster.wait_for_log(0, LONG, "exiting now");
-    // The kernel ends the other threads at once, but keeps the process until its sync returns.
+    // The kernel ends the other threads at once, but keeps the process until its syncs return. One is the
+    // log's, and another may be that of the safety copy.
     wait_until(LONG, "the threads end", || {
-        fs::read_dir(format!("/proc/{}/task", cluster.pid(0))).map_or(0, Iterator::count) <= 2
+        fs::read_dir(format!("/proc/{}/task", cluster.pid(0))).map_or(0, Iterator::count) <= 3
     });
     drop(pause);
     assert_eq!(cluster.wait_exit(0, LONG), Some(0));

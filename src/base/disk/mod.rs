@@ -334,7 +334,7 @@ impl Disk {
 
     /// Whether renaming `path` would move `file`, and leave it no other name. That rules out a hard link in a backup, a
     /// symbolic link, and a name that has been given to another file since `file` was opened.
-    fn is_only_name(&self, path: &Path, file: &File) -> bool {
+    pub fn is_only_name(&self, path: &Path, file: &File) -> bool {
         match (&self.inner, &file.inner) {
             (Inner::Real(files), FileInner::Real(file)) => files.is_only_name(path, file),
             _ => true,

@@ -64,8 +64,8 @@ fn load(directory: &DataDirectory) -> Result<Option<(LoadedState, Option<Survivo
     match Survivor::open(disk, dir) {
         Ok(survivor) => {
             let (header, store) = survivor.replay(disk, survivor.log.last.id.index, 0).map_err(not_recovered)?;
-            if let Some(damage) = &survivor.log.damage {
-                warn!("--force-new-cluster: the writes after this damage are lost: {damage}");
+            if let Some((damage, missing)) = &survivor.log.damage {
+                warn!("--force-new-cluster: the log is damaged, and {missing}: {damage}");
             }
             return Ok(Some((LoadedState { header, store }, Some(survivor))));
         }

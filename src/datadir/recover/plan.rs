@@ -51,7 +51,7 @@ struct Found {
     node: NodeId,
     last: EntryId,
     snapshot: Index,
-    /// The damage that cuts the log short, if any.
+    /// The missing revisions and their cause, if the log is damaged.
     damage: Option<String>,
     is_retired: bool,
 }
@@ -85,7 +85,7 @@ pub(super) fn plan_on(disk: &Disk, dirs: &[PathBuf]) -> Result<Plan, RecoverErro
                     node: survivor.meta().node,
                     last: survivor.log.last.id,
                     snapshot: survivor.certain().id.index,
-                    damage: survivor.log.damage.as_ref().map(ToString::to_string),
+                    damage: survivor.log.damage.as_ref().map(|(damage, missing)| format!("{missing}: {damage}")),
                     is_retired: survivor.is_retired,
                 };
                 add(&mut survivors, survivor)?;
@@ -235,7 +235,7 @@ impl Plan {
                     let (index, term, dir) = (last.index, last.term, dir.display());
                     writeln!(f, "{node:>4}  {index:>10}  {term:>7}  {snapshot:>10}  {dir}")?;
                     if let Some(damage) = damage {
-                        writeln!(f, "      what follows is lost: {damage}")?;
+                        writeln!(f, "      the log is damaged, and {damage}")?;
                     }
                     if *is_retired {
                         writeln!(f, "      it cannot vote: it was removed, or has set these files aside")?;

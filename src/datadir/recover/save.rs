@@ -11,6 +11,7 @@ use protocol::timeline::RevisionAt;
 use protocol::Index;
 use serde_json::{json, Value};
 use storage::snapshot::{self, Backup, Rewound, Summary};
+use storage::wal::Missing;
 
 use super::survivor::Survivor;
 use super::RecoverError;
@@ -25,7 +26,7 @@ pub struct Saved {
     file: PathBuf,
     pub(crate) summary: Summary,
     /// The damage at which the log ended, if the file ends there too.
-    damage: Option<String>,
+    damage: Option<(String, Missing)>,
     revision: Index,
     /// Set if a time has chosen the revision.
     dated: Option<Dated>,
@@ -85,7 +86,8 @@ pub fn save_on(disk: &Disk, dir: &Path, file: &Path, until: Option<&Point>, boot
     let renamed = disk.rename(&partial, file).inspect_err(|_| drop(disk.unlink(&partial)));
     renamed.map_err(RecoverError::io("create", file))?;
     disk.sync_dir(folder).map_err(RecoverError::io("sync", folder))?;
-    let damage = survivor.log.damage.as_ref().filter(|_| revision == last).map(ToString::to_string);
+    let damage =
+        survivor.log.damage.as_ref().filter(|_| revision == last).map(|(why, missing)| (why.to_string(), *missing));
     Ok(Saved {
         dir: dir.to_owned(),
         file: file.to_owned(),
@@ -137,9 +139,11 @@ fn partial(file: &Path) -> PathBuf {
 impl Saved {
     pub fn json(&self) -> Value {
         let Summary { position, keys, sessions, bytes, .. } = self.summary;
+        let (damage, missing) = self.damage.clone().unzip();
+        let missing = missing.map(|Missing { after, through, is_exact }| json!({ "after": after.0, "through": through.0, "is_exact": is_exact }));
         json!({
             "ok": true, "file": self.file, "directory": self.dir, "revision": self.revision.0, "keys": keys,
-            "sessions": sessions, "bytes": bytes, "damage": self.damage,
+            "sessions": sessions, "bytes": bytes, "damage": damage, "missing": missing,
             "rewound": self.rewound.map(|rewound| past::json(rewound, position.id.index)),
         })
     }
@@ -152,8 +156,8 @@ impl fmt::Display for Saved {
         self.dated.iter().try_for_each(|dated| writeln!(f, "{dated}"))?;
         writeln!(f, "saved {keys} keys as of revision {}: {bytes} bytes in {file}", self.revision)?;
         self.rewound.iter().try_for_each(|rewound| writeln!(f, "{}", past::describe(*rewound, position.id.index)))?;
-        if let Some(damage) = &self.damage {
-            writeln!(f, "warning: the file lacks any writes that follow this damage: {damage}")?;
+        if let Some((damage, missing)) = &self.damage {
+            writeln!(f, "warning: the log is damaged, and {missing}\ncause: {damage}")?;
         }
         let file = quoted(&file.to_string());
         if self.is_etcd_member {

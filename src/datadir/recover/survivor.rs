@@ -22,7 +22,7 @@ use crate::layout::{self, Layout};
 pub(crate) struct Survivor {
     pub(super) dir: PathBuf,
     pub(super) identity: ClusterIdentity,
-    /// The newest readable snapshot.
+    /// The newest readable snapshot, which may be the safety copy.
     pub(super) snapshot: Option<Backup>,
     pub(crate) log: OfflineLog,
     /// The node will never vote with these files again, even if they are intact: it was removed, or has given them up.
@@ -64,8 +64,21 @@ impl Survivor {
         let empty = || RecoverError::Empty(dir.to_owned());
         let identity = frozen.meta().identity.clone().ok_or_else(empty)?;
         let newest = Newest::find(disk, dir, identity.cluster)?;
-        let position = newest.found.as_ref().and_then(|backup| backup.position_in(identity.cluster));
-        let log = match (frozen.log(position), newest.damaged.into_iter().next()) {
+        let read_log =
+            |snapshot: Option<&Backup>| frozen.log(snapshot.and_then(|file| file.position_in(identity.cluster)));
+        let mut snapshot = newest.found;
+        let mut log = read_log(snapshot.as_ref());
+        let is_damaged = log.as_ref().map_or_else(WalError::is_loss, |log| log.iter().any(|log| log.damage.is_some()));
+        // An intact log is replayed from the older file, so that `--until` reaches further back.
+        if is_damaged {
+            let copy = snapshot::find_safety_copy(disk, dir, identity.cluster)?;
+            let end = |file: &Backup| file.summary().position.id.index;
+            if copy.as_ref().map(end) > snapshot.as_ref().map(end) {
+                log = read_log(copy.as_ref());
+                snapshot = copy;
+            }
+        }
+        let log = match (log, newest.damaged.into_iter().next()) {
             // The log does not reach back to a readable snapshot, so the damaged snapshot is the real cause.
             (Err(WalError::Uncovered { .. }), Some(damaged)) => return Err(damaged.into()),
             (log, _) => log?.ok_or_else(empty)?,
@@ -74,7 +87,7 @@ impl Survivor {
             return Err(empty());
         }
         let is_retired = matches!(state, State::Removed | State::Damaged);
-        Ok(Survivor { dir: dir.to_owned(), identity, snapshot: newest.found, log, is_retired, frozen })
+        Ok(Survivor { dir: dir.to_owned(), identity, snapshot, log, is_retired, frozen })
     }
 
     /// Whether the node would vote with these files if it were started.

@@ -2,7 +2,7 @@
 //! covered by durable snapshots are then released (C-5). On a full disk the writer waits (C-41); on any other error the process exits (C-6).
 
 use base::time::{Span, Time};
-use protocol::{Entry, Position};
+use protocol::{Entry, Position, Term};
 use raft::Append;
 use storage::wal::{Preparer, Synced, Wal, WalError, WriteStats};
 
@@ -94,12 +94,25 @@ impl LogWriter {
 
     /// When [`LogWriter::confirm`] is due, if nothing is committed meanwhile.
     pub fn confirm_due(&self, last_commit: Time) -> Option<Time> {
-        self.wal.wants_idle().then(|| last_commit + Span::millis(limits::WAL_QUIET_MS))
+        let after = |ms| last_commit + Span::millis(ms);
+        if self.wal.wants_idle() {
+            return Some(after(limits::WAL_QUIET_MS));
+        }
+        self.wal.wants_mark().then(|| after(limits::WAL_REST_MS))
     }
 
-    /// Writes an empty batch after an idle period. The empty batch proves to recovery that the previous batch was written completely (C-3).
+    /// Proves to recovery that the last batch was written completely: first by an empty batch (C-3), and at the next
+    /// call by the end mark (C-200).
     pub fn confirm(&mut self) -> Result<(), WalError> {
-        self.wal.idle().map(drop)
+        if !self.wal.idle()? && self.wal.wants_mark() {
+            self.wal.mark_end()?;
+        }
+        Ok(())
+    }
+
+    /// See [`Wal::close`].
+    pub fn close(self, led: Option<Term>) -> Result<(), WalError> {
+        self.wal.close(led)
     }
 
     /// The handle with which another thread prepares the next segments.
@@ -124,7 +137,7 @@ mod tests {
 
     use base::disk::{Disk, VirtualDisk};
     use protocol::format::{ClusterIdentity, Member};
-    use protocol::{ClusterId, EntryKind, Incarnation, Index, NodeId, Term};
+    use protocol::{ClusterId, EntryKind, Incarnation, Index, NodeId};
     use raft::AppendSequence;
     use storage::wal::Options;
 

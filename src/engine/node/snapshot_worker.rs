@@ -106,8 +106,16 @@ impl Shared {
         self.inputs.push(Input::SnapshotDamaged { last, why });
     }
 
+    /// Removes the safety copy, which is outdated or in the way.
+    pub(super) fn remove_copy(&mut self) {
+        if let Err(error) = self.snapshots.remove_copy() {
+            warn!("the safety copy cannot be removed: {error}");
+        }
+    }
+
     /// Removes all but the newest snapshots. A failure only leaves a surplus file, and is logged.
     pub(super) fn prune(&mut self) {
+        self.remove_copy();
         if let Err(error) = self.snapshots.prune(limits::SNAPSHOTS_KEPT) {
             warn!("an old snapshot cannot be removed: {error}");
         }

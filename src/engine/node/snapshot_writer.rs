@@ -5,7 +5,7 @@
 use base::metrics::Counter;
 use base::time::{Span, Time};
 use kv::Reader;
-use log::info;
+use log::{debug, info, warn};
 use storage::snapshot::{IncrementalWriter, Progress, SnapshotError, Summary};
 
 use super::pace::Throttle;
@@ -31,14 +31,15 @@ impl SnapshotWriter {
     pub fn begin(&mut self, wanted: TakeSnapshot, shared: &mut Shared) {
         assert!(self.active.is_none(), "one snapshot is taken at a time");
         match IncrementalWriter::begin(&shared.snapshots, shared.taker, wanted.contents, wanted.view) {
-            Ok(taking) => self.active = Some(taking),
+            Ok(taking) => self.active = Some(taking.for_copy(wanted.is_copy)),
+            Err(error) if wanted.is_copy => shared.inputs.push(copy_ended(Err(error))),
             Err(error) => shared.inputs.push(Input::SnapshotTaken(Err(not_taken(&error)))),
         }
     }
 
-    /// The current size of the unfinished file, in bytes, if there is one.
+    /// The current size of the unfinished file, in bytes, if there is one. No space is planned for a safety copy.
     pub(super) fn bytes(&self) -> Option<u64> {
-        self.active.as_ref().map(IncrementalWriter::bytes)
+        self.active.as_ref().filter(|taking| !taking.is_copy()).map(IncrementalWriter::bytes)
     }
 
     /// [`IncrementalWriter::bytes_ahead`], or 0.
@@ -66,6 +67,11 @@ impl SnapshotWriter {
         let end = match result {
             Ok(Progress::More) if self.reader.is_snapshot_urgent() => return now,
             Ok(Progress::More) => return self.throttle.due().min(now + URGENCY_CHECK),
+            ended if taking.is_copy() => {
+                self.active = None;
+                shared.inputs.push(copy_ended(ended));
+                return Time::NEVER;
+            }
             Ok(Progress::Done(summary)) => Ok(finished(&summary, shared)),
             Ok(Progress::Abandoned) => {
                 shared.recorder.count(Counter::SnapshotsAbandoned);
@@ -87,6 +93,15 @@ fn finished(summary: &Summary, shared: &mut Shared) -> SnapshotFile {
     info!("took a snapshot at index {}: {keys} keys, {bytes} bytes", position.id.index);
     shared.prune();
     SnapshotFile { position, bytes }
+}
+
+fn copy_ended(result: Result<Progress<Summary>, SnapshotError>) -> Input {
+    match &result {
+        Ok(Progress::Done(copy)) => debug!("wrote a safety copy at index {}", copy.position.id.index),
+        Ok(_) => {}
+        Err(error) => warn!("no safety copy could be written: {error}"),
+    }
+    Input::CopyEnded { is_written: matches!(result, Ok(Progress::Done(_))) }
 }
 
 fn not_taken(error: &SnapshotError) -> NotTaken {

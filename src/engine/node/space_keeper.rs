@@ -136,6 +136,10 @@ impl SpaceKeeper {
     /// turn tell the two snapshots apart, and plan the space of the new one.
     pub fn space_for_snapshot(&mut self, now: Time, state: StateSize, worker: &mut SnapshotWorker) -> u64 {
         self.check(now, state, worker);
+        if self.report.for_snapshot < self.usage.next && self.usage.copy > 0 {
+            worker.shared.remove_copy();
+            self.check(now, state, worker);
+        }
         self.report.for_snapshot
     }
 
@@ -273,8 +277,10 @@ impl SpaceKeeper {
             older: older.unwrap_or(0),
             held: snapshots.held_bytes() + leftover,
             spares: self.preparer.spare_bytes(),
+            copy: snapshots.copy_bytes(),
             snapshot_seconds: task_takes.max(self.snapshot_took).as_millis() / 1_000,
             is_busy,
+            has_log_grown: !self.is_new && log > self.usage.log,
             is_reading_back: self.read_back.is_some(),
         }
     }
@@ -282,7 +288,10 @@ impl SpaceKeeper {
     /// Gives up what the plan asks for: first the fallback, and then what is held for others.
     fn give_way(&mut self, now: Time, plan: &Plan, newest: Index, state: StateSize, worker: &mut SnapshotWorker) {
         let has_yielded = newest > Index(0) && self.verified == newest;
-        let is_in_the_way = plan.needs_space || plan.is_fallback_too_large;
+        if plan.writes_need_space {
+            worker.shared.remove_copy();
+        }
+        let is_in_the_way = plan.writes_need_space || self.read_back.is_some() || plan.is_fallback_too_large;
         let must_yield = sabotage!(FallbackStays, self.usage.fallback > 0 && is_in_the_way, false);
         let may_yield = self.may_be_only_snapshot(newest, state, &worker.shared);
         if must_yield && may_yield && !has_yielded && self.read_back.is_none() {
@@ -313,6 +322,7 @@ impl SpaceKeeper {
             snapshot_bytes_max_now: plan.next_max,
             snapshot_bytes_max: Some(self.snapshot_max).filter(|bytes| *bytes != u64::MAX),
             log_bytes_per_second: plan.log_bytes_per_second.filter(|rate| *rate < NARROWING_RATE_MAX),
+            allows_copy: plan.allows_copy,
             retention: Retention { verified: self.verified, held_for, archived },
         };
         if std::mem::replace(&mut self.limits, limits) != limits {

@@ -8,7 +8,7 @@ use base::disk::Disk;
 use base::exit;
 use base::limits::memory::Budgets;
 use kv::{Prediction, Restored, Store, Users};
-use log::info;
+use log::{info, warn};
 use protocol::format::ClusterIdentity;
 use protocol::roster::Membership;
 use protocol::{Incarnation, Index, Position};
@@ -71,6 +71,32 @@ pub fn open(
     log: &Disk,
     snapshots: &Disk,
     dir: &Path,
+    options: wal::Options,
+    budgets: Budgets,
+    run_both: RunBoth,
+) -> Result<Storage, StorageError> {
+    let attempt = || open_files(log, snapshots, dir, options.clone(), budgets, run_both);
+    match attempt() {
+        Err(error) if error.is_loss() && promote_copy(snapshots, dir)? => {
+            warn!("a file is damaged or missing, so the safety copy becomes the newest snapshot: {error}");
+            attempt()
+        }
+        opened => opened,
+    }
+}
+
+/// Makes the safety copy a snapshot, if that may help (C-201). The log's recovery still decides whether data is lost.
+fn promote_copy(disk: &Disk, dir: &Path) -> Result<bool, StorageError> {
+    let Ok(Some(locked)) = wal::OfflineDirectory::open(disk, dir) else { return Ok(false) };
+    let Some(identity) = &locked.meta().identity else { return Ok(false) };
+    let mut snapshots = Snapshots::open(disk, dir).map_err(StorageError::Snapshot)?;
+    snapshots.promote_copy(identity.cluster).map_err(StorageError::Snapshot)
+}
+
+fn open_files(
+    log: &Disk,
+    snapshots: &Disk,
+    dir: &Path,
     mut options: wal::Options,
     budgets: Budgets,
     run_both: RunBoth,
@@ -97,9 +123,8 @@ pub fn open(
     // The node may have stopped after it received the snapshot, and before it recorded the level.
     let level = configuration.as_ref().map_or(0, |configuration| configuration.level).max(store.level());
     directory.require_level(level).map_err(StorageError::Wal)?;
-    let (wal, found) = segments
-        .and_then(|segments| Wal::open_in(directory, segments, options))
-        .map_err(|error| classify_log_error(error, log, dir))?;
+    let (wal, found) =
+        Wal::open_in(directory, segments, options).map_err(|error| classify_log_error(error, log, dir))?;
     let starts = Starts::open(log, dir);
     let (incarnation, is_torn) = (found.meta.incarnation, found.is_torn);
     let predicted_users = predict_users(&store, &wal.reader(), applied.unwrap_or(found.base), found.last_user_change)

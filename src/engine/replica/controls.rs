@@ -159,6 +159,15 @@ impl Replica {
         !self.is_handing_over() && !self.raft().is_some_and(|raft| self.local.rules.is_logging_time(raft))
     }
 
+    /// Has a sole member write its last safety copy (C-201). Call this once no more requests arrive, and after each batch
+    /// until it returns true.
+    pub fn finish(&mut self) -> bool {
+        match &mut self.phase {
+            Phase::Member(member) => member.finish(&self.local),
+            Phase::Forming(_) => true,
+        }
+    }
+
     /// Starts a transfer to the most suitable member. Poll [`Replica::is_handing_over`] for its completion.
     pub fn hand_over(&mut self, now: Time) {
         if let Phase::Member(member) = &mut self.phase {

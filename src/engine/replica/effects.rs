@@ -336,6 +336,10 @@ pub enum Input {
     VolumesRemembered(Vec<protocol::disk::MemberVolume>),
     /// The result of [`Effects::take_snapshot`].
     SnapshotTaken(Result<SnapshotFile, NotTaken>),
+    /// The result of [`Effects::take_snapshot`] for a safety copy.
+    CopyEnded {
+        is_written: bool,
+    },
     /// The result of [`Effects::fetch_snapshot`]: the verified state and the size of its file, which is now durable on
     /// this node, or an error text for the operator.
     SnapshotFetched(Result<(Box<Restored>, u64), String>),
@@ -373,6 +377,8 @@ pub struct SpaceLimits {
     pub snapshot_bytes_max: Option<u64>,
     /// The limit on the log's rate, if it is low enough to narrow a leader's window.
     pub log_bytes_per_second: Option<u64>,
+    /// The disk has space for a safety copy, and the state is small enough (C-201).
+    pub allows_copy: bool,
     pub retention: raft::Retention,
 }
 
@@ -392,6 +398,8 @@ pub struct TakeSnapshot {
     pub contents: Contents,
     /// The view from which the keys are read. The replica closes it on [`Input::SnapshotTaken`].
     pub view: ViewId,
+    /// The file is the safety copy, and the worker answers with [`Input::CopyEnded`] instead (C-201).
+    pub is_copy: bool,
 }
 
 /// A request to fetch a snapshot from a peer.

@@ -178,6 +178,7 @@ impl Replica {
             (Phase::Member(member), Input::LogRead(read)) => member.raft_mut().step(now, raft::Input::LogRead(read)),
             (Phase::Member(member), Input::SpaceLimits(limits)) => member.set_space_limits(limits),
             (Phase::Member(member), Input::SnapshotTaken(result)) => member.snapshot_taken(now, result, local),
+            (Phase::Member(member), Input::CopyEnded { is_written }) => member.copy_ended(is_written, local),
             (Phase::Member(member), Input::SnapshotFetched(result)) => member.snapshot_fetched(now, result, local),
             (Phase::Member(member), Input::FetchOvertaken) => member.fetch_overtaken(now),
             (Phase::Member(member), Input::SnapshotRefuted(from)) => member.snapshot_refuted(now, from, local),
@@ -203,6 +204,7 @@ impl Replica {
                 Input::Tick
                 | Input::LogRead(_)
                 | Input::SnapshotTaken(_)
+                | Input::CopyEnded { .. }
                 | Input::SnapshotFetched(_)
                 | Input::FetchOvertaken
                 | Input::SnapshotRefuted(_)

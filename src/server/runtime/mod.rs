@@ -218,7 +218,8 @@ fn start(mut config: Config, hooks: &Hooks) -> Result<Server, StartError> {
         if let Some(listeners) = for_admin {
             admin::spawn(listeners, process.clone(), hooks.status_as_json)?;
         }
-        let threads = vec![io_loop::spawn_all(io.loops)?, vec![raft.spawn()?], vec![wal.spawn()?]];
+        let threads =
+            vec![io_loop::spawn_all(io.loops)?, vec![raft.spawn()?], vec![wal.spawn(process.published.clone())?]];
         passwords::spawn(process.clone())?;
         bulk.spawn()?;
         certificates::spawn(process.clone())?;

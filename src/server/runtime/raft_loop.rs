@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use base::mailbox::{Batch, Receiver, Sender};
 use base::metrics::{Counter, Measure, Recorder};
-use base::time::Time;
+use base::time::{Span, Time};
 use datadir::data_directory::{FormerIdentity, State};
 use diagnostics::EventKind;
 use engine::node::receipt::{Explained, OpenReceipt, Trace, What};
@@ -98,6 +98,8 @@ pub(super) struct RaftLoop {
     /// Notifies the main thread during shutdown, once this node has given up leadership or no other node can take over.
     handed_over: Option<mpsc::Sender<()>>,
     has_begun_to_hand_over: bool,
+    /// The time at which the thread ends at the latest, once it has been asked to stop.
+    ends_by: Option<Time>,
     /// The cluster that this node belonged to when its damaged files were moved aside. The files are kept until the node is a voter there
     /// again (C-34).
     set_aside: Option<ClusterId>,
@@ -193,6 +195,7 @@ impl RaftLoop {
             watchdog,
             handed_over: Some(handed_over),
             has_begun_to_hand_over: false,
+            ends_by: None,
             set_aside: None,
             is_torn: false,
         }
@@ -221,7 +224,14 @@ impl RaftLoop {
         seen.configuration = self.replica.raft().map(|raft| raft.configuration().clone());
         let mut offer = Offer::default();
         let mut busy = true; // a new replica may already have effects
-        while !self.place.stop.is_asked() {
+        loop {
+            if self.place.stop.is_asked() {
+                // The first call of `may_end` can make a safety copy due.
+                busy |= self.ends_by.is_none();
+                if self.may_end() {
+                    break;
+                }
+            }
             self.sleep(&mut events, busy);
             let now = system::now();
             self.process.gauges.set_raft_turned(now);
@@ -265,6 +275,13 @@ impl RaftLoop {
         std::mem::forget(self);
     }
 
+    /// The io threads have ended before this is called, so the log gets no more writes.
+    fn may_end(&mut self) -> bool {
+        let now = system::now();
+        let ends_by = *self.ends_by.get_or_insert(now + Span::millis(limits::LAST_COPY_MS_MAX));
+        self.replica.finish() || now >= ends_by
+    }
+
     /// Advances the leadership transfer at shutdown. Returns true if there are effects to dispatch.
     fn hand_over(&mut self, now: Time) -> bool {
         let begins = !std::mem::replace(&mut self.has_begun_to_hand_over, true);
@@ -293,7 +310,7 @@ impl RaftLoop {
         } else {
             let timers =
                 [self.peers.next_deadline(), self.watchdog.deadline(), hold.map_or(Time::NEVER, |hold| hold.until)];
-            let deadline = timers.into_iter().fold(self.replica.next_deadline(), Time::min);
+            let deadline = timers.into_iter().chain(self.ends_by).fold(self.replica.next_deadline(), Time::min);
             Duration::from(deadline.since(now)).min(Duration::from_millis(limits::RAFT_SLEEP_MS_MAX))
         };
         self.place.poll(events, Some(timeout), "the raft thread");
@@ -309,7 +326,7 @@ impl RaftLoop {
                 && !self.peers.has_mail()
                 && !self.links.jobs.can_flush()
                 && !self.links.names.can_flush()
-                && !self.place.stop.is_asked()
+                && (self.ends_by.is_some() || !self.place.stop.is_asked())
                 && (self.has_begun_to_hand_over || !self.process.gauges.is_stopping())
         })
     }

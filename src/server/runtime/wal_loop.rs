@@ -12,8 +12,10 @@ use base::time::{Span, Time};
 use crossbeam_channel::Receiver;
 use datadir::takeover::Takeover;
 use engine::node::log_writer::LogWriter;
+use engine::replica::Published;
 use log::{info, warn};
 use protocol::message::Envelope;
+use protocol::reply::Role;
 use protocol::Entry;
 use raft::{Append, AppendSequence};
 use storage::wal::{Preparer, Wal, WalError, WriteStats, Writes};
@@ -129,12 +131,17 @@ impl WalLoop {
         WalLoop { takeover, ..self }
     }
 
-    pub(super) fn spawn(self) -> io::Result<Running> {
-        spawn("wal", self.place.stop.clone(), move || self.run())
+    pub(super) fn spawn(mut self, published: Arc<Published>) -> io::Result<Running> {
+        spawn("wal", self.place.stop.clone(), move || {
+            self.run();
+            // The raft thread has ended, so the role and the term belong together.
+            let led = (published.role() == Role::Leader).then(|| published.term());
+            self.writer.close(led).unwrap_or_else(|error| fail(&error));
+        })
     }
 
     /// Runs until the thread is asked to stop and has written all queued appends that it can.
-    fn run(mut self) {
+    fn run(&mut self) {
         let mut written = WriteAmplification::new(self.writer.write_stats());
         let preparer = self.writer.preparer();
         let mut group = Vec::new();
@@ -288,7 +295,7 @@ impl WalLoop {
         self.place.parking.awake();
     }
 
-    /// Handles an idle log. After a quiet period, writes an empty Batch record, which records that earlier writes were synced (C-3).
+    /// Handles an idle log. After a quiet period, records that earlier writes were synced (C-3, C-200).
     /// Otherwise sleeps.
     fn rest(&mut self, last_commit: Time, written: &mut WriteAmplification) {
         self.persisted.flush();
@@ -498,7 +505,7 @@ mod tests {
         wal_loop.log_rate.limit(Some(1));
         let pause = wal_loop.log_rate.pause_after(1, Span::ZERO);
         assert!(pause > Span::ZERO);
-        let running = wal_loop.spawn().expect("a thread");
+        let running = wal_loop.spawn(Arc::new(Published::new(Time(0)))).expect("a thread");
 
         let start = system::now();
         let mut last = Position::origin(ClusterId(1));

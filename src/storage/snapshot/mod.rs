@@ -8,6 +8,7 @@
 //!   snapshot-0000000000000abc.taking             being written; removed at startup
 //!   snapshot-<index>-<bytes>-<hash>.receiving    partly received; the transfer resumes at its end
 //!   snapshot-0000000000000abc.damaged            set aside for the operator to inspect, while there is space
+//!   snapshot-safety.copy                         a sole member's safety copy; read only if another file is damaged
 //! ```
 //!
 //! A file gets its final name once it is fully synced, and is used once the directory is synced too. The header is authoritative, and the name
@@ -26,6 +27,7 @@ mod past;
 mod reader;
 mod receiver;
 mod restore;
+mod safety_copy;
 mod sender;
 #[cfg(test)]
 mod tests;
@@ -55,6 +57,7 @@ pub use past::{Past, Rewound};
 pub use receiver::{Offer, SnapshotReceiver};
 pub use restore::position_in;
 pub use restore::{is_restore_point, Backup, Jump, RestorePoint};
+pub use safety_copy::find_safety_copy;
 pub use sender::{Checked, Rechecks, SnapshotSender};
 pub use verifier::{DownloadVerifier, StreamVerifier};
 pub use writer::{IncrementalWriter, Taker};
@@ -96,6 +99,7 @@ pub struct Snapshots {
     removed: Vec<(Weak<()>, u64)>,
     /// The size of the files that were set aside.
     damaged_bytes: u64,
+    copy_bytes: u64,
     /// The memory into which [`Snapshots::load_newest`] loads.
     budgets: Budgets,
     run_both: RunBoth,
@@ -131,6 +135,7 @@ impl Snapshots {
             kept: Vec::new(),
             removed: Vec::new(),
             damaged_bytes: 0,
+            copy_bytes: 0,
             budgets: Budgets::UNLIMITED,
             run_both: in_turn,
             prefers_direct: true,
@@ -144,6 +149,7 @@ impl Snapshots {
                     Err(error) => return Err(error),
                 },
                 Some((_, TAKING)) => disk.recycle(&path).map_err(SnapshotError::io("remove", &path))?,
+                Some(_) if name == safety_copy::NAME => snapshots.copy_bytes = snapshots.size_of(&path),
                 Some(_) => {}
             }
         }

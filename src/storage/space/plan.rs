@@ -59,10 +59,14 @@ pub struct Usage {
     /// Removed snapshots that are still being sent, and what an interrupted fetch has left.
     pub held: u64,
     pub spares: u64,
+    /// The safety copy (C-201). No plan counts on its space, because no snapshot is written over it.
+    pub copy: u64,
     /// The time that the last snapshot took, or that the one in progress has taken if that is longer.
     pub snapshot_seconds: u64,
     /// The log is growing fast, so the bound for a node at rest does not apply.
     pub is_busy: bool,
+    /// The log has filled a segment since the previous plan.
+    pub has_log_grown: bool,
     /// The newest snapshot is being read back. Until that ends, the fallback cannot yield.
     pub is_reading_back: bool,
 }
@@ -96,6 +100,10 @@ pub struct Plan {
     pub needs_space: bool,
     /// They need that space now, and also the space of what is held for others.
     pub needs_all_space: bool,
+    /// `needs_space`, and the node's own writes are taking blocks. Until then, it keeps every copy of its data.
+    pub writes_need_space: bool,
+    /// The state is small, and a safety copy of it would make no other file yield.
+    pub allows_copy: bool,
     /// The last 15 % of the file system are free, or would be without the spare files.
     pub leaves_enough_free: bool,
     /// The bytes that the log can take before the next plan, or 0 if the volume has no size.
@@ -153,6 +161,8 @@ impl Plan {
             lacks_fallback: usage.fallback == 0 && !budget.is_tight() && !usage.is_busy && budget.surplus().is_some(),
             needs_space: budget.needs_space(),
             needs_all_space: budget.needs_all_space(),
+            writes_need_space: budget.needs_space() && budget.is_taking_blocks(),
+            allows_copy: budget.allows_copy(),
             leaves_enough_free: budget.free + usage.spares >= budget.kept_free(),
             // An entry can take space twice, in the log and in the next snapshot. A quarter thus leaves half of the
             // space for the commit that ends the grant. Removals go on even if no snapshot fits.
@@ -262,6 +272,21 @@ impl Budget<'_> {
         self.surplus().is_none() && has_use_for_space
     }
 
+    /// A start draws on the log's reserve too, but only on its own share.
+    fn is_taking_blocks(&self) -> bool {
+        let drawn = self.log_needs.saturating_sub(self.free + self.volume.log_reserve);
+        let is_drawing = drawn > self.log_needs / limits::LOG_RESERVE_START_SHARE;
+        self.usage.unfinished.is_some() || self.usage.has_log_grown || is_drawing
+    }
+
+    fn allows_copy(&self) -> bool {
+        let Usage { next, log, .. } = *self.usage;
+        let is_within_bound = self.snapshots() + log + self.volume.snapshot_reserve + next <= self.at_rest_max();
+        // The next snapshot must still fit beside it.
+        let fits = self.surplus().is_some_and(|surplus| surplus >= 2 * next + self.log_needs);
+        next <= limits::SAFETY_COPY_BYTES_MAX && is_within_bound && fits
+    }
+
     /// Transfers end at once, so they can go on until the log is about to draw on its reserve.
     fn needs_all_space(&self) -> bool {
         self.needs_space() && self.free + self.usage.spares < self.uncovered() + self.log_needs / 2
@@ -273,13 +298,13 @@ impl Budget<'_> {
     }
 
     fn spares_max(&self) -> u64 {
-        let Usage { log, fallback, older, held, spares, is_busy, .. } = *self.usage;
+        let Usage { log, fallback, older, held, spares, copy, is_busy, .. } = *self.usage;
         // A busy log would soon have to fill new segments with zeroes. The log of a fallback that has yielded is about
         // to become spare files, so it must not count against them.
         let becomes_spare = if older == 0 { fallback } else { 0 };
         let files_max = if is_busy { self.peak_max() + becomes_spare } else { self.at_rest_max() };
         files_max
-            .saturating_sub(self.snapshots() + log + held)
+            .saturating_sub(self.snapshots() + log + held + copy)
             .min((self.free + spares).saturating_sub(self.kept_free()))
             .min(self.surplus().unwrap_or(0))
     }

@@ -6,6 +6,7 @@
 //!   LOCK                      held while a server runs
 //!   meta-a, meta-b            term, vote, cluster and node identity; written one after the other
 //!   log-0000000000000001 ...  segments
+//!   log-end.mark              how far the segments reach
 //!   log-spare-*.tmp           former segments, whose files will be reused
 //! ```
 
@@ -23,6 +24,7 @@ use protocol::{ClusterId, Entry, EntryId, EntryKind, Incarnation, Index, NodeId,
 
 use crate::limits;
 
+mod end_mark;
 mod error;
 mod index;
 mod meta;
@@ -32,6 +34,7 @@ mod reader;
 mod record;
 mod recovery;
 mod recycle;
+mod salvage;
 mod segment;
 #[cfg(test)]
 mod tests;
@@ -45,10 +48,13 @@ pub use prepare::Preparer;
 pub use reader::{LogReader, ReadResult};
 pub use record::VERSION as LOG_VERSION;
 pub use recovery::Segments;
+pub use salvage::Missing;
 
+use end_mark::EndMark;
 use meta::MetaFiles;
 use reader::View;
-use record::Owner;
+use record::{FilePosition, Owner};
+use salvage::Salvage;
 use writer::{Group, Start, Writer};
 
 /// Whether the file is meant to become a segment, and is no part of the log yet.
@@ -168,6 +174,8 @@ pub struct Wal {
     next_meta: Option<Meta>,
     /// Where the log of a restored node begins once its cluster is formed. `None` means the log's origin.
     beginning: Option<Position>,
+    /// The position in the last end mark that this process has written.
+    marked: Option<FilePosition>,
     poisoned: bool,
     view: Arc<View>,
     preparer: Preparer,
@@ -244,13 +252,17 @@ impl Wal {
     /// Opens and recovers the log in `dir`, creating the directory if needed. Equivalent to [`Directory::open`] followed by [`Wal::open_in`].
     pub fn open(disk: &Disk, dir: &Path, options: Options) -> Result<(Wal, Recovered), WalError> {
         let directory = Directory::open(disk, dir, &options)?;
-        let segments = directory.read_segments()?;
+        let segments = directory.read_segments();
         Wal::open_in(directory, segments, options)
     }
 
     /// Recovers the log of a directory. When this returns, everything in `Recovered` is durable and the node's identity may be sent to peers
     /// (C-4, C-17).
-    pub fn open_in(directory: Directory, segments: Segments, options: Options) -> Result<(Wal, Recovered), WalError> {
+    pub fn open_in(
+        directory: Directory,
+        segments: Result<Segments, WalError>,
+        options: Options,
+    ) -> Result<(Wal, Recovered), WalError> {
         assert!(
             options.segment_bytes.is_multiple_of(PAGE_BYTES) && options.segment_bytes >= 2 * PAGE_BYTES,
             "segments consist of pages, one of them the header's"
@@ -265,6 +277,7 @@ impl Wal {
             group: Group::default(),
             next_meta: None,
             beginning: options.snapshot,
+            marked: None,
             poisoned: false,
             view: Arc::default(),
             preparer,
@@ -349,6 +362,26 @@ impl Wal {
         }
     }
 
+    /// Whether this process has appended to the log since it wrote the end mark.
+    pub fn wants_mark(&self) -> bool {
+        self.writer.as_ref().zip(self.marked).is_some_and(|(writer, marked)| marked < writer.end())
+    }
+
+    /// Records how far the log reaches, so that recovery notices the loss of its end (C-200).
+    pub fn mark_end(&mut self) -> Result<(), WalError> {
+        self.refuse_if_poisoned()?;
+        let marked = self.write_mark(None);
+        self.poison_on_error(marked)
+    }
+
+    /// Records the end of the log at a clean stop. `led` is the node's term, if it is the leader.
+    pub fn close(mut self, led: Option<Term>) -> Result<(), WalError> {
+        self.refuse_if_poisoned()?;
+        // A term that is not stored could be led again.
+        let stored = self.meta().hard_state.term;
+        self.write_mark(led.filter(|led| *led == stored))
+    }
+
     /// Tests the disk with a write and a sync that leave the log as it is (C-175). Errors are as for [`Wal::commit`].
     pub fn probe(&mut self) -> Result<(), WalError> {
         self.refuse_if_poisoned()?;
@@ -370,7 +403,7 @@ impl Wal {
     /// entries, and [`Wal::release_covered`] can release their segments.
     pub fn compact(&mut self, base: Position) -> Result<(), WalError> {
         self.refuse_if_poisoned()?;
-        let last = self.writer.as_ref().map_or(Index(0), Writer::last);
+        let last = self.writer.as_ref().map_or(Index(0), |writer| writer.last().id.index);
         if base.id.index > last {
             self.poisoned = true;
             return Err(WalError::impossible(format!(
@@ -422,22 +455,25 @@ impl Wal {
         WriteStats { disk_bytes: disk::thread_bytes_written(), ..self.stats }
     }
 
-    fn recover(&mut self, mut segments: Segments, options: &Options) -> Result<Recovered, WalError> {
+    fn recover(&mut self, segments: Result<Segments, WalError>, options: &Options) -> Result<Recovered, WalError> {
         segment::remove_unfinished(&self.disk, &self.dir)?;
         self.preparer.recycler().adopt_spares()?;
         let meta = self.meta.meta().clone();
         let Some(owner) = owner(&meta) else {
-            self.discard_interrupted_formation(&segments.whole()?)?;
+            self.discard_interrupted_formation(&segments?.whole()?)?;
             return Ok(Recovered::empty(meta, options.snapshot.unwrap_or_default()));
         };
-        if segments.readable.is_empty() {
-            return Err(WalError::lost(format!(
-                "{} belongs to a formed cluster, but its log files are missing. Put them back",
-                self.dir.display()
-            )));
-        }
-        recovery::check_owner(&segments.readable, owner)?;
-        let replayed = segments.replay(&self.view, options.snapshot, options.tail_bytes)?;
+        let mark = EndMark::read(&self.disk, &self.dir, owner)?;
+        let replayed = segments.and_then(|mut segments| {
+            let replayed = segments.replay(&self.view, owner, mark, options.snapshot, options.tail_bytes)?;
+            Ok((segments, replayed))
+        });
+        let (segments, replayed) = match (replayed, mark.zip(options.snapshot)) {
+            (Err(damage), Some((mark, snapshot))) if damage.is_loss() && mark.is_at(snapshot) => {
+                return self.replace_damaged_log(damage, owner, mark, snapshot);
+            }
+            (replayed, _) => replayed?,
+        };
         for lost in &segments.lost {
             log::warn!(
                 "{} or a later log file is damaged; a snapshot has all its entries, so the file is removed",
@@ -472,6 +508,29 @@ impl Wal {
         let start = Start { tip, before, end, batch_number, restart, replaced };
         self.writer = Some(Writer::start(start, self.view.clone(), self.preparer.clone())?);
         Ok(recovered)
+    }
+
+    /// Begins an empty log after the snapshot, if that provably loses nothing (C-200). The proof stays as it is, so a
+    /// start that is interrupted here is repeated.
+    fn replace_damaged_log(
+        &mut self,
+        damage: WalError,
+        owner: Owner,
+        mark: EndMark,
+        snapshot: Position,
+    ) -> Result<Recovered, WalError> {
+        if !Salvage::scan(&self.disk, &self.dir, owner, snapshot)?.is_redundant(mark, self.meta()) {
+            return Err(damage);
+        }
+        log::warn!(
+            "the log is replaced, and nothing is lost: the node stopped cleanly at index {}, where its snapshot ends. \
+             The log's error was: {damage}",
+            snapshot.id.index
+        );
+        self.view.clear();
+        segment::paths(&self.disk, &self.dir)?.iter().try_for_each(|path| self.remove_file(path))?;
+        self.begin_log(owner, Start::empty(snapshot, mark.synced_to))?;
+        Ok(Recovered::empty(self.meta().clone(), snapshot))
     }
 
     /// Deletes the empty segments left by a crash during cluster formation. The first segment, and possibly the second, is created before the
@@ -532,32 +591,35 @@ impl Wal {
         });
         if let Some(meta) = self.next_meta.clone().filter(|meta| meta != self.meta.meta()) {
             if let (None, Some(owner)) = (&self.writer, owner(&meta)) {
-                self.begin_log(owner)?;
+                let base = self.beginning.unwrap_or_else(|| Position::origin(owner.cluster));
+                self.begin_log(owner, Start::empty(base, FilePosition::default()))?;
             }
             synced.syncs += self.meta.replace(meta)?; // C-7: complete before any entry is written
         }
         self.next_meta = None;
         if let (Some(writer), false) = (&mut self.writer, self.group.items.is_empty()) {
             let written = writer.write(&mut self.group.items)?;
+            // No entry is acknowledged in a file whose loss would go unnoticed (C-200).
+            if self.marked.is_none_or(|marked| marked.segment < writer.end().segment) {
+                self.write_mark(None)?;
+            }
             self.count(written);
             (synced.bytes, synced.syncs) = (written.bytes, synced.syncs + written.syncs);
         }
         Ok(synced)
     }
 
-    /// Creates the first segment of a cluster that is being formed.
-    fn begin_log(&mut self, owner: Owner) -> Result<(), WalError> {
-        self.preparer.start(owner, 1);
-        let base = self.beginning.unwrap_or_else(|| Position::origin(owner.cluster));
-        let start = Start {
-            tip: tip::Tip::at(base),
-            before: base,
-            end: record::FilePosition::default(),
-            batch_number: 0,
-            restart: false,
-            replaced: None,
-        };
-        self.view.restart(base);
+    fn write_mark(&mut self, stopped_in: Option<Term>) -> Result<(), WalError> {
+        let Some((writer, owner)) = self.writer.as_ref().zip(owner(self.meta.meta())) else { return Ok(()) };
+        let Position { id: last, chain, .. } = writer.last();
+        self.marked = Some(writer.end());
+        EndMark { synced_to: writer.end(), last, chain, stopped_in }.write(&self.disk, &self.dir, owner)
+    }
+
+    /// Creates the first segment of an empty log.
+    fn begin_log(&mut self, owner: Owner, start: Start) -> Result<(), WalError> {
+        self.preparer.start(owner, start.end.segment + 1);
+        self.view.restart(start.before);
         let writer = Writer::start(start, self.view.clone(), self.preparer.clone()).inspect_err(|_| {
             self.view.remove_oldest(); // the next attempt creates the same file again
         })?;

@@ -7,7 +7,10 @@ use base::disk::{DirLock, Disk};
 use protocol::roster::Membership;
 use protocol::{Entry, Index, Position};
 
+use super::end_mark::EndMark;
 use super::meta::MetaFiles;
+use super::record::Owner;
+use super::salvage::{Missing, Salvage};
 use super::{owner, recovery, LogReader, Meta, ReadResult, WalError};
 
 /// How many bytes of entries are read at once.
@@ -31,11 +34,19 @@ pub struct OfflineLog {
     pub base: Position,
     /// The configurations in the log, in log order.
     pub configurations: Vec<(Index, Membership)>,
-    /// The damage at which reading stopped, if any.
-    pub damage: Option<WalError>,
-    reader: LogReader,
-    /// The older segments that are damaged or precede a damaged one. The log does without them.
-    unused: Vec<PathBuf>,
+    /// The damage that keeps the node from starting, and the entries that it has cost.
+    pub damage: Option<(WalError, Missing)>,
+    source: Source,
+}
+
+#[derive(Debug)]
+enum Source {
+    Replayed {
+        reader: LogReader,
+        /// The older segments that are damaged or precede a damaged one. The log does without them.
+        unused: Vec<PathBuf>,
+    },
+    Salvaged(Salvage),
 }
 
 impl OfflineDirectory {
@@ -54,37 +65,47 @@ impl OfflineDirectory {
         &self.meta
     }
 
-    /// Reads and checks the log up to its end or its first damage, and reconciles it with the snapshot that ends at `snapshot` (C-5). Returns
-    /// `None` if the node has no log because it belongs to no cluster yet.
+    /// Reads and checks the log, and reconciles it with the snapshot that ends at `snapshot` (C-5). A damaged log is
+    /// salvaged (C-202). Returns `None` if the node has no log because it belongs to no cluster yet.
     pub fn log(&self, snapshot: Option<Position>) -> Result<Option<OfflineLog>, WalError> {
         let Some(owner) = owner(&self.meta) else { return Ok(None) };
-        let mut segments = recovery::open_segments(&self.disk, &self.path)?;
-        if segments.readable.is_empty() {
-            return Err(WalError::lost(format!("{} has no log files", self.path.display())));
-        }
-        recovery::check_owner(&segments.readable, owner)?;
-        let reader = LogReader { view: std::sync::Arc::default() };
-        let (replayed, damage) = match segments.replay(&reader.view, snapshot, 0) {
-            Ok(replayed) => (replayed, None),
-            Err(why @ WalError::Damaged { .. }) => {
-                let segments = recovery::open_segments(&self.disk, &self.path)?;
-                segments.replay_readable(&reader.view, snapshot).map_err(|_| why)?
-            }
-            Err(error) => return Err(error),
+        let mark = EndMark::read(&self.disk, &self.path, owner)?;
+        let error = match self.replay(owner, mark, snapshot) {
+            Err(error) if error.is_loss() => error,
+            replayed => return replayed.map(Some),
         };
-        let (last, base) = (replayed.tip.last, replayed.tip.base);
-        let unused = if damage.is_none() { segments.lost } else { Vec::new() };
-        Ok(Some(OfflineLog { last, base, configurations: replayed.configurations, damage, reader, unused }))
+        let base = snapshot.unwrap_or_else(|| Position::origin(owner.cluster));
+        let salvage = Salvage::scan(&self.disk, &self.path, owner, base)?;
+        if salvage.last.id.index == Index(0) {
+            return Err(error);
+        }
+        let is_redundant = mark.is_some_and(|mark| salvage.is_redundant(mark, &self.meta));
+        Ok(Some(OfflineLog {
+            last: salvage.last,
+            base,
+            configurations: salvage.configurations.clone(),
+            damage: (!is_redundant).then(|| (error, salvage.missing(mark, &self.meta))),
+            source: Source::Salvaged(salvage),
+        }))
     }
 
-    /// Deletes the segments that a verified snapshot at `snapshot` covers (C-5).
+    fn replay(&self, owner: Owner, mark: Option<EndMark>, snapshot: Option<Position>) -> Result<OfflineLog, WalError> {
+        let mut segments = recovery::open_segments(&self.disk, &self.path)?;
+        let reader = LogReader { view: std::sync::Arc::default() };
+        let recovery::Replayed { tip, configurations, .. } = segments.replay(&reader.view, owner, mark, snapshot, 0)?;
+        let source = Source::Replayed { reader, unused: segments.lost };
+        Ok(OfflineLog { last: tip.last, base: tip.base, configurations, damage: None, source })
+    }
+
+    /// Deletes the segments that a verified snapshot at `snapshot` covers (C-5). A damaged log stays as it is.
     pub fn delete_covered(&self, log: OfflineLog, snapshot: Index) -> Result<(), WalError> {
+        let Source::Replayed { reader, unused } = log.source else { return Ok(()) };
         // A killed process may have left the newest segment unsynced, and it may become the only one.
-        if let Some(newest) = log.reader.view.newest() {
+        if let Some(newest) = reader.view.newest() {
             self.disk.open(&newest.path).and_then(|file| file.sync()).map_err(WalError::io("sync", &newest.path))?;
         }
-        let covered = std::iter::from_fn(|| log.reader.view.remove_covered(snapshot));
-        for path in log.unused.into_iter().chain(covered.map(|segment| segment.path.clone())) {
+        let covered = std::iter::from_fn(|| reader.view.remove_covered(snapshot));
+        for path in unused.into_iter().chain(covered.map(|segment| segment.path.clone())) {
             self.disk.unlink(&path).map_err(WalError::io("remove", &path))?;
             self.disk.sync_dir(&self.path).map_err(WalError::io("sync", &self.path))?;
         }
@@ -98,8 +119,12 @@ impl OfflineLog {
         if position.id.index >= self.last.id.index {
             return Ok(Vec::new());
         }
+        let reader = match &self.source {
+            Source::Replayed { reader, .. } => reader,
+            Source::Salvaged(salvage) => return salvage.entries_after(position.id.index, READ_BYTES),
+        };
         let next = position.id.index.next();
-        match self.reader.read(next, READ_BYTES, position.id, Some(position.chain))? {
+        match reader.read(next, READ_BYTES, position.id, Some(position.chain))? {
             ReadResult::Entries(entries) => Ok(entries),
             other => {
                 Err(WalError::impossible(format!("the entry {next} of a log that ends at {:?}: {other:?}", self.last)))

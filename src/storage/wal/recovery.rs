@@ -6,7 +6,7 @@
 #![forbid(unsafe_code)]
 
 use std::collections::VecDeque;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use base::disk::Disk;
@@ -16,6 +16,7 @@ use protocol::command::Command;
 use protocol::roster::Membership;
 use protocol::{Entry, EntryHeader, EntryKind, Index, Position};
 
+use super::end_mark::EndMark;
 use super::reader::View;
 use super::record::{self, Batch, FilePosition, Owner, Record, RECORDS_AT};
 use super::segment::{self, Segment};
@@ -49,6 +50,7 @@ pub(super) struct Replayed {
 /// The segments of a directory.
 #[derive(Debug)]
 pub struct Segments {
+    dir: PathBuf,
     /// Ordered by the sequence numbers in their headers, which have no gaps (C-2).
     pub(super) readable: Vec<Arc<Segment>>,
     /// Older files that are unusable. `why` holds the first error. Recovery succeeds without these files if a snapshot covers them (C-34).
@@ -57,10 +59,9 @@ pub struct Segments {
 }
 
 /// Opens all segments of a directory.
-pub(super) fn open_segments(disk: &Disk, dir: &std::path::Path) -> Result<Segments, WalError> {
-    let names = disk.list(dir).map_err(WalError::io("list", dir))?;
-    let mut segments = Segments { readable: Vec::new(), lost: Vec::new(), why: None };
-    for path in names.iter().filter(|name| segment::is_segment(name)).map(|name| dir.join(name)) {
+pub(super) fn open_segments(disk: &Disk, dir: &Path) -> Result<Segments, WalError> {
+    let mut segments = Segments { dir: dir.to_owned(), readable: Vec::new(), lost: Vec::new(), why: None };
+    for path in segment::paths(disk, dir)? {
         match Segment::open(disk, path.clone()) {
             Ok(segment) => segments.readable.push(Arc::new(segment)),
             Err(error @ WalError::Damaged { .. }) => {
@@ -109,31 +110,31 @@ impl Segments {
         self.why.map_or(Ok(self.readable), Err)
     }
 
-    /// Replays the log up to its first damage, and returns that damage with the result.
-    pub(super) fn replay_readable(
-        &self,
-        view: &View,
-        snapshot: Option<Position>,
-    ) -> Result<(Replayed, Option<WalError>), WalError> {
-        view.clear();
-        let mut damage = None;
-        let replayed = replay(&self.readable, view, snapshot, 0, &mut 0, Some(&mut damage))?;
-        Ok((replayed, damage))
-    }
-
     /// Replays the log and adds its segments to `view`. Damaged segments are skipped if the snapshot covers them and all earlier ones, since no
     /// data is lost in that case (C-34).
     pub(super) fn replay(
         &mut self,
         view: &View,
+        owner: Owner,
+        mark: Option<EndMark>,
         snapshot: Option<Position>,
         tail_bytes: usize,
     ) -> Result<Replayed, WalError> {
+        if self.readable.is_empty() {
+            return Err(WalError::lost(format!(
+                "{} belongs to a formed cluster, but its log files are missing. Put them back",
+                self.dir.display()
+            )));
+        }
+        check_owner(&self.readable, owner)?;
         loop {
             view.clear();
             let mut reached = 0;
-            let error = match replay(&self.readable, view, snapshot, tail_bytes, &mut reached, None) {
-                Ok(replayed) => return Ok(replayed),
+            let error = match replay(&self.readable, view, snapshot, tail_bytes, &mut reached) {
+                Ok(replayed) => {
+                    mark.map_or(Ok(()), |mark| mark.check(&self.dir, replayed.end))?;
+                    return Ok(replayed);
+                }
                 Err(error) => error,
             };
             // Find the next segment that belongs to the log. That requires a valid first Batch, which may itself be the damaged record.
@@ -150,7 +151,7 @@ impl Segments {
 }
 
 /// Refuses segments of another cluster, node or incarnation (T-103).
-pub(super) fn check_owner(segments: &[Arc<Segment>], owner: Owner) -> Result<(), WalError> {
+fn check_owner(segments: &[Arc<Segment>], owner: Owner) -> Result<(), WalError> {
     for segment in segments {
         let theirs = segment.header.owner;
         let (what, ours, theirs) = match theirs {
@@ -170,14 +171,13 @@ pub(super) fn check_owner(segments: &[Arc<Segment>], owner: Owner) -> Result<(),
 }
 
 /// Replays `segments`, which must not be empty, and adds those that belong to the log to `view`. `reached` is set to the position of the
-/// segment being replayed. If `damage` is given, the log ends at the first damaged record, and the error is stored in `damage`, not returned.
+/// segment being replayed.
 fn replay(
     segments: &[Arc<Segment>],
     view: &View,
     snapshot: Option<Position>,
     tail_bytes: usize,
     reached: &mut usize,
-    mut damage: Option<&mut Option<WalError>>,
 ) -> Result<Replayed, WalError> {
     let oldest = &segments[0];
     let first = oldest
@@ -205,18 +205,7 @@ fn replay(
         let end = match successor {
             Some((next, batch)) => replay.whole_segment(segment, next, &batch),
             None => replay.last_segment(segment, &segments[i + 1..]),
-        };
-        let end = match (end, damage) {
-            (Err(WalError::Damaged { path, offset, reason }), Some(damage)) if path == segment.path => {
-                *damage = Some(WalError::Damaged { path, offset, reason });
-                segment.publish_cut(offset);
-                return replay.finish(segment.position(offset));
-            }
-            (end, given) => {
-                damage = given;
-                end?
-            }
-        };
+        }?;
         segment.publish_cut(end);
         if successor.is_none() {
             return replay.finish(segment.position(end));

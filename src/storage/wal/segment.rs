@@ -56,6 +56,12 @@ pub(super) fn is_segment(name: &Path) -> bool {
     digits.is_some_and(|digits| digits.len() == 16 && digits.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
+/// The paths of the finished segments in `dir`, ordered by name.
+pub(super) fn paths(disk: &Disk, dir: &Path) -> Result<Vec<PathBuf>, WalError> {
+    let names = disk.list(dir).map_err(WalError::io("list", dir))?;
+    Ok(names.iter().filter(|name| is_segment(name)).map(|name| dir.join(name)).collect())
+}
+
 /// A segment being prepared: a file under a temporary name, which is either recycled or being filled with blocks that read as zeroes.
 ///
 /// The file gets its final name only once it is durable, so a file with a segment's name and an invalid header is damaged.

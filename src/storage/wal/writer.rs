@@ -60,6 +60,13 @@ pub(super) struct Start {
     pub(super) replaced: Option<Arc<Segment>>,
 }
 
+impl Start {
+    /// The start of a log without segments, whose first entry will follow `base`.
+    pub(super) fn empty(base: Position, end: FilePosition) -> Start {
+        Start { tip: Tip::at(base), before: base, end, batch_number: 0, restart: false, replaced: None }
+    }
+}
+
 impl Writer {
     /// Continues the log in a new segment, and makes a Batch durable with `synced_to` set to the cut (C-4).
     pub(super) fn start(start: Start, view: Arc<View>, preparer: Preparer) -> Result<Writer, WalError> {
@@ -98,14 +105,13 @@ impl Writer {
     }
 
     /// The position of the next record.
-    #[cfg(test)]
     pub(super) fn end(&self) -> FilePosition {
         self.synced_to
     }
 
     /// The last durable entry.
-    pub(super) fn last(&self) -> Index {
-        self.tip.last.id.index
+    pub(super) fn last(&self) -> Position {
+        self.tip.last
     }
 
     /// Makes the log begin after `base`, unless it already begins there or later.

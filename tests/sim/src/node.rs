@@ -448,7 +448,8 @@ impl Process {
     pub fn commit_group(&mut self, is_quiet: bool) -> Result<(), WalError> {
         self.writer.commit()?;
         let done = self.writer.shorten().and_then(|()| match is_quiet && self.appends.is_empty() {
-            true => self.writer.confirm(),
+            // The second call writes the end mark.
+            true => self.writer.confirm().and_then(|()| self.writer.confirm()),
             false => Ok(()),
         });
         // The group is durable even if these later steps run out of space.

@@ -109,7 +109,7 @@ fn a_backup_of_raftkv_takes_no_jump_and_a_node_s_own_snapshot_gets_a_warning() {
     let old = super::start("etcd-own-snapshot", 1, Setup::default());
     assert!(old.cli(&["snapshot", "take", "--timeout=60s"]).status.success());
     let files = std::fs::read_dir(old.data(0)).expect("a directory").map(|file| file.expect("a file").path());
-    let file = files.filter(|file| file.to_string_lossy().contains("/snapshot-")).max().expect("a snapshot");
+    let file = files.filter(|file| file.to_string_lossy().contains("/snapshot-0")).max().expect("a snapshot");
     let new = Cluster::prepare("etcd-own-snapshot-new", 1, Setup::default());
     assert_eq!(restore_with(&new, 0, &file, &["--bump-revision", "7"]).status.code(), Some(2));
     let restored = restore(&new, 0, &file);
@@ -179,8 +179,9 @@ fn a_damaged_snapshot_is_not_saved_and_the_next_attempt_takes_a_new_one() {
     };
     assert!(save().is_ok());
     let files = std::fs::read_dir(cluster.data(0)).expect("a directory").map(|file| file.expect("a file").path());
-    let newest =
-        files.filter(|file| file.file_name().is_some_and(|name| name.to_string_lossy().starts_with("snapshot-"))).max();
+    let newest = files
+        .filter(|file| file.file_name().is_some_and(|name| name.to_string_lossy().starts_with("snapshot-0")))
+        .max();
     let file = std::fs::File::options().write(true).open(newest.expect("a snapshot")).expect("it opens");
     file.write_all_at(b"w", file.metadata().expect("its size").len() - 500).expect("written");
     assert!(save().says("is damaged"));

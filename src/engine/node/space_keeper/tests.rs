@@ -83,7 +83,7 @@ impl Rig {
         let sessions = self.store.capture_sessions();
         let stamps = self.store.capture_stamps();
         let contents = Contents { position, identity, configuration, sessions, users, features, stamps };
-        self.worker.writer.begin(TakeSnapshot { contents, view }, &mut self.worker.shared);
+        self.worker.writer.begin(TakeSnapshot { contents, view, is_copy: false }, &mut self.worker.shared);
         view
     }
 
@@ -311,4 +311,21 @@ fn a_backup_that_may_resume_gives_up_its_file_if_the_disk_fills_during_the_read_
     }
     let reserve = rig.disk.contents(Path::new("/data/reserve-snapshots")).expect("the older snapshot has become it");
     assert!(!reserve.is_empty());
+}
+
+/// Counterexample: another process fills the disk of an idle node, and one bad sector then loses every key.
+#[test]
+fn the_older_snapshot_stays_on_a_full_disk_until_the_log_takes_blocks_c41() {
+    let mut rig = Rig::new(&[21_000, 20_000]);
+    rig.run();
+    rig.disk.set_free_space(Some(0));
+    rig.run();
+    rig.restart();
+    rig.run();
+    assert_eq!(rig.worker.shared.snapshots.kept().count(), 2);
+    assert!(!rig.keeper.limits.allows_copy);
+    rig.keeper.space.log_reserve().resize(SIZES.log_reserve / 4 * 3).expect("shorter always works");
+    rig.disk.set_free_space(Some(0));
+    rig.run();
+    assert_eq!(rig.worker.shared.snapshots.kept().count(), 1);
 }

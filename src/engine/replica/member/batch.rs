@@ -175,6 +175,8 @@ impl Member {
         self.snapshots.answer_with_newest(&mut local.outbox);
         if self.snapshots.is_due(now, effects, &mut self.raft, &local.store, &local.capacity, &local.settings) {
             self.snapshots.take(now, effects, &self.raft, &mut local.store, &local.formation, &local.settings);
+        } else if self.snapshots.is_copy_due(now, effects, &self.raft, &local.store) {
+            self.snapshots.take_copy(now, effects, &self.raft, &mut local.store, &local.formation, &local.settings);
         }
     }
 
@@ -203,6 +205,10 @@ impl Member {
 
     /// Proposes the entries that no client has asked for.
     fn append_own_entries(&mut self, now: Time, local: &mut Local, effects: &mut Effects) {
+        // The log must end where the last safety copy does.
+        if self.snapshots.is_finishing() {
+            return;
+        }
         let mut log = local.rules.appender(&mut self.raft, &local.store, &local.formation);
         effects.more |= log.remove_expired_if_due(now);
         effects.more |= log.raise_level_if_due(now, &local.published);

@@ -251,6 +251,14 @@ impl Member {
         self.snapshots.taken(now, result, &mut self.raft, &mut local.store, &mut local.outbox);
     }
 
+    pub fn copy_ended(&mut self, is_written: bool, local: &mut Local) {
+        self.snapshots.copy_ended(is_written, &mut local.store);
+    }
+
+    pub fn finish(&mut self, local: &Local) -> bool {
+        self.snapshots.finish(&self.raft, &local.store)
+    }
+
     pub fn snapshot_fetched(&mut self, now: Time, result: Result<(Box<Restored>, u64), String>, local: &mut Local) {
         let Local { store, outbox, .. } = local;
         if self.snapshots.fetched(now, result, &mut self.raft, store, &local.formation, outbox) {

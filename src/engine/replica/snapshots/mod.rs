@@ -4,6 +4,8 @@
 //! Invariants: at most one snapshot is taken or fetched at a time, the next one would end where the store does, and the
 //! newest one ends no later.
 
+mod copy_schedule;
+mod safety_copy;
 mod schedule;
 mod size;
 
@@ -19,6 +21,7 @@ use protocol::roster::Membership;
 use protocol::{Entry, EntryKind, Index, LogTime, Position};
 use raft::{Installed, Proposal, Raft};
 
+use self::safety_copy::SafetyCopy;
 use self::schedule::{load_cost, Replay, Schedule, Threshold};
 use self::size::SnapshotSize;
 use super::capacity::OwnCapacity;
@@ -47,6 +50,7 @@ pub struct Snapshots {
     /// The largest load cost since then.
     peak_cost: u64,
     schedule: Schedule,
+    copy: SafetyCopy,
     space: SpaceLimits,
     taking: Option<ActiveSnapshot>,
     /// This excludes `taking`, because disk space is planned for one snapshot (C-41).
@@ -113,6 +117,7 @@ impl Snapshots {
     pub fn next_deadline(&self) -> Time {
         let askers = self.asked.iter().chain(self.taking.iter().flat_map(|taking| &taking.askers));
         let next = askers.map(|asker| asker.deadline).min().unwrap_or(Time::NEVER);
+        let next = next.min(self.copy.next_deadline());
         self.not_before.into_iter().chain(self.retry_at).chain(self.schedule.next_deadline()).fold(next, Time::min)
     }
 
@@ -179,7 +184,9 @@ impl Snapshots {
     pub fn note_applied(&mut self, entry: &Entry, command: Option<&Command<'_>>, store: &Store) {
         let rebuilt = command.map_or(0, |command| store.users().bytes_rebuilt_by(command));
         self.applied = entry.header.position();
-        self.replay += Replay::of_entry(entry.encoded_len(), rebuilt);
+        let replay = Replay::of_entry(entry.encoded_len(), rebuilt);
+        self.replay += replay;
+        self.copy.note_applied(replay);
     }
 
     /// Handles a client's request for a snapshot of everything applied so far.
@@ -204,15 +211,7 @@ impl Snapshots {
         // Deadlines that have passed are cleared even if no snapshot can start, or the thread would never sleep.
         self.not_before = self.not_before.filter(|not_before| now < *not_before);
         self.is_forced |= self.retry_at.take_if(|at| *at <= now).is_some();
-        let empty = self.applied.id.index == Index(0);
-        if self.taking.is_some()
-            || self.is_fetching
-            || empty
-            || store.is_unfinished()
-            || store.has_shed_history()
-            || self.not_before.is_some()
-            || effects.stop.is_some()
-        {
+        if !self.can_begin(effects, store) {
             self.schedule.pause();
             return false;
         }
@@ -250,6 +249,15 @@ impl Snapshots {
         !(is_outdated && self.awaits_trim(now, SnapshotSize::of(store, &store.memory())))
     }
 
+    fn can_begin(&self, effects: &Effects, store: &Store) -> bool {
+        let is_state_whole = self.applied.id.index > Index(0) && !store.is_unfinished() && !store.has_shed_history();
+        is_state_whole && !self.is_writing() && !self.is_fetching && self.not_before.is_none() && effects.stop.is_none()
+    }
+
+    fn is_writing(&self) -> bool {
+        self.taking.is_some() || self.copy.is_being_written()
+    }
+
     /// Starts a snapshot of the published state.
     pub fn take(
         &mut self,
@@ -262,10 +270,31 @@ impl Snapshots {
     ) {
         let bytes = load_cost(store.bytes(), store.history_size().changes);
         let size = SnapshotSize::of(store, &store.memory());
+        let Some(wanted) = self.capture(now, raft, store, formation, settings) else { return };
+        self.is_forced = false;
+        self.retry_at = None; // this snapshot serves as the retry
+        self.awaits_trim_since = None;
+        self.load_cost = Some(bytes);
+        self.peak_cost = bytes;
+        let replay = std::mem::take(&mut self.replay);
+        let askers = std::mem::take(&mut self.asked);
+        self.taking = Some(ActiveSnapshot { view: wanted.view, replay, bytes: size.total(), askers });
+        effects.take_snapshot = Some(wanted);
+    }
+
+    /// Opens a view of the published state, and captures the rest of a snapshot's contents.
+    fn capture(
+        &mut self,
+        now: Time,
+        raft: &Raft,
+        store: &mut Store,
+        formation: &Formation,
+        settings: &Settings,
+    ) -> Option<TakeSnapshot> {
         let Ok(view) = store.open_snapshot_view(settings.boot) else {
             // The previous snapshot's view is still being closed.
             self.not_before = Some(now + Span::millis(limits::SNAPSHOT_VIEW_RETRY_MS));
-            return;
+            return None;
         };
         // All contents match the view's revision, because no entry is applied in between (C-22).
         let configuration = Some(raft.applied_configuration()).filter(|members| members.level > 0).cloned();
@@ -279,15 +308,7 @@ impl Snapshots {
             users: store.users().clone(),
         };
         assert_eq!(contents.position.id.index, store.applied(), "a view shows what is published");
-        self.is_forced = false;
-        self.retry_at = None; // this snapshot serves as the retry
-        self.awaits_trim_since = None;
-        self.load_cost = Some(bytes);
-        self.peak_cost = bytes;
-        let replay = std::mem::take(&mut self.replay);
-        let askers = std::mem::take(&mut self.asked);
-        self.taking = Some(ActiveSnapshot { view, replay, bytes: size.total(), askers });
-        effects.take_snapshot = Some(TakeSnapshot { contents, view });
+        Some(TakeSnapshot { contents, view, is_copy: false })
     }
 
     /// A second snapshot needs an entry after the first. A sole member has no other copy, so it does not wait for one.
@@ -299,9 +320,8 @@ impl Snapshots {
         raft: &mut Raft,
         capacity: &OwnCapacity,
     ) {
-        let is_sole = raft.is_leader() && raft.configuration().voters.len() == 1;
         let is_idle = raft.last().index == self.applied.id.index;
-        if is_sole && is_idle && !capacity.is_disk_short() {
+        if is_sole(raft) && is_idle && !capacity.is_disk_short() {
             // No client was cut off, so this entry must extend no lease.
             let proposal = Proposal { sequence: raft::AFTER_TRANSFER, ..Proposal::own(EntryKind::Noop, Vec::new()) };
             effects.more |= raft.propose(now, proposal).is_ok();
@@ -382,7 +402,7 @@ impl Snapshots {
         // Entries that have arrived since the offer may have made the snapshot useless.
         let is_ahead = last.index > raft.settled_index();
         // The snapshot in progress goes first, because it may free the space that the fetch needs.
-        let may_begin = is_ahead && self.taking.is_none();
+        let may_begin = is_ahead && !self.is_writing();
         let address = formation.peer_address(from, self.failed_fetches);
         let Some(address) = address.filter(|_| may_begin).cloned() else {
             return raft.fetch_failed(now);
@@ -451,7 +471,7 @@ impl Snapshots {
                 false
             }
             Installed::KeptTail | Installed::Restarted => {
-                assert!(outbox.retired.is_none() && self.taking.is_none(), "one snapshot at a time");
+                assert!(outbox.retired.is_none() && !self.is_writing(), "one snapshot at a time");
                 outbox.retired = Some(store.replace(*restored));
                 self.applied = position;
                 self.note_fetched(SnapshotFile { position, bytes });
@@ -474,7 +494,7 @@ impl Snapshots {
     }
 
     pub fn assert_invariants(&self, store: &Store) {
-        assert!(self.taking.is_none() || !self.is_fetching, "one snapshot at a time");
+        assert!(!self.is_writing() || !self.is_fetching, "one snapshot at a time");
         assert_eq!(self.applied.id.index, store.applied(), "the next snapshot ends where the store does");
         let is_applied = |file: SnapshotFile| file.position.id.index <= store.applied();
         assert!(self.newest.is_none_or(is_applied), "a snapshot has only applied entries");
@@ -486,6 +506,10 @@ pub fn stop_to_reload(outbox: &mut Effects) {
     let text =
         "the leader's snapshot does not fit into memory beside this node's state, so the process restarts to load it";
     outbox.stop = Some(Stop { exit_code: exit::TRY_AGAIN, text: text.to_owned(), mark: Some(Mark::Reload) });
+}
+
+fn is_sole(raft: &Raft) -> bool {
+    raft.is_leader() && raft.configuration().voters.len() == 1
 }
 
 fn answer_askers(askers: Vec<Waiter>, result: Result<SnapshotFile, Reason>, outbox: &mut Effects) {

@@ -17,9 +17,9 @@ const SMALL_USERS_BYTES: usize = 4096;
 const GROWTH_WEIGHT: u64 = 2;
 /// The log counts as idle if less than [`IDLE_COST`] is added to it within this time, which is longer than a failover
 /// takes.
-const IDLE: Span = Span::secs(3);
+pub(super) const IDLE: Span = Span::secs(3);
 /// About 1,000 small writes. Lease renewals and other light traffic do not prevent an idle snapshot.
-const IDLE_COST: u64 = 640 * 1024;
+pub(super) const IDLE_COST: u64 = 640 * 1024;
 /// An idle node takes a snapshot at this fraction of the usual replay cost, because the snapshot then delays hardly any
 /// write.
 const IDLE_SHARE: u64 = 16;
@@ -43,7 +43,7 @@ impl Replay {
         self.bytes + self.rebuilt
     }
 
-    fn cost(self) -> u64 {
+    pub(super) fn cost(self) -> u64 {
         self.size() + self.entries * ENTRY_COST
     }
 }

@@ -75,7 +75,7 @@ fn a_snapshot_is_due_by_bytes_and_captures_what_belongs_to_its_revision_c22() {
     }
     rig.write(0, 3, TIMEOUT);
     rig.settle();
-    let TakeSnapshot { contents, view } = rig.only_take();
+    let TakeSnapshot { contents, view, .. } = rig.only_take();
     let entry = rig.handed.last().expect("written").clone();
     assert_eq!(contents.position, position_of(&entry));
     assert_eq!(view.revision, entry.header.id.index, "the view shows what was captured, and nothing later");

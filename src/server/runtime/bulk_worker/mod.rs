@@ -200,6 +200,7 @@ impl BulkWorker {
                         let read = read.unwrap_or_else(|error| wal_loop::fail(&error));
                         snapshots.shared.inputs.push(Input::LogRead(read));
                     }
+                    Job::Take(wanted) if wanted.is_copy => snapshots.writer.begin(*wanted, &mut snapshots.shared),
                     Job::Take(wanted) => match self.space_monitor.check_snapshot(now, snapshots) {
                         Ok(()) => snapshots.writer.begin(*wanted, &mut snapshots.shared),
                         Err(why) => {

@@ -77,6 +77,7 @@ fn a_start_proves_the_last_page_that_it_has_copied_c3() {
 #[test]
 fn starts_take_space_only_for_what_they_write_c4() {
     let mut rig = Rig::new();
+    rig.wal().mark_end().unwrap();
     rig.disk.set_free_space(Some(SEGMENT));
     for term in 1..=25 {
         rig.append(term, b"");
@@ -241,6 +242,7 @@ fn a_forged_record_in_a_value_c2() {
 #[test]
 fn an_idle_log_writes_one_empty_batch_c3() {
     let mut rig = Rig::new();
+    rig.wal().mark_end().unwrap();
     assert!(!rig.wal().wants_idle());
     rig.append(1, &[1; 64]);
     let end = rig.end();

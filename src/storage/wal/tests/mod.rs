@@ -12,6 +12,7 @@ use protocol::{Chain, ClusterId, Entry, EntryId, EntryKind, Incarnation, Index, 
 use super::*;
 
 mod crash;
+mod end_marks;
 mod log_rules;
 mod meta_rules;
 mod model;

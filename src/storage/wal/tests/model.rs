@@ -131,6 +131,8 @@ fn a_bounded_tail_ends_at_the_last_entry() {
 #[test]
 fn a_group_is_one_write_and_one_sync() {
     let mut rig = Rig::new();
+    // Otherwise the first group of the segment would also write the end mark.
+    rig.wal().mark_end().unwrap();
     let disk = rig.wal().disk.clone();
     let before = disk.counters();
     for i in 0..50 {
@@ -147,8 +149,9 @@ fn a_group_is_one_write_and_one_sync() {
 }
 
 #[test]
-fn a_segment_prepared_by_another_thread_costs_the_log_one_sync_more() {
+fn a_segment_prepared_by_another_thread_costs_one_sync_more_and_the_end_mark() {
     let mut rig = Rig::new();
+    rig.wal().mark_end().unwrap();
     let preparer = rig.wal().preparer();
     assert!(preparer.needed());
     std::thread::spawn(move || preparer.prepare().unwrap()).join().unwrap();
@@ -160,7 +163,7 @@ fn a_segment_prepared_by_another_thread_costs_the_log_one_sync_more() {
     let before = disk.counters();
     let synced = rig.commit();
     assert_eq!(synced.syncs, 2, "the group goes over the end of the segment");
-    assert_eq!(disk.counters().syncs - before.syncs, 2, "nothing had to be prepared");
+    assert_eq!(disk.counters().syncs - before.syncs, 3, "nothing had to be prepared");
     assert!(preparer.needed());
     rig.reopen();
 }

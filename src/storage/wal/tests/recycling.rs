@@ -90,7 +90,7 @@ fn a_steady_log_writes_no_zeroes_and_keeps_its_number_of_files() {
     assert!(rig.disk.files().len() <= files + 1, "{:?}", rig.disk.files());
     let writes = rig.wal().disk.counters().writes - before.writes;
     let segments = rig.end().segment - Rig::after_cycles(6).end().segment;
-    assert_eq!(writes, 500 + segments, "one write for each commit, and one for each header");
+    assert_eq!(writes, 500 + 2 * segments, "one write for each commit, header and end mark");
 }
 
 #[test]

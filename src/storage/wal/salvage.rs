@@ -1,0 +1,154 @@
+//! Finds what a damaged log still holds (C-202). Every intact record counts, wherever it is. The hash chain (C-8)
+//! decides which entries continue the snapshot, so damage before the snapshot's end costs nothing.
+#![forbid(unsafe_code)]
+
+use std::fmt;
+use std::path::Path;
+
+use base::disk::Disk;
+use bytes::Bytes;
+use protocol::roster::Membership;
+use protocol::{Chain, Entry, EntryHeader, EntryId, EntryKind, Index, Position};
+
+use super::end_mark::EndMark;
+use super::record::{self, Owner, Record, RECORDS_AT};
+use super::segment::{self, Segment};
+use super::{Meta, WalError};
+
+/// The entries that follow `base` without a gap.
+#[derive(Debug)]
+pub(super) struct Salvage {
+    pub(super) base: Position,
+    pub(super) last: Position,
+    pub(super) configurations: Vec<(Index, Membership)>,
+    segments: Vec<Segment>,
+    places: Vec<Place>,
+    /// The newest entry that any intact record names.
+    newest_seen: EntryId,
+}
+
+#[derive(Debug)]
+struct Place {
+    /// The position in [`Salvage::segments`].
+    segment: usize,
+    offset: u64,
+    chain: Chain,
+}
+
+/// The entries that a damaged log has lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Missing {
+    /// The last entry that is left.
+    pub after: Index,
+    /// The last entry that is known to have existed. This is at least `after`.
+    pub through: Index,
+    /// The log is known to have ended at `through`.
+    pub is_exact: bool,
+}
+
+impl Salvage {
+    /// Reads all segments of `owner` that have an intact header.
+    pub(super) fn scan(disk: &Disk, dir: &Path, owner: Owner, base: Position) -> Result<Salvage, WalError> {
+        let mut segments = Vec::new();
+        for path in segment::paths(disk, dir)? {
+            match Segment::open(disk, path) {
+                Ok(segment) if segment.header.owner == owner => segments.push(segment),
+                Ok(_) | Err(WalError::Damaged { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        segments.sort_by_key(|segment| segment.header.sequence);
+        let mut salvage = Salvage {
+            base,
+            last: base,
+            configurations: Vec::new(),
+            segments: Vec::new(),
+            places: Vec::new(),
+            newest_seen: base.id,
+        };
+        segments.into_iter().for_each(|segment| salvage.add_segment(segment));
+        Ok(salvage)
+    }
+
+    pub(super) fn missing(&self, mark: Option<EndMark>, meta: &Meta) -> Missing {
+        let newest = mark.map_or(self.newest_seen, |mark| mark.last.max(self.newest_seen));
+        let is_exact = mark.is_some_and(|mark| mark.is_final(meta) && mark.last == newest);
+        let after = self.last.id.index;
+        Missing { after, through: newest.index.max(after), is_exact }
+    }
+
+    /// Whether the snapshot at `base` provably has every entry that the log ever had (C-200).
+    pub(super) fn is_redundant(&self, mark: EndMark, meta: &Meta) -> bool {
+        mark.is_at(self.base) && self.missing(Some(mark), meta).is_exact
+    }
+
+    /// The entries after `index`, until they have `bytes_max` bytes.
+    pub(super) fn entries_after(&self, index: Index, bytes_max: usize) -> Result<Vec<Entry>, WalError> {
+        let mut entries = Vec::new();
+        let mut bytes = 0;
+        for place in &self.places[(index.0 - self.base.id.index.0) as usize..] {
+            let segment = &self.segments[place.segment];
+            let Ok((Record::Entry(header, body), _)) = record::read(segment.bytes(), segment.salt(), place.offset)
+            else {
+                return Err(segment.damaged(place.offset, "an entry cannot be read a second time"));
+            };
+            entries.push(Entry { header, body: Bytes::copy_from_slice(body) });
+            bytes += EntryHeader::BYTES + body.len();
+            if bytes >= bytes_max {
+                break;
+            }
+        }
+        Ok(entries)
+    }
+
+    fn add_segment(&mut self, segment: Segment) {
+        let bytes = segment.bytes();
+        let mut offset = RECORDS_AT;
+        while offset < bytes.len() as u64 {
+            let Ok((found, end)) = record::read(bytes, segment.salt(), offset) else {
+                offset += 8;
+                continue;
+            };
+            let named = match found {
+                Record::Batch(batch) => batch.before.id,
+                Record::Base(base) => base.id,
+                Record::Entry(header, body) => {
+                    self.add_entry(offset, &header, body);
+                    header.id
+                }
+            };
+            self.newest_seen = self.newest_seen.max(named);
+            offset = end;
+        }
+        self.segments.push(segment);
+    }
+
+    /// Keeps an entry that continues the chain. As in a replay, it replaces those at and after its index (C-1).
+    fn add_entry(&mut self, offset: u64, header: &EntryHeader, body: &[u8]) {
+        let index = header.id.index;
+        if index <= self.base.id.index || index > self.last.id.index.next() {
+            return;
+        }
+        let before = (index.0 - self.base.id.index.0 - 1) as usize;
+        let previous = self.places[..before].last().map_or(self.base.chain, |place| place.chain);
+        let configuration = (header.kind == EntryKind::Configuration).then(|| Membership::decode(body));
+        let (Ok(()), Ok(configuration)) = (header.verify_chain(previous), configuration.transpose()) else { return };
+        self.places.truncate(before);
+        self.places.push(Place { segment: self.segments.len(), offset, chain: header.chain });
+        self.configurations.retain(|(at, _)| *at < index);
+        self.configurations.extend(configuration.map(|configuration| (index, configuration)));
+        self.last = header.position();
+    }
+}
+
+impl fmt::Display for Missing {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Missing { after, through, is_exact } = *self;
+        match (through > after, is_exact) {
+            (false, true) => write!(f, "no write is missing"),
+            (false, false) => write!(f, "any writes after revision {after} are missing; no intact record names one"),
+            (true, true) => write!(f, "revisions {} to {through} are missing", after.next()),
+            (true, false) => write!(f, "revisions {} to {through} are missing, and any later ones", after.next()),
+        }
+    }
+}

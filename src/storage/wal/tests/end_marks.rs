@@ -1,0 +1,172 @@
+//! The end mark (C-200), and the salvage of a damaged log (C-202).
+
+use super::*;
+
+const ENTRIES: usize = 10;
+
+/// A leader of term 1 with entries in two segments, and a snapshot of them all.
+fn running() -> Rig {
+    let mut rig = Rig::new();
+    rig.wal().push(Some(voted(1, Some(NODE.0))), None, &[]).unwrap();
+    (0..ENTRIES).for_each(|_| rig.append(1, &[7; 2_000]));
+    assert_eq!(rig.end().segment, 2);
+    rig.options.snapshot = Some(rig.position(ENTRIES));
+    rig
+}
+
+fn stopped() -> Rig {
+    let mut rig = running();
+    rig.wal.take().unwrap().close(Some(Term(1))).unwrap();
+    rig
+}
+
+fn damage(rig: &Rig, segment: u64) {
+    rig.disk.overwrite(&Rig::segment_path(segment), 5_000, &[0xff; 512]);
+}
+
+fn remove_log(rig: &Rig) {
+    segment::paths(&rig.files(), Path::new(DIR)).unwrap().iter().for_each(|path| rig.files().unlink(path).unwrap());
+}
+
+/// Restarts and appends an entry in term 2. Then these files get their former contents back.
+fn append_and_roll_back(rig: &mut Rig, names: &[&str]) {
+    let before = rig.disk.duplicate();
+    rig.open().unwrap();
+    rig.wal().push(Some(voted(2, Some(NODE.0))), None, &[]).unwrap();
+    rig.append(2, b"later");
+    for path in names.iter().map(|name| Rig::file(name)) {
+        rig.disk.overwrite(&path, 0, &before.contents(&path).unwrap());
+    }
+}
+
+#[test]
+fn the_loss_of_the_last_segment_is_noticed_c200() {
+    let mut rig = running();
+    rig.disk.power_cut(1);
+    rig.files().unlink(&Rig::segment_path(2)).unwrap();
+    rig.assert_refused("log-0000000000000002 is missing");
+}
+
+#[test]
+fn the_last_sector_of_a_log_at_rest_is_no_torn_tail_c200() {
+    let mut rig = running();
+    rig.wal().idle().unwrap();
+    assert!(rig.wal().wants_mark());
+    rig.wal().mark_end().unwrap();
+    assert!(!rig.wal().wants_mark());
+    let end = rig.end();
+    rig.disk.overwrite(&Rig::segment_path(2), end.offset - 512, &[0; 512]);
+    rig.assert_refused("damaged at its end");
+}
+
+#[test]
+fn a_damaged_log_is_replaced_after_a_clean_stop_wherever_the_power_fails_c200() {
+    let rig = stopped();
+    damage(&rig, 2);
+    for operation in 1.. {
+        let mut twin = rig.copy();
+        twin.disk.crash_at(twin.disk.operations() + operation);
+        let has_started = twin.open().is_ok();
+        twin.disk.power_cut(operation);
+        assert_eq!(twin.open().unwrap().last, rig.position(ENTRIES));
+        append_and_roll_back(&mut twin, &[]);
+        assert_eq!(twin.open().unwrap().last, twin.position(ENTRIES + 1));
+        if has_started {
+            break;
+        }
+    }
+}
+
+#[test]
+fn a_log_is_not_replaced_by_an_earlier_snapshot_or_after_a_followers_stop_c200() {
+    for (led, snapshot) in [(Some(Term(1)), ENTRIES - 1), (None, ENTRIES)] {
+        let mut rig = running();
+        rig.wal.take().unwrap().close(led).unwrap();
+        rig.options.snapshot = Some(rig.position(snapshot));
+        damage(&rig, 2);
+        rig.assert_refused("is damaged at offset");
+    }
+}
+
+/// An earlier release leaves the mark as it is, and so does a crash before the mark is written.
+#[test]
+fn a_mark_that_outlasts_a_later_append_proves_no_end_c200() {
+    for names in
+        [&[end_mark::NAME][..], &[end_mark::NAME, "meta-a"], &[end_mark::NAME, "meta-b"], &["meta-a", "meta-b"]]
+    {
+        let mut rig = stopped();
+        append_and_roll_back(&mut rig, names);
+        assert_eq!(rig.copy().open().unwrap().last, rig.position(ENTRIES + 1));
+        remove_log(&rig);
+        rig.assert_refused("log files are missing");
+    }
+}
+
+#[test]
+fn an_intact_later_record_outranks_the_mark_and_the_meta_files_c200() {
+    let mut rig = stopped();
+    append_and_roll_back(&mut rig, &[end_mark::NAME, "meta-a", "meta-b"]);
+    let last = rig.end().segment;
+    rig.wal().idle().unwrap();
+    rig.disk.flip_bits(&Rig::segment_path(last), record::RECORDS_AT, 1);
+    rig.assert_refused("is damaged at offset");
+}
+
+#[test]
+fn a_damaged_mark_and_that_of_another_log_are_ignored_c200() {
+    let rig = stopped();
+    let path = Rig::file(end_mark::NAME);
+    for at in 0..80 {
+        let mut twin = rig.copy();
+        twin.disk.flip_bits(&path, at, 0x10);
+        twin.copy().reopen();
+        remove_log(&twin);
+        twin.assert_refused("log files are missing");
+    }
+    let mut other = Rig::on(VirtualDisk::new());
+    other.starts = 55;
+    other.open().unwrap();
+    other.form();
+    other.append(1, b"one");
+    other.disk.overwrite(&path, 0, &rig.disk.contents(&path).unwrap());
+    other.reopen();
+}
+
+#[test]
+fn a_backup_of_hard_links_keeps_its_mark_c200() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut wal, _) = Wal::open(&Disk::real(), dir.path(), Options::new(NODE, 1)).unwrap();
+    wal.push(Some(voted(1, None)), Some(&identity()), &[]).unwrap();
+    wal.commit().unwrap();
+    wal.mark_end().unwrap();
+    let [own, backup] = [end_mark::NAME, "backup"].map(|name| dir.path().join(name));
+    std::fs::hard_link(&own, &backup).unwrap();
+    wal.close(Some(Term(1))).unwrap();
+    assert_ne!(std::fs::read(own).unwrap(), std::fs::read(backup).unwrap());
+}
+
+/// The damage is in entry 8.
+#[test]
+fn the_entries_after_damage_are_salvaged_if_they_continue_the_snapshot_c202() {
+    let rig = stopped();
+    damage(&rig, 2);
+    let directory = OfflineDirectory::open(&rig.files(), Path::new(DIR)).unwrap().unwrap();
+    for (snapshot, last, text) in [(2, 7, "revisions 8 to 10 are missing"), (8, ENTRIES, "no write is missing")] {
+        let log = directory.log(Some(rig.position(snapshot))).unwrap().unwrap();
+        assert_eq!(log.entries_after(log.base).unwrap(), rig.entries[snapshot..last]);
+        assert_eq!(log.damage.unwrap().1.to_string(), text);
+    }
+}
+
+#[test]
+fn replaced_entries_are_not_salvaged_c202() {
+    let mut rig = Rig::new();
+    rig.write_group(0..9, 1);
+    rig.write_group(3..5, 2);
+    rig.wal = None;
+    rig.disk.flip_bits(&Rig::segment_path(1), record::RECORDS_AT, 1);
+    let directory = OfflineDirectory::open(&rig.files(), Path::new(DIR)).unwrap().unwrap();
+    let log = directory.log(None).unwrap().unwrap();
+    assert_eq!(log.entries_after(log.base).unwrap(), rig.entries);
+    assert_eq!(log.damage.unwrap().1, Missing { after: Index(5), through: Index(5), is_exact: false });
+}
