@@ -28,10 +28,10 @@ def commands_of(page: str) -> list[str]:
     return [textwrap.dedent(block) for block in re.findall(r"```sh\n(.*?) *```", text, re.DOTALL)]
 
 
-CHECK, FREEZE, SWAP, CONVERT = commands_of("move-from-etcd.md")
+PREPARE, FREEZE, SWAP, REMOVE_UID, CONVERT = commands_of("move-from-etcd.md")
 STOP_API_SERVER, STOP_MEMBER, CHOOSE_RAFTKV, RESTORE = commands_of("in-place-of-etcd.md")
 # The operator's shell keeps the variables of the first step.
-CREDENTIALS = CHECK.partition("raftkv move")[0]
+CREDENTIALS = PREPARE.partition("cd ")[0]
 
 
 class Move(Scenario):
@@ -45,6 +45,7 @@ class Move(Scenario):
         return [
             self.kubeadm_installs_etcd,
             self.move_to_raftkv,
+            self.remove_uids,
             self.kubeadm_upgrades_raftkv,
             self.restore_backup,
             self.move_back,
@@ -53,7 +54,9 @@ class Move(Scenario):
     def move_to_raftkv(self) -> None:
         api_servers = [host.api_server.container() for host in self.hosts]
         for host in self.hosts:
-            self._shell(host, CHECK)
+            # The pod of the last host may not be in the API yet.
+            eventually(partial(host.api.call, "GET", f"/api/v1/namespaces/kube-system/pods/etcd-{host.name}"), 120)
+            self._shell(host, f"IMAGE={IMAGE}:{RAFTKV_TAG}\n{PREPARE}")
         with self._keeping_objects("3.6.0"), Writer(self.hosts) as writer:
             writer.wait_for_writes()
             self._shell(self.cp1, FREEZE)
@@ -62,7 +65,7 @@ class Move(Scenario):
                 expect(host.api_server.passes("liveness"), True, f"the API server of the frozen {host.name} is live")
                 host.etcd.allow_exit()
             for host in self.hosts:
-                self._shell(host, f"IMAGE={IMAGE}:{RAFTKV_TAG}\n{SWAP}")
+                self._shell(host, SWAP)
             writer.wait_for_writes()
         print(f"   {len(writer.created)} writes were acknowledged, with a pause of {writer.pause():.1f} s", flush=True)
         self.written.update(writer.created)
@@ -71,6 +74,11 @@ class Move(Scenario):
             self._check_lists_all_writes(host)
         self._check_voters(*self.hosts)
         expect([host.api_server.container() for host in self.hosts], api_servers, "the containers of the API servers")
+
+    def remove_uids(self) -> None:
+        for host in self.hosts:
+            self._remove_uid(host)
+        self.every_api_server_writes()
 
     def kubeadm_upgrades_raftkv(self) -> None:
         """kubeadm replaces the pod only if it finds the new tag higher than the old one."""
@@ -98,6 +106,14 @@ class Move(Scenario):
             self._stop_everywhere(STOP_API_SERVER, [host.api_server for host in self.hosts])
             self._shell(self.cp1, CONVERT)
             self._restore("ETCDUTL=etcdctl", ETCD_TAG)
+
+    def _remove_uid(self, host: Host) -> None:
+        before = host.etcd.container()
+        host.etcd.allow_exit()
+        self._shell(host, REMOVE_UID)
+        eventually(lambda: expect(host.etcd.container() != before, True, "the replacement of the pod"), 240)
+        host.etcd.wait_until_ready()
+        host.api_server.wait_until_ready()
 
     def _restore(self, choose_program: str, tag: str) -> None:
         for host in (self.cp2, self.cp3):
