@@ -118,11 +118,12 @@ pub fn restore_on(
                 let rewound = (revision < snapshot.revision).then(|| snapshot.finish_rewinding(revision));
                 // A restore needs none of the cluster's records, so their damage must not prevent it.
                 let cluster = etcd::read_cluster(disk, path).unwrap_or_default();
+                if cluster.have_users_changed() && !args.read.skip_hash_check {
+                    return Err(RestoreError::EtcdUsersChanged);
+                }
                 let summary = etcd::EtcdSummary::of(&snapshot, args.read).in_cluster(&cluster);
                 let origin = Origin::Etcd(summary, args.jump(), rewound);
-                let convert = move || snapshot.write(disk, &converted).and_then(|_| Backup::open(disk, &converted));
-                directory.create()?;
-                return create(directory, || Ok((convert()?, origin)), node, random, set_owner);
+                return convert(directory, snapshot, origin, node, random, set_owner);
             }
             None => Some(Backup::open(disk, path)?),
         },
@@ -156,13 +157,24 @@ pub fn restore_on(
 
 /// Creates a node's data directory from the whole state of a frozen etcd. No write is missing, so revisions do not jump.
 pub(crate) fn continue_from(state: ForeignState, node: &NewNode, random: [u64; 2]) -> Result<(), RestoreError> {
-    let disk = &Disk::real();
-    let directory = &DataDirectory::new(disk, &node.data);
     let origin = Origin::Etcd(etcd::EtcdSummary::of(&state, etcd::ReadArgs::default()), 0, None);
-    let converted = node.data.join(CONVERTED);
-    let convert = move || state.write(disk, &converted).and_then(|_| Backup::open(disk, &converted));
+    convert(&DataDirectory::new(&Disk::real(), &node.data), state, origin, node, random, &|_| Ok(())).map(drop)
+}
+
+/// Like [`create`], from a state of etcd. Its memory is freed as soon as it is written.
+fn convert(
+    directory: &DataDirectory,
+    state: ForeignState,
+    origin: Origin,
+    node: &NewNode,
+    random: [u64; 2],
+    set_owner: &dyn Fn(&Path) -> io::Result<()>,
+) -> Result<RestoredNode, RestoreError> {
+    let disk = directory.disk();
+    let path = directory.join(CONVERTED);
+    let backup = move || state.write(disk, &path).and_then(|_| Backup::open(disk, &path));
     directory.create()?;
-    create(directory, || Ok((convert()?, origin)), node, random, &|_| Ok(())).map(drop)
+    create(directory, || Ok((backup()?, origin)), node, random, set_owner)
 }
 
 /// Returns the backup as of `at`.

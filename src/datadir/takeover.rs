@@ -13,7 +13,7 @@
 mod conversion;
 mod error;
 mod etcd_files;
-mod founders;
+pub mod founders;
 #[cfg(test)]
 mod tests;
 
@@ -57,7 +57,7 @@ pub fn peek_address(member: FormerMember<'_>) -> Option<String> {
         return None;
     }
     let cluster = etcd::read_cluster(&Disk::real(), &EtcdFiles::of(member).database()).ok()?;
-    Some(Founders::of(&cluster.members, member).ok()?.own().peer_address.clone())
+    Some(Founders::of(&cluster.members, member).ok()?.own.peer_address)
 }
 
 /// Brings `member/raftkv` up to date with etcd's file. Returns `None` if the directory is not etcd's, or no longer.
@@ -83,7 +83,7 @@ pub fn begin(
     let lock = files.lock()?;
     let cluster = etcd::read_cluster(&disk, &database)?;
     check_frozen(&cluster, member.data)?;
-    let founders = Founders::of(&cluster.members, member)?;
+    let founders = Founders::of(&cluster.members, member).map_err(TakeoverError::Members)?;
     info!("etcd is frozen: reading {}", database.display());
     // An earlier conversion has the space already, or frees it.
     let limits = if conversion.has_files() { *limits } else { limits.with_disk_of(&member.data.join(layout::MEMBER)) };
@@ -118,7 +118,7 @@ fn clean_up(files: &EtcdFiles, conversion: &Conversion) -> Result<(), Failed> {
 
 /// Checks that the file has every write that etcd has acknowledged, and no change that etcd would have refused.
 fn check_frozen(cluster: &StoredCluster, data: &Path) -> Result<(), TakeoverError> {
-    if !cluster.alarms.iter().any(|alarm| matches!(alarm, Alarm::Freeze(_))) {
+    if !cluster.is_frozen() {
         return Err(TakeoverError::NotFrozen(data.to_owned()));
     }
     cluster.alarms.iter().try_for_each(|alarm| match *alarm {

@@ -3,8 +3,9 @@
 use std::path::Path;
 
 use base::disk::{Disk, Failed};
-use datadir::restore::etcd::{self, Alarm, Obstacle, ReadArgs, StoredMember, Substitutes};
+use datadir::restore::etcd::{self, Obstacle, ReadArgs, StoredMember, Substitutes};
 use datadir::restore::RestoreError;
+use datadir::takeover::founders;
 
 use super::cluster::{Cluster, Voter};
 use super::error::MoveError;
@@ -17,7 +18,7 @@ pub(super) fn file(path: &Path, read: ReadArgs, plan: Plan) -> Result<Report, Mo
     let survey = etcd::survey(&disk, path, read)?.ok_or_else(|| MoveError::NotSnapshot(path.display().to_string()))?;
     let mut report = Report::of(survey);
     if !plan.for_restore {
-        report.obstacles.extend(rules::of_founders(&report.stored.members));
+        report.obstacles.extend(founders::obstacles(&report.stored.members));
     }
     report.obstacles.extend(rules::of_alarms(&report.stored.alarms));
     Ok(report)
@@ -25,7 +26,7 @@ pub(super) fn file(path: &Path, read: ReadArgs, plan: Plan) -> Result<Report, Mo
 
 pub(super) fn running(cluster: &mut Cluster, plan: Plan) -> Result<Report, MoveError> {
     let alarms = cluster.alarms()?;
-    let is_frozen = alarms.iter().any(|alarm| matches!(alarm, Alarm::Freeze(_)));
+    let is_frozen = alarms.iter().any(|alarm| alarm.freeze().is_some());
     let thawed = cluster.on_each(|voter| {
         // The member catches up by this call, so that its snapshot has all that the operator has just changed.
         voter.connection.alarms()?;
@@ -65,7 +66,7 @@ fn read_files(cluster: &mut Cluster, plan: Plan) -> Result<Report, MoveError> {
         return Ok(report);
     }
     let real: Vec<StoredMember> = cluster.listed.iter().map(|listed| listed.record.clone()).collect();
-    report.obstacles.extend(rules::of_founders(&real));
+    report.obstacles.extend(founders::obstacles(&real));
     report.obstacles.extend(rules::of_stored_members(&first.name, &report.stored.members, &real));
     let mut passwords = vec![report.stored.passwords.clone()];
     let has_passwords = !report.stored.passwords.is_empty();
@@ -79,7 +80,27 @@ fn read_files(cluster: &mut Cluster, plan: Plan) -> Result<Report, MoveError> {
         passwords.push(stored.passwords);
     }
     report.substitutes = Substitutes::among(&passwords);
+    if report.stored.is_frozen() && !report.substitutes.records().is_subset(report.stored.substitutes.records()) {
+        report.obstacles.push(rules::differing_passwords());
+    }
+    report.obstacles.extend(compare_keys(cluster)?);
     Ok(report)
+}
+
+/// Finds members whose keys have diverged, and which would therefore form no cluster.
+fn compare_keys(cluster: &mut Cluster) -> Result<Option<Obstacle>, MoveError> {
+    let revision = cluster.voters.iter().map(|voter| voter.status.revision).min().unwrap_or_default();
+    let hashes = cluster.on_each(|Voter { name, status, connection }| {
+        let named = |(compacted, hash)| rules::KeysHash {
+            member: name.clone(),
+            version: status.version.clone(),
+            compacted,
+            hash,
+        };
+        // The call fails if the revision has been compacted since.
+        Ok(connection.hash_keys(revision).ok().map(named))
+    })?;
+    Ok(rules::of_hashes(&Vec::from_iter(hashes.into_iter().flatten())))
 }
 
 fn judge_voter(Voter { name, status, connection }: &Voter, report: &mut Report) {

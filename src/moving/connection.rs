@@ -173,6 +173,19 @@ impl Connection {
         self.over_whole_file(|caller| caller.call(path::HASH, &mut |_| {}, |_| Ok(())))
     }
 
+    /// Returns the revision of the last compaction, and the hash of the history from there to `revision`.
+    pub(super) fn hash_keys(&mut self, revision: i64) -> Result<(i64, u32), Failure> {
+        let encode = &mut |out: &mut Vec<u8>| {
+            messages::HashKvRequest::write(out).revision(revision);
+        };
+        self.over_whole_file(|caller| {
+            caller.call(path::HASH_KV, encode, |reply| {
+                let reply = messages::HashKvResponse::decode(reply)?;
+                Ok((reply.compact_revision, reply.hash))
+            })
+        })
+    }
+
     /// Passes each piece of a snapshot to `take`, with the number of bytes that remain.
     pub(super) fn snapshot(&mut self, take: &mut dyn FnMut(&[u8], u64) -> io::Result<()>) -> Result<(), Failure> {
         self.over_whole_file(|caller| {
@@ -198,7 +211,7 @@ impl Connection {
         self.caller.call(path, &mut |_| {}, read).map_err(failure_at(&self.url))
     }
 
-    fn over_whole_file(&mut self, call: impl FnOnce(&mut Caller) -> io::Result<()>) -> Result<(), Failure> {
+    fn over_whole_file<R>(&mut self, call: impl FnOnce(&mut Caller) -> io::Result<R>) -> Result<R, Failure> {
         self.caller.set_timeout(self.timeout.max(WHOLE_FILE_TIMEOUT));
         let result = call(&mut self.caller);
         self.caller.set_timeout(self.timeout);

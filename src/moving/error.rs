@@ -134,8 +134,8 @@ impl MoveError {
                 format!("{}. Then run this command again, or `raftkv move cancel`", failure.hint())
             }
             MoveError::Unsafe(obstacle) => obstacle.remedy.clone(),
-            MoveError::MaybeCancelled(_) => {
-                "repeat `raftkv move cancel` until it succeeds, and start raftkv on no member's data".into()
+            MoveError::MaybeCancelled(failure) => {
+                format!("{}. Repeat `raftkv move cancel` until it succeeds, and start no raftkv", failure.hint())
             }
         }
     }

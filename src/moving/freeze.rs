@@ -17,7 +17,7 @@ pub(super) struct Frozen {
     freeze: Freeze,
     was_frozen: bool,
     revision: i64,
-    members: Vec<String>,
+    members: BTreeSet<String>,
     plan: Plan,
 }
 
@@ -26,30 +26,32 @@ pub(super) struct Cancelled {
     other_alarms: BTreeSet<&'static str>,
 }
 
-/// `approve` gets the result of the check. A frozen cluster is only confirmed, because its writers wait.
+/// `approve` gets the result of the check, unless etcd is frozen already.
 pub(super) fn freeze(
     target: &EtcdTarget,
     plan: Plan,
     approve: impl FnOnce(Report) -> Result<(), MoveError>,
 ) -> Result<Frozen, MoveError> {
     let mut cluster = Cluster::find(target)?;
-    let earlier = freezes(&cluster.alarms()?).first().copied();
+    let earlier = cluster.alarms()?.iter().find_map(Alarm::freeze);
     let freeze = match earlier {
-        Some(freeze) => freeze,
+        Some(freeze) => {
+            confirm(&mut cluster)?;
+            let first = check::running(&mut cluster, plan)?.obstacles.into_iter().next();
+            first.map_or(Ok(freeze), |obstacle| Err(MoveError::Unsafe(obstacle)))?
+        }
         None => {
             let report = check::running(&mut cluster, plan)?;
+            let has_users = report.stored.auth_revision.is_some() || !report.stored.passwords.is_empty();
             let substitutes = report.substitutes.clone();
-            let mut auth_revision = report.stored.auth_revision;
             approve(report)?;
-            if !substitutes.records().is_empty() {
-                auth_revision = unify_passwords(target, plan, &substitutes)?;
-            }
+            let auth_revision = if has_users { settle_users(target, plan, &substitutes)? } else { None };
             let freeze = Freeze::new(auth_revision.filter(|_| cluster.has_member_before_3_6()));
             cluster = raise(target, &cluster, freeze)?;
+            confirm(&mut cluster)?;
             freeze
         }
     };
-    confirm(&mut cluster)?;
     let revision = cluster.voters[0].status.revision;
     let members = cluster.voters.into_iter().map(|voter| voter.name).collect();
     Ok(Frozen { freeze, was_frozen: earlier.is_some(), revision, members, plan })
@@ -57,7 +59,7 @@ pub(super) fn freeze(
 
 /// Stores the substitutes (C-214), and returns the auth revision after that. A second check must come to the same ones,
 /// because a password that changed between two downloads would otherwise get the hash of its predecessor.
-fn unify_passwords(target: &EtcdTarget, plan: Plan, substitutes: &Substitutes) -> Result<Option<u64>, MoveError> {
+fn settle_users(target: &EtcdTarget, plan: Plan, substitutes: &Substitutes) -> Result<Option<u64>, MoveError> {
     Cluster::find(target)?.voters[0].connection.store(substitutes)?;
     // The change of a role ends the logins that are JWTs.
     let mut cluster = Cluster::find(target)?;
@@ -108,7 +110,7 @@ pub(super) fn cancel(target: &EtcdTarget) -> Result<Cancelled, MoveError> {
         return Err(MoveError::NotCancelled(failure));
     }
     let alarms = cluster.alarms()?;
-    let freezes = freezes(&alarms);
+    let freezes = Vec::from_iter(alarms.iter().filter_map(Alarm::freeze));
     for freeze in &freezes {
         let ended = cluster.voters[0].connection.change_alarm(AlarmAction::Deactivate, *freeze);
         ended.map_err(|failure| match failure {
@@ -123,10 +125,6 @@ pub(super) fn cancel(target: &EtcdTarget) -> Result<Cancelled, MoveError> {
     Ok(Cancelled { was_frozen: !freezes.is_empty(), other_alarms: rules::other_alarms(&alarms) })
 }
 
-fn freezes(alarms: &[Alarm]) -> Vec<Freeze> {
-    alarms.iter().filter_map(|alarm| if let Alarm::Freeze(freeze) = alarm { Some(*freeze) } else { None }).collect()
-}
-
 impl Frozen {
     pub(super) fn json(&self) -> Value {
         json!({
@@ -139,7 +137,11 @@ impl Frozen {
 impl fmt::Display for Frozen {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let state = if self.was_frozen { "was already" } else { "is" };
-        let result = format!("etcd {state} frozen at revision {}, on {}", self.revision, self.members.join(", "));
+        let result = format!(
+            "etcd {state} frozen at revision {}, on {}",
+            self.revision,
+            Vec::from_iter(self.members.clone()).join(", ")
+        );
         let next = if self.plan.for_restore {
             "Now run `etcdctl snapshot save`, and `raftkv snapshot restore` on each new host."
         } else {

@@ -4,12 +4,13 @@ use std::fmt;
 
 use cli::paragraph;
 use config::PlannedNode;
-use datadir::restore::etcd::{Alarm, EtcdSummary, Obstacle, StoredCluster, Substitutes, Survey};
+use datadir::restore::etcd::{EtcdSummary, Obstacle, StoredCluster, Substitutes, Survey};
+use datadir::takeover::founders;
 use serde_json::{json, Value};
 use terminal::table;
 
 use super::connection::{Listed, MemberStatus};
-use super::{rules, Plan};
+use super::Plan;
 
 pub(super) const CONSEQUENCES: &str = "\
 A frozen etcd serves reads, but refuses every write with `corrupt cluster`.
@@ -55,7 +56,8 @@ impl Report {
         self.obstacles.extend(refusal.lines().map(|what| Obstacle::new("settings", what, remedy)));
         self.warnings.extend(warnings.into_iter().map(|what| Obstacle::new("settings", what, "")));
         if let Some(member) = member.filter(|_| !plan.for_restore) {
-            self.obstacles.extend(rules::of_own_member(&member, &self.stored.members));
+            self.obstacles
+                .extend(founders::own_address(&self.stored.members, &member.name, &member.peer_address).err());
         }
         if let Some(limits) = limits {
             let footprint = self.summary.footprint;
@@ -68,17 +70,13 @@ impl Report {
     pub(super) fn json(&self) -> Value {
         json!({
             "ok": self.obstacles.is_empty(),
-            "frozen": self.is_frozen(),
+            "frozen": self.stored.is_frozen(),
             "etcd": self.summary.json(),
             "members": Value::from_iter(self.members.iter().map(MemberRow::json)),
             "settings_checked": self.has_settings,
             "obstacles": Value::from_iter(self.obstacles.iter().map(Obstacle::json)),
             "warnings": Value::from_iter(self.warnings.iter().map(Obstacle::json)),
         })
-    }
-
-    fn is_frozen(&self) -> bool {
-        self.stored.alarms.iter().any(|alarm| matches!(alarm, Alarm::Freeze(_)))
     }
 }
 
@@ -92,7 +90,7 @@ impl fmt::Display for Report {
         if let Some(seconds) = self.summary.shortest_ttl_seconds {
             writeln!(f, "the shortest TTL is {seconds} s; locks survive a swap that is quicker than that")?;
         }
-        if self.is_frozen() {
+        if self.stored.is_frozen() {
             writeln!(f, "etcd is frozen")?;
         }
         list(f, "warning", &self.warnings)?;

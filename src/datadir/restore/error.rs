@@ -51,6 +51,9 @@ pub enum RestoreError {
     /// The snapshot of etcd exceeds a limit, or has a user or role that cannot be kept.
     #[error("{0}")]
     EtcdUnsupported(String),
+    /// The snapshot is from a frozen etcd that has left its users unprotected (C-210).
+    #[error("etcd's users or roles have changed since the freeze, which any client could have done")]
+    EtcdUsersChanged,
     /// A snapshot of etcd was given as a pipe.
     #[error("the input is a snapshot of etcd, which cannot be read from a pipe")]
     EtcdStream,
@@ -77,6 +80,7 @@ impl RestoreError {
             RestoreError::Snapshot(error) => error.code(),
             RestoreError::EtcdDamaged(_) | RestoreError::EtcdWithoutHash(_) => ("DAMAGED", 9),
             RestoreError::EtcdUnsupported(_) => ("TOO_LARGE", 2),
+            RestoreError::EtcdUsersChanged => ("USERS_CHANGED", 9),
             RestoreError::EtcdStream | RestoreError::Stream | RestoreError::NotEtcd | RestoreError::Placeholder(_) => {
                 ("USAGE", 2)
             }
@@ -117,6 +121,11 @@ impl RestoreError {
             RestoreError::Placeholder(_) => {
                 "save the stopped member with `raftkv recover save DATA-DIR FILE` and use that file, or start it with \
                  --force-new-cluster. For backups, use `etcdctl snapshot save`"
+                    .to_owned()
+            }
+            RestoreError::EtcdUsersChanged => {
+                "run `raftkv move cancel`, review the users, and freeze again; if this file is all that is left, add \
+                 --skip-hash-check"
                     .to_owned()
             }
             RestoreError::NotEtcd => "leave it out: the revisions jump far enough by themselves".to_owned(),

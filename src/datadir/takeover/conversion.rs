@@ -44,7 +44,7 @@ impl Conversion {
         random: &dyn Fn() -> io::Result<u64>,
     ) -> Result<(), TakeoverError> {
         let source = describe(&state, founders);
-        let marker = format!("node {} from {source}\n", founders.own().id);
+        let marker = format!("node {} from {source}\n", founders.own.id);
         let unfinished = self.member.join(UNFINISHED);
         remove_tree(&unfinished)?;
         if self.exists() {
@@ -57,7 +57,7 @@ impl Conversion {
             self.rename(&self.node, &unfinished)?;
             remove_tree(&unfinished)?;
         }
-        let node = NewNode { id: founders.own().id, data: unfinished.clone(), members: founders.all.clone() };
+        let node = NewNode { id: founders.own.id, data: unfinished.clone(), members: founders.all.clone() };
         convert(state, &node, &marker, random).inspect_err(|_| drop(remove_tree(&unfinished)))?;
         self.rename(&unfinished, &self.node)?;
         info!("converted etcd's data: {source}");

@@ -6,6 +6,7 @@ use base::disk::Failed;
 use base::exit::{self, StartError};
 
 use crate::layout;
+use crate::restore::etcd::Obstacle;
 use crate::restore::RestoreError;
 
 const GO_BACK: &str = "start etcd again on every member, and run `raftkv move cancel`";
@@ -27,14 +28,8 @@ pub enum TakeoverError {
          check the users and roles, and that authentication is on, and freeze etcd again"
     )]
     UsersChanged,
-    #[error("etcd's file lists {0}. To go back, {GO_BACK}. `raftkv move check` then names the remedy")]
-    Members(String),
-    #[error(
-        "neither --name nor --initial-advertise-peer-urls identifies one of etcd's members, which are {}. Start this \
-         member with the flags that etcd had",
-        .0.escape_debug()
-    )]
-    NotListed(String),
+    #[error("{0}. To go back, {GO_BACK}")]
+    Members(Obstacle),
     #[error("{0} is damaged, or has served clients since it was converted. If etcd's data is newer, move it away")]
     Used(PathBuf),
     #[error("{0}\n{remedy}", remedy = remedy(.0))]

@@ -53,8 +53,8 @@ impl EtcdFiles {
         }
     }
 
-    /// Links each file into a directory that is laid out like `member`, and returns that directory. A file on another
-    /// volume is copied.
+    /// Links each file into a directory that is laid out like `member`, and returns that directory. Of the files that
+    /// cannot be linked, such as a log on another volume, only the database is copied, because it has all the data.
     pub(super) fn keep_copy(&self) -> Result<PathBuf, Failed> {
         let copy = copy_in(&self.data);
         remove_tree(&copy)?;
@@ -64,8 +64,10 @@ impl EtcdFiles {
             for name in files_of_etcd(from)? {
                 let original = from.join(&name);
                 let kept = to.join(&name);
-                let copy = |_| fs::copy(&original, &kept).and_then(|_| File::open(&kept)?.sync_all());
-                fs::hard_link(&original, &kept).or_else(copy).map_err(Failed::to("keep a copy of", &original))?;
+                if fs::hard_link(&original, &kept).is_err() && original == self.database() {
+                    let copied = fs::copy(&original, &kept).and_then(|_| File::open(&kept)?.sync_all());
+                    copied.map_err(Failed::to("keep a copy of", &original))?;
+                }
             }
             sync(&to)?;
         }

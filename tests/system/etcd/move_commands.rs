@@ -9,12 +9,10 @@ use base::disk::Disk;
 use datadir::restore::etcd::{read_cluster, Alarm, Freeze, StoredCluster};
 use serde_json::{json, Value};
 
-use super::real_etcd::RealEtcd;
+use super::real_etcd::{RealEtcd, RARE_COMMITS};
 use crate::harness::{assert_refused, raftkv, said, succeeded, text, wait_until, Killed, LONG};
 
 const ACCEPT: &str = "--accept-unprotected-users";
-/// With these flags, etcd writes its file only when it is made to.
-const RARE_COMMITS: [&str; 1] = ["--backend-batch-interval=1h"];
 
 fn object(output: &Output) -> Value {
     serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"))
@@ -76,12 +74,16 @@ fn a_freeze_and_its_end_are_in_the_file_of_every_member() {
         assert_eq!(succeeded(&etcd.etcdctl(member, &["get", "k"])), "k\nvv\n");
     }
 
-    // A repetition must not bless the users that have changed meanwhile.
-    succeeded(&etcd.etcdctl(0, &["role", "add", "late"]));
     let again = object(&etcd.run_move(&["freeze", "-o", "json"]));
     assert_eq!(again["was_frozen"], true);
     assert_eq!(again["alarm_member_id"], freeze.member_id().to_string());
+    // A repetition must not bless the users that have changed meanwhile.
+    succeeded(&etcd.etcdctl(0, &["role", "add", "late"]));
+    assert_refused(&etcd.run_move(&["freeze"]), 9, "UNSAFE_FREEZE");
     assert_eq!(obstacles(&etcd, &[]), "users_changed");
+    succeeded(&etcd.etcdctl(0, &["snapshot", "save", "etcd.db"]));
+    let restore = etcd.client(raftkv(), 0).args("snapshot restore etcd.db --id 0 --data new".split(' ')).output();
+    assert_refused(&restore.expect("it runs"), 9, "USERS_CHANGED");
 
     for was_frozen in [true, false] {
         assert_eq!(object(&etcd.run_move(&["cancel", "-o", "json"]))["was_frozen"], was_frozen);
@@ -90,6 +92,9 @@ fn a_freeze_and_its_end_are_in_the_file_of_every_member() {
     assert_eq!(succeeded(&etcd.etcdctl(0, &["role", "list"])), "late\nroot\n", "C-214: the substitutes are gone");
     put(&etcd, "k", 3);
     assert_eq!(fs::read_dir(etcd.dir.join("tmp")).expect("a directory").count(), 0, "no snapshot is left");
+
+    succeeded(&etcd.run_move(&["freeze", "--yes", ACCEPT, "--for-restore"]));
+    assert_eq!(obstacles(&etcd, &[]), "passwords", "a freeze for a restore does not prepare a takeover");
 }
 
 #[test]

@@ -10,6 +10,9 @@ use testkit::Ports;
 use crate::harness::{raftkv, succeeded, wait_until, Killed, LONG};
 use crate::tls::pki::Identity;
 
+/// With this flag, etcd writes its file only when it is made to.
+pub const RARE_COMMITS: [&str; 1] = ["--backend-batch-interval=1h"];
+
 /// Dropping the cluster kills its members and removes its directory, which is kept if the test failed.
 pub struct RealEtcd {
     pub dir: PathBuf,

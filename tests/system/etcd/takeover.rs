@@ -2,20 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{BufRead as _, BufReader};
 use std::os::unix::net::UnixDatagram;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use serde_json::Value;
 use testkit::wait_for;
 
-use super::real_etcd::RealEtcd;
+use super::real_etcd::{RealEtcd, RARE_COMMITS};
 use super::text;
 use crate::harness::{assert_refused, raftkv, succeeded, wait_until, Killed, LONG};
-
-/// With this flag, etcd writes its file only when it is made to.
-const RARE_COMMITS: [&str; 1] = ["--backend-batch-interval=1h"];
 
 /// The keys that acknowledged writes have left, each with its lease or 0.
 type Ledger = BTreeMap<String, i64>;
@@ -181,16 +177,23 @@ fn a_cancelled_move_is_repeated_with_the_writes_since_c211() {
 fn a_watch_resumes_and_etcd_no_longer_starts_c213() {
     let Some(mut etcd) = RealEtcd::prepare("takeover-watch", 1).map(RealEtcd::started) else { return };
     call(&etcd, 0, "put k before");
-    let watch = etcd.client("etcdctl", 0).args(["watch", "k", "--rev=2"]).stdout(Stdio::piped()).spawn();
-    let mut watch = Killed(watch.expect("etcdctl runs"));
-    let mut lines = BufReader::new(watch.0.stdout.take().expect("a pipe")).lines().map_while(Result::ok);
-    assert_eq!(lines.nth(2).as_deref(), Some("before"));
+    let watch = |etcd: &RealEtcd| {
+        let file = fs::File::options().create(true).append(true).open(etcd.dir.join("events")).expect("a file");
+        let mut command = etcd.client("etcdctl", 0);
+        command.args(["watch", "k", "--rev=2"]).stdout(file.try_clone().expect("a file")).stderr(file);
+        Killed(command.spawn().expect("etcdctl runs"))
+    };
+    let path = etcd.dir.join("events");
+    let expect = |text| wait_until(LONG, text, || fs::read_to_string(&path).expect("a file").contains(text));
+    let _current = watch(&etcd);
+    expect("k\nbefore");
     freeze(&etcd);
     swap(&mut etcd, 0);
     etcd.wait_until_serving(0);
     call(&etcd, 0, "put k after");
-    assert_eq!(lines.nth(2).as_deref(), Some("after"));
-    assert_refused(&etcd.etcdctl(0, &["watch", "k", "--rev=2"]), 5, "compacted");
+    expect("k\nafter");
+    let _outdated = watch(&etcd);
+    expect("compacted");
 
     let status = || {
         let output = Command::new(raftkv()).args(["status", "-o", "json", "--endpoints", &etcd.ports.etcd(0)]).output();
@@ -237,6 +240,24 @@ fn founders_whose_files_differ_wait_and_can_go_back_c211() {
     (0..2).for_each(|member| etcd.kill(member));
     (0..2).for_each(|member| etcd.start(member));
     assert_eq!(text(&keys(&etcd, 0)[0]["value"]), "precious");
+    etcd.wait_until_serving(1);
+    let report = etcd.run_move(&["check"]);
+    assert!(String::from_utf8_lossy(&report.stdout).contains("the keys of the members"), "{report:?}");
+}
+
+#[test]
+fn a_member_goes_on_alone_if_another_is_lost_c211() {
+    let Some(mut etcd) = RealEtcd::prepare("takeover-forced", 2).map(RealEtcd::started) else { return };
+    call(&etcd, 0, "put k value");
+    freeze(&etcd);
+    etcd.kill(1);
+    etcd.more_flags = vec!["--force-new-cluster".to_owned()];
+    swap(&mut etcd, 0);
+    assert_eq!(text(&keys(&etcd, 0)[0]["value"]), "value");
+    call(&etcd, 0, "put k newer");
+    etcd.more_flags.clear();
+    swap(&mut etcd, 0);
+    assert_eq!(text(&keys(&etcd, 0)[0]["value"]), "newer");
 }
 
 /// Kills a member just before each step that changes a name in its directory, and starts it again.

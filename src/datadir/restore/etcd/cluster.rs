@@ -4,7 +4,7 @@ use front::etcd::messages::{AlarmMember, AlarmType, User};
 use serde_json::Value;
 
 use super::bolt::{File, ReadError};
-use super::{Freeze, Passwords};
+use super::{Freeze, Passwords, Substitutes};
 
 /// The records of a file of etcd that are about its cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -14,6 +14,7 @@ pub struct StoredCluster {
     /// `None` if authentication is off.
     pub auth_revision: Option<u64>,
     pub passwords: Passwords,
+    pub substitutes: Substitutes,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,7 +32,37 @@ pub enum Alarm {
     Other(&'static str),
 }
 
+impl StoredCluster {
+    pub fn is_frozen(&self) -> bool {
+        self.alarms.iter().any(|alarm| alarm.freeze().is_some())
+    }
+
+    /// Whether the users have changed during a freeze that has left them unprotected.
+    pub fn have_users_changed(&self) -> bool {
+        self.alarms.iter().filter_map(Alarm::freeze).any(|freeze| !freeze.accepts(self.auth_revision))
+    }
+}
+
+impl StoredMember {
+    /// Returns the name, or the id of a member that has not started.
+    pub fn label(&self) -> String {
+        if self.name.is_empty() {
+            format!("{:x}", self.id)
+        } else {
+            self.name.clone()
+        }
+    }
+}
+
 impl Alarm {
+    pub fn freeze(&self) -> Option<Freeze> {
+        if let Alarm::Freeze(freeze) = self {
+            Some(*freeze)
+        } else {
+            None
+        }
+    }
+
     pub fn of(kind: Option<AlarmType>, member_id: u64) -> Alarm {
         match kind {
             Some(AlarmType::Corrupt) => Freeze::of_member_id(member_id).map_or(Alarm::Other("CORRUPT"), Alarm::Freeze),
@@ -56,6 +87,12 @@ pub(super) fn read(file: &mut File<'_>) -> Result<StoredCluster, ReadError> {
     file.bucket("authUsers", &mut |name, record| {
         let hash = User::decode(record)?.password;
         cluster.passwords.extend((!hash.is_empty()).then(|| (name.to_vec(), hash.to_vec())));
+        Ok(())
+    })?;
+    file.bucket("authRoles", &mut |name, record| {
+        if name == Substitutes::ROLE.as_bytes() {
+            cluster.substitutes = Substitutes::of_role(record)?;
+        }
         Ok(())
     })?;
     let mut is_enabled = false;

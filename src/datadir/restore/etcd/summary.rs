@@ -10,7 +10,7 @@ use storage::snapshot::ForeignState;
 
 use super::bolt::{File, Hash, ReadAt, ReadError};
 use super::buckets::{self, Contents};
-use super::{cluster, Alarm, Footprint, NodeLimits, Obstacle, ReadArgs, StoredCluster};
+use super::{cluster, Footprint, NodeLimits, Obstacle, ReadArgs, StoredCluster};
 
 /// The result of checking a file.
 #[derive(Debug)]
@@ -43,8 +43,9 @@ impl Survey {
     pub(super) fn read(read_at: ReadAt<'_>, bytes: u64, args: ReadArgs) -> Result<Survey, ReadError> {
         let Contents { first, revision, current, footprint, leases, users, obstacles } =
             buckets::contents(&mut File::open(read_at, bytes, args.hash())?, Index(u64::MAX))?;
-        // Both readers visit the bucket `auth`, and an open file yields each page only once.
-        let cluster = cluster::read(&mut File::open(read_at, bytes, Hash::Ignored)?)?;
+        // Both readers visit the bucket `auth`, and an open file yields each page only once. A restore needs none of
+        // the cluster's records, so their damage is no error.
+        let cluster = cluster::read(&mut File::open(read_at, bytes, Hash::Ignored)?).unwrap_or_default();
         let summary = EtcdSummary::new(revision, current.len(), &leases, &users, footprint, args).in_cluster(&cluster);
         Ok(Survey { summary, history: [first, revision], cluster, obstacles })
     }
@@ -79,9 +80,7 @@ impl EtcdSummary {
 
     /// Adds a warning if the users have changed during a freeze that left them unprotected.
     pub(crate) fn in_cluster(mut self, cluster: &StoredCluster) -> EtcdSummary {
-        let is_broken =
-            |alarm: &Alarm| matches!(alarm, Alarm::Freeze(freeze) if !freeze.accepts(cluster.auth_revision));
-        if cluster.alarms.iter().any(is_broken) {
+        if cluster.have_users_changed() {
             let what = "etcd's users or roles have changed since the freeze, which any client could have done";
             let remedy = "run `raftkv move cancel`, review the users, their roles and passwords, and freeze again";
             self.warnings.push(Obstacle::new("users_changed", what, remedy));
