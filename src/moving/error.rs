@@ -75,7 +75,7 @@ impl Failure {
                  without TLS needs --allow-unencrypted-password"
             }
             Failure::Replaced(_) => {
-                "to go on, start raftkv on the other hosts. To go back, start etcd there again, and run `raftkv move \
+                "to go on, start raftkv wherever etcd still runs. To go back, start etcd there again, and run `raftkv move \
                  cancel`. Once all members have run raftkv together, only `raftkv snapshot convert` leads back"
             }
         }

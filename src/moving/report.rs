@@ -88,7 +88,7 @@ impl fmt::Display for Report {
         }
         writeln!(f, "read {}", self.summary)?;
         if let Some(seconds) = self.summary.shortest_ttl_seconds {
-            writeln!(f, "the shortest TTL is {seconds} s; locks survive a swap that is quicker than that")?;
+            writeln!(f, "the shortest TTL is {seconds} s; a lock's holder survives a swap of half that time")?;
         }
         if self.stored.is_frozen() {
             writeln!(f, "etcd is frozen")?;

@@ -8,6 +8,7 @@ use base::disk::Disk;
 use base::limits::memory::{Budgets, SMALL_MEMORY_BYTES};
 use base::pool::{block_bytes, charged_bytes};
 use kv::{expiry_bytes, REMOVAL_BYTES, SESSION_BYTES};
+use storage::limits::LOG_RESERVE_BYTES;
 use storage::snapshot::ForeignState;
 
 use super::Obstacle;
@@ -111,8 +112,9 @@ impl Footprint {
             let remedy = format!("give the member {} MiB, or remove keys", self.memory_above(node.budgets) / MIB);
             obstacles.push(Obstacle::new("memory", what, remedy));
         }
-        // A conversion writes the state twice: as a backup, and as the node's first snapshot.
-        if node.free_bytes.is_some_and(|free| free < 2 * self.state_bytes) {
+        // A conversion writes the state twice: as a backup, and as the node's first snapshot. The node then accepts
+        // writes only if it has space for its log and the log's reserve.
+        if node.free_bytes.is_some_and(|free| free < 2 * (self.state_bytes + LOG_RESERVE_BYTES)) {
             obstacles.extend(self.lack_of_disk(node));
         }
         obstacles
@@ -175,6 +177,7 @@ mod tests {
         };
         assert_eq!(kinds(footprint.memory_bytes(), None, footprint.disk_bytes()), "");
         assert_eq!(kinds(1024 * MIB, None, 2048 * MIB), "memory");
+        assert_eq!(kinds(footprint.memory_bytes(), None, 1809 * MIB), "disk", "the conversion fits, but no write");
         assert_eq!(kinds(1024 * MIB, Some(16 * MIB), 1024 * MIB), "state_limit memory disk");
     }
 }

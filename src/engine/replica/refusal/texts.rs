@@ -12,6 +12,9 @@ use crate::replica::formation::{is_known_by_url, NEW};
 const IN_A_MOVE: &str =
     "In a move from etcd, their files differ, as the lines with `etcd's data` in their logs show: start \
                          etcd again on every member, and move through a snapshot of the right one";
+const LOST_IN_A_MOVE: &str =
+    "In a move from etcd, give it etcd's data directory. If that is lost, stop all members, and \
+                              start one that has data once with --force-new-cluster";
 
 impl Refusal {
     /// The message for the sender of `hello`. A node under etcd's flags has none of raftkv's settings, so its remedies
@@ -175,12 +178,12 @@ impl fmt::Display for Refusal {
             Refusal::OtherBackup { node, theirs: NEW, own, .. } => write!(
                 f,
                 "refused node {node}: it is a new node, and node {own} was restored from a backup; restore node \
-                 {node} from the same file"
+                 {node} from the same file. {LOST_IN_A_MOVE}"
             ),
             Refusal::OtherBackup { node, ours: NEW, own, .. } => write!(
                 f,
                 "refused node {node}: it was restored from a backup, and node {own} is a new node; restore node \
-                 {own} from the same file"
+                 {own} from the same file. {LOST_IN_A_MOVE}"
             ),
             Refusal::OtherBackup { node, own, .. } => write!(
                 f,
