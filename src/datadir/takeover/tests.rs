@@ -235,8 +235,8 @@ fn a_member_finds_itself_by_a_unique_name_or_by_its_url_c211() {
 
 #[test]
 fn a_start_finishes_what_a_crash_has_interrupted_c212() {
-    let steps: [fn(&EtcdFiles) -> Result<(), Failed>; 3] =
-        [|files| files.keep_copy().map(drop), EtcdFiles::replace_database, EtcdFiles::remove_rest];
+    type Step = fn(&EtcdFiles) -> Result<(), Failed>;
+    let steps: [Step; 3] = [|files| files.keep_copy().map(drop), EtcdFiles::replace_database, EtcdFiles::remove_rest];
     for done in 0..=steps.len() {
         let etcd = Etcd::frozen();
         let member = etcd.root.path().join("member");
