@@ -121,7 +121,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "An archive of {{ $labels.job }} got a gap within the last day."
-          description: "`raftkv archive status` shows it. Check the archiver's log, and the nodes' free space."
+          description: "`raftkv archive status` shows what is left. Check the archiver's log, and the nodes' free space."
       - alert: RaftkvLogLinesDropped
         expr: increase(raftkv_log_lines_dropped_total[10m]) > 0
         labels: {severity: info}

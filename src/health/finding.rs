@@ -158,7 +158,9 @@ impl Kind {
             Kind::HistoryShort => "raise history-bytes-max, or add memory or disk space where nodes are short of it",
             Kind::RateLimited => "`raftkv top --slow` shows whose, and `raftkv clients limit` lists the limits",
             Kind::ArchiveStale => "check its archiver; to retire it, restart the nodes without it in `archives`",
-            Kind::ArchiveGap => "`raftkv archive status` shows it; check the archiver's log, and the nodes' free space",
+            Kind::ArchiveGap => {
+                "`raftkv archive status` shows what is left; check the archiver's log, and the nodes' free space"
+            }
             Kind::DiskShort => "give its data directory space for four times the keys and the history, plus 256 MiB",
             Kind::EtcdCopy => "they are out of date, so delete them once you have a backup of raftkv",
             Kind::LessMemory => "give all nodes the same memory",
