@@ -88,13 +88,7 @@ pub fn begin(
     // An earlier conversion has the space already, or frees it.
     let limits = if conversion.has_files() { *limits } else { limits.with_disk_of(&member.data.join(layout::MEMBER)) };
     conversion.update(etcd::read_within(&disk, &database, &limits)?, &founders, random)?;
-    if founders.all.len() > 1 {
-        info!(
-            "the cluster forms once all {} members run raftkv. To go back before that, start etcd again on every \
-             member, and run `raftkv move cancel`",
-            founders.all.len()
-        );
-    }
+    info!("until the cluster has formed, you can start etcd again on every member, and run `raftkv move cancel`");
     Ok(Some(Takeover { files, conversion, _lock: lock }))
 }
 

@@ -146,7 +146,8 @@ impl fmt::Display for Frozen {
             "Now run `etcdctl snapshot save`, and `raftkv snapshot restore` on each new host."
         } else {
             "Now replace etcd's image or program by raftkv's on every host, and restart it\n\
-             with the same flags and data directory. Writes resume when all have started."
+             with the same flags and data directory. Writes resume when all have started.\n\
+             Under kubeadm, keep the pod's UID as the manual shows, or that takes a minute."
         };
         write!(f, "{}\n{next}\nTo stay with etcd, run `raftkv move cancel`.", cli::paragraph(&result))
     }

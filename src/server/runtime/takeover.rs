@@ -26,7 +26,7 @@ pub(super) fn begin(config: &Config) -> Result<Option<Takeover>, StartError> {
 /// Retires etcd's files, or ends the process, because the node must not join the cluster without that (C-212).
 pub(super) fn finish(takeover: Takeover) {
     match takeover.finish().map_err(StartError::from) {
-        Ok(copy) => info!("all members have moved from etcd, whose files are now in {}", copy.display()),
+        Ok(copy) => info!("the move is final, and etcd's files are now in {}", copy.display()),
         Err(StartError { exit_code, text }) => {
             logging::write_stderr(format_args!("{text}"));
             logging::exit_process_immediately(exit_code)
