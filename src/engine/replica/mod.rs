@@ -384,7 +384,10 @@ impl Replica {
         local.users.publish(self.phase.raft(), &local.store, &local.published);
         match &mut self.phase {
             Phase::Member(member) => member.publish(now, local),
-            Phase::Forming(_) => local.published.set_paused(local.relay.is_full()),
+            Phase::Forming(_) => {
+                local.published.set_paused(local.relay.is_full());
+                local.published.set_keys(local.store.keys());
+            }
         }
         local.memory.publish(&local.formation, &local.capacity, &local.settings.budgets, &local.published);
         if local.names_changed {

@@ -34,6 +34,11 @@ fn wait_for_line(etcd: &RealEtcd, member: usize, line: &str) {
     wait_until(LONG, line, || log(etcd, member).contains(line));
 }
 
+fn status(etcd: &RealEtcd) -> String {
+    let output = Command::new(raftkv()).args(["status", "-o", "json", "--endpoints", &etcd.ports.etcd(0)]).output();
+    String::from_utf8(output.expect("raftkv runs").stdout).expect("text")
+}
+
 fn exit_code(etcd: &mut RealEtcd, member: usize) -> Option<i32> {
     wait_for(LONG, "the member ends", || etcd.ended(member)).code()
 }
@@ -152,6 +157,7 @@ fn a_cancelled_move_is_repeated_with_the_writes_since_c211() {
         wait_for_line(&etcd, member, "listens for clients");
     }
     wait_for_line(&etcd, 0, "connected with node 1");
+    assert!(status(&etcd).contains(r#""keys":1,"#), "a waiting founder shows its data: {}", status(&etcd));
     for member in [0, 1] {
         etcd.kill(member);
         etcd.start(member);
@@ -195,14 +201,10 @@ fn a_watch_resumes_and_etcd_no_longer_starts_c213() {
     let _outdated = watch(&etcd);
     expect("compacted");
 
-    let status = || {
-        let output = Command::new(raftkv()).args(["status", "-o", "json", "--endpoints", &etcd.ports.etcd(0)]).output();
-        String::from_utf8(output.expect("raftkv runs").stdout).expect("text")
-    };
     let copy = etcd.data(0).join("member/etcd-copy");
-    assert!(status().contains(copy.to_str().expect("text")), "{}", status());
+    assert!(status(&etcd).contains(copy.to_str().expect("text")), "{}", status(&etcd));
     fs::remove_dir_all(copy).expect("removed");
-    assert!(!status().contains("etcd_copy"), "{}", status());
+    assert!(!status(&etcd).contains("etcd_copy"), "{}", status(&etcd));
 
     etcd.stop(0);
     etcd.start(0);

@@ -678,6 +678,11 @@ impl Published {
         is_paused.store(&self.numbers.paused);
     }
 
+    /// Sets only the number of keys, for a node without a cluster, which has some if it was restored.
+    pub(super) fn set_keys(&self, keys: u64) {
+        keys.store(&self.numbers.keys);
+    }
+
     /// Sets only the end of the replay, for a front end that runs without a replica.
     pub fn set_replayed_at(&self, index: Index) {
         Some(index).store(&self.numbers.replayed_at);
