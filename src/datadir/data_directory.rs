@@ -179,7 +179,7 @@ impl DataDirectory {
         &self.disk
     }
 
-    pub(crate) fn path(&self) -> &Path {
+    pub fn path(&self) -> &Path {
         &self.path
     }
 

@@ -136,6 +136,7 @@ fn after_a_clean_stop_a_node_starts_without_any_one_file_c200() {
         let (mut cluster, written) = filled(&format!("sole-stopped-{snapshots}"), snapshots);
         cluster.stop(0, LONG);
         assert_eq!(harm_each_file(&mut cluster, &written, &HARMS), 0);
+        assert!(!cluster.log(0).contains("must not vote"), "a repair needs no remedy: {}", cluster.log(0));
     }
 }
 
@@ -172,4 +173,35 @@ fn a_safety_copy_leaves_the_earlier_revisions_within_reach_c201() {
     let [data, file] = [cluster.data(0), cluster.dir.join("saved.snap")].map(|path| path.display().to_string());
     let saved = cluster.json(&["recover", "save", &data, &file, "--until", &written["key2"].to_string()]);
     assert_eq!(saved["keys"], 3);
+}
+
+/// The mark is removed, because under steady writes it says nothing about the last entries either.
+#[test]
+fn a_log_that_ends_before_the_safety_copy_is_refused_and_left_as_it_is_c201() {
+    let (mut cluster, written) = filled("sole-short-log", 0);
+    cluster.stop(0, LONG);
+    fs::remove_file(cluster.data(0).join("log-end.mark")).expect("it is there");
+    let is_segment = |path: &Path| path.to_string_lossy().contains("/log-0");
+    for (path, mut bytes) in files(&cluster).into_iter().filter(|(path, _)| is_segment(path)) {
+        if let Some(at) = bytes.windows(5).position(|five| five == b"key49") {
+            bytes[at..].fill(0);
+            fs::write(path, bytes).expect("there is space");
+        }
+    }
+    let mut before = files(&cluster);
+    before.retain(|path, _| is_segment(path) || path.ends_with(COPY));
+    for _ in 0..2 {
+        cluster.start_node(0);
+        assert_eq!(cluster.wait_exit(0, LONG), Some(78), "{}", cluster.log(0));
+    }
+    assert!(cluster.log(0).contains("the safety copy has entry"), "{}", cluster.log(0));
+    assert!(cluster.log(0).contains(&format!("recover plan {}", cluster.data(0).display())), "{}", cluster.log(0));
+    let after = files(&cluster);
+    assert!(before.iter().all(|(path, bytes)| after.get(path) == Some(bytes)), "{:?}", after.keys());
+    check_saved(&cluster, &written, u64::MAX);
+    for (key, keys) in [("key2", 3), ("key48", 49)] {
+        let [data, file] = [cluster.data(0), cluster.dir.join(key)].map(|path| path.display().to_string());
+        let saved = cluster.json(&["recover", "save", &data, &file, "--until", &written[key].to_string()]);
+        assert!(saved["keys"] == keys && saved["rewound"].is_null() && saved["damage"].is_null(), "{saved}");
+    }
 }

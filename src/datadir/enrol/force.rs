@@ -63,9 +63,14 @@ fn load(directory: &DataDirectory) -> Result<Option<(LoadedState, Option<Survivo
     let (disk, dir) = (directory.disk(), directory.path());
     match Survivor::open(disk, dir) {
         Ok(survivor) => {
+            if let Some(loss) = survivor.loss_of_file(disk) {
+                let hint = "use another member, or accept the loss: write what is left to a file with \
+                            `raftkv recover save`, and restore it";
+                return Err(not_forced(&loss, hint, "DAMAGED"));
+            }
             let (header, store) = survivor.replay(disk, survivor.log.last.id.index, 0).map_err(not_recovered)?;
-            if let Some((damage, missing)) = &survivor.log.damage {
-                warn!("--force-new-cluster: the log is damaged, and {missing}: {damage}");
+            if let Some(damage) = &survivor.log.damage {
+                warn!("--force-new-cluster: the log is damaged, and {damage}");
             }
             return Ok(Some((LoadedState { header, store }, Some(survivor))));
         }

@@ -351,3 +351,27 @@ fn forcing_takes_the_data_that_was_set_aside_c137() {
     assert_eq!(restored_keys(&files), 1);
     assert_eq!(directory.state().expect("the disk works"), State::Unmarked);
 }
+
+#[test]
+fn forcing_refuses_the_loss_of_a_snapshot_that_the_log_needs_c202() {
+    for name in ["snapshot-0000000000000026", "snapshot-0000000000000026.damaged"] {
+        let files = member_with_snapshots();
+        let disk = Disk::virtual_(files.clone());
+        (1..10).for_each(|segment| disk.unlink(&dir().join(format!("log-{segment:016x}"))).expect("it is there"));
+        disk.unlink(&dir().join("snapshot-0000000000000026")).expect("it is there");
+        disk.create(&dir().join(name)).expect("there is space");
+        let Err(error) = start(&files, &Flags { forces_new_cluster: true, ..flags("b") }) else { panic!("it starts") };
+        assert!(error.text.contains(name) && error.text.contains("recover save"), "{error:?}");
+        let saved = recover::save_on(&disk, dir(), &dir().join("left"), None, 1).expect("the older one is intact");
+        assert_eq!(saved.summary.keys, 20);
+    }
+}
+
+#[test]
+fn forcing_accepts_a_damaged_entry_but_no_unusable_segment_c202() {
+    for (offset, is_forced) in [(10_000, true), (20, false)] {
+        let files = member_with(12, &[7; 16 << 10]);
+        files.flip_bits(&dir().join("log-0000000000000002"), offset, 1);
+        assert_eq!(start(&files, &Flags { forces_new_cluster: true, ..flags("b") }).is_ok(), is_forced);
+    }
+}

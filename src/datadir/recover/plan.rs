@@ -85,7 +85,7 @@ pub(super) fn plan_on(disk: &Disk, dirs: &[PathBuf]) -> Result<Plan, RecoverErro
                     node: survivor.meta().node,
                     last: survivor.log.last.id,
                     snapshot: survivor.certain().id.index,
-                    damage: survivor.log.damage.as_ref().map(|(damage, missing)| format!("{missing}: {damage}")),
+                    damage: survivor.log.damage.as_ref().map(ToString::to_string),
                     is_retired: survivor.is_retired,
                 };
                 add(&mut survivors, survivor)?;
@@ -260,6 +260,9 @@ impl Plan {
             for (index, what) in newest {
                 writeln!(f, "  {index:>10}  {what}")?;
             }
+        }
+        if self.voters.len() == 1 {
+            return Ok(());
         }
         writeln!(
             f,

@@ -11,7 +11,7 @@ use protocol::timeline::RevisionAt;
 use protocol::Index;
 use serde_json::{json, Value};
 use storage::snapshot::{self, Backup, Rewound, Summary};
-use storage::wal::Missing;
+use storage::wal::{Damage, Missing};
 
 use super::survivor::Survivor;
 use super::RecoverError;
@@ -26,7 +26,7 @@ pub struct Saved {
     file: PathBuf,
     pub(crate) summary: Summary,
     /// The damage at which the log ended, if the file ends there too.
-    damage: Option<(String, Missing)>,
+    damage: Option<Damage>,
     revision: Index,
     /// Set if a time has chosen the revision.
     dated: Option<Dated>,
@@ -57,22 +57,14 @@ pub fn save_on(disk: &Disk, dir: &Path, file: &Path, until: Option<&Point>, boot
     if is_node_file(name) {
         return Err(RecoverError::Name(file.to_owned()));
     }
-    let survivor = Survivor::open(disk, dir)?;
-    let (certain, last) = (survivor.certain().id.index, survivor.log.last.id.index);
-    // The position of a restored snapshot is provisional, and its history is empty.
-    let history = survivor.snapshot.as_ref().filter(|backup| backup.past().last == certain);
-    let possible = (history.map_or(certain, |backup| backup.past().first).max(Index(1)), last);
+    let mut survivor = Survivor::open(disk, dir)?;
+    let end = survivor.log.last.id.index;
     let (revision, dated) = match until {
-        None => (last, None),
-        Some(Point::Revision(revision)) => (*revision, None),
-        Some(Point::Time { seconds, .. }) => {
-            date(disk, &survivor, *seconds).map(|dated| (dated.revision, Some(dated)))?
-        }
+        None => (end, None),
+        Some(until) => choose_snapshot(disk, &mut survivor, until)?,
     };
-    if revision < possible.0 || revision > possible.1 {
-        return Err(RecoverError::Until { possible });
-    }
-    let history = history.filter(|_| revision < certain);
+    let last = survivor.log.last.id.index;
+    let history = history(&survivor).filter(|_| revision < survivor.certain().id.index);
     let (header, store) = survivor.replay(disk, if history.is_some() { last } else { revision }, boot)?;
     let partial = partial(file);
     let _ = disk.unlink(&partial); // left by an interrupted save
@@ -86,8 +78,7 @@ pub fn save_on(disk: &Disk, dir: &Path, file: &Path, until: Option<&Point>, boot
     let renamed = disk.rename(&partial, file).inspect_err(|_| drop(disk.unlink(&partial)));
     renamed.map_err(RecoverError::io("create", file))?;
     disk.sync_dir(folder).map_err(RecoverError::io("sync", folder))?;
-    let damage =
-        survivor.log.damage.as_ref().filter(|_| revision == last).map(|(why, missing)| (why.to_string(), *missing));
+    let damage = survivor.log.damage.filter(|_| revision == end);
     Ok(Saved {
         dir: dir.to_owned(),
         file: file.to_owned(),
@@ -98,6 +89,42 @@ pub fn save_on(disk: &Disk, dir: &Path, file: &Path, until: Option<&Point>, boot
         rewound,
         is_etcd_member: is_etcd_member(disk, dir),
     })
+}
+
+/// Finds the revision of `until`. Leaves `survivor` on the safety copy only if the older files do not reach that far.
+fn choose_snapshot(
+    disk: &Disk,
+    survivor: &mut Survivor,
+    until: &Point,
+) -> Result<(Index, Option<Dated>), RecoverError> {
+    if survivor.switch_snapshot() {
+        // A time at the end of a damaged log may stand for a later revision.
+        let found = locate(disk, survivor, until).ok();
+        if let Some(found) = found.filter(|(revision, dated)| dated.is_none() || *revision < survivor.log.last.id.index)
+        {
+            return Ok(found);
+        }
+        survivor.switch_snapshot();
+    }
+    locate(disk, survivor, until)
+}
+
+fn locate(disk: &Disk, survivor: &Survivor, until: &Point) -> Result<(Index, Option<Dated>), RecoverError> {
+    let first = history(survivor).map_or(survivor.certain().id.index, |backup| backup.past().first);
+    let possible = (first.max(Index(1)), survivor.log.last.id.index);
+    let (revision, dated) = match until {
+        Point::Revision(revision) => (*revision, None),
+        Point::Time { seconds, .. } => date(disk, survivor, *seconds).map(|dated| (dated.revision, Some(dated)))?,
+    };
+    if revision < possible.0 || revision > possible.1 {
+        return Err(RecoverError::Until { possible });
+    }
+    Ok((revision, dated))
+}
+
+/// The snapshot, unless it was restored. Its position is then provisional, and its history is empty.
+fn history(survivor: &Survivor) -> Option<&Backup> {
+    survivor.snapshot.as_ref().filter(|backup| backup.past().last == survivor.certain().id.index)
 }
 
 fn is_etcd_member(disk: &Disk, data: &Path) -> bool {
@@ -139,7 +166,7 @@ fn partial(file: &Path) -> PathBuf {
 impl Saved {
     pub fn json(&self) -> Value {
         let Summary { position, keys, sessions, bytes, .. } = self.summary;
-        let (damage, missing) = self.damage.clone().unzip();
+        let (damage, missing) = self.damage.as_ref().map(|damage| (damage.cause.to_string(), damage.missing)).unzip();
         let missing = missing.map(|Missing { after, through, is_exact }| json!({ "after": after.0, "through": through.0, "is_exact": is_exact }));
         json!({
             "ok": true, "file": self.file, "directory": self.dir, "revision": self.revision.0, "keys": keys,
@@ -156,8 +183,8 @@ impl fmt::Display for Saved {
         self.dated.iter().try_for_each(|dated| writeln!(f, "{dated}"))?;
         writeln!(f, "saved {keys} keys as of revision {}: {bytes} bytes in {file}", self.revision)?;
         self.rewound.iter().try_for_each(|rewound| writeln!(f, "{}", past::describe(*rewound, position.id.index)))?;
-        if let Some((damage, missing)) = &self.damage {
-            writeln!(f, "warning: the log is damaged, and {missing}\ncause: {damage}")?;
+        if let Some(Damage { cause, missing, .. }) = &self.damage {
+            writeln!(f, "warning: the log is damaged, and {missing}\ncause: {cause}")?;
         }
         let file = quoted(&file.to_string());
         if self.is_etcd_member {
@@ -168,6 +195,7 @@ impl fmt::Display for Saved {
                  --initial-cluster LIST --initial-advertise-peer-urls URL"
             );
         }
-        write!(f, "create a new cluster from it: raftkv snapshot restore {file} --config raftkv.toml")
+        writeln!(f, "create a new cluster from it: raftkv snapshot restore {file} --config raftkv.toml")?;
+        write!(f, "without a settings file, give --data NEW-DIR and the server's --id and --peers")
     }
 }

@@ -27,6 +27,10 @@ pub(crate) struct Survivor {
     pub(crate) log: OfflineLog,
     /// The node will never vote with these files again, even if they are intact: it was removed, or has given them up.
     pub(super) is_retired: bool,
+    /// The snapshot and log that the safety copy stands in for. They may reach further back.
+    alternative: Option<(Option<Backup>, OfflineLog)>,
+    /// The log continues the newest intact snapshot, and has lost at most its end.
+    is_connected: bool,
     frozen: OfflineDirectory,
 }
 
@@ -64,17 +68,22 @@ impl Survivor {
         let empty = || RecoverError::Empty(dir.to_owned());
         let identity = frozen.meta().identity.clone().ok_or_else(empty)?;
         let newest = Newest::find(disk, dir, identity.cluster)?;
-        let read_log =
-            |snapshot: Option<&Backup>| frozen.log(snapshot.and_then(|file| file.position_in(identity.cluster)));
+        let copied = snapshot::last_copied(disk, dir, identity.cluster, frozen.meta().incarnation)?;
+        let read_log = |snapshot: Option<&Backup>| {
+            frozen.log(snapshot.and_then(|file| file.position_in(identity.cluster)), copied)
+        };
         let mut snapshot = newest.found;
         let mut log = read_log(snapshot.as_ref());
         let is_damaged = log.as_ref().map_or_else(WalError::is_loss, |log| log.iter().any(|log| log.damage.is_some()));
+        let is_connected = matches!(&log, Ok(Some(log)) if log.damage.iter().all(|damage| damage.is_cut_short));
+        let mut alternative = None;
         // An intact log is replayed from the older file, so that `--until` reaches further back.
         if is_damaged {
             let copy = snapshot::find_safety_copy(disk, dir, identity.cluster)?;
             let end = |file: &Backup| file.summary().position.id.index;
             if copy.as_ref().map(end) > snapshot.as_ref().map(end) {
-                log = read_log(copy.as_ref());
+                let earlier = std::mem::replace(&mut log, read_log(copy.as_ref()));
+                alternative = earlier.ok().flatten().map(|log| (snapshot, log));
                 snapshot = copy;
             }
         }
@@ -87,7 +96,24 @@ impl Survivor {
             return Err(empty());
         }
         let is_retired = matches!(state, State::Removed | State::Damaged);
-        Ok(Survivor { dir: dir.to_owned(), identity, snapshot, log, is_retired, frozen })
+        Ok(Survivor { dir: dir.to_owned(), identity, snapshot, log, is_retired, alternative, is_connected, frozen })
+    }
+
+    /// Switches between the safety copy and the files that it stands in for. Returns false if there is no choice.
+    pub(super) fn switch_snapshot(&mut self) -> bool {
+        let Some((snapshot, log)) = &mut self.alternative else { return false };
+        std::mem::swap(&mut self.snapshot, snapshot);
+        std::mem::swap(&mut self.log, log);
+        true
+    }
+
+    /// Describes the loss, if a whole file is unusable and writes may be missing (C-202).
+    pub(crate) fn loss_of_file(&self, disk: &Disk) -> Option<String> {
+        let damage = self.log.damage.as_ref().filter(|damage| !self.is_connected && !damage.missing.is_nothing())?;
+        Some(match snapshot::newest_damaged(disk, &self.dir, self.snapshot.as_ref()) {
+            Some(path) => format!("{} is damaged, and {damage}", path.display()),
+            None => format!("the log is damaged, and {damage}"),
+        })
     }
 
     /// Whether the node would vote with these files if it were started.

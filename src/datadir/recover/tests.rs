@@ -181,7 +181,7 @@ fn what_is_before_the_damage_can_be_saved() {
     let last = bytes.windows(4).rposition(|four| four == b"rkvE").expect("an entry");
     log.write_at(last as u64 + 20, &[!bytes[last + 20]]).expect("there is space");
     let plan = plan_on(&disk, std::slice::from_ref(&dir)).expect("it can be read");
-    assert!(plan.json()["last_index"] == 3 && plan.to_string().contains("revisions 4 to 4 are missing"), "{plan}");
+    assert!(plan.json()["last_index"] == 3 && plan.to_string().contains("revisions from 4 on are missing"), "{plan}");
 
     for name in disk.list(&dir).expect("it is there") {
         disk.move_to(&dir.join(name), &dir.join("damaged")).expect("it is there");
@@ -191,7 +191,7 @@ fn what_is_before_the_damage_can_be_saved() {
     let saved = save_on(&disk, &dir, file, None, 1).expect("it can be read");
     assert_eq!(value(&disk, file), (b"2".to_vec(), Index(3)));
     assert!(
-        saved.json()["damage"].is_string() && saved.to_string().contains("revisions 4 to 4 are missing"),
+        saved.json()["damage"].is_string() && saved.to_string().contains("revisions from 4 on are missing"),
         "{saved}"
     );
 }

@@ -6,7 +6,7 @@ use base::metrics::Counter;
 use base::time::{Span, Time};
 use kv::Reader;
 use log::{debug, info, warn};
-use storage::snapshot::{IncrementalWriter, Progress, SnapshotError, Summary};
+use storage::snapshot::{Destination, IncrementalWriter, Progress, SnapshotError, Summary};
 
 use super::pace::Throttle;
 use super::snapshot_worker::Shared;
@@ -30,8 +30,9 @@ impl SnapshotWriter {
     /// Starts a snapshot. Panics if one is in progress; the replica requests only one at a time.
     pub fn begin(&mut self, wanted: TakeSnapshot, shared: &mut Shared) {
         assert!(self.active.is_none(), "one snapshot is taken at a time");
+        let destination = if wanted.is_copy { Destination::SafetyCopy } else { Destination::Snapshot };
         match IncrementalWriter::begin(&shared.snapshots, shared.taker, wanted.contents, wanted.view) {
-            Ok(taking) => self.active = Some(taking.for_copy(wanted.is_copy)),
+            Ok(taking) => self.active = Some(taking.with_destination(destination)),
             Err(error) if wanted.is_copy => shared.inputs.push(copy_ended(Err(error))),
             Err(error) => shared.inputs.push(Input::SnapshotTaken(Err(not_taken(&error)))),
         }

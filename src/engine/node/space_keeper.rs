@@ -288,7 +288,7 @@ impl SpaceKeeper {
     /// Gives up what the plan asks for: first the fallback, and then what is held for others.
     fn give_way(&mut self, now: Time, plan: &Plan, newest: Index, state: StateSize, worker: &mut SnapshotWorker) {
         let has_yielded = newest > Index(0) && self.verified == newest;
-        if plan.writes_need_space {
+        if plan.copy_must_yield {
             worker.shared.remove_copy();
         }
         let is_in_the_way = plan.writes_need_space || self.read_back.is_some() || plan.is_fallback_too_large;

@@ -77,20 +77,28 @@ pub fn open(
 ) -> Result<Storage, StorageError> {
     let attempt = || open_files(log, snapshots, dir, options.clone(), budgets, run_both);
     match attempt() {
-        Err(error) if error.is_loss() && promote_copy(snapshots, dir)? => {
-            warn!("a file is damaged or missing, so the safety copy becomes the newest snapshot: {error}");
+        Err(StorageError::Wal(error) | StorageError::SnapshotsDamaged(error))
+            if error.is_loss() && promote_copy(snapshots, dir)? =>
+        {
+            warn!("a file is damaged or missing, so the safety copy becomes the newest snapshot: {}", error.finding());
             attempt()
         }
         opened => opened,
     }
 }
 
-/// Makes the safety copy a snapshot, if that may help (C-201). The log's recovery still decides whether data is lost.
+/// Makes the safety copy a snapshot, if the node can then start without a loss (C-201).
 fn promote_copy(disk: &Disk, dir: &Path) -> Result<bool, StorageError> {
     let Ok(Some(locked)) = wal::OfflineDirectory::open(disk, dir) else { return Ok(false) };
     let Some(identity) = &locked.meta().identity else { return Ok(false) };
+    let copy = snapshot::find_safety_copy(disk, dir, identity.cluster).map_err(StorageError::Snapshot)?;
+    let Some(copy) = copy else { return Ok(false) };
+    let end = copy.summary().position;
+    if !matches!(locked.log(Some(end), Some(end.id)), Ok(Some(log)) if log.damage.is_none()) {
+        return Ok(false);
+    }
     let mut snapshots = Snapshots::open(disk, dir).map_err(StorageError::Snapshot)?;
-    snapshots.promote_copy(identity.cluster).map_err(StorageError::Snapshot)
+    snapshots.promote_copy(&copy).map_err(StorageError::Snapshot)
 }
 
 fn open_files(
@@ -102,6 +110,10 @@ fn open_files(
     run_both: RunBoth,
 ) -> Result<Storage, StorageError> {
     let mut directory = Directory::open(log, dir, &options).map_err(StorageError::Wal)?;
+    if let wal::Meta { identity: Some(identity), incarnation, .. } = directory.meta() {
+        options.copied =
+            snapshot::last_copied(snapshots, dir, identity.cluster, *incarnation).map_err(StorageError::Snapshot)?;
+    }
     let snapshots = Snapshots::open(snapshots, dir).map_err(StorageError::Snapshot)?;
     let is_direct = options.writes == wal::Writes::Direct;
     let mut snapshots = snapshots.within(budgets).loading_with(run_both).with_direct_io(is_direct);

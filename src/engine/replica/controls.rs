@@ -159,6 +159,11 @@ impl Replica {
         !self.is_handing_over() && !self.raft().is_some_and(|raft| self.local.rules.is_logging_time(raft))
     }
 
+    /// Whether a sole member has to stop without a current safety copy, because none fits (C-201).
+    pub fn is_copy_denied(&self) -> bool {
+        matches!(&self.phase, Phase::Member(member) if member.is_copy_denied())
+    }
+
     /// Has a sole member write its last safety copy (C-201). Call this once no more requests arrive, and after each batch
     /// until it returns true.
     pub fn finish(&mut self) -> bool {

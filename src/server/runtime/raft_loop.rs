@@ -277,6 +277,9 @@ impl RaftLoop {
 
     /// The io threads have ended before this is called, so the log gets no more writes.
     fn may_end(&mut self) -> bool {
+        if self.replica.is_copy_denied() {
+            info!("no safety copy is written at this stop: disk space is short, or the state is too large for one");
+        }
         let now = system::now();
         let ends_by = *self.ends_by.get_or_insert(now + Span::millis(limits::LAST_COPY_MS_MAX));
         self.replica.finish() || now >= ends_by

@@ -125,17 +125,17 @@ fn set_damaged_data_aside(
     why: &StorageError,
 ) -> Result<FormerIdentity, StartError> {
     let refused = |what: &str| StartError { exit_code: exit::REFUSED, text: format!("{why}. {what}") };
+    let plan = format!("`raftkv recover plan {}`", directory.path().display());
     if place.is_some_and(|place| !place.has_others) {
-        return Err(refused(
-            "This member is the only one, so no other has a copy. Restore a backup, or let `raftkv recover plan` show what \
-             can be saved",
-        ));
+        return Err(refused(&format!(
+            "This member is the only one, so no other has a copy. Restore a backup, or let {plan} show what can be saved"
+        )));
     }
     if place.is_none() && config.members.len() < 2 && config.join.is_empty() {
-        return Err(refused(
+        return Err(refused(&format!(
             "This node's settings list no other node that could have a copy. If there are other nodes, move the data directory away and \
-             start the node with --join and the address of one of them; otherwise `raftkv recover plan` shows what can be saved",
-        ));
+             start the node with --join and the address of one of them; otherwise {plan} shows what can be saved"
+        )));
     }
     directory.set_aside(&why.to_string()).map_err(|error| not_set_aside(&why.to_string(), &error))
 }

@@ -8,7 +8,7 @@
 //!   snapshot-0000000000000abc.taking             being written; removed at startup
 //!   snapshot-<index>-<bytes>-<hash>.receiving    partly received; the transfer resumes at its end
 //!   snapshot-0000000000000abc.damaged            set aside for the operator to inspect, while there is space
-//!   snapshot-safety.copy                         a sole member's safety copy; read only if another file is damaged
+//!   snapshot-safety.copy                         a sole member's safety copy; loaded only if another file is damaged
 //! ```
 //!
 //! A file gets its final name once it is fully synced, and is used once the directory is synced too. The header is authoritative, and the name
@@ -52,15 +52,15 @@ pub use fallback::ReadBack;
 pub use foreign::{ForeignKey, ForeignState};
 pub use inspect::{inspect, verify, verify_stream, Report};
 pub use loader::{in_turn, RunBoth, SnapshotLoader};
-pub use offline::{keep_only, load, load_within, restored_member, write, write_into, Loaded, Newest};
+pub use offline::{keep_only, load, load_within, newest_damaged, restored_member, write, write_into, Loaded, Newest};
 pub use past::{Past, Rewound};
 pub use receiver::{Offer, SnapshotReceiver};
 pub use restore::position_in;
 pub use restore::{is_restore_point, Backup, Jump, RestorePoint};
-pub use safety_copy::find_safety_copy;
+pub use safety_copy::{find_safety_copy, last_copied};
 pub use sender::{Checked, Rechecks, SnapshotSender};
 pub use verifier::{DownloadVerifier, StreamVerifier};
-pub use writer::{IncrementalWriter, Taker};
+pub use writer::{Destination, IncrementalWriter, Taker};
 
 /// The result of one step of a snapshot operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -44,6 +44,17 @@ impl Newest {
     }
 }
 
+/// The last snapshot in `dir` that is newer than `intact`, the newest intact one. A start may have set it aside.
+pub fn newest_damaged(disk: &Disk, dir: &Path, intact: Option<&Backup>) -> Option<PathBuf> {
+    let is_newer = |name: &PathBuf| {
+        let is_whole = name.extension().is_none_or(|suffix| suffix == DAMAGED);
+        is_whole
+            && name.to_string_lossy().starts_with(PREFIX)
+            && name.file_stem() > intact.and_then(|file| file.path().file_stem())
+    };
+    disk.list(dir).ok()?.into_iter().rfind(is_newer).map(|name| dir.join(name))
+}
+
 /// The member for which `dir` was restored, until its cluster has taken a snapshot. Reads only a header.
 pub fn restored_member(disk: &Disk, dir: &Path) -> Option<Member> {
     let path = newest_first(disk, dir).ok()?.into_iter().next()?;

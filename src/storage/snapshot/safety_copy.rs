@@ -4,9 +4,9 @@
 use std::path::Path;
 
 use base::disk::Disk;
-use protocol::ClusterId;
+use protocol::{ClusterId, EntryId, Incarnation};
 
-use super::{unless_gone, Backup, SnapshotError, Snapshots, Summary};
+use super::{unless_gone, Backup, SnapshotError, SnapshotReader, Snapshots, Summary};
 
 pub(super) const NAME: &str = "snapshot-safety.copy";
 
@@ -22,15 +22,30 @@ pub fn find_safety_copy(disk: &Disk, dir: &Path, cluster: ClusterId) -> Result<O
     }
 }
 
+/// The last entry in the safety copy, if this disk of `cluster` has written it. Reads only the header.
+pub fn last_copied(
+    disk: &Disk,
+    dir: &Path,
+    cluster: ClusterId,
+    incarnation: Incarnation,
+) -> Result<Option<EntryId>, SnapshotError> {
+    match SnapshotReader::open(disk, dir.join(NAME)).and_then(|mut reader| reader.header()) {
+        Ok(header) => {
+            Ok((header.cluster() == cluster && header.incarnation == incarnation).then_some(header.position.id))
+        }
+        Err(error) if error.is_not_found() || error.is_corruption() => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
 impl Snapshots {
     /// The size of the safety copy, or 0.
     pub fn copy_bytes(&self) -> u64 {
         self.copy_bytes
     }
 
-    /// Makes the safety copy the newest snapshot, if it is intact and newer than all others. Returns whether it was.
-    pub fn promote_copy(&mut self, cluster: ClusterId) -> Result<bool, SnapshotError> {
-        let Some(copy) = find_safety_copy(&self.disk, &self.dir, cluster)? else { return Ok(false) };
+    /// Makes the safety copy the newest snapshot, if it is newer than all others. Returns whether it was.
+    pub fn promote_copy(&mut self, copy: &Backup) -> Result<bool, SnapshotError> {
         let summary = copy.summary();
         let index = summary.position.id.index;
         if self.newest().is_some_and(|newest| newest.position.id.index >= index) {

@@ -32,7 +32,7 @@ pub struct IncrementalWriter {
     stage: Next,
     /// The first step has been made.
     has_begun: bool,
-    is_copy: bool,
+    destination: Destination,
     encoder: Encoder,
 }
 
@@ -49,6 +49,14 @@ enum Next {
     Footer,
     /// The snapshot is complete or was abandoned.
     Ended,
+}
+
+/// The role of a finished file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Destination {
+    Snapshot,
+    /// See C-201.
+    SafetyCopy,
 }
 
 impl IncrementalWriter {
@@ -81,16 +89,25 @@ impl IncrementalWriter {
             Some(_) => Next::Stamps(std::mem::take(&mut contents.stamps).into_records()),
             None => Next::after_stamps(&header),
         };
-        Ok(Self { disk, output, header, contents, view, stage, has_begun: false, is_copy: false, encoder })
+        Ok(Self {
+            disk,
+            output,
+            header,
+            contents,
+            view,
+            stage,
+            has_begun: false,
+            destination: Destination::Snapshot,
+            encoder,
+        })
     }
 
-    /// Sets whether the file becomes the safety copy instead of the newest snapshot (C-201).
-    pub fn for_copy(self, is_copy: bool) -> Self {
-        Self { is_copy, ..self }
+    pub fn with_destination(self, destination: Destination) -> Self {
+        Self { destination, ..self }
     }
 
     pub fn is_copy(&self) -> bool {
-        self.is_copy
+        self.destination == Destination::SafetyCopy
     }
 
     /// Writes one block, or finishes the file. After an error or [`Progress::Abandoned`] the file is removed, and no more steps are needed. The
@@ -128,7 +145,7 @@ impl IncrementalWriter {
     fn advance(&mut self, snapshots: &mut Snapshots, reader: &mut Reader) -> Result<Progress<Summary>, SnapshotError> {
         // The older snapshot may have become the reserve since the file was created (C-41).
         if !std::mem::replace(&mut self.has_begun, true) {
-            if !self.is_copy {
+            if !self.is_copy() {
                 self.output.write_over_reserve(&self.disk)?;
             }
             if snapshots.prefers_direct {
@@ -183,8 +200,10 @@ impl IncrementalWriter {
         let footer = self.encoder.finish(self.output.buffer());
         self.output.finish()?;
         let summary = Summary::new(&self.header, &footer);
-        let adopt = if self.is_copy { Snapshots::adopt_copy } else { Snapshots::adopt };
-        adopt(snapshots, &self.output.path, summary)?;
+        match self.destination {
+            Destination::Snapshot => snapshots.adopt(&self.output.path, summary)?,
+            Destination::SafetyCopy => snapshots.adopt_copy(&self.output.path, summary)?,
+        }
         self.stage = Next::Ended;
         Ok(summary)
     }

@@ -59,7 +59,7 @@ pub struct Usage {
     /// Removed snapshots that are still being sent, and what an interrupted fetch has left.
     pub held: u64,
     pub spares: u64,
-    /// The safety copy (C-201). No plan counts on its space, because no snapshot is written over it.
+    /// The safety copy (C-201). Its space is available, but replaces no reserve, because no snapshot is written over it.
     pub copy: u64,
     /// The time that the last snapshot took, or that the one in progress has taken if that is longer.
     pub snapshot_seconds: u64,
@@ -104,6 +104,8 @@ pub struct Plan {
     pub writes_need_space: bool,
     /// The state is small, and a safety copy of it would make no other file yield.
     pub allows_copy: bool,
+    /// Space is short, and the node's own writes are taking blocks.
+    pub copy_must_yield: bool,
     /// The last 15 % of the file system are free, or would be without the spare files.
     pub leaves_enough_free: bool,
     /// The bytes that the log can take before the next plan, or 0 if the volume has no size.
@@ -137,7 +139,7 @@ struct Budget<'a> {
     unwritten: u64,
     /// The files that the node can do without.
     can_yield: u64,
-    /// The free space, the reserves and the files that can yield.
+    /// The free space, the reserves, the files that can yield and the safety copy.
     available: u64,
     /// The part of `available` that the next snapshot leaves. The log gets no more, or it could never be compacted.
     for_log: u64,
@@ -163,6 +165,7 @@ impl Plan {
             needs_all_space: budget.needs_all_space(),
             writes_need_space: budget.needs_space() && budget.is_taking_blocks(),
             allows_copy: budget.allows_copy(),
+            copy_must_yield: budget.surplus().is_none() && budget.is_taking_blocks(),
             leaves_enough_free: budget.free + usage.spares >= budget.kept_free(),
             // An entry can take space twice, in the log and in the next snapshot. A quarter thus leaves half of the
             // space for the commit that ends the grant. Removals go on even if no snapshot fits.
@@ -188,7 +191,7 @@ impl<'a> Budget<'a> {
         let log_needs = sizes.log_reserve.min(volume.total / limits::LOG_RESERVE_SHARE);
         let unwritten = usage.next.saturating_sub(usage.unfinished.unwrap_or(0));
         let can_yield = usage.fallback + usage.held + usage.spares;
-        let available = free + volume.log_reserve + volume.snapshot_reserve + can_yield;
+        let available = free + volume.log_reserve + volume.snapshot_reserve + can_yield + usage.copy;
         let for_log = available.saturating_sub(unwritten);
         Budget { sizes, usage, volume, free, log_needs, unwritten, can_yield, available, for_log }
     }

@@ -484,3 +484,15 @@ fn a_busy_node_reuses_the_files_of_a_fallback_that_yields_c41() {
     let alone = Usage { log: GIB, ..with_state(4 * GIB) };
     assert!(plan(alone, 0).lacks_fallback && !plan(Usage { is_busy: true, ..alone }, 0).lacks_fallback);
 }
+
+#[test]
+fn no_write_is_refused_for_the_space_of_the_safety_copy_c41() {
+    let sizes = Sizes { segment: 1 << 20, snapshot_log: 1 << 20, log_reserve: 64 << 20 };
+    let usage = Usage { next: 32 << 20, copy: 32 << 20, ..Usage::default() };
+    let full = Volume { total: 1 << 30, log_reserve: 64 << 20, snapshot_reserve: 32 << 20, free: 0, inherited: 0 };
+    let idle = Plan::new(&sizes, &usage, &full, Capacity::Enough);
+    assert_eq!(idle.capacity, Capacity::Enough);
+    assert_eq!(idle.snapshot_reserve, full.snapshot_reserve);
+    assert!(!idle.copy_must_yield);
+    assert!(Plan::new(&sizes, &Usage { has_log_grown: true, ..usage }, &full, Capacity::Enough).copy_must_yield);
+}

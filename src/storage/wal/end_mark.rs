@@ -39,6 +39,31 @@ pub(super) struct EndMark {
     pub(super) stopped_in: Option<Term>,
 }
 
+/// The evidence outside the segments of how far the log has reached.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Reach {
+    pub(super) mark: Option<EndMark>,
+    /// The last entry in the node's safety copy (C-201).
+    pub(super) copied: Option<EntryId>,
+}
+
+impl Reach {
+    /// Fails if a log whose records end at `end`, with the entry `last`, has lost some.
+    pub(super) fn check(&self, dir: &Path, end: FilePosition, last: Index) -> Result<(), WalError> {
+        self.mark.map_or(Ok(()), |mark| mark.check(dir, end))?;
+        let Some(copied) = self.copied.filter(|copied| copied.index > last) else { return Ok(()) };
+        Err(WalError::lost(format!(
+            "the log in {} has lost its end: it ends at entry {last}, but the safety copy has entry {}",
+            dir.display(),
+            copied.index
+        )))
+    }
+
+    pub(super) fn newest(&self) -> Option<EntryId> {
+        self.mark.map(|mark| mark.last).max(self.copied)
+    }
+}
+
 impl EndMark {
     /// Reads the mark, unless it is missing, damaged, or about another log.
     pub(super) fn read(disk: &Disk, dir: &Path, owner: Owner) -> Result<Option<EndMark>, WalError> {
@@ -71,13 +96,13 @@ impl EndMark {
     }
 
     /// Fails if a log whose records end at `end` has lost some.
-    pub(super) fn check(&self, dir: &Path, end: FilePosition) -> Result<(), WalError> {
+    fn check(&self, dir: &Path, end: FilePosition) -> Result<(), WalError> {
         if sabotage!(DamageIsCut, end >= self.synced_to, true) {
             return Ok(());
         }
         Err(WalError::lost(format!(
             "{} is missing or damaged at its end: {NAME} says that it was synced up to offset {} and entry {}. If this \
-             directory was copied while its node ran, remove {NAME}",
+             directory was copied while its node ran, remove {NAME}, which accepts the loss of those writes",
             dir.join(segment::file_name(self.synced_to.segment)).display(),
             self.synced_to.offset,
             self.last.index

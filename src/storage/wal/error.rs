@@ -104,6 +104,12 @@ impl WalError {
         matches!(self, WalError::Lost { .. } | WalError::Uncovered { .. } | WalError::Damaged { .. })
     }
 
+    /// The first sentence of the message. The others are remedies, which do not apply after a repair.
+    pub fn finding(&self) -> String {
+        let message = self.to_string();
+        message.split(". ").next().unwrap_or_default().to_owned()
+    }
+
     pub(super) fn impossible(reason: impl Into<String>) -> WalError {
         WalError::Impossible { reason: reason.into() }
     }

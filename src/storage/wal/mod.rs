@@ -43,14 +43,14 @@ mod writer;
 
 pub use error::WalError;
 pub use meta::VERSION as META_VERSION;
-pub use offline::{OfflineDirectory, OfflineLog};
+pub use offline::{Damage, OfflineDirectory, OfflineLog};
 pub use prepare::Preparer;
 pub use reader::{LogReader, ReadResult};
 pub use record::VERSION as LOG_VERSION;
 pub use recovery::Segments;
 pub use salvage::Missing;
 
-use end_mark::EndMark;
+use end_mark::{EndMark, Reach};
 use meta::MetaFiles;
 use reader::View;
 use record::{FilePosition, Owner};
@@ -78,6 +78,8 @@ pub struct Options {
     pub random: u64,
     /// The position of the newest durable snapshot, with which recovery reconciles the log (C-5). A restored node's log begins here.
     pub snapshot: Option<Position>,
+    /// The last entry in the node's safety copy. A log that ends before it has lost data (C-201).
+    pub copied: Option<EntryId>,
 }
 
 /// How appends reach the disk (D-1). Both methods produce identical files.
@@ -194,6 +196,7 @@ impl Options {
             may_renumber: false,
             random,
             snapshot: None,
+            copied: None,
         }
     }
 }
@@ -463,16 +466,14 @@ impl Wal {
             self.discard_interrupted_formation(&segments?.whole()?)?;
             return Ok(Recovered::empty(meta, options.snapshot.unwrap_or_default()));
         };
-        let mark = EndMark::read(&self.disk, &self.dir, owner)?;
+        let reach = Reach { mark: EndMark::read(&self.disk, &self.dir, owner)?, copied: options.copied };
         let replayed = segments.and_then(|mut segments| {
-            let replayed = segments.replay(&self.view, owner, mark, options.snapshot, options.tail_bytes)?;
+            let replayed = segments.replay(&self.view, owner, reach, options.snapshot, options.tail_bytes)?;
             Ok((segments, replayed))
         });
-        let (segments, replayed) = match (replayed, mark.zip(options.snapshot)) {
-            (Err(damage), Some((mark, snapshot))) if damage.is_loss() && mark.is_at(snapshot) => {
-                return self.replace_damaged_log(damage, owner, mark, snapshot);
-            }
-            (replayed, _) => replayed?,
+        let (segments, replayed) = match replayed {
+            Ok(replayed) => replayed,
+            Err(error) => return self.replace_damaged_log(error, owner, reach, options.snapshot),
         };
         for lost in &segments.lost {
             log::warn!(
@@ -516,16 +517,19 @@ impl Wal {
         &mut self,
         damage: WalError,
         owner: Owner,
-        mark: EndMark,
-        snapshot: Position,
+        reach: Reach,
+        snapshot: Option<Position>,
     ) -> Result<Recovered, WalError> {
-        if !Salvage::scan(&self.disk, &self.dir, owner, snapshot)?.is_redundant(mark, self.meta()) {
+        let proof = reach.mark.zip(snapshot).filter(|(mark, snapshot)| damage.is_loss() && mark.is_at(*snapshot));
+        let Some((mark, snapshot)) = proof else { return Err(damage) };
+        if !Salvage::scan(&self.disk, &self.dir, owner, reach, snapshot)?.is_redundant(self.meta()) {
             return Err(damage);
         }
         log::warn!(
             "the log is replaced, and nothing is lost: the node stopped cleanly at index {}, where its snapshot ends. \
-             The log's error was: {damage}",
-            snapshot.id.index
+             The log's error was: {}",
+            snapshot.id.index,
+            damage.finding()
         );
         self.view.clear();
         segment::paths(&self.disk, &self.dir)?.iter().try_for_each(|path| self.remove_file(path))?;
@@ -679,9 +683,8 @@ pub fn directory_identity(disk: &Disk, dir: &Path) -> Result<Option<(ClusterId, 
         Ok(meta) => return Ok(meta.identity.map(|identity| (identity.cluster, meta.incarnation))),
         Err(error) => vec![error],
     };
-    let names = disk.list(dir).map_err(WalError::io("list", dir))?;
-    for name in names.iter().filter(|name| segment::is_segment(name)) {
-        match segment::Segment::open(disk, dir.join(name)) {
+    for path in segment::paths(disk, dir)? {
+        match segment::Segment::open(disk, path) {
             Ok(segment) => return Ok(Some((segment.header.owner.cluster, segment.header.owner.incarnation))),
             Err(error) => errors.push(error),
         }
@@ -708,13 +711,12 @@ fn open_meta(disk: &Disk, dir: &Path, options: &Options, salts: &mut SplitMix64)
         }
         return Ok(meta);
     }
-    let names = disk.list(dir).map_err(WalError::io("list", dir))?;
-    if let Some(segment) = names.iter().find(|name| segment::is_segment(name)) {
+    if let Some(segment) = segment::paths(disk, dir)?.first().and_then(|path| path.file_name()) {
         return Err(WalError::lost(format!(
             "{} has a log file ({}) but no meta files: this node's term and vote are lost, and guessing them could elect \
              two leaders",
             dir.display(),
-            segment.display()
+            segment.to_string_lossy()
         )));
     }
     let incarnation = Incarnation(salts.draw().max(1));

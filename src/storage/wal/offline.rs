@@ -1,14 +1,16 @@
 //! Reads the log of a stopped node.
 #![forbid(unsafe_code)]
 
+use std::fmt;
 use std::path::{Path, PathBuf};
 
 use base::disk::{DirLock, Disk};
 use protocol::roster::Membership;
-use protocol::{Entry, Index, Position};
+use protocol::{Entry, EntryId, Index, Position};
 
-use super::end_mark::EndMark;
+use super::end_mark::{EndMark, Reach};
 use super::meta::MetaFiles;
+use super::reader::View;
 use super::record::Owner;
 use super::salvage::{Missing, Salvage};
 use super::{owner, recovery, LogReader, Meta, ReadResult, WalError};
@@ -34,9 +36,23 @@ pub struct OfflineLog {
     pub base: Position,
     /// The configurations in the log, in log order.
     pub configurations: Vec<(Index, Membership)>,
-    /// The damage that keeps the node from starting, and the entries that it has cost.
-    pub damage: Option<(WalError, Missing)>,
+    pub damage: Option<Damage>,
     source: Source,
+}
+
+/// The damage that keeps a node from starting, and the entries that it has cost.
+#[derive(Debug)]
+pub struct Damage {
+    pub cause: WalError,
+    pub missing: Missing,
+    /// The log's files continue the snapshot, and can be replayed up to the damage.
+    pub is_cut_short: bool,
+}
+
+impl fmt::Display for Damage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.missing, self.cause)
+    }
 }
 
 #[derive(Debug)]
@@ -67,32 +83,49 @@ impl OfflineDirectory {
 
     /// Reads and checks the log, and reconciles it with the snapshot that ends at `snapshot` (C-5). A damaged log is
     /// salvaged (C-202). Returns `None` if the node has no log because it belongs to no cluster yet.
-    pub fn log(&self, snapshot: Option<Position>) -> Result<Option<OfflineLog>, WalError> {
+    /// `copied` is as in [`super::Options`].
+    pub fn log(&self, snapshot: Option<Position>, copied: Option<EntryId>) -> Result<Option<OfflineLog>, WalError> {
         let Some(owner) = owner(&self.meta) else { return Ok(None) };
-        let mark = EndMark::read(&self.disk, &self.path, owner)?;
-        let error = match self.replay(owner, mark, snapshot) {
+        let reach = Reach { mark: EndMark::read(&self.disk, &self.path, owner)?, copied };
+        let error = match self.replay(owner, reach, snapshot) {
             Err(error) if error.is_loss() => error,
             replayed => return replayed.map(Some),
         };
         let base = snapshot.unwrap_or_else(|| Position::origin(owner.cluster));
-        let salvage = Salvage::scan(&self.disk, &self.path, owner, base)?;
+        let salvage = Salvage::scan(&self.disk, &self.path, owner, reach, base)?;
         if salvage.last.id.index == Index(0) {
             return Err(error);
         }
-        let is_redundant = mark.is_some_and(|mark| salvage.is_redundant(mark, &self.meta));
+        let damage = (!salvage.is_redundant(&self.meta)).then(|| Damage {
+            cause: error,
+            missing: salvage.missing(&self.meta),
+            is_cut_short: !salvage.lacks_snapshot && self.is_cut_short(owner, snapshot),
+        });
         Ok(Some(OfflineLog {
             last: salvage.last,
             base,
             configurations: salvage.configurations.clone(),
-            damage: (!is_redundant).then(|| (error, salvage.missing(mark, &self.meta))),
+            damage,
             source: Source::Salvaged(salvage),
         }))
     }
 
-    fn replay(&self, owner: Owner, mark: Option<EndMark>, snapshot: Option<Position>) -> Result<OfflineLog, WalError> {
+    fn is_cut_short(&self, owner: Owner, snapshot: Option<Position>) -> bool {
+        let Ok(mut segments) = recovery::open_segments(&self.disk, &self.path) else { return false };
+        let first = segments.readable.first().and_then(|oldest| oldest.first_batch());
+        match segments.replay(&View::default(), owner, Reach::default(), snapshot, 0) {
+            Err(WalError::Damaged { .. }) => {
+                first.is_some_and(|first| first.before.id.index <= snapshot.unwrap_or_default().id.index)
+            }
+            replayed => replayed.is_ok(),
+        }
+    }
+
+    fn replay(&self, owner: Owner, reach: Reach, snapshot: Option<Position>) -> Result<OfflineLog, WalError> {
         let mut segments = recovery::open_segments(&self.disk, &self.path)?;
         let reader = LogReader { view: std::sync::Arc::default() };
-        let recovery::Replayed { tip, configurations, .. } = segments.replay(&reader.view, owner, mark, snapshot, 0)?;
+        let recovery::Replayed { tip, configurations, .. } =
+            segments.replay(&reader.view, owner, reach, snapshot, 0)?;
         let source = Source::Replayed { reader, unused: segments.lost };
         Ok(OfflineLog { last: tip.last, base: tip.base, configurations, damage: None, source })
     }

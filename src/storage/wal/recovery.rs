@@ -16,7 +16,7 @@ use protocol::command::Command;
 use protocol::roster::Membership;
 use protocol::{Entry, EntryHeader, EntryKind, Index, Position};
 
-use super::end_mark::EndMark;
+use super::end_mark::Reach;
 use super::reader::View;
 use super::record::{self, Batch, FilePosition, Owner, Record, RECORDS_AT};
 use super::segment::{self, Segment};
@@ -116,7 +116,7 @@ impl Segments {
         &mut self,
         view: &View,
         owner: Owner,
-        mark: Option<EndMark>,
+        reach: Reach,
         snapshot: Option<Position>,
         tail_bytes: usize,
     ) -> Result<Replayed, WalError> {
@@ -132,7 +132,7 @@ impl Segments {
             let mut reached = 0;
             let error = match replay(&self.readable, view, snapshot, tail_bytes, &mut reached) {
                 Ok(replayed) => {
-                    mark.map_or(Ok(()), |mark| mark.check(&self.dir, replayed.end))?;
+                    reach.check(&self.dir, replayed.end, replayed.before.id.index)?;
                     return Ok(replayed);
                 }
                 Err(error) => error,

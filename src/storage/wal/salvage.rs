@@ -8,9 +8,9 @@ use std::path::Path;
 use base::disk::Disk;
 use bytes::Bytes;
 use protocol::roster::Membership;
-use protocol::{Chain, Entry, EntryHeader, EntryId, EntryKind, Index, Position};
+use protocol::{Entry, EntryHeader, EntryId, EntryKind, Index, Position};
 
-use super::end_mark::EndMark;
+use super::end_mark::{EndMark, Reach};
 use super::record::{self, Owner, Record, RECORDS_AT};
 use super::segment::{self, Segment};
 use super::{Meta, WalError};
@@ -23,8 +23,11 @@ pub(super) struct Salvage {
     pub(super) configurations: Vec<(Index, Membership)>,
     segments: Vec<Segment>,
     places: Vec<Place>,
-    /// The newest entry that any intact record names.
+    /// The newest entry that any intact record or other file names.
     newest_seen: EntryId,
+    mark: Option<EndMark>,
+    /// The log was restarted at a snapshot that is newer than `base`.
+    pub(super) lacks_snapshot: bool,
 }
 
 #[derive(Debug)]
@@ -32,7 +35,7 @@ struct Place {
     /// The position in [`Salvage::segments`].
     segment: usize,
     offset: u64,
-    chain: Chain,
+    position: Position,
 }
 
 /// The entries that a damaged log has lost.
@@ -48,7 +51,13 @@ pub struct Missing {
 
 impl Salvage {
     /// Reads all segments of `owner` that have an intact header.
-    pub(super) fn scan(disk: &Disk, dir: &Path, owner: Owner, base: Position) -> Result<Salvage, WalError> {
+    pub(super) fn scan(
+        disk: &Disk,
+        dir: &Path,
+        owner: Owner,
+        reach: Reach,
+        base: Position,
+    ) -> Result<Salvage, WalError> {
         let mut segments = Vec::new();
         for path in segment::paths(disk, dir)? {
             match Segment::open(disk, path) {
@@ -64,22 +73,34 @@ impl Salvage {
             configurations: Vec::new(),
             segments: Vec::new(),
             places: Vec::new(),
-            newest_seen: base.id,
+            newest_seen: reach.newest().map_or(base.id, |newest| newest.max(base.id)),
+            mark: reach.mark,
+            lacks_snapshot: false,
         };
-        segments.into_iter().for_each(|segment| salvage.add_segment(segment));
+        let mut segments = segments.into_iter().peekable();
+        while let Some(segment) = segments.next() {
+            // The remains of a torn write may follow the end that the successor records (C-2).
+            let cut = segments.peek().and_then(Segment::first_batch).map(|batch| batch.synced_to);
+            let cut = cut.filter(|cut| cut.segment == segment.header.sequence);
+            salvage.add_segment(segment, cut.map_or(u64::MAX, |cut| cut.offset));
+        }
+        if salvage.newest_seen > salvage.last.id {
+            salvage.discard_from(salvage.newest_seen.index);
+        }
         Ok(salvage)
     }
 
-    pub(super) fn missing(&self, mark: Option<EndMark>, meta: &Meta) -> Missing {
-        let newest = mark.map_or(self.newest_seen, |mark| mark.last.max(self.newest_seen));
-        let is_exact = mark.is_some_and(|mark| mark.is_final(meta) && mark.last == newest);
+    pub(super) fn missing(&self, meta: &Meta) -> Missing {
+        let newest = self.newest_seen;
+        let is_exact = self.mark.is_some_and(|mark| mark.is_final(meta) && mark.last == newest);
         let after = self.last.id.index;
-        Missing { after, through: newest.index.max(after), is_exact }
+        let through = if newest > self.last.id { newest.index.max(after.next()) } else { after };
+        Missing { after, through, is_exact }
     }
 
     /// Whether the snapshot at `base` provably has every entry that the log ever had (C-200).
-    pub(super) fn is_redundant(&self, mark: EndMark, meta: &Meta) -> bool {
-        mark.is_at(self.base) && self.missing(Some(mark), meta).is_exact
+    pub(super) fn is_redundant(&self, meta: &Meta) -> bool {
+        self.mark.is_some_and(|mark| mark.is_at(self.base)) && self.missing(meta).is_exact
     }
 
     /// The entries after `index`, until they have `bytes_max` bytes.
@@ -101,17 +122,24 @@ impl Salvage {
         Ok(entries)
     }
 
-    fn add_segment(&mut self, segment: Segment) {
+    fn add_segment(&mut self, segment: Segment, cut: u64) {
         let bytes = segment.bytes();
         let mut offset = RECORDS_AT;
-        while offset < bytes.len() as u64 {
+        while offset < cut.min(bytes.len() as u64) {
             let Ok((found, end)) = record::read(bytes, segment.salt(), offset) else {
                 offset += 8;
                 continue;
             };
             let named = match found {
-                Record::Batch(batch) => batch.before.id,
-                Record::Base(base) => base.id,
+                Record::Batch(batch) => {
+                    self.end_at(batch.before);
+                    batch.before.id
+                }
+                Record::Base(base) => {
+                    self.lacks_snapshot |= base.id.index > self.base.id.index;
+                    self.end_at(base);
+                    base.id
+                }
                 Record::Entry(header, body) => {
                     self.add_entry(offset, &header, body);
                     header.id
@@ -130,14 +158,38 @@ impl Salvage {
             return;
         }
         let before = (index.0 - self.base.id.index.0 - 1) as usize;
-        let previous = self.places[..before].last().map_or(self.base.chain, |place| place.chain);
+        let previous = self.places[..before].last().map_or(self.base.chain, |place| place.position.chain);
+        if header.verify_chain(previous).is_err() {
+            // A lost entry has replaced the one before this.
+            return self.discard_from(index.previous());
+        }
         let configuration = (header.kind == EntryKind::Configuration).then(|| Membership::decode(body));
-        let (Ok(()), Ok(configuration)) = (header.verify_chain(previous), configuration.transpose()) else { return };
-        self.places.truncate(before);
-        self.places.push(Place { segment: self.segments.len(), offset, chain: header.chain });
-        self.configurations.retain(|(at, _)| *at < index);
-        self.configurations.extend(configuration.map(|configuration| (index, configuration)));
+        let Ok(configuration) = configuration.transpose() else { return };
+        self.discard_from(index);
         self.last = header.position();
+        self.places.push(Place { segment: self.segments.len(), offset, position: self.last });
+        self.configurations.extend(configuration.map(|configuration| (index, configuration)));
+    }
+
+    /// Discards the entries that a log which ends at `end` cannot have.
+    fn end_at(&mut self, end: Position) {
+        self.discard_from(end.id.index.next());
+        if self.last.chain != end.chain {
+            self.discard_from(end.id.index);
+        }
+    }
+
+    fn discard_from(&mut self, index: Index) {
+        self.places.truncate(index.0.saturating_sub(self.base.id.index.0 + 1) as usize);
+        self.configurations.retain(|(at, _)| *at < index);
+        self.last = self.places.last().map_or(self.base, |place| place.position);
+    }
+}
+
+impl Missing {
+    /// Whether provably no entry is missing.
+    pub fn is_nothing(&self) -> bool {
+        self.is_exact && self.through == self.after
     }
 }
 
@@ -148,7 +200,7 @@ impl fmt::Display for Missing {
             (false, true) => write!(f, "no write is missing"),
             (false, false) => write!(f, "any writes after revision {after} are missing; no intact record names one"),
             (true, true) => write!(f, "revisions {} to {through} are missing", after.next()),
-            (true, false) => write!(f, "revisions {} to {through} are missing, and any later ones", after.next()),
+            (true, false) => write!(f, "the revisions from {} on are missing", after.next()),
         }
     }
 }

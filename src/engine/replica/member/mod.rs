@@ -255,6 +255,10 @@ impl Member {
         self.snapshots.copy_ended(is_written, &mut local.store);
     }
 
+    pub fn is_copy_denied(&self) -> bool {
+        self.snapshots.is_copy_denied(&self.raft)
+    }
+
     pub fn finish(&mut self, local: &Local) -> bool {
         self.snapshots.finish(&self.raft, &local.store)
     }

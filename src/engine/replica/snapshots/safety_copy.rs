@@ -83,14 +83,23 @@ impl Snapshots {
         !self.lacks_copy(raft.last().index, raft) || self.failures > 0 || store.has_shed_history()
     }
 
+    /// Whether a copy would be due at a stop, but the rule for disk space allows none.
+    pub fn is_copy_denied(&self, raft: &Raft) -> bool {
+        !self.space.allows_copy && self.is_only_in_log(raft.last().index, raft)
+    }
+
     pub fn is_finishing(&self) -> bool {
         self.copy.is_finishing
     }
 
     /// Whether only this node's log has the entry at `index`, and a copy may change that.
     fn lacks_copy(&self, index: Index, raft: &Raft) -> bool {
+        self.space.allows_copy && self.is_only_in_log(index, raft)
+    }
+
+    fn is_only_in_log(&self, index: Index, raft: &Raft) -> bool {
         let is_in_snapshot = self.newest.is_some_and(|newest| newest.position.id.index >= index);
-        is_sole(raft) && self.space.allows_copy && index > self.copy.settled && !is_in_snapshot
+        is_sole(raft) && index > self.copy.settled && !is_in_snapshot
     }
 }
 

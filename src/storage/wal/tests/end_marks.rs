@@ -152,9 +152,9 @@ fn the_entries_after_damage_are_salvaged_if_they_continue_the_snapshot_c202() {
     damage(&rig, 2);
     let directory = OfflineDirectory::open(&rig.files(), Path::new(DIR)).unwrap().unwrap();
     for (snapshot, last, text) in [(2, 7, "revisions 8 to 10 are missing"), (8, ENTRIES, "no write is missing")] {
-        let log = directory.log(Some(rig.position(snapshot))).unwrap().unwrap();
+        let log = directory.log(Some(rig.position(snapshot)), None).unwrap().unwrap();
         assert_eq!(log.entries_after(log.base).unwrap(), rig.entries[snapshot..last]);
-        assert_eq!(log.damage.unwrap().1.to_string(), text);
+        assert_eq!(log.damage.unwrap().missing.to_string(), text);
     }
 }
 
@@ -166,7 +166,42 @@ fn replaced_entries_are_not_salvaged_c202() {
     rig.wal = None;
     rig.disk.flip_bits(&Rig::segment_path(1), record::RECORDS_AT, 1);
     let directory = OfflineDirectory::open(&rig.files(), Path::new(DIR)).unwrap().unwrap();
-    let log = directory.log(None).unwrap().unwrap();
+    let log = directory.log(None, None).unwrap().unwrap();
     assert_eq!(log.entries_after(log.base).unwrap(), rig.entries);
-    assert_eq!(log.damage.unwrap().1, Missing { after: Index(5), through: Index(5), is_exact: false });
+    assert_eq!(log.damage.unwrap().missing, Missing { after: Index(5), through: Index(5), is_exact: false });
+}
+
+/// Stops the node, damages the entries at these places in the order of writing, and reads the log.
+fn salvage_without(rig: &mut Rig, places: &[usize]) -> OfflineLog {
+    rig.wal.take().unwrap().close(None).unwrap();
+    let path = Rig::segment_path(1);
+    let bytes = rig.disk.contents(&path).unwrap();
+    let offsets: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at..].starts_with(b"rkvE")).collect();
+    places.iter().for_each(|place| rig.disk.flip_bits(&path, offsets[*place] as u64 + 20, 1));
+    OfflineDirectory::open(&rig.files(), Path::new(DIR)).unwrap().unwrap().log(None, None).unwrap().unwrap()
+}
+
+#[test]
+fn entries_that_a_damaged_entry_has_replaced_are_not_salvaged_c202() {
+    for through in [4, 5] {
+        let mut rig = Rig::new();
+        rig.write_group(0..9, 1);
+        rig.write_group(3..through, 2);
+        let log = salvage_without(&mut rig, &[9]);
+        assert_eq!(log.entries_after(log.base).unwrap(), rig.entries[..3]);
+        assert_eq!(log.damage.unwrap().missing, Missing { after: Index(3), through: Index(through), is_exact: false });
+    }
+}
+
+#[test]
+fn entries_that_a_base_has_replaced_are_not_salvaged_c202() {
+    let mut rig = Rig::new();
+    rig.write_group(0..9, 1);
+    let base = rig.next(3, 2, b"in a lost snapshot").header.position();
+    rig.wal().push_base(base).unwrap();
+    rig.commit();
+    rig.write_group(4..12, 2);
+    let damage = salvage_without(&mut rig, &[9]).damage.unwrap();
+    assert_eq!(damage.missing, Missing { after: Index(3), through: Index(12), is_exact: false });
+    assert!(!damage.is_cut_short);
 }
