@@ -70,7 +70,7 @@ fn with_field(message: Message, field: &Field, range: &[Vec<u8>; 2], draw: &mut 
 fn integer(name: &str, draw: &mut Draw<'_>) -> u64 {
     match name {
         // No member has the id of a lease, so the calls that change members are refused.
-        "ID" | "targetID" => draw.lease(),
+        "ID" | "targetID" | "memberID" => draw.lease(),
         "TTL" => draw.ttl_seconds(),
         "limit" => draw.limit().into(),
         "watch_id" => 0,
