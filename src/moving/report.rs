@@ -84,7 +84,7 @@ impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if !self.members.is_empty() {
             let rows = self.members.iter().map(MemberRow::cells).collect();
-            writeln!(f, "{}\n", table::fitted(&["MEMBER", "CLIENT URL", "STATE", "VERSION", "FILE"], &[4], rows))?;
+            writeln!(f, "{}\n", table::fitted(&["member", "client URL", "state", "version", "file"], &[4], rows))?;
         }
         writeln!(f, "read {}", self.summary)?;
         if let Some(seconds) = self.summary.shortest_ttl_seconds {

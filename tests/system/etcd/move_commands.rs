@@ -203,6 +203,7 @@ fn etcdctls_flags_give_access_and_a_refusal_names_its_cause() {
     succeeded(&run(&format!("{tls} --user root --password secret")));
     succeeded(&run("--tls-ca client.ca --tls-cert client.cert --tls-key client.key --user root:secret"));
     assert_refused(&run(&format!("{tls} --user root:wrong")), 7, "authentication failed");
+    assert_refused(&etcd.run_move(&["freeze", "--yes", "--profile", "staging"]), 2, "reads no profile");
     assert_refused(&run(tls), 7, "--user");
     assert_refused(&run("--user root:secret"), 2, "ETCDCTL_CACERT absent");
 }

@@ -74,6 +74,11 @@ impl EtcdctlArgs {
             let hint = "give etcd's CA to --cacert, and if need be a name of its certificate to --tls-server-name";
             return Err(Report::usage("raftkv always verifies a server's certificate").with_hint(hint));
         }
+        // Whoever names a profile expects it to choose the cluster, and must not freeze another one.
+        let has_profile = globals.profile.as_deref().is_some_and(|profile| profile != Path::new("none"));
+        if has_profile && matches.value_source("endpoints") != Some(ValueSource::CommandLine) {
+            return Err(Report::usage("`raftkv move` reads no profile").with_hint("name etcd with --endpoints"));
+        }
         let endpoints = given(matches, &["endpoints"]).map_or(DEFAULT_ENDPOINT.to_owned(), |given| given.text);
         let tls = tls(matches, endpoints.contains("https://"))?;
         let scheme = if tls.is_some() { "https" } else { "http" };
