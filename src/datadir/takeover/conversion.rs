@@ -1,5 +1,5 @@
 //! The node's files while etcd's are still in place. They are replaced exactly if etcd's contents have changed: an old
-//! conversion would lose writes, and a needless one is a new disk, which the other founders may no longer accept (C-211).
+//! conversion would lose writes, and a needless one is a new disk, which the other founders may refuse (C-211).
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};

@@ -164,7 +164,7 @@ impl Replica {
         matches!(&self.phase, Phase::Member(member) if member.is_copy_denied())
     }
 
-    /// Has a sole member write its last safety copy (C-201). Call this once no more requests arrive, and after each batch
+    /// Has a sole member write its last safety copy (C-201). Call this once requests have ended, and after each batch
     /// until it returns true.
     pub fn finish(&mut self) -> bool {
         match &mut self.phase {

@@ -59,7 +59,7 @@ pub struct Usage {
     /// Removed snapshots that are still being sent, and what an interrupted fetch has left.
     pub held: u64,
     pub spares: u64,
-    /// The safety copy (C-201). Its space is available, but replaces no reserve, because no snapshot is written over it.
+    /// The safety copy (C-201). Its space is available, but replaces no reserve: no snapshot is written over it.
     pub copy: u64,
     /// The time that the last snapshot took, or that the one in progress has taken if that is longer.
     pub snapshot_seconds: u64,
