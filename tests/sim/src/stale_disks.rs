@@ -55,9 +55,10 @@ impl World {
     }
 
     /// Checks that a leader stops replicating to a follower that has lost entries which it acknowledged in this term (C-78).
-    pub fn check_rollback(&mut self, id: u32, Envelope { from, term, message, .. }: &Envelope) {
+    pub fn check_rollback(&mut self, id: u32, Envelope { from, incarnation, term, message, .. }: &Envelope) {
         let Message::AppendReply(reply) = message else { return };
-        let raft = self.nodes[id as usize].raft();
+        // A replaced disk that comes back has not made the acknowledgements of its successor.
+        let raft = self.nodes[id as usize].raft().filter(|raft| raft.configuration().names(*from, *incarnation));
         let acknowledged = raft.filter(|raft| raft.term() == *term).map(|raft| Raft::acknowledged_by(raft, *from));
         let is_lost = reply.reject.is_some_and(|reject| Some(reject.rejected) <= acknowledged);
         // The network also delivers old rejections from a follower whose log is complete.
