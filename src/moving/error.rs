@@ -54,7 +54,7 @@ pub(super) enum MoveError {
 }
 
 impl Failure {
-    /// Of several failures, the one with the highest rank explains the most.
+    /// The failure with the highest rank explains the most.
     pub(super) fn rank(&self) -> u8 {
         match self {
             Failure::Call { .. } => 0,

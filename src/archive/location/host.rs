@@ -1,4 +1,4 @@
-//! What the library for AWS's logins needs of its host: variables, programs and hashes. Its interface is
+//! The host's services for the library of AWS's logins: variables, programs and hashes. Its interface is
 //! asynchronous, but each call here blocks, so there is no runtime.
 
 use std::collections::HashMap;

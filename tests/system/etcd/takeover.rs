@@ -125,8 +125,8 @@ fn keeps_the_ledger(order: &[usize]) {
     call(&etcd, 0, &format!("lease revoke {lease:x}"));
     assert_eq!(succeeded(&etcd.etcdctl(0, &["get", key])), "");
     assert_eq!(succeeded(&etcd.etcdctl(0, &["role", "list"])), "root\n", "C-214: the substitutes are gone");
-    let stranger = etcd.client("etcdctl", 0).env_remove("ETCDCTL_USER").args(["get", "new"]).output();
-    assert!(!stranger.expect("etcdctl runs").status.success(), "authentication stays on");
+    let rejected = etcd.client("etcdctl", 0).env_remove("ETCDCTL_USER").args(["get", "new"]).output();
+    assert!(!rejected.expect("etcdctl runs").status.success(), "authentication stays on");
 }
 
 #[test]
