@@ -216,7 +216,7 @@ fn stages_json(stages: &Stages) -> Value {
 #[cfg(test)]
 pub(crate) mod tests {
     use generator::load::workload::Kind;
-    use generator::net::nanos;
+    use net::nanos;
 
     use super::*;
 

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use client::Client;
 use front::etcd::messages::{LeaseGrantRequest, TxnRequest};
+use net::grpc::path;
+use net::Caller;
 use protocol::command::Operation;
 use protocol::transaction::{self, TransactionBuilder, Ttl};
 
-use crate::net::grpc::path;
-use crate::net::messages::{self, Put};
-use crate::net::Caller;
+use crate::messages::{self, Put};
 
 /// The prefix of the expiring keys, which sorts after all keys of a load.
 pub const EXPIRING: &[u8] = b"x";

@@ -5,7 +5,6 @@
 //! | `load` | generates requests, drives them in a closed or open loop, and records the replies |
 //! | `kubernetes` | the load of Kubernetes' API servers |
 //! | `dialect` | the client side of each protocol, without sockets |
-//! | `net` | the event loop of all loads, and the gRPC client |
 //! | `baseline` | the server that only sends and syncs bytes |
 //! | `machine`, `storage` | time the machine's limits, and read what processes use of it |
 #![allow(
@@ -22,7 +21,7 @@ pub mod kubernetes;
 pub mod latencies;
 pub mod load;
 pub mod machine;
-pub mod net;
+mod messages;
 pub mod progress;
 pub mod random;
 pub mod storage;

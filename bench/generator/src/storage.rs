@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use memmap2::MmapRaw;
+use net::nanos;
 
 use crate::latencies::Latencies;
 use crate::machine::disk::zeroed_file;
-use crate::net::nanos;
 
 /// The size of each test file.
 const FILE_BYTES: u64 = 32 * 1024 * 1024;

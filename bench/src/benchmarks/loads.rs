@@ -9,8 +9,8 @@ use std::time::Duration;
 use client::{Client, Settings};
 use generator::load::{Load, Target};
 use generator::machine::process::Monitored;
-use generator::net::{check_endpoints, Endpoints};
 use generator::{dialect, interrupt};
+use net::{check_endpoints, Endpoints};
 use protocol::reply::{Effect, Role};
 
 use crate::own_keys::OwnKeys;

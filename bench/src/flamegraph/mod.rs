@@ -10,7 +10,7 @@ use std::process::{Command, ExitCode, Output, Stdio};
 
 use client::{Client, NodeReport, Settings};
 use generator::machine::process::Monitored;
-use generator::net::resolve;
+use net::resolve;
 use protocol::reply::{Effect, Role};
 use protocol::NodeId;
 

@@ -13,9 +13,9 @@ use front::etcd::messages::MoveLeaderRequest;
 use generator::load::watchers::{Port, Watchers};
 use generator::load::{probe, Target};
 use generator::machine::process::Monitored;
-use generator::net::grpc::path;
-use generator::net::{resolve, Caller, Endpoints};
 use generator::{interrupt, threads};
+use net::grpc::path;
+use net::{resolve, Caller, Endpoints};
 use protocol::reply::{Role, Status};
 use rustix::process::{kill_process, waitid, Pid, Signal, WaitId, WaitIdOptions};
 

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use generator::dialect::{self, Protocol};
-use generator::net::Endpoints;
+use net::Endpoints;
 
 pub(crate) use cluster::Cluster;
 pub(crate) use ports::ADMIN_PORT_ABOVE;

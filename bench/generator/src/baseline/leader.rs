@@ -5,9 +5,10 @@ use std::io;
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
+use net::{Input, Sockets};
+
 use super::journal::Journal;
 use crate::dialect::baseline::HEAD_BYTES;
-use crate::net::{Input, Sockets};
 
 /// The maximum record size. A client that sends a longer record is disconnected.
 const RECORD_BYTES_MAX: usize = 128 * 1024;

@@ -1,10 +1,10 @@
 //! The etcd protocol: calls of Put and Range, multiplexed on one HTTP/2 connection.
 
 use front::etcd::messages::{PutRequest, RangeRequest, RangeResponse};
+use net::grpc::{path, Channel, Method, Received};
 
 use super::{Answer, Dialect, Protocol, ProtocolError, Replies, Request, SINGLE_KEY_KINDS};
 use crate::load::workload::Kind;
-use crate::net::grpc::{path, Channel, Method, Received};
 
 pub static ETCD: Protocol = Protocol {
     kinds: SINGLE_KEY_KINDS,
@@ -64,8 +64,8 @@ impl Dialect for Etcd {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::net::grpc::tests::{put_trailers, with_prefix};
-    use crate::net::http2::{flag, kind, put_frame, put_settings, Frame, INITIAL_WINDOW, PREFACE};
+    use net::for_tests::{put_trailers, with_prefix};
+    use net::http2::{flag, kind, put_frame, put_settings, Frame, INITIAL_WINDOW, PREFACE};
 
     fn opened() -> (Etcd, Vec<u8>) {
         let (mut out, mut incoming) = (Vec::new(), Vec::new());

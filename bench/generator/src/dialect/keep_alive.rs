@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use front::etcd::messages::{LeaseId, LeaseResponse};
+use net::grpc::{path, Channel, Method, Status};
 use protocol::command::{Command, Leases};
 use protocol::request::{Request as Wire, RequestHeader};
 use protocol::RequestId;
@@ -10,7 +11,6 @@ use protocol::RequestId;
 use super::raftkv::Raftkv;
 use super::{Answer, Dialect, Protocol, ProtocolError, Replies, Request};
 use crate::load::workload::{number_of_key, Kind};
-use crate::net::grpc::{path, Channel, Method, Status};
 
 pub static RAFTKV_KEEP_ALIVE: Protocol = Protocol {
     kinds: &[Kind::Update],

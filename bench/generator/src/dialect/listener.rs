@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use client::Access;
 use front::etcd::messages::{WatchCreateRequest, WatchRequest, WatchResponse};
+use net::grpc::{path, Channel, Method};
 use protocol::frame;
 use protocol::kind::Kind;
 use protocol::reply::Reply;
@@ -13,7 +14,6 @@ use protocol::RequestId;
 
 use super::raftkv::{Raftkv, FRAME_BYTES_MAX};
 use super::{Dialect, ProtocolError};
-use crate::net::grpc::{path, Channel, Method};
 
 /// Counts of the events that one connection has received.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -120,7 +120,7 @@ mod tests {
     use protocol::Index;
 
     use super::*;
-    use crate::net::http2::{flag, kind, put_frame, put_settings};
+    use net::http2::{flag, kind, put_frame, put_settings};
 
     /// The id of a connection's first stream.
     const STREAM: u32 = 1;

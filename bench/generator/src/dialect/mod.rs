@@ -8,6 +8,7 @@ mod raftkv;
 mod redis;
 
 use client::Access;
+use net::ProtocolError;
 
 pub use baseline::BASELINE;
 pub use etcd::ETCD;
@@ -17,7 +18,6 @@ pub use raftkv::RAFTKV;
 pub use redis::REDIS;
 
 use crate::load::workload::Kind;
-use crate::net::ProtocolError;
 
 /// The features of a protocol, and the way in which a connection begins to speak it.
 #[derive(Debug)]

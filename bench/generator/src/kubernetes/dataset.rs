@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use front::etcd::messages::{CompactionRequest, DeleteRangeRequest, KeyValue, LeaseGrantRequest};
 use front::etcd::messages::{LeaseId, RangeRequest, RangeResponse, RequestOp, ResponseOp, TxnRequest, TxnResponse};
+use net::grpc::{path, Status};
+use net::{status_of, Caller, Endpoints};
 
 use super::objects::{Objects, Slots, Stamp};
 use super::plan::{Plan, Resource, API_SERVERS, EVENTS_PER_LEASE, EVENT_LIFE, RESOURCES};
-use crate::net::grpc::{path, Status};
-use crate::net::messages::{revision_in, Operation, Put};
-use crate::net::{status_of, Caller, Endpoints};
+use crate::messages::{revision_in, Operation, Put};
 use crate::progress::{Progress, Whole};
 use crate::random::Random;
 use crate::{interrupt, threads};

@@ -4,13 +4,13 @@ use std::io::{self, ErrorKind};
 use std::time::{Duration, Instant};
 
 use front::etcd::messages::{PutRequest, WatchCreateRequest, WatchRequest, WatchResponse};
+use net::grpc::{path, printable, Status};
+use net::Caller;
 
 use super::dataset::{until_interrupted, Dataset};
 use super::objects::Stamp;
 use super::plan::Resource;
 use crate::interrupt;
-use crate::net::grpc::{path, printable, Status};
-use crate::net::Caller;
 use crate::progress::{Progress, Whole};
 
 /// Watches on one stream, and what they have received.

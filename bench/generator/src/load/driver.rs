@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
+use net::{nanos, resolve, Input, Sockets};
 use slab::Slab;
 
 use super::measured::Measured;
@@ -14,7 +15,6 @@ use super::workload::{put_key, put_prefixed_key, Generator, Kind, RequestSpec};
 use super::{Load, Target};
 use crate::dialect::{Answer, Dialect, Replies, Request};
 use crate::interrupt;
-use crate::net::{nanos, resolve, Input, Sockets};
 
 /// The limit on requests in flight in an open loop. Further requests are held back even if they are due. Only a server
 /// that is far too slow for the rate reaches this limit.

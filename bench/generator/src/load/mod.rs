@@ -20,12 +20,12 @@ use std::time::{Duration, Instant};
 
 use crate::dialect::Protocol;
 use crate::machine::process::{raise_file_limit, Monitored, Usage};
-use crate::net::Endpoints;
 use crate::progress::{Progress, Whole};
 use crate::random::{mix, Random};
 use crate::{interrupt, threads};
 use distribution::{Distribution, Spread};
 use measured::Measured;
+use net::Endpoints;
 use workload::{Fresh, Generator, Kind, Mix, ValueBytes};
 
 /// The servers that a load is sent to.

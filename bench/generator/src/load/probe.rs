@@ -3,9 +3,10 @@
 use std::io::{self, ErrorKind};
 use std::time::{Duration, Instant};
 
+use net::{nanos, Endpoints, Sockets};
+
 use super::workload::Kind;
 use crate::dialect::{Answer, Dialect, Protocol, Request};
-use crate::net::{nanos, Endpoints, Sockets};
 
 /// The delay before a retry after a rejected write. It sets the resolution of the measurement and keeps the load low.
 const PAUSE: Duration = Duration::from_millis(2);

@@ -4,10 +4,11 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::AtomicUsize;
 
+use net::ProtocolError;
+
 use super::driver::PENDING_MAX;
 use super::*;
 use crate::dialect::{Answer, Dialect, Replies, Request};
-use crate::net::ProtocolError;
 
 pub(super) static ECHO: Protocol = Protocol { kinds: &Kind::ALL, value_bytes_max: 256, open: |_, _| Box::new(Echo) };
 

@@ -5,8 +5,9 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use net::{nanos, Endpoints, Sockets};
+
 use crate::dialect::{EtcdListener, Listener, RaftkvListener, WatchCounts};
-use crate::net::{nanos, Endpoints, Sockets};
 use crate::threads;
 
 /// The combined counters of all watchers.

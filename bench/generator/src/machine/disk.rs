@@ -7,12 +7,12 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use net::nanos;
 use serde_json::json;
 
 use super::process;
 use super::Limit;
 use crate::latencies::Latencies;
-use crate::net::nanos;
 use crate::threads;
 
 /// The size of each file. Files are prefilled one page at a time, like the servers' log.

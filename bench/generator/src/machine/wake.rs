@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 
 use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token, Waker};
+use net::nanos;
 use serde_json::json;
 
 use super::Limit;
 use crate::latencies::Latencies;
-use crate::net::nanos;
 use crate::threads;
 
 const MESSAGE_BYTES: usize = 64;

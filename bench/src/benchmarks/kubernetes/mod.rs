@@ -17,7 +17,7 @@ use generator::interrupt;
 use generator::kubernetes::dataset::Dataset;
 use generator::kubernetes::plan::Plan;
 use generator::machine::process::{available_memory, raise_file_limit, Monitored};
-use generator::net::Endpoints;
+use net::Endpoints;
 use protocol::reply::Effect;
 
 pub(crate) use args::{Args, EXAMPLES};

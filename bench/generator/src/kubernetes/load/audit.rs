@@ -2,12 +2,12 @@
 //! before.
 
 use front::etcd::messages::{Event, EventType, KeyValue, WatchCreateRequest, WatchRequest, WatchResponse};
+use net::grpc::{printable, Status};
 
 use super::tally::Tally;
 use crate::kubernetes::objects::{slot_of, Slot, Slots, Stamp};
 use crate::kubernetes::plan::{Action, Resource, RESOURCES};
-use crate::net::grpc::{printable, Status};
-use crate::net::messages::revision_in;
+use crate::messages::revision_in;
 
 /// One API server's watch of one resource.
 pub(super) struct Watcher {

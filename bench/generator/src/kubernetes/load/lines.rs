@@ -2,9 +2,10 @@
 
 use std::io;
 
+use net::grpc::{Channel, Encoder, Method, Received, Status};
+use net::{nanos, Endpoints, Sockets};
+
 use super::state::{State, Task};
-use crate::net::grpc::{Channel, Encoder, Method, Received, Status};
-use crate::net::{nanos, Endpoints, Sockets};
 
 pub(super) struct Lines<'a> {
     endpoints: &'a Endpoints,

@@ -18,6 +18,9 @@ use std::io;
 use std::time::Duration;
 
 use front::etcd::messages::TxnRequest;
+use net::grpc::{path, Method};
+use net::nanos;
+use net::Caller;
 
 pub use tally::Tally;
 
@@ -26,10 +29,7 @@ use super::objects::Stamp;
 use super::plan::{Action, Pace, Plan, Resource, API_SERVERS, EVENTS_PER_LEASE, RESOURCES};
 use crate::interrupt;
 use crate::machine::process::{Monitored, Usage};
-use crate::net::grpc::{path, Method};
-use crate::net::messages::{Delete, Get, HasRevision, Operation, Put};
-use crate::net::nanos;
-use crate::net::Caller;
+use crate::messages::{Delete, Get, HasRevision, Operation, Put};
 use crate::progress::{Progress, Whole};
 use audit::Stage;
 use lines::Lines;

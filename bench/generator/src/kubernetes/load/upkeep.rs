@@ -1,6 +1,8 @@
 //! The requests of the API servers other than writes: watches, counts, leases, compactions and logins.
 
 use front::etcd::messages::{CompactionRequest, LeaseId, RangeRequest};
+use net::grpc::{path, Method};
+use net::{nanos, Caller};
 
 use super::audit::Stage;
 use super::lines::Lines;
@@ -8,8 +10,6 @@ use super::state::{Compaction, Renewal, State, Task};
 use super::SWEEP_NS;
 use crate::kubernetes::dataset::Dataset;
 use crate::kubernetes::plan::{Resource, API_SERVERS, COUNT_INTERVAL, RESOURCES, SPARE_LEASES};
-use crate::net::grpc::{path, Method};
-use crate::net::{nanos, Caller};
 
 pub(super) struct Upkeep {
     methods: Methods,

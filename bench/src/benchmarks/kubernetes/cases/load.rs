@@ -8,7 +8,7 @@ use generator::kubernetes::load::{self, Tally};
 use generator::kubernetes::plan::{Pace, Plan};
 use generator::machine::process::{Monitored, Usage};
 use generator::machine::stolen::DISTURBED_PERCENT;
-use generator::net::{Caller, Endpoints};
+use net::{Caller, Endpoints};
 
 use super::add_cpu;
 use crate::benchmarks::kubernetes::conclusion::{achieved, judge};

@@ -8,7 +8,7 @@ use generator::kubernetes::dataset::Dataset;
 use generator::kubernetes::plan::Resource;
 use generator::kubernetes::watches::{write, Watches};
 use generator::machine::process::Monitored;
-use generator::net::Caller;
+use net::Caller;
 
 use super::add_cpu;
 use crate::report::Figures;

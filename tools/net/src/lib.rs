@@ -1,12 +1,13 @@
-//! Connections to servers.
+//! The connections that the benchmarks and `raftkv move` make to servers.
 //!
 //! [`Sockets`] is the one event loop: it moves bytes and knows no protocol. [`grpc`] is the one client of etcd's
 //! protocol: it knows no socket. A [`Caller`] joins the two for code that waits for its replies.
+#![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a client has clocks and sockets")]
 
 mod caller;
+pub mod for_tests;
 pub mod grpc;
-pub(crate) mod http2;
-pub(crate) mod messages;
+pub mod http2;
 mod page;
 mod sockets;
 
@@ -19,7 +20,7 @@ use client::{Access, Address};
 
 pub use caller::{status_of, Caller};
 pub use page::Page;
-pub(crate) use sockets::{Input, Sockets};
+pub use sockets::{Input, Sockets};
 
 /// The addresses of a cluster, and how to connect to them.
 #[derive(Clone, Debug)]
@@ -34,7 +35,7 @@ pub struct Endpoints {
 
 /// A violation of a protocol, which makes the connection unusable.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ProtocolError(pub(crate) String);
+pub struct ProtocolError(pub String);
 
 /// The least time for which a call is waited for. A long wait lets a slow call count as latency and not as a failure.
 const CALL_TIMEOUT_MIN: Duration = Duration::from_secs(60);

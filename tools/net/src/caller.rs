@@ -67,7 +67,7 @@ impl Caller {
     }
 
     /// The token of the login.
-    pub(crate) fn token(&self) -> Option<&str> {
+    pub fn token(&self) -> Option<&str> {
         self.token.as_deref()
     }
 
@@ -129,7 +129,7 @@ impl Caller {
 
     /// Makes a call for each number, with up to `depth` in flight, and passes their replies or failures to `take`. Once
     /// `take` fails, no further call begins. The calls in flight are waited for, so that none takes effect later.
-    pub(crate) fn pipeline(
+    pub fn pipeline(
         &mut self,
         path: &str,
         numbers: &mut dyn Iterator<Item = u64>,
@@ -169,7 +169,7 @@ impl Caller {
     }
 
     /// Begins a streaming call with `count` messages. The connection is of no use for other calls afterwards.
-    pub(crate) fn stream(&mut self, path: &str, count: u32, encode: &mut dyn FnMut(u32, &mut Vec<u8>)) {
+    pub fn stream(&mut self, path: &str, count: u32, encode: &mut dyn FnMut(u32, &mut Vec<u8>)) {
         let method = Method::new(path, self.token());
         let out = self.sockets.out(0);
         let stream = self.channel.open(&method, 0, out);
@@ -177,7 +177,7 @@ impl Caller {
     }
 
     /// Waits for input, and passes any messages of the streaming call to `read`.
-    pub(crate) fn receive(&mut self, read: &mut dyn FnMut(&[u8]) -> Result<(), Status>) -> io::Result<()> {
+    pub fn receive(&mut self, read: &mut dyn FnMut(&[u8]) -> Result<(), Status>) -> io::Result<()> {
         self.exchange(&mut |channel, input| channel.take_streamed(input.bytes, input.out, read))
     }
 
@@ -200,13 +200,13 @@ impl Caller {
     }
 
     /// Appends the request of a login.
-    pub(crate) fn put_login(access: &client::Access, out: &mut Vec<u8>) {
+    pub fn put_login(access: &client::Access, out: &mut Vec<u8>) {
         let password = String::from_utf8_lossy(access.password().unwrap_or_default());
         AuthenticateRequest::write(out).name(access.user().unwrap_or_default()).password(&password);
     }
 
     /// Reads the reply to a login.
-    pub(crate) fn token_in(reply: &[u8]) -> Result<String, Status> {
+    pub fn token_in(reply: &[u8]) -> Result<String, Status> {
         /// A longer token would not fit into the one frame of a call's headers.
         const TOKEN_BYTES_MAX: usize = 8 * 1024;
         let token = AuthenticateResponse::decode(reply)?.token;

@@ -18,7 +18,7 @@ use rustix::time::{TimerfdClockId, TimerfdFlags, TimerfdTimerFlags};
 
 use super::{nanos, Endpoints};
 
-pub(crate) struct Sockets {
+pub struct Sockets {
     poll: Poll,
     events: Events,
     /// Ends a poll with microsecond precision. The poll's own timeout has only milliseconds.
@@ -36,14 +36,14 @@ pub(crate) struct Sockets {
 }
 
 /// The result of one read.
-pub(crate) struct Input<'a> {
+pub struct Input<'a> {
     /// The number of the connection.
-    pub(crate) index: usize,
+    pub index: usize,
     /// All bytes that have arrived and are not consumed yet.
-    pub(crate) bytes: &'a [u8],
+    pub bytes: &'a [u8],
     /// The connection's output.
-    pub(crate) out: &'a mut Vec<u8>,
-    pub(crate) now: u64,
+    pub out: &'a mut Vec<u8>,
+    pub now: u64,
 }
 
 /// Takes input, and returns how many bytes it has consumed. An error closes the connection.
@@ -75,7 +75,7 @@ const LISTENER: Token = Token(usize::MAX - 1);
 
 impl Sockets {
     /// Creates a loop with `count` closed connections, and starts its clock.
-    pub(crate) fn new(count: usize) -> io::Result<Sockets> {
+    pub fn new(count: usize) -> io::Result<Sockets> {
         let poll = Poll::new()?;
         let timer = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC)?;
         poll.registry().register(&mut SourceFd(&timer.as_raw_fd()), TIMER, Interest::READABLE)?;
@@ -92,21 +92,21 @@ impl Sockets {
         })
     }
 
-    pub(crate) fn now(&self) -> u64 {
+    pub fn now(&self) -> u64 {
         self.time_of(Instant::now())
     }
 
-    pub(crate) fn time_of(&self, instant: Instant) -> u64 {
+    pub fn time_of(&self, instant: Instant) -> u64 {
         nanos(instant.saturating_duration_since(self.epoch))
     }
 
-    pub(crate) fn restart_clock(&mut self) {
+    pub fn restart_clock(&mut self) {
         self.epoch = Instant::now();
         self.alarm = 0;
     }
 
     /// Starts to connect a closed connection, and returns its output. [`Self::exchange`] reports a failure.
-    pub(crate) fn dial(&mut self, index: usize, endpoints: &Endpoints, address: SocketAddr) -> &mut Vec<u8> {
+    pub fn dial(&mut self, index: usize, endpoints: &Endpoints, address: SocketAddr) -> &mut Vec<u8> {
         let host = endpoints.hosts.get(&address).cloned().unwrap_or_else(|| address.ip().to_string());
         let stream = Transport::connect(&endpoints.access, &host, address, TcpStream::connect);
         self.connections[index].error = stream.and_then(|stream| self.open(index, stream)).err();
@@ -114,33 +114,33 @@ impl Sockets {
     }
 
     /// Adds a connection without TLS, under the next unused number.
-    pub(crate) fn adopt(&mut self, stream: TcpStream, remote: SocketAddr) -> io::Result<()> {
+    pub fn adopt(&mut self, stream: TcpStream, remote: SocketAddr) -> io::Result<()> {
         let stream = Transport::connect(&Access::default(), "", remote, |_| Ok(stream))?;
         self.connections.push(Connection::default());
         self.open(self.connections.len() - 1, stream)
     }
 
     /// Accepts and adopts connections from now on.
-    pub(crate) fn listen(&mut self, address: SocketAddr) -> io::Result<SocketAddr> {
+    pub fn listen(&mut self, address: SocketAddr) -> io::Result<SocketAddr> {
         let listener = self.listener.insert(TcpListener::bind(address)?);
         self.poll.registry().register(listener, LISTENER, Interest::READABLE)?;
         listener.local_addr()
     }
 
     /// Closes a connection, and drops its input and output.
-    pub(crate) fn close(&mut self, index: usize) {
+    pub fn close(&mut self, index: usize) {
         let connection = &mut self.connections[index];
         *connection = Connection { is_active: connection.is_active, ..Connection::default() };
     }
 
     /// Returns a connection's output, which the next iteration sends.
-    pub(crate) fn out(&mut self, index: usize) -> &mut Vec<u8> {
+    pub fn out(&mut self, index: usize) -> &mut Vec<u8> {
         &mut self.connections[index].activate(index, &mut self.active).out
     }
 
     /// Runs one iteration, which waits for input at most until the clock shows `until`. Returns the connections that
     /// have failed, which are closed now.
-    pub(crate) fn exchange(&mut self, until: u64, receive: Receive<'_>) -> io::Result<Vec<(usize, io::Error)>> {
+    pub fn exchange(&mut self, until: u64, receive: Receive<'_>) -> io::Result<Vec<(usize, io::Error)>> {
         self.flush();
         self.wait(until)?;
         let mut lost = Vec::new();
@@ -155,7 +155,7 @@ impl Sockets {
     }
 
     /// Writes all output that the sockets take. Connections with unread input or an error stay active.
-    pub(crate) fn flush(&mut self) {
+    pub fn flush(&mut self) {
         self.active.retain(|index| {
             let connection = &mut self.connections[*index];
             connection.flush();

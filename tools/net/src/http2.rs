@@ -3,55 +3,55 @@
 use front::etcd::wire::Sink as _;
 
 /// Size of a frame header.
-pub(crate) const HEAD_BYTES: usize = 9;
+pub const HEAD_BYTES: usize = 9;
 /// The client connection preface, sent before the first frame.
-pub(crate) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// The largest frame payload that every endpoint must accept.
-pub(crate) const FRAME_BYTES_MAX: usize = 16_384;
+pub const FRAME_BYTES_MAX: usize = 16_384;
 /// The initial flow-control window of every connection and stream.
-pub(crate) const INITIAL_WINDOW: i64 = 65_535;
+pub const INITIAL_WINDOW: i64 = 65_535;
 /// The maximum flow-control window.
-pub(crate) const WINDOW_MAX: u32 = (1 << 31) - 1;
+pub const WINDOW_MAX: u32 = (1 << 31) - 1;
 
-pub(crate) mod kind {
-    pub(crate) const DATA: u8 = 0;
-    pub(crate) const HEADERS: u8 = 1;
-    pub(crate) const RST_STREAM: u8 = 3;
-    pub(crate) const SETTINGS: u8 = 4;
-    pub(crate) const PING: u8 = 6;
-    pub(crate) const GOAWAY: u8 = 7;
-    pub(crate) const WINDOW_UPDATE: u8 = 8;
-    pub(crate) const CONTINUATION: u8 = 9;
+pub mod kind {
+    pub const DATA: u8 = 0;
+    pub const HEADERS: u8 = 1;
+    pub const RST_STREAM: u8 = 3;
+    pub const SETTINGS: u8 = 4;
+    pub const PING: u8 = 6;
+    pub const GOAWAY: u8 = 7;
+    pub const WINDOW_UPDATE: u8 = 8;
+    pub const CONTINUATION: u8 = 9;
 }
 
 /// Frame flags. ACK and END_STREAM use the same bit.
-pub(crate) mod flag {
-    pub(crate) const ACK: u8 = 1;
-    pub(crate) const END_STREAM: u8 = 1;
-    pub(crate) const END_HEADERS: u8 = 4;
-    pub(crate) const PADDED: u8 = 8;
-    pub(crate) const PRIORITY: u8 = 32;
+pub mod flag {
+    pub const ACK: u8 = 1;
+    pub const END_STREAM: u8 = 1;
+    pub const END_HEADERS: u8 = 4;
+    pub const PADDED: u8 = 8;
+    pub const PRIORITY: u8 = 32;
 }
 
 /// Identifiers in a SETTINGS frame.
-pub(crate) mod setting {
-    pub(crate) const HEADER_TABLE_SIZE: u16 = 1;
-    pub(crate) const ENABLE_PUSH: u16 = 2;
-    pub(crate) const MAX_CONCURRENT_STREAMS: u16 = 3;
-    pub(crate) const INITIAL_WINDOW_SIZE: u16 = 4;
+pub mod setting {
+    pub const HEADER_TABLE_SIZE: u16 = 1;
+    pub const ENABLE_PUSH: u16 = 2;
+    pub const MAX_CONCURRENT_STREAMS: u16 = 3;
+    pub const INITIAL_WINDOW_SIZE: u16 = 4;
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Frame<'a> {
-    pub(crate) kind: u8,
-    pub(crate) flags: u8,
-    pub(crate) stream: u32,
-    pub(crate) payload: &'a [u8],
+pub struct Frame<'a> {
+    pub kind: u8,
+    pub flags: u8,
+    pub stream: u32,
+    pub payload: &'a [u8],
 }
 
 impl<'a> Frame<'a> {
     /// Parses the first frame of `input`, if it is complete.
-    pub(crate) fn split(input: &'a [u8]) -> Option<Frame<'a>> {
+    pub fn split(input: &'a [u8]) -> Option<Frame<'a>> {
         let head = input.first_chunk::<HEAD_BYTES>()?;
         let length = u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize;
         let payload = input.get(HEAD_BYTES..HEAD_BYTES + length)?;
@@ -60,17 +60,17 @@ impl<'a> Frame<'a> {
     }
 
     /// Returns the encoded size, including the header.
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         HEAD_BYTES + self.payload.len()
     }
 
-    pub(crate) fn has(&self, flag: u8) -> bool {
+    pub fn has(&self, flag: u8) -> bool {
         self.flags & flag != 0
     }
 
     /// Returns the payload of a DATA or HEADERS frame without padding and priority, or `None` if it is too short for
     /// them.
-    pub(crate) fn content(&self) -> Option<&'a [u8]> {
+    pub fn content(&self) -> Option<&'a [u8]> {
         let mut content = self.payload;
         if self.has(flag::PADDED) {
             let padding = usize::from(*content.split_off_first()?);
@@ -81,43 +81,43 @@ impl<'a> Frame<'a> {
     }
 
     /// Returns the 31-bit increment of a WINDOW_UPDATE frame.
-    pub(crate) fn increment(&self) -> u32 {
+    pub fn increment(&self) -> u32 {
         self.payload.first_chunk().map_or(0, |bytes| u32::from_be_bytes(*bytes) & WINDOW_MAX)
     }
 
     /// Returns the identifiers and values of a SETTINGS frame.
-    pub(crate) fn settings(&self) -> impl Iterator<Item = (u16, u32)> + 'a {
+    pub fn settings(&self) -> impl Iterator<Item = (u16, u32)> + 'a {
         let (settings, _) = self.payload.as_chunks::<6>();
         settings.iter().map(|s| (u16::from_be_bytes([s[0], s[1]]), u32::from_be_bytes([s[2], s[3], s[4], s[5]])))
     }
 }
 
 /// Returns whether `input` can be the beginning of a frame of this kind, or of any kind for `None`.
-pub(crate) fn may_begin_frame(input: &[u8], kind: Option<u8>) -> bool {
+pub fn may_begin_frame(input: &[u8], kind: Option<u8>) -> bool {
     let [a, b, c, own, ..] = *input else { return true };
     u32::from_be_bytes([0, a, b, c]) as usize <= FRAME_BYTES_MAX && kind.is_none_or(|kind| kind == own)
 }
 
-pub(crate) fn head(length: usize, kind: u8, flags: u8, stream: u32) -> [u8; HEAD_BYTES] {
+pub fn head(length: usize, kind: u8, flags: u8, stream: u32) -> [u8; HEAD_BYTES] {
     let length = u32::try_from(length).expect("frames are short").to_be_bytes();
     let stream = stream.to_be_bytes();
     [length[1], length[2], length[3], kind, flags, stream[0], stream[1], stream[2], stream[3]]
 }
 
-pub(crate) fn put_frame(out: &mut Vec<u8>, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
+pub fn put_frame(out: &mut Vec<u8>, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
     out.extend_from_slice(&head(payload.len(), kind, flags, stream));
     out.extend_from_slice(payload);
 }
 
 /// Appends the client preface and settings: no header table, no server push, maximum windows.
-pub(crate) fn put_greeting(out: &mut Vec<u8>) {
+pub fn put_greeting(out: &mut Vec<u8>) {
     out.extend_from_slice(PREFACE);
     let ours = [(setting::HEADER_TABLE_SIZE, 0), (setting::ENABLE_PUSH, 0), (setting::INITIAL_WINDOW_SIZE, WINDOW_MAX)];
     put_settings(out, &ours);
     put_frame(out, kind::WINDOW_UPDATE, 0, 0, &(WINDOW_MAX - INITIAL_WINDOW as u32).to_be_bytes());
 }
 
-pub(crate) fn put_settings(out: &mut Vec<u8>, settings: &[(u16, u32)]) {
+pub fn put_settings(out: &mut Vec<u8>, settings: &[(u16, u32)]) {
     out.extend_from_slice(&head(6 * settings.len(), kind::SETTINGS, 0, 0));
     for (identifier, value) in settings {
         out.extend_from_slice(&identifier.to_be_bytes());
@@ -127,7 +127,7 @@ pub(crate) fn put_settings(out: &mut Vec<u8>, settings: &[(u16, u32)]) {
 
 /// Encodes the headers of a gRPC call (RFC 7541). Static table entries are sent by index, and all other text as
 /// non-indexed literals without Huffman coding.
-pub(crate) fn call_headers(path: &str, token: Option<&str>) -> Vec<u8> {
+pub fn call_headers(path: &str, token: Option<&str>) -> Vec<u8> {
     const METHOD_POST: u8 = 0x83;
     const SCHEME_HTTP: u8 = 0x86;
     const HOST: &[u8] = &[0x01];

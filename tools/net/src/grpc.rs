@@ -14,15 +14,15 @@ use super::ProtocolError;
 
 /// The paths of etcd's methods.
 pub mod path {
-    pub(crate) const RANGE: &str = "/etcdserverpb.KV/Range";
-    pub(crate) const PUT: &str = "/etcdserverpb.KV/Put";
-    pub(crate) const DELETE_RANGE: &str = "/etcdserverpb.KV/DeleteRange";
-    pub(crate) const TXN: &str = "/etcdserverpb.KV/Txn";
-    pub(crate) const COMPACT: &str = "/etcdserverpb.KV/Compact";
-    pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
-    pub(crate) const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
+    pub const RANGE: &str = "/etcdserverpb.KV/Range";
+    pub const PUT: &str = "/etcdserverpb.KV/Put";
+    pub const DELETE_RANGE: &str = "/etcdserverpb.KV/DeleteRange";
+    pub const TXN: &str = "/etcdserverpb.KV/Txn";
+    pub const COMPACT: &str = "/etcdserverpb.KV/Compact";
+    pub const WATCH: &str = "/etcdserverpb.Watch/Watch";
+    pub const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
     pub const REVOKE: &str = "/etcdserverpb.Lease/LeaseRevoke";
-    pub(crate) const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
+    pub const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
     pub const MEMBER_LIST: &str = "/etcdserverpb.Cluster/MemberList";
     pub const ALARM: &str = "/etcdserverpb.Maintenance/Alarm";
     pub const HASH: &str = "/etcdserverpb.Maintenance/Hash";
@@ -30,7 +30,7 @@ pub mod path {
     pub const SNAPSHOT: &str = "/etcdserverpb.Maintenance/Snapshot";
     pub const STATUS: &str = "/etcdserverpb.Maintenance/Status";
     pub const MOVE_LEADER: &str = "/etcdserverpb.Maintenance/MoveLeader";
-    pub(crate) const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
+    pub const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
     pub const ROLE_LIST: &str = "/etcdserverpb.Auth/RoleList";
     pub const ROLE_ADD: &str = "/etcdserverpb.Auth/RoleAdd";
     pub const ROLE_DELETE: &str = "/etcdserverpb.Auth/RoleDelete";
@@ -38,13 +38,13 @@ pub mod path {
 }
 
 /// The encoded headers with which the calls of a method begin.
-pub(crate) struct Method {
+pub struct Method {
     headers: Vec<u8>,
     drops_replies: bool,
 }
 
 /// One connection. Each call carries a tag of type `T`, which is handed back with whatever the call receives.
-pub(crate) struct Channel<T> {
+pub struct Channel<T> {
     /// Whether the server's SETTINGS frame has arrived.
     is_open: bool,
     next_stream: u32,
@@ -76,15 +76,15 @@ struct Call<T> {
 
 /// The reply to a call: any number of messages, and then exactly one end.
 #[derive(Debug)]
-pub(crate) enum Received<'a> {
+pub enum Received<'a> {
     Message(&'a [u8]),
     End(Result<(), Status>),
 }
 
 /// Appends a message to the buffer that it is given.
-pub(crate) type Encoder<'a> = &'a mut dyn FnMut(&mut Vec<u8>);
+pub type Encoder<'a> = &'a mut dyn FnMut(&mut Vec<u8>);
 /// Takes what the call with a tag has received.
-pub(crate) type Deliver<'a, T> = &'a mut dyn FnMut(&mut T, Received<'_>);
+pub type Deliver<'a, T> = &'a mut dyn FnMut(&mut T, Received<'_>);
 
 /// The reason why a call failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -107,19 +107,19 @@ const STREAM_MAX: u32 = http2::WINDOW_MAX - (1 << 24);
 const CANCEL: u32 = 8;
 
 impl Method {
-    pub(crate) fn new(path: &str, token: Option<&str>) -> Method {
+    pub fn new(path: &str, token: Option<&str>) -> Method {
         Method { headers: http2::call_headers(path, token), drops_replies: false }
     }
 
     /// Makes calls receive only their end, so that a reply of any size needs no memory.
-    pub(crate) fn dropping_replies(self) -> Method {
+    pub fn dropping_replies(self) -> Method {
         Method { drops_replies: true, ..self }
     }
 }
 
 impl<T> Channel<T> {
     /// Creates the state of a new connection, and appends its first bytes to `out`.
-    pub(crate) fn new(out: &mut Vec<u8>) -> Self {
+    pub fn new(out: &mut Vec<u8>) -> Self {
         http2::put_greeting(out);
         Self {
             is_open: false,
@@ -134,33 +134,33 @@ impl<T> Channel<T> {
         }
     }
 
-    pub(crate) fn is_open(&self) -> bool {
+    pub fn is_open(&self) -> bool {
         self.is_open
     }
 
     /// Whether the server has greeted, and allows one more call.
-    pub(crate) fn takes_calls(&self) -> bool {
+    pub fn takes_calls(&self) -> bool {
         self.is_open && self.calls.len() < self.calls_max
     }
 
     /// The number of calls that have not ended.
-    pub(crate) fn calls(&self) -> usize {
+    pub fn calls(&self) -> usize {
         self.calls.len()
     }
 
     /// Appends a unary call.
-    pub(crate) fn call(&mut self, method: &Method, tag: T, out: &mut Vec<u8>, encode: Encoder<'_>) {
+    pub fn call(&mut self, method: &Method, tag: T, out: &mut Vec<u8>, encode: Encoder<'_>) {
         let stream = self.begin(method, tag, true, out);
         self.send(stream, out, encode);
     }
 
     /// Begins a streaming call, and returns its id for [`Self::send`].
-    pub(crate) fn open(&mut self, method: &Method, tag: T, out: &mut Vec<u8>) -> u32 {
+    pub fn open(&mut self, method: &Method, tag: T, out: &mut Vec<u8>) -> u32 {
         self.begin(method, tag, false, out)
     }
 
     /// Appends a message of a call, or holds it until the send windows allow it. Does nothing if the call has ended.
-    pub(crate) fn send(&mut self, stream: u32, out: &mut Vec<u8>, encode: Encoder<'_>) {
+    pub fn send(&mut self, stream: u32, out: &mut Vec<u8>, encode: Encoder<'_>) {
         let Some(call) = self.calls.get_mut(&stream) else { return };
         let frame = out.len();
         let data = frame + HEAD_BYTES;
@@ -185,12 +185,7 @@ impl<T> Channel<T> {
     }
 
     /// Processes the first frame of `input` and returns its length, or 0 if the frame is incomplete.
-    pub(crate) fn take(
-        &mut self,
-        input: &[u8],
-        out: &mut Vec<u8>,
-        deliver: Deliver<'_, T>,
-    ) -> Result<usize, ProtocolError> {
+    pub fn take(&mut self, input: &[u8], out: &mut Vec<u8>, deliver: Deliver<'_, T>) -> Result<usize, ProtocolError> {
         if !http2::may_begin_frame(input, (!self.is_open).then_some(kind::SETTINGS)) {
             return Err(ProtocolError("it does not speak gRPC; name the etcd port, and --tls-ca if it has TLS".into()));
         }
@@ -216,7 +211,7 @@ impl<T> Channel<T> {
     }
 
     /// Processes all complete frames of `input` and returns their length.
-    pub(crate) fn take_all(
+    pub fn take_all(
         &mut self,
         input: &[u8],
         out: &mut Vec<u8>,
@@ -230,7 +225,7 @@ impl<T> Channel<T> {
     }
 
     /// Like [`Self::take_all`], for a connection that is of no use once its streaming call has ended.
-    pub(crate) fn take_streamed(
+    pub fn take_streamed(
         &mut self,
         input: &[u8],
         out: &mut Vec<u8>,
@@ -248,7 +243,7 @@ impl<T> Channel<T> {
     }
 
     /// Returns the tags of the calls that have not ended, for a connection that is given up.
-    pub(crate) fn into_tags(self) -> impl Iterator<Item = T> {
+    pub fn into_tags(self) -> impl Iterator<Item = T> {
         self.calls.into_values().map(|call| call.tag)
     }
 
@@ -404,9 +399,9 @@ impl<T> Call<T> {
 
 impl Status {
     pub const NOT_FOUND: u32 = 5;
-    pub(crate) const PERMISSION_DENIED: u32 = 7;
-    pub(crate) const FAILED_PRECONDITION: u32 = 9;
-    pub(crate) const OUT_OF_RANGE: u32 = 11;
+    pub const PERMISSION_DENIED: u32 = 7;
+    pub const FAILED_PRECONDITION: u32 = 9;
+    pub const OUT_OF_RANGE: u32 = 11;
     const UNAVAILABLE: u32 = 14;
     pub const DATA_LOSS: u32 = 15;
 
@@ -424,7 +419,7 @@ impl Status {
     }
 
     /// Creates the status of a call to which the server gave none. The call may have taken effect.
-    pub(crate) fn local(text: &str) -> Status {
+    pub fn local(text: &str) -> Status {
         Status { code: Status::UNAVAILABLE, text: text.to_owned() }
     }
 }
@@ -449,22 +444,10 @@ pub fn printable(text: &[u8]) -> String {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
-    use super::super::http2::put_settings;
+mod tests {
     use super::*;
-
-    /// Appends the frame that ends a call with this status.
-    pub(crate) fn put_trailers(out: &mut Vec<u8>, stream: u32, code: &str, text: &str) {
-        let mut block = Vec::new();
-        for (name, value) in [("grpc-status", code), ("grpc-message", text)] {
-            block.extend([&[0, name.len() as u8], name.as_bytes(), &[value.len() as u8], value.as_bytes()].concat());
-        }
-        put_frame(out, kind::HEADERS, flag::END_HEADERS | flag::END_STREAM, stream, &block);
-    }
-
-    pub(crate) fn with_prefix(message: &[u8]) -> Vec<u8> {
-        [&[0][..], &(message.len() as u32).to_be_bytes(), message].concat()
-    }
+    use crate::for_tests::{put_trailers, with_prefix};
+    use crate::http2::put_settings;
 
     /// Feeds whole frames to the channel, and describes what its calls receive.
     fn feed(channel: &mut Channel<char>, input: &[u8], out: &mut Vec<u8>) -> Vec<String> {
