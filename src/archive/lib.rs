@@ -48,7 +48,7 @@ use std::sync::Arc;
 pub use error::Error;
 pub use listing::Need;
 pub use location::{is_archive, is_in_s3, InstanceRole};
-pub use past::{KeyDifference, KeyVersions, Queries};
+pub use past::Queries;
 pub use replayed::Replayed;
 pub use seal::Recipients;
 pub use status::status;

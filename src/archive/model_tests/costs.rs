@@ -168,7 +168,7 @@ fn a_gap_that_was_not_listed_at_first_is_crossed_by_a_history_and_ends_an_undo_c
     after_gap.reach(ended).expect("listed");
     assert_eq!(after_gap.extent().0, resumed);
     let across = Span { after: ended, up_to: resumed, ..ALL };
-    assert_eq!(rig.open_for_undo().differences(&[across]).expect_err("changes are missing").code().0, "COMPACTED");
+    assert_eq!(rig.open_for_undo().differences(&[across]).expect_err("changes are missing").name, "COMPACTED");
     for (key, with_stamps) in world::KEYS.into_iter().flat_map(|key| [(key, false), (key, true)]) {
         let versions = |queries: &mut Queries| all_versions(queries, key, with_stamps);
         assert_eq!(versions(&mut rig.open_for_history()), versions(&mut whole));

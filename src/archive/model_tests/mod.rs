@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 
+use backup_reader::BackupReader as _;
 use notation::Point;
 use protocol::{EntryKind, Index};
 

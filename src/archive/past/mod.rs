@@ -10,6 +10,7 @@ mod file;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use backup_reader::{BackupError, BackupReader, KeyDifference, KeyVersions, VisitKey};
 use client::{Access, ClusterId, Entry, Expiry, KeyExpiry, PastKey, Removal, Settings, Version};
 use kv::{expiry_at, upper_bound, Versioned, ViewPinned};
 use notation::{Dated, Point};
@@ -29,7 +30,7 @@ pub(crate) trait Past {
     fn date(&mut self, second: u64) -> Result<Dated, Error>;
     /// The last window at or before `up_to`: the revision before it, and its last one.
     fn window(&mut self, up_to: Index) -> Result<Option<(Index, Index)>, Error>;
-    /// See [`Queries::reach`].
+    /// See [`BackupReader::reach`].
     fn reach(&mut self, _revision: Index) -> Result<(), Error> {
         Ok(())
     }
@@ -44,31 +45,13 @@ pub(crate) trait Past {
 /// Takes a change, and functions that return whether the key has existed before, and the time and the author.
 pub(crate) type VisitChange<'a> = dyn FnMut(Change<'_>, &dyn Fn() -> bool, &dyn Fn() -> Stamp) + 'a;
 
-/// The keys and the history of a backup. Any call may replay a part of an archive, so the calls take batches.
+/// The reader of a backup file or an archive.
 pub struct Queries {
     past: Box<dyn Past>,
     /// The present log time, if the past reaches up to it.
     now: Option<LogTime>,
     /// The removals that were seen of keys in earlier differences. No state tells since when a key is missing.
     removals: BTreeSet<(Vec<u8>, Index)>,
-}
-
-/// Consecutive versions of a key, newest first. A page may be empty although it is not the last.
-#[derive(Clone, Debug, Default)]
-pub struct KeyVersions {
-    pub versions: Vec<(Version, Stamp)>,
-    /// The revision at which the next page starts, or 0 if this is the last page.
-    pub resume: Index,
-}
-
-/// A key before and after a span of revisions.
-#[derive(Clone, Debug, Default)]
-pub struct KeyDifference {
-    pub key: Vec<u8>,
-    pub before: PastKey,
-    pub after: PastKey,
-    /// The key's newest change. A backup looks beyond the span only if it is continued up to the present.
-    pub latest: Index,
 }
 
 /// A key whose versions up to the revision `last` are wanted, for the page at `position`.
@@ -119,119 +102,6 @@ impl Queries {
 
     pub(crate) fn new(past: impl Past + 'static, now: Option<LogTime>) -> Self {
         Queries { past: Box::new(past), now, removals: BTreeSet::new() }
-    }
-
-    /// The first and the last revision. There may be gaps between them.
-    pub fn extent(&self) -> (Index, Index) {
-        self.past.extent()
-    }
-
-    /// Looks back as far as a revision. The first revision of a running cluster's line rises if that reveals a gap.
-    pub fn reach(&mut self, revision: Index) -> Result<(), Error> {
-        self.past.reach(revision)
-    }
-
-    /// The first time that can be looked up, in seconds since 1970.
-    pub fn first_time(&self) -> Option<u64> {
-        self.past.first_time()
-    }
-
-    pub fn date(&mut self, seconds: u64) -> Result<Dated, Error> {
-        self.past.date(seconds)
-    }
-
-    /// Passes the keys in `from..to` at a revision to `visit`, for as long as it returns true.
-    pub fn keys(
-        &mut self,
-        at: Index,
-        from: &[u8],
-        to: &[u8],
-        mut visit: impl FnMut(&[u8], Entry, KeyExpiry) -> bool,
-    ) -> Result<(), Error> {
-        self.past.state(at, &mut |state, log_time| {
-            let mut keys = state
-                .range(from, None)
-                .with_expiry()
-                .take_while(|(item, _)| upper_bound(to).is_none_or(|to| item.key < to));
-            let _ = keys.all(|(item, expiry)| visit(item.key, owned(item.versioned), reported(expiry, log_time)));
-        })
-    }
-
-    pub fn revisions(&mut self, span: Span<'_>) -> Result<RevisionPage, Error> {
-        let Some((start, up_to)) = self.window(span.after, span.up_to)? else { return Ok(RevisionPage::default()) };
-        let mut revisions: Vec<RevisionSummary> = Vec::new();
-        self.past.changes(start.max(span.after), up_to, &mut |Change { key, what }, has_existed, stamp| {
-            if !span.contains(key) {
-                return;
-            }
-            let mut summary = revisions.pop_if(|last| last.revision == what.revision()).unwrap_or_default();
-            summary.revision = what.revision();
-            summary.stamp = stamp();
-            summary.include(key);
-            match what {
-                // A new lease resets the version of an existing key.
-                Happened::Written(written) if written.version == 1 && !has_existed() => summary.created += 1,
-                Happened::Written(_) => summary.changed += 1,
-                _ => summary.removed += 1,
-            }
-            revisions.push(summary);
-        })?;
-        revisions.reverse();
-        Ok(RevisionPage { resume: if start > span.after { start } else { Index(0) }, skip: 0, revisions })
-    }
-
-    /// Reads a page of each key's versions, which starts at the given revision, or at the newest version for 0.
-    pub fn versions(&mut self, starts: &[(&[u8], Index)], with_stamps: bool) -> Result<Vec<KeyVersions>, Error> {
-        let (_, last) = self.past.extent();
-        let mut by_window: BTreeMap<Index, Vec<Wanted<'_>>> = BTreeMap::new();
-        for (position, &(key, newest)) in starts.iter().enumerate() {
-            let newest = if newest == Index(0) { last } else { newest };
-            self.past.reach(newest)?;
-            let window = self.window(Index(0), newest)?;
-            // The longer listing may have shown that the history begins after `newest`.
-            let (first, _) = self.past.extent();
-            let Some((after, up_to)) = window.or((first <= newest).then_some((first, first))) else { continue };
-            by_window.entry(after).or_default().push(Wanted { key, position, last: up_to });
-        }
-        let mut pages = vec![KeyVersions::default(); starts.len()];
-        for (after, mut keys) in by_window {
-            keys.sort_unstable_by_key(|wanted| (wanted.key, wanted.position));
-            self.versions_in(after, &keys, with_stamps, &mut pages)?;
-        }
-        Ok(pages)
-    }
-
-    /// Returns all keys that each span has changed.
-    pub fn differences(&mut self, spans: &[Span<'_>]) -> Result<Vec<Vec<KeyDifference>>, Error> {
-        let mut found = vec![BTreeMap::<Vec<u8>, KeyDifference>::new(); spans.len()];
-        let after = spans.iter().map(|span| span.after).min().unwrap_or_default();
-        let up_to = spans.iter().map(|span| span.up_to).fold(after, Index::max);
-        // Only an undo needs to know who has changed a key since.
-        let end = if self.now.is_some() && after < up_to { up_to.max(self.past.extent().1) } else { up_to };
-        let removals = &mut self.removals;
-        self.past.changes(after, end, &mut |Change { key, what }, _, _| {
-            let revision = what.revision();
-            for (span, found) in
-                spans.iter().zip(&mut found).filter(|(span, _)| revision > span.after && span.contains(key))
-            {
-                if revision <= span.up_to && !found.contains_key(key) {
-                    let mut before = PastKey::default();
-                    let removed = removals.range((key.to_vec(), Index(0))..=(key.to_vec(), span.after)).next_back();
-                    before.since = removed.map_or(Index(0), |(_, revision)| *revision);
-                    found.insert(key.to_vec(), KeyDifference { key: key.to_vec(), before, ..KeyDifference::default() });
-                }
-                let Some(difference) = found.get_mut(key) else { continue };
-                difference.latest = revision;
-                if revision <= span.up_to {
-                    difference.after.since = revision;
-                }
-                if end > up_to && !matches!(what, Happened::Written(_)) {
-                    removals.insert((key.to_vec(), revision));
-                }
-            }
-        })?;
-        self.fill(spans, &mut found)?;
-        Ok(found.into_iter().map(|keys| keys.into_values().collect()).collect())
     }
 
     /// Like [`Past::window`], with a note if a gap after `after` is skipped.
@@ -308,6 +178,110 @@ impl Queries {
             })?;
         }
         Ok(())
+    }
+}
+
+impl BackupReader for Queries {
+    fn extent(&self) -> (Index, Index) {
+        self.past.extent()
+    }
+
+    fn reach(&mut self, revision: Index) -> Result<(), BackupError> {
+        Ok(self.past.reach(revision)?)
+    }
+
+    fn first_time(&self) -> Option<u64> {
+        self.past.first_time()
+    }
+
+    fn date(&mut self, seconds: u64) -> Result<Dated, BackupError> {
+        Ok(self.past.date(seconds)?)
+    }
+
+    fn keys(&mut self, at: Index, from: &[u8], to: &[u8], visit: &mut VisitKey<'_>) -> Result<(), BackupError> {
+        self.past.state(at, &mut |state, log_time| {
+            let mut keys = state
+                .range(from, None)
+                .with_expiry()
+                .take_while(|(item, _)| upper_bound(to).is_none_or(|to| item.key < to));
+            let _ = keys.all(|(item, expiry)| visit(item.key, owned(item.versioned), reported(expiry, log_time)));
+        })?;
+        Ok(())
+    }
+
+    fn revisions(&mut self, span: Span<'_>) -> Result<RevisionPage, BackupError> {
+        let Some((start, up_to)) = self.window(span.after, span.up_to)? else { return Ok(RevisionPage::default()) };
+        let mut revisions: Vec<RevisionSummary> = Vec::new();
+        self.past.changes(start.max(span.after), up_to, &mut |Change { key, what }, has_existed, stamp| {
+            if !span.contains(key) {
+                return;
+            }
+            let mut summary = revisions.pop_if(|last| last.revision == what.revision()).unwrap_or_default();
+            summary.revision = what.revision();
+            summary.stamp = stamp();
+            summary.include(key);
+            match what {
+                // A new lease resets the version of an existing key.
+                Happened::Written(written) if written.version == 1 && !has_existed() => summary.created += 1,
+                Happened::Written(_) => summary.changed += 1,
+                _ => summary.removed += 1,
+            }
+            revisions.push(summary);
+        })?;
+        revisions.reverse();
+        Ok(RevisionPage { resume: if start > span.after { start } else { Index(0) }, skip: 0, revisions })
+    }
+
+    fn versions(&mut self, starts: &[(&[u8], Index)], with_stamps: bool) -> Result<Vec<KeyVersions>, BackupError> {
+        let (_, last) = self.past.extent();
+        let mut by_window: BTreeMap<Index, Vec<Wanted<'_>>> = BTreeMap::new();
+        for (position, &(key, newest)) in starts.iter().enumerate() {
+            let newest = if newest == Index(0) { last } else { newest };
+            self.past.reach(newest)?;
+            let window = self.window(Index(0), newest)?;
+            // The longer listing may have shown that the history begins after `newest`.
+            let (first, _) = self.past.extent();
+            let Some((after, up_to)) = window.or((first <= newest).then_some((first, first))) else { continue };
+            by_window.entry(after).or_default().push(Wanted { key, position, last: up_to });
+        }
+        let mut pages = vec![KeyVersions::default(); starts.len()];
+        for (after, mut keys) in by_window {
+            keys.sort_unstable_by_key(|wanted| (wanted.key, wanted.position));
+            self.versions_in(after, &keys, with_stamps, &mut pages)?;
+        }
+        Ok(pages)
+    }
+
+    fn differences(&mut self, spans: &[Span<'_>]) -> Result<Vec<Vec<KeyDifference>>, BackupError> {
+        let mut found = vec![BTreeMap::<Vec<u8>, KeyDifference>::new(); spans.len()];
+        let after = spans.iter().map(|span| span.after).min().unwrap_or_default();
+        let up_to = spans.iter().map(|span| span.up_to).fold(after, Index::max);
+        // Only an undo needs to know who has changed a key since.
+        let end = if self.now.is_some() && after < up_to { up_to.max(self.past.extent().1) } else { up_to };
+        let removals = &mut self.removals;
+        self.past.changes(after, end, &mut |Change { key, what }, _, _| {
+            let revision = what.revision();
+            for (span, found) in
+                spans.iter().zip(&mut found).filter(|(span, _)| revision > span.after && span.contains(key))
+            {
+                if revision <= span.up_to && !found.contains_key(key) {
+                    let mut before = PastKey::default();
+                    let removed = removals.range((key.to_vec(), Index(0))..=(key.to_vec(), span.after)).next_back();
+                    before.since = removed.map_or(Index(0), |(_, revision)| *revision);
+                    found.insert(key.to_vec(), KeyDifference { key: key.to_vec(), before, ..KeyDifference::default() });
+                }
+                let Some(difference) = found.get_mut(key) else { continue };
+                difference.latest = revision;
+                if revision <= span.up_to {
+                    difference.after.since = revision;
+                }
+                if end > up_to && !matches!(what, Happened::Written(_)) {
+                    removals.insert((key.to_vec(), revision));
+                }
+            }
+        })?;
+        self.fill(spans, &mut found)?;
+        Ok(found.into_iter().map(|keys| keys.into_values().collect()).collect())
     }
 }
 

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use archive::Replayed;
+use backup_reader::BackupError;
 use clap::Subcommand;
 use config::IdentityArgs;
 use datadir::restore::past::PastKeys;
@@ -233,7 +234,7 @@ pub(crate) fn open_backup(
     options: &cli::ArchiveArgs,
     at: Option<&Point>,
     scratch: &Path,
-) -> Result<cli::BackupKeys, cli::BackupError> {
+) -> Result<cli::BackupKeys, BackupError> {
     if at.is_none() && archive::is_archive(file) {
         let why = "the end of an archive has the mistake too, so name a time before it with --to";
         return Err(archive::Error::Usage(why.to_owned()).into());
@@ -249,7 +250,7 @@ pub(crate) fn open_backup(
     let (file, at) = replayed.as_ref().map_or((file, at), |replayed| (replayed.file.path.as_path(), None));
     let unreadable = |error: RestoreError| {
         let (name, exit) = error.code();
-        cli::BackupError { name, exit, what: error.to_string(), hint: error.hint() }
+        BackupError { name, exit, what: error.to_string(), hint: error.hint() }
     };
     let keys = PastKeys::open(file, at, scratch).map_err(unreadable)?;
     Ok(cli::BackupKeys {

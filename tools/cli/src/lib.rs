@@ -37,7 +37,7 @@ pub use args::synonyms::suggest;
 pub use args::{ClientCommand, Globals, Output};
 use backup::snapshot;
 pub use backup::snapshot::{SaveArgs, SnapshotCheck, TakeArgs, WholeSnapshot};
-pub use backup::{ArchiveArgs, BackupReader, KeyDifference, KeyVersions, ReadBackup, ReaderRequest, S3Args, VisitKey};
+pub use backup::{ArchiveArgs, ReadBackup, ReaderRequest, S3Args};
 use cluster::{log_level, member, status, verify};
 pub use connection::etcdctl::{EtcdTarget, EtcdctlArgs};
 use connection::profile;
@@ -52,7 +52,7 @@ pub use output::{build_warning, is_confirmed, note, note_build};
 use process::signals;
 use security::{certificate, role, user};
 use transfer::{export, import};
-pub use undo::{BackupError, BackupKeys, OpenBackup};
+pub use undo::{BackupKeys, OpenBackup};
 
 /// The maximum number of nodes in a local cluster of `raftkv dev`.
 const LOCAL_NODES: u16 = 9;

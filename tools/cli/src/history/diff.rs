@@ -4,6 +4,7 @@ use std::io::{BufWriter, Write as _};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use backup_reader::KeyDifference;
 use clap::Args;
 use client::{Expiry, Index, PastKey, Span};
 use notation::{Object, Point, Secrets};
@@ -13,7 +14,7 @@ use terminal::ProgressLine;
 
 use super::readable::{self, printable_lines, SecretWarning};
 use crate::args::{Globals, Output};
-use crate::backup::{BackupArgs, KeyDifference};
+use crate::backup::BackupArgs;
 use crate::history::source::Source;
 use crate::keys::scan;
 use crate::output::progress::bar;

@@ -1,10 +1,10 @@
 //! The place that `get` and `history` read from, so that they show a cluster and a backup in the same way.
 
+use backup_reader::{BackupReader, KeyDifference};
 use client::{Client, Difference, Entry, Index, KeyExpiry, Reason, RevisionSummary, Span, Stamp, Version};
 use notation::Point;
 
 use crate::args::Globals;
-use crate::backup::{BackupReader, KeyDifference};
 use crate::history::point;
 use crate::output::report::Report;
 use crate::{output, text};

@@ -5,10 +5,10 @@
 
 use std::time::Instant;
 
+use backup_reader::{BackupReader, KeyDifference, KeyVersions};
 use client::{Entry, Error, HistoryStatus, Index, PastKey, RevisionAt, RevisionSummary, Span, Version};
 
 use super::cluster::{local_error, Change, ChangePage, State, Stored, VersionPage};
-use crate::backup::{BackupReader, KeyDifference, KeyVersions};
 use crate::history::source::{self, Source};
 use crate::output::report::Report;
 

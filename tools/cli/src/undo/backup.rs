@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use backup_reader::BackupError;
 use client::{ClusterId, Expiry, Index};
 use notation::{Dated, Point};
 use protocol::reply::Item;
@@ -29,6 +30,3 @@ pub struct BackupKeys {
     pub offset_ms: i64,
     pub read: ReadKeys,
 }
-
-/// The reason why a backup, or a point in it, cannot be read.
-pub type BackupError = notation::Undated;

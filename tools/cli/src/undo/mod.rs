@@ -44,7 +44,7 @@ use crate::output::report::Report;
 use crate::text;
 use apply::Applier;
 use archived::Archived;
-pub use backup::{BackupError, BackupKeys, OpenBackup};
+pub use backup::{BackupKeys, OpenBackup};
 use cluster::{Cluster, Remote};
 use console::{Console, Terminal};
 use origin::Origin;

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
+use backup_reader::BackupError;
 use clap::Parser;
 use client::{ClusterId, Expiry, Index, SessionId};
 use notation::Point;
@@ -20,7 +21,7 @@ use protocol::LogTime;
 use super::cluster::Cluster as _;
 use super::console::Console;
 use super::rules::DEADLINE_TOLERANCE_MS;
-use super::{BackupError, BackupKeys, UndoArgs};
+use super::{BackupKeys, UndoArgs};
 use crate::args::Output;
 use world::{
     Keys, Moment, Value, World, ANN, CLAIM, ELECTION, EVENT, LEASE_OBJECT, MARK, NAMESPACE, ROOT, START_MS, TTL_LOCK,
