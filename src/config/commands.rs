@@ -5,14 +5,13 @@ use std::ffi::OsString;
 use base::account::Capacity;
 use base::limits::memory::Holder;
 use clap::{ArgMatches, Subcommand};
-use notation::{Millis, Notation as _, Peers, Size};
-use raftkv::logging::Output;
+use notation::Notation as _;
 use raftkv::runtime::Config;
 use serde_json::{json, Map, Value};
 
-use super::logging::LogSinks;
+use super::effective::{effective, Effective};
 use super::source::{MergedSettings, ServeArgs};
-use super::template::{descriptions, template, toml_value};
+use super::template::{template, toml_value};
 use super::tls::TlsMode;
 use super::{check, preflight, stored_keys, ConfigError, EtcdArgs};
 
@@ -45,14 +44,6 @@ pub enum ConfigCommand {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "FLAG")]
         flags: Vec<OsString>,
     },
-}
-
-/// The effective value of one setting.
-struct Effective {
-    key: String,
-    value: Option<String>,
-    /// The source of the value, for display.
-    origin: String,
 }
 
 /// Runs `command` and returns the text for standard output. `matches` is the parsed command line, and `empty` lists the
@@ -178,57 +169,6 @@ fn memory(config: &Config) -> Vec<Holder> {
     holders.retain(|holder| holder.bytes > 0);
     holders.sort_by_key(|holder| std::cmp::Reverse(holder.bytes));
     holders
-}
-
-fn effective(typed: &MergedSettings, config: &Config) -> Vec<Effective> {
-    let own = config.members.iter().find(|member| member.id == config.id).expect("a configuration names its own node");
-    let typed_values = typed.settings.shown();
-    let one = |(description, (key, typed_value)): (super::template::Description, (String, Option<String>))| {
-        let value = match key.as_str() {
-            // The data directory decides the id and the members of a node under etcd's flags.
-            "id" | "peers" | "advertise-client" if config.etcd.is_some() => None,
-            "id" => Some(config.id.to_string()),
-            "data" => Some(config.data.display().to_string()),
-            "peers" if config.join.is_empty() => Some(Peers(config.members.clone()).show()),
-            "listen-client" => Some(config.listen_client.name()).filter(|name| !name.is_empty()),
-            "listen-peer" => Some(config.listen_peer.name()),
-            "listen-admin" => {
-                Some(config.listen_admin.as_ref().map_or_else(|| "off".to_owned(), |admin| admin.at.name()))
-            }
-            "tls-version-min" if config.listen_etcd.is_none() => typed_value.or(Some("1.3".to_owned())),
-            "tls" => Some(TlsMode(config.tls_mode()).show()),
-            "advertise-client" => Some(own.client_address.clone()),
-            "advertise-peer" => Some(own.peer_address.clone()),
-            "io-threads" => Some(config.io_threads.to_string()),
-            "client-bytes" if config.memory.is_some() => Some(Size(config.budgets.clients).show()),
-            "credits" => Some(config.credits.to_string()),
-            "pool-bytes" => Some(Size(config.pool_bytes as u64).show()),
-            "state-bytes-max" => Some(Size(config.state_bytes_max).show()),
-            "history-bytes-max" => Some(Size(config.history_bytes_max).show()),
-            "history-min-age" => Some(Millis(config.history_min_age.as_millis()).show()),
-            "log-file" => typed.settings.log_file.as_ref().and_then(|_| log_file(config)),
-            "log-sinks" => Some(LogSinks(config.logging.sinks.clone()).show()),
-            _ => {
-                let value = typed_value.as_deref().map(|text| typed.text(&key, text));
-                value.or_else(|| description.default_value()).map(str::to_owned)
-            }
-        };
-        let origin = typed.origin(&key);
-        let follows = if key == "log-sinks" && typed.settings.log_file.is_some() { Some("log-file") } else { None };
-        let origin = match follows {
-            Some(short) => format!("{short} ({})", typed.origin(short)),
-            None => origin.to_string(),
-        };
-        Effective { key, value, origin }
-    };
-    descriptions().into_iter().zip(typed_values).map(one).collect()
-}
-
-fn log_file(config: &Config) -> Option<String> {
-    config.logging.sinks.iter().find_map(|sink| match &sink.output {
-        Output::File { path, .. } => Some(path.display().to_string()),
-        Output::Console => None,
-    })
 }
 
 fn show(effective: &[Effective], with_origin: bool) -> String {

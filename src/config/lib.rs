@@ -4,6 +4,7 @@
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a configuration is a file of a machine")]
 
 mod commands;
+mod effective;
 mod etcd;
 mod identity;
 pub mod limits;
@@ -19,6 +20,7 @@ mod source;
 mod stored_keys;
 mod template;
 mod tls;
+mod traits;
 mod value;
 
 use std::fmt;
@@ -43,7 +45,7 @@ pub use settings::Settings;
 use source::MergedSettings;
 pub use source::{Origin, ServeArgs};
 pub use tls::{ClientCerts, TlsMode, TlsVersion};
-use value::Bounds;
+use traits::Bounds;
 pub use value::{Addresses, ClusterLevel, Id, Listen, OptionalTimeout};
 
 /// An error in the configuration. The text is a message for the operator that includes the remedy.
@@ -146,7 +148,7 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
     let progress = settings.etcd_progress_interval.unwrap_or(Millis(front::etcd::limits::PROGRESS_INTERVAL_MS));
     let bcrypt_cost = settings.bcrypt_cost.unwrap_or(front::etcd::limits::BCRYPT_COST);
     let operations = settings.etcd_operations_max.unwrap_or(front::etcd::limits::OPERATIONS_MAX as u32);
-    let request = settings.etcd_request_bytes_max.unwrap_or(Size(front::etcd::limits::WRITE_BYTES_MAX as u64));
+    let request = settings.etcd_request_bytes_max.unwrap_or(Size(limits::ETCD_REQUEST_BYTES.default));
     let pool_bytes = size(typed, "pool-bytes", settings.pool_bytes, base::limits::POOL_BYTES)?;
     let client_bytes = size(typed, "client-bytes", settings.client_bytes, base::limits::memory::CLIENT_BYTES)?;
     let shape = base::limits::memory::Shape { io_threads, client_bytes: settings.client_bytes.map(|_| client_bytes) };
@@ -156,6 +158,9 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
         settings.io_threads.is_none().then_some("io-threads"),
         settings.credits.is_none().then_some("credits"),
         settings.pool_bytes.is_none().then_some("pool-bytes"),
+        settings.client_bytes.is_none().then_some("client-bytes"),
+        settings.state_bytes_max.is_none().then_some("state-bytes-max"),
+        settings.history_bytes_max.is_none().then_some("history-bytes-max"),
     ];
     if memory.is_some() && shape.client_bytes.is_some_and(|bytes| bytes > budgets.clients) {
         let name = typed.name("client-bytes");
@@ -183,7 +188,8 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
             budgets.state >> 20
         ));
     }
-    Ok(Config {
+    let config = Config {
+        settings: Vec::new(),
         id,
         data: node_dir,
         etcd: typed.etcd.as_ref().map(|etcd| EtcdMember { data_dir: data, ..etcd.member.clone() }),
@@ -245,7 +251,8 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
         is_level_held: settings.cluster_level == Some(ClusterLevel::Hold),
         reads_by: settings.reads.map_or(ReadsBy::Auto, |reads| reads.0),
         warnings,
-    })
+    };
+    Ok(Config { settings: effective::comparable(typed, &config), ..config })
 }
 
 /// Returns the limit of the state, for which the memory allows `possible` bytes.

@@ -3,7 +3,6 @@
 use clap::Command;
 
 use super::settings::Settings;
-use raftkv::runtime::RELOADABLE;
 
 /// The documentation of one setting.
 pub(super) struct Description {
@@ -15,37 +14,6 @@ pub(super) struct Description {
     /// The default: a literal value or a description.
     pub(super) default: Option<String>,
 }
-
-/// Example values for the settings that have no literal default.
-const EXAMPLES: &[(&str, &str)] = &[
-    ("id", "0"),
-    ("io-threads", "4"),
-    ("client-bytes", "512MiB"),
-    ("credits", "16384"),
-    ("pool-bytes", "64MiB"),
-    ("name", "paris-1"),
-    ("cluster-name", "production"),
-    ("join", "127.0.0.1:7401"),
-    ("listen-client", "127.0.0.1:7400"),
-    ("listen-peer", "127.0.0.1:7401"),
-    ("listen-admin", "127.0.0.1:7402"),
-    ("advertise-client", "127.0.0.1:7400"),
-    ("advertise-peer", "127.0.0.1:7401"),
-    ("tls", "off"),
-    ("tls-cert", "/etc/raftkv/node.crt"),
-    ("tls-key", "/etc/raftkv/node.key"),
-    ("tls-ca", "/etc/raftkv/ca.crt"),
-    ("tls-server-cert", "/etc/raftkv/server.crt"),
-    ("tls-server-key", "/etc/raftkv/server.key"),
-    ("tls-version-min", "1.3"),
-    ("tls-client-ca", "/etc/raftkv/client-ca.crt"),
-    ("tls-crl", "/etc/raftkv/revoked.crl"),
-    ("state-bytes-max", "8GiB"),
-    ("history-bytes-max", "2GiB"),
-    ("history-min-age", "1h"),
-    ("log-file", "/var/log/raftkv/node-{id}.log"),
-    ("log-pattern", "%Y-%m-%dT%H:%M:%S.%6fZ %{level:5} %{thread} %{logger}: %{message}"),
-];
 
 /// The settings that the user must edit. The template leaves them uncommented.
 const ESSENTIAL: &[(&str, &str)] = &[
@@ -89,7 +57,7 @@ impl Description {
     }
 
     pub(super) fn is_reloadable(&self) -> bool {
-        RELOADABLE.contains(&self.key.as_str())
+        Settings::traits(&self.key).reloads
     }
 }
 
@@ -130,10 +98,10 @@ pub(super) fn template() -> String {
 }
 
 fn example(description: &Description) -> &str {
-    let example = EXAMPLES.iter().find(|(key, _)| *key == description.key).map(|(_, example)| *example);
-    example
+    Settings::traits(&description.key)
+        .example
         .or(description.default_value())
-        .expect("a setting without a default value has an example; add it to EXAMPLES")
+        .expect("a setting without a default value has an example in its row")
 }
 
 pub(super) fn wrap(text: &str, width: usize) -> Vec<String> {

@@ -473,3 +473,28 @@ fn a_node_knows_whether_other_machines_can_connect_without_a_certificate() {
         }
     }
 }
+
+fn differences(old: &[&str], new: &[&str]) -> Vec<(String, bool)> {
+    let [old, new] = [old, new].map(|flags| three(flags).expect("valid"));
+    old.differences(&new).into_iter().map(|setting| (setting.key.clone(), setting.reloads)).collect()
+}
+
+#[test]
+fn a_reload_finds_a_changed_setting_and_whether_it_reloads() {
+    assert_eq!(differences(&[], &["--history-min-age=2h"]), [("history-min-age".to_owned(), true)]);
+    assert_eq!(differences(&["--heartbeat=50ms"], &[]), [("heartbeat".to_owned(), false)]);
+    assert_eq!(differences(&[], &["--log-file=f"]), [("log-file or log-sinks".to_owned(), false)]);
+}
+
+#[test]
+fn a_default_that_is_written_out_is_no_change() {
+    let defaults = template::descriptions().into_iter().filter_map(|setting| {
+        // `none` describes an empty list, and is no value.
+        let value = setting.default_value().filter(|value| *value != "none")?;
+        Some(format!("--{}={value}", setting.key))
+    });
+    let defaults: Vec<String> = defaults.collect();
+    assert!(defaults.len() > 30, "{defaults:?}");
+    assert_eq!(differences(&[], &Vec::from_iter(defaults.iter().map(String::as_str))), []);
+    assert_eq!(differences(&["--election-timeout=2s"], &["--election-timeout=2000ms"]), []);
+}

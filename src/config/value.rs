@@ -1,14 +1,10 @@
 //! The value types of settings, their bounds, and the errors that report them. The `notation` crate defines the syntax.
 
-use std::fmt;
-
-use base::limits::SizeLimits;
 use clap::builder::TypedValueParser;
 use notation::{items, plain, truth, variable_or_flag, Millis, Notation, ParseError, Size};
-use protocol::password::BCRYPT_COSTS;
 use raftkv::runtime::ReadsBy;
 
-use crate::limits;
+use crate::traits::Bounds;
 
 /// The value of the `id` setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,77 +21,6 @@ pub enum Listen {
     Off,
     /// Listen on these addresses.
     At(String),
-}
-
-/// The minimum and maximum of a setting.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Bounds {
-    pub(super) min: u64,
-    pub(super) max: u64,
-    unit: Unit,
-}
-
-/// The unit of a bounded setting.
-#[derive(Clone, Copy, Debug)]
-enum Unit {
-    Bytes,
-    Millis,
-    /// A count, printed with this suffix. The suffix is empty for plain numbers.
-    Count(&'static str),
-}
-
-impl Bounds {
-    /// Returns the bounds of the setting `key`, if it has any.
-    pub(super) fn of(key: &str) -> Option<Bounds> {
-        let things = |min: u64, max: u64, name| Some(Bounds { min, max, unit: Unit::Count(name) });
-        let bytes = |limits: SizeLimits| Some(Bounds { min: limits.min, max: limits.max, unit: Unit::Bytes });
-        match key {
-            "id" => things(0, engine::limits::NODE_ID_MAX.into(), ""),
-            "io-threads" => things(1, base::limits::IO_THREADS_MAX.into(), " threads"),
-            "credits" => things(limits::CREDITS_MIN.into(), limits::CREDITS_MAX.into(), " requests"),
-            "bcrypt-cost" => things((*BCRYPT_COSTS.start()).into(), (*BCRYPT_COSTS.end()).into(), ""),
-            "election-timeout" | "heartbeat" => {
-                Some(Bounds { min: 1, max: limits::ELECTION_TIMEOUT_MS_MAX, unit: Unit::Millis })
-            }
-            // This also limits how long a read waits for its read permit, even while there is a leader.
-            "redis-leader-wait" => {
-                Some(Bounds { min: 100, max: engine::limits::REQUEST_DEADLINE_MS_MAX, unit: Unit::Millis })
-            }
-            "slow-request" => Some(Bounds { min: 0, max: 3_600_000, unit: Unit::Millis }),
-            "etcd-progress-interval" => Some(Bounds { min: 1_000, max: 3_600_000, unit: Unit::Millis }),
-            "etcd-operations-max" => things(1, protocol::transaction::STEPS_MAX as u64, " operations"),
-            "etcd-request-bytes-max" => {
-                Some(Bounds { min: 1, max: front::etcd::limits::WRITE_BYTES_MAX as u64, unit: Unit::Bytes })
-            }
-            "history-min-age" => Some(Bounds { min: 0, max: 365 * 24 * 3_600_000, unit: Unit::Millis }),
-            "replace-lost-disk" => Some(Bounds {
-                min: limits::REPLACE_LOST_DISK_MS_MIN,
-                max: limits::REPLACE_LOST_DISK_MS_MAX,
-                unit: Unit::Millis,
-            }),
-            "segment-bytes" => bytes(base::limits::SEGMENT_BYTES),
-            "key-bytes-max" => bytes(limits::KEY_BYTES),
-            "value-bytes-max" => bytes(limits::VALUE_BYTES),
-            "client-bytes" => bytes(base::limits::memory::CLIENT_BYTES),
-            "pool-bytes" => bytes(base::limits::POOL_BYTES),
-            "state-bytes-max" => bytes(base::limits::STATE_BYTES),
-            "history-bytes-max" => bytes(engine::limits::HISTORY_BYTES),
-            "snapshot-log-bytes" => bytes(base::limits::SNAPSHOT_LOG_BYTES),
-            "snapshot-bytes-per-second" => bytes(engine::limits::SNAPSHOT_BYTES_PER_SECOND),
-            _ => None,
-        }
-    }
-}
-
-impl fmt::Display for Bounds {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Bounds { min, max, unit } = *self;
-        match unit {
-            Unit::Bytes => write!(f, "from {} to {}", Size(min), Size(max)),
-            Unit::Millis => write!(f, "from {} to {}", Millis(min), Millis(max)),
-            Unit::Count(name) => write!(f, "from {min} to {max}{name}"),
-        }
-    }
 }
 
 /// Parses the value of the setting `key`. An error gives the cause and the valid values.

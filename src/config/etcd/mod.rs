@@ -27,14 +27,15 @@ use jiff::SignedDuration;
 use notation::{Millis, Size};
 
 use super::source::{MergedSettings, Origin};
-use super::value::{Bounds, Listen, OptionalTimeout};
+use super::traits::Bounds;
+use super::value::{Listen, OptionalTimeout};
 use super::{ConfigError, Settings};
 pub(super) use given::is_variable;
 pub use given::EtcdArgs;
 use given::{Given, Value};
 pub use member::founder;
 use raftkv::net::tls::{KeyPair, Restrictions};
-use raftkv::runtime::{EtcdMember, Url, Written, RELOADABLE};
+use raftkv::runtime::{EtcdMember, Url, Written};
 pub use table::help;
 
 /// The settings that only etcd's flags set. The shell of an operator may have some of their variables for commands.
@@ -125,7 +126,7 @@ pub(super) fn merge(mut typed: MergedSettings, args: &EtcdArgs) -> Result<Merged
         }
     }
     for (key, text) in typed.settings.shown() {
-        if let Some(text) = text.filter(|_| !RELOADABLE.contains(&key.as_str())) {
+        if let Some(text) = text.filter(|_| !Settings::traits(&key).reloads) {
             let source = typed.name(&key);
             own.fixed.insert(key, Written { text, source });
         }

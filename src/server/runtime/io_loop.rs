@@ -20,6 +20,7 @@ use mio::{Events, Poll};
 
 use super::client_limits::Limit;
 use super::errands::Inbox;
+use super::live::Copied;
 use super::memory;
 use super::process::Process;
 use super::raft_loop::{Completions, Requests};
@@ -56,6 +57,7 @@ pub(super) struct IoLoop {
     next_yield: Time,
     /// The lowest memory limit so far.
     memory: u64,
+    settings: Copied,
 }
 
 impl IoLoop {
@@ -99,6 +101,7 @@ impl IoLoop {
             errands,
             next_yield: Time(0),
             memory,
+            settings: Copied::default(),
         })
     }
 
@@ -225,9 +228,10 @@ impl IoLoop {
 
     /// Decodes requests, and sends them to the raft thread in one batch.
     fn read(&mut self, now: Time) {
-        let live = &self.host.process.live;
-        let sizes = SizeLimits { key_bytes_max: live.key_bytes_max(), value_bytes_max: live.value_bytes_max() };
-        self.connections.service_mut().set_sizes(sizes);
+        if let Some(config) = self.host.process.live.newer_than(&mut self.settings) {
+            let sizes = SizeLimits { key_bytes_max: config.key_bytes_max, value_bytes_max: config.value_bytes_max };
+            self.connections.service_mut().set_sizes(sizes);
+        }
         self.connections.read(now, &mut self.host);
         self.send_requests(now);
     }

@@ -343,7 +343,7 @@ pub(super) const TABLE: &[Row] = &[
     }),
     gauge("history_bytes", "Size of the history.", |process, now| Value::Number(process.published.history(now).bytes)),
     gauge("history_limit_bytes", "Maximum size of the history (history-bytes-max).", |process, _| {
-        Value::Number(process.live.history_bytes_max())
+        Value::Number(process.live.loaded().history_bytes_max)
     }),
     gauge("history_seconds", "How far back the history reaches.", |process, now| {
         Value::Number(process.published.history(now).seconds)

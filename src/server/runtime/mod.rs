@@ -37,6 +37,7 @@ mod events;
 mod gauges;
 mod handshakes;
 mod io_loop;
+mod live;
 mod log_rate;
 mod memory;
 mod metrics_table;
@@ -69,8 +70,8 @@ use engine::limits;
 use engine::node::snapshot_worker::{SnapshotOptions, SnapshotWorker};
 use engine::node::startup::Storage;
 use engine::replica::readiness::Outset;
-pub use engine::replica::ReadsBy;
 use engine::replica::Replica;
+pub use engine::replica::{ReadsBy, Retention};
 pub use front::etcd::API_VERSION as ETCD_VERSION;
 use log::{info, warn};
 use protocol::reply::NodeStatus;
@@ -92,7 +93,7 @@ use peers::Peers;
 use process::Process;
 use raft_loop::RaftLoop;
 use running::Server;
-pub use settings::{AdminListen, CertifiedHosts, Config, RedisConfig, RequestConfig, TlsConfig, Written, RELOADABLE};
+pub use settings::{AdminListen, CertifiedHosts, Config, RedisConfig, RequestConfig, Setting, TlsConfig, Written};
 pub use sources::is_inherited;
 use threads::Place;
 use wal_loop::WalLoop;
@@ -112,7 +113,7 @@ pub struct Hooks {
 pub fn serve(config: Config, mut hooks: Hooks) -> Result<(), StartError> {
     let signals = signals::Signals::watch().map_err(cannot_start)?;
     system::exit_on_unreadable_map();
-    let started = start(config, &hooks).and_then(|mut server| {
+    let started = start(config, &hooks).and_then(|server| {
         let signal = signals.wait_for_shutdown(|| {
             logging::reopen();
             server.reload((hooks.reload)());
@@ -230,7 +231,7 @@ fn start(mut config: Config, hooks: &Hooks) -> Result<Server, StartError> {
     };
     let threads = spawn().map_err(cannot_start)?;
     start_signal::send(outset, &supervisor, &process).map_err(cannot_start)?;
-    Ok(Server { threads, loaded: process.config.clone(), process, supervisor, handed_over })
+    Ok(Server { threads, process, supervisor, handed_over })
 }
 
 fn work_done() -> Work {

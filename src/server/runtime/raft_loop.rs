@@ -32,6 +32,7 @@ use raft::{Append, Raft};
 use super::bulk_worker::Job;
 use super::errands::Inbox;
 use super::gauges::PeerGauges;
+use super::live::Copied;
 use super::names::{Found, LookUp, Purpose};
 use super::peers::Peers;
 use super::process::Process;
@@ -223,6 +224,7 @@ impl RaftLoop {
         let mut seen = Seen::new(&self.replica.published());
         seen.configuration = self.replica.raft().map(|raft| raft.configuration().clone());
         let mut offer = Offer::default();
+        let mut settings = Copied::default();
         let mut busy = true; // a new replica may already have effects
         loop {
             if self.place.stop.is_asked() {
@@ -238,12 +240,7 @@ impl RaftLoop {
             self.watchdog.turned(now);
             // This comes first, because a new memory limit changes the default of `state-bytes-max`.
             super::memory::inform(now, &mut self.replica, &self.process);
-            self.replica.set_state_bytes_max(self.process.live.state_bytes_max());
-            self.replica.set_history_bytes_max(self.process.live.history_bytes_max());
-            self.replica.set_history_min_age(self.process.live.history_min_age());
-            self.replica.set_history_retention(now, self.process.live.history_retention());
-            self.replica.set_level_held(self.process.live.is_level_held());
-            self.replica.set_reads_by(self.process.live.reads_by());
+            self.process.live.inform(now, &mut settings, &mut self.replica);
             self.replica.set_wall_clock(now, LogTime(system::wall_clock_ms()));
             events.iter().filter(|event| event.token() != WAKER).for_each(|event| self.peers.ready(event));
             self.peers.read(now, &mut self.replica);

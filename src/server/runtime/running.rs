@@ -6,7 +6,7 @@ use std::time::Duration;
 use log::{info, warn};
 
 use super::process::Process;
-use super::settings::{Config, RELOADABLE};
+use super::settings::Config;
 use super::threads::{end, Running};
 use crate::supervisor::Supervisor;
 use crate::{limits, logging};
@@ -15,8 +15,6 @@ use crate::{limits, logging};
 pub(super) struct Server {
     /// The threads to join, in shutdown order. The threads of one group stop concurrently.
     pub(super) threads: Vec<Vec<Running>>,
-    /// The most recently loaded settings.
-    pub(super) loaded: Config,
     pub(super) process: Arc<Process>,
     pub(super) supervisor: Arc<Supervisor>,
     /// The raft thread signals here when the leadership transfer at shutdown is finished or unnecessary.
@@ -35,30 +33,30 @@ impl Server {
     }
 
     /// Applies the reloadable settings, and logs which settings were applied and which need a restart.
-    pub(super) fn reload(&mut self, read: Result<Config, String>) {
+    pub(super) fn reload(&self, read: Result<Config, String>) {
         let started = &self.process.config;
         let read = read.and_then(|new| check_reload(started, &new).map(|()| new).map_err(str::to_owned));
         self.process.live.set_rejected_reload(read.as_ref().err().cloned());
         let new = match read {
-            Ok(new) => new,
+            Ok(new) => Arc::new(new),
             Err(why) => return warn!("SIGHUP: no settings were changed: {why}"),
         };
-        let is_reloadable = |key: &&str| RELOADABLE.contains(key);
-        let reloaded: Vec<_> = self.loaded.differences(&new).into_iter().filter(is_reloadable).collect();
+        let before = self.process.live.loaded();
+        let reloaded = before.differences(&new).into_iter().filter(|setting| setting.reloads);
+        let reloaded: Vec<&str> = reloaded.map(|setting| setting.key.as_str()).collect();
         let (keys, restart): (Vec<_>, Vec<_>) = started.awaiting_restart(&new).into_iter().unzip();
         if reloaded.contains(&"log") {
             logging::set_filter(new.logging.filter.clone());
         }
-        self.process.live.set(&new, keys);
+        self.process.live.set(new.clone(), keys);
         if let Some(certificates) = &self.process.certificates {
             certificates.reload(new.tls.as_ref().map(|tls| &tls.files));
         }
         new.warnings.iter().for_each(|warning| warn!("{warning}"));
-        let name = |key: &'static str| new.tls.as_ref().map_or(key, |tls| tls.files.name(key)).to_owned();
+        let name = |key| new.tls.as_ref().map_or(key, |tls| tls.files.name(key)).to_owned();
         let reloaded: Vec<_> = reloaded.into_iter().map(name).collect();
         let list = |names: &[String]| if names.is_empty() { "nothing".to_owned() } else { names.join(", ") };
         info!("SIGHUP: reloaded: {}; needs a restart: {}", list(&reloaded), list(&restart));
-        self.loaded = new;
     }
 }
 

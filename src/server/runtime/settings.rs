@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicU8, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use base::limits::memory::Budgets;
 use base::time::Span;
@@ -14,8 +13,7 @@ use datadir::enrol::Place;
 use diagnostics::Limit;
 use engine::node::start_history::Starts;
 use engine::replica::{self, ReadsBy, Retention};
-use engine::service::RequestLogs;
-use front::{etcd, redis, RateLimits};
+use front::{etcd, redis};
 use protocol::format::{ClusterIdentity, Life, Member};
 use protocol::roster::Description;
 use protocol::{ClusterId, Incarnation, NodeId};
@@ -23,12 +21,14 @@ use raft::Tuning;
 
 use super::EtcdMember;
 use crate::net::listen::{Endpoint, ListenAt};
-use crate::net::tls::{Credentials, Files, Mode, Policy, DIALLING_FLAGS};
+use crate::net::tls::{Credentials, Files, Mode, Policy};
 use crate::{limits, logging, system};
 
 /// A validated configuration. The server does not check it again.
 #[derive(Clone, Debug)]
 pub struct Config {
+    /// The effective value of every setting, by which a reload finds what has changed.
+    pub settings: Vec<Setting>,
     pub id: NodeId,
     /// A human-readable name; may be empty.
     pub name: String,
@@ -129,6 +129,15 @@ pub struct Config {
     pub warnings: Vec<String>,
 }
 
+/// A setting with its effective value. Equal values have the same text.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Setting {
+    pub key: String,
+    pub value: Option<String>,
+    /// Whether SIGHUP applies a new value. Otherwise the server reports that it needs a restart.
+    pub reloads: bool,
+}
+
 /// A flag or setting as the user wrote it, before it is parsed.
 #[derive(Clone, Debug)]
 pub struct Written {
@@ -136,31 +145,6 @@ pub struct Written {
     /// Its name and place: `--name`, `ETCD_NAME` or `name (etcd.yml:3)`.
     pub source: String,
 }
-
-/// The settings that SIGHUP reloads. If any other setting changes, the server reports that it needs a restart.
-pub const RELOADABLE: &[&str] = &[
-    "cluster-level",
-    "reads",
-    "log",
-    "log-keys",
-    "slow-request",
-    "client-limits",
-    "key-bytes-max",
-    "value-bytes-max",
-    "state-bytes-max",
-    "history-bytes-max",
-    "history-min-age",
-    "tls-cert",
-    "tls-key",
-    "tls-ca",
-    "tls-server-cert",
-    "tls-server-key",
-    "tls-client-ca",
-    "tls-crl",
-    "client-crl-file",
-    DIALLING_FLAGS[0],
-    DIALLING_FLAGS[1],
-];
 
 impl Config {
     /// The setting `tls`.
@@ -299,8 +283,8 @@ impl Config {
     /// etcd's flags are compared as they were written, because many of them become no setting of their own (C-120).
     pub(super) fn awaiting_restart(&self, new: &Config) -> Vec<(String, String)> {
         if self.etcd.is_none() {
-            let keys = self.differences(new).into_iter().filter(|key| !RELOADABLE.contains(key));
-            return keys.map(|key| (key.to_owned(), key.to_owned())).collect();
+            let fixed = self.differences(new).into_iter().filter(|setting| !setting.reloads);
+            return fixed.map(|setting| (setting.key.clone(), setting.key.clone())).collect();
         }
         let changed = new.fixed.iter().filter(|(key, now)| self.fixed.get(*key).is_none_or(|old| old.text != now.text));
         let removed = self.fixed.iter().filter(|(key, _)| !new.fixed.contains_key(*key));
@@ -308,67 +292,12 @@ impl Config {
         changed.chain(removed.map(|(key, old)| (key.clone(), format!("the removal of {}", old.source)))).collect()
     }
 
-    /// Returns the keys of the settings that differ in `new`. A setting is omitted if it changed just because its default depends on another
-    /// changed setting, or on the memory limit.
-    pub(super) fn differences(&self, new: &Config) -> Vec<&'static str> {
-        let differs = [
-            ("id", self.id != new.id),
-            ("name", self.name != new.name),
-            ("cluster-name", self.cluster_name != new.cluster_name),
-            ("data", self.data != new.data),
-            ("peers", self.members != new.members),
-            ("join", self.join != new.join),
-            ("replace-lost-disk", self.replace_lost_after != new.replace_lost_after),
-            ("admit-new-nodes", self.admits_new_nodes != new.admits_new_nodes),
-            ("dashboard-data", self.shows_data_to_anyone != new.shows_data_to_anyone),
-            ("cluster-level", self.is_level_held != new.is_level_held),
-            ("reads", self.reads_by != new.reads_by),
-            ("redis-leader-wait", self.redis.leader_wait != new.redis.leader_wait),
-            ("redis-flush-db0", self.redis.may_flush_db0 != new.redis.may_flush_db0),
-            ("etcd-allowed-hosts", self.etcd_allowed_hosts != new.etcd_allowed_hosts),
-            ("etcd-operations-max", self.etcd_operations_max != new.etcd_operations_max),
-            ("etcd-request-bytes-max", self.etcd_request_bytes_max != new.etcd_request_bytes_max),
-            ("etcd-progress-interval", self.etcd_progress_interval != new.etcd_progress_interval),
-            ("bcrypt-cost", self.bcrypt_cost != new.bcrypt_cost),
-            ("tls", self.tls_mode() != new.tls_mode()),
-            ("insecure", self.is_insecure != new.is_insecure),
-            ("io-threads", self.io_threads != new.io_threads),
-            ("pin-threads", self.pins_threads != new.pins_threads),
-            ("election-timeout", self.election_timeout_min != new.election_timeout_min),
-            ("heartbeat", self.heartbeat != new.heartbeat),
-            ("log", self.logging.filter != new.logging.filter),
-            ("log-file or log-sinks", self.logging.sinks != new.logging.sinks),
-            ("log-pattern", self.logging.pattern != new.logging.pattern),
-            ("log-sync", self.logging.synchronous != new.logging.synchronous),
-            ("log-keys", self.requests.logs_keys != new.requests.logs_keys),
-            ("slow-request", self.requests.slow_after != new.requests.slow_after),
-            ("client-limits", self.requests.rate_limits != new.requests.rate_limits),
-            ("segment-bytes", self.segment_bytes != new.segment_bytes),
-            ("direct-io", self.is_direct_io != new.is_direct_io),
-            ("key-bytes-max", self.key_bytes_max != new.key_bytes_max),
-            ("value-bytes-max", self.value_bytes_max != new.value_bytes_max),
-            ("credits", self.credits != new.credits),
-            ("clients-per-address", self.clients_per_address != new.clients_per_address),
-            ("core-dumps", self.may_dump_core != new.may_dump_core),
-            ("client-bytes", self.budgets.shape.client_bytes != new.budgets.shape.client_bytes),
-            ("pool-bytes", self.pool_bytes != new.pool_bytes),
-            ("state-bytes-max", self.state_bytes_range != new.state_bytes_range),
-            ("history-bytes-max", self.history_bytes_max != new.history_bytes_max),
-            (
-                "history-min-age",
-                self.history_min_age != new.history_min_age || self.history_retention != new.history_retention,
-            ),
-            ("archives", self.archives != new.archives),
-            ("snapshot-log-bytes", self.snapshot_log_bytes != new.snapshot_log_bytes),
-            ("snapshot-bytes-per-second", self.snapshot_bytes_per_second != new.snapshot_bytes_per_second),
-        ];
-        let of_tls = self.tls.iter().zip(&new.tls).flat_map(|(old, new)| old.differences(new));
-        let listeners = std::iter::zip(self.listeners(), new.listeners());
-        let of_ports =
-            listeners.map(|((key, old), (_, new))| (key, old.map(ListenAt::name) != new.map(ListenAt::name)));
-        let all = differs.into_iter().chain(of_ports).chain(of_tls);
-        let changed = all.filter_map(|(key, differs)| differs.then_some(key));
-        changed.filter(|key| !(self.sized_by_memory.contains(key) && new.sized_by_memory.contains(key))).collect()
+    /// Returns the settings that differ in `new`. A default that has only followed the memory limit is no difference.
+    pub fn differences<'a>(&'a self, new: &'a Config) -> Vec<&'a Setting> {
+        let changed = new.settings.iter().filter(|setting| !self.settings.contains(setting));
+        let removed = self.settings.iter().filter(|old| new.settings.iter().all(|setting| setting.key != old.key));
+        let follows_memory = |key: &str| self.sized_by_memory.contains(&key) && new.sized_by_memory.contains(&key);
+        changed.chain(removed).filter(|setting| !follows_memory(&setting.key)).collect()
     }
 }
 
@@ -388,171 +317,6 @@ pub struct CertifiedHosts {
     pub for_clients: Option<String>,
     /// The host of the node's peer URL, under etcd's flags.
     pub for_peers: Option<String>,
-}
-
-impl TlsConfig {
-    fn differences(&self, new: &TlsConfig) -> Vec<(&'static str, bool)> {
-        let (policy, new_policy) = (&self.credentials.policy, &new.credentials.policy);
-        let (files, new_files) = (self.files.all(), new.files.all());
-        let changed = files.iter().map(|file| (file.0, !new_files.contains(file)));
-        let added = new_files.iter().map(|(key, _)| (*key, files.iter().all(|(old, _)| old != key)));
-        let of_policy = [
-            ("tls-cluster-name", policy.nodes != new_policy.nodes),
-            ("tls-user-names", policy.user_names != new_policy.user_names),
-            ("tls-client-certs", policy.requires_client_certs != new_policy.requires_client_certs),
-            ("tls-version-min", policy.allows_tls12 != new_policy.allows_tls12),
-        ];
-        changed.chain(added).chain(of_policy).collect()
-    }
-}
-
-/// Reloadable settings. The io threads read them for each request, and the raft thread for each batch.
-#[derive(Debug)]
-pub(super) struct Live {
-    key_bytes_max: AtomicUsize,
-    value_bytes_max: AtomicUsize,
-    /// The size of the state that the running node's budgets allow. A reload changes only the bounds around it.
-    state_bytes_default: AtomicU64,
-    state_bytes_least: AtomicU64,
-    state_bytes_most: AtomicU64,
-    history_bytes_max: AtomicU64,
-    history_min_age: AtomicU64,
-    /// See [`retention_word`].
-    history_retention: AtomicI64,
-    is_level_held: AtomicBool,
-    reads_by: AtomicU8,
-    pub(super) logs: Arc<RequestLogs>,
-    pub(super) rates: Arc<RateLimits>,
-    /// Settings that have changed, and take effect only at a restart.
-    awaiting_restart: Mutex<Vec<String>>,
-    /// The reason why the last reload was rejected.
-    rejected_reload: Mutex<Option<String>>,
-}
-
-impl Live {
-    pub(super) fn new(config: &Config) -> Live {
-        let (key, value) = (config.key_bytes_max, config.value_bytes_max);
-        let live = Live {
-            logs: Arc::default(),
-            rates: Arc::default(),
-            key_bytes_max: AtomicUsize::new(key),
-            value_bytes_max: AtomicUsize::new(value),
-            state_bytes_default: AtomicU64::new(config.budgets.state),
-            state_bytes_least: AtomicU64::new(*config.state_bytes_range.start()),
-            state_bytes_most: AtomicU64::new(*config.state_bytes_range.end()),
-            history_bytes_max: AtomicU64::new(config.history_bytes_max),
-            history_min_age: AtomicU64::new(config.history_min_age.0),
-            history_retention: AtomicI64::new(retention_word(config.history_retention)),
-            is_level_held: AtomicBool::new(config.is_level_held),
-            reads_by: AtomicU8::new(config.reads_by as u8),
-            awaiting_restart: Mutex::default(),
-            rejected_reload: Mutex::default(),
-        };
-        live.set_requests(&config.requests);
-        live
-    }
-
-    fn set_requests(&self, RequestConfig { slow_after, logs_keys, rate_limits }: &RequestConfig) {
-        self.logs.slow.set_threshold(*slow_after);
-        self.logs.set_shows_keys(*logs_keys);
-        self.rates.configure(rate_limits);
-    }
-
-    /// Longest key that can be created.
-    pub(super) fn key_bytes_max(&self) -> usize {
-        self.key_bytes_max.load(Ordering::Relaxed)
-    }
-
-    /// Longest value that can be written.
-    pub(super) fn value_bytes_max(&self) -> usize {
-        self.value_bytes_max.load(Ordering::Relaxed)
-    }
-
-    /// The maximum size of the state, in bytes.
-    pub(super) fn state_bytes_max(&self) -> u64 {
-        let least = self.state_bytes_least.load(Ordering::Relaxed);
-        let most = self.state_bytes_most.load(Ordering::Relaxed);
-        // The bounds may cross for a moment during a reload, which `clamp` does not allow.
-        self.state_bytes_default.load(Ordering::Relaxed).min(most).max(least)
-    }
-
-    /// Takes the default of `state-bytes-max` for a new memory limit.
-    pub(super) fn follow_memory(&self, default: u64) {
-        self.state_bytes_default.store(default, Ordering::Relaxed);
-    }
-
-    pub(super) fn history_bytes_max(&self) -> u64 {
-        self.history_bytes_max.load(Ordering::Relaxed)
-    }
-
-    pub(super) fn history_min_age(&self) -> Span {
-        Span(self.history_min_age.load(Ordering::Relaxed))
-    }
-
-    pub(super) fn history_retention(&self) -> Option<Retention> {
-        match self.history_retention.load(Ordering::Relaxed) {
-            0 => None,
-            age @ 1.. => Some(Retention::Age(Span(age.unsigned_abs()))),
-            count => Some(Retention::Revisions(count.unsigned_abs())),
-        }
-    }
-
-    /// Whether `cluster-level` is `hold`.
-    pub(super) fn is_level_held(&self) -> bool {
-        self.is_level_held.load(Ordering::Relaxed)
-    }
-
-    /// The setting `reads`.
-    pub(super) fn reads_by(&self) -> ReadsBy {
-        match self.reads_by.load(Ordering::Relaxed) {
-            mode if mode == ReadsBy::Auto as u8 => ReadsBy::Auto,
-            mode if mode == ReadsBy::Lease as u8 => ReadsBy::Lease,
-            _ => ReadsBy::Round,
-        }
-    }
-
-    /// Returns two groups of counters for `status`. The first holds the settings that affect clients, so that nodes can be compared.
-    /// The second names the changed settings that await a restart.
-    pub(super) fn counters(&self, started: &Config) -> Vec<(String, u64)> {
-        let client_certs = started.tls.as_ref().map(|tls| tls.credentials.policy.requires_client_certs.into());
-        let settings = [
-            ("key_bytes_max", Some(self.key_bytes_max() as u64)),
-            ("value_bytes_max", Some(self.value_bytes_max() as u64)),
-            ("cluster_level", Some(self.is_level_held().into())),
-            ("tls_client_certs", client_certs),
-            ("redis_flush_db0", started.redis.is_on().then_some(started.redis.may_flush_db0.into())),
-        ];
-        let settings = settings.into_iter().filter_map(|(key, value)| Some((format!("setting_{key}"), value?)));
-        let awaiting = self.awaiting_restart.lock().unwrap_or_else(PoisonError::into_inner);
-        settings
-            .chain(awaiting.iter().map(|key| (format!("restart_for_{}", key.replace(['-', ' '], "_")), 1)))
-            .collect()
-    }
-
-    /// Returns a warning for the status if the last reload was rejected.
-    pub(super) fn rejected_reload(&self) -> Option<String> {
-        let why = self.rejected_reload.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
-        Some(format!("the last reload was rejected; correct the settings and reload again: {why}"))
-    }
-
-    pub(super) fn set_rejected_reload(&self, why: Option<String>) {
-        *self.rejected_reload.lock().unwrap_or_else(PoisonError::into_inner) = why;
-    }
-
-    /// Applies the values of `new`. They take effect with the next request.
-    pub(super) fn set(&self, new: &Config, awaiting_restart: Vec<String>) {
-        *self.awaiting_restart.lock().unwrap_or_else(PoisonError::into_inner) = awaiting_restart;
-        self.key_bytes_max.store(new.key_bytes_max, Ordering::Relaxed);
-        self.value_bytes_max.store(new.value_bytes_max, Ordering::Relaxed);
-        self.state_bytes_least.store(*new.state_bytes_range.start(), Ordering::Relaxed);
-        self.state_bytes_most.store(*new.state_bytes_range.end(), Ordering::Relaxed);
-        self.history_bytes_max.store(new.history_bytes_max, Ordering::Relaxed);
-        self.history_min_age.store(new.history_min_age.0, Ordering::Relaxed);
-        self.history_retention.store(retention_word(new.history_retention), Ordering::Relaxed);
-        self.is_level_held.store(new.is_level_held, Ordering::Relaxed);
-        self.reads_by.store(new.reads_by as u8, Ordering::Relaxed);
-        self.set_requests(&new.requests);
-    }
 }
 
 /// The settings `slow-request`, `log-keys` and `client-limits`.
@@ -586,13 +350,4 @@ pub struct AdminListen {
     pub at: ListenAt,
     /// Whether the address was set explicitly. If so, failure to bind is fatal; otherwise the server runs without the admin port.
     pub is_asked_for: bool,
-}
-
-/// Encodes a retention in one word: an age is positive, and a number of revisions is negative.
-fn retention_word(retention: Option<Retention>) -> i64 {
-    match retention {
-        None => 0,
-        Some(Retention::Age(age)) => 0_i64.saturating_add_unsigned(age.0),
-        Some(Retention::Revisions(count)) => 0_i64.saturating_sub_unsigned(count),
-    }
 }

@@ -154,7 +154,7 @@ impl Files {
     }
 
     /// Returns the name by which the user knows the setting `key`.
-    pub fn name(&self, key: &'static str) -> &str {
+    pub fn name<'a>(&'a self, key: &'a str) -> &'a str {
         self.flags.iter().find(|(own, _)| *own == key).map_or(key, |(_, flag)| flag.as_str())
     }
 

@@ -244,7 +244,7 @@ impl Survey {
         let (process, config) = (&self.process, &self.process.config);
         let not_after =
             process.certificates.as_ref().map(|certificates| certificates.credentials().material.validity.not_after);
-        let (retention_ms, retention_revisions) = match process.live.history_retention() {
+        let (retention_ms, retention_revisions) = match process.live.loaded().history_retention {
             None => (None, None),
             Some(Retention::Age(age)) => (Some(age.as_millis()), None),
             Some(Retention::Revisions(count)) => (None, Some(count)),

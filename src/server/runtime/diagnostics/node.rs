@@ -43,7 +43,7 @@ fn details(process: &Process, seconds: u64) -> NodeDetails {
         state_bytes_max: process.live.state_bytes_max(),
         keys_bytes_max: Some(process.published.memory.keys_max()),
         memory_bytes: process.memory_limit(),
-        history_bytes_max: history.is_on.then(|| process.live.history_bytes_max()),
+        history_bytes_max: history.is_on.then(|| process.live.loaded().history_bytes_max),
         history_seconds: history.seconds,
         samples: process.diagnostics.timeline.since(since_ms),
         events: process.events.since(since_ms),
