@@ -1,4 +1,4 @@
-//! Benchmark cases for the operations on the hot path. The cases are used to count instructions (`.ci/instructions`, checked in CI) and to
+//! Benchmark cases for the operations on the hot path. The cases are used to count instructions (`bench/scripts/instructions`, checked in CI) and to
 //! measure time (`cargo bench --package raftkv-instructions`).
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a benchmark wires threads' parts by hand")]
 

@@ -1,4 +1,4 @@
-//! Runs one benchmark case for a given number of iterations. `.ci/instructions` runs each case under valgrind with two iteration counts and
+//! Runs one benchmark case for a given number of iterations. `bench/scripts/instructions` runs each case under valgrind with two iteration counts and
 //! takes the difference in instructions, which excludes the setup.
 //!
 //! ```text

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures a move of three members from etcd to raftkv. `.ci/move` runs it, and explains the figures."""
+"""Measures a move of three members from etcd to raftkv. `bench/scripts/move` runs it, and explains the figures."""
 
 import argparse
 import base64

@@ -27,7 +27,7 @@ pub fn wait_for<T>(limit: Duration, what: &str, mut ready: impl FnMut() -> Optio
     }
 }
 
-/// The amount of work for a test: `small` by default, `full` with `RAFTKV_AMOUNT=full`, as `.ci/long` sets it.
+/// The amount of work for a test: `small` by default, `full` with `RAFTKV_AMOUNT=full`, as `.ci/search` sets it.
 pub fn amount<T>(small: T, full: T) -> T {
     if std::env::var_os("RAFTKV_AMOUNT").is_some_and(|amount| amount == "full") {
         full
@@ -36,7 +36,7 @@ pub fn amount<T>(small: T, full: T) -> T {
     }
 }
 
-/// The seed for randomised tests. The property tests use the same seed: fixed in `.cargo/config.toml`, fresh in `.ci/long`.
+/// The seed for randomised tests. The property tests use the same seed: fixed in `.cargo/config.toml`, fresh in `.ci/search`.
 pub fn seed() -> u64 {
     std::env::var("PROPTEST_RNG_SEED").map_or(1, |seed| seed.parse().expect("PROPTEST_RNG_SEED is a number"))
 }

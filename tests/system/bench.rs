@@ -113,7 +113,7 @@ fn a_load_continues_at_the_next_leader() {
 }
 
 #[test]
-#[ignore = "it measures for many seconds: .ci/long runs it"]
+#[ignore = "it measures for many seconds: .ci/search runs it"]
 fn the_baseline_is_measured_without_a_server() {
     let dir = tempfile::tempdir().expect("a directory");
     let line = "bench limits --duration 1 --repeats 1 --loads 1x1,4x4 -o json --dir";
@@ -140,7 +140,7 @@ fn the_baseline_is_measured_without_a_server() {
 }
 
 #[test]
-#[ignore = "it measures for many seconds: .ci/long runs it"]
+#[ignore = "it measures for many seconds: .ci/search runs it"]
 fn a_comparison_takes_turns_and_writes_a_page() {
     let dir = tempfile::tempdir().expect("a directory");
     let page = dir.path().join("page.html");
@@ -171,7 +171,7 @@ fn installed(peers: &[(&'static str, &str)]) -> Vec<&'static str> {
 }
 
 #[test]
-#[ignore = "it measures for many seconds: .ci/long runs it"]
+#[ignore = "it measures for many seconds: .ci/search runs it"]
 fn stores_hold_the_stated_keys_and_no_others_when_they_are_read() {
     let peers = [&["skeleton"][..], &installed(&[("etcd", "etcd"), ("redis", "redis-server")])].concat().join(",");
     let loads = "put:8x16,get:4,update:4";
@@ -188,7 +188,7 @@ fn stores_hold_the_stated_keys_and_no_others_when_they_are_read() {
 }
 
 #[test]
-#[ignore = "it measures for many seconds: .ci/long runs it"]
+#[ignore = "it measures for many seconds: .ci/search runs it"]
 fn the_generator_is_calibrated_against_redis_benchmark() {
     if installed(&[("redis", "redis-server"), ("redis", "redis-benchmark")]).len() < 2 {
         return;
@@ -247,7 +247,7 @@ fn edges(report: &Value) -> (Vec<(String, usize)>, Value) {
 }
 
 #[test]
-#[ignore = "it measures for many seconds: .ci/long runs it"]
+#[ignore = "it measures for many seconds: .ci/search runs it"]
 fn edges_that_are_loads_are_all_answered() {
     let short = "--duration 0.3 --warm-up 0.2";
     let line = format!("edges --only one-client,connections,pipelines,hot-keys {short}");
@@ -276,7 +276,7 @@ fn connection_counts_above_the_file_limit_are_skipped_and_reported() {
 }
 
 #[test]
-#[ignore = "it measures for many seconds: .ci/long runs it"]
+#[ignore = "it measures for many seconds: .ci/search runs it"]
 fn a_slow_follower_a_snapshot_and_many_keys_hold_nothing_up() {
     let report = own_report("edges --only slow-follower,snapshot,many-keys --keys 3000 --duration 0.5 --warm-up 0.2");
     let (loads, facts) = edges(&report);
@@ -294,7 +294,7 @@ fn a_slow_follower_a_snapshot_and_many_keys_hold_nothing_up() {
 }
 
 #[test]
-#[ignore = "it measures for many seconds: .ci/long runs it"]
+#[ignore = "it measures for many seconds: .ci/search runs it"]
 fn fail_over_and_starts_are_timed_at_every_peer() {
     let has_etcd = Command::new("etcd").arg("--version").output().is_ok();
     let peers = if has_etcd { "raftkv,etcd" } else { "raftkv" };
@@ -333,7 +333,7 @@ fn assert_puts_were_measured(phase: &Value) {
 }
 
 #[test]
-#[ignore = "it measures etcd too: .ci/long runs it"]
+#[ignore = "it measures etcd too: .ci/search runs it"]
 fn watchers_receive_every_write_at_every_peer() {
     let (report, peers) = beside_etcd("watch --watchers 0,40 --duration 0.5 --load 4x1");
     let measured = report["measured"].as_array().expect("a list");
@@ -347,7 +347,7 @@ fn watchers_receive_every_write_at_every_peer() {
 }
 
 #[test]
-#[ignore = "it measures etcd too: .ci/long runs it"]
+#[ignore = "it measures etcd too: .ci/search runs it"]
 fn all_keys_expire_at_every_peer() {
     let (report, peers) = beside_etcd("expiry --keys 2345 --ttl 3 --rate 100 --duration 0.2");
     for peer in (0..peers).map(|place| &report["peers"][place]) {
@@ -359,7 +359,7 @@ fn all_keys_expire_at_every_peer() {
 }
 
 #[test]
-#[ignore = "it measures etcd too: .ci/long runs it"]
+#[ignore = "it measures etcd too: .ci/search runs it"]
 fn sessions_are_kept_alive_at_every_peer() {
     let (report, peers) = beside_etcd("sessions --sessions 320 --every 1 --rate 100 --duration 0.2");
     for phase in (0..peers).flat_map(|place| ["paced", "peak"].map(|phase| &report["peers"][place][phase])) {
@@ -373,7 +373,7 @@ fn sessions_are_kept_alive_at_every_peer() {
 }
 
 #[test]
-#[ignore = "it measures for many seconds: .ci/long runs it"]
+#[ignore = "it measures for many seconds: .ci/search runs it"]
 fn a_sweep_ends_when_the_servers_no_longer_keep_up() {
     let cluster = Cluster::start("bench-sweep", 1);
     // No machine sustains the third rate. The first two may or may not be sustained.

@@ -256,7 +256,7 @@ fn an_idle_connection_between_nodes_is_kept_alive_from_both_sides() {
 /// Connections between followers are idle. A firewall that forgets such a connection silently drops its packets. The nodes must
 /// replace the connection before an election needs it.
 #[test]
-#[ignore = "it waits for the kernel's keep-alive: .ci/long runs it"]
+#[ignore = "it waits for the kernel's keep-alive: .ci/search runs it"]
 fn an_idle_connection_that_a_firewall_forgets_is_replaced_before_it_is_needed() {
     if !in_own_network("nft list ruleset") {
         return;

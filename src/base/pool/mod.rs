@@ -14,7 +14,7 @@
 //! blocks gets sparse spans back by *draining* them ([`Cache::begin_drain`]).
 //!
 //! The feature `global-memory` replaces all three levels with the global allocator. It exists for benchmark comparisons
-//! (`.ci/long pool`) and is never shipped.
+//! (`bench/measure pool`) and is never shipped.
 
 #[cfg(not(feature = "global-memory"))]
 mod ahead;

@@ -17,7 +17,7 @@ def test(work):
     client = release.client
     release.install("insecure=true", "image.tag=release", chart=STATE / "release/packaging/helm/raftkv")
     release.await_healthy(3)
-    same(versions(release), {"0.5.0"})
+    same(versions(release), {"0.6.0"})
     stale = set()
 
     def is_replaced(old):
@@ -32,7 +32,7 @@ def test(work):
                 stale.add(pod)
         return old.is_gone and any(pod.name == old.name and pod.is_ready for pod in pods.values())
 
-    with check("a rollout from the chart and the image of 0.5.0, and `helm test` at once"), client.writing():
+    with check("a rollout from the chart and the image of 0.6.0, and `helm test` at once"), client.writing():
         # This pod is replaced last, so its successor as the leader has a new address.
         client.run("member", "lead", "0")
         leader = release.pods()[0]

@@ -93,7 +93,7 @@ fn voters_are_removed() {
 }
 
 #[test]
-#[ignore = "it has a million events: .ci/long runs it"]
+#[ignore = "it has a million events: .ci/search runs it"]
 fn a_node_is_admitted_and_votes_and_others_are_removed() {
     let narrow = Bounds { left: Budget { changes: 3, ..QUIET }, ..PROMPT };
     let slow = Bounds { writes: 1, ..narrow };
@@ -113,7 +113,7 @@ fn a_learner_gets_its_vote_while_the_leader_changes() {
 }
 
 #[test]
-#[ignore = "it has a million events: .ci/long runs it"]
+#[ignore = "it has a million events: .ci/search runs it"]
 fn two_leaders_remove_a_voter_each() {
     let left = Budget { timeouts: 1, changes: 1, ..QUIET };
     let narrow = Bounds { term: 3, left, ..PROMPT };

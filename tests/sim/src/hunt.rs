@@ -20,7 +20,7 @@ pub struct Target {
     pub bug: Bug,
     /// The beginning of the name of the invariant that the bug violates.
     pub invariant: &'static str,
-    /// Whether the gate searches for the bug, in addition to `.ci/long bugs`.
+    /// Whether the gate searches for the bug, in addition to `.ci/search MINUTES bugs`.
     pub is_in_gate: bool,
 }
 

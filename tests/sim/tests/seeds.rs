@@ -258,7 +258,7 @@ mod sabotage {
     }
 
     #[test]
-    #[ignore = "it runs a seed 300 times: .ci/long runs it"]
+    #[ignore = "it runs a seed 300 times: .ci/search runs it"]
     fn sabotage_is_shrunk_to_a_few_faults() {
         let bug = Bug::ReadWithoutRound;
         let profile = assert_found(bug, "real-time order", (0..200).map(Profile::short));

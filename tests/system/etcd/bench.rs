@@ -203,7 +203,7 @@ fn a_user_needs_only_the_benchmarks_prefix_and_a_refusal_names_its_cause() {
 }
 
 #[test]
-#[ignore = "it measures for many seconds: .ci/long runs it"]
+#[ignore = "it measures for many seconds: .ci/search runs it"]
 fn local_clusters_take_turns_with_and_without_tls() {
     let report = local_report(&format!("{SMALL} --counts 2 --members 1 --peers raftkv,{}:plain", raftkv()));
     for (peer, encryption) in [(&report["peers"][0], ", TLS"), (&report["peers"][1], ", no TLS")] {
@@ -228,7 +228,7 @@ fn watches_and_restarts_are_measured() {
 }
 
 #[test]
-#[ignore = "it measures for a minute: .ci/long runs it"]
+#[ignore = "it measures for a minute: .ci/release runs it"]
 fn at_scale_neither_raftkv_nor_etcd_misses_an_event() {
     let has_etcd = Command::new("etcd").arg("--version").output().is_ok();
     let peers = if has_etcd { "raftkv,etcd" } else { "raftkv" };
@@ -242,7 +242,7 @@ fn at_scale_neither_raftkv_nor_etcd_misses_an_event() {
 }
 
 #[test]
-#[ignore = "it measures for many seconds: .ci/long runs it"]
+#[ignore = "it measures for many seconds: .ci/release runs it"]
 fn at_scale_the_watches_resume_without_a_gap_when_the_leader_is_killed() {
     let mut cluster = start("bench-kubernetes-kill", 3, Setup::default());
     let endpoints = (0..3).map(|node| cluster.ports.etcd(node)).collect::<Vec<_>>().join(",");

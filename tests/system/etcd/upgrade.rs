@@ -46,6 +46,12 @@ fn the_fifth_release_is_upgraded_under_load_and_still_makes_backups() {
     upgrade_and_make_backups("upgrade-fifth", &fifth_release());
 }
 
+#[test]
+#[ignore = "needs the program of the sixth release in RAFTKV_SIXTH_RELEASE: .ci/upgrade builds it"]
+fn the_sixth_release_is_upgraded_under_load_and_still_makes_backups() {
+    upgrade_and_make_backups("upgrade-sixth", &sixth_release());
+}
+
 fn upgrade_and_make_backups(name: &str, old: &str) {
     // Level 8 is reached only on demand, and a login does not need it.
     let cluster = upgrade_and_downgrade(name, old, 7);
@@ -60,10 +66,11 @@ fn upgrade_and_make_backups(name: &str, old: &str) {
 
 /// Each version must understand the member list and the markers that the other has left in the data directory.
 #[test]
-#[ignore = "needs RAFTKV_FOURTH_RELEASE and RAFTKV_FIFTH_RELEASE: .ci/upgrade builds them"]
+#[ignore = "needs RAFTKV_FOURTH_RELEASE to RAFTKV_SIXTH_RELEASE: .ci/upgrade builds them"]
 fn members_under_etcds_flags_change_their_version_one_at_a_time() {
     change_versions_under_etcds_flags("upgrade-deployed-fourth", &fourth_release());
     change_versions_under_etcds_flags("upgrade-deployed-fifth", &fifth_release());
+    change_versions_under_etcds_flags("upgrade-deployed-sixth", &sixth_release());
 }
 
 fn change_versions_under_etcds_flags(name: &str, old: &str) {
@@ -96,6 +103,10 @@ fn fourth_release() -> String {
 
 fn fifth_release() -> String {
     std::env::var("RAFTKV_FIFTH_RELEASE").expect("RAFTKV_FIFTH_RELEASE names a program")
+}
+
+fn sixth_release() -> String {
+    std::env::var("RAFTKV_SIXTH_RELEASE").expect("RAFTKV_SIXTH_RELEASE names a program")
 }
 
 /// Takes a cluster of the program `old`, which runs at the feature level `old_level`, to this version, back, and to this

@@ -113,25 +113,25 @@ fn stays_within(mib: u64, value_bytes: usize) {
 }
 
 #[test]
-#[ignore = "it writes gigabytes: `.ci/long memory` runs it"]
+#[ignore = "it writes gigabytes: `.ci/release memory-limits` runs it"]
 fn a_full_node_stays_within_128_mib_c21() {
     stays_within(128, 8_000);
 }
 
 #[test]
-#[ignore = "it writes gigabytes: `.ci/long memory` runs it"]
+#[ignore = "it writes gigabytes: `.ci/release memory-limits` runs it"]
 fn a_full_node_stays_within_128_mib_with_small_values_c21() {
     stays_within(128, 100);
 }
 
 #[test]
-#[ignore = "it writes gigabytes: `.ci/long memory` runs it"]
+#[ignore = "it writes gigabytes: `.ci/release memory-limits` runs it"]
 fn a_full_node_stays_within_512_mib_c21() {
     stays_within(512, 8_000);
 }
 
 #[test]
-#[ignore = "it needs 12 GiB of memory and 100 GiB of disk: `.ci/long memory-4gib` runs it"]
+#[ignore = "it needs 12 GiB of memory and 100 GiB of disk: `bench/measure memory-4gib` runs it"]
 fn a_full_node_stays_within_4_gib_c21() {
     stays_within(4096, 32_000);
 }
@@ -242,7 +242,7 @@ fn a_node_follows_a_limit_that_changes_while_it_runs_c94() {
 }
 
 #[test]
-#[ignore = "it writes gigabytes: `.ci/long memory` runs it"]
+#[ignore = "it writes gigabytes: `.ci/release memory-limits` runs it"]
 fn the_space_of_scattered_removals_is_returned_within_a_minute_c96() {
     const BUFFERS_MAX: u64 = 48 << 20;
     let mut cluster = Cluster::prepare("scattered", 1, Setup::default());
@@ -266,7 +266,7 @@ fn the_space_of_scattered_removals_is_returned_within_a_minute_c96() {
 
 /// The third release logs a removal that it cannot apply, and aborts again whenever it replays the entry.
 #[test]
-#[ignore = "needs RAFTKV_THIRD_RELEASE: `.ci/long memory` runs it"]
+#[ignore = "needs RAFTKV_THIRD_RELEASE: `.ci/release memory-limits` runs it"]
 fn a_directory_on_which_the_third_release_aborts_starts_or_names_its_need_c99() {
     for has_lease in [false, true] {
         let mut cluster = Cluster::prepare("aborted", 1, Setup::default());
@@ -295,7 +295,7 @@ fn a_directory_on_which_the_third_release_aborts_starts_or_names_its_need_c99() 
 
 /// The fourth release lets the keys take more of the memory than this version does.
 #[test]
-#[ignore = "needs RAFTKV_FOURTH_RELEASE: `.ci/long memory` runs it"]
+#[ignore = "needs RAFTKV_FOURTH_RELEASE: `.ci/release memory-limits` runs it"]
 fn a_directory_that_the_fourth_release_has_filled_starts_in_the_same_memory_c99() {
     let fourth_release = std::env::var("RAFTKV_FOURTH_RELEASE").expect("RAFTKV_FOURTH_RELEASE names a program");
     for (mib, value_bytes) in [(128, 100), (128, 5_000), (256, 5_000), (1024, 100_000)] {

@@ -65,31 +65,31 @@ struct Run {
 struct Stop<'a>(&'a AtomicBool);
 
 #[test]
-#[ignore = "it is a random load of ten seconds: `.ci/long memory` runs it"]
+#[ignore = "it is a random load of ten seconds: `.ci/search MINUTES pressure` runs it"]
 fn nodes_stay_within_their_memory_under_pressure_c94() {
     run(Plan { value_bytes: &VALUE_BYTES[3..], time: Duration::ZERO, ..Plan::of([64; 3]) });
 }
 
 #[test]
-#[ignore = "it takes ten minutes: `.ci/long memory` runs it"]
+#[ignore = "it takes ten minutes: `.ci/search MINUTES pressure` runs it"]
 fn ten_minutes_at_128_mib_c94() {
     run(Plan::of([128; 3]));
 }
 
 #[test]
-#[ignore = "it takes ten minutes: `.ci/long memory` runs it"]
+#[ignore = "it takes ten minutes: `.ci/search MINUTES pressure` runs it"]
 fn ten_minutes_at_1_gib_c94() {
     run(Plan::of([1024; 3]));
 }
 
 #[test]
-#[ignore = "it takes ten minutes: `.ci/long memory` runs it"]
+#[ignore = "it takes ten minutes: `.ci/search MINUTES pressure` runs it"]
 fn ten_minutes_with_unequal_memory_c98() {
     run(Plan::of([256, 512, 128]));
 }
 
 #[test]
-#[ignore = "it takes ten minutes, and needs RAFTKV_THIRD_RELEASE: `.ci/long memory` runs it"]
+#[ignore = "it takes ten minutes, and needs RAFTKV_THIRD_RELEASE: `.ci/search MINUTES pressure` runs it"]
 fn ten_minutes_beside_the_third_release_c98() {
     run(Plan { odd_program: third_release(), ..Plan::of([128, 128, 1024]) });
 }

@@ -117,7 +117,7 @@ fn fill_in(settings: &str, ports: &Ports) -> String {
 }
 
 #[test]
-#[ignore = "it needs the installed package: `.ci/long package` runs it"]
+#[ignore = "it needs the installed package: `.ci/release package` runs it"]
 fn the_installed_package_starts_serves_and_restarts() {
     let root = PathBuf::from(std::env::var_os("RAFTKV_SERVICE_ROOT").expect("RAFTKV_SERVICE_ROOT names a root"));
     let unit = Unit::read(&root.join("lib/systemd/system/raftkv.service"));

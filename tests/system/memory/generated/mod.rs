@@ -90,7 +90,7 @@ struct Load {
 struct Stop<'a>(&'a Load);
 
 #[test]
-#[ignore = "each seed takes minutes, and needs the right to create cgroups: `.ci/long memory` runs it"]
+#[ignore = "each seed takes minutes, and needs the right to create cgroups: `.ci/search MINUTES memory` runs it"]
 fn no_load_takes_a_node_over_its_memory_c94() {
     let setting = |name, default| std::env::var(name).map_or(default, |text| text.parse().expect("a number"));
     let time = Duration::from_secs(setting("SECONDS_PER_SEED", 120));
@@ -98,7 +98,7 @@ fn no_load_takes_a_node_over_its_memory_c94() {
 }
 
 #[test]
-#[ignore = "it takes minutes, and needs cgroups and a program with planted bugs: `.ci/long memory` runs it"]
+#[ignore = "it takes minutes, and needs cgroups and a program with planted bugs: `.ci/search MINUTES memory` runs it"]
 fn a_run_fails_if_one_charge_is_left_out_c180() {
     let time = Duration::from_secs(120);
     let fails = |seed| std::panic::catch_unwind(|| run(seed, time, Some("replies-not-charged"))).err();

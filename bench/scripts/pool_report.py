@@ -1,4 +1,4 @@
-"""Summarises the runs of .ci/pool. Each input line is `ALLOCATOR|LOAD|the JSON report of raftkv bench`."""
+"""Summarises the runs of bench/scripts/pool. Each input line is `ALLOCATOR|LOAD|the JSON report of raftkv bench`."""
 
 import json
 import sys
