@@ -1,4 +1,4 @@
-# Three nodes on one machine, for development. docs/operating/compose.md describes their use.
+# Three nodes on one machine, for development. docs/operating/install.md describes their use.
 #     packaging/static && docker build -f packaging/Containerfile -t raftkv target/static
 #     docker compose -f packaging/compose.yaml up --detach
 # The nodes use neither TLS nor logins, so their ports are published only on 127.0.0.1. The port numbers are those of `raftkv dev`.

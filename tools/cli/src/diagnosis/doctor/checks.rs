@@ -1,4 +1,4 @@
-//! Judges the facts about machines and nodes. `docs/operating/doctor.md` lists the limits.
+//! Judges the facts about machines and nodes. `docs/operating/inspection.md` lists the limits.
 
 use std::collections::BTreeMap;
 
