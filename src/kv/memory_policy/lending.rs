@@ -2,6 +2,10 @@
 //!
 //! The offer shrinks as the store grows, and always leaves a margin. The io threads therefore end borrowers while the
 //! entries still have memory. Only a store that outruns them pauses until they have had their turn.
+//!
+//! Clients get at most half of what the keys and the history's floor leave. The history above that floor yields to
+//! borrowing connections and watches, but only by a trim, which has to be committed first. A burst of overwrites can
+//! therefore fill the free memory with history, which lowers the offer and closes connections.
 
 use base::limits::memory::Budgets;
 use base::limits::thresholds::*;

@@ -1,9 +1,16 @@
 //! The memory policy (C-94 to C-99). Its rule is that memory is charged before it is allocated, and that a charge can
 //! wait or fail.
 //!
-//! The policy is pure, and knows neither Raft nor the store: the replica passes in [`Readings`] once per batch, and
-//! carries out the [`Plan`]. The accounts are in [`base::limits::memory`], and all thresholds are in
-//! [`base::limits::thresholds`].
+//! The policy is pure, and knows neither Raft nor the store. A write passes it twice:
+//!
+//! 1. Before the leader logs the write, [`Admission`] compares its [`Need`] with the free memory of the [`smallest`]
+//!    member. The write usually fits. Otherwise it waits or is refused, which is possible only at this point.
+//! 2. Once the entry is committed, every node must apply it. At the start of each batch, the replica passes its
+//!    [`Readings`] to the [`Planner`], and carries out the [`Plan`]. The plan usually lets entries allocate all free
+//!    memory. If their next step needs more, `planner` has the remedies.
+//!
+//! The plan also decides when the store is defragmented ([`Moves`]), and what clients may borrow ([`Offer`]). The
+//! accounts are in [`base::limits::memory`], and all thresholds are in [`base::limits::thresholds`].
 
 mod admission;
 mod defragmentation;

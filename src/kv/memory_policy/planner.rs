@@ -9,7 +9,8 @@
 //! 4. Borrow what the other accounts do not use.
 //! 5. End the process.
 //!
-//! Applying also produces changes and results for the io threads. Entries wait while one of those has too many to take.
+//! Applying also produces changes and results for the io threads. Entries wait while an io thread's backlog of
+//! these is too large.
 
 use base::limits::memory::Budgets;
 use base::limits::thresholds::*;

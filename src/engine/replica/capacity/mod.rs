@@ -1,6 +1,11 @@
 //! Decides which writes are accepted while disk space or memory is low (C-41). Only the leader checks: an entry in the
 //! log is applied regardless of its effect on the state size.
 //!
+//! With a limit of 700 MiB, all writes are accepted until the keys reach it. The store is then full: it refuses new
+//! keys, but still lets a value grow a little. At a thirty-second above the limit, it accepts only writes that enlarge
+//! nothing. It stops being full once removals have brought the keys a thirty-second below the limit, so that it does
+//! not alternate between the two states.
+//!
 //! Invariant: `state-bytes-max` alone never refuses an update that keeps the size of the keys.
 
 use std::collections::BTreeSet;
@@ -59,7 +64,8 @@ pub struct OwnCapacity {
     /// The size limit of the state, in bytes, once it is set.
     state_bytes_max: Option<u64>,
     of_state: Fullness,
-    /// The same if the limit binds any leader: all members have it, or it only follows this node's memory.
+    /// `of_state` if another leader would be full too, because all members have this limit or it is the default for
+    /// this node's memory. Otherwise `Below`.
     of_shared_limit: Fullness,
     of_own_memory: Fullness,
     /// On a leader, the fullness of the smallest member's memory. On other nodes, that of their own.
@@ -83,8 +89,8 @@ impl Fullness {
         }
     }
 
-    /// The same for a node's memory. Keys that leave a fifth of it free can be updated, also if an earlier version
-    /// has admitted more of them.
+    /// Like [`Fullness::at`], for a node's memory. Keys that leave a fifth of it free can be updated, even if an
+    /// earlier version has admitted more keys than the limit allows.
     fn within(self, bytes: u64, limits: &MemoryReport) -> Fullness {
         let most = if bytes < limits.memory / 5 * 4 { Fullness::Beyond } else { Fullness::Exhausted };
         self.at(bytes, limits.keys).min(most)

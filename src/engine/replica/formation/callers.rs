@@ -1,5 +1,5 @@
-//! Remembers the calls and answers of other clusters, carries out what [`claims::decide`] makes of a call, and words
-//! that for the operator.
+//! Records the calls and answers of other clusters, carries out the decision of [`claims::decide`] about a call, and
+//! builds the message for the operator.
 
 use std::collections::BTreeMap;
 
@@ -202,14 +202,14 @@ impl Callers {
     }
 
     fn remember(&mut self, now: Time, caller: &Caller) {
-        // A host that has changed its cluster no longer speaks for the former one.
+        // Once a host belongs to another cluster, its earlier call no longer counts for the former one.
         self.recent.retain(|(at, known)| now.since(*at) < CALL_KEPT && known.address != caller.address);
         self.recent.extend(caller.dialled().map(|_| (now, caller.clone())));
         self.recent.drain(..self.recent.len().saturating_sub(limits::CALLERS_KEPT));
     }
 }
 
-/// The cause and the way out.
+/// The message for the operator, with the cause and the remedy.
 fn explain(why: Why, claim: &str, caller: &Caller) -> String {
     match why {
         Why::NotRestored => format!(

@@ -27,7 +27,7 @@ pub struct Enrolment {
 }
 
 impl Enrolment {
-    /// The former address of a member whose present one has only been typed, and so may be a stranger's (C-134).
+    /// The former address of a member that has not answered at its updated one, which may be mistyped (C-134).
     pub fn former_address(&self, member: &Member) -> Option<&String> {
         let (_, known) = self.updated.iter().chain(&self.members).find(|(id, _)| *id == member.id)?;
         (*known != member.peer_address).then_some(known)

@@ -55,7 +55,7 @@ impl Formation {
     /// Completes the HELLO with which a member dials `to`.
     pub(in crate::replica) fn address(&self, hello: &mut Hello, to: NodeId, leader: Option<NodeId>) {
         let mut places = self.places();
-        // An address that has only been typed shows no lost disk (C-135).
+        // An updated address may be mistyped, so an empty node there is no evidence of a lost disk (C-135).
         for place in places.iter_mut().filter(|place| self.former_address(place).is_some()) {
             place.incarnation = NEW;
         }

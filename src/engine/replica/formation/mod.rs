@@ -1,9 +1,14 @@
 //! Cluster formation (C-17): decides which peers belong to the cluster, and ensures that a cluster is formed only once.
 //!
-//! The node with the lowest id creates the cluster identity once all initial members are connected, uninitialised, and
-//! agree on the member list. A node that has the identity resends it to each uninitialised member until that member is
-//! seen to have it. A node reports its cluster in HELLO even before the identity is durable. Otherwise a peer could
-//! count it as an initial member of a second cluster.
+//! Suppose that nodes 0, 1 and 2 start with empty data directories. Each sends the others a HELLO with its disk id and
+//! its list of founders. Node 0 has the lowest id, so it creates the cluster identity once both others are connected,
+//! have no cluster, and agree on the list. It stores the identity and then sends it. Nodes 1 and 2 find their disk ids
+//! in it and store it too, and Raft starts. If node 2 later returns with an empty directory, its new disk id is not in
+//! the configuration. It is refused and listed as [`Waiting`] until the leader admits it (C-33).
+//!
+//! A node that has the identity resends it to each uninitialised member until that member is seen to have it. A node
+//! reports its cluster in HELLO even before the identity is durable. Otherwise a peer could count it as an initial
+//! member of a second cluster.
 //!
 //! Two tables decide about a peer: [`admission`] whether it may connect, and [`claims`] what this node does when the
 //! peer's cluster lists it.
