@@ -136,10 +136,10 @@ settings! {
     /// Address at which peers reach this node [default: this node's entry in --peers]
     #[arg(long, env = "RAFTKV_ADVERTISE_PEER", value_name = "HOST:PORT")]
     advertise_peer: String = FIXED.example("127.0.0.1:7401"),
-    /// HTTP address for the dashboard, /metrics, /livez, /readyz and /status, or `off` [default: 127.0.0.1, client port + 2]
+    /// HTTP address for the dashboard, /metrics, /status, /livez, /readyz and /health, or `off` [default: 127.0.0.1, client port + 2]
     #[arg(long, env = "RAFTKV_LISTEN_ADMIN", value_parser = reader::<Listen>("listen-admin"), value_name = "HOST:PORT")]
     listen_admin: Listen = FIXED.example("127.0.0.1:7402"),
-    /// HTTP address for only /livez and /readyz, without authentication, or `off` [default: off]
+    /// HTTP address for only /livez, /readyz and /health, without authentication, or `off` [default: off]
     #[arg(long, env = "RAFTKV_LISTEN_PROBES", value_parser = reader::<Listen>("listen-probes"), value_name = "HOST:PORT")]
     listen_probes: Listen,
 
