@@ -3,7 +3,7 @@
 
 use notation::{Millis, Notation as _, Peers, Size};
 use raftkv::logging::Output;
-use raftkv::runtime::{Config, Retention, Setting};
+use raftkv::runtime::{Config, Setting};
 
 use super::logging::LogSinks;
 use super::settings::Settings;
@@ -67,28 +67,26 @@ pub(super) fn effective(typed: &MergedSettings, config: &Config) -> Vec<Effectiv
 /// Returns the settings in the form in which a reload compares them.
 pub(super) fn comparable(typed: &MergedSettings, config: &Config) -> Vec<Setting> {
     let mut settings = Vec::new();
-    for Effective { key, value, .. } in effective(typed, config) {
+    for (Effective { key, value, .. }, (_, given)) in effective(typed, config).into_iter().zip(typed.settings.shown()) {
         let reloads = Settings::traits(&key).reloads;
         let value = value.map(|text| Settings::normalised(&key, &text).unwrap_or(text));
-        let key = match key.as_str() {
-            // The value of `log-sinks` includes the sink that `log-file` stands for.
+        // Two settings are also given by a shorthand: `tls` by a certificate, and `log-sinks` by `log-file`.
+        let (key, given) = match key.as_str() {
+            "tls" => (key, value.clone()),
+            "log-sinks" => ("log-file or log-sinks".to_owned(), value.clone()),
             "log-file" => continue,
-            "log-sinks" => "log-file or log-sinks".to_owned(),
-            _ => key,
+            _ => (key, given),
         };
-        settings.push(Setting { key, value, reloads });
+        settings.push(Setting { key, given, value, reloads });
     }
     // Some of etcd's flags reload although they become no setting.
     let keys = Settings::keys();
     let files = config.tls.iter().flat_map(|tls| tls.files.all());
     let files = files.filter(|(key, _)| !keys.iter().any(|own| own == key));
     let files = files.map(|(key, path)| (key, path.display().to_string()));
-    let revisions = match config.history_retention {
-        Some(Retention::Revisions(count)) => Some(("auto-compaction-retention", count.to_string())),
-        Some(Retention::Age(_)) | None => None,
-    };
-    for (key, value) in files.chain(revisions) {
-        settings.push(Setting { key: key.to_owned(), value: Some(value), reloads: true });
+    let retention = config.history_retention.map(|retention| ("auto-compaction-retention", format!("{retention:?}")));
+    for (key, value) in files.chain(retention) {
+        settings.push(Setting { key: key.to_owned(), given: Some(value.clone()), value: Some(value), reloads: true });
     }
     settings
 }

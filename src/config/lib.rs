@@ -158,9 +158,6 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
         settings.io_threads.is_none().then_some("io-threads"),
         settings.credits.is_none().then_some("credits"),
         settings.pool_bytes.is_none().then_some("pool-bytes"),
-        settings.client_bytes.is_none().then_some("client-bytes"),
-        settings.state_bytes_max.is_none().then_some("state-bytes-max"),
-        settings.history_bytes_max.is_none().then_some("history-bytes-max"),
     ];
     if memory.is_some() && shape.client_bytes.is_some_and(|bytes| bytes > budgets.clients) {
         let name = typed.name("client-bytes");

@@ -498,3 +498,9 @@ fn a_default_that_is_written_out_is_no_change() {
     assert_eq!(differences(&[], &Vec::from_iter(defaults.iter().map(String::as_str))), []);
     assert_eq!(differences(&["--election-timeout=2s"], &["--election-timeout=2000ms"]), []);
 }
+
+#[test]
+fn a_value_that_only_follows_another_setting_is_no_change() {
+    assert_eq!(differences(&[], &["--listen-etcd=127.0.0.1:7415"]), [("listen-etcd".to_owned(), false)]);
+    assert_eq!(differences(&[], &["--history-bytes-max=64MiB"]), [("history-bytes-max".to_owned(), true)]);
+}

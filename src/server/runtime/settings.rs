@@ -27,7 +27,7 @@ use crate::{limits, logging, system};
 /// A validated configuration. The server does not check it again.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The effective value of every setting, by which a reload finds what has changed.
+    /// Every setting of the table, by which a reload finds what has changed.
     pub settings: Vec<Setting>,
     pub id: NodeId,
     /// A human-readable name; may be empty.
@@ -129,10 +129,13 @@ pub struct Config {
     pub warnings: Vec<String>,
 }
 
-/// A setting with its effective value. Equal values have the same text.
+/// A setting as a reload compares it. Equal values have the same text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Setting {
     pub key: String,
+    /// The value from a flag, a variable or the file.
+    pub given: Option<String>,
+    /// The value after defaults and limits are applied.
     pub value: Option<String>,
     /// Whether SIGHUP applies a new value. Otherwise the server reports that it needs a restart.
     pub reloads: bool,
@@ -292,12 +295,22 @@ impl Config {
         changed.chain(removed.map(|(key, old)| (key.clone(), format!("the removal of {}", old.source)))).collect()
     }
 
-    /// Returns the settings that differ in `new`. A default that has only followed the memory limit is no difference.
+    /// Returns the settings that the operator has changed in `new`, and that have another value as a result. A value
+    /// that has only followed another setting or the memory limit is no difference.
     pub fn differences<'a>(&'a self, new: &'a Config) -> Vec<&'a Setting> {
-        let changed = new.settings.iter().filter(|setting| !self.settings.contains(setting));
-        let removed = self.settings.iter().filter(|old| new.settings.iter().all(|setting| setting.key != old.key));
-        let follows_memory = |key: &str| self.sized_by_memory.contains(&key) && new.sized_by_memory.contains(&key);
-        changed.chain(removed).filter(|setting| !follows_memory(&setting.key)).collect()
+        let differs = |setting: &&Setting| {
+            let old = self.setting(&setting.key);
+            old.is_none_or(|old| old.given != setting.given && old.value != setting.value)
+        };
+        let removed = self.settings.iter().filter(|old| new.setting(&old.key).is_none());
+        // A node without TLS has loaded none of its files. Turning TLS on or off is a change of `tls`.
+        let has_tls = self.tls.is_some() && new.tls.is_some();
+        let applies = |setting: &&Setting| has_tls || !setting.key.starts_with("tls-");
+        new.settings.iter().filter(differs).chain(removed).filter(applies).collect()
+    }
+
+    fn setting(&self, key: &str) -> Option<&Setting> {
+        self.settings.iter().find(|setting| setting.key == key)
     }
 }
 
