@@ -2,16 +2,20 @@
 # Runs the parts of a long check, for .ci/release, .ci/search and bench/measure. It goes on after a failure, keeps a log
 # and a result for each part, and ends with one table.
 #
-# The script that includes this file sets three variables and defines one function:
+# The script that includes this file sets four variables and defines one function:
 #
 #     described       a line for each part: its name, spaces, and what it checks
 #     only_by_name    the parts that run only if they are named
-#     records         the directory of the logs and results
+#     of_sources      the parts that build what they test from the checkout; the others test the program RAFTKV
+#     records         the directory of the logs and results; `--resume` accepts every pass that it finds there
 #     part NAME       runs one part, in a subshell that ends at the first failing command
 #
 # shellcheck disable=SC2154 # those variables
 # shellcheck source=.ci/steps
 . .ci/steps
+
+# shellcheck disable=SC2034 # the scripts name their records after it
+version=$(sed -n '/^version = /{s/.*"\(.*\)"/\1/p;q}' Cargo.toml)
 
 is_among() { [[ " ${*:2} " == *" $1 "* ]]; }
 
@@ -39,22 +43,14 @@ select_parts() {
     for name in "$@"; do
         if ! "$resumes" || ! has_passed "$name"; then selected+=("$name"); fi
     done
-}
-
-is_any_selected() {
-    local name
-    for name in "$@"; do
-        if is_among "$name" "${selected[@]}"; then return 0; fi
-    done
-    return 1
+    # If the build fails or the run is interrupted, an old result must not pass for a new one.
+    mkdir -p "$records"
+    for name in "${selected[@]}"; do rm -f "$records/$name".{result,log}; done
 }
 
 # Runs the selected parts, prints the table, and fails unless all of them have passed.
 run_parts() {
     local name status=0 number=0
-    mkdir -p "$records"
-    # If the run is interrupted, an old result must not pass for a new one.
-    for name in "${selected[@]}"; do rm -f "$records/$name".{result,log}; done
     trap 'print_table; exit 130' INT
     for name in "${selected[@]}"; do
         printf '\n=== %s (%d of %d)\n' "$name" $((++number)) "${#selected[@]}"
@@ -67,7 +63,9 @@ run_parts() {
 
 # Never call this in a condition: bash would then ignore the failures of the part's commands.
 run_part() {
-    local began=$SECONDS result=failed tested=${tested:-$(git describe --always --dirty=+ 2>/dev/null || echo unknown)}
+    local began=$SECONDS result=failed tested
+    tested=$(git describe --always --abbrev=12 --exclude='*' --dirty=+ 2>/dev/null || echo unknown)
+    is_among "$1" "${of_sources[@]}" || tested=${commit_of_program:-$tested}
     echo "stopped - $tested" >"$records/$1.result"
     set +e
     (
@@ -94,14 +92,19 @@ print_table() {
     printf '\nThe logs are in %s/PART.log.\n' "$records"
 }
 
-# The last commit of the program's own sources. A program that names it needs no new link after a commit to pages or tests.
+# The last commit of the program's own sources, with `+` if they have been edited since. A program that names this commit
+# needs no new link after a commit to pages or tests.
 commit_of_sources() {
-    git log -1 --format=%h --abbrev=12 -- Cargo.* .cargo build.rs protocol src tools bench/{src,generator,build.rs,Cargo.toml}
+    local sources=(Cargo.* .cargo build.rs protocol src tools bench/{src,generator,build.rs,Cargo.toml})
+    echo "$(git log -1 --format=%h --abbrev=12 -- "${sources[@]}")$(git status --porcelain -- "${sources[@]}" | sed -n '1s/.*/+/p')"
 }
 
-# Sets RAFTKV to a copy of the release build, unless it names a program already, and `tested` to that program's commit.
+# If a selected part tests the program, sets RAFTKV to a copy of the release build, unless it names a program already.
 # The copy stays the same while the checkout is edited or built.
 provide_program() {
+    local name is_needed=false
+    for name in "${selected[@]}"; do is_among "$name" "${of_sources[@]}" || is_needed=true; done
+    "$is_needed" || return 0
     if [ -z "${RAFTKV:-}" ]; then
         RAFTKV_COMMIT=$(commit_of_sources) step build cargo build --release --locked
         RAFTKV=$records/raftkv
@@ -109,7 +112,7 @@ provide_program() {
     fi
     [[ -f $RAFTKV && -x $RAFTKV ]] || { echo "RAFTKV names $RAFTKV, which is no program" >&2 && exit 2; }
     RAFTKV=$(realpath "$RAFTKV")
-    tested=$("$RAFTKV" --version | sed -n 's/^commit: //p')
+    commit_of_program=$("$RAFTKV" --version | sed -n 's/^commit: //p')
 }
 
 # Runs the given ignored system tests against that program.

@@ -9,6 +9,7 @@ set -euo pipefail
 . .ci/runner.sh
 described=$'flaky  fails until it is fixed\nskips  skips a check\nsound  passes\nhuge   runs only by name'
 only_by_name=(huge)
+of_sources=()
 records=$WORK/records
 part() {
     echo "$1" >>"$WORK/ran"
