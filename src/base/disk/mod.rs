@@ -103,6 +103,16 @@ enum FileInner {
     Virtual(virtual_disk::Handle),
 }
 
+/// Distinguishes a file from its copies. It outlasts a rename, a reboot and a snapshot of the whole volume, and
+/// therefore has no device number.
+#[derive(Clone, Copy, Debug)]
+pub struct FileId {
+    pub inode: u64,
+    /// The time of the file's creation in nanoseconds since 1970, or 0 if the file system does not report it. A new
+    /// file often gets the inode number of one that was just removed.
+    pub born_ns: u64,
+}
+
 /// A read-only mapping of a file, backed by the page cache. Stays valid after the file is closed or unlinked.
 #[derive(Debug)]
 pub struct Map {
@@ -383,6 +393,13 @@ impl File {
         }
     }
 
+    pub fn id(&self) -> io::Result<FileId> {
+        match &self.inner {
+            FileInner::Real(file) => real::id(file),
+            FileInner::Virtual(handle) => Ok(handle.id()),
+        }
+    }
+
     /// Returns whether the file has fewer blocks than its length needs.
     fn has_holes(&self) -> io::Result<bool> {
         use std::os::unix::fs::MetadataExt as _;
@@ -581,6 +598,14 @@ impl File {
             FileInner::Virtual(handle) => MapInner::Virtual(handle.memory()?),
         };
         Ok(Map { inner, len })
+    }
+}
+
+impl FileId {
+    /// Whether both ids can be of one file. A kernel or a sandbox may hide the time of creation that another has shown.
+    pub fn matches(self, other: FileId) -> bool {
+        let is_birth_unknown = self.born_ns == 0 || other.born_ns == 0;
+        self.inode == other.inode && (is_birth_unknown || self.born_ns == other.born_ns)
     }
 }
 

@@ -11,13 +11,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Arc;
 
 use rustix::fs::{
-    fallocate, flock, fstat, fstatvfs, mkdirat, openat, renameat, renameat_with, statat, unlinkat, AtFlags, Dir,
-    FallocateFlags, FileType, FlockOperation, Mode, OFlags, RenameFlags, CWD,
+    fallocate, flock, fstat, fstatvfs, mkdirat, openat, renameat, renameat_with, statat, statx, unlinkat, AtFlags, Dir,
+    FallocateFlags, FileType, FlockOperation, Mode, OFlags, RenameFlags, StatxFlags, CWD,
 };
 use rustix::io::Errno;
 
 use super::anchor::Anchor;
-use super::{Failed, FreeSpace, LockError};
+use super::{Failed, FileId, FreeSpace, LockError};
 
 /// The file that a running server holds locked.
 const LOCK_FILE: &str = "LOCK";
@@ -204,6 +204,14 @@ impl Files {
     fn forget(&self, path: &Path) {
         self.anchor.iter().for_each(|anchor| anchor.forget(path));
     }
+}
+
+pub(super) fn id(file: &fs::File) -> io::Result<FileId> {
+    // Old kernels and some sandboxes lack this call.
+    let extended = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::BTIME).ok();
+    let born = extended.filter(|found| found.stx_mask & StatxFlags::BTIME.bits() != 0).map(|found| found.stx_btime);
+    let born_ns = born.map_or(0, |born| born.tv_sec.wrapping_mul(1_000_000_000).wrapping_add(born.tv_nsec.into()));
+    Ok(FileId { inode: fstat(file)?.st_ino, born_ns: born_ns as u64 })
 }
 
 /// Allocates blocks for `from..to`. A file system without `fallocate` gets zeroes after the end of the file instead,

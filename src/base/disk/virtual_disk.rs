@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use super::memory::Memory;
-use super::{Dropped, Failed, FreeSpace, LockError, PAGE_BYTES};
+use super::{Dropped, Failed, FileId, FreeSpace, LockError, PAGE_BYTES};
 use crate::random::SplitMix64;
 use inode::Inode;
 
@@ -334,6 +334,11 @@ impl VirtualDisk {
 }
 
 impl Handle {
+    /// A virtual disk never uses an inode number twice.
+    pub(super) fn id(&self) -> FileId {
+        FileId { inode: self.inode, born_ns: 0 }
+    }
+
     pub(super) fn size(&self) -> io::Result<u64> {
         self.with(|inode| inode.size as u64)
     }
