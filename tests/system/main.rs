@@ -24,6 +24,7 @@ mod history;
 mod hostile;
 mod input;
 mod jobs;
+mod live_copies;
 mod locks;
 mod logging;
 mod members;

@@ -13,6 +13,7 @@ use crate::harness::{listens, wait_until, Cluster, LONG};
 use crate::snapshots::{cluster, BY_HAND};
 
 const COPY: &str = "snapshot-safety.copy";
+const MARK: &str = "log-end.mark";
 const SECTOR: usize = 512;
 
 /// The revision of each acknowledged key.
@@ -84,10 +85,15 @@ fn harm_each_file(cluster: &mut Cluster, written: &Written, harms: &[Harm]) -> u
     let is_snapshot = |path: &&PathBuf| path.to_string_lossy().contains("/snapshot-");
     let snapshots = intact.keys().filter(is_snapshot).filter_map(|path| load(path));
     let in_snapshot = snapshots.map(|store| store.applied().0).max().unwrap_or(0);
+    // A new file in the mark's place would make the directory a copy (C-225).
+    let mark = cluster.data(0).join(MARK);
+    let kept_mark = cluster.dir.join(MARK);
+    fs::hard_link(&mark, &kept_mark).expect("it is there");
     let mut refusals = 0;
     for (path, harm) in intact.keys().flat_map(|path| harms.iter().map(move |harm| (path, harm))) {
         println!("{harm:?}: {}", path.display());
         files(cluster).keys().for_each(|path| fs::remove_file(path).expect("it was listed"));
+        fs::hard_link(&kept_mark, &mark).expect("it was kept");
         intact.iter().for_each(|(path, bytes)| fs::write(path, bytes).expect("there is space"));
         harm.apply(path);
         let remedies = cluster.log(0).matches("raftkv recover plan").count();
@@ -145,7 +151,7 @@ fn after_a_kill_at_rest_the_safety_copy_stands_in_for_the_log_c201() {
     let (mut cluster, written) = filled("sole-at-rest", 0);
     let last = *written.values().max().expect("there are keys");
     wait_for(LONG, "the end is marked, and there is a copy", || {
-        let mark = fs::read(cluster.data(0).join("log-end.mark")).ok()?;
+        let mark = fs::read(cluster.data(0).join(MARK)).ok()?;
         let marked = u64::from_le_bytes(*mark.get(48..)?.first_chunk()?);
         (marked >= last && cluster.data(0).join(COPY).exists()).then_some(())
     });
@@ -180,7 +186,7 @@ fn a_safety_copy_leaves_the_earlier_revisions_within_reach_c201() {
 fn a_log_that_ends_before_the_safety_copy_is_refused_and_left_as_it_is_c201() {
     let (mut cluster, written) = filled("sole-short-log", 0);
     cluster.stop(0, LONG);
-    fs::remove_file(cluster.data(0).join("log-end.mark")).expect("it is there");
+    fs::remove_file(cluster.data(0).join(MARK)).expect("it is there");
     let is_segment = |path: &Path| path.to_string_lossy().contains("/log-0");
     for (path, mut bytes) in files(&cluster).into_iter().filter(|(path, _)| is_segment(path)) {
         if let Some(at) = bytes.windows(5).position(|five| five == b"key49") {

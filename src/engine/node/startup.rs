@@ -78,27 +78,44 @@ pub fn open(
     let attempt = || open_files(log, snapshots, dir, options.clone(), budgets, run_both);
     match attempt() {
         Err(StorageError::Wal(error) | StorageError::SnapshotsDamaged(error))
-            if error.is_loss() && promote_copy(snapshots, dir)? =>
+            if error.is_loss() && resolve_with_safety_copy(snapshots, dir, &error)? =>
         {
-            warn!("a file is damaged or missing, so the safety copy becomes the newest snapshot: {}", error.finding());
             attempt()
         }
         opened => opened,
     }
 }
 
-/// Makes the safety copy a snapshot, if the node can then start without a loss (C-201).
-fn promote_copy(disk: &Disk, dir: &Path) -> Result<bool, StorageError> {
+/// Makes the safety copy a snapshot if the node can then start (C-201), or removes one that is only in the way (C-225).
+/// Returns whether the start should be repeated.
+fn resolve_with_safety_copy(disk: &Disk, dir: &Path, loss: &WalError) -> Result<bool, StorageError> {
     let Ok(Some(locked)) = wal::OfflineDirectory::open(disk, dir) else { return Ok(false) };
     let Some(identity) = &locked.meta().identity else { return Ok(false) };
-    let copy = snapshot::find_safety_copy(disk, dir, identity.cluster).map_err(StorageError::Snapshot)?;
-    let Some(copy) = copy else { return Ok(false) };
-    let end = copy.summary().position;
-    if !matches!(locked.log(Some(end), Some(end.id)), Ok(Some(log)) if log.damage.is_none()) {
-        return Ok(false);
+    let is_behind = matches!(loss, WalError::BehindSafetyCopy { .. });
+    let was_read_later = is_behind && locked.is_live_copy().map_err(StorageError::Wal)?;
+    let open_snapshots = || Snapshots::open(disk, dir).map_err(StorageError::Snapshot);
+    if let Some(copy) = snapshot::find_safety_copy(disk, dir, identity.cluster).map_err(StorageError::Snapshot)? {
+        let end = copy.summary().position;
+        if !locked.starts_from_safety_copy(end).map_err(StorageError::Wal)? {
+            return Ok(false);
+        }
+        if open_snapshots()?.promote_copy(&copy).map_err(StorageError::Snapshot)? {
+            if was_read_later {
+                warn!("the safety copy was copied later than the log, so it becomes the newest snapshot");
+            } else {
+                warn!(
+                    "a file is damaged or missing, so the safety copy becomes the newest snapshot: {}",
+                    loss.finding()
+                );
+            }
+            return Ok(true);
+        }
     }
-    let mut snapshots = Snapshots::open(disk, dir).map_err(StorageError::Snapshot)?;
-    snapshots.promote_copy(&copy).map_err(StorageError::Snapshot)
+    if was_read_later {
+        warn!("the safety copy is removed, because it is damaged or a snapshot has all its entries");
+        open_snapshots()?.remove_copy().map_err(StorageError::Snapshot)?;
+    }
+    Ok(was_read_later)
 }
 
 fn open_files(

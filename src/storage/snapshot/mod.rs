@@ -8,7 +8,7 @@
 //!   snapshot-0000000000000abc.taking             being written; removed at startup
 //!   snapshot-<index>-<bytes>-<hash>.receiving    partly received; the transfer resumes at its end
 //!   snapshot-0000000000000abc.damaged            set aside for the operator to inspect, while there is space
-//!   snapshot-safety.copy                         a sole member's safety copy; loaded only if another file is damaged
+//!   snapshot-safety.copy                         a sole member's safety copy; it stands in for a damaged or older log
 //! ```
 //!
 //! A file gets its final name once it is fully synced, and is used once the directory is synced too. The header is authoritative, and the name

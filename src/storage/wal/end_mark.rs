@@ -4,6 +4,11 @@
 //! Every mark that was ever written stays true, so the file may be outdated, damaged or missing, and earlier releases
 //! may ignore it. They move and delete it with the segments, because of its name.
 //!
+//! A mark is true of the directory in which it was written. A tool that copies a running node's files reads them at
+//! different moments, so its copy of the mark can be ahead of its copy of the log. A running node therefore adds the id
+//! of the mark's own file, and a start takes no evidence from a mark that has another id (C-225). The mark of a clean
+//! stop has no id, because no file changes after it.
+//!
 //! | offset | size | field |
 //! |---|---|---|
 //! | 0 | 8 | magic `RKVEND\r\n` |
@@ -12,12 +17,16 @@
 //! | 40 | 24 | the last entry at that point: term, index, chain |
 //! | 64 | 8 | the term that the node led when it stopped there, or 0 |
 //! | 72 | 8 | CRC-32C of the above |
+//! | 80 | 16 | only from a running node: the inode number of this file, and the time of its creation |
+//! | 96 | 8 | only from a running node: CRC-32C of the above |
+//!
+//! Zeroes fill the rest of the page. Version 0.6.0 reads 80 bytes, and writes zeroes after them.
 #![forbid(unsafe_code)]
 
 use std::io;
 use std::path::Path;
 
-use base::disk::{self, Disk, File, PAGE_BYTES};
+use base::disk::{self, Disk, File, FileId, PAGE_BYTES};
 use base::sabotage;
 use byteorder::{ByteOrder, LittleEndian};
 use protocol::{Chain, EntryId, Index, Position, Term};
@@ -28,15 +37,26 @@ use super::{segment, Meta, WalError};
 pub(super) const NAME: &str = "log-end.mark";
 const MAGIC: u64 = u64::from_le_bytes(*b"RKVEND\r\n");
 const WORDS: usize = 9;
-const CHECKSUM_AT: usize = 8 * WORDS;
+const FILE_ID_AT: usize = 8 * WORDS + CHECKSUM_BYTES;
+const BYTES: usize = FILE_ID_AT + 16 + CHECKSUM_BYTES;
+const CHECKSUM_BYTES: usize = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct EndMark {
     pub(super) synced_to: FilePosition,
     pub(super) last: EntryId,
     pub(super) chain: Chain,
-    /// The term that the node led when it stopped cleanly at this point.
-    pub(super) stopped_in: Option<Term>,
+    pub(super) occasion: Occasion,
+}
+
+/// The state of the node that has written a mark.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Occasion {
+    Running,
+    /// The node stopped cleanly, as the leader of this term if there is one. A mark of 0.6.0 is read as such a mark.
+    Stop {
+        led: Option<Term>,
+    },
 }
 
 /// The evidence outside the segments of how far the log has reached.
@@ -45,18 +65,45 @@ pub(super) struct Reach {
     pub(super) mark: Option<EndMark>,
     /// The last entry in the node's safety copy (C-201).
     pub(super) copied: Option<EntryId>,
+    /// A running node wrote the mark into another file, so this directory is a *live copy* (C-225).
+    pub(super) is_live_copy: bool,
 }
 
 impl Reach {
+    /// Reads the mark, unless it is missing, damaged, or about another log.
+    pub(super) fn read(disk: &Disk, dir: &Path, owner: Owner, copied: Option<EntryId>) -> Result<Reach, WalError> {
+        let path = dir.join(NAME);
+        let mut bytes = [0; BYTES];
+        let unmarked = Reach { copied, ..Reach::default() };
+        let read = |file: File| file.read_at(0, &mut bytes).and_then(|()| file.id());
+        let file = match disk.open_to_read(&path).and_then(read) {
+            Ok(file) => file,
+            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof) => {
+                return Ok(unmarked)
+            }
+            Err(error) if disk::is_unreadable(&error) => return Ok(unmarked),
+            Err(error) => return Err(WalError::io("read", &path)(error)),
+        };
+        let Some((mark, written_into)) = EndMark::decode(&bytes, owner) else { return Ok(unmarked) };
+        let is_live_copy = written_into.is_some_and(|original| !original.matches(file));
+        Ok(Reach { mark: Some(mark), copied, is_live_copy })
+    }
+
+    /// The evidence by which a start is refused. The safety copy stays in it: even a live copy must not start behind
+    /// that file, which the next start would take for a sign of loss.
+    pub(super) fn for_start(self) -> Reach {
+        Reach { mark: self.mark.filter(|_| !self.is_live_copy), ..self }
+    }
+
     /// Fails if a log whose records end at `end`, with the entry `last`, has lost some.
     pub(super) fn check(&self, dir: &Path, end: FilePosition, last: Index) -> Result<(), WalError> {
-        self.mark.map_or(Ok(()), |mark| mark.check(dir, end))?;
-        let Some(copied) = self.copied.filter(|copied| copied.index > last) else { return Ok(()) };
-        Err(WalError::lost(format!(
-            "the log in {} has lost its end: it ends at entry {last}, but the safety copy has entry {}",
-            dir.display(),
-            copied.index
-        )))
+        if let Some(mark) = self.mark.filter(|mark| sabotage!(DamageIsCut, end < mark.synced_to, false)) {
+            return Err(if self.is_live_copy { mark.ahead_of_copy(dir) } else { mark.ahead_of_log(dir) });
+        }
+        match self.copied.filter(|copied| copied.index > last) {
+            Some(copied) => Err(WalError::BehindSafetyCopy { dir: dir.to_owned(), last, copied: copied.index }),
+            None => Ok(()),
+        }
     }
 
     pub(super) fn newest(&self) -> Option<EntryId> {
@@ -65,22 +112,10 @@ impl Reach {
 }
 
 impl EndMark {
-    /// Reads the mark, unless it is missing, damaged, or about another log.
-    pub(super) fn read(disk: &Disk, dir: &Path, owner: Owner) -> Result<Option<EndMark>, WalError> {
-        let path = dir.join(NAME);
-        let mut bytes = [0; CHECKSUM_AT + 8];
-        match disk.open_to_read(&path).and_then(|file| file.read_at(0, &mut bytes)) {
-            Ok(()) => Ok(EndMark::decode(&bytes, owner)),
-            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof) => Ok(None),
-            Err(error) if disk::is_unreadable(&error) => Ok(None),
-            Err(error) => Err(WalError::io("read", &path)(error)),
-        }
-    }
-
     /// Stores the mark durably. The log does not wait for it on a full disk.
     pub(super) fn write(&self, disk: &Disk, dir: &Path, owner: Owner) -> Result<(), WalError> {
         let path = dir.join(NAME);
-        let store = |file: File| file.write_at(0, &self.encode(owner)).and_then(|()| file.sync());
+        let store = |file: File| file.write_at(0, &self.encode(owner, file.id()?)).and_then(|()| file.sync());
         let create = || disk.create(&path).and_then(store).and_then(|()| disk.sync_dir(dir));
         let stored = match disk.open(&path) {
             Ok(file) if disk.is_only_name(&path, &file) => store(file),
@@ -95,24 +130,29 @@ impl EndMark {
         }
     }
 
-    /// Fails if a log whose records end at `end` has lost some.
-    fn check(&self, dir: &Path, end: FilePosition) -> Result<(), WalError> {
-        if sabotage!(DamageIsCut, end >= self.synced_to, true) {
-            return Ok(());
-        }
-        Err(WalError::lost(format!(
+    fn ahead_of_log(&self, dir: &Path) -> WalError {
+        WalError::lost(format!(
             "{} is missing or damaged at its end: {NAME} says that it was synced up to offset {} and entry {}. If this \
              directory was copied while its node ran, remove {NAME}, which accepts the loss of those writes",
             dir.join(segment::file_name(self.synced_to.segment)).display(),
             self.synced_to.offset,
             self.last.index
-        )))
+        ))
+    }
+
+    fn ahead_of_copy(&self, dir: &Path) -> WalError {
+        WalError::lost(format!(
+            "{} was copied from a node that had not stopped cleanly, and lacks the end of that node's log, which had \
+             reached entry {}",
+            dir.display(),
+            self.last.index
+        ))
     }
 
     /// Whether no entry has followed the mark. A term has one leader, and a restart ends its leadership. Every release
     /// therefore stores a later term in both meta files before it appends again (C-7).
     pub(super) fn is_final(&self, meta: &Meta) -> bool {
-        self.stopped_in == Some(meta.hard_state.term)
+        self.occasion == Occasion::Stop { led: Some(meta.hard_state.term) }
     }
 
     pub(super) fn is_at(&self, position: Position) -> bool {
@@ -120,7 +160,11 @@ impl EndMark {
     }
 
     /// Fills a whole page, so that the write need not read a bad sector first.
-    fn encode(&self, owner: Owner) -> Vec<u8> {
+    fn encode(&self, owner: Owner, file: FileId) -> Vec<u8> {
+        let led = match self.occasion {
+            Occasion::Stop { led: Some(term) } => term.0,
+            Occasion::Stop { led: None } | Occasion::Running => 0,
+        };
         let words: [u64; WORDS] = [
             MAGIC,
             owner.cluster.0,
@@ -130,27 +174,46 @@ impl EndMark {
             self.last.term.0,
             self.last.index.0,
             self.chain.0,
-            self.stopped_in.map_or(0, |term| term.0),
+            led,
         ];
-        let mut page = vec![0; PAGE_BYTES as usize];
-        let (fields, rest) = page.split_at_mut(CHECKSUM_AT);
-        LittleEndian::write_u64_into(&words, fields);
-        LittleEndian::write_u64(rest, crc32c::crc32c(fields).into());
+        let mut page = Vec::with_capacity(PAGE_BYTES as usize);
+        append_with_checksum(&mut page, &words);
+        if self.occasion == Occasion::Running {
+            append_with_checksum(&mut page, &[file.inode, file.born_ns]);
+        }
+        page.resize(PAGE_BYTES as usize, 0);
         page
     }
 
-    fn decode(bytes: &[u8], owner: Owner) -> Option<EndMark> {
-        let (fields, checksum) = bytes.split_at(CHECKSUM_AT);
-        let mut words = [0; WORDS];
-        LittleEndian::read_u64_into(fields, &mut words);
-        let [magic, cluster, incarnation, segment, offset, term, index, chain, stopped_in] = words;
-        let is_intact = magic == MAGIC && LittleEndian::read_u64(checksum) == u64::from(crc32c::crc32c(fields));
-        let is_own = cluster == owner.cluster.0 && incarnation == owner.incarnation.0;
-        (is_intact && is_own).then_some(EndMark {
+    /// Also returns the file into which a running node has written the mark. A mark whose file id is damaged counts in
+    /// every copy.
+    fn decode(bytes: &[u8; BYTES], owner: Owner) -> Option<(EndMark, Option<FileId>)> {
+        let words: [u64; WORDS] = last_words(&bytes[..FILE_ID_AT])?;
+        let [magic, cluster, incarnation, segment, offset, term, index, chain, led] = words;
+        let is_own = magic == MAGIC && cluster == owner.cluster.0 && incarnation == owner.incarnation.0;
+        let file = last_words(bytes).map(|[inode, born_ns]| FileId { inode, born_ns });
+        let stop = Occasion::Stop { led: (led > 0).then_some(Term(led)) };
+        let mark = EndMark {
             synced_to: FilePosition { segment, offset },
             last: EntryId { term: Term(term), index: Index(index) },
             chain: Chain(chain),
-            stopped_in: (stopped_in > 0).then_some(Term(stopped_in)),
-        })
+            occasion: if file.is_some() { Occasion::Running } else { stop },
+        };
+        is_own.then_some((mark, file))
     }
+}
+
+/// Appends `words`, and then a checksum of all bytes so far.
+fn append_with_checksum(bytes: &mut Vec<u8>, words: &[u64]) {
+    bytes.extend(words.iter().flat_map(|word| word.to_le_bytes()));
+    let checksum = u64::from(crc32c::crc32c(bytes));
+    bytes.extend(checksum.to_le_bytes());
+}
+
+/// The words before the checksum with which `bytes` end, if that is right.
+fn last_words<const N: usize>(bytes: &[u8]) -> Option<[u64; N]> {
+    let (covered, checksum) = bytes.split_at(bytes.len() - CHECKSUM_BYTES);
+    let mut words = [0; N];
+    LittleEndian::read_u64_into(&covered[covered.len() - 8 * N..], &mut words);
+    (LittleEndian::read_u64(checksum) == u64::from(crc32c::crc32c(covered))).then_some(words)
 }

@@ -37,6 +37,9 @@ pub enum WalError {
         /// A description for the operator.
         reason: String,
     },
+    /// The log ends before the node's safety copy (C-201).
+    #[error("the log in {dir} has lost its end: it ends at entry {last}, but the safety copy has entry {copied}")]
+    BehindSafetyCopy { dir: PathBuf, last: Index, copied: Index },
     /// There is a gap between the newest snapshot and the beginning of the log.
     #[error("the log begins after index {begin}{}", match .snapshot {
         Some(end) => format!(", but the newest snapshot ends at {end}"),
@@ -70,7 +73,8 @@ impl WalError {
             WalError::Locked { .. } => exit::BUSY,
             WalError::Disk(_) | WalError::Poisoned => exit::IO,
             WalError::Newer { .. } | WalError::Refused { .. } => exit::REFUSED,
-            WalError::Lost { .. } | WalError::Uncovered { .. } | WalError::Damaged { .. } => exit::REFUSED,
+            WalError::Lost { .. } | WalError::BehindSafetyCopy { .. } => exit::REFUSED,
+            WalError::Uncovered { .. } | WalError::Damaged { .. } => exit::REFUSED,
             WalError::Impossible { .. } => exit::IMPOSSIBLE,
         }
     }
@@ -101,7 +105,13 @@ impl WalError {
 
     /// Whether acknowledged data may have been lost. The node can then only rejoin with a new incarnation (C-34).
     pub fn is_loss(&self) -> bool {
-        matches!(self, WalError::Lost { .. } | WalError::Uncovered { .. } | WalError::Damaged { .. })
+        matches!(
+            self,
+            WalError::Lost { .. }
+                | WalError::BehindSafetyCopy { .. }
+                | WalError::Uncovered { .. }
+                | WalError::Damaged { .. }
+        )
     }
 
     /// The first sentence of the message. The others are remedies, which do not apply after a repair.

@@ -50,7 +50,7 @@ pub use record::VERSION as LOG_VERSION;
 pub use recovery::Segments;
 pub use salvage::Missing;
 
-use end_mark::{EndMark, Reach};
+use end_mark::{EndMark, Occasion, Reach};
 use meta::MetaFiles;
 use reader::View;
 use record::{FilePosition, Owner};
@@ -373,7 +373,7 @@ impl Wal {
     /// Records how far the log reaches, so that recovery notices the loss of its end (C-200).
     pub fn mark_end(&mut self) -> Result<(), WalError> {
         self.refuse_if_poisoned()?;
-        let marked = self.write_mark(None);
+        let marked = self.write_mark(Occasion::Running);
         self.poison_on_error(marked)
     }
 
@@ -382,7 +382,7 @@ impl Wal {
         self.refuse_if_poisoned()?;
         // A term that is not stored could be led again.
         let stored = self.meta().hard_state.term;
-        self.write_mark(led.filter(|led| *led == stored))
+        self.write_mark(Occasion::Stop { led: led.filter(|led| *led == stored) })
     }
 
     /// Tests the disk with a write and a sync that leave the log as it is (C-175). Errors are as for [`Wal::commit`].
@@ -466,7 +466,8 @@ impl Wal {
             self.discard_interrupted_formation(&segments?.whole()?)?;
             return Ok(Recovered::empty(meta, options.snapshot.unwrap_or_default()));
         };
-        let reach = Reach { mark: EndMark::read(&self.disk, &self.dir, owner)?, copied: options.copied };
+        let found = Reach::read(&self.disk, &self.dir, owner, options.copied)?;
+        let reach = found.for_start();
         let replayed = segments.and_then(|mut segments| {
             let replayed = segments.replay(&self.view, owner, reach, options.snapshot, options.tail_bytes)?;
             Ok((segments, replayed))
@@ -508,7 +509,26 @@ impl Wal {
         let recovery::Replayed { tip, before, end, batch_number, restart, .. } = replayed;
         let start = Start { tip, before, end, batch_number, restart, replaced };
         self.writer = Some(Writer::start(start, self.view.clone(), self.preparer.clone())?);
+        if found.is_live_copy {
+            self.adopt_live_copy(recovered.last.id.index, found)?;
+        }
         Ok(recovered)
+    }
+
+    /// Replaces the original's mark with one for this log, which ends at `last` (C-225). Until then, the directory
+    /// would pass for a copy after any loss, and 0.6.0 would refuse it.
+    fn adopt_live_copy(&mut self, last: Index, original: Reach) -> Result<(), WalError> {
+        let missing = match original.newest().filter(|reached| reached.index > last) {
+            Some(reached) => {
+                format!("the entries {} to {} are missing, and later ones may be", last.next(), reached.index)
+            }
+            None => format!("the entries from {} on may be missing", last.next()),
+        };
+        log::warn!(
+            "{} was copied from a node that had not stopped cleanly, so it may lack acknowledged writes: {missing}",
+            self.dir.display()
+        );
+        self.write_mark(Occasion::Running)
     }
 
     /// Begins an empty log after the snapshot, if that provably loses nothing (C-200). The proof stays as it is, so a
@@ -605,7 +625,7 @@ impl Wal {
             let written = writer.write(&mut self.group.items)?;
             // No entry is acknowledged in a file whose loss would go unnoticed (C-200).
             if self.marked.is_none_or(|marked| marked.segment < writer.end().segment) {
-                self.write_mark(None)?;
+                self.write_mark(Occasion::Running)?;
             }
             self.count(written);
             (synced.bytes, synced.syncs) = (written.bytes, synced.syncs + written.syncs);
@@ -613,11 +633,11 @@ impl Wal {
         Ok(synced)
     }
 
-    fn write_mark(&mut self, stopped_in: Option<Term>) -> Result<(), WalError> {
+    fn write_mark(&mut self, occasion: Occasion) -> Result<(), WalError> {
         let Some((writer, owner)) = self.writer.as_ref().zip(owner(self.meta.meta())) else { return Ok(()) };
         let Position { id: last, chain, .. } = writer.last();
         self.marked = Some(writer.end());
-        EndMark { synced_to: writer.end(), last, chain, stopped_in }.write(&self.disk, &self.dir, owner)
+        EndMark { synced_to: writer.end(), last, chain, occasion }.write(&self.disk, &self.dir, owner)
     }
 
     /// Creates the first segment of an empty log.

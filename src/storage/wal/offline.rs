@@ -8,7 +8,7 @@ use base::disk::{DirLock, Disk};
 use protocol::roster::Membership;
 use protocol::{Entry, EntryId, Index, Position};
 
-use super::end_mark::{EndMark, Reach};
+use super::end_mark::Reach;
 use super::meta::MetaFiles;
 use super::reader::View;
 use super::record::Owner;
@@ -83,10 +83,10 @@ impl OfflineDirectory {
 
     /// Reads and checks the log, and reconciles it with the snapshot that ends at `snapshot` (C-5). A damaged log is
     /// salvaged (C-202). Returns `None` if the node has no log because it belongs to no cluster yet.
-    /// `copied` is as in [`super::Options`].
+    /// `copied` is as in [`super::Options`]. A live copy is read like its original, to report what it lacks (C-225).
     pub fn log(&self, snapshot: Option<Position>, copied: Option<EntryId>) -> Result<Option<OfflineLog>, WalError> {
         let Some(owner) = owner(&self.meta) else { return Ok(None) };
-        let reach = Reach { mark: EndMark::read(&self.disk, &self.path, owner)?, copied };
+        let reach = Reach::read(&self.disk, &self.path, owner, copied)?;
         let error = match self.replay(owner, reach, snapshot) {
             Err(error) if error.is_loss() => error,
             replayed => return replayed.map(Some),
@@ -108,6 +108,26 @@ impl OfflineDirectory {
             damage,
             source: Source::Salvaged(salvage),
         }))
+    }
+
+    /// Whether the files were copied from a node that had not stopped cleanly, and no start has used them yet (C-225).
+    pub fn is_live_copy(&self) -> Result<bool, WalError> {
+        let Some(owner) = owner(&self.meta) else { return Ok(false) };
+        Ok(Reach::read(&self.disk, &self.path, owner, None)?.is_live_copy)
+    }
+
+    /// Whether the node would start if its safety copy, which ends at `end`, were its newest snapshot (C-201).
+    pub fn starts_from_safety_copy(&self, end: Position) -> Result<bool, WalError> {
+        let Some(owner) = owner(&self.meta) else { return Ok(false) };
+        let log = match self.is_live_copy()? {
+            true => self.replay(owner, Reach::default(), Some(end)).map(Some),
+            false => self.log(Some(end), Some(end.id)),
+        };
+        match log {
+            Ok(log) => Ok(log.is_some_and(|log| log.damage.is_none())),
+            Err(error) if error.is_loss() => Ok(false),
+            Err(error) => Err(error),
+        }
     }
 
     fn is_cut_short(&self, owner: Owner, snapshot: Option<Position>) -> bool {

@@ -13,6 +13,7 @@ use super::*;
 
 mod crash;
 mod end_marks;
+mod live_copies;
 mod log_rules;
 mod meta_rules;
 mod model;

@@ -1,0 +1,140 @@
+//! Directories that were copied file by file, with the mark read later than the segments (C-225).
+
+use super::*;
+
+/// The entries that the copied segments have.
+const COPIED: usize = 3;
+/// The bytes of a mark that 0.6.0 reads. It writes zeroes after them.
+const FORMER_BYTES: u64 = 80;
+
+/// Returns a running node, and its disk of the time when it had only [`COPIED`] entries.
+fn moved_on(entries: usize) -> (Rig, Rig) {
+    let mut rig = Rig::new();
+    rig.wal().push(Some(voted(1, Some(NODE.0))), None, &[]).unwrap();
+    (0..COPIED).for_each(|_| rig.append(1, &[7; 2_000]));
+    let earlier = rig.copy();
+    (COPIED..entries).for_each(|_| rig.append(1, &[8; 2_000]));
+    rig.wal().mark_end().unwrap();
+    (rig, earlier)
+}
+
+fn mark_of(rig: &Rig) -> Vec<u8> {
+    rig.disk.contents(&Rig::file(end_mark::NAME)).unwrap()
+}
+
+/// Stores `mark` in a new file, as `cp` does.
+fn put_mark(rig: &Rig, mark: &[u8]) {
+    let path = Rig::file(end_mark::NAME);
+    rig.files().unlink(&path).unwrap();
+    let file = rig.files().create(&path).unwrap();
+    file.write_at(0, mark).unwrap();
+    file.sync().unwrap();
+    rig.files().sync_dir(Path::new(DIR)).unwrap();
+}
+
+/// With 10 entries, the mark names a segment that the copy lacks.
+#[test]
+fn a_running_nodes_mark_counts_only_in_its_own_file_c225() {
+    for entries in [4, 10] {
+        let (original, mut copy) = moved_on(entries);
+        copy.disk.overwrite(&Rig::file(end_mark::NAME), 0, &mark_of(&original));
+        copy.assert_refused("is missing or damaged at its end");
+        put_mark(&copy, &mark_of(&original));
+        copy.reopen();
+    }
+}
+
+#[test]
+fn the_mark_of_a_clean_stop_counts_in_any_copy_c225() {
+    for led in [Some(Term(1)), None] {
+        let (mut original, mut copy) = moved_on(4);
+        original.wal.take().unwrap().close(led).unwrap();
+        put_mark(&copy, &mark_of(&original));
+        copy.assert_refused("is missing or damaged at its end");
+    }
+}
+
+/// A follower's stop has the same fields, and nothing after them.
+#[test]
+fn the_mark_of_the_last_release_keeps_its_bytes_and_counts_in_any_copy_c225() {
+    let (mut original, mut copy) = moved_on(4);
+    let mut former = mark_of(&original);
+    former[FORMER_BYTES as usize..].fill(0);
+    original.wal.take().unwrap().close(None).unwrap();
+    assert_eq!(mark_of(&original), former);
+    assert_eq!(former[72..80], u64::from(crc32c::crc32c(&former[..72])).to_le_bytes());
+    put_mark(&copy, &former);
+    copy.assert_refused("is missing or damaged at its end");
+}
+
+#[test]
+fn damage_to_the_file_id_voids_no_mark_c225() {
+    let (original, earlier) = moved_on(4);
+    let path = Rig::file(end_mark::NAME);
+    for at in FORMER_BYTES..FORMER_BYTES + 24 {
+        let mut twin = earlier.copy();
+        twin.disk.overwrite(&path, 0, &mark_of(&original));
+        twin.disk.flip_bits(&path, at, 0x10);
+        twin.assert_refused("is missing or damaged at its end");
+    }
+}
+
+#[test]
+fn a_live_copy_gets_a_mark_of_its_own_wherever_the_power_fails_c225() {
+    let (original, copy) = moved_on(10);
+    put_mark(&copy, &mark_of(&original));
+    for operation in 1.. {
+        let mut twin = copy.copy();
+        twin.disk.crash_at(twin.disk.operations() + operation);
+        let has_started = twin.open().is_ok();
+        twin.disk.power_cut(operation);
+        twin.reopen();
+        let end = twin.end();
+        twin.wal = None;
+        assert!(!OfflineDirectory::open(&twin.files(), Path::new(DIR)).unwrap().unwrap().is_live_copy().unwrap());
+        if has_started {
+            let lost = vec![0; (end.offset - record::RECORDS_AT) as usize];
+            twin.disk.overwrite(&Rig::segment_path(end.segment), record::RECORDS_AT, &lost);
+            assert!(twin.open().unwrap_err().is_loss());
+            break;
+        }
+    }
+}
+
+#[test]
+fn a_live_copy_with_a_gap_is_refused_c225() {
+    let (original, _) = moved_on(20);
+    for (segment, why) in [(1, "there is no snapshot"), (2, "the log has a hole")] {
+        let mut copy = original.copy();
+        put_mark(&copy, &mark_of(&original));
+        copy.files().unlink(&Rig::segment_path(segment)).unwrap();
+        copy.assert_refused(why);
+    }
+}
+
+#[test]
+fn only_a_live_copy_starts_from_a_safety_copy_that_is_ahead_c225() {
+    let (original, copy) = moved_on(10);
+    let starts_from = |copy: &Rig, index| {
+        let directory = OfflineDirectory::open(&copy.files(), Path::new(DIR)).unwrap().unwrap();
+        directory.starts_from_safety_copy(original.position(index)).unwrap()
+    };
+    assert!(!starts_from(&copy, 5), "the log has lost entries that no mark names");
+    put_mark(&copy, &mark_of(&original));
+    assert!(starts_from(&copy, 5), "the mark, which is further ahead, is void");
+
+    let later = original.copy();
+    put_mark(&later, &mark_of(&original));
+    later.files().unlink(&Rig::segment_path(1)).unwrap();
+    assert!(!starts_from(&later, COPIED), "entries are missing between the safety copy and the log");
+}
+
+#[test]
+fn a_recovery_reports_what_a_live_copy_lacks_c225() {
+    let (original, copy) = moved_on(10);
+    put_mark(&copy, &mark_of(&original));
+    let directory = OfflineDirectory::open(&copy.files(), Path::new(DIR)).unwrap().unwrap();
+    let damage = directory.log(None, None).unwrap().unwrap().damage.unwrap();
+    assert_eq!(damage.missing, Missing { after: Index(COPIED as u64), through: Index(10), is_exact: false });
+    assert!(damage.is_cut_short && damage.to_string().contains("was copied from a node"), "{damage}");
+}

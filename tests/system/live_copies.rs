@@ -1,0 +1,152 @@
+//! Data directories that were copied file by file, with a write between the segments and the other files (C-225).
+
+use std::collections::BTreeMap;
+use std::fs;
+
+use testkit::wait_for;
+
+use crate::harness::{Cluster, LONG};
+use crate::snapshots::{cluster, BY_HAND};
+
+const SAFETY_COPY: &str = "snapshot-safety.copy";
+const MARK: &str = "log-end.mark";
+const WARNING: &str = "was copied from a node that had not stopped cleanly";
+
+/// The contents of files, by name.
+type Files = BTreeMap<String, Vec<u8>>;
+
+fn is_segment(name: &str) -> bool {
+    name.starts_with("log-0")
+}
+
+/// Reads the files with these names. The reserves are large and never read, and a temporary file may vanish.
+fn read(cluster: &Cluster, node: usize, is_wanted: impl Fn(&str) -> bool) -> Files {
+    let all = fs::read_dir(cluster.data(node)).expect("a directory").flatten();
+    let named = all.map(|file| (file.file_name().to_string_lossy().into_owned(), file.path()));
+    let wanted = named.filter(|(name, path)| is_wanted(name) && path.is_file() && !name.starts_with("reserve-"));
+    wanted.filter_map(|(name, path)| Some((name, fs::read(path).ok()?))).collect()
+}
+
+/// Replaces a node's directory. The new files may get the inode numbers of the old ones.
+fn put_back(cluster: &Cluster, node: usize, files: &Files) {
+    let data = cluster.data(node);
+    fs::remove_dir_all(&data).expect("it is there");
+    fs::create_dir(&data).expect("it is gone");
+    files.iter().for_each(|(name, bytes)| fs::write(data.join(name), bytes).expect("there is space"));
+}
+
+/// Writes `count` keys of 2 kB, and returns the revision of the last one.
+fn write(cluster: &Cluster, prefix: &str, count: usize) -> u64 {
+    let mut client = cluster.client(LONG);
+    let keys = Vec::from_iter((0..count).map(|number| format!("{prefix}{number}")));
+    for key in &keys {
+        client.update(key.as_bytes(), &[b'v'; 2_000]).expect("it is written");
+    }
+    client.get(keys[count - 1].as_bytes()).expect("an answer").expect("it is there").revision.0
+}
+
+fn has(cluster: &Cluster, key: &str) -> bool {
+    cluster.client(LONG).get(key.as_bytes()).expect("an answer").is_some()
+}
+
+/// The index of the entry that a mark names.
+fn marked(mark: &[u8]) -> Option<u64> {
+    Some(u64::from_le_bytes(*mark.get(48..)?.first_chunk()?))
+}
+
+fn wait_for_mark(cluster: &Cluster, node: usize, revision: u64) {
+    wait_for(LONG, "the end is marked", || {
+        let mark = fs::read(cluster.data(node).join(MARK)).ok()?;
+        (marked(&mark)? >= revision).then_some(())
+    });
+}
+
+/// A stopped sole member, and a copy from the time when it ran. The copy's segments lack the key `later39`.
+fn copied_sole_member(name: &str) -> (Cluster, Files) {
+    let mut cluster = cluster(name, 1, &BY_HAND);
+    write(&cluster, "early", 2);
+    let mut files = read(&cluster, 0, is_segment);
+    let last = write(&cluster, "later", 40);
+    wait_for_mark(&cluster, 0, last);
+    files.extend(read(&cluster, 0, |name| !is_segment(name)));
+    // A stop makes a safety copy due at once.
+    cluster.stop(0, LONG);
+    files.extend(read(&cluster, 0, |name| name == SAFETY_COPY));
+    (cluster, files)
+}
+
+#[test]
+fn a_sole_member_starts_from_a_live_copy_and_says_what_may_be_missing_c225() {
+    let (mut cluster, whole) = copied_sole_member("live-copy-sole");
+    let mut without = whole.clone();
+    let safety_copy = without.remove(SAFETY_COPY).expect("the stop has written it");
+    let mut truncated = without.clone();
+    truncated.insert(SAFETY_COPY.to_owned(), safety_copy[..safety_copy.len() / 2].to_vec());
+    let lacking = format!(" to {} are missing", marked(&whole[MARK]).expect("it is whole"));
+    for (files, has_later, warning) in
+        [(whole, true, " on may be missing"), (without, false, &lacking), (truncated, false, &lacking)]
+    {
+        put_back(&cluster, 0, &files);
+        let logged = cluster.log(0).len();
+        // The second start finds a directory that is no copy any more.
+        for _ in 0..2 {
+            cluster.start_node(0);
+            cluster.wait_for_leader();
+            assert!(has(&cluster, "early1"));
+            assert_eq!(has(&cluster, "later39"), has_later);
+            wait_for(LONG, "the warning", || cluster.log(0)[logged..].contains(warning).then_some(()));
+            cluster.kill(0);
+        }
+        assert_eq!(cluster.log(0)[logged..].matches(WARNING).count(), 1, "{}", cluster.log(0));
+    }
+}
+
+#[test]
+fn three_members_start_from_their_live_copies_c225() {
+    let mut cluster = cluster("live-copy-three", 3, &BY_HAND);
+    write(&cluster, "early", 2);
+    cluster.wait_caught_up();
+    let mut copies = [0, 1, 2].map(|node| read(&cluster, node, is_segment));
+    let last = write(&cluster, "later", 1);
+    for (node, files) in copies.iter_mut().enumerate() {
+        wait_for_mark(&cluster, node, last);
+        files.extend(read(&cluster, node, |name| !is_segment(name)));
+    }
+    cluster.kill_all();
+    copies.iter().enumerate().for_each(|(node, files)| put_back(&cluster, node, files));
+    cluster.start_all();
+    cluster.wait_for_leader();
+    assert!(has(&cluster, "early1") && !has(&cluster, "later0"));
+    for node in 0..3 {
+        cluster.wait_for_log(node, LONG, WARNING);
+        assert!(!cluster.data(node).join("damaged").exists(), "{}", cluster.log(node));
+    }
+}
+
+#[test]
+fn a_stopped_nodes_copy_with_an_outdated_segment_is_refused_c225() {
+    let mut cluster = cluster("stopped-copy", 1, &BY_HAND);
+    write(&cluster, "early", 2);
+    let mut files = read(&cluster, 0, is_segment);
+    write(&cluster, "later", 1);
+    cluster.stop(0, LONG);
+    // The safety copy of a clean stop would stand in for the log (C-200).
+    files.extend(read(&cluster, 0, |name| !is_segment(name) && name != SAFETY_COPY));
+    put_back(&cluster, 0, &files);
+    cluster.start_node(0);
+    assert_eq!(cluster.wait_exit(0, LONG), Some(78), "{}", cluster.log(0));
+    assert!(cluster.log(0).contains("is missing or damaged at its end"), "{}", cluster.log(0));
+}
+
+/// The snapshots that have replaced the first segments were written after the tool had listed the directory.
+#[test]
+fn a_live_copy_with_a_gap_is_refused_c225() {
+    let mut cluster = cluster("live-copy-gap", 1, &BY_HAND);
+    write(&cluster, "key", 100);
+    cluster.kill(0);
+    let files = read(&cluster, 0, |name| name != "log-0000000000000001" && name != SAFETY_COPY);
+    put_back(&cluster, 0, &files);
+    cluster.start_node(0);
+    assert_eq!(cluster.wait_exit(0, LONG), Some(78), "{}", cluster.log(0));
+    assert!(cluster.log(0).contains("there is no snapshot"), "{}", cluster.log(0));
+}
