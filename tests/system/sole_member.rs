@@ -11,6 +11,7 @@ use testkit::wait_for;
 use crate::harness::load::parse_export;
 use crate::harness::{listens, wait_until, Cluster, LONG};
 use crate::snapshots::{cluster, BY_HAND};
+use crate::stalls::{have_strace, pause_thread};
 
 const COPY: &str = "snapshot-safety.copy";
 const MARK: &str = "log-end.mark";
@@ -210,4 +211,29 @@ fn a_log_that_ends_before_the_safety_copy_is_refused_and_left_as_it_is_c201() {
         let saved = cluster.json(&["recover", "save", &data, &file, "--until", &written[key].to_string()]);
         assert!(saved["keys"] == keys && saved["rewound"].is_null() && saved["damage"].is_null(), "{saved}");
     }
+}
+
+/// At this rate, the copy would take 10 s.
+#[test]
+fn the_last_safety_copy_ignores_the_rate_limit_c201() {
+    let mut cluster = cluster("sole-rate", 1, &[&BY_HAND[..], &["--snapshot-bytes-per-second", "64KiB"]].concat());
+    cluster.import((0..330).map(|number| (format!("key{number}"), value_of("key"))));
+    let last = cluster.applied();
+    cluster.stop(0, LONG);
+    assert!(load(&cluster.data(0).join(COPY)).is_some_and(|store| store.applied().0 >= last), "{}", cluster.log(0));
+    assert!(!cluster.log(0).contains("no safety copy"), "{}", cluster.log(0));
+}
+
+#[test]
+fn a_stop_that_gives_up_its_safety_copy_says_so_c201() {
+    if !have_strace() {
+        return;
+    }
+    let (mut cluster, mut written) = filled("sole-slow-stop", 0);
+    let pause = pause_thread(&cluster, 0, "bulk", "rename,renameat,renameat2");
+    write(&cluster, 1, &mut written);
+    cluster.signal(0, libc::SIGTERM);
+    cluster.wait_for_log(0, LONG, "no safety copy is written at this stop: it is not complete after 2 s");
+    drop(pause);
+    assert_eq!(cluster.wait_exit(0, LONG), Some(0));
 }

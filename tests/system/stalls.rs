@@ -25,7 +25,7 @@ fn pause_log(cluster: &Cluster, node: usize) -> Killed {
     pause_thread(cluster, node, "wal", "fdatasync")
 }
 
-fn pause_thread(cluster: &Cluster, node: usize, name: &str, calls: &str) -> Killed {
+pub fn pause_thread(cluster: &Cluster, node: usize, name: &str, calls: &str) -> Killed {
     let threads = fs::read_dir(format!("/proc/{}/task", cluster.pid(node))).expect("the node runs");
     let has_name =
         |thread: &fs::DirEntry| fs::read_to_string(thread.path().join("comm")).is_ok_and(|own| own.trim_end() == name);

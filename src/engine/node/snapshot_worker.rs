@@ -108,9 +108,14 @@ impl Shared {
 
     /// Removes the safety copy, which is outdated or in the way.
     pub(super) fn remove_copy(&mut self) {
+        if self.snapshots.copy_bytes() == 0 {
+            return;
+        }
         if let Err(error) = self.snapshots.remove_copy() {
             warn!("the safety copy cannot be removed: {error}");
         }
+        // After an error, the file may be gone too.
+        self.inputs.push(Input::CopyRemoved);
     }
 
     /// Removes all but the newest snapshots. A failure only leaves a surplus file, and is logged.

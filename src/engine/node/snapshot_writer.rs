@@ -1,6 +1,6 @@
 //! Writes a snapshot while the state keeps changing. Each step writes one block, at a limited rate, which leaves disk and CPU time for
 //! log syncs and client reads. The limit does not apply while the snapshot holds memory that is needed (C-21), or
-//! while a fetch waits for it (C-41).
+//! while a fetch (C-41) or a stop (C-201) waits for it.
 
 use base::metrics::Counter;
 use base::time::{Span, Time};
@@ -20,11 +20,18 @@ pub struct SnapshotWriter {
     reader: Reader,
     throttle: Throttle,
     active: Option<IncrementalWriter>,
+    /// The process is stopping, and waits for its last safety copy.
+    is_hurried: bool,
 }
 
 impl SnapshotWriter {
     pub(super) fn new(reader: Reader) -> SnapshotWriter {
-        SnapshotWriter { reader, throttle: Throttle::default(), active: None }
+        SnapshotWriter { reader, throttle: Throttle::default(), active: None, is_hurried: false }
+    }
+
+    /// Lifts the rate limit for good. That includes a file in progress, because the last safety copy waits for it.
+    pub fn hurry(&mut self) {
+        self.is_hurried = true;
     }
 
     /// Starts a snapshot. Panics if one is in progress; the replica requests only one at a time.
@@ -51,7 +58,7 @@ impl SnapshotWriter {
     /// Writes one block. Returns when the next one is due.
     pub(super) fn step(&mut self, now: Time, shared: &mut Shared) -> Time {
         let Some(taking) = &mut self.active else { return Time::NEVER };
-        let is_urgent = self.reader.is_snapshot_urgent();
+        let is_urgent = self.is_hurried || self.reader.is_snapshot_urgent();
         if shared.is_yielding && (shared.needs_all_space || !is_urgent) {
             return now + URGENCY_CHECK;
         }
@@ -66,7 +73,7 @@ impl SnapshotWriter {
         self.throttle.spend(now, written, &mut shared.pace);
         shared.recorder.add(Counter::SnapshotBytesWritten, written);
         let end = match result {
-            Ok(Progress::More) if self.reader.is_snapshot_urgent() => return now,
+            Ok(Progress::More) if self.is_hurried || self.reader.is_snapshot_urgent() => return now,
             Ok(Progress::More) => return self.throttle.due().min(now + URGENCY_CHECK),
             ended if taking.is_copy() => {
                 self.active = None;

@@ -6,7 +6,7 @@ use kv::memory_policy::Offer;
 use protocol::{EntryId, LogTime, NodeId};
 
 use super::apply::Digests;
-use super::{Change, NotChanged, Phase, ProcessMemory, ReadsBy, Replica, Retention};
+use super::{Change, LastCopy, NotChanged, Phase, ProcessMemory, ReadsBy, Replica, Retention};
 
 impl Replica {
     /// Sets the wall clock, once per batch. Log time uses the wall clock only for a cluster's first entry (C-25).
@@ -159,17 +159,12 @@ impl Replica {
         !self.is_handing_over() && !self.raft().is_some_and(|raft| self.local.rules.is_logging_time(raft))
     }
 
-    /// Whether a sole member has to stop without a current safety copy, because none fits (C-201).
-    pub fn is_copy_denied(&self) -> bool {
-        matches!(&self.phase, Phase::Member(member) if member.is_copy_denied())
-    }
-
     /// Has a sole member write its last safety copy (C-201). Call this once requests have ended, and after each batch
-    /// until it returns true.
-    pub fn finish(&mut self) -> bool {
+    /// while the copy is [pending](LastCopy::Pending).
+    pub fn finish(&mut self) -> LastCopy {
         match &mut self.phase {
             Phase::Member(member) => member.finish(&self.local),
-            Phase::Forming(_) => true,
+            Phase::Forming(_) => LastCopy::Settled,
         }
     }
 

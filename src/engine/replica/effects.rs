@@ -340,6 +340,8 @@ pub enum Input {
     CopyEnded {
         is_written: bool,
     },
+    /// The safety copy has yielded to a snapshot, or to a lack of space.
+    CopyRemoved,
     /// The result of [`Effects::fetch_snapshot`]: the verified state and the size of its file, which is now durable on
     /// this node, or an error text for the operator.
     SnapshotFetched(Result<(Box<Restored>, u64), String>),

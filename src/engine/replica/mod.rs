@@ -75,6 +75,7 @@ pub use published::{
 pub(crate) use published::{Names, Numbers};
 pub use reads::ReadsBy;
 pub use refusal::Refusal;
+pub use snapshots::LastCopy;
 pub use watches::RecentChanges;
 pub(crate) use writes::reads_values;
 pub use writes::{Credential, Hold};
@@ -179,6 +180,7 @@ impl Replica {
             (Phase::Member(member), Input::SpaceLimits(limits)) => member.set_space_limits(limits),
             (Phase::Member(member), Input::SnapshotTaken(result)) => member.snapshot_taken(now, result, local),
             (Phase::Member(member), Input::CopyEnded { is_written }) => member.copy_ended(is_written, local),
+            (Phase::Member(member), Input::CopyRemoved) => member.copy_removed(),
             (Phase::Member(member), Input::SnapshotFetched(result)) => member.snapshot_fetched(now, result, local),
             (Phase::Member(member), Input::FetchOvertaken) => member.fetch_overtaken(now),
             (Phase::Member(member), Input::SnapshotRefuted(from)) => member.snapshot_refuted(now, from, local),
@@ -205,6 +207,7 @@ impl Replica {
                 | Input::LogRead(_)
                 | Input::SnapshotTaken(_)
                 | Input::CopyEnded { .. }
+                | Input::CopyRemoved
                 | Input::SnapshotFetched(_)
                 | Input::FetchOvertaken
                 | Input::SnapshotRefuted(_)

@@ -16,8 +16,8 @@ use datadir::data_directory::{FormerIdentity, State};
 use diagnostics::EventKind;
 use engine::node::receipt::{Explained, OpenReceipt, Trace, What};
 use engine::replica::{
-    Completion, ConditionChange, Effect, Effects, Enrolment, Input, Mark, PeerMessage, Published, Replica, Request,
-    Stop,
+    Completion, ConditionChange, Effect, Effects, Enrolment, Input, LastCopy, Mark, PeerMessage, Published, Replica,
+    Request, Stop,
 };
 use kv::memory_policy::Offer;
 use log::{error, info, warn};
@@ -36,6 +36,7 @@ use super::live::Copied;
 use super::names::{Found, LookUp, Purpose};
 use super::peers::Peers;
 use super::process::Process;
+use super::stop::report_missing_copy;
 use super::threads::{spawn, Place, Running};
 use super::wal_loop::{Appends, Persisted};
 use crate::net::sockets::WAKER;
@@ -274,12 +275,18 @@ impl RaftLoop {
 
     /// The io threads have ended before this is called, so the log gets no more writes.
     fn may_end(&mut self) -> bool {
-        if self.replica.is_copy_denied() {
-            info!("no safety copy is written at this stop: disk space is short, or the state is too large for one");
-        }
         let now = system::now();
+        let is_first_call = self.ends_by.is_none();
         let ends_by = *self.ends_by.get_or_insert(now + Span::millis(limits::LAST_COPY_MS_MAX));
-        self.replica.finish() || now >= ends_by
+        let last_copy = self.replica.finish();
+        if last_copy == LastCopy::Pending && now < ends_by {
+            if is_first_call {
+                self.links.jobs.batch().push(Job::Hurry);
+            }
+            return false;
+        }
+        report_missing_copy(last_copy);
+        true
     }
 
     /// Advances the leadership transfer at shutdown. Returns true if there are effects to dispatch.

@@ -29,7 +29,7 @@ use super::formation::{stale_disks, Formation, Sender, VoteReplies};
 use super::local::Local;
 use super::membership::{change_members, Members};
 use super::reads::{Reader, Reads, Views};
-use super::snapshots::Snapshots;
+use super::snapshots::{LastCopy, Snapshots};
 use super::writes::{Forward, QueuedWrite, Writes};
 use super::{readiness, Change, Completion, NotChanged, NotTaken, Request, SnapshotFile, SpaceLimits};
 
@@ -255,11 +255,11 @@ impl Member {
         self.snapshots.copy_ended(is_written, &mut local.store);
     }
 
-    pub fn is_copy_denied(&self) -> bool {
-        self.snapshots.is_copy_denied(&self.raft)
+    pub fn copy_removed(&mut self) {
+        self.snapshots.copy_removed();
     }
 
-    pub fn finish(&mut self, local: &Local) -> bool {
+    pub fn finish(&mut self, local: &Local) -> LastCopy {
         self.snapshots.finish(&self.raft, &local.store)
     }
 

@@ -33,6 +33,7 @@ use super::{
 };
 use crate::limits;
 
+pub use self::safety_copy::LastCopy;
 pub use self::size::history_in_file;
 
 /// The newest snapshot, the snapshot in progress, and the clients that wait for one.

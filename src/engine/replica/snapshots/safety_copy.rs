@@ -13,15 +13,32 @@ use super::{is_sole, Snapshots};
 use crate::replica::formation::Formation;
 use crate::replica::{Effects, Settings, TakeSnapshot};
 
+/// The state of the safety copy that a stop should leave.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LastCopy {
+    /// A file besides the log has every entry, or the node is no sole voter.
+    Settled,
+    /// The copy is due, or is being written.
+    Pending,
+    /// The rule for disk space allows no copy, or the state is too large for one.
+    Denied,
+    /// The copy, or the last snapshot, could not be written.
+    Failed,
+    /// The state has shed history for lack of memory, so no snapshot can be taken of it (C-99).
+    ShortOfMemory,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct SafetyCopy {
     schedule: CopySchedule,
     /// The view of the copy that is being written.
     view: Option<ViewId>,
-    /// The last index that needs no further copy.
-    settled: Index,
+    /// The last index of the copy that this process has written, while that file exists.
+    written: Index,
     /// The process is about to exit, and gets no more requests.
     is_finishing: bool,
+    /// A copy of this index has failed during the stop, which does not wait for a second attempt.
+    failed: Option<Index>,
 }
 
 impl SafetyCopy {
@@ -42,7 +59,9 @@ impl SafetyCopy {
 impl Snapshots {
     /// Whether to [take a copy](Snapshots::take_copy) now.
     pub fn is_copy_due(&mut self, now: Time, effects: &Effects, raft: &Raft, store: &Store) -> bool {
-        if !self.lacks_copy(self.applied.id.index, raft) || !self.can_begin(effects, store) {
+        let index = self.applied.id.index;
+        let is_wanted = self.space.allows_copy && self.is_only_in_log(index, raft) && self.copy.failed != Some(index);
+        if !is_wanted || !self.can_begin(effects, store) {
             self.copy.schedule.pause();
             return false;
         }
@@ -70,36 +89,42 @@ impl Snapshots {
     pub fn copy_ended(&mut self, is_written: bool, store: &mut Store) {
         let Some(view) = self.copy.view.take() else { return };
         store.close_view(view);
-        // A stop does not wait for a second attempt.
-        if is_written || self.copy.is_finishing {
-            self.copy.settled = view.revision;
+        if is_written {
+            self.copy.written = view.revision;
+        } else if self.copy.is_finishing {
+            self.copy.failed = Some(view.revision);
         }
     }
 
-    /// Makes a copy due as soon as the whole log is applied. Returns true if the stop has no copy to wait for.
-    pub fn finish(&mut self, raft: &Raft, store: &Store) -> bool {
-        self.copy.is_finishing = true;
-        self.copy.schedule.pause();
-        !self.lacks_copy(raft.last().index, raft) || self.failures > 0 || store.has_shed_history()
+    pub fn copy_removed(&mut self) {
+        self.copy.written = Index(0);
     }
 
-    /// Whether a copy would be due at a stop, but the rule for disk space allows none.
-    pub fn is_copy_denied(&self, raft: &Raft) -> bool {
-        !self.space.allows_copy && self.is_only_in_log(raft.last().index, raft)
+    /// Makes a copy due as soon as the whole log is applied.
+    pub fn finish(&mut self, raft: &Raft, store: &Store) -> LastCopy {
+        self.copy.is_finishing = true;
+        self.copy.schedule.pause();
+        let last = raft.last().index;
+        if !self.is_only_in_log(last, raft) {
+            LastCopy::Settled
+        } else if self.copy.failed == Some(last) || self.failures > 0 {
+            LastCopy::Failed
+        } else if store.has_shed_history() {
+            LastCopy::ShortOfMemory
+        } else if self.space.allows_copy {
+            LastCopy::Pending
+        } else {
+            LastCopy::Denied
+        }
     }
 
     pub fn is_finishing(&self) -> bool {
         self.copy.is_finishing
     }
 
-    /// Whether only this node's log has the entry at `index`, and a copy may change that.
-    fn lacks_copy(&self, index: Index, raft: &Raft) -> bool {
-        self.space.allows_copy && self.is_only_in_log(index, raft)
-    }
-
     fn is_only_in_log(&self, index: Index, raft: &Raft) -> bool {
         let is_in_snapshot = self.newest.is_some_and(|newest| newest.position.id.index >= index);
-        is_sole(raft) && index > self.copy.settled && !is_in_snapshot
+        is_sole(raft) && index > self.copy.written && !is_in_snapshot
     }
 }
 

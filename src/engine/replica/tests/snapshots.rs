@@ -566,3 +566,30 @@ fn a_follower_that_was_away_too_long_fetches_a_snapshot() {
         rig.replicas.iter().map(|replica| (replica.store().applied(), replica.store().keys())).collect();
     assert_eq!(stores, [(Index(8), 7); 3]);
 }
+
+#[test]
+fn a_stop_knows_why_it_leaves_no_safety_copy_c201() {
+    let allow_copy = |rig: &mut Rig, allows_copy| {
+        rig.replicas[0].step(rig.now, Input::SpaceLimits(SpaceLimits { allows_copy, ..SpaceLimits::default() }));
+    };
+    for (is_written, outcome) in [(true, LastCopy::Settled), (false, LastCopy::Failed)] {
+        let mut rig = led_with(1, 1 << 30);
+        rig.overwrite(0, 1);
+        assert_eq!(rig.replicas[0].finish(), LastCopy::Denied);
+        allow_copy(&mut rig, true);
+        rig.settle();
+        assert!(rig.only_take().is_copy);
+        assert_eq!(rig.replicas[0].finish(), LastCopy::Pending);
+        rig.replicas[0].step(rig.now, Input::CopyEnded { is_written });
+        rig.settle();
+        assert_eq!(rig.replicas[0].finish(), outcome);
+        assert!(rig.takes.is_empty(), "there is no second attempt");
+        if is_written {
+            allow_copy(&mut rig, false);
+            assert_eq!(rig.replicas[0].finish(), LastCopy::Settled);
+            rig.replicas[0].step(rig.now, Input::CopyRemoved);
+            assert_eq!(rig.replicas[0].finish(), LastCopy::Denied);
+        }
+    }
+    assert_eq!(led_with(3, 1 << 30).replicas[0].finish(), LastCopy::Settled);
+}

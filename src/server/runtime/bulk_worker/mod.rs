@@ -62,6 +62,8 @@ pub(super) enum Job {
     Enrol(Enrolment),
     /// Remove the damaged files that were set aside, now that this node is a voter again (C-34).
     Forget,
+    /// Write snapshots without a rate limit, because the stop waits for a safety copy (C-201).
+    Hurry,
 }
 
 /// The two ways in which a client saves a snapshot.
@@ -218,6 +220,7 @@ impl BulkWorker {
                     Job::Remember(seen) => self.starts.remember(seen),
                     Job::Enrol(record) => self.unstored = Some(record),
                     Job::Forget => self.process.directory().forget_damaged(),
+                    Job::Hurry => snapshots.writer.hurry(),
                 }
             }
         }
