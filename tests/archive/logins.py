@@ -122,6 +122,13 @@ s3 =
 credential_process = /bin/cat process.json
 s3 =
   addressing_style = virtual
+[profile half]
+aws_access_key_id = half
+[profile token]
+web_identity_token_file = token
+[profile lost]
+credential_process = /bin/cat process.json
+services = mistyped
 """)
 
 assert "--instance-role" in status(2) and not requests
@@ -140,6 +147,23 @@ assert keys == ["pod"] * 5 and len(requests) == 6, "one login serves all attempt
 
 status(9, AWS_PROFILE="process", AWS_ENDPOINT_URL="")
 assert keys == ["process"] and requests[0].startswith("GET /own/b/?")
+status(9, AWS_DEFAULT_PROFILE="process", AWS_PROFILE="half", AWS_ENDPOINT_URL="")
+assert keys == ["process"] and requests[0].startswith("GET /own/b/?")
+status(9, AWS_PROFILE="token", AWS_ROLE_ARN=ROLE)
+assert keys == ["irsa"]
+
+# The stand-in would give the role of the instance, and as the proxy it would see a request for Amazon.
+for why, incomplete in (
+    ("AWS_PROFILE names the profile `proces`", {"AWS_PROFILE": "proces"}),
+    ("AWS_DEFAULT_PROFILE names", {"AWS_DEFAULT_PROFILE": "proces", "AWS_ENDPOINT_URL": ""}),
+    ("[services mistyped]", {"AWS_PROFILE": "lost", "AWS_ENDPOINT_URL": ""}),
+    ("no aws_secret_access_key", {"AWS_PROFILE": "half"}),
+    ("no AWS_SECRET_ACCESS_KEY", {"AWS_ACCESS_KEY_ID": "half"}),
+    ("no AWS_ACCESS_KEY_ID", {"AWS_SECRET_ACCESS_KEY": "half"}),
+    ("set AWS_ROLE_ARN", {"AWS_WEB_IDENTITY_TOKEN_FILE": "token"}),
+):
+    assert why in status(2, "--instance-role", HTTPS_PROXY=URL, **incomplete) and not requests, (why, requests)
+
 write_keys("expired")
 status(9, AWS_PROFILE="file")
 assert keys == ["expired", "renewed"]

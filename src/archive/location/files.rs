@@ -22,6 +22,19 @@ impl Files {
             credentials: path("AWS_SHARED_CREDENTIALS_FILE", "~/.aws/credentials"),
         }
     }
+
+    /// Fails if neither file has this profile or other section. The library would take it for an empty one.
+    pub(super) fn require_section(&self, name: &str) -> std::result::Result<(), String> {
+        let mut searched = Vec::new();
+        for path in self.config.iter().chain(&self.credentials) {
+            match std::fs::read(path) {
+                Ok(bytes) if sections(&String::from_utf8_lossy(&bytes)).contains_key(name) => return Ok(()),
+                Ok(_) => searched.push(format!("{path} lacks it")),
+                Err(error) => searched.push(format!("cannot read {path}: {error}")),
+            }
+        }
+        Err(if searched.is_empty() { "HOME is not set".to_owned() } else { searched.join(", and ") })
+    }
 }
 
 impl FileRead for Files {
@@ -52,8 +65,12 @@ fn sections(text: &str) -> Sections {
     let mut group: Option<(String, usize)> = None;
     for line in text.trim_start_matches('\u{feff}').lines() {
         if let Some((heading, _)) = line.trim().strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-            name = heading.trim().trim_start_matches("profile ").trim();
+            name = heading.trim().trim_start_matches("profile ").trim().trim_matches(['"', '\'']);
             group = None;
+            // A profile exists even without settings.
+            if !name.is_empty() {
+                sections.entry(name.to_owned()).or_default();
+            }
         }
         let Some((key, value)) = line.split_once('=').filter(|(key, _)| !name.is_empty() && is_key(key.trim())) else {
             continue;

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use reqsign_core::crypto::CryptoProvider;
-use reqsign_core::{CommandExecute, CommandOutput, Context, Env, Error, Result, Sleep};
+use reqsign_core::{CommandExecute, CommandOutput, Context, Error, Result, Sleep, StaticEnv};
 use ring::{digest, hmac};
 
 use super::files::Files;
@@ -16,16 +16,26 @@ use super::files::Files;
 const PROGRAM_TIME_MAX: Duration = Duration::from_secs(60);
 const PROGRAM_POLL: Duration = Duration::from_millis(10);
 
+/// The variables that name a profile. The first has precedence, as in botocore.
+pub(super) const PROFILE_VARIABLES: [&str; 2] = ["AWS_DEFAULT_PROFILE", "AWS_PROFILE"];
+
 #[derive(Debug)]
 struct Host;
 
 /// A context without a network.
 pub(super) fn context() -> Context {
-    context_in(Host)
+    let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+    let variables = names.filter_map(|name| variable(&name).map(|value| (name, value)));
+    context_in(variable("HOME").map(PathBuf::from), variables.collect())
 }
 
-fn context_in(variables: impl Env) -> Context {
-    let context = Context::new().with_env(variables);
+fn context_in(home_dir: Option<PathBuf>, mut envs: HashMap<String, String>) -> Context {
+    // The library knows only the second variable.
+    let [preferred, known] = PROFILE_VARIABLES;
+    if let Some(profile) = envs.get(preferred) {
+        envs.insert(known.to_owned(), profile.clone());
+    }
+    let context = Context::new().with_env(StaticEnv { home_dir, envs });
     let files = Files::of(&context);
     context.with_file_read(files).with_command_execute(Host).with_sleep(Host).with_crypto(Host)
 }
@@ -33,21 +43,6 @@ fn context_in(variables: impl Env) -> Context {
 /// An empty variable counts as unset, and one from a Kubernetes secret often ends with a line break.
 pub(super) fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().map(|value| value.trim().to_owned()).filter(|value| !value.is_empty())
-}
-
-impl Env for Host {
-    fn var(&self, name: &str) -> Option<String> {
-        variable(name)
-    }
-
-    fn vars(&self) -> HashMap<String, String> {
-        let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
-        names.filter_map(|name| variable(&name).map(|value| (name, value))).collect()
-    }
-
-    fn home_dir(&self) -> Option<PathBuf> {
-        variable("HOME").map(PathBuf::from)
-    }
 }
 
 impl CommandExecute for Host {
@@ -118,7 +113,7 @@ pub(super) mod tests {
         std::fs::write(dir.path().join(".aws/config"), config).expect("written");
         std::fs::write(dir.path().join(".aws/credentials"), credentials).expect("written");
         let envs = variables.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
-        let context = context_in(reqsign_core::StaticEnv { home_dir: Some(dir.path().to_owned()), envs });
+        let context = context_in(Some(dir.path().to_owned()), envs);
         (dir, context)
     }
 

@@ -5,18 +5,21 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use pollster::block_on;
 use reqsign_aws_v4::{
     AssumeRoleWithWebIdentityCredentialProvider, Credential, DefaultCredentialProvider, ECSCredentialProvider,
-    EnvCredentialProvider, IMDSv2CredentialProvider, ProcessCredentialProvider, RequestSigner, SSOCredentialProvider,
-    SharedConfig,
+    EnvCredentialProvider, IMDSv2CredentialProvider, ProcessCredentialProvider, Profile, RequestSigner,
+    SSOCredentialProvider, SharedConfig,
 };
 use reqsign_core::{Context, ProvideCredentialDyn, SignRequest as _, SigningCredential as _};
 use ureq::http::request::Parts;
 
 use super::host::context;
 use super::http::Http;
+use super::profile::check_named_profile;
 use super::retry::Failure;
 
 const MISSING: &str = "there are no credentials for S3: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or \
                        AWS_PROFILE, or add --instance-role";
+const KEY_VARIABLES: [&str; 2] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"];
+const KEY_SETTINGS: [&str; 2] = ["aws_access_key_id", "aws_secret_access_key"];
 
 /// Whether a metadata service may be asked for the role of the machine or its container.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -34,6 +37,8 @@ pub(super) struct Login {
 }
 
 type Source = dyn ProvideCredentialDyn<Credential = Credential>;
+/// The result of one source, or `None` if that is not configured.
+type Answer = Option<Result<Credential, Failure>>;
 
 /// The library's chain goes on to another identity after a failure, so each source is asked by itself.
 struct Sources {
@@ -59,26 +64,56 @@ impl Sources {
         Sources { assumed_role: chain.build(), single_sign_on: SSOCredentialProvider::new(), of_machine }
     }
 
-    /// Returns the result of the first source that is configured.
-    fn ask(&self, context: &Context) -> reqsign_core::Result<Option<Credential>> {
-        let ask = |source: &Source| block_on(source.provide_credential_dyn(context)).transpose();
-        if let Some(result) = ask(&EnvCredentialProvider::new()) {
-            return result.map(Some);
+    /// Returns the result of the first source that is configured, even in part.
+    fn ask(&self, context: &Context) -> Result<Credential, Failure> {
+        // The files may have changed since the bucket was opened.
+        check_named_profile(context).map_err(Failure::Usage)?;
+        let ask = |source: &Source| block_on(source.provide_credential_dyn(context)).map_err(failure).transpose();
+        let in_environment = || half_of_key("the environment", KEY_VARIABLES, |name| context.env_var(name));
+        if let Some(result) = ask(&EnvCredentialProvider::new()).or_else(in_environment) {
+            return result;
         }
-        let profile = block_on(SharedConfig::new().load(context))?;
+        let load = |files: SharedConfig| block_on(files.load(context)).map_err(failure);
+        let profile = load(SharedConfig::new())?;
         let get = |setting: &str| profile.get(setting).filter(|value| !value.is_empty()).map(str::to_owned);
-        if let Some((access_key_id, secret_access_key)) = get("aws_access_key_id").zip(get("aws_secret_access_key")) {
+        if let [Some(access_key_id), Some(secret_access_key)] = KEY_SETTINGS.map(get) {
             let session_token = get("aws_session_token");
-            return Ok(Some(Credential { access_key_id, secret_access_key, session_token, expires_in: None }));
+            return Ok(Credential { access_key_id, secret_access_key, session_token, expires_in: None });
         }
+        let place = format!("the profile `{}`", profile.name().escape_debug());
+        let half_in = |part: &Profile| half_of_key(&place, KEY_SETTINGS, |name| part.get(name).map(str::to_owned));
+        let of_credentials_file = load(SharedConfig::new().with_config_file("/dev/null"))?;
+        let web_identity = || {
+            let token_file =
+                context.env_var("AWS_WEB_IDENTITY_TOKEN_FILE").or_else(|| get("web_identity_token_file"))?;
+            ask(&AssumeRoleWithWebIdentityCredentialProvider::new().with_web_identity_token_file(token_file)).or_else(
+                || incomplete("a token file of a web identity is named, but no role; set AWS_ROLE_ARN".to_owned()),
+            )
+        };
+        let console = |_| incomplete(format!("{place} has a login_session, which needs a credential_process here"));
+        // From here on, the order is botocore's. Half a key does not matter if an earlier source has a login.
         get("role_arn")
             .and_then(|_| ask(&self.assumed_role))
             .or_else(|| ask(&self.single_sign_on))
-            .or_else(|| ask(&AssumeRoleWithWebIdentityCredentialProvider::new()))
+            .or_else(web_identity)
+            .or_else(|| half_in(&of_credentials_file))
             .or_else(|| ask(&ProcessCredentialProvider::new().with_command(get("credential_process")?)))
+            .or_else(|| half_in(&profile))
+            .or_else(|| get("login_session").and_then(console))
             .or_else(|| self.of_machine.iter().find_map(|source| ask(source.as_ref())))
-            .transpose()
+            .unwrap_or_else(|| Err(Failure::Usage(MISSING.to_owned())))
     }
+}
+
+/// Returns an error if `place`, which has no whole key, has either of the two `names` of one.
+fn half_of_key(place: &str, names: [&str; 2], get: impl Fn(&str) -> Option<String>) -> Answer {
+    names.into_iter().find_map(&get)?;
+    let missing = names.into_iter().find(|name| get(name).is_none_or(|value| value.is_empty()))?;
+    incomplete(format!("{place} has a part of a key, but no {missing}; set that, or remove the rest"))
+}
+
+fn incomplete(why: String) -> Answer {
+    Some(Err(Failure::Usage(format!("the login for S3 is incomplete: {why}"))))
 }
 
 impl Login {
@@ -102,9 +137,9 @@ impl Login {
         // The lock makes parallel requests share one login.
         let mut current = self.current();
         if !current.is_valid() {
-            *current = self.sources.ask(&self.context).map_err(failure)?;
+            *current = Some(self.sources.ask(&self.context)?);
         }
-        current.clone().ok_or(Failure::Usage(MISSING))
+        Ok(current.clone().expect("it is valid, or was just found"))
     }
 
     fn current(&self) -> MutexGuard<'_, Option<Credential>> {
@@ -129,8 +164,58 @@ mod tests {
 
     fn key(config: &str, credentials: &str, variables: &[(&str, &str)]) -> Result<String, String> {
         let (_dir, context) = home(config, credentials, variables);
-        let found = Sources::new(&context, InstanceRole::Ignored).ask(&context).map_err(|error| error.to_string())?;
-        Ok(found.expect("a login is configured").access_key_id)
+        match Sources::new(&context, InstanceRole::Ignored).ask(&context) {
+            Ok(found) => Ok(found.access_key_id),
+            Err(Failure::Temporary(why) | Failure::Refused(why) | Failure::Permanent(why) | Failure::Usage(why)) => {
+                Err(why)
+            }
+        }
+    }
+
+    const KEYS: &str = "[default]\naws_access_key_id = own\naws_secret_access_key = s";
+    const WHOLE_KEY: [(&str, &str); 2] = [("AWS_ACCESS_KEY_ID", "variable"), ("AWS_SECRET_ACCESS_KEY", "s")];
+
+    #[track_caller]
+    fn assert_refused(found: Result<String, String>, why: &str) {
+        assert!(found.as_ref().is_err_and(|error| error.contains(why)), "{found:?}");
+    }
+
+    #[test]
+    fn no_other_login_stands_in_for_an_incomplete_one_c198() {
+        assert_refused(key("", KEYS, &WHOLE_KEY[..1]), "no AWS_SECRET_ACCESS_KEY");
+        assert_refused(key("", KEYS, &WHOLE_KEY[1..]), "no AWS_ACCESS_KEY_ID");
+        assert_refused(key("", KEYS, &[("AWS_PROFILE", "gone")]), "AWS_PROFILE names the profile `gone`");
+        assert_refused(key("", "", &[("AWS_WEB_IDENTITY_TOKEN_FILE", "token")]), "set AWS_ROLE_ARN");
+        for (settings, why) in [
+            ("aws_access_key_id = own", "no aws_secret_access_key"),
+            ("aws_access_key_id = own\naws_secret_access_key =", "no aws_secret_access_key"),
+            ("aws_secret_access_key = s", "no aws_access_key_id"),
+            ("aws_access_key_id =\naws_secret_access_key =", "no aws_access_key_id"),
+            ("web_identity_token_file = token", "set AWS_ROLE_ARN"),
+            ("login_session = user", "login_session"),
+            ("role_arn = role\nregion = a", "requires source_profile"),
+        ] {
+            let profile = format!("[default]\n{settings}");
+            assert_refused(key(&profile, "", &[]), why);
+            assert_refused(key("", &profile, &[]), why);
+            assert_eq!(key(&profile, "", &WHOLE_KEY).as_deref(), Ok("variable"), "it is not reached");
+        }
+    }
+
+    #[test]
+    fn a_program_comes_between_the_two_files_as_in_botocore_c198() {
+        let process = "[default]\ncredential_process = false";
+        let half = "[default]\naws_access_key_id = own";
+        assert_refused(key(process, half, &[]), "no aws_secret_access_key");
+        assert_refused(key(half, process, &[]), "status 1");
+    }
+
+    #[test]
+    fn either_variable_chooses_the_keys_of_a_profile_c198() {
+        let credentials = format!("{KEYS}\n[other]\naws_access_key_id = other\naws_secret_access_key = s");
+        for variable in ["AWS_PROFILE", "AWS_DEFAULT_PROFILE"] {
+            assert_eq!(key("", &credentials, &[(variable, "other")]).as_deref(), Ok("other"));
+        }
     }
 
     #[test]

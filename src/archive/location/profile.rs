@@ -4,15 +4,14 @@ use pollster::block_on;
 use reqsign_aws_v4::SharedConfig;
 use reqsign_core::Context;
 
+use super::files::Files;
+use super::host::PROFILE_VARIABLES;
 use crate::Error;
 
-/// With a variable from each of these groups, no profile is needed.
-const SUFFICIENT: [&[&str]; 4] = [
-    &["AWS_ACCESS_KEY_ID"],
-    &["AWS_SECRET_ACCESS_KEY"],
-    &["AWS_REGION", "AWS_DEFAULT_REGION"],
-    &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"],
-];
+/// With a variable from each of these groups, no file is needed unless a profile is named.
+const SUFFICIENT: [&[&str]; 4] =
+    [&["AWS_ACCESS_KEY_ID"], &["AWS_SECRET_ACCESS_KEY"], &["AWS_REGION", "AWS_DEFAULT_REGION"], &ENDPOINT_VARIABLES];
+const ENDPOINT_VARIABLES: [&str; 2] = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"];
 
 pub(super) struct Profile {
     context: Context,
@@ -31,6 +30,7 @@ impl Profile {
         {
             std::fs::read(&path).map_err(|error| Error::Usage(format!("cannot read {path}: {error}")))?;
         }
+        check_named_profile(&context).map_err(Error::Usage)?;
         let load =
             |config: SharedConfig| block_on(config.load(&context)).map_err(|error| Error::Usage(error.to_string()));
         let settings = load(SharedConfig::new())?;
@@ -38,6 +38,13 @@ impl Profile {
         let file = variable("AWS_CONFIG_FILE").unwrap_or("~/.aws/config".to_owned());
         let section = |name| SharedConfig::new().with_credentials_file(file).with_profile(format!("services {name}"));
         let services = settings.get("services").map(section).map(load).transpose()?;
+        let has_endpoint = ENDPOINT_VARIABLES.into_iter().any(|name| variable(name).is_some());
+        if let Some(name) = settings.get("services").filter(|_| !has_endpoint) {
+            let name = format!("services {name}");
+            let missing =
+                |why| Error::Usage(format!("the profile needs the section [{}], but {why}", name.escape_debug()));
+            Files::of(&context).require_section(&name).map_err(missing)?;
+        }
         Ok(Profile { context, settings, services })
     }
 
@@ -71,11 +78,19 @@ impl Profile {
     }
 
     fn endpoint(&self) -> Option<String> {
-        let in_variable =
-            self.context.env_var("AWS_ENDPOINT_URL_S3").or_else(|| self.context.env_var("AWS_ENDPOINT_URL"));
+        let in_variable = ENDPOINT_VARIABLES.into_iter().find_map(|name| self.context.env_var(name));
         let for_s3 = || self.services.iter().chain([&self.settings]).find_map(|section| of_s3(section, "endpoint_url"));
         in_variable.or_else(for_s3).or_else(|| self.get("endpoint_url"))
     }
+}
+
+/// Fails if a variable names a profile that does not exist, even if other variables have all settings.
+pub(super) fn check_named_profile(context: &Context) -> Result<(), String> {
+    let named = PROFILE_VARIABLES.into_iter().find_map(|variable| Some((variable, context.env_var(variable)?)));
+    let Some((variable, name)) = named else { return Ok(()) };
+    let missing =
+        |why| format!("{variable} names the profile `{}`, but {why}; correct or unset it", name.escape_debug());
+    Files::of(context).require_section(&name).map_err(missing)
 }
 
 /// Returns one of the settings that are indented below `s3 =` or `s3api =`.
@@ -113,6 +128,30 @@ mod tests {
         }
         let services = "[minio]\nservices = own\n[services own]\ns3 =\n  endpoint_url = http://localhost";
         assert_eq!(url(services, "", &chosen), expected);
+    }
+
+    #[test]
+    fn a_named_profile_must_exist_c198() {
+        let config = "[profile minio]\nendpoint_url = own\n[profile empty]\n[profile \"a b\"]\n[services other]\na = b";
+        for variable in PROFILE_VARIABLES {
+            assert_eq!(url(config, "", &[(variable, "minio")]).as_deref(), Some("own/b"));
+            for (name, exists) in
+                [("empty", true), ("a b", true), ("keys", true), ("mino", false), ("other", false), ("default", false)]
+            {
+                let mut variables = Vec::from_iter(SUFFICIENT.map(|names| (names[0], "set")));
+                variables.push((variable, name));
+                assert_eq!(url(config, "[keys]\na = b", &variables).is_some(), exists, "{variable}={name}");
+            }
+        }
+        let both = [("AWS_PROFILE", "empty"), ("AWS_DEFAULT_PROFILE", "minio")];
+        assert_eq!(url(config, "", &both).as_deref(), Some("own/b"));
+    }
+
+    #[test]
+    fn a_named_section_of_services_must_exist_unless_a_variable_has_the_endpoint_c198() {
+        let config = "[default]\nservices = onw\n[services own]\ns3 =\n  endpoint_url = own";
+        assert_eq!(url(config, "", &[]), None);
+        assert_eq!(url(config, "", &[("AWS_ENDPOINT_URL", "set")]).as_deref(), Some("set/b"));
     }
 
     #[test]

@@ -12,7 +12,8 @@ pub(super) enum Failure {
     /// The store has refused the request, but may accept it with newer credentials.
     Refused(String),
     Permanent(String),
-    Usage(&'static str),
+    /// The login is missing or incomplete.
+    Usage(String),
 }
 
 /// Pauses that double. Each is shortened at random, so that parallel requests do not return together.

@@ -111,7 +111,7 @@ impl Bucket {
                     was_refused = true;
                     self.login.forget();
                 }
-                Err(Failure::Usage(why)) => return Err(Error::Usage(why.to_owned())),
+                Err(Failure::Usage(why)) => return Err(Error::Usage(why)),
                 Err(Failure::Temporary(why) | Failure::Refused(why) | Failure::Permanent(why)) => {
                     return Err(self.failed(call.method, &why));
                 }
