@@ -28,6 +28,8 @@ const OVERDUE_MS_MIN: u64 = 20_000;
 pub(crate) const DAILY: Schedule = Schedule { age_ms: 86_400_000, cost_min: 256 << 20 };
 const EMPTIED: &str = "the nodes know an archive of this name, but the location has none of its bases, so no earlier \
                        time can be restored from it; was it emptied, or is it not mounted?";
+const UNREADABLE_BASES: &str = "the old bases that would replace them cannot be read back; does a lifecycle rule move \
+                                objects to colder storage? `raftkv archive verify` checks them all";
 
 /// When a base is due.
 #[derive(Clone, Copy)]
@@ -205,6 +207,10 @@ impl Keeper {
         expired.iter().try_for_each(|object| location.delete(object))?;
         if !expired.is_empty() {
             notes(&format!("deleted {} expired objects", expired.len()));
+        }
+        // Intact bases would have let more expire, so this round must not count as a success (C-196).
+        if !expired.iter().any(is_worth_it) {
+            return Err(Error::Storage(UNREADABLE_BASES.to_owned()));
         }
         Ok(())
     }

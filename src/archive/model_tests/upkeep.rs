@@ -23,6 +23,21 @@ fn overdue_bases_and_deletions_are_reported_until_they_work_again_c196() {
 }
 
 #[test]
+fn retention_that_cannot_read_the_old_bases_is_reported_until_it_deletes_again_c196() {
+    let mut rig = Rig::new(1, Some(KEEP_MS));
+    for _ in 0..12 {
+        rig.run(5_000, true);
+        let contents = &mut *rig.bucket.contents();
+        contents.cold = contents.objects.keys().cloned().collect();
+    }
+    assert!(rig.bucket.contents().deleted.is_empty());
+    assert_eq!(rig.world().lag, Some(LogFetch::NOT_RESTORABLE));
+    rig.bucket.contents().cold.clear();
+    rig.run(10_000, true);
+    assert!(rig.world().lag <= Some(2) && !rig.bucket.contents().deleted.is_empty());
+}
+
+#[test]
 fn the_newest_state_is_refused_if_a_chunk_before_it_is_missing_c193() {
     let mut rig = Rig::new(1, None);
     rig.run(6_000, true);

@@ -368,6 +368,8 @@ pub(super) struct Contents {
     pub(super) capacity: Option<usize>,
     /// Bases are acknowledged, but stored with a flipped bit.
     pub(super) damages_bases: bool,
+    /// The objects that a lifecycle rule has made unreadable.
+    pub(super) cold: Vec<String>,
     pub(super) deleted: Vec<String>,
     /// The number of names that were listed.
     pub(super) listed: usize,
@@ -422,6 +424,9 @@ impl Storage for Bucket {
     fn get(&self, name: &str) -> Result<Option<Box<dyn Read>>, Error> {
         let mut contents = self.reach()?;
         contents.downloaded.push(name.to_owned());
+        if contents.cold.iter().any(|cold| cold == name) {
+            return Err(Error::Storage("403 InvalidObjectState".to_owned()));
+        }
         for expired in std::mem::take(&mut contents.expiring) {
             contents.objects.remove(&expired);
         }
