@@ -106,25 +106,31 @@ impl Reader {
         }
         let path = strand.path(state.position.id.index, up_to);
         let mut reader = state.store.reader();
-        let mut rest = &path[..];
-        while !rest.is_empty() {
-            let offsets = rest.iter().scan(0_u64, |sum, chunk| Some(std::mem::replace(sum, *sum + chunk.bytes)));
-            let count = offsets.take(PARALLELISM).take_while(|offset| *offset < READ_AHEAD_BYTES).count();
-            let batch;
-            (batch, rest) = rest.split_at(count);
-            for (object, chunk) in batch.iter().zip(self.chunks(batch)) {
-                for (entry, time_ms) in chunk?.entries {
-                    if (state.position.id.index.next()..=up_to).contains(&entry.header.id.index) {
-                        let before = visit.is_some().then(|| reader.pin());
-                        let changes = state.apply(object, &entry)?;
-                        if let (Some(visit), Some(changes), Some(before)) = (&mut visit, changes, before) {
-                            visit(&entry, time_ms, &changes, &before);
-                        }
+        for (object, chunk) in self.read_ahead(&path) {
+            for (entry, time_ms) in chunk?.entries {
+                if (state.position.id.index.next()..=up_to).contains(&entry.header.id.index) {
+                    let before = visit.is_some().then(|| reader.pin());
+                    let changes = state.apply(object, &entry)?;
+                    if let (Some(visit), Some(changes), Some(before)) = (&mut visit, changes, before) {
+                        visit(&entry, time_ms, &changes, &before);
                     }
                 }
             }
         }
         Ok(())
+    }
+
+    /// Reads the chunks of `path` in order, a batch at a time.
+    pub(crate) fn read_ahead<'a>(
+        &'a self,
+        mut path: &'a [&'a Object],
+    ) -> impl Iterator<Item = (&'a Object, Result<Chunk, Error>)> + 'a {
+        let batches = std::iter::from_fn(move || {
+            let offsets = path.iter().scan(0_u64, |sum, chunk| Some(std::mem::replace(sum, *sum + chunk.bytes)));
+            let count = offsets.take(PARALLELISM).take_while(|offset| *offset < READ_AHEAD_BYTES).count();
+            path.split_off(..count).filter(|batch| !batch.is_empty())
+        });
+        batches.flat_map(|batch| batch.iter().copied().zip(self.chunks(batch)))
     }
 
     /// Reads several chunks at once, because a request to S3 takes far longer than replaying a small chunk.
@@ -138,7 +144,7 @@ impl Reader {
 
 impl State {
     /// Returns the entry's changes, if they are recorded.
-    fn apply(&mut self, chunk: &Object, entry: &Entry) -> Result<Option<Changes>, Error> {
+    pub(crate) fn apply(&mut self, chunk: &Object, entry: &Entry) -> Result<Option<Changes>, Error> {
         entry
             .verify_chain(self.position.chain)
             .map_err(|_| Error::damaged(chunk, "it does not continue the state before it"))?;

@@ -1,12 +1,15 @@
 //! `raftkv archive verify`: reads every object, and checks that the chunks lead from each base to the next.
 
+mod replays;
+
 use std::collections::BTreeSet;
 use std::path::Path;
 
 use serde_json::json;
 
+use self::replays::Replays;
 use crate::object::Kind;
-use crate::replay::{Reader, State};
+use crate::replay::Reader;
 use crate::strand::Strand;
 use crate::{Error, Findings, Notes, ReadOptions};
 
@@ -14,7 +17,8 @@ use crate::{Error, Findings, Notes, ReadOptions};
 pub(crate) struct Verified {
     /// The checksums of the objects that were read.
     objects: BTreeSet<u64>,
-    compared: u64,
+    /// The checksums of the bases that were compared with a replay.
+    pub(crate) compared: BTreeSet<u64>,
     /// A gap is no damage, but its revisions cannot be restored.
     pub(crate) gaps: usize,
     pub(crate) problems: BTreeSet<String>,
@@ -25,6 +29,7 @@ pub fn verify(path: &Path, options: ReadOptions<'_>, notes: Notes) -> Result<Fin
     let reader = Reader::open(path, options, &std::env::temp_dir(), notes)?;
     let Verified { objects, compared, gaps, problems } = verify_lines(&reader, options.line)?;
     let objects = objects.len();
+    let compared = compared.len();
     let is_ok = problems.is_empty();
     let outcome = if is_ok { "the archive is intact" } else { "the archive is damaged" };
     let summary = format!("{outcome}; objects read: {objects}, bases compared with a replay: {compared}");
@@ -49,10 +54,8 @@ pub(crate) fn verify_lines(reader: &Reader, line: Option<&str>) -> Result<Verifi
             (reader.notes)(&format!("the line {name} has no base, so nothing of it can be restored"));
         }
         verified.gaps += crate::spans::gaps(&strands).len();
-        for strand in &strands {
-            verified.check_beginning(strand, &strands);
-            verified.replay(reader, strand)?;
-        }
+        strands.iter().for_each(|strand| verified.check_beginning(strand, &strands));
+        Replays::new(reader, &strands, &mut verified).run(&strands)?;
         for object in objects {
             if verified.objects.insert(object.checksum) {
                 verified.note(reader.location.check(object))?;
@@ -86,31 +89,6 @@ impl Verified {
             self.problems
                 .insert(format!("the objects after {} are missing up to revision {}", end.tip, first.from.index));
         }
-    }
-
-    fn replay(&mut self, reader: &Reader, strand: &Strand) -> Result<(), Error> {
-        let mut state: Option<State> = None;
-        for base in strand.bases.iter().map(Some).chain([None]) {
-            let up_to = base.map_or(strand.last(), |base| base.from.index);
-            let mut digest = None;
-            if let Some(mut replayed) = state.take() {
-                let path = strand.path(replayed.position.id.index, up_to);
-                if self.note(reader.advance(strand, &mut replayed, up_to, None))?.is_some() {
-                    self.objects.extend(path.iter().map(|chunk| chunk.checksum));
-                    digest = Some(replayed.store.digest());
-                }
-            }
-            let Some(base) = base else { break };
-            self.objects.insert(base.checksum);
-            state = self.note(reader.base(base))?;
-            if let Some((state, digest)) = state.as_ref().zip(digest) {
-                self.compared += 1;
-                if state.store.digest() != digest {
-                    self.problems.insert(format!("the base {base} differs from the replay of the one before it"));
-                }
-            }
-        }
-        Ok(())
     }
 
     /// Records damage, and passes any other error on.

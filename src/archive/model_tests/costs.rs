@@ -222,3 +222,75 @@ fn skipped_marks_expire_and_are_counted_and_hide_neither_the_last_mark_nor_a_wri
     rig.idle(60_000);
     assert!(check(&rig));
 }
+
+/// A line whose second archiver was started and killed again and again. Most of its runs end in a strand of their own.
+fn with_a_restarting_archiver() -> Rig {
+    let mut rig = Rig::new(3, None);
+    rig.run(10_000, true);
+    for round in 0..8 {
+        rig.start(1);
+        rig.run(3_250 + 250 * round, true);
+        rig.archivers[1] = None;
+        rig.run(1_500, true);
+    }
+    assert!(rig.strands().len() > 3, "{}", rig.strands().len());
+    rig
+}
+
+#[test]
+fn a_verification_downloads_each_object_once_and_compares_every_base_c197() {
+    let rig = with_a_restarting_archiver();
+    rig.bucket.contents().downloaded.clear();
+    let verified = verify_lines(&reader_of(rig.bucket.clone()), None).expect("checked");
+    assert_eq!(verified.problems, BTreeSet::new());
+    let contents = &mut *rig.bucket.contents();
+    contents.downloaded.sort();
+    assert_eq!(contents.downloaded, Vec::from_iter(contents.objects.keys().cloned()));
+    assert_eq!(verified.compared.len() + 1, contents.objects.keys().filter(|name| name.contains("_base_")).count());
+}
+
+#[test]
+fn damage_in_any_strand_is_found_without_a_replay_of_each_c197() {
+    let rig = with_a_restarting_archiver();
+    let intact = rig.bucket.contents().objects.clone();
+    for name in intact.keys() {
+        let mut contents = rig.bucket.contents();
+        contents.objects = intact.clone();
+        contents.objects.get_mut(name).expect("it is there")[9] ^= 1;
+        contents.downloaded.clear();
+        drop(contents);
+        let problems = verify_lines(&reader_of(rig.bucket.clone()), None).expect("checked").problems;
+        assert!(problems.len() == 1 && problems.iter().all(|problem| problem.contains(name)), "{name}: {problems:?}");
+        assert!(2 * rig.bucket.contents().downloaded.len() < 3 * intact.len(), "{name}");
+    }
+}
+
+/// The base is intact, and has the right link, but lacks the last write before that.
+#[test]
+fn a_base_with_another_state_is_found_in_any_strand_c193() {
+    let rig = with_a_restarting_archiver();
+    let reader = reader_of(rig.bucket.clone());
+    let intact = rig.bucket.contents().objects.clone();
+    for strand in rig.strands() {
+        let mut state = reader.base(&strand.bases[0]).expect("it is intact");
+        let last = strand.path(state.position.id.index, strand.last()).pop().expect("it has entries");
+        reader.advance(&strand, &mut state, strand.last().previous(), None).expect("it is intact");
+        let (write, _) = reader.chunk(last).expect("it is intact").entries.pop().expect("it has entries");
+        let noop = protocol::Entry::after(&state.position, write.header.id.term, EntryKind::Noop, Vec::new());
+        state.apply(last, &noop).expect("it continues the state");
+        state.position = write.header.position();
+        let file = crate::replayed::write(last.line, &state, &scratch()).expect("there is space");
+        let contents = std::fs::read(&file.path).expect("it was written");
+        let named = Object::at(last.line, crate::object::Kind::Base, strand.end());
+        let mut stored = Vec::new();
+        let write = |out: &mut dyn std::io::Write| out.write_all(&contents).map(|()| contents.len() as u64);
+        let base = rig.recipients.seal(named, &mut stored, write).expect("sealed");
+        rig.bucket.contents().objects.insert(base.to_string(), stored);
+        let problems = verify_lines(&reader, None).expect("checked").problems;
+        assert!(
+            problems.contains(&format!("the base {base} differs from the replay of the one before it")),
+            "{problems:?}"
+        );
+        rig.bucket.contents().objects = intact.clone();
+    }
+}
