@@ -22,6 +22,8 @@ pub const USERS_BYTES_MAX: usize = 768 * 1024;
 /// Maximum number of login tokens, in all and per user. A new token displaces the oldest. Fixed by the feature level.
 pub const TOKENS_MAX: usize = 4096;
 pub const TOKENS_PER_USER_MAX: usize = 64;
+/// Maximum number of displaced tokens that a process remembers. This covers all tokens that logins get as their own.
+pub const DISPLACED_TOKENS_MAX: usize = TOKENS_MAX / 2;
 /// How long a login token is valid, in milliseconds of log time. Fixed by the feature level.
 pub const TOKEN_MS: u64 = 3_600_000;
 

@@ -1,8 +1,9 @@
 //! The Auth service. This file issues, checks and renews [tokens](token) (C-92), and the other modules manage users and
 //! roles.
 //!
-//! A node gives all logins of a user the same token for as long as that is valid, because the cluster stores only a few
-//! tokens for each user. A token applies to one call, and its expiry ends no stream.
+//! A login gets a token of its own, which expires unless its holder uses it. The cluster has only a few places for each
+//! user's tokens, and renewals need places too. Once half of them are taken, a node therefore gives all further logins of
+//! the user one shared token. A token applies to one call, and its expiry ends no stream.
 
 pub mod admin;
 pub mod roles;
@@ -15,6 +16,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use base::time::{Span, Time};
 use engine::replica::WriteResult;
 use engine::service::{Identity, Route};
+use kv::limits::{TOKENS_MAX, TOKENS_PER_USER_MAX};
 use kv::Outcome;
 use protocol::command::Command;
 use protocol::reply::Reason;
@@ -30,14 +32,14 @@ use super::messages::{AuthStatusResponse, AuthenticateRequest, AuthenticateRespo
 use super::status::Status;
 use token::{log_time, Level, Token};
 
-/// The tokens that this node has issued or is storing. With these, a burst of logins or calls needs only one entry.
+/// The tokens that this node shares or is storing. With these, a burst of logins or calls needs only a few entries.
 #[derive(Debug, Default)]
 pub struct Issued(Mutex<IssuedTokens>);
 
 #[derive(Debug, Default)]
 struct IssuedTokens {
-    /// The text of each user's last token.
-    last: BTreeMap<UserId, String>,
+    /// The text of each user's shared token. No login has got it as its own.
+    shared: BTreeMap<UserId, String>,
     /// The submitted entries, by the hash of their token.
     submitted: BTreeMap<[u8; 32], Submitted>,
 }
@@ -45,6 +47,7 @@ struct IssuedTokens {
 /// An entry that stores a token.
 #[derive(Debug)]
 struct Submitted {
+    token: Token,
     /// The token's expiry before the entry. A later expiry shows that an entry has been applied.
     replaces: Option<LogTime>,
     /// The time from which the entry counts as lost.
@@ -75,8 +78,10 @@ pub struct Login {
     new: Option<Token>,
     text: String,
     is_verified: bool,
-    /// The hash and the text of the token whose entry the login waits for: the new one, or the user's last.
+    /// The hash and the text of the token whose entry the login waits for: the new one, or the shared one.
     storing: ([u8; 32], String),
+    /// The login has offered its new token for sharing, so a second attempt must not make that its own.
+    is_sharing: bool,
     level: Level,
 }
 
@@ -194,15 +199,33 @@ impl Issued {
 impl IssuedTokens {
     /// Whether an entry for the token may still be on its way.
     fn is_storing(&self, context: &Context<'_>, token: &Token) -> bool {
-        // Another io thread may have seen a later state than the pinned one.
-        let is_pending =
-            |entry: &Submitted| context.service.now() < entry.until && token.expiry(context) <= entry.replaces;
-        self.submitted.get(&token.hash).is_some_and(is_pending)
+        self.submitted.get(&token.hash).is_some_and(|entry| entry.is_pending(context))
+    }
+
+    /// Whether a login may have this new token as its own. Pauses while that depends on entries that are on their way.
+    fn has_place_for(&self, context: &Context<'_>, new: &Token) -> Result<bool, Halt> {
+        let of_user = new.places_of_user(context);
+        let of_all = context.pinned.users().tokens().holders_after(log_time(context)).count();
+        if of_user >= TOKENS_PER_USER_MAX / 2 || of_all >= TOKENS_MAX / 2 {
+            return Ok(false);
+        }
+        let is_pending = |entry: &&Submitted| entry.token.user == new.user && entry.is_pending(context);
+        let pending = self.submitted.values().filter(is_pending).count();
+        // A burst of logins reaches all nodes, and each of them may have as many entries on their way as this one.
+        let expected = of_user + pending * context.service.published().members().len();
+        (expected < TOKENS_PER_USER_MAX / 2).then_some(true).ok_or(Halt::Paused)
     }
 
     fn note_entry(&mut self, context: &Context<'_>, token: &Token, until: Time) {
         self.submitted.retain(|_, entry| context.service.now() < entry.until);
-        self.submitted.insert(token.hash, Submitted { replaces: token.expiry(context), until });
+        self.submitted.insert(token.hash, Submitted { token: *token, replaces: token.expiry(context), until });
+    }
+}
+
+impl Submitted {
+    fn is_pending(&self, context: &Context<'_>) -> bool {
+        // Another io thread may have seen a later state than the pinned one.
+        context.service.now() < self.until && self.token.expiry(context) <= self.replaces
     }
 }
 
@@ -216,7 +239,14 @@ impl Login {
             None => return Err(Status::AUTH_NOT_ENABLED),
         };
         let new = Token::parse(context, text.as_bytes());
-        Ok(Login { new, text, is_verified: false, storing: Default::default(), level: Level::MayRise })
+        Ok(Login {
+            new,
+            text,
+            is_verified: false,
+            storing: Default::default(),
+            is_sharing: false,
+            level: Level::MayRise,
+        })
     }
 
     /// Returns a stored token for a user whose password has been verified.
@@ -246,7 +276,8 @@ impl Login {
         }
     }
 
-    /// Returns the user's last token if it is fresh, and pauses while that is being stored. Otherwise submits an entry.
+    /// Submits an entry, unless the login gets a shared token that is fresh, which this returns. Pauses while the
+    /// shared token is being stored.
     fn share_or_store(&mut self, context: &mut Context<'_>, new: &Token) -> Result<Option<String>, Halt> {
         let has_same_password = Token::parse(context, self.text.as_bytes()).is_some_and(|now| now.hash == new.hash);
         if !has_same_password {
@@ -255,8 +286,9 @@ impl Login {
         let shared = context.shared;
         let mut issued = shared.issued.tokens();
         let mut chosen = (*new, self.text.clone());
-        let last = issued.last.get(&new.user).and_then(|text| Some((Token::parse(context, text.as_bytes())?, text)));
-        if let Some((last, text)) = last {
+        let is_own = !self.is_sharing && issued.has_place_for(context, new)?;
+        let last = issued.shared.get(&new.user).filter(|_| !is_own);
+        if let Some((last, text)) = last.and_then(|text| Some((Token::parse(context, text.as_bytes())?, text))) {
             // A token that has expired, or is for an earlier password, is never stored again.
             match last.expiry(context).filter(|expiry| *expiry > log_time(context)) {
                 Some(expiry) if last.is_fresh(context, expiry) => return Ok(Some(text.clone())),
@@ -269,8 +301,11 @@ impl Login {
         encode_entry(context, &token, self.level);
         context.submit(0, Route::ForwardAndApply, Some(UserId::LOCAL))?;
         issued.note_entry(context, &token, context.deadline());
-        issued.last.retain(|user, _| context.pinned.users().account(*user).is_some());
-        issued.last.insert(token.user, text.clone());
+        if !is_own {
+            self.is_sharing = true;
+            issued.shared.retain(|user, _| context.pinned.users().account(*user).is_some());
+            issued.shared.insert(token.user, text.clone());
+        }
         self.storing = (token.hash, text);
         Ok(None)
     }

@@ -379,6 +379,7 @@ fn a_token_has_its_lifetime_at_any_level_and_a_login_keeps_the_auth_revision_fro
     deployed.start_plain("--auth-token-ttl=86400 RAFTKV_CLUSTER_LEVEL=hold");
     let mut gateway = Gateway::connect(&deployed.cluster, 0);
     let mut token = || gateway.call("auth/authenticate", json!({ "name": "app", "password": "p" }))["token"].clone();
+    (0..kv::limits::TOKENS_PER_USER_MAX / 2).for_each(|_| _ = token());
     assert_eq!(token(), token());
 
     deployed.cluster.kill(0);

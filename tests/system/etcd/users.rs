@@ -46,7 +46,7 @@ fn a_token_is_valid_at_every_node_until_the_password_changes_c92() {
     assert!(page.contains("\nraftkv_logins_refused_total 1\n"), "{page}");
     let [token, again] =
         [(); 2].map(|()| Gateway::connect(&cluster, 0).call("auth/authenticate", login.clone())["token"].clone());
-    assert_eq!(token, again);
+    assert_ne!(token, again);
     for node in 0..3 {
         admin(&cluster, &format!("snapshot take --node {node}"), true);
     }

@@ -24,8 +24,8 @@ use crate::etcd::call::context::Context;
 use crate::etcd::status::Status;
 use crate::http::decimal;
 
-/// Logins share an entry during the first of this many parts of its lifetime. Every entry takes one of the user's
-/// [`kv::limits::TOKENS_PER_USER_MAX`] places, so an entry for each login would displace the tokens of other nodes.
+/// Logins that share a token also share an entry, during the first of this many parts of its lifetime. Every entry takes
+/// one of the user's [`kv::limits::TOKENS_PER_USER_MAX`] places, so an entry for each would displace other tokens.
 const PARTS: u64 = 9;
 
 /// The lifetime of tokens that the operator has chosen, in milliseconds.
@@ -110,6 +110,14 @@ impl Token {
     pub fn is_fresh(&self, context: &Context<'_>, expiry: LogTime) -> bool {
         let lifetime_ms = self.lifetime_ms(context);
         expiry.0.saturating_sub(log_time(context).0) >= lifetime_ms - lifetime_ms / PARTS
+    }
+
+    /// The number of places that the token's user holds. An entry that gives an hour to a token with a shorter limit
+    /// counts only until that limit, because it is worthless afterwards, and is the first to be displaced.
+    pub fn places_of_user(&self, context: &Context<'_>) -> usize {
+        let surplus_ms = if has_ttl_level(context) { 0 } else { TOKEN_MS - self.lifetime_ms(context) };
+        let time = LogTime(log_time(context).0.saturating_add(surplus_ms));
+        context.pinned.users().tokens().holders_after(time).filter(|user| *user == self.user).count()
     }
 
     /// The action that stores the token. Only a chosen lifetime of over an hour is a reason to raise the level (C-36).

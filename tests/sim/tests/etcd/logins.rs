@@ -4,9 +4,11 @@ use base::time::Span;
 use front::etcd::{Access, TokenTtl};
 use front::redis::Mode;
 use front::Protocol;
+use kv::limits::TOKENS_PER_USER_MAX;
 use protocol::command::Command;
 use protocol::password::PasswordHash;
 use protocol::users::{Rights, UserAction, UserChange};
+use protocol::LogTime;
 use serde_json::Value;
 use support::cluster::MemoryCluster;
 
@@ -16,12 +18,12 @@ use super::stale::{ask, cut_off};
 
 const LOGIN: &str = "Auth/Authenticate name=\"app\" password=\"app\"";
 const READ: &str = "(app) KV/Range key=\"app/key\" serializable=true";
-const INVALID: &str = "error 16 etcdserver: invalid auth token";
+pub const INVALID: &str = "error 16 etcdserver: invalid auth token";
 const DENIED: &str = "error 7 etcdserver: permission denied";
-const IDLE: Option<TokenTtl> = Some(TokenTtl::Idle(16_000));
+pub const IDLE: Option<TokenTtl> = Some(TokenTtl::Idle(16_000));
 
 /// A client of node 1 that has logged in as `app`, in a cluster that had the feature level 7 or 8 before.
-fn logged_in(token_ttl: Option<TokenTtl>, level: u32) -> Player<Raftkv> {
+pub fn logged_in(token_ttl: Option<TokenTtl>, level: u32) -> Player<Raftkv> {
     let cluster = MemoryCluster::with_access(3, Access { token_ttl, ..Access::default() });
     let mut client = Player::new(Raftkv::at(1, cluster));
     client.play("user app read,write app/");
@@ -35,7 +37,7 @@ fn logged_in(token_ttl: Option<TokenTtl>, level: u32) -> Player<Raftkv> {
     client
 }
 
-fn change(client: &mut Player<Raftkv>, name: &str, action: UserAction<'_>) {
+pub fn change(client: &mut Player<Raftkv>, name: &str, action: UserAction<'_>) {
     client.server.cluster.execute(&Command::ChangeUsers(UserChange { name, action }));
 }
 
@@ -44,7 +46,7 @@ fn level_of(client: &Player<Raftkv>) -> u32 {
 }
 
 /// Logs in as `app` on another connection, and returns the token.
-fn token_from(cluster: &mut MemoryCluster, node: usize) -> String {
+pub fn token_from(cluster: &mut MemoryCluster, node: usize) -> String {
     let body = r#"{"name":"app","password":"app"}"#;
     let request = format!("POST /v3/auth/authenticate HTTP/1.1\r\nContent-Length: {}\r\n\r\n{body}", body.len());
     let socket = cluster.connect(node, Protocol::Etcd);
@@ -97,12 +99,12 @@ fn each_login_has_the_whole_time_c92() {
 fn bursts_of_calls_and_logins_displace_no_token_c92() {
     let mut client = logged_in(IDLE, 7);
     client.play("wait 10");
-    let of_other_node = token_from(&mut client.server.cluster, 2);
     assert_eq!(client.play(&[READ; 70].join(" & ")), ["@1"; 70]);
     for _ in 0..70 {
         token_from(&mut client.server.cluster, 1);
     }
-    assert_eq!(token_from(&mut client.server.cluster, 2), of_other_node, "a node shares only a valid token");
+    let places = client.server.cluster.nodes[0].replica.store().users().tokens().holders_after(LogTime(0)).count();
+    assert!(places < TOKENS_PER_USER_MAX, "{places}");
 }
 
 #[test]

@@ -39,6 +39,7 @@ mod script;
 mod servers;
 mod stale;
 mod text;
+mod tokens;
 
 use std::fs;
 use std::path::{Path, PathBuf};
