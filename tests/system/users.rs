@@ -141,6 +141,59 @@ fn a_backup_ends_with_its_permission_c59() {
     assert!(fetch.read(&file, 0).is_err());
 }
 
+/// The first row of the table in `authentication.md`.
+#[test]
+fn watches_renewals_and_backups_outlast_a_new_password_but_not_their_permission_or_login_c62() {
+    type Change = fn(&mut Client, &str) -> Result<client::Written, client::Error>;
+    let changes: [(&str, Change, bool); 4] = [
+        ("rotated", |admin, user| admin.set_password(user, Some(b"another-password")), true),
+        ("demoted", |admin, user| admin.revoke(user, Rights::ALL, b""), false),
+        ("cleared", |admin, user| admin.set_password(user, None), false),
+        ("removed", |admin, user| admin.remove_user(user), false),
+    ];
+    let (cluster, mut admin) = restricted("users-long", 1);
+    let address = cluster.ports.client(0);
+    admin.take_snapshot(None).expect("taken");
+    let send = |stream: &mut TcpStream, request: &Request<'_>| stream.write_all(&encoded(2, request)).expect("sent");
+    let is_served = |stream: &mut TcpStream| answer(stream) == Some((Status::Ok, Reason::None));
+    for (user, change, goes_on) in changes {
+        admin
+            .add_user(user, Some(PASSWORD.as_bytes()))
+            .and_then(|_| admin.grant(user, Rights::ALL, b""))
+            .expect("added");
+        let [mut watch, mut renewals] = [(); 2].map(|()| {
+            let mut stream = greeted(&address);
+            send(&mut stream, &Request::Login { user, password: Password(PASSWORD.as_bytes()) });
+            assert!(is_served(&mut stream));
+            stream
+        });
+        let (from, to) = (b"w/", b"w0");
+        send(
+            &mut watch,
+            &Request::Watch(Watch { from, to, start: Start::State, cluster: ClusterId(0), keys_only: false }),
+        );
+        assert!(is_served(&mut watch));
+        send(&mut renewals, &Request::Write(Command::OpenLease { ttl_ms: 600_000 }));
+        let opened = read_frame(&mut renewals).expect("a reply");
+        let lease = Reply::decode(&parsed(&opened)).expect("a reply").header.revision.0.to_le_bytes();
+        let renewal = Request::Write(Command::KeepLeases(protocol::command::Leases::one(&lease)));
+        send(&mut renewals, &renewal);
+        assert!(is_served(&mut renewals));
+        let mut backup = SnapshotFetch::open_with(&address, &login(user), LONG).expect("logged in");
+        let file = backup.describe(Index(0)).expect("permitted");
+
+        change(&mut admin, user).expect("changed");
+        let value = format!("after {user}");
+        admin.update(b"w/key", value.as_bytes()).expect("written");
+        let has_value = |frame: &[u8]| frame.windows(value.len()).any(|bytes| bytes == value.as_bytes());
+        let is_last = |frame: &Vec<u8>| has_value(frame) || parsed(frame).kind() != Ok(Kind::Events);
+        let is_watching =
+            std::iter::from_fn(|| read_frame(&mut watch)).find(is_last).is_some_and(|last| has_value(&last));
+        send(&mut renewals, &renewal);
+        assert_eq!([is_watching, is_served(&mut renewals), backup.read(&file, 0).is_ok()], [goes_on; 3], "{user}");
+    }
+}
+
 #[test]
 fn nothing_after_a_refused_login_is_executed_c62() {
     let cluster = Cluster::start("users-wrong", 1);

@@ -79,7 +79,7 @@ impl Identity {
     }
 
     /// The login of an etcd token that was issued for this password. After a change of the password it can no longer
-    /// write, but its reads and watches go on.
+    /// write or hold locks, but its reads and watches go on.
     pub fn with_token_for(self, password: &PasswordHash) -> Identity {
         Identity { credential: Credential::of(password), ..self }
     }

@@ -138,6 +138,7 @@ fn contend(
     if waiter.is_waiting {
         return Err(Halt::Wait);
     }
+    context.check_password_unchanged()?;
     context.check_credit()?;
     let before = waiter.find(context, Some(own))?;
     context.pinned.found(&key).filter(|found| found.versioned.create_revision == own).ok_or(Status::SESSION_EXPIRED)?;

@@ -79,6 +79,34 @@ fn a_token_is_valid_at_every_node_until_the_password_changes_c92() {
     assert_eq!(etcd.try_call("kv/range", put("app/k")), refused("invalid auth token"));
 }
 
+/// The row of Snapshot in the table of `authentication.md`.
+#[test]
+fn a_snapshot_stream_outlasts_a_new_password_but_not_its_permission_or_user_c92() {
+    let cluster = start("etcd-users-snapshot", 1, Setup::with_flags(&["--bcrypt-cost=4"]));
+    let mut root = Gateway::connect(&cluster, 0);
+    // The sockets must not hold the whole snapshot.
+    (0..16).for_each(|number| _ = root.put(&format!("key-{number}"), &"v".repeat(1_000_000)));
+    let changes = [
+        ("auth/user/changepw", json!({ "name": "rotated", "password": "new" }), true),
+        ("auth/user/revoke", json!({ "name": "demoted", "role": "root" }), false),
+        ("auth/user/delete", json!({ "name": "removed" }), false),
+    ];
+    for name in ["root", "rotated", "demoted", "removed"] {
+        root.call("auth/user/add", json!({ "name": name, "password": "p" }));
+        root.call("auth/user/grant", json!({ "user": name, "role": "root" }));
+    }
+    root.call("auth/enable", json!({}));
+    root.log_in("root", "p");
+    for (path, change, goes_on) in changes {
+        let mut holder = Gateway::connect(&cluster, 0);
+        holder.log_in(change["name"].as_str().expect("a name"), "p");
+        let mut stream = holder.try_stream("maintenance/snapshot", json!({})).expect("it begins");
+        root.call(path, change);
+        let last = std::iter::repeat_with(|| stream.chunk()).find(|chunk| chunk["result"]["remaining_bytes"].is_null());
+        assert_eq!(last.expect("the stream ends")["error"].is_null(), goes_on, "{path}");
+    }
+}
+
 #[test]
 fn a_compaction_is_audited_c64() {
     let cluster = start("etcd-audit", 1, Setup::default());

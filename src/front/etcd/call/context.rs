@@ -354,11 +354,18 @@ impl<'a> Context<'a> {
     }
 
     /// Checks the call's token again after a read, because the users at its arrival may have been out of date (C-92).
-    /// Call this before revealing state. Logins, renewals and transactions that have changed something are exempt.
+    /// Call this before revealing state. Logins and transactions that have changed something are exempt.
     #[inline]
     pub fn check_token(&self) -> Result<(), Status> {
         let is_valid = self.connection.caller.login().has_password_in(self.pinned.users());
         is_valid.then_some(()).ok_or(Status::INVALID_TOKEN)
+    }
+
+    /// Ends a long call that would keep or gain a lock with a replaced password. The expiry of its token does not end
+    /// it. While authentication is off, the client could make the same call again, so it goes on (C-92).
+    #[inline]
+    pub fn check_password_unchanged(&self) -> Result<(), Status> {
+        self.check_token().or_else(|invalid| (!self.pinned.users().is_restricted()).then_some(()).ok_or(invalid))
     }
 
     /// Waits until the local state is known to be up to date.
@@ -430,7 +437,7 @@ impl<'a> Context<'a> {
             self.read(number, Query::NamedLeases(query), mode)
         };
         match operation.result(start)? {
-            // Any other number is that of a renewal, whose stream outlasts its token.
+            // Any other number is that of a renewal, which checks its password at each step.
             Operation::Leases(found) if number == 0 => Ok(self.check_token().map(|()| *found)?),
             Operation::Leases(found) => Ok(*found),
             other => Err(other.failure()),

@@ -106,6 +106,7 @@ impl Renewals {
 
 impl Renewal {
     fn step(&mut self, context: &mut Context<'_>, number: u32) -> Result<(), Halt> {
+        context.check_password_unchanged()?;
         let mut renewed = self.renew(context, number);
         let is_refused = match renewed {
             Ok(()) => self.lease.is_none(),

@@ -33,6 +33,7 @@ mod connection;
 mod elections;
 mod load;
 mod logins;
+mod long_calls;
 mod members;
 mod probes;
 mod script;
