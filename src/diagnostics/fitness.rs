@@ -22,6 +22,8 @@ pub struct Fitness {
     pub client_connections: u64,
     /// The time until the node's certificate or its issuer expires, or `None` without TLS.
     pub certificate_seconds_left: Option<i64>,
+    /// The time left at which the node begins to report that as a problem. Older versions do not send it.
+    pub certificate_renewal_seconds: Option<i64>,
     /// The other members that answered.
     pub peers: Vec<PeerDistance>,
 }

@@ -43,11 +43,15 @@ impl Validity {
         date(self.not_after)
     }
 
-    /// Returns a warning if the certificate expires soon: within 14 days or a quarter of its lifetime, whichever is shorter. Renewal tools act
-    /// when a third of the lifetime is left, so a short-lived certificate that is renewed on time causes no warning.
+    /// Returns the seconds before the expiry from which that is a problem: 14 days or a quarter of the lifetime, whichever is shorter.
+    /// Renewal tools act when a third of the lifetime is left, so a short-lived certificate that is renewed on time is no problem.
+    pub fn renewal_seconds(&self) -> i64 {
+        EXPIRY_WARNING_S.min((self.not_after - self.not_before) / 4)
+    }
+
+    /// Returns a warning if the certificate expires soon.
     pub fn warning(&self, now: i64) -> Option<String> {
-        let ahead = EXPIRY_WARNING_S.min((self.not_after - self.not_before) / 4);
-        (now >= self.not_after - ahead)
+        (now >= self.not_after - self.renewal_seconds())
             .then(|| format!("the TLS certificate or its issuer {}: renew it", self.expiry(now)))
     }
 

@@ -242,8 +242,7 @@ impl Survey {
             }
         }
         let (process, config) = (&self.process, &self.process.config);
-        let not_after =
-            process.certificates.as_ref().map(|certificates| certificates.credentials().material.validity.not_after);
+        let validity = process.certificates.as_ref().map(|certificates| certificates.credentials().material.validity);
         let (retention_ms, retention_revisions) = match process.live.loaded().history_retention {
             None => (None, None),
             Some(Retention::Age(age)) => (Some(age.as_millis()), None),
@@ -265,8 +264,9 @@ impl Survey {
             retention_ms,
             retention_revisions,
             client_connections: process.gauges.clients_open() as u64,
-            certificate_seconds_left: not_after
-                .map(|second| second.saturating_sub_unsigned(system::wall_clock_ms() / 1_000)),
+            certificate_seconds_left: validity
+                .map(|validity| validity.not_after.saturating_sub_unsigned(system::wall_clock_ms() / 1_000)),
+            certificate_renewal_seconds: validity.map(|validity| validity.renewal_seconds()),
             peers: peers.into_values().collect(),
         })
     }

@@ -261,7 +261,8 @@ fn certificate(node: &Fitness) -> Option<Check> {
             crate::cluster::status::span(seconds.unsigned_abs().saturating_mul(1_000))
         ),
     };
-    let result = Severity::of(seconds < 7 * DAY_SECONDS, seconds < 30 * DAY_SECONDS);
+    let is_problem = seconds <= node.certificate_renewal_seconds.unwrap_or(14 * DAY_SECONDS);
+    let result = Severity::of(is_problem, seconds < 30 * DAY_SECONDS);
     Some(
         Check::new("certificates", result, text, "renew it; the node loads the new files by itself")
             .ranked(-seconds as f64),
@@ -331,6 +332,7 @@ mod tests {
             state_bytes_max: 2 << 30,
             client_connections: 10,
             certificate_seconds_left: Some(90 * DAY_SECONDS),
+            certificate_renewal_seconds: Some(14 * DAY_SECONDS),
             peers: vec![PeerDistance { node: 0, round_trip_us: 400, clock_ahead_ms: 3 }],
         }
     }
@@ -339,7 +341,7 @@ mod tests {
 
     #[test]
     fn each_fault_fails_its_own_check_and_has_a_remedy() {
-        let faults: [(&str, Severity, Fault); 17] = [
+        let faults: [(&str, Severity, Fault); 19] = [
             ("sync latency", Warning, |node| node.machine.sync_us = Some(Percentiles { p50: 1, p99: 11_000 })),
             ("sync latency", Problem, |node| node.machine.sync_us = Some(Percentiles { p50: 1, p99: 300_000 })),
             ("file system", Problem, |node| node.machine.file_system = Some("tmpfs".to_owned())),
@@ -354,6 +356,11 @@ mod tests {
             ("clocks", Warning, |node| node.peers[0].clock_ahead_ms = -2_000),
             ("clocks", Problem, |node| node.peers[0].clock_ahead_ms = i64::MIN),
             ("certificates", Warning, |node| node.certificate_seconds_left = Some(20 * DAY_SECONDS)),
+            ("certificates", Problem, |node| node.certificate_seconds_left = Some(10 * DAY_SECONDS)),
+            ("certificates", Warning, |node| {
+                node.certificate_seconds_left = Some(DAY_SECONDS / 2);
+                node.certificate_renewal_seconds = Some(DAY_SECONDS / 4);
+            }),
             ("certificates", Problem, |node| node.certificate_seconds_left = Some(-1)),
             ("settings", Warning, |node| node.heartbeat_ms = 50),
             ("settings", Warning, |node| node.state_bytes_max = 1 << 30),
