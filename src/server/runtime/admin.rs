@@ -25,6 +25,7 @@ use protocol::reply::NodeStatus;
 
 use super::handshakes;
 use super::process::Process;
+use super::revoked::Revoked;
 use super::threads::Place;
 use crate::logging::throttle::LogThrottle;
 use crate::net::accept::Listeners;
@@ -66,6 +67,7 @@ struct AdminLoop {
     /// Connections that may have something to do.
     ready: Vec<Key>,
     pages: Pages,
+    revoked: Revoked,
     logins: Pending<Verification>,
     reports: Pending<Answer>,
     /// The bytes of responses that are charged to the clients' account.
@@ -80,6 +82,7 @@ impl AdminLoop {
         Ok(AdminLoop {
             logins: Pending::new(place.parking.clone()),
             reports: Pending::new(place.parking.clone()),
+            revoked: Revoked::new(&pages.process),
             place,
             connections,
             ready: Vec::new(),
@@ -100,6 +103,10 @@ impl AdminLoop {
                 if let Some(ready) = self.connections.ready(event) {
                     self.note_ready(ready.key);
                 }
+            }
+            // An idle connection may stay until its timeout, but it gets no further answer.
+            for key in self.revoked.newly_among(&mut self.connections) {
+                self.close(key);
             }
             self.accept(now);
             for key in self.finished().collect::<Vec<_>>() {
@@ -141,6 +148,7 @@ impl AdminLoop {
         let mut streams = Vec::new(); // allocates only if a connection is accepted
         let listeners = &mut self.connections.listeners;
         let accepted = listeners.accept(now, limits::ADMIN_CONNECTIONS_MAX, |stream| streams.push(stream));
+        streams.retain(|stream| !self.revoked.must_close(stream));
         streams.into_iter().for_each(|stream| self.add(Connection::new(now, stream)));
         if let Err(error) = accepted {
             self.throttle.warn(now, format!("cannot accept a connection to the admin port: {error}"));

@@ -3,6 +3,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -28,6 +29,9 @@ pub(super) struct Certificates {
     hosts: CertifiedHosts,
     /// Held only briefly, to copy or replace the state.
     state: Mutex<State>,
+    /// The number of times that the revocation lists have changed. It changes under the lock of `state`, which provides
+    /// the memory ordering.
+    list_changes: AtomicU64,
     /// Limits the warnings about members, which may dial often.
     throttle: Mutex<LogThrottle>,
 }
@@ -79,9 +83,10 @@ impl Certificates {
     pub(super) fn new(config: &TlsConfig) -> Certificates {
         let state = State { credentials: config.credentials.clone(), reloads: 0, failure: None, awaited: None };
         Certificates {
-            files: Mutex::new(config.files.clone()),
+            files: Mutex::new(Files { crls: config.files.lists(), ..config.files.clone() }),
             hosts: config.hosts.clone(),
             state: Mutex::new(state),
+            list_changes: AtomicU64::new(0),
             throttle: Mutex::default(),
         }
     }
@@ -93,6 +98,11 @@ impl Certificates {
     /// Returns the credentials to use for the next handshake.
     pub(super) fn credentials(&self) -> Arc<Credentials> {
         lock(&self.state).credentials.clone()
+    }
+
+    #[inline]
+    pub(super) fn list_changes(&self) -> u64 {
+        self.list_changes.load(Ordering::Relaxed)
     }
 
     /// Starts connecting to another node with TLS.
@@ -171,11 +181,13 @@ impl Certificates {
         if let Some(named) = named {
             files.clone_from(named);
         }
+        // A list that was found counts as named from now on. Otherwise it would revoke nothing while it is being replaced.
+        files.crls = files.lists();
         let renewed = renew(&self.credentials(), &files, &self.hosts);
         if !matches!(renewed, Ok(Some(_))) {
             let lists = renewed.is_err().then_some(&*files);
             if let Some(credentials) = self.credentials().with_newer_lists(lists) {
-                lock(&self.state).credentials = Arc::new(credentials);
+                self.replace(credentials);
             }
         }
         lock(&self.state).failure = renewed.as_ref().err().map(|error| files.describe(error));
@@ -183,9 +195,22 @@ impl Certificates {
             let expiry = credentials.material.validity.expiry((system::wall_clock_ms() / 1000) as i64);
             info!("reloaded the TLS files; the earliest of their certificates {expiry}");
             credentials.material.warnings.iter().for_each(|warning| warn!("{}", files.describe(warning)));
+            self.replace(credentials);
             let mut state = lock(&self.state);
-            (state.credentials, state.awaited) = (Arc::new(credentials), None);
+            state.awaited = None;
             state.reloads += 1;
+        }
+    }
+
+    /// Puts new credentials in force. The caller holds the lock of `files`.
+    fn replace(&self, credentials: Credentials) {
+        let has_other_lists = !credentials.has_lists_of(&self.credentials());
+        let revoked = credentials.revoked_count();
+        let mut state = lock(&self.state);
+        state.credentials = Arc::new(credentials);
+        if has_other_lists {
+            self.list_changes.fetch_add(1, Ordering::Relaxed);
+            info!("revoked certificates: {revoked}");
         }
     }
 
@@ -211,8 +236,7 @@ impl Certificates {
         }
         lock(&self.state).awaited = awaited;
         if awaited.is_none() {
-            let retired = Arc::new(credentials.without_former());
-            lock(&self.state).credentials = retired;
+            self.replace(credentials.without_former());
             info!("all members have a certificate from a current CA: former CAs are no longer trusted");
         }
     }

@@ -24,6 +24,7 @@ use super::live::Copied;
 use super::memory;
 use super::process::Process;
 use super::raft_loop::{Completions, Requests};
+use super::revoked::Revoked;
 use super::threads::Place;
 use crate::logging::throttle::LogThrottle;
 use crate::net::accept::Listeners;
@@ -53,6 +54,7 @@ pub(super) struct IoLoop {
     host: IoHost,
     connections: Connections,
     errands: Inbox<IoLoop>,
+    revoked: Revoked,
     /// The thread does not yield its core again before this time.
     next_yield: Time,
     /// The lowest memory limit so far.
@@ -91,6 +93,7 @@ impl IoLoop {
         let taken_bytes = Arc::default();
         let memory = process.config.budgets.memory;
         Ok(IoLoop {
+            revoked: Revoked::new(process),
             place,
             source,
             requests,
@@ -136,6 +139,7 @@ impl IoLoop {
             self.poll(&mut events, timeout);
             let now = system::now();
             self.follow_memory_limit();
+            self.close_revoked();
             self.adopt(now);
             self.take_completions();
             self.read(now);
@@ -156,6 +160,14 @@ impl IoLoop {
             }
         }
         self.finish(&mut events);
+    }
+
+    /// A thread with connections wakes up at least once a second, so this also closes idle ones in time.
+    #[inline]
+    fn close_revoked(&mut self) {
+        for id in self.revoked.newly_among(&mut self.host.sockets) {
+            self.connections.dismiss(id, "the client's certificate is revoked", &mut self.host);
+        }
     }
 
     /// Lowers the bounds of the writes in flight with the limit. Like those of the log, they rise only at a restart.
@@ -303,7 +315,9 @@ impl IoLoop {
             }
         }
         for stream in adopted {
-            if let Err(error) = self.host.register(now, stream, &mut self.connections) {
+            if self.revoked.must_close(&stream) {
+                self.host.count_closed();
+            } else if let Err(error) = self.host.register(now, stream, &mut self.connections) {
                 warn!("cannot use a client's connection: {error}");
             }
         }

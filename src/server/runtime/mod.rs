@@ -47,6 +47,7 @@ mod peers;
 mod pinning;
 mod process;
 mod raft_loop;
+mod revoked;
 mod running;
 mod settings;
 mod signals;

@@ -27,6 +27,7 @@ use protocol::{DecodeError, FrameError, NodeId};
 use super::handshakes::{self, Dialler};
 use super::names::{self, Answer, LookUp};
 use super::process::Process;
+use super::revoked::{self, Revoked};
 use super::socket_buffers;
 use super::threads::Place;
 use crate::logging::throttle::LogThrottle;
@@ -67,6 +68,7 @@ pub(super) struct Peers {
     next_charge: Time,
     /// Connections that want a snapshot; see [`Peers::take_fetchers`].
     fetchers: Vec<Fetcher>,
+    revoked: Revoked,
     throttle: LogThrottle,
     process: Arc<Process>,
     recorder: Recorder,
@@ -132,6 +134,7 @@ impl Peers {
             charged: 0,
             next_charge: Time(0),
             fetchers: Vec::new(),
+            revoked: Revoked::new(&process),
             throttle: LogThrottle::default(),
             recorder: process.recorder(),
             process,
@@ -173,6 +176,9 @@ impl Peers {
 
     /// Accepts connections, reads once from every readable connection, and passes the decoded messages to the replica.
     pub(super) fn read(&mut self, now: Time, replica: &mut Replica) {
+        for key in self.revoked.newly_among(&mut self.connections) {
+            self.close(now, key, replica, revoked::WHY);
+        }
         self.accept(now);
         self.take_called(now);
         self.finish_dials(now, replica);
@@ -387,6 +393,9 @@ impl Peers {
 
     /// Registers a new socket with the poll. Returns `None` on failure.
     fn add(&mut self, now: Time, stream: Stream) -> Option<Key> {
+        if self.revoked.must_close(&stream) {
+            return None;
+        }
         if let Err(error) = socket_buffers::bound_for_peer(&stream, super::memory::limit()) {
             debug!("cannot bound the buffers of a peer connection: {error}");
         }

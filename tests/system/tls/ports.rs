@@ -99,8 +99,7 @@ fn clients_may_have_an_ca_of_their_own_and_be_revoked_while_the_node_runs() {
     fs::write(cluster.dir.join("crl"), clients.revoke(&[7])).expect("a file");
     until("the list is loaded", || counter(&cluster, 0, "tls_reloads") == 1);
     assert_alert(greet(connect(Some(&own))), "revoked");
-    open.write_all(&encoded(1, &Request::Status)).expect("a write");
-    read_frame(&mut open).expect("open connections continue");
+    assert_eq!(open.read(&mut [0]).expect("an end"), 0);
 }
 
 /// The first requests arrive with the end of the handshake. The limit on requests in flight (`--credits`) delays the last requests after they

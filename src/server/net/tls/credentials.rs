@@ -19,7 +19,7 @@ use rustls::{ClientConfig, ServerConfig, SignatureScheme, SupportedProtocolVersi
 use super::chain::{verify_issued, TrustedCa, Usage};
 use super::material::{read_crls, read_revocations, Identity, Material};
 use super::revocations::Revocations;
-use super::verifier::{dialling_hint, hint, ClientVerifier, NodeVerifier, Trust, PROVIDER};
+use super::verifier::{dialling_hint, hint, ClientVerifier, NodeVerifier, RevocationVerifier, Trust, PROVIDER};
 use super::{certificate, Files, Mode, NodeRule, Policy, Session};
 use crate::limits::tls::CA_CERTIFICATES_MAX;
 use crate::net::port::Port;
@@ -38,6 +38,9 @@ pub struct Credentials {
     newer_lists: Vec<Arc<Revocations>>,
     identities: Arc<Identities>,
     nodes: Arc<NodeVerifier>,
+    /// Judge the open connections of nodes, and those of clients.
+    open_nodes: RevocationVerifier,
+    open_clients: RevocationVerifier,
     /// The client CAs that have name constraints.
     constrained: Arc<[CertificateDer<'static>]>,
     for_clients: Arc<ServerConfig>,
@@ -63,10 +66,8 @@ impl Credentials {
         let former = self.trust.ca_certs.iter().filter(|ca| !new.ca_certs.contains(ca));
         trust.ca_certs.extend(former.take(CA_CERTIFICATES_MAX).cloned());
         if trust.ca_certs.len() > new.ca_certs.len() {
-            let lists = self.trust.revocations.iter().chain(&self.newer_lists);
-            trust
-                .revocations
-                .extend(lists.filter(|old| !new.revocations.iter().any(|list| list.supersedes(old))).cloned());
+            let kept = self.lists().filter(|old| !new.revocations.iter().any(|list| list.supersedes(old)));
+            trust.revocations.extend(kept.cloned());
         }
         Credentials::build(self.policy.clone(), trust, Vec::new(), Arc::new(material), &self.identities.0)
     }
@@ -81,6 +82,23 @@ impl Credentials {
     pub fn with_newer_lists(&self, files: Option<&Files>) -> Option<Credentials> {
         let lists = files.map(|files| read_revocations(&read_crls(files)?)).transpose().ok()?.unwrap_or_default();
         (lists != self.newer_lists).then(|| self.trusting(self.trust.clone(), lists))
+    }
+
+    /// Returns true if both apply the same revocation lists.
+    pub fn has_lists_of(&self, other: &Credentials) -> bool {
+        self.lists().eq(other.lists())
+    }
+
+    /// Returns the number of serial numbers in the newest revocation lists.
+    pub fn revoked_count(&self) -> usize {
+        let newest = if self.newer_lists.is_empty() { &self.material.trust.revocations } else { &self.newer_lists };
+        newest.iter().map(|list| list.serial_count()).sum()
+    }
+
+    /// Returns true if the other side of an established connection has a certificate that is revoked now (C-220).
+    pub fn is_revoked(&self, stream: &Stream) -> bool {
+        let verifier = if stream.port() == Port::Peers { &self.open_nodes } else { &self.open_clients };
+        stream.tls().is_some_and(|session| verifier.is_revoked(session.chain()))
     }
 
     /// Returns the number of CAs that are still trusted although they were removed from the files.
@@ -143,6 +161,10 @@ impl Credentials {
         chain.map_or(Ok(()), |(own, intermediates)| self.nodes.verify_caller(own, intermediates, UnixTime::now()))
     }
 
+    fn lists(&self) -> impl Iterator<Item = &Arc<Revocations>> {
+        self.trust.revocations.iter().chain(&self.newer_lists)
+    }
+
     fn trusting(&self, trust: Trust, newer_lists: Vec<Arc<Revocations>>) -> Credentials {
         Credentials::build(self.policy.clone(), trust, newer_lists, self.material.clone(), &self.identities.0)
     }
@@ -181,6 +203,8 @@ impl Credentials {
             (Arc::new(accepting), Arc::new(dialler(nodes.clone(), identities.clone())))
         };
         Credentials {
+            open_nodes: RevocationVerifier::new(trust_in(&trust.ca_certs)),
+            open_clients: RevocationVerifier::new(trust_in(ca_certs)),
             constrained: ca_certs.iter().filter_map(TrustedCa::constrained).collect(),
             for_clients: Arc::new(for_others(policy.requires_client_certs, allows_tls12)),
             for_etcd: Arc::new(for_etcd),

@@ -390,7 +390,7 @@ fn read_ca_certs(file: &PemFile, rule: &NodeRule) -> Result<(Vec<TrustedCa>, Vec
 }
 
 pub(super) fn read_crls(files: &Files) -> Result<Vec<PemFile>, FileError> {
-    files.crls.iter().map(|(key, path)| PemFile::read(key, path)).collect()
+    files.lists().iter().map(|(key, path)| PemFile::read(key, path)).collect()
 }
 
 pub(super) fn read_revocations(files: &[PemFile]) -> Result<Vec<Arc<Revocations>>, FileError> {

@@ -38,6 +38,9 @@ use super::port::{Port, PortProtocol};
 /// The flags that name the certificate and the key of [`Files::dialling`].
 pub const DIALLING_FLAGS: [&str; 2] = ["peer-client-cert-file", "peer-client-key-file"];
 
+/// The file in which `raftkv certificate revoke` keeps its list. A node looks for it beside each file of CAs.
+const LIST_BESIDE_CA: &str = "revoked.crl";
+
 /// The steps from a plaintext cluster to an encrypted one. Nodes in adjacent modes can communicate (C-54).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mode {
@@ -151,6 +154,20 @@ impl Files {
         let dialling = self.dialling.iter().flat_map(|own| DIALLING_FLAGS.into_iter().zip([&own.cert, &own.key]));
         let crls = self.crls.iter().map(|(key, path)| (*key, path));
         node.chain(dialling).chain(server).chain(client_ca).chain(crls).collect()
+    }
+
+    /// Returns the files of revocation lists: those that are named, and those that now exist beside a file of CAs. The
+    /// latter need no setting, so that a node whose settings are flags can get its first list without a restart.
+    pub fn lists(&self) -> Vec<(&'static str, PathBuf)> {
+        let mut lists = self.crls.clone();
+        let of_nodes = self.node.iter().map(|(_, ca)| ca.as_path());
+        for ca in of_nodes.chain(self.client_ca.as_deref()) {
+            let beside = ca.with_file_name(LIST_BESIDE_CA);
+            if beside.exists() && lists.iter().all(|(_, path)| *path != beside) {
+                lists.push(("tls-crl", beside));
+            }
+        }
+        lists
     }
 
     /// Returns the name by which the user knows the setting `key`.

@@ -40,9 +40,18 @@ impl Revocations {
             && (self.issuer_key.is_some() || self.serials.is_superset(&old.serials))
     }
 
+    pub fn serial_count(&self) -> usize {
+        self.serials.len()
+    }
+
+    /// Returns true if the list has the certificate's serial number, whoever has issued it.
+    pub fn has_serial_of(&self, certificate: &X509Certificate<'_>) -> bool {
+        self.serials.contains(&certificate.serial.to_bytes_be())
+    }
+
     /// Returns true if the list revokes a certificate of `chain`. `cas` must include their issuers.
     pub fn revokes_any(&self, chain: &[X509Certificate<'_>], cas: &[X509Certificate<'_>]) -> bool {
-        let listed: Vec<_> = chain.iter().filter(|link| self.serials.contains(&link.serial.to_bytes_be())).collect();
+        let listed: Vec<_> = chain.iter().filter(|link| self.has_serial_of(link)).collect();
         if listed.is_empty() {
             return false;
         }

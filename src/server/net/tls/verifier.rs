@@ -51,6 +51,15 @@ pub struct ClientVerifier {
     allowed: AllowedNames,
 }
 
+/// Decides whether the certificate of an open connection has been revoked since its handshake (C-220).
+#[derive(Debug)]
+pub struct RevocationVerifier {
+    /// The CAs that are not revoked, and all lists.
+    trust: Trust,
+    /// The subjects of the trusted CAs that are revoked. A chain need not contain its CA.
+    revoked_cas: Vec<Vec<u8>>,
+}
+
 /// Returns the distinguished name by which a node announces in a handshake that it trusts `ca`. The name contains a hash of the CA's subject
 /// and key. The subject alone would be ambiguous, because a replacement CA often has the same subject.
 pub fn hint(ca: &TrustedCa) -> DistinguishedName {
@@ -92,6 +101,30 @@ impl Trust {
             return Err(CertificateError::Revoked.into());
         }
         Ok(())
+    }
+}
+
+impl RevocationVerifier {
+    pub fn new(all: Trust) -> RevocationVerifier {
+        let trust = all.clone().without_revoked();
+        let revoked = all.ca_certs.iter().filter(|ca| !trust.ca_certs.contains(ca));
+        let subjects = revoked.filter_map(|ca| Some(certificate::parse(&ca.certificate)?.subject().as_raw().to_vec()));
+        RevocationVerifier { revoked_cas: subjects.collect(), trust }
+    }
+
+    /// Returns true if a list revokes this chain, which a handshake has verified. Its dates alone never count.
+    pub fn is_revoked(&self, chain: &[CertificateDer<'_>]) -> bool {
+        let lists = &self.trust.revocations;
+        let Some((own, intermediates)) = chain.split_first().filter(|_| !lists.is_empty()) else { return false };
+        // A thread may have thousands of connections, so signatures are checked only for those that may be affected.
+        let links: Vec<_> = chain.iter().filter_map(|der| certificate::parse(der)).collect();
+        let is_listed = links.iter().any(|link| lists.iter().any(|list| list.has_serial_of(link)));
+        let names_revoked_ca = links.iter().any(|link| self.revoked_cas.iter().any(|ca| ca == link.issuer().as_raw()));
+        let has_other_ca = || {
+            let verify = |usage| verify_issued(&self.trust.ca_certs, usage, own, intermediates, UnixTime::now());
+            verify(Usage::Client).or_else(|_| verify(Usage::Server)).is_ok()
+        };
+        is_listed && self.trust.refuse_revoked(own, intermediates).is_err() || names_revoked_ca && !has_other_ca()
     }
 }
 

@@ -16,6 +16,7 @@ use crate::net::peer::{PeerConnection, Turn};
 use crate::net::stream::Stream;
 use crate::net::tls;
 use crate::runtime::certificates::Certificates;
+use crate::runtime::revoked::{self, Revoked};
 
 /// The poll token of the fetch connection. Token 1 is the thread's waker, and connections being served use higher tokens.
 const TOKEN: Token = Token(0);
@@ -59,6 +60,13 @@ impl Fetching {
         match self.connect(fetch.address, fetch.uses_tls) {
             Ok(socket) => self.link = Some(SenderConnection { socket, is_connected: false, ready: false }),
             Err(error) => snapshots.fetcher.disconnected(&error.to_string(), &mut snapshots.shared),
+        }
+    }
+
+    pub(super) fn close_revoked(&mut self, revoked: &Revoked, snapshots: &mut SnapshotWorker) {
+        if self.link.as_mut().is_some_and(|link| revoked.must_close(link.socket.stream())) {
+            snapshots.fetcher.disconnected(revoked::WHY, &mut snapshots.shared);
+            self.close();
         }
     }
 

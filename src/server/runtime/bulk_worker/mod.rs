@@ -29,6 +29,7 @@ use storage::wal::{LogReader, Preparer, Wal};
 
 use super::peers::Fetcher;
 use super::process::Process;
+use super::revoked::Revoked;
 use super::threads::{spawn, Place};
 use super::{raft_loop, wal_loop};
 use crate::background::{Background, Task};
@@ -88,6 +89,7 @@ pub(super) struct BulkWorker {
     backups_sent: u64,
     serving: Serving,
     fetching: Fetching,
+    revoked: Revoked,
     links: Links,
     place: Place<Poll>,
     process: Arc<Process>,
@@ -125,6 +127,7 @@ impl BulkWorker {
             backups_sent: 0,
             serving: Serving::new(registry()?)?.with_log(wal.reader()),
             fetching: Fetching::new(registry()?, process.certificates.clone()),
+            revoked: Revoked::new(&process),
             links,
             place,
             process,
@@ -149,6 +152,7 @@ impl BulkWorker {
             let now = system::now();
             self.take_jobs(now);
             self.take_clients(now);
+            self.close_revoked();
             self.store_record();
             self.prepare();
             next = self.turn(now).min(self.check_directory(now));
@@ -224,6 +228,13 @@ impl BulkWorker {
                 }
             }
         }
+    }
+
+    /// The worker has few connections, so each iteration checks all of them, which covers the new ones too.
+    fn close_revoked(&mut self) {
+        self.revoked.refresh();
+        self.serving.close_revoked(&self.revoked, &mut self.snapshots);
+        self.fetching.close_revoked(&self.revoked, &mut self.snapshots);
     }
 
     /// Stores the node's record. After a failure, each iteration tries again, which is at least once a second.

@@ -26,6 +26,7 @@ use crate::net::keepalive::Keepalive;
 use crate::net::peer::{PeerConnection, Turn};
 use crate::net::sockets::{Key, Socket, Sockets};
 use crate::net::stream::Stream;
+use crate::runtime::revoked::Revoked;
 use crate::{limits, system};
 
 /// The connections that are being served a snapshot.
@@ -113,6 +114,14 @@ impl Serving {
             return (request.report)(Err("too many snapshots are being fetched from this node".to_owned()));
         }
         self.parts.push_back(request);
+    }
+
+    pub(super) fn close_revoked(&mut self, revoked: &Revoked, snapshots: &mut SnapshotWorker) {
+        let links = self.links.iter_mut();
+        let keys: Vec<Key> = links.filter_map(|(key, link)| revoked.must_close(link.stream()).then_some(key)).collect();
+        for (link, _) in keys.into_iter().filter_map(|key| self.links.take(key)) {
+            snapshots.server.close(link.connection);
+        }
     }
 
     /// Records a readiness event.

@@ -110,7 +110,7 @@ impl IoHost {
         }
     }
 
-    fn count_closed(&self) {
+    pub(super) fn count_closed(&self) {
         self.process.gauges.clients[usize::from(self.number)].fetch_sub(1, Ordering::Relaxed);
     }
 }
