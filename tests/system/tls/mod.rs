@@ -6,6 +6,7 @@ mod layer;
 pub mod pki;
 mod ports;
 mod remote;
+mod revocation;
 mod running;
 mod tools;
 

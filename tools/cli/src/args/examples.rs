@@ -287,7 +287,9 @@ Examples:
                                      db1.crt and db1.key, for a node
   raftkv certificate new app1        for the user app1
   raftkv certificate new app1 --force --days 90
-                                     renew the certificate";
+                                     renew the certificate
+  raftkv certificate revoke app1.crt
+                                     lock out whoever has its key";
 
 pub(crate) const DEV: &str = "\
 Examples:

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use protocol::reply::Effect;
 use x509_parser::prelude::{parse_x509_pem, GeneralName};
 
+use super::identity::Certificate;
 use super::issue::{Ca, Issued};
 use crate::connection::access::read_pem;
 use crate::output::exit;
@@ -89,6 +90,14 @@ impl Pair {
         })
     }
 
+    /// Writes a certificate to NAME.former-SERIAL.crt, with the start of its serial number, and returns that path.
+    pub(super) fn write_former(&self, former: &Certificate) -> Result<PathBuf, Report> {
+        let path = self.certificate.with_extension(format!("former-{:.8}.crt", former.serial.to_string()));
+        replace_public(&path, &former.pem())
+            .map_err(|error| Report::local(format!("{} cannot be written: {error}", path.display()), Effect::None))?;
+        Ok(path)
+    }
+
     /// Creates both files, or neither on failure.
     fn create(&self, issued: &Issued) -> io::Result<()> {
         create(&self.key, &issued.key, 0o600)?;
@@ -99,16 +108,29 @@ impl Pair {
     fn replace(&self, issued: &Issued) -> io::Result<()> {
         let key = notation::behind_links(&self.key)?;
         let certificate = notation::behind_links(&self.certificate)?;
-        let beside = |path: &Path, end: &str| path.with_file_name(format!(".new-{}.{end}", std::process::id()));
         let new = Self { dir: self.dir.clone(), certificate: beside(&certificate, "crt"), key: beside(&key, "key") };
         new.create(issued)?;
-        let rename = |from: &Path, to: &Path| {
-            fs::rename(from, to)?;
-            File::open(to.parent().expect("a file is in a directory"))?.sync_all()
-        };
         let moved = rename(&new.key, &key).and_then(|()| rename(&new.certificate, &certificate));
         moved.inspect_err(|_| [&new.key, &new.certificate].into_iter().for_each(|path| discard(path)))
     }
+}
+
+/// Creates or replaces a file that has no secret, durably and by a rename.
+pub(super) fn replace_public(path: &Path, text: &str) -> io::Result<()> {
+    let path = notation::behind_links(path)?;
+    let new = beside(&path, "pem");
+    create(&new, text, 0o644)?;
+    rename(&new, &path).inspect_err(|_| discard(&new))
+}
+
+/// Returns the path of a temporary file in the directory of `path`.
+fn beside(path: &Path, extension: &str) -> PathBuf {
+    path.with_file_name(format!(".new-{}.{extension}", std::process::id()))
+}
+
+fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    fs::rename(from, to)?;
+    File::open(to.parent().expect("a file is in a directory"))?.sync_all()
 }
 
 fn create(path: &Path, text: &str, mode: u32) -> io::Result<()> {

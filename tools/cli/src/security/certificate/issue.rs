@@ -1,11 +1,13 @@
-//! Generates certificates. All new keys are P-256.
+//! Generates certificates and revocation lists. All new keys are P-256.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use protocol::reply::Effect;
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
+use rcgen::{CertificateRevocationListParams, KeyIdMethod, RevokedCertParams, SerialNumber};
 
+use super::identity::{CaName, Serial};
 use crate::output::report::Report;
 
 /// A new certificate and its key, in PEM.
@@ -28,6 +30,8 @@ pub(crate) enum Holder<'a> {
 /// A CA with its signing key.
 pub(crate) struct Ca {
     issuer: Issuer<'static, KeyPair>,
+    pub(super) name: CaName,
+    pub(super) serial: Serial,
     /// The CA's expiry time, since the Unix epoch.
     not_after_epoch: Duration,
 }
@@ -69,7 +73,8 @@ impl Ca {
                 return Err("ca.crt has expired");
             }
             let issuer = Issuer::from_ca_cert_der(&pem.contents.as_slice().into(), key).map_err(|_| damaged)?;
-            return Ok(Self { issuer, not_after_epoch });
+            let serial = Serial::of(certificate.raw_serial());
+            return Ok(Self { issuer, name: CaName::of_ca(&certificate), serial, not_after_epoch });
         }
         Err("ca.key does not match any certificate in ca.crt")
     }
@@ -89,6 +94,28 @@ impl Ca {
         let certificate = params.signed_by(&key, &self.issuer).map_err(failed)?.pem();
         Ok(Issued { certificate, key: key.serialize_pem(), expires: params.not_after.date().to_string() })
     }
+
+    /// Returns a revocation list in PEM. It lasts as long as the CA: nodes ignore its dates, but a proxy that has an
+    /// outdated list refuses every certificate.
+    pub(super) fn sign_list(&self, revoked: &[(Serial, Duration)], number: u64) -> Result<String, Report> {
+        let epoch = rcgen::date_time_ymd(1970, 1, 1);
+        let entry = |(serial, time): &(Serial, Duration)| RevokedCertParams {
+            serial_number: SerialNumber::from_slice(&serial.0),
+            revocation_time: epoch + *time,
+            reason_code: None,
+            invalidity_date: None,
+        };
+        let list = CertificateRevocationListParams {
+            this_update: epoch + now().saturating_sub(BACKDATED),
+            next_update: epoch + self.not_after_epoch,
+            crl_number: number.into(),
+            issuing_distribution_point: None,
+            revoked_certs: revoked.iter().map(entry).collect(),
+            key_identifier_method: self.name.key_id.clone().map_or(KeyIdMethod::Sha256, KeyIdMethod::PreSpecified),
+        };
+        let signed = list.signed_by(&self.issuer).and_then(|list| list.pem());
+        signed.map_err(|error| Report::local(format!("the CA cannot sign a revocation list: {error}"), Effect::None))
+    }
 }
 
 fn params(common_name: &str, names: &[String], not_after_epoch: Duration) -> Result<CertificateParams, Report> {
@@ -100,7 +127,7 @@ fn params(common_name: &str, names: &[String], not_after_epoch: Duration) -> Res
     Ok(params)
 }
 
-fn now() -> Duration {
+pub(super) fn now() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 

@@ -1,7 +1,11 @@
-//! `raftkv certificate`: creates a cluster's CA and issues certificates for nodes and users. No running cluster is needed.
+//! `raftkv certificate`: creates a cluster's CA, and issues and revokes the certificates of nodes and users. No running
+//! cluster is needed.
 
 pub(crate) mod files;
+mod identity;
 pub(crate) mod issue;
+mod list;
+mod revoke;
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -14,7 +18,9 @@ use crate::args::{directory, examples, Globals};
 use crate::output;
 use crate::output::report::Report;
 use files::{Existing, Pair};
+use identity::Certificate;
 use issue::{Holder, Issued};
+use revoke::Stored;
 
 /// The default DNS name that marks a certificate as a node certificate.
 pub(crate) const CLUSTER_NAME: &str = "raftkv";
@@ -44,6 +50,13 @@ enum Verb {
     /// Issue NAME.crt and NAME.key for a user, or for a node
     #[command(before_help = examples::CERTIFICATE)]
     New(NewArgs),
+    /// Add a certificate to the CA's revocation list, revoked.crl
+    #[command(before_help = examples::CERTIFICATE)]
+    Revoke {
+        /// The certificate's file, or its serial number in hexadecimal
+        #[arg(value_parser = directory(), value_name = "FILE|SERIAL")]
+        certificate: PathBuf,
+    },
 }
 
 #[derive(Args, Clone, Debug)]
@@ -63,7 +76,7 @@ struct NewArgs {
     /// Validity period in days; limited by the CA's expiry
     #[arg(long, default_value_t = 365, value_parser = value_parser!(u32).range(1..=DAYS_MAX), value_name = "N")]
     days: u32,
-    /// Replace existing files; without --host and --cluster-name, a node certificate keeps its names
+    /// Replace existing files, and keep the former certificate; without --host and --cluster-name, a node certificate keeps its names
     #[arg(long)]
     force: bool,
 }
@@ -75,8 +88,9 @@ pub(crate) fn run(arguments: &CertificateArgs, globals: &Globals) -> Result<Exit
             pair.write(&issued, Existing::Refuse("a CA is never replaced: choose another --dir"))?;
             let next = "Anyone with ca.key can impersonate any user or node: keep it off the nodes.\n\
                         Next: `raftkv certificate new HOST --node` for each node";
-            print_result(globals, &pair, &issued, "a CA", &[], next)
+            print_result(globals, &pair, &issued, "a CA", &[], None, next)
         }
+        Verb::Revoke { certificate } => revoke::run(certificate, &arguments.dir, globals),
         Verb::New(new) => issue_one(new, &arguments.dir, globals),
     }
 }
@@ -94,22 +108,25 @@ fn issue_one(new: &NewArgs, dir: &Path, globals: &Globals) -> Result<ExitCode, R
         names.append(&mut dropped);
     }
     let holder = if new.node { Holder::Node(&names) } else { Holder::User };
-    let issued = ca.read_ca()?.issue(name, holder, new.days)?;
+    let signer = ca.read_ca()?;
+    let issued = signer.issue(name, holder, new.days)?;
+    let former = if new.force { Stored::keep_former(&pair)? } else { None };
     pair.write(&issued, if new.force { Existing::Replace } else { Existing::Refuse("--force replaces it") })?;
     if !dropped.is_empty() {
         eprintln!("note: unlike the previous certificate, this one is not valid for {}", dropped.join(", "));
     }
     let flags = format!("--tls-ca {} --tls-cert {}", ca.certificate.display(), pair.certificate.display());
-    if new.node {
-        let next = format!(
-            "Next: raftkv serve {flags} \\\n        --tls-key {} --tls-cluster-name {cluster_name}",
-            pair.key.display()
-        );
-        print_result(globals, &pair, &issued, &format!("a node at {}", names.join(", ")), &names, &next)
+    let (holder, next) = if new.node {
+        let key = pair.key.display();
+        let next = format!("Next: raftkv serve {flags} \\\n        --tls-key {key} --tls-cluster-name {cluster_name}");
+        (format!("a node at {}", names.join(", ")), next)
     } else {
         let next = format!("Next: raftkv user add {name} --no-password\n      raftkv {flags} user whoami");
-        print_result(globals, &pair, &issued, &format!("the user {name}"), &names, &next)
-    }
+        (format!("the user {name}"), next)
+    };
+    // A renewal's user or node is set up already. Adding the user again would also admit the former certificate.
+    let next = former.as_ref().map_or(next, |former| former.describe_former(dir, &signer));
+    print_result(globals, &pair, &issued, &holder, &names, former.as_ref(), &next)
 }
 
 fn names_of_node(new: &NewArgs) -> Result<Vec<String>, Report> {
@@ -128,11 +145,22 @@ fn print_result(
     issued: &Issued,
     holder: &str,
     names: &[String],
+    former: Option<&Stored>,
     next: &str,
 ) -> Result<ExitCode, Report> {
     let (certificate, key, expires) = (pair.certificate.to_string_lossy(), pair.key.to_string_lossy(), &issued.expires);
-    let text = format!("created {certificate} and {key}\n  for    {holder}\n  until  {expires}\n{next}");
-    let object = json!({ "ok": true, "certificate": certificate, "key": key, "hosts": names, "expires": expires });
+    let serial = Certificate::parse(issued.certificate.as_bytes()).expect("it was just issued").serial;
+    let text =
+        format!("created {certificate} and {key}\n  for    {holder}\n  until  {expires}\n  serial {serial}\n{next}");
+    let object = json!({
+        "ok": true,
+        "certificate": certificate,
+        "key": key,
+        "hosts": names,
+        "expires": expires,
+        "serial": serial.to_string(),
+        "former": former.map(|former| former.path.to_string_lossy()),
+    });
     output::done(globals, &text, &object)
 }
 
