@@ -1,11 +1,13 @@
 //! The keys of locks and elections, which native clients and etcd's clients share.
 //!
-//! A contender creates the key `NAME/ID` with its lease, where ID is the lease's id in hexadecimal. The contender whose
-//! key was created first holds the lock. A native client pads the id to 16 digits. An etcd client gives the *name* of a
-//! [named lease](crate::command::Command::OpenNamedLease) instead, with 1 to 16 digits and perhaps a minus.
+//! A contender creates the key `NAME/ID` with its lease. The contender whose key was created first holds the lock. A
+//! native client writes the lease's id as 16 hexadecimal digits. An etcd client writes the *name* of a
+//! [named lease](crate::command::Command::OpenNamedLease) instead, perhaps with a minus. Go's library writes it with 1
+//! to 16 hexadecimal digits, and Node's `etcd3` in decimal.
 //!
-//! A key with 16 digits always contends. Any other ID counts only if the key belongs to the lease of that name, because
-//! ordinary keys such as `jobs/1` must not block the lock `jobs`.
+//! A key with 16 digits always contends. Any other ID counts only if it is the name of the key's lease, because ordinary
+//! keys such as `jobs/1` must not block the lock `jobs`. An ID such as `42` can be read in both bases, so it contends
+//! with the lease 42 and with the lease 66.
 
 use crate::keys::prefix_end;
 use crate::SessionId;
@@ -16,7 +18,10 @@ const PADDED_DIGITS: usize = 16;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LockKey<'a> {
     name: &'a [u8],
-    id: u64,
+    /// The ID, if it can be read in base 16. At least one of the two readings exists.
+    hexadecimal: Option<u64>,
+    /// The ID, if it can be read in base 10 and that gives another number.
+    decimal: Option<u64>,
     is_padded: bool,
 }
 
@@ -54,18 +59,20 @@ impl<'a> LockKey<'a> {
         let slash = key.iter().rposition(|byte| *byte == b'/')?;
         let text = str::from_utf8(&key[slash + 1..]).ok()?;
         let digits = text.strip_prefix('-').unwrap_or(text);
-        if digits.len() > PADDED_DIGITS || !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+        if !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
             return None;
         }
-        let magnitude = u64::from_str_radix(digits, 16).ok()?;
         let is_negative = digits.len() < text.len();
-        let lock_key = LockKey {
-            name: &key[..slash],
-            id: if is_negative { magnitude.wrapping_neg() } else { magnitude },
-            is_padded: !is_negative && digits.len() == PADDED_DIGITS,
+        let is_padded = !is_negative && digits.len() == PADDED_DIGITS;
+        let read = |base| {
+            let magnitude = u64::from_str_radix(digits, base).ok()?;
+            Some(if is_negative { magnitude.wrapping_neg() } else { magnitude })
         };
         // No lease has the name 0, which stands for a key without a named lease.
-        (lock_key.is_padded || lock_key.id != 0).then_some(lock_key)
+        let hexadecimal = read(16).filter(|id| is_padded || (digits.len() <= PADDED_DIGITS && *id != 0));
+        // No library pads a decimal name, but ordinary keys are often numbered in that way.
+        let decimal = read(10).filter(|id| !digits.starts_with('0') && Some(*id) != hexadecimal);
+        hexadecimal.or(decimal).map(|_| LockKey { name: &key[..slash], hexadecimal, decimal, is_padded })
     }
 
     /// The name of the lock.
@@ -73,14 +80,26 @@ impl<'a> LockKey<'a> {
         self.name
     }
 
-    /// The name of the lease to which the key must belong to contend, or `None` if it contends in any case.
-    pub fn required_lease(&self) -> Option<u64> {
-        (!self.is_padded).then_some(self.id)
+    /// Whether the key contends whichever lease it belongs to.
+    pub fn always_contends(&self) -> bool {
+        self.is_padded
     }
 
-    /// Whether the key is the one with which this lease contends. `name` is 0 for a lease without a name.
+    /// The one or two different lease names that the ID can stand for. The key contends if its lease has one of them.
+    pub fn lease_names(&self) -> impl Iterator<Item = u64> + use<> {
+        self.hexadecimal.into_iter().chain(self.decimal)
+    }
+
+    /// The first of the [lease names](Self::lease_names), or `None` if the key [always contends](Self::always_contends).
+    #[deprecated(note = "use `always_contends` and `lease_names`, because an ID can stand for two names")]
+    pub fn required_lease(&self) -> Option<u64> {
+        self.lease_names().next().filter(|_| !self.is_padded)
+    }
+
+    /// Whether the key is one with which this lease contends. `name` is 0 for a lease without a name.
     pub fn is_made_by(&self, lease: SessionId, name: u64) -> bool {
-        self.is_padded && self.id == lease.0 || name != 0 && self.id == name
+        let has_id = self.is_padded && self.hexadecimal == Some(lease.0);
+        has_id || (name != 0 && self.lease_names().any(|read| read == name))
     }
 }
 
@@ -90,16 +109,38 @@ mod tests {
 
     #[test]
     fn ids_are_read_as_native_clients_and_those_of_etcd_print_them() {
-        let read = |key: &'static str| {
-            LockKey::of(key.as_bytes()).map(|lock_key| (lock_key.name(), lock_key.required_lease()))
-        };
-        assert_eq!(read("jobs/night/000000000000002a"), Some((&b"jobs/night"[..], None)));
-        assert_eq!(read("job/2a"), Some((&b"job"[..], Some(42))));
-        assert_eq!(read("job/-2a"), Some((&b"job"[..], Some((-42_i64).cast_unsigned()))));
-        assert_eq!(read("job/-8000000000000000"), Some((&b"job"[..], Some(i64::MIN.cast_unsigned()))));
-        for key in ["2a", "job/", "job/-", "job/+2a", "job/--2a", "job/2g", "job/0", "job/0000000000000002a"] {
-            assert_eq!(read(key), None, "{key}");
+        let native = LockKey::of(b"jobs/night/000000000000002a").expect("a contender");
+        assert_eq!(native.name(), b"jobs/night");
+        assert!(native.always_contends());
+        for (key, names) in [
+            ("job/2a", &[42][..]),
+            ("job/-2a", &[-42]),
+            ("job/-8000000000000000", &[i64::MIN, -8_000_000_000_000_000]),
+            ("job/7", &[7]),
+            ("job/42", &[0x42, 42]),
+            ("job/042", &[0x42]),
+            ("job/-42", &[-0x42, -42]),
+            ("job/9223372036854775807", &[i64::MAX]),
+            ("job/-9223372036854775808", &[i64::MIN]),
+        ] {
+            let lock_key = LockKey::of(key.as_bytes()).expect(key);
+            assert!(lock_key.name() == b"job" && !lock_key.always_contends(), "{key}");
+            assert_eq!(lock_key.lease_names().map(u64::cast_signed).collect::<Vec<_>>(), names, "{key}");
         }
+        let too_long = ["job/0000000000000002a", "job/00000000000000042", "job/18446744073709551616"];
+        for key in ["2a", "job/", "job/-", "job/+2a", "job/+42", "job/--2a", "job/2g", "job/0"].iter().chain(&too_long)
+        {
+            assert_eq!(LockKey::of(key.as_bytes()), None, "{key}");
+        }
+    }
+
+    #[test]
+    #[expect(deprecated, reason = "released programs call it")]
+    fn only_a_padded_id_requires_no_lease() {
+        let required = |key: &[u8]| LockKey::of(key).expect("a contender").required_lease();
+        assert_eq!(required(b"job/000000000000002a"), None);
+        assert_eq!(required(b"job/42"), Some(0x42));
+        assert_eq!(required(b"job/9223372036854775807"), Some(i64::MAX.cast_unsigned()));
     }
 
     #[test]
@@ -108,6 +149,8 @@ mod tests {
             |key: &[u8], name| LockKey::of(key).is_some_and(|lock_key| lock_key.is_made_by(SessionId(42), name));
         assert!(is_made(&key(b"job", SessionId(42)), 0) && is_made(&key_of_named_lease(b"job", 7), 7));
         assert!(!is_made(b"job/2a", 0) && !is_made(b"job/000000000000002b", 0) && !is_made(b"job/8", 7));
+        assert!(is_made(b"job/42", 42) && is_made(b"job/42", 0x42) && !is_made(b"job/42", 0));
+        assert!(is_made(b"job/1000000000000000", 1_000_000_000_000_000));
     }
 
     #[test]

@@ -72,9 +72,17 @@ fn a_native_lock_waits_for_an_etcd_client_whatever_its_lease_id() {
     for number in 6..300 {
         etcd.call("kv/put", json!({ "key": b64(format!("L/{number}")), "lease": 5 * (number % 2) }));
     }
+    // A timestamp looks like a decimal name, and `L/nested/5` holds another lock.
+    for key in ["L/1798891845000000000", "L/nested/5"] {
+        etcd.call("kv/put", json!({ "key": b64(key), "lease": 5 }));
+    }
     assert!(is_free());
 
-    for (id, key) in [(0x1a_2b3c, "L/1a2b3c"), (-0x2a, "L/-2a"), (i64::MAX, "L/7fffffffffffffff")] {
+    let hexadecimal = [(0x1a_2b3c, "L/1a2b3c"), (-0x2a, "L/-2a"), (i64::MAX, "L/7fffffffffffffff"), (0x400, "L/400")];
+    // Node's library `etcd3` writes these.
+    let decimal =
+        [(400, "L/400"), (-42, "L/-42"), (i64::MAX, "L/9223372036854775807"), (1 << 50, "L/1125899906842624")];
+    for (id, key) in hexadecimal.into_iter().chain(decimal) {
         etcd.call("lease/grant", json!({ "ID": id, "TTL": 3_600 }));
         etcd.call("kv/put", json!({ "key": b64(key), "value": b64("holder"), "lease": id }));
         assert!(!is_free(), "{key}");

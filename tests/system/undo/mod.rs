@@ -250,6 +250,7 @@ fn no_key_returns_without_its_lease_or_ttl_and_no_lock_changes_hands_c157() {
     let mut good = Index(0);
     for (key, ttl) in [
         ("app/leader/2a", Ttl::Named(0x2a)),
+        ("app/leader/42", Ttl::Named(42)),
         ("app/members/2b", Ttl::Named(0x2a)),
         ("app/lives", Ttl::With(lives)),
         ("app/lock", Ttl::With(lives)),
@@ -277,6 +278,7 @@ fn no_key_returns_without_its_lease_or_ttl_and_no_lock_changes_hands_c157() {
     assert_eq!(scene.listing(), "app/lock=new");
     let skipped = skips(scene.objects_and_exit(&format!("{undo} --leased"), 4));
     assert!(skipped.contains("app/ends lease_ended") && skipped.contains("app/leader/2a contender"), "{skipped}");
+    assert!(skipped.contains("app/leader/42 contender"), "{skipped}");
     assert_eq!(scene.listing(), "app/lives=old app/lock=new app/long=old app/members/2b=old");
     let mut expiry = |key: &[u8]| scene.client.expiry_of(key).expect("read").expect("it exists");
     assert_eq!(expiry(b"app/lives").ends, Expiry::With(lives));

@@ -242,9 +242,10 @@ fn holders(client: &mut Client, name: &[u8]) -> Result<(Vec<ScanItem>, Index), E
     for item in items {
         // The range also has the keys of nested locks, such as NAME/MORE.
         let Some(lock_key) = LockKey::of(&item.key).filter(|lock_key| lock_key.name() == name) else { continue };
-        match lock_key.required_lease() {
-            None => contenders.push(item),
-            Some(lease) => unsure.push((item, lease)),
+        if lock_key.always_contends() {
+            contenders.push(item);
+        } else {
+            unsure.extend(lock_key.lease_names().map(|lease| (item.clone(), lease)));
         }
     }
     for keys in unsure.chunks(CHECKED_KEYS_MAX) {

@@ -163,9 +163,11 @@ impl<'a> Rules<'a> {
 
     fn is_contender(&mut self, cluster: &mut dyn Cluster, key: &[u8], lease: SessionId) -> bool {
         let Some(lock_key) = LockKey::of(key) else { return false };
-        let Some(name) = lock_key.required_lease() else { return true };
+        if lock_key.always_contends() {
+            return true;
+        }
         let names = self.named_leases.get_or_insert_with(|| cluster.named_leases());
-        names.as_ref().map_or(true, |names| names.get(&name) == Some(&lease))
+        names.as_ref().map_or(true, |names| lock_key.lease_names().any(|name| names.get(&name) == Some(&lease)))
     }
 }
 
