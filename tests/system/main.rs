@@ -42,6 +42,7 @@ mod redis;
 mod restarts;
 mod service;
 mod settings;
+mod shell;
 mod snapshots;
 mod sole_member;
 mod stalls;

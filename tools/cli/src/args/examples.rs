@@ -299,7 +299,9 @@ Examples:
   raftkv dev kill 0                  kill -9 of a node
   raftkv dev restart 0               start it again
   raftkv dev wipe                    stop all nodes and remove their data
-  raftkv dev start --nodes 5 --dir five --base-port 7600";
+  raftkv dev start --nodes 5 --dir five --base-port 7600
+  raftkv dev start --base-port 0 -o json
+                                     choose free ports, and print them";
 
 pub(crate) const COMPLETION: &str = "\
 Examples:

@@ -623,7 +623,7 @@ pub struct DevArgs {
     /// Directory for data and logs
     #[arg(long, global = true, default_value = "raftkv-dev", value_parser = directory(), value_name = "DIR")]
     pub dir: PathBuf,
-    /// Client port of node 0; node i uses PORT + 10*i, and the next port for peers [default: 7400, or that of the existing cluster]
+    /// Client port of node 0; node i uses PORT + 10*i, and the next port for peers; 0 = choose free ports [default: 7400, or that of the existing cluster]
     #[arg(long, global = true, value_name = "PORT")]
     pub base_port: Option<u16>,
     /// Require TLS from now on, with certificates in DIR/tls

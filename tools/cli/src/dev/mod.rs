@@ -1,17 +1,18 @@
 //! `raftkv dev`: a local cluster of child processes, in the foreground or the background.
 
+mod ports;
 mod process;
 mod state;
 mod tls;
 
 use std::io::Write as _;
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, ExitCode};
 use std::time::{Duration, Instant};
 
 use client::Client;
 use protocol::reply::{Effect, Role};
+use rustix::process::Signal;
 use serde_json::{json, Value};
 use terminal::table;
 
@@ -21,6 +22,7 @@ use crate::connection::access::AccessArgs;
 use crate::output::report::Report;
 use crate::output::{self, exit};
 use crate::process::signals;
+use ports::{FreePorts, Port};
 use process::{Outlives, Process};
 use state::{Locked, State};
 
@@ -28,6 +30,8 @@ use state::{Locked, State};
 const READY_WITHIN: Duration = Duration::from_secs(20);
 /// The time to wait for a restarted node to learn of the leader.
 const LEADER_WITHIN: Duration = Duration::from_secs(3);
+/// The time to wait for all nodes to serve reads once there is a leader. A removed or full node never does.
+const SERVING_WITHIN: Duration = Duration::from_secs(5);
 /// The time a server has to exit after SIGTERM.
 const STOP_WITHIN: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -70,21 +74,27 @@ fn existing(arguments: &DevArgs) -> Result<Locked, Report> {
     })
 }
 
-/// Locks and returns the cluster's state, creating it if needed. The flags must match an existing cluster.
-fn open_or_make(arguments: &DevArgs) -> Result<Locked, Report> {
+/// Locks and returns the cluster's state, creating it if needed. The flags must match an existing cluster. The caller
+/// must hold the ports of `--base-port 0` until the nodes listen.
+fn open_or_make(arguments: &DevArgs) -> Result<(Locked, Option<FreePorts>), Report> {
     let nodes = arguments.nodes.unwrap_or(3);
     if !(1..=9).contains(&nodes) || nodes.is_multiple_of(2) {
         return Err(Report::usage(format!("a cluster has 1, 3, 5, 7 or 9 nodes, not {nodes}")));
     }
-    let base_port = arguments.base_port.unwrap_or(crate::LOCAL_BASE_PORT);
+    let given_port = arguments.base_port.filter(|port| *port != 0);
+    let no_ports =
+        || Report::new("LOCAL", BUSY, "no free ports were found", "stop other local clusters (see `ss -ltnp`)");
+    let free = (arguments.base_port == Some(0)).then(|| FreePorts::find(nodes).ok_or_else(no_ports)).transpose()?;
+    let base_port = given_port.or(free.as_ref().map(|free| free.base)).unwrap_or(crate::LOCAL_BASE_PORT);
     if base_port.checked_add(100).is_none() || base_port < 1024 {
-        return Err(Report::usage(format!("{base_port} is not a valid base port: it must be from 1024 to 65435")));
+        let what = format!("{base_port} is not a valid base port: it must be from 1024 to 65435, or 0 for free ports");
+        return Err(Report::usage(what));
     }
     let mut locked = State::open_or_make(&arguments.dir, nodes, base_port)
         .map_err(|error| failed("the cluster's directory cannot be created", &error))?;
     let made = locked.state();
     let differs = arguments.nodes.is_some_and(|nodes| nodes != made.nodes)
-        || arguments.base_port.is_some_and(|port| port != made.base_port);
+        || given_port.is_some_and(|port| port != made.base_port);
     if differs {
         let (nodes, port, dir) = (self::nodes(made.nodes as usize), made.base_port, arguments.dir.display());
         let report = Report::usage(format!("the cluster in {dir} was created with {nodes} and base port {port}"));
@@ -105,7 +115,7 @@ fn open_or_make(arguments: &DevArgs) -> Result<Locked, Report> {
     if adds_etcd {
         locked.add_etcd().map_err(|error| failed("the cluster's state cannot be written", &error))?;
     }
-    Ok(locked)
+    Ok((locked, free))
 }
 
 /// Creates a client for polling nodes during startup, without the user's credentials.
@@ -123,9 +133,9 @@ fn socket(dir: &Path, node: u32) -> String {
 fn start_missing(locked: &mut Locked, outlives: Outlives) -> Result<Vec<(u32, Child)>, Report> {
     let missing: Vec<u32> = (0..locked.state().nodes).filter(|node| locked.state().running(*node).is_none()).collect();
     for node in &missing {
-        let first = locked.state().client_port(*node);
-        for port in first..first + 5 {
-            if TcpListener::bind(("127.0.0.1", port)).is_err() {
+        let served = Port::ALL.into_iter().filter(|port| locked.state().serves(*port));
+        for port in served.map(|port| locked.state().port(*node, port)) {
+            if !ports::is_free(port) {
                 let what = format!("port {port} for node {node} is already in use");
                 let hint = "stop the process that uses it (see `ss -ltnp`), or choose another --base-port and --dir";
                 return Err(Report::new("LOCAL", BUSY, what, hint));
@@ -148,7 +158,7 @@ fn start_node(locked: &mut Locked, node: u32, outlives: Outlives) -> Result<Chil
     Ok(child)
 }
 
-/// Waits until there is a leader. Fails early if a node has exited.
+/// Waits until there is a leader, and the nodes serve clients. Fails early if a node has exited.
 fn wait_until_ready(globals: &Globals, state: &State, dir: &Path) -> Result<u32, Report> {
     let deadline = Instant::now() + READY_WITHIN;
     let endpoints: Vec<String> = (0..state.nodes).flat_map(|node| [state.endpoint(node), socket(dir, node)]).collect();
@@ -156,6 +166,7 @@ fn wait_until_ready(globals: &Globals, state: &State, dir: &Path) -> Result<u32,
         // Each poll uses a new client, which does not remember earlier connection failures.
         let mut client = probe(globals, dir, endpoints.clone())?;
         if let Some(leader) = leader(&mut client) {
+            wait_until_serving(globals, state, dir)?;
             return Ok(leader);
         }
         let ended = (0..state.nodes).find(|node| state.noted(*node).is_some() && state.running(*node).is_none());
@@ -174,6 +185,22 @@ fn wait_until_ready(globals: &Globals, state: &State, dir: &Path) -> Result<u32,
     }
 }
 
+/// Waits for a while until each node answers a linearizable read, and has the history that etcd's clients need. A test
+/// may send its first request to any node, and may not retry it.
+fn wait_until_serving(globals: &Globals, state: &State, dir: &Path) -> Result<(), Report> {
+    let deadline = Instant::now() + SERVING_WITHIN;
+    for node in 0..state.nodes {
+        while state.running(node).is_some() && Instant::now() < deadline {
+            let history = probe(globals, dir, vec![socket(dir, node), state.endpoint(node)])?.history();
+            if history.is_ok_and(|history| history.is_on || !state.has_etcd) {
+                break;
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+    Ok(())
+}
+
 fn leader(client: &mut Client) -> Option<u32> {
     let reports = client.status_all();
     let statuses = reports.iter().filter_map(|report| report.status.as_ref().ok());
@@ -181,7 +208,7 @@ fn leader(client: &mut Client) -> Option<u32> {
 }
 
 fn start(arguments: &DevArgs, globals: &Globals) -> Result<ExitCode, Report> {
-    let mut locked = open_or_make(arguments)?;
+    let (mut locked, free_ports) = open_or_make(arguments)?;
     let started = start_missing(&mut locked, Outlives::Parent)?;
     let leader = wait_until_ready(globals, locked.state(), &arguments.dir)?;
     let state = locked.state();
@@ -189,23 +216,46 @@ fn start(arguments: &DevArgs, globals: &Globals) -> Result<ExitCode, Report> {
     let already = if running > 0 { format!(" ({running} already running)") } else { String::new() };
     output::note_build(globals);
     let dashboard = dashboard(state, &arguments.dir, leader);
+    let ports = if free_ports.is_some() { table_of_ports(state) } else { String::new() };
     let text = format!(
-        "running: {}{already}, node {leader} leads; data in {}\ndashboard: {dashboard}\n{}",
+        "running: {}{already}, node {leader} leads; data in {}\n{ports}dashboard: {dashboard}\n{}",
         nodes(state.nodes as usize),
         arguments.dir.display(),
         next_steps(state, &arguments.dir, leader, true)
     );
+    let url = |address: &String| format!("{}://{address}", scheme(locked.dir()));
     let fields = json!({
         "nodes": state.nodes, "started": started.len(), "leader": leader, "dir": arguments.dir,
         "endpoints": state.endpoints(), "tls_ca": tls::ca(locked.dir()), "dashboard": dashboard,
+        "base_port": state.base_port, "ports": Vec::from_iter((0..state.nodes).map(|node| ports_as_json(state, node))),
+        "etcd_endpoints": Vec::from_iter(state.etcd_endpoints().iter().map(url)),
     });
     done(globals, &text, fields)
+}
+
+fn ports_as_json(state: &State, node: u32) -> Value {
+    let mut object = json!({ "node": node });
+    for port in Port::ALL {
+        object[port.name()] = json!(state.serves(port).then(|| state.port(node, port)));
+    }
+    object
+}
+
+fn table_of_ports(state: &State) -> String {
+    let served: Vec<Port> = Port::ALL.into_iter().filter(|port| state.serves(*port)).collect();
+    let head: Vec<&str> = ["node"].into_iter().chain(served.iter().map(|port| port.name())).collect();
+    let row = |node: u32| {
+        let ports = served.iter().map(|port| state.port(node, *port).to_string());
+        [node.to_string()].into_iter().chain(ports).collect()
+    };
+    let rows: Vec<Vec<String>> = (0..state.nodes).map(row).collect();
+    table::render(&head, &Vec::from_iter(0..head.len()), &rows)
 }
 
 fn foreground(arguments: &DevArgs, globals: &Globals) -> Result<ExitCode, Report> {
     let signals = signals::Signals::block();
     let began = Instant::now();
-    let mut locked = open_or_make(arguments)?;
+    let (mut locked, free_ports) = open_or_make(arguments)?;
     let mut children = start_missing(&mut locked, Outlives::Nothing)?;
     let state = locked.state().clone();
     let ran = state.nodes as usize - children.len();
@@ -218,17 +268,17 @@ fn foreground(arguments: &DevArgs, globals: &Globals) -> Result<ExitCode, Report
             return Err(report);
         }
     };
+    drop(free_ports);
     output::note_build(globals);
     let dashboard = dashboard(&state, &arguments.dir, leader);
     output::line(&format!("raftkv: {}, ready in {:.2} s", nodes(state.nodes as usize), began.elapsed().as_secs_f64()))?;
     output::line(&format!("  clients  {}", state.endpoints().join("  ")))?;
     output::line(&format!("  leader   node {leader}"))?;
     output::line(&format!("  admin    {dashboard} is the dashboard; also /metrics, /status"))?;
-    let redis = state.client_port(leader) + 3;
-    output::line(&format!("  redis    127.0.0.1:{redis} (cluster clients: {})", redis + 1))?;
+    let cluster_port = state.port(leader, Port::RedisCluster);
+    output::line(&format!("  redis    {} (cluster clients: {cluster_port})", state.address(leader, Port::Redis)))?;
     if state.has_etcd {
-        let endpoints: Vec<String> = (0..state.nodes).map(|node| state.etcd_endpoint(node)).collect();
-        output::line(&format!("  etcd     {}", endpoints.join("  ")))?;
+        output::line(&format!("  etcd     {}", state.etcd_endpoints().join("  ")))?;
     }
     output::line(&format!("  data     {} (kept between runs; includes the logs)", arguments.dir.display()))?;
     if ran > 0 {
@@ -279,22 +329,36 @@ fn stop_and_reap(arguments: &DevArgs, children: &mut [(u32, Child)]) -> Result<u
     Ok(stopped)
 }
 
-/// Sends SIGTERM to all nodes, and SIGKILL to those that do not exit in time. Returns the number that were running.
+/// Stops all nodes, and returns the number that were running.
 fn stop_all(locked: &mut Locked) -> Result<usize, Report> {
     let running: Vec<Process> = (0..locked.state().nodes).filter_map(|node| locked.state().running(node)).collect();
-    for process in &running {
-        process.signal(rustix::process::Signal::TERM);
+    let stopped = stop(&running);
+    locked.forget_stopped().map_err(|error| failed("the cluster's state cannot be written", &error))?;
+    stopped.map(|()| running.len())
+}
+
+/// Sends SIGTERM to the nodes, and SIGKILL to those that do not exit in time. Stops none if one may not be stopped.
+fn stop(running: &[Process]) -> Result<(), Report> {
+    // SIGCONT also lets a suspended node act on SIGTERM.
+    for signal in [Signal::CONT, Signal::TERM] {
+        for process in running {
+            process.signal(signal).map_err(|error| not_stopped(process, &error))?;
+        }
     }
     let deadline = Instant::now() + STOP_WITHIN;
     while running.iter().any(Process::is_alive) && Instant::now() < deadline {
         std::thread::sleep(POLL_INTERVAL);
     }
     for process in running.iter().filter(|process| process.is_alive()) {
+        process.kill_and_wait().map_err(|error| not_stopped(process, &error))?;
         eprintln!("node {} did not stop within {} s and was killed", process.id, STOP_WITHIN.as_secs());
-        process.kill_and_wait();
     }
-    locked.forget_all().map_err(|error| failed("the cluster's state cannot be written", &error))?;
-    Ok(running.len())
+    Ok(())
+}
+
+fn not_stopped(process: &Process, error: &std::io::Error) -> Report {
+    let report = failed(&format!("node {} (pid {}) cannot be stopped", process.id, process.pid), error);
+    report.with_hint("another user has started it: repeat the command as that user, or with sudo")
 }
 
 fn wipe(arguments: &DevArgs, globals: &Globals) -> Result<ExitCode, Report> {
@@ -334,7 +398,7 @@ fn show(arguments: &DevArgs, globals: &Globals) -> Result<ExitCode, Report> {
                 node.to_string(),
                 what.to_owned(),
                 pid,
-                state.client_port(node).to_string(),
+                state.port(node, Port::Client).to_string(),
                 process::log_path(locked.dir(), node).display().to_string(),
             ]
         };
@@ -361,7 +425,7 @@ fn kill(arguments: &DevArgs, globals: &Globals, node: u32) -> Result<ExitCode, R
     let Some(process) = locked.state().running(node) else {
         return done(globals, &format!("node {node} is not running"), json!({ "node": node, "killed": false }));
     };
-    process.kill_and_wait();
+    process.kill_and_wait().map_err(|error| not_stopped(&process, &error))?;
     let text = format!(
         "node {node} killed (SIGKILL, pid {}); `raftkv dev restart {node}{}` starts it again",
         process.pid,
@@ -373,14 +437,7 @@ fn kill(arguments: &DevArgs, globals: &Globals, node: u32) -> Result<ExitCode, R
 fn restart(arguments: &DevArgs, globals: &Globals, node: u32) -> Result<ExitCode, Report> {
     let mut locked = existing(arguments)?;
     known_node(&locked, node)?;
-    if let Some(process) = locked.state().running(node) {
-        process.signal(rustix::process::Signal::TERM);
-        let deadline = Instant::now() + STOP_WITHIN;
-        while process.is_alive() && Instant::now() < deadline {
-            std::thread::sleep(POLL_INTERVAL);
-        }
-        process.kill_and_wait();
-    }
+    stop(locked.state().running(node).as_slice())?;
     start_node(&mut locked, node, Outlives::Parent)?;
     let (state, address) = (locked.state(), locked.state().endpoint(node));
     let deadline = Instant::now() + READY_WITHIN;
@@ -420,8 +477,11 @@ fn dir_flag(dir: &Path) -> String {
 
 /// The address of a follower's dashboard, which stays up when the reader kills the leader.
 fn dashboard(state: &State, dir: &Path, leader: u32) -> String {
-    let scheme = if tls::ca(dir).is_some() { "https" } else { "http" };
-    format!("{scheme}://127.0.0.1:{}/", state.client_port((leader + 1) % state.nodes) + 2)
+    format!("{}://{}/", scheme(dir), state.address((leader + 1) % state.nodes, Port::Admin))
+}
+
+fn scheme(dir: &Path) -> &'static str {
+    tls::ca(dir).map_or("http", |_| "https")
 }
 
 /// Returns suggested next commands, ready to paste.
@@ -439,7 +499,7 @@ fn next_steps(state: &State, dir: &Path, leader: u32, background: bool) -> Strin
     if state.has_etcd {
         let flags =
             if tls::ca(dir).is_some() { "--cacert \"$RAFTKV_TLS_CA\" --endpoints https://" } else { "--endpoints " };
-        let _ = writeln!(text, "  etcdctl {flags}{} put hello etcd", state.etcd_endpoint(0));
+        let _ = writeln!(text, "  etcdctl {flags}{} put hello etcd", state.address(0, Port::Etcd));
     }
     let flag = dir_flag(dir);
     let more = if background { format!("\n  raftkv dev stop{flag}") } else { String::new() };

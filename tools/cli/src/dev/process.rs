@@ -10,6 +10,7 @@ use std::time::Duration;
 use rustix::io::Errno;
 use rustix::process::{getpid, getppid, kill_process, set_parent_process_death_signal, setsid, Pid, Signal};
 
+use super::ports::Port;
 use super::state::State;
 
 /// Whether a server process outlives its parent.
@@ -44,20 +45,23 @@ impl Process {
         stat(self.pid).is_ok_and(|(state, start_time)| start_time == self.start_time && !ended(state))
     }
 
-    /// Sends a signal, unless the process has exited or its pid has been reused.
-    pub(super) fn signal(&self, signal: Signal) {
+    /// Sends a signal, unless the process has exited or its pid has been reused. Fails for another user's process.
+    pub(super) fn signal(&self, signal: Signal) -> io::Result<()> {
         // This assumes that the pid is not reused between the check and the signal.
-        if let (true, Ok(pid)) = (self.is_alive(), i32::try_from(self.pid)) {
-            let _ = Pid::from_raw(pid).map(|pid| kill_process(pid, signal));
+        let pid = i32::try_from(self.pid).ok().and_then(Pid::from_raw).filter(|_| self.is_alive());
+        match pid.map(|pid| kill_process(pid, signal)) {
+            Some(Err(error)) if error != Errno::SRCH => Err(error.into()),
+            _ => Ok(()),
         }
     }
 
     /// Sends SIGKILL and waits until the process has exited.
-    pub(super) fn kill_and_wait(&self) {
-        self.signal(Signal::KILL);
+    pub(super) fn kill_and_wait(&self) -> io::Result<()> {
+        self.signal(Signal::KILL)?;
         while self.is_alive() {
             std::thread::sleep(Duration::from_millis(1));
         }
+        Ok(())
     }
 }
 
@@ -106,11 +110,13 @@ pub(super) fn spawn(dir: &Path, state: &State, node: u32, outlives: Outlives) ->
     command.arg(dir.join(format!("node-{node}")));
     command.arg("--cluster-name").arg(&*dir.file_name().unwrap_or_default().to_string_lossy());
     super::tls::configure(dir, &mut command);
-    for (flag, offset) in [("--listen-redis", 3), ("--listen-redis-cluster", 4)] {
-        command.args([flag, &format!("127.0.0.1:{}", state.client_port(node) + offset)]);
-    }
-    if state.has_etcd {
-        command.args(["--listen-etcd", &state.etcd_endpoint(node)]);
+    let listeners = [
+        ("--listen-redis", Port::Redis),
+        ("--listen-redis-cluster", Port::RedisCluster),
+        ("--listen-etcd", Port::Etcd),
+    ];
+    for (flag, port) in listeners.into_iter().filter(|(_, port)| state.serves(*port)) {
+        command.args([flag, &state.address(node, port)]);
     }
     // A development cluster is configured by its directory only, not by inherited variables.
     for (name, _) in std::env::vars_os() {
@@ -166,7 +172,7 @@ mod tests {
         let mut child = Command::new("sleep").arg("1000").spawn().expect("sleep starts");
         let process = Process::of(0, child.id()).expect("the child");
         assert!(process.is_alive());
-        process.kill_and_wait();
+        process.kill_and_wait().expect("it is our child");
         assert!(!process.is_alive());
         child.wait().expect("reaped");
     }

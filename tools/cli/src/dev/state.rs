@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{flock, FlockOperation};
 use serde_json::{json, Value};
 
+use super::ports::{Port, BLOCK};
 use super::process::Process;
 
 /// A cluster's size and ports, and the processes that were started.
@@ -69,25 +70,35 @@ impl State {
         Ok(locked)
     }
 
-    pub(super) fn client_port(&self, node: u32) -> u16 {
-        self.base_port + 10 * u16::try_from(node).expect("few nodes")
+    pub(super) fn port(&self, node: u32, port: Port) -> u16 {
+        self.base_port + BLOCK * u16::try_from(node).expect("few nodes") + port as u16
+    }
+
+    /// Whether the nodes listen at this port.
+    pub(super) fn serves(&self, port: Port) -> bool {
+        port != Port::Etcd || self.has_etcd
+    }
+
+    pub(super) fn address(&self, node: u32, port: Port) -> String {
+        format!("127.0.0.1:{}", self.port(node, port))
     }
 
     pub(super) fn endpoint(&self, node: u32) -> String {
-        format!("127.0.0.1:{}", self.client_port(node))
+        self.address(node, Port::Client)
     }
 
     pub(super) fn endpoints(&self) -> Vec<String> {
         (0..self.nodes).map(|node| self.endpoint(node)).collect()
     }
 
-    pub(super) fn etcd_endpoint(&self, node: u32) -> String {
-        format!("127.0.0.1:{}", self.client_port(node) + 5)
+    /// The addresses of the etcd ports, if the cluster has them.
+    pub(super) fn etcd_endpoints(&self) -> Vec<String> {
+        (0..self.nodes).filter(|_| self.has_etcd).map(|node| self.address(node, Port::Etcd)).collect()
     }
 
     /// Returns the value for `--peers`.
     pub(super) fn peers(&self) -> String {
-        let peer = |node| format!("{node}={}/127.0.0.1:{}", self.endpoint(node), self.client_port(node) + 1);
+        let peer = |node| format!("{node}={}/{}", self.endpoint(node), self.address(node, Port::Peer));
         (0..self.nodes).map(peer).collect::<Vec<_>>().join(",")
     }
 
@@ -124,9 +135,9 @@ impl Locked {
         self.write()
     }
 
-    /// Records that all nodes were stopped.
-    pub(super) fn forget_all(&mut self) -> io::Result<()> {
-        self.state.processes.clear();
+    /// Records that the nodes were stopped. One that could not be stopped stays known.
+    pub(super) fn forget_stopped(&mut self) -> io::Result<()> {
+        self.state.processes.retain(Process::is_alive);
         self.write()
     }
 

@@ -1,0 +1,3 @@
+//! The everyday commands of a shell, and local clusters for the tests of other programs.
+
+mod dev;
