@@ -46,7 +46,7 @@ use coordination::{lease, lock};
 use diagnosis::{clients, doctor, explain, top, usage};
 use history::source::Source;
 use keys::verbs::Verb;
-use keys::{batch, outcome, scan, transaction, ttl, verbs, watch};
+use keys::{batch, edit, ls, outcome, scan, transaction, ttl, verbs, watch};
 use output::report::Report;
 pub use output::{build_warning, is_confirmed, note, note_build};
 use process::signals;
@@ -225,6 +225,8 @@ fn ask(client: &mut Client, command: ClientCommand, globals: &Globals) -> Result
         ClientCommand::Batch { file } => batch::run(client, globals, file.as_deref()),
         ClientCommand::Outcome { number } => outcome::run(client, globals, number),
         ClientCommand::Scan(arguments) => scan::run(client, globals, &arguments),
+        ClientCommand::Ls { prefix } => ls::run(client, globals, prefix.as_deref()),
+        ClientCommand::Edit { key } => edit::run(client, globals, &key),
         ClientCommand::Import(arguments) => import::run(client, globals, &arguments),
         ClientCommand::Export(arguments) => export::run(client, globals, &arguments),
         ClientCommand::Status { local: true, .. } => status::run_local(client, globals),

@@ -37,12 +37,14 @@ fn may_be_flag(word: &str) -> bool {
 impl ClientCommand {
     /// Whether the command's arguments are keys and values, which may be any text.
     pub fn takes_text(&self) -> bool {
-        use ClientCommand::{Cas, Explain, Export, Get, Increment, Put, Remove, Scan, Update, Usage};
+        use ClientCommand::{Cas, Edit, Explain, Export, Get, Increment, Ls, Put, Remove, Scan, Update, Usage};
         matches!(
             self,
             Put { .. }
                 | Update { .. }
                 | Get { .. }
+                | Edit { .. }
+                | Ls { .. }
                 | Remove { .. }
                 | Cas { .. }
                 | Increment { .. }

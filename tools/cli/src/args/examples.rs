@@ -22,6 +22,20 @@ Examples:
   raftkv get -o json hello           with revisions, version and time to live
   raftkv get hello --at 42           the value at revision 42; needs history";
 
+pub(crate) const EDIT: &str = "\
+Examples:
+  raftkv edit app/config.toml        exit code 4 if it has changed meanwhile
+  EDITOR='code --wait' raftkv edit hello
+                                     an editor with a window must wait
+A missing key is created. A value without a final newline gets none. If the
+text cannot be saved, the error names the file that still has it.";
+
+pub(crate) const LS: &str = "\
+Examples:
+  raftkv ls                          the top level; a folder ends with a slash
+  raftkv ls app/                     the keys and folders in app/
+  raftkv ls -o json app/             one object per line, with key or folder";
+
 pub(crate) const REMOVE: &str = "\
 Examples:
   raftkv remove hello                exit code 3 if there is no such key
@@ -116,6 +130,7 @@ pub(crate) const WATCH: &str = "\
 Examples:
   raftkv watch                       every change of any key, from now on
   raftkv watch app/ --current        start with the existing keys under app/
+  raftkv watch app/port --exact      this key, but not app/ports
   raftkv watch app/ -- ./reload.sh   run once, and again after changes
   raftkv watch -o json --from 42     the changes after revision 42
 Output: + KEY VALUE for a write, - KEY for a removal. If a node fails, the watch
@@ -134,13 +149,16 @@ pub(crate) const ELECT: &str = "\
 Examples:
   raftkv elect main 10.0.0.7:80 -- ./main.sh
                                      run the command while elected
-  raftkv elect main                  show the leader; exit code 3 if none";
+  raftkv elect main                  show the leader; exit code 3 if none
+  raftkv elect main --follow         show the leader whenever it changes";
 
 pub(crate) const LEASE: &str = "\
 Examples:
   id=$(raftkv lease open --ttl 30s)
   raftkv put web/1 10.0.0.7:80 --lease $id
   raftkv lease keep $id              renew it before the 30 seconds have passed
+  raftkv lease keep $id --until-stopped
+                                     renew it until Ctrl-C
   raftkv lease close $id             also removes web/1
   raftkv lease list                  each lease with its user, host and keys
 `raftkv session` and --owner are aliases of `raftkv lease` and --lease.";

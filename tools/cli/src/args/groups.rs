@@ -4,7 +4,10 @@ use clap::Command;
 
 /// The headings and their commands, in the order in which a new user needs them.
 pub const COMMAND_GROUPS: &[(&str, &[&str])] = &[
-    ("Read and write keys", &["put", "get", "update", "remove", "scan", "watch", "ttl", "import", "export"]),
+    (
+        "Read and write keys",
+        &["put", "get", "update", "edit", "remove", "ls", "scan", "watch", "ttl", "import", "export"],
+    ),
     ("Change keys atomically", &["cas", "increment", "batch", "transaction", "outcome"]),
     ("Coordinate programs", &["lock", "elect", "lease"]),
     ("Run a cluster", &["dev", "serve", "config", "status", "member", "move"]),

@@ -154,6 +154,12 @@ pub enum ClientCommand {
         #[command(flatten)]
         source: BackupArgs,
     },
+    /// Change a key's value in $EDITOR, unless another client changes it first
+    #[command(before_help = examples::EDIT)]
+    Edit {
+        #[arg(help = KEY, allow_negative_numbers = true)]
+        key: String,
+    },
     /// Remove a key, or all keys with a prefix
     #[command(before_help = examples::REMOVE)]
     Remove {
@@ -241,6 +247,13 @@ pub enum ClientCommand {
     /// List keys in bytewise order, as of a single revision
     #[command(before_help = examples::SCAN)]
     Scan(ScanArgs),
+    /// List one level of keys and folders
+    #[command(before_help = examples::LS)]
+    Ls {
+        /// A folder such as app/, or any other start of a key [default: the top level]
+        #[arg(allow_negative_numbers = true)]
+        prefix: Option<String>,
+    },
     /// Load keys from JSON lines
     #[command(before_help = examples::IMPORT)]
     Import(ImportArgs),
@@ -349,6 +362,9 @@ pub struct WatchArgs {
     /// Only keys with this prefix
     #[arg(allow_negative_numbers = true)]
     pub prefix: Option<String>,
+    /// Treat PREFIX as a whole key, and watch only that key
+    #[arg(long, requires = "prefix")]
+    pub exact: bool,
     /// Start with the changes after this revision or time, such as 14:05 or '10m ago' [default: from now on]
     #[arg(long, value_name = "WHEN")]
     pub from: Option<Point>,
@@ -391,6 +407,9 @@ pub struct ElectArgs {
     /// Value to publish while leading, such as an address; omit it to show the current leader's value
     #[arg(allow_negative_numbers = true)]
     pub value: Option<String>,
+    /// Show the leader again whenever it or its value changes; an empty line means that there is none
+    #[arg(long, conflicts_with_all = ["value", "command"])]
+    pub follow: bool,
     /// Time to live of the leader's lease; leadership is lost if the lease is not renewed in time
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse_lease)]
     pub ttl: u64,
@@ -417,6 +436,9 @@ pub enum LeaseVerb {
         /// Lease id, or the hexadecimal id that etcd clients know
         #[arg(value_name = "LEASE")]
         session: LeaseId,
+        /// Go on renewing it, three times per time to live; exit code 3 if it expires or is closed
+        #[arg(long)]
+        until_stopped: bool,
     },
     /// Close a lease and remove its keys
     #[command(before_help = examples::LEASE)]
@@ -676,9 +698,9 @@ fn parse_wait(text: &str) -> Result<Duration, String> {
 }
 
 fn parse_lease(text: &str) -> Result<u64, String> {
-    let (shortest, longest) = (2_000, 24 * 3_600_000);
+    let bounds = lease::TTL_MS_MIN..=24 * 3_600_000;
     let out_of_bounds = || format!("`{text}` is out of bounds; a lease's time to live must be from 2s to 24h");
-    lease::millis(text).and_then(|ms| Some(ms).filter(|ms| (shortest..=longest).contains(ms)).ok_or_else(out_of_bounds))
+    lease::millis(text).and_then(|ms| Some(ms).filter(|ms| bounds.contains(ms)).ok_or_else(out_of_bounds))
 }
 
 /// Parses a directory and expands `~`, which shells do not expand in `--dir=~/kv`.

@@ -37,6 +37,7 @@ const APPLY: &[(&[&str], &[&str])] = &[
     (&["move"], READ_ONLY),
     (&["flamegraph"], READ_ONLY),
     (&["get"], READ_ONLY),
+    (&["ls"], READ_ONLY),
     (&["scan"], READ_ONLY),
     (&["export"], READ_ONLY),
     (&["status"], READ_ONLY),

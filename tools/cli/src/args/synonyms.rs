@@ -7,8 +7,9 @@ use clap::{Command, Error};
 
 const SYNONYMS: &[(&str, &[&str])] = &[
     ("remove", &["delete", "del", "rm", "unset", "erase", "drop", "unlink"]),
-    ("scan", &["ls", "list", "keys", "dir", "range", "prefix", "find", "count"]),
-    ("update", &["set", "write", "upsert", "replace", "store", "edit"]),
+    ("ls", &["dir", "tree"]),
+    ("scan", &["list", "keys", "range", "prefix", "find", "count"]),
+    ("update", &["set", "write", "upsert", "replace", "store"]),
     ("put", &["create", "add", "insert", "new", "setnx"]),
     ("get", &["read", "show", "cat", "fetch", "view"]),
     ("cas", &["compare-and-set", "compare-and-swap", "swap"]),
@@ -57,6 +58,7 @@ const RANGE_FLAGS: &[&str] = &["--prefix", "--recurse", "--from-key", "--keys-on
 const RANGE_TIPS: &[(&str, &[&str], &str)] = &[
     ("get", RANGE_FLAGS, "`get` reads one key; `raftkv scan PREFIX` lists the keys with a prefix"),
     ("scan", &["--prefix"], "the prefix needs no flag: `raftkv scan PREFIX`"),
+    ("ls", &["--prefix"], "the prefix needs no flag: `raftkv ls PREFIX`"),
     ("watch", &["--prefix"], "the prefix needs no flag: `raftkv watch PREFIX`"),
     ("export", &["--prefix"], "the prefix needs no flag: `raftkv export PREFIX`"),
 ];

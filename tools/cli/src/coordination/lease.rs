@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::str::FromStr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use client::{Client, Error, OpenLease, Reason, SessionId};
 use diagnostics::{Lease, LeasePage, Query};
@@ -17,6 +17,11 @@ use crate::diagnosis::reports::Source;
 use crate::output::report::Report;
 use crate::output::{self, exit};
 use crate::text;
+
+/// The shortest time to live of a lease.
+pub(crate) const TTL_MS_MIN: u64 = 2_000;
+/// The pause after a failed renewal.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// A lease's id as it was typed. Sixteen decimal digits can be an id of either kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,9 +74,12 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &LeaseVerb) -> R
             output::line(&list(&leases, &details(client, globals, &leases), globals.output))?;
             return Ok(ExitCode::from(exit::DONE));
         }
-        LeaseVerb::Keep { session } => {
+        LeaseVerb::Keep { session, until_stopped } => {
             let session = session.resolve(client, globals)?;
             client.keep_lease(session).map_err(|error| missing(session, &error))?;
+            if *until_stopped {
+                return keep_renewing(client, globals, session);
+            }
             (session.0, "kept", format!("lease {session} renewed"))
         }
         LeaseVerb::Close { session } => {
@@ -81,6 +89,40 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &LeaseVerb) -> R
         }
     };
     output::done(globals, &text, &json!({ "ok": true, "did": did, "session": id }))
+}
+
+/// Renews a lease that was just renewed, until it is gone or a signal ends the process. An outage is no reason to give
+/// up, because only the cluster knows whether the lease has outlasted it.
+fn keep_renewing(client: &mut Client, globals: &Globals, lease: SessionId) -> Result<ExitCode, Report> {
+    let mut sent = Instant::now();
+    // The list lacks a lease with keys that the user may not read. The shortest interval suits every lease.
+    let listed = client.leases().unwrap_or_default().into_iter().find(|listed| listed.id == lease);
+    let interval_ms = listed.map_or(TTL_MS_MIN, |listed| listed.ttl_ms) / 3;
+    let text = format!("lease {lease} renewed; renewing it every {} until stopped", status::span(interval_ms));
+    output::done(
+        globals,
+        &text,
+        &json!({ "ok": true, "did": "kept", "session": lease.0, "interval_ms": interval_ms }),
+    )?;
+    let mut is_failing = false;
+    loop {
+        let until_due = Duration::from_millis(interval_ms).saturating_sub(sent.elapsed());
+        std::thread::sleep(if is_failing { RETRY_PAUSE } else { until_due });
+        sent = Instant::now();
+        let kept = client.keep_lease(lease);
+        match &kept {
+            Err(error) if error.reason == Reason::SessionExpired || error.denial().is_some() => {
+                return Err(missing(lease, error));
+            }
+            Err(error) if !is_failing => {
+                let why = text::printable(&error.to_string());
+                output::note(globals, &format!("lease {lease} cannot be renewed: {why}; retrying"));
+            }
+            Ok(()) if is_failing => output::note(globals, &format!("lease {lease} is being renewed again")),
+            _ => {}
+        }
+        is_failing = kept.is_err();
+    }
 }
 
 /// Returns the users, hosts and keys of the leases. The list is shown without them if the node has an older version or is too busy.

@@ -1,6 +1,8 @@
 //! The commands that read, write and watch keys.
 
 pub(crate) mod batch;
+pub(crate) mod edit;
+pub(crate) mod ls;
 pub(crate) mod outcome;
 pub(crate) mod scan;
 pub(crate) mod transaction;

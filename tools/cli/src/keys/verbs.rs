@@ -151,7 +151,7 @@ pub(crate) fn increment(client: &mut Client, globals: &Globals, key: &str, by: i
     output::done(globals, &sum.to_string(), &object)
 }
 
-fn show_written(globals: &Globals, did: &str, key: &[u8], written: Written) -> Result<ExitCode, Report> {
+pub(super) fn show_written(globals: &Globals, did: &str, key: &[u8], written: Written) -> Result<ExitCode, Report> {
     let object = json!({ "ok": true, "did": did, "key": json::from_bytes(key), "revision": written.revision.0 });
     output::done(globals, &format!("{did} {} (revision {})", text::show(key), written.revision), &object)
 }

@@ -35,7 +35,12 @@ const PAUSE: Duration = Duration::from_millis(500);
 pub(crate) fn run(globals: &Globals, arguments: &WatchArgs) -> Result<ExitCode, Report> {
     let endpoints = endpoints_of_one_cluster(globals)?;
     let prefix = arguments.prefix.as_deref().map(text::parse_key).transpose()?;
-    let (from, to) = range(&prefix.unwrap_or_default().bytes, None, None);
+    let prefix = prefix.unwrap_or_default().bytes;
+    let (from, to) = match arguments.exact {
+        true if prefix.is_empty() => return Err(Report::usage("--exact needs a key, and no key is empty")),
+        true => (prefix.clone(), [&prefix[..], &[0]].concat()),
+        false => range(&prefix, None, None),
+    };
     let has_command = !arguments.command.is_empty();
     let start = match &arguments.from {
         Some(Point::Revision(revision)) => Start::After(*revision),
@@ -46,19 +51,7 @@ pub(crate) fn run(globals: &Globals, arguments: &WatchArgs) -> Result<ExitCode, 
     let mut options = WatchOptions::default();
     (options.from, options.to, options.start, options.keys_only) = (from, to, start, arguments.keys_only);
     options.with_previous = arguments.previous;
-    let access = globals.access.load()?;
-    let watch = Watch::with_access(endpoints.clone(), options.clone(), access.clone());
-    let mut events = Events {
-        watch,
-        access,
-        endpoints,
-        options,
-        last_event_at: Instant::now(),
-        is_reported: false,
-        has_begun: false,
-        previous: None,
-        globals,
-    };
+    let mut events = Events::open(globals, endpoints, options)?;
     if has_command {
         return run_each(&mut events, &arguments.command);
     }
@@ -77,7 +70,7 @@ pub(crate) fn run(globals: &Globals, arguments: &WatchArgs) -> Result<ExitCode, 
 }
 
 /// An endless stream of watch events. Each outage is reported once.
-struct Events<'a> {
+pub(crate) struct Events<'a> {
     watch: Watch,
     access: client::Access,
     endpoints: Vec<String>,
@@ -92,8 +85,23 @@ struct Events<'a> {
     globals: &'a Globals,
 }
 
-impl Events<'_> {
-    fn next(&mut self) -> Result<Event, Report> {
+impl<'a> Events<'a> {
+    pub(crate) fn open(globals: &'a Globals, endpoints: Vec<String>, options: WatchOptions) -> Result<Self, Report> {
+        let access = globals.access.load()?;
+        Ok(Events {
+            watch: Watch::with_access(endpoints.clone(), options.clone(), access.clone()),
+            access,
+            endpoints,
+            options,
+            last_event_at: Instant::now(),
+            is_reported: false,
+            has_begun: false,
+            previous: None,
+            globals,
+        })
+    }
+
+    pub(crate) fn next(&mut self) -> Result<Event, Report> {
         loop {
             match self.poll(POLL_TIMEOUT) {
                 Ok(Some(event)) => {

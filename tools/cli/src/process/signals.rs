@@ -56,6 +56,11 @@ impl Signals {
         Self::of(STOPS.into_iter().chain(OTHERS).filter(|signal| !is_ignored(*signal)).chain([SIGCHLD]))
     }
 
+    /// Blocks the signals of Ctrl-C and Ctrl-\ for good. Start processes with [`bind_to_parent`], so that they get them.
+    pub(crate) fn block_interrupts() {
+        mask(libc::SIG_BLOCK, &set_of([SIGINT, SIGQUIT]));
+    }
+
     fn of(signals: impl IntoIterator<Item = c_int>) -> Self {
         let set = set_of(signals);
         mask(libc::SIG_BLOCK, &set);

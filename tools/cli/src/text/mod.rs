@@ -19,7 +19,7 @@ const NAME_CHARS_MAX: usize = 4096;
 const EXCERPT_CHARS_MAX: usize = 80;
 
 /// No key or value is read beyond this many MiB. The server checks the exact limits, which depend on its settings.
-const READ_MIB_MAX: u64 = 2;
+pub(crate) const READ_MIB_MAX: u64 = 2;
 
 /// A key parsed from the command line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

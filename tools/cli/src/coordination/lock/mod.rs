@@ -1,5 +1,6 @@
 //! `raftkv lock` and `raftkv elect`: run a command while a lease holds a lock.
 
+mod leader;
 mod list;
 
 use std::process::{ExitCode, ExitStatus};
@@ -59,7 +60,9 @@ pub(crate) fn lock(globals: &Globals, arguments: &LockArgs) -> Result<ExitCode, 
 
 pub(crate) fn elect(globals: &Globals, arguments: &ElectArgs) -> Result<ExitCode, Report> {
     let name = text::parse_key(&arguments.name)?.bytes;
-    let Some(value) = &arguments.value else { return show_leader(globals, &name) };
+    let Some(value) = &arguments.value else {
+        return if arguments.follow { leader::follow(globals, &name) } else { leader::show(globals, &name) };
+    };
     let value = text::parse(value)?;
     let wanted = LockRequest { name: &name, value: &value, ttl: arguments.ttl, wait: None };
     let settings = settings_of(globals, endpoints_of_one_cluster(globals)?);
@@ -168,20 +171,6 @@ impl LockRequest<'_> {
         let hint = "`raftkv status` shows the cluster's health; try again".to_owned();
         Report { what, hint, exit: exit::NOT_APPLIED, effect: Effect::None, ..report }
     }
-}
-
-fn show_leader(globals: &Globals, name: &[u8]) -> Result<ExitCode, Report> {
-    let mut client = connect(globals)?;
-    let leader = client::holder(&mut client, name).map_err(|error| Report::of(&error, &text::name(name)))?;
-    let Some((value, token)) = leader else {
-        let what = format!("the election `{}` has no leader", text::name(name));
-        return Err(Report::new("NOT_FOUND", exit::NOT_FOUND, what, "`raftkv elect NAME VALUE` campaigns for it"));
-    };
-    output::line(&match globals.output {
-        Output::Text => text::show(&value),
-        Output::Json => json!({ "ok": true, "value": json::from_bytes(&value), "token": token.0 }).to_string(),
-    })?;
-    Ok(ExitCode::from(exit::DONE))
 }
 
 /// Runs the command and holds the lock until its whole process group has exited. Returns the command's exit code.
