@@ -360,7 +360,7 @@ mod tests {
             ("delete", "remove"),
             ("del", "remove"),
             ("rm", "remove"),
-            ("ls", "scan"),
+            ("dir", "ls"),
             ("list", "scan"),
             ("set", "update"),
             ("SET", "update"),
