@@ -216,7 +216,7 @@ settings! {
     /// PEM file with the CAs that issue client certificates [default: the same as --tls-ca]
     #[arg(long, env = "RAFTKV_TLS_CLIENT_CA", value_name = "FILE")]
     tls_client_ca: PathBuf = RELOADS.example("/etc/raftkv/client-ca.crt"),
-    /// PEM file with revocation lists for node and client certificates
+    /// PEM file with revocation lists; revoked.crl beside tls-ca is read in any case
     #[arg(long, env = "RAFTKV_TLS_CRL", value_name = "FILE")]
     tls_crl: PathBuf = RELOADS.example("/etc/raftkv/revoked.crl"),
     /// Minimum TLS version for clients, 1.2 or 1.3; nodes always use 1.3 [default: 1.3, but 1.2 at the etcd port]
