@@ -206,6 +206,13 @@ impl Certificates {
     fn replace(&self, credentials: Credentials) {
         let has_other_lists = !credentials.has_lists_of(&self.credentials());
         let revoked = credentials.revoked_count();
+        let before = self.credentials().revoked_count();
+        if revoked < before {
+            warn!(
+                "the revocation lists have shrunk from {before} to {revoked} certificates, so the others are admitted \
+                 again; if that is not intended, install the complete lists of all CAs"
+            );
+        }
         let mut state = lock(&self.state);
         state.credentials = Arc::new(credentials);
         if has_other_lists {

@@ -166,6 +166,10 @@ fn the_printed_steps_end_a_users_connections_at_every_port_and_no_others_c220() 
     fs::remove_file(cluster.dir.join("etc-0/revoked.crl")).expect("it was installed");
     cluster.wait_for_log(0, LONG, "revoked.crl: cannot read it");
     assert_alert(greet(secure(&cluster.ports.client(0), &ca, Some(&leaked))), "the last list stays in force");
+
+    // A reload without the file ends its revocations, which the operator must be able to see.
+    cluster.signal(0, libc::SIGHUP);
+    cluster.wait_for_log(0, LONG, "the revocation lists have shrunk from 1 to 0 certificates");
 }
 
 #[test]

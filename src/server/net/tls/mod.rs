@@ -163,7 +163,8 @@ impl Files {
         let of_nodes = self.node.iter().map(|(_, ca)| ca.as_path());
         for ca in of_nodes.chain(self.client_ca.as_deref()) {
             let beside = ca.with_file_name(LIST_BESIDE_CA);
-            if beside.exists() && lists.iter().all(|(_, path)| *path != beside) {
+            // A dangling link is a list that cannot be read, and must not pass for no list.
+            if beside.symlink_metadata().is_ok() && lists.iter().all(|(_, path)| *path != beside) {
                 lists.push(("tls-crl", beside));
             }
         }

@@ -82,7 +82,7 @@ fn steps(stored: Option<&Stored>, list: &List, dir: &Path) -> String {
     let install = format!(
         "Next: copy the list to every node, into the directory of its tls-ca:\n        \
          install -m 644 {file} /etc/raftkv/{file}\n\
-         Until then the certificate stays valid. Within seconds and without a restart,\n\
+         The certificate stays valid at a node until the list is there. Within seconds,\n\
          a node logs `revoked certificates: {}` and closes the certificate's connections.",
         list.count(),
         file = list::FILE
