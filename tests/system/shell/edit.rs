@@ -68,6 +68,9 @@ fn a_value_is_edited_in_a_private_file_and_keeps_its_ttl() {
     assert_refused(&edit(&cluster, "lines", "exit 1"), 1, "the editor `sh editor` failed");
     assert_refused(&edit(&cluster, "lines", r#"rm "$1""#), 1, "the editor has removed the file");
     assert_eq!(drafts(&cluster), Vec::<PathBuf>::new());
+
+    assert_refused(&edit(&cluster, "lines", r#"echo rescued > "$1.save"; exit 1"#), 1, "it has left files in");
+    assert_eq!(fs::read_to_string(drafts(&cluster)[0].join("lines.save")).expect("it is kept"), "rescued\n");
 }
 
 #[test]

@@ -10,6 +10,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
+use std::time::{Duration, Instant};
 
 use client::{Client, Error, Index, More, Reason};
 use notation::read_at_most;
@@ -26,6 +27,8 @@ use crate::text::{self, json};
 
 /// The number of bytes at the end of a key that may name the file.
 const NAME_BYTES_MAX: usize = 64;
+/// An editor that returns sooner has probably handed the file to another process.
+const EDIT_TIME_MIN: Duration = Duration::from_secs(1);
 
 /// The file that the editor works on.
 struct Draft {
@@ -43,19 +46,21 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, key: &str) -> Result<E
         let what = format!("no file for the editor can be created in {}: {error}", std::env::temp_dir().display());
         Report::local(what, Effect::None).with_hint("set TMPDIR to a directory that you may write to")
     })?;
+    let began = Instant::now();
     let edited = draft.edit();
     let new = draft.read(&old).map_err(|error| match error.kind() {
-        io::ErrorKind::NotFound => {
-            draft.remove();
-            Report::local("the editor has removed the file", Effect::None)
-        }
+        io::ErrorKind::NotFound => draft.keep_rescued(Report::local("the editor has removed the file", Effect::None)),
         _ => draft.keep(Report::local(format!("the edited text cannot be read: {error}"), Effect::None)),
     })?;
     if new == old {
+        edited.map_err(|report| draft.keep_rescued(report))?;
         draft.remove();
-        edited?;
+        let mut line = format!("nothing was saved: {} was not edited", text::show(&key));
+        if began.elapsed() < EDIT_TIME_MIN {
+            line.push_str("\nAn editor with a window must wait for it, as in EDITOR='code --wait'.");
+        }
         let object = json!({ "ok": true, "did": "unchanged", "key": json::from_bytes(&key), "revision": revision.0 });
-        return output::show(globals, &format!("nothing was saved: {} was not edited", text::show(&key)), &object);
+        return output::show(globals, &line, &object);
     }
     edited.map_err(|report| draft.keep(report.with_hint(&draft.how_to_save(&key, revision))))?;
     let written = client.compare_and_set(&key, revision, &new).map_err(|error| {
@@ -124,6 +129,18 @@ impl Draft {
     /// Adds the place of the file to an error after which the file is kept.
     fn keep(&self, report: Report) -> Report {
         Report { what: format!("{}; your text is in {}", report.what, self.path.display()), ..report }
+    }
+
+    /// Removes the file after the editor has failed. Any other file is kept, because an editor that is killed may
+    /// rescue the user's text there.
+    fn keep_rescued(&self, report: Report) -> Report {
+        let _ = fs::remove_file(&self.path);
+        match fs::remove_dir(&self.dir) {
+            Ok(()) => report,
+            Err(_) => {
+                Report { what: format!("{}; it has left files in {}", report.what, self.dir.display()), ..report }
+            }
+        }
     }
 
     fn how_to_save(&self, key: &[u8], revision: Index) -> String {
