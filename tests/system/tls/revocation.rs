@@ -330,3 +330,21 @@ fn each_renewal_keeps_the_former_certificate_without_its_key() {
         assert!(run(dir, printed(&output, "raftkv certificate revoke")).starts_with("added"));
     }
 }
+
+#[test]
+fn a_former_certificate_is_not_overlooked() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let dir = dir.path();
+    run(dir, "raftkv certificate new-authority --dir pki && raftkv certificate new app --dir pki");
+    let renewal = run(dir, "raftkv certificate new app --force --dir pki");
+    let of_former = printed(&renewal, "raftkv certificate revoke");
+
+    let digits = of_former.split(['-', '.']).nth(2).expect("the file is app.former-DIGITS.crt");
+    for number in [digits.to_owned(), format!("0x{digits}")] {
+        let (code, output) = shell(dir, &format!("raftkv certificate revoke {number} --dir pki"));
+        assert!(code == 2 && output.contains(of_former), "{output}");
+    }
+    let of_current = run(dir, "raftkv certificate revoke pki/app.crt --dir pki");
+    assert_eq!(printed(&of_current, "raftkv certificate revoke"), of_former);
+    assert!(!run(dir, of_former).contains("stays valid. To revoke"));
+}

@@ -15,6 +15,9 @@ use crate::args::Globals;
 use crate::output;
 use crate::output::report::Report;
 
+/// Fewer digits could begin a serial number by chance.
+const PREFIX_DIGITS_MIN: usize = 6;
+
 /// A certificate in a file.
 pub(super) struct Stored {
     pub(super) path: PathBuf,
@@ -40,7 +43,8 @@ pub(super) fn run(named: &Path, dir: &Path, globals: &Globals) -> Result<ExitCod
         None => format!("unknown: no certificate in {} has this number, so check it", dir.display()),
     };
     let verb = if has_changed { "added the certificate to" } else { "the certificate is already in" };
-    let steps = steps(stored.as_ref(), &list, dir);
+    let mut steps = steps(stored.as_ref(), &list, dir);
+    steps.extend(stored.iter().flat_map(|stored| valid_formers(&stored.certificate, &list, dir, &ca)));
     let text = format!("{verb} {}\n  for    {holder}\n  serial {serial}\n{steps}", list.path.display());
     let object = json!({
         "ok": true,
@@ -60,6 +64,16 @@ fn find(named: &Path, dir: &Path, ca: &Ca) -> Result<(Serial, Option<Stored>), R
         return Ok((certificate.serial.clone(), Some(Stored { path: named.to_owned(), certificate })));
     }
     let text = named.to_string_lossy();
+    // A former certificate's file name has the first digits of its number, and revoking those would lock nobody out.
+    let digits = text.trim().trim_start_matches("0x").replace(':', "").to_ascii_uppercase();
+    let is_cut_short = |stored: &Stored| {
+        let whole = stored.certificate.serial.to_string();
+        (PREFIX_DIGITS_MIN..whole.len()).contains(&digits.len()) && whole.starts_with(&digits)
+    };
+    if let Some(Stored { path, .. }) = issued(dir, ca).find(is_cut_short) {
+        let why = format!("{digits} is only the beginning of a serial number");
+        return Err(Report::usage(why).with_hint(&format!("did you mean `{}`?", command(&path, dir))));
+    }
     let Some(serial) = Serial::parse(&text) else {
         let in_dir = [dir.join(named), Pair::of(dir, &text).certificate].into_iter().find(|path| path.is_file());
         let hint = match in_dir {
@@ -69,12 +83,32 @@ fn find(named: &Path, dir: &Path, ca: &Ca) -> Result<(Serial, Option<Stored>), R
         let why = format!("`{}` is neither a file nor a serial number", text.escape_debug());
         return Err(Report::usage(why).with_hint(&hint));
     };
+    let stored = issued(dir, ca).find(|stored| stored.certificate.serial == serial);
+    Ok((serial, stored))
+}
+
+/// Returns the CA's certificates in its directory.
+fn issued<'a>(dir: &Path, ca: &'a Ca) -> impl Iterator<Item = Stored> + 'a {
     let paths = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
-    let stored = paths
+    paths
         .filter(|path| path.extension().is_some_and(|extension| extension == "crt"))
         .filter_map(|path| Some(Stored { certificate: Certificate::read(&path).ok()?, path }))
-        .find(|Stored { certificate, .. }| certificate.serial == serial && ca.name.matches(&certificate.issuer));
-    Ok((serial, stored))
+        .filter(|stored| ca.name.matches(&stored.certificate.issuer))
+}
+
+/// Returns a line for each former certificate of the same holder that is still valid. It may be the one that has leaked.
+fn valid_formers(revoked: &Certificate, list: &List, dir: &Path, ca: &Ca) -> Vec<String> {
+    let current = Pair::of(dir, &revoked.common_name).certificate;
+    let is_valid_former = |Stored { path, certificate }: &Stored| {
+        let is_former = certificate.common_name == revoked.common_name && *path != current;
+        is_former && !certificate.has_expired && !list.contains(&certificate.serial)
+    };
+    let line = |stored: Stored| {
+        format!("\nA former certificate stays valid. To revoke it too:\n        {}", command(&stored.path, dir))
+    };
+    let mut lines: Vec<String> = issued(dir, ca).filter(is_valid_former).map(line).collect();
+    lines.sort();
+    lines
 }
 
 /// Returns what the operator must do to bring the list into force.
