@@ -4,6 +4,7 @@
 mod admin;
 mod allocation;
 mod archive;
+mod async_client;
 mod backup;
 mod bench;
 mod client_access;

@@ -2,7 +2,7 @@
 
 use std::io::Write as _;
 use std::net::{TcpListener, TcpStream};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use client::{Command, Lease, Queue, Request, Settings};
 use testkit::wait_for;
@@ -33,6 +33,25 @@ fn jobs_come_in_order_and_come_back_with_a_lost_claim() -> Result<(), client::Er
     assert!(again.key() == stale.key() && again.token() > stale.token());
     assert!(!stale.finish()? && again.finish()?);
     assert_eq!(cluster.cli(&["scan", "work/", "--count"]).stdout, b"0\n");
+    Ok(())
+}
+
+#[test]
+fn a_failing_job_does_not_keep_its_worker_from_the_others_c233() -> Result<(), client::Error> {
+    let cluster = Cluster::start("failing-job", 1);
+    let (mut queue, lease) = worker(&cluster);
+    let key = queue.push(b"broken")?;
+    queue.push(b"good")?;
+    assert_eq!(queue.claim(&lease, LONG)?.expect("a job").key(), key);
+    let good = queue.claim(&lease, LONG)?.expect("a job");
+    assert!(good.value() == b"good" && good.finish()?);
+    let began = Instant::now();
+    for _ in 0..4 {
+        assert_eq!(queue.claim(&lease, LONG)?.expect("it comes back").key(), key);
+    }
+    assert!(began.elapsed() >= Duration::from_millis(100 + 200 + 400));
+    let (mut other, _) = worker(&cluster);
+    assert!(other.claim(&lease, Duration::ZERO)?.expect("another handle does not pass it over").finish()?);
     Ok(())
 }
 

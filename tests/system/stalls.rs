@@ -21,7 +21,7 @@ pub fn pause_disk(cluster: &Cluster, node: usize) -> Killed {
 
 /// The same for the syncs of the log alone. A traced thread stops twice in each system call until `strace` gets a CPU,
 /// so on a busy machine, [`pause_disk`] also delays the node's answers to reads.
-fn pause_log(cluster: &Cluster, node: usize) -> Killed {
+pub fn pause_log(cluster: &Cluster, node: usize) -> Killed {
     pause_thread(cluster, node, "wal", "fdatasync")
 }
 

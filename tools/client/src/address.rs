@@ -84,6 +84,19 @@ pub fn check_endpoint(endpoint: &str) -> Result<(), String> {
     }
 }
 
+/// Splits a list of endpoints at its commas.
+pub(crate) fn split_endpoints(list: &str) -> Vec<String> {
+    list.split(',').map(str::trim).filter(|endpoint| !endpoint.is_empty()).map(str::to_owned).collect()
+}
+
+/// Fails with the fault of the first endpoint if all endpoints are malformed.
+pub(crate) fn check_some_endpoint(endpoints: &[String]) -> Result<(), String> {
+    match endpoints.first() {
+        Some(first) if endpoints.iter().all(|endpoint| check_endpoint(endpoint).is_err()) => check_endpoint(first),
+        _ => Ok(()),
+    }
+}
+
 /// Returns the path of a `unix:PATH` endpoint, or `None` for other endpoints. `unix:7400` counts as a host and a port.
 pub fn socket_path(endpoint: &str) -> Option<&Path> {
     endpoint.strip_prefix("unix:").filter(|path| path.parse::<u16>().is_err()).map(Path::new)

@@ -13,6 +13,7 @@ use protocol::reply::Reply;
 use crate::access::{Access, LOGIN_EXTRA_TIME};
 use crate::address::{host_of, socket_path};
 use crate::denial::{check_login, Denied};
+use crate::limits::FRAME_BYTES_MAX;
 use crate::socket::{connect_unix, Socket};
 use crate::transport::Transport;
 
@@ -32,7 +33,6 @@ pub(crate) struct Connection {
 }
 
 const READ_BYTES: usize = 64 * 1024;
-const FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 impl Connection {
     /// Connects and sends `hello`, then logs in if the node accepts the HELLO. `timeout` applies to each step and to every later write.

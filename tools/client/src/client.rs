@@ -1,19 +1,20 @@
 //! The simple, blocking interface: one request at a time.
 
-use std::collections::VecDeque;
+use std::borrow::Cow;
 use std::time::Duration;
 
 use protocol::command::{Batch, Command};
 use protocol::members::{MemberChange, Members};
 use protocol::receipt::Receipt;
-use protocol::reply::{Fate, KeyExpiry, MemberStatus, NodeStatus, Reason, Reply, ReplyBody, Status, TakenSnapshot};
-use protocol::request::{LogLevel, ReadMode, Request, ViewId};
+use protocol::reply::{Fate, MemberStatus, NodeStatus, Reply, ReplyBody, Status, TakenSnapshot};
+use protocol::request::{LogLevel, Request};
 use protocol::{ClusterId, Index, NodeId};
 
 use crate::access::Access;
-use crate::driver::{Completion, Pipeline, Settings, Submission};
+use crate::caller::{self, run, Call};
 use crate::error::Error;
 use crate::machine::{EndpointId, Number, Token};
+use crate::pipeline::{Completion, Pipeline, Settings, Submission};
 
 /// A blocking client for one thread.
 #[derive(Debug)]
@@ -55,148 +56,10 @@ pub struct Entry {
     pub version: u64,
 }
 
-/// One key of a scan.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ScanItem {
-    /// Key.
-    pub key: Vec<u8>,
-    /// The key's value and revisions. The value is empty in a keys-only scan.
-    pub entry: Entry,
-}
-
-/// The range and options of a scan.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ScanOptions {
-    /// The start of the range, inclusive.
-    pub from: Vec<u8>,
-    /// The end of the range, exclusive. Empty means unbounded.
-    pub to: Vec<u8>,
-    /// The maximum number of keys, or 0 for no limit.
-    pub limit: u64,
-    /// Whether to omit the values.
-    pub keys_only: bool,
-    /// Whether the scan is linearizable or reads the node's local state.
-    pub read_mode: ReadMode,
-    /// If set, the scan uses only the node at this address.
-    pub only: Option<String>,
-}
-
-/// An iterator over a range of keys in bytewise order. All pages are read at the same revision. Iteration stops after the first error.
-#[derive(Debug)]
-pub struct Scan<'a> {
-    client: &'a mut Client,
-    options: ScanOptions,
-    /// The first key of the next page.
-    from: Vec<u8>,
-    view: Option<ViewId>,
-    /// The node that holds the scan's view (its pinned revision). No other node can serve the remaining pages.
-    holder: Option<EndpointId>,
-    page: VecDeque<ScanItem>,
-    /// The expiries of the keys in `page`, if requested.
-    expiries: Option<VecDeque<KeyExpiry>>,
-    last_expiry: Option<KeyExpiry>,
-    handed: u64,
-    revision: Option<Index>,
-    /// The past revision to read, if any.
-    at: Option<Index>,
-    state: ScanState,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ScanState {
-    First,
-    More,
-    Ended,
-}
-
-impl Scan<'_> {
-    /// Returns the revision that the scan reads, or `None` before the first page has arrived.
-    pub fn revision(&self) -> Option<Index> {
-        self.revision
-    }
-
-    /// Also requests each key's TTL or lease: see [`Scan::last_expiry`]. Call this before reading the first key.
-    pub fn with_expiry(mut self) -> Self {
-        self.expiries = (self.state == ScanState::First).then(VecDeque::new);
-        self
-    }
-
-    /// Reads the keys as they were at `revision`, which needs history. Call this before reading the first key. Any node can continue such a
-    /// scan. It fails with [`Reason::Compacted`] as soon as the history no longer has the revision.
-    pub fn at(mut self, revision: Index) -> Self {
-        self.at = (self.state == ScanState::First).then_some(revision);
-        self
-    }
-
-    /// Returns the expiry of the most recently returned key. Returns `None` without [`Scan::with_expiry`], or if the server is too old to
-    /// report expiries.
-    pub fn last_expiry(&self) -> Option<KeyExpiry> {
-        self.last_expiry
-    }
-
-    fn fetch(&mut self) -> Result<(), Error> {
-        let left = if self.options.limit == 0 { 0 } else { self.options.limit - self.handed };
-        let scan = protocol::request::Scan {
-            view: self.view,
-            from: &self.from,
-            to: &self.options.to,
-            limit: u32::try_from(left).unwrap_or(u32::MAX),
-            keys_only: self.options.keys_only,
-            count_only: false,
-        };
-        let call = Call { read_mode: self.options.read_mode, only: self.holder, ..Call::default() };
-        let is_first = self.state == ScanState::First;
-        let page = self.client.fetch_page(scan, self.at, self.expiries.is_some(), call);
-        if page.as_ref().is_err_and(|error| error.reason == Reason::Unsupported)
-            && is_first
-            && self.expiries.take().is_some()
-        {
-            return self.fetch();
-        }
-        let page = page.map_err(|error| if self.view.is_none() { error } else { error.of_next_page() })?;
-        self.revision = Some(page.revision);
-        self.view = page.view;
-        self.holder = page.view.map(|_| self.client.pipeline.last_answered()).or(self.holder);
-        self.page = page.items.into();
-        self.expiries = self.expiries.take().and(page.expiries).map(VecDeque::from);
-        self.from = page.resume;
-        self.state = if self.from.is_empty() && self.view.is_none() { ScanState::Ended } else { ScanState::More };
-        Ok(())
-    }
-}
-
-impl Iterator for Scan<'_> {
-    type Item = Result<ScanItem, Error>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        loop {
-            if self.options.limit != 0 && self.handed >= self.options.limit {
-                return None;
-            }
-            if let Some(item) = self.page.pop_front() {
-                self.handed += 1;
-                self.last_expiry = self.expiries.as_mut().and_then(VecDeque::pop_front);
-                return Some(Ok(item));
-            }
-            if self.state == ScanState::Ended {
-                return None;
-            }
-            if let Err(error) = self.fetch() {
-                self.state = ScanState::Ended;
-                self.view = None;
-                return Some(Err(error));
-            }
-        }
-    }
-}
-
-impl Drop for Scan<'_> {
-    fn drop(&mut self) {
-        // Best effort: the server releases an idle view after a timeout.
-        if let Some(view) = self.view.take() {
-            let call = Call { only: self.holder, timeout: Some(Duration::from_millis(200)), ..Call::default() };
-            let _ = self.client.call(Request::CloseView(view), call, |_| ());
-        }
+impl Entry {
+    /// Returns the value as text. Bytes that are not UTF-8 become replacement characters.
+    pub fn text(&self) -> Cow<'_, str> {
+        String::from_utf8_lossy(&self.value)
     }
 }
 
@@ -209,39 +72,10 @@ pub struct NodeReport {
     pub status: Result<NodeStatus, Error>,
 }
 
-/// Per-call overrides of the client's settings.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Call {
-    read_mode: ReadMode,
-    repeatable: bool,
-    only: Option<EndpointId>,
-    timeout: Option<Duration>,
-    explain: bool,
-}
-
-impl Call {
-    /// Returns the options for a request that is safe to execute twice.
-    pub(crate) fn repeatable() -> Self {
-        Self { repeatable: true, ..Self::default() }
-    }
-}
-
-/// One page of a scan, owned.
-#[derive(Default)]
-struct OwnedPage {
-    revision: Index,
-    view: Option<ViewId>,
-    count: u64,
-    items: Vec<ScanItem>,
-    /// One expiry per item, if requested.
-    expiries: Option<Vec<KeyExpiry>>,
-    resume: Vec<u8>,
-}
-
 impl Client {
     /// Creates a client. Connections are opened when an operation first needs them.
     ///
-    /// Panics if `settings` has no endpoint.
+    /// Fails with [`std::io::ErrorKind::InvalidInput`] if all endpoints are malformed. Panics if `settings` has no endpoint.
     pub fn new(settings: Settings) -> std::io::Result<Self> {
         Self::with_access(settings, Access::default())
     }
@@ -279,12 +113,7 @@ impl Client {
 
     /// Adds `by` to a value that is stored as decimal text and returns the sum. A missing key counts as 0.
     pub fn increment(&mut self, key: &[u8], by: i64) -> Result<(i64, Written), Error> {
-        let request = Request::Write(Command::Increment { key, by });
-        let answer = self.call(request, Call::default(), |reply| match reply.body {
-            ReplyBody::Number(sum) => Some((sum, written(reply))),
-            _ => None,
-        })?;
-        answer.ok_or_else(|| Error::unexpected("an increment was answered without its sum"))
+        self.call(Request::Write(Command::Increment { key, by }), Call::default(), sum)?
     }
 
     /// Applies all operations of a batch atomically at one revision. If one fails, none is applied.
@@ -294,13 +123,7 @@ impl Client {
 
     /// Queries the outcome of an earlier write. After the answer [`Fate::Never`], the write can no longer be executed.
     pub fn outcome(&mut self, number: Number) -> Result<Fate, Error> {
-        let Number { session, sequence } = number;
-        let request = Request::Write(Command::QueryOutcome { session, sequence });
-        let answer = self.call(request, Call::default(), |reply| match reply.body {
-            ReplyBody::Fate(fate) => Some(fate),
-            _ => None,
-        })?;
-        answer.ok_or_else(|| Error::unexpected("the outcome query got an unexpected reply"))
+        run(caller::outcome(self, number))
     }
 
     pub(crate) fn write(&mut self, command: Command<'_>) -> Result<Written, Error> {
@@ -309,68 +132,7 @@ impl Client {
 
     /// Reads a key. Returns `None` if the key does not exist.
     pub fn get(&mut self, key: &[u8]) -> Result<Option<Entry>, Error> {
-        let got = self.call(Request::Get { key }, Call::default(), |reply| match &reply.body {
-            ReplyBody::Value(versioned) => Some(owned(versioned)),
-            _ => None,
-        });
-        match got {
-            Err(error) if error.status == Status::NotFound => Ok(None),
-            got => got,
-        }
-    }
-
-    /// Scans a range of keys in bytewise order, at a single revision.
-    pub fn scan(&mut self, options: ScanOptions) -> Result<Scan<'_>, Error> {
-        let holder = options.only.as_deref().and_then(|address| self.pipeline.endpoint(address));
-        let from = options.from.clone();
-        Ok(Scan {
-            client: self,
-            options,
-            from,
-            view: None,
-            holder,
-            page: VecDeque::new(),
-            expiries: None,
-            last_expiry: None,
-            handed: 0,
-            revision: None,
-            at: None,
-            state: ScanState::First,
-        })
-    }
-
-    /// Returns the number of keys in the range of `options` and the revision at which they were counted.
-    pub fn count(&mut self, options: &ScanOptions) -> Result<(u64, Index), Error> {
-        self.count_pages(options, None)
-    }
-
-    /// Returns the number of keys that the range of `options` had at `revision`, which needs history.
-    pub fn count_at(&mut self, options: &ScanOptions, revision: Index) -> Result<u64, Error> {
-        self.count_pages(options, Some(revision)).map(|(count, _)| count)
-    }
-
-    fn count_pages(&mut self, options: &ScanOptions, at: Option<Index>) -> Result<(u64, Index), Error> {
-        let only = options.only.as_deref().and_then(|address| self.pipeline.endpoint(address));
-        let mut call = Call { read_mode: options.read_mode, only, ..Call::default() };
-        let (mut from, mut view, mut count) = (options.from.clone(), None, 0);
-        loop {
-            let scan = protocol::request::Scan {
-                view,
-                from: &from,
-                to: &options.to,
-                limit: 0,
-                keys_only: true,
-                count_only: true,
-            };
-            let page = self.fetch_page(scan, at, false, call);
-            let page = page.map_err(|error| if view.is_some() { error.of_next_page() } else { error })?;
-            count += page.count;
-            if page.view.is_none() && page.resume.is_empty() {
-                return Ok((count, page.revision));
-            }
-            (view, from) = (page.view, page.resume);
-            call.only = view.map(|_| self.pipeline.last_answered()).or(call.only);
-        }
+        run(caller::get(self, key))
     }
 
     /// Returns the status of the node at `address`.
@@ -380,20 +142,6 @@ impl Client {
         self.call(Request::Status, call, |reply| match &reply.body {
             ReplyBody::Status(status) => (**status).clone(),
             _ => NodeStatus::default(),
-        })
-    }
-
-    /// Returns a lease as the node at `address` lists it.
-    pub(crate) fn lease_at(
-        &mut self,
-        address: &str,
-        lease: protocol::SessionId,
-    ) -> Result<Option<protocol::reply::OpenLease>, Error> {
-        let call = Call { only: self.pipeline.endpoint(address), ..Call::default() };
-        let after = protocol::SessionId(lease.0.saturating_sub(1));
-        self.call(Request::Leases { after }, call, |reply| match &reply.body {
-            ReplyBody::Leases(page) => page.first().copied().filter(|first| first.id == lease),
-            _ => None,
         })
     }
 
@@ -455,7 +203,7 @@ impl Client {
     }
 
     /// Asks the node at `address` for a report on what the cluster holds or does, and returns its JSON. The queries are those of the admin
-    /// port's `/api/`, such as `clients`. An older node refuses them with [`Reason::Unsupported`].
+    /// port's `/api/`, such as `clients`. An older node refuses them with [`Reason::Unsupported`](crate::Reason::Unsupported).
     pub fn diagnostics(&mut self, address: &str, query: &str) -> Result<String, Error> {
         let call = Call { only: self.pipeline.endpoint(address), ..Call::default() };
         let report = self.call(Request::Diagnostics { query }, call, |reply| match reply.body {
@@ -518,35 +266,6 @@ impl Client {
         addresses.iter().zip(answers).map(|(address, status)| NodeReport { address: address.clone(), status }).collect()
     }
 
-    fn fetch_page(
-        &mut self,
-        scan: protocol::request::Scan<'_>,
-        at: Option<Index>,
-        with_expiry: bool,
-        call: Call,
-    ) -> Result<OwnedPage, Error> {
-        let request = match at {
-            Some(revision) => Request::ScanAt { scan, revision, with_expiry },
-            None if with_expiry => Request::ScanWithExpiry(scan),
-            None => Request::Scan(scan),
-        };
-        self.call(request, call, |reply| match &reply.body {
-            ReplyBody::Page(page) => OwnedPage {
-                revision: reply.header.revision,
-                view: page.view,
-                count: page.count,
-                items: page
-                    .items
-                    .iter()
-                    .map(|item| ScanItem { key: item.key.to_vec(), entry: owned(&item.versioned) })
-                    .collect(),
-                expiries: with_expiry.then(|| KeyExpiry::of_page(page.items.len(), reply.trailer).ok()).flatten(),
-                resume: page.resume.to_vec(),
-            },
-            _ => OwnedPage { revision: reply.header.revision, ..OwnedPage::default() },
-        })
-    }
-
     /// Submits one operation and waits until it completes. The state machine enforces the deadline.
     pub(crate) fn call<T>(
         &mut self,
@@ -556,8 +275,7 @@ impl Client {
     ) -> Result<T, Error> {
         self.last_token += 1;
         let token = Token(self.last_token);
-        let Call { read_mode, repeatable, only, timeout, explain } = call;
-        self.pipeline.submit(Submission { token, request, read_mode, repeatable, only, timeout, explain });
+        self.pipeline.submit(call.submission(token, request));
         let mut end = None;
         while end.is_none() {
             let mut done = |completion: Completion<'_>| {
@@ -604,8 +322,16 @@ fn is_of(status: &NodeStatus, cluster: ClusterId, member: &MemberStatus) -> bool
 /// The timeout of a single poll. The caller keeps polling until its operation completes.
 const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 
-fn written(reply: &Reply<'_>) -> Written {
+pub(crate) fn written(reply: &Reply<'_>) -> Written {
     Written { created: reply.header.status == Status::Created, revision: reply.header.revision }
+}
+
+/// Reads the reply to an increment.
+pub(crate) fn sum(reply: &Reply<'_>) -> Result<(i64, Written), Error> {
+    match reply.body {
+        ReplyBody::Number(sum) => Ok((sum, written(reply))),
+        _ => Err(Error::unexpected("an increment was answered without its sum")),
+    }
 }
 
 pub(crate) fn owned(versioned: &protocol::reply::Versioned<'_>) -> Entry {

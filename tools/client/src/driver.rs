@@ -1,4 +1,5 @@
 //! The I/O driver for the client's state machine. Each connection has many requests in flight, and queued requests share one socket write.
+//! The driver's owner polls the sockets, so that one thread can serve several drivers.
 #![allow(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -11,138 +12,74 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use mio::{Events, Poll};
+use mio::event::Event;
+use mio::Registry;
 use protocol::command::Command;
 use protocol::frame;
-use protocol::reply::{Effect, Reason, Reply, ReplyBody};
+use protocol::reply::{Effect, NodeStatus, Reason, Reply, ReplyBody};
 use protocol::request::{ReadMode, Request, RequestHeader};
 use protocol::{ClusterId, RequestId};
 
 use crate::access::{Access, LOGIN_EXTRA_TIME};
-use crate::address::{host_of, socket_path};
+use crate::address::{check_address, host_of, socket_path};
 use crate::denial::{Denial, Denied};
 use crate::error::{Cause, Error, More};
+use crate::limits::FRAME_BYTES_MAX;
 use crate::link::{Arrived, CloseReason, Link, Route};
 use crate::machine::{
     self, Action, ConnectionId, EndpointId, Failure, Input, Kind, Machine, Number, OperationResult, Own, Span, Time,
     Token,
 };
 use crate::names::Names;
+use crate::pipeline::{Completion, Settings, Submission};
 
-/// The settings of a client.
-#[derive(Clone, Debug)]
-pub struct Settings {
-    /// The `host:port` or `unix:PATH` addresses of nodes, tried in this order. The client learns more addresses from redirects.
-    pub endpoints: Vec<String>,
-    /// The timeout of each operation, including retries.
-    pub timeout: Duration,
-    /// Whether to follow redirects to the leader. If `false`, a redirect is returned as an error that names the leader.
-    pub follow_redirects: bool,
-    /// Whether to number writes in a session, so that they can be retried and still execute only once. Without a session, a write
-    /// whose reply is lost fails with "outcome unknown". Sessions require `follow_redirects`.
-    pub sessions: bool,
-    /// How long to wait for one connection.
-    pub connect_timeout: Duration,
-    /// How long all known endpoints must be unreachable before operations fail early. With `None`, operations wait until their deadline.
-    pub unreachable_patience: Option<Duration>,
-    /// The seed for the random jitter of retry delays. Any value is valid.
-    pub seed: u64,
-}
-
-impl Settings {
-    /// Returns the default settings: a timeout of five seconds, with redirects and sessions enabled.
-    pub fn new(endpoints: Vec<String>) -> Self {
-        Self {
-            endpoints,
-            timeout: Duration::from_secs(5),
-            follow_redirects: true,
-            sessions: true,
-            connect_timeout: Duration::from_secs(1),
-            unreachable_patience: None,
-            seed: 0,
-        }
-    }
-}
-
-/// One operation for [`Pipeline::submit`].
-#[derive(Clone, Copy, Debug)]
-pub struct Submission<'a> {
-    /// The caller's id for the operation, returned in its [`Completion`].
-    pub token: Token,
-    /// The request, which the pipeline copies.
-    pub request: Request<'a>,
-    /// The consistency level, if the request is a read.
-    pub read_mode: ReadMode,
-    /// Marks a write as safe to execute twice. Such a write needs no session and is retried after an unknown outcome until its deadline.
-    pub repeatable: bool,
-    /// If set, the request is sent only to this endpoint.
-    pub only: Option<EndpointId>,
-    /// Overrides [`Settings::timeout`].
-    pub timeout: Option<Duration>,
-    /// Requests a timing breakdown in the reply ([`protocol::receipt`]).
-    pub explain: bool,
-}
-
-impl<'a> Submission<'a> {
-    /// Creates a submission with default options.
-    pub fn new(token: Token, request: Request<'a>) -> Self {
-        Self {
-            token,
-            request,
-            read_mode: ReadMode::Linearizable,
-            repeatable: false,
-            only: None,
-            timeout: None,
-            explain: false,
-        }
-    }
-}
-
-/// The result of one operation, borrowed from the connection's buffer.
+/// The connections and operations of one client.
 #[derive(Debug)]
-pub struct Completion<'a> {
-    /// The token of the [`Submission`].
-    pub token: Token,
-    /// The node's reply if its status is 2xx, and otherwise an error.
-    pub result: Result<Reply<'a>, Error>,
-}
-
-/// A client that keeps many operations in flight. All work happens inside its method calls, except DNS lookups, which run in background threads.
-#[derive(Debug)]
-pub struct Pipeline {
-    settings: Settings,
-    access: Access,
+pub(crate) struct Driver {
+    pub(crate) settings: Settings,
+    pub(crate) access: Access,
     /// The most recent denial from each endpoint.
     denials: BTreeMap<EndpointId, Denied>,
     /// The endpoints that were temporarily unable to verify the last login, each with the reason that it gave.
     undecided: BTreeMap<EndpointId, Reason>,
     machine: Machine,
-    poll: Poll,
-    events: Events,
+    /// The poll token of endpoint 0. The other endpoints have the tokens after it.
+    first_token: mio::Token,
     started: Instant,
     /// The connection to each endpoint.
     links: BTreeMap<EndpointId, Link>,
+    /// The connections that the next flush closes.
+    outdated: Vec<ConnectionId>,
     names: Names,
     /// The cluster id that the configured endpoints have reported, or 0. A node reached through a redirect must report the same id, so that
     /// writes never go to another cluster. For example, a redirect to 127.0.0.1 may lead to a different cluster if the client uses a
     /// tunnel.
-    cluster: ClusterId,
+    pub(crate) cluster: ClusterId,
     /// Whether the configured endpoints must also belong to the cluster that answered first.
-    stays_in_cluster: bool,
+    pub(crate) stays_in_cluster: bool,
     operations: BTreeMap<Token, Operation>,
     /// Buffers of completed operations, kept for reuse.
-    spare: Vec<Vec<u8>>,
+    /// This is `None` unless the owner asks for such buffers.
+    spare: Option<Vec<Vec<u8>>>,
     /// Operations that failed without a final reply and have not been returned to the caller yet.
     failed: Vec<(Token, Failure)>,
-    /// Operations that were too large to send and have not been returned to the caller yet.
-    unsent: Vec<(Token, Error)>,
     /// The endpoint and reason of the last refusal, including refusals of the client's internal requests.
     last_refusal: Option<(EndpointId, Reason)>,
     /// The node's message for `last_refusal`.
     last_refusal_message: String,
     /// The leader address that a node reported most recently.
     named_leader: String,
-    last_answered: EndpointId,
+    pub(crate) last_answered: EndpointId,
+}
+
+/// An operation that is ready for [`Driver::submit`]. Any thread can prepare it.
+#[derive(Debug)]
+pub(crate) struct Encoded {
+    operation: Operation,
+    kind: Kind,
+    is_urgent: bool,
+    pub(crate) only: Option<EndpointId>,
+    timeout: Option<Duration>,
 }
 
 /// A submitted operation, kept in encoded form for retries.
@@ -151,83 +88,42 @@ struct Operation {
     frame: Vec<u8>,
     read_mode: ReadMode,
     explain: bool,
+    /// The only cluster to which the operation may be sent, or 0 for any.
+    cluster: ClusterId,
 }
 
-/// The size limit for a frame in either direction. A server's largest frame holds one value, or one page with at least one item.
-/// Longer requests are not sent, because no server, whatever its settings, accepts a request much larger than one key and one value.
-const FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// The node from which a reply has come.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Origin {
+    pub(crate) endpoint: EndpointId,
+    /// The node's cluster, or 0 if it had none when the connection was opened.
+    pub(crate) cluster: ClusterId,
+}
+
+/// Receives each completion. The origin means nothing for an operation that has failed without a reply.
+pub(crate) type Done<'a> = &'a mut dyn FnMut(Completion<'_>, Origin);
+
 /// The timeout of one read attempt when the node has received the request but does not reply.
 const READ_ATTEMPT: Span = Span(1_000_000_000);
 /// How much earlier than the client's own deadline a node must answer a read, in milliseconds. The margin is capped at an eighth of the
 /// remaining time.
 const READ_ANSWER_MS: u32 = 50;
 const SPARE_MAX: usize = 1024;
-/// The poll token for completed DNS lookups. Endpoints use the low token values.
-const NAMES: mio::Token = mio::Token(usize::MAX >> 1);
-const EVENTS: usize = 64;
 
-// TLS connections contain trait objects, which would otherwise remove these auto traits from the public API.
-impl std::panic::UnwindSafe for Pipeline {}
-impl std::panic::RefUnwindSafe for Pipeline {}
-
-impl Pipeline {
-    /// Creates a pipeline. Connections are opened when an operation first needs them.
-    ///
-    /// Panics if `settings` has no endpoint.
-    pub fn new(settings: Settings) -> io::Result<Self> {
-        Self::with_access(settings, Access::default())
-    }
-
-    /// Like [`Pipeline::new`], but with TLS or a login.
-    pub fn with_access(settings: Settings, access: Access) -> io::Result<Self> {
-        let machine = Machine::new(machine::Settings {
-            endpoints: settings.endpoints.clone(),
-            follow_redirects: settings.follow_redirects,
-            sessions: settings.sessions,
-            connect_timeout: span(settings.connect_timeout),
-            read_attempt_timeout: READ_ATTEMPT,
-            unreachable_patience: settings.unreachable_patience.map(span),
-            seed: settings.seed,
-        });
-        Ok(Self {
-            settings,
-            access,
-            denials: BTreeMap::new(),
-            undecided: BTreeMap::new(),
-            machine,
-            poll: Poll::new()?,
-            events: Events::with_capacity(EVENTS),
-            started: Instant::now(),
-            links: BTreeMap::new(),
-            names: Names::default(),
-            cluster: ClusterId(0),
-            stays_in_cluster: false,
-            operations: BTreeMap::new(),
-            spare: Vec::new(),
-            failed: Vec::new(),
-            unsent: Vec::new(),
-            last_refusal: None,
-            last_refusal_message: String::new(),
-            named_leader: String::new(),
-            last_answered: EndpointId(0),
-        })
-    }
-
-    /// Encodes and queues an operation. [`Self::poll`] sends all queued operations in one write. A request that is too large for any
-    /// node is not sent, and `poll` returns its error like any other completion.
-    ///
-    /// Panics if an operation with the same token is in flight.
-    pub fn submit(&mut self, submission: Submission<'_>) {
-        let Submission { token, request, read_mode, repeatable, only, timeout, explain } = submission;
-        let bytes = request.encoded_len();
-        if bytes > FRAME_BYTES_MAX {
-            self.unsent.push((token, Error::too_long(bytes, FRAME_BYTES_MAX)));
-            return;
+impl Encoded {
+    /// Returns the size of the request's frame. Fails if no node would accept it.
+    pub(crate) fn measure(request: &Request<'_>) -> Result<usize, Error> {
+        match request.encoded_len() {
+            bytes @ ..=FRAME_BYTES_MAX => Ok(bytes),
+            bytes => Err(Error::too_long(bytes, FRAME_BYTES_MAX)),
         }
-        let mut frame = self.spare.pop().unwrap_or_default();
+    }
+
+    /// Encodes a request that has passed [`Self::measure`] into the buffer `frame`.
+    pub(crate) fn new(submission: &Submission<'_>, mut frame: Vec<u8>) -> Self {
+        let Submission { token: _, request, read_mode, repeatable, only, timeout, explain } = *submission;
         frame.clear();
         request.encode(&RequestHeader { read_mode, ..RequestHeader::default() }, &mut frame);
-        assert!(self.operations.insert(token, Operation { frame, read_mode, explain }).is_none(), "tokens are unique");
         let kind = match request {
             Request::Write(Command::QueryOutcome { .. }) => Kind::Repeatable,
             Request::Write(_) if repeatable => Kind::Repeatable,
@@ -251,104 +147,179 @@ impl Pipeline {
             | Request::Status => Kind::Read,
             _ => Kind::Repeatable,
         };
+        let is_about_lease = matches!(
+            request,
+            Request::Write(Command::OpenLease { .. } | Command::KeepLeases(_) | Command::CloseLease { .. })
+        );
+        let operation = Operation { frame, read_mode, explain, cluster: ClusterId(0) };
+        Self { operation, kind, is_urgent: is_about_lease && repeatable, only, timeout }
+    }
+
+    /// Keeps the operation from being sent to any other cluster. The id 0 allows all.
+    pub(crate) fn bound_to(mut self, cluster: ClusterId) -> Self {
+        self.operation.cluster = cluster;
+        self
+    }
+}
+
+impl Driver {
+    /// Panics if `settings` has no endpoint.
+    pub(crate) fn new(settings: Settings, access: Access, names: Names, first_token: mio::Token) -> Self {
+        let machine = Machine::new(machine::Settings {
+            endpoints: settings.endpoints.clone(),
+            follow_redirects: settings.follow_redirects,
+            sessions: settings.sessions,
+            connect_timeout: span(settings.connect_timeout),
+            read_attempt_timeout: READ_ATTEMPT,
+            unreachable_patience: settings.unreachable_patience.map(span),
+            seed: settings.seed,
+        });
+        Self {
+            settings,
+            access,
+            denials: BTreeMap::new(),
+            undecided: BTreeMap::new(),
+            machine,
+            first_token,
+            started: Instant::now(),
+            links: BTreeMap::new(),
+            outdated: Vec::new(),
+            names,
+            cluster: ClusterId(0),
+            stays_in_cluster: false,
+            operations: BTreeMap::new(),
+            spare: None,
+            failed: Vec::new(),
+            last_refusal: None,
+            last_refusal_message: String::new(),
+            named_leader: String::new(),
+            last_answered: EndpointId(0),
+        }
+    }
+
+    /// Returns a buffer for [`Encoded::new`].
+    pub(crate) fn spare_buffer(&mut self) -> Vec<u8> {
+        self.spare.get_or_insert_default().pop().unwrap_or_default()
+    }
+
+    /// Queues an operation for the next [`Self::flush`]. Panics if an operation with the same token is in flight.
+    pub(crate) fn submit(&mut self, token: Token, encoded: Encoded, registry: &Registry) {
+        let Encoded { operation, kind, is_urgent, only, timeout } = encoded;
+        assert!(self.operations.insert(token, operation).is_none(), "tokens are unique");
         let now = self.now();
         let deadline = Time(now.0.saturating_add(span(timeout.unwrap_or(self.settings.timeout)).0));
-        match request {
-            Request::Write(Command::OpenLease { .. } | Command::KeepLeases(_) | Command::CloseLease { .. })
-                if repeatable =>
-            {
-                self.machine.submit_urgent(now, token, deadline, only);
-            }
-            _ => self.machine.step(now, Input::Submit { token, kind, deadline, only }),
+        if is_urgent {
+            self.machine.submit_urgent(now, token, deadline, only);
+        } else {
+            self.machine.step(now, Input::Submit { token, kind, deadline, only });
         }
-        self.act();
+        self.act(registry);
     }
 
-    /// Sends queued requests and waits up to `wait` for at least one completion. Calls `done` for every available completion, in
-    /// any order, and returns their number. With `Duration::ZERO`, this does not block.
-    ///
-    /// Fails only if polling the sockets fails.
-    pub fn poll(&mut self, wait: Duration, done: &mut dyn FnMut(Completion<'_>)) -> io::Result<usize> {
-        let until = deadline(wait);
+    /// Handles a poll event for one of this driver's tokens, and returns the number of completions.
+    pub(crate) fn take_event(&mut self, event: &Event, registry: &Registry, done: Done<'_>) -> usize {
+        let position = event.token().0 - self.first_token.0;
+        let endpoint = EndpointId(u32::try_from(position).expect("tokens are endpoints"));
+        if let Some(link) = self.links.get_mut(&endpoint) {
+            link.take_event(event);
+        }
+        self.take_arrived(endpoint, registry, done)
+    }
+
+    /// Opens the connections whose DNS lookups have completed.
+    pub(crate) fn take_names(&mut self, registry: &Registry) {
+        while let Some((connection, addresses)) = self.names.next() {
+            self.open(connection, addresses, registry);
+            self.act(registry);
+        }
+    }
+
+    /// Handles the timeouts that are due. Call this after the poll's events, because a socket may hold a late reply.
+    pub(crate) fn tick(&mut self, registry: &Registry) {
+        let Some(due) = self.machine.next_deadline() else { return };
+        let now = self.now();
+        if due <= now {
+            self.machine.step(now, Input::Tick);
+            self.act(registry);
+        }
+    }
+
+    /// Sends the queued requests, with one write per connection. Then completes the operations that have failed without
+    /// a final reply, and returns their number.
+    pub(crate) fn flush(&mut self, registry: &Registry, done: Done<'_>) -> usize {
         let mut count = 0;
-        loop {
-            self.flush();
-            count += self.deliver_failures(done);
-            let left = until.saturating_duration_since(Instant::now());
-            let timeout = if count > 0 { Duration::ZERO } else { left.min(self.time_to_next_deadline()) };
-            match self.poll.poll(&mut self.events, Some(timeout)) {
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                result => result?,
+        // Closing a connection may queue retries on another one.
+        while let Some(connection) = self.outdated.pop().or_else(|| self.flush_until_broken()) {
+            // A node that refuses an oversized request closes the connection, and its reply is still there to be read.
+            if self.links.get(&connection.endpoint).is_some_and(Link::is_open) {
+                count += self.take_arrived(connection.endpoint, registry, done);
             }
-            count += self.take_events(done);
-            let now = self.now();
-            if self.machine.next_deadline().is_some_and(|due| due <= now) {
-                self.machine.step(now, Input::Tick);
-                self.act();
+            if self.links.get(&connection.endpoint).is_some_and(|link| link.id() == connection) {
+                self.close(connection, CloseReason::Lost, registry);
             }
-            self.flush();
-            count += self.deliver_failures(done);
-            if count > 0 || Instant::now() >= until || self.operations.is_empty() {
-                return Ok(count);
-            }
+        }
+        count + self.deliver_failures(done)
+    }
+
+    /// Closes the connections that have more than `bytes` waiting to be sent. The requests of operations that have
+    /// timed out would otherwise pile up in front of a node that hangs.
+    pub(crate) fn close_congested(&mut self, bytes: usize, registry: &Registry) {
+        while let Some(link) = self.links.values().find(|link| link.unsent_bytes() > bytes) {
+            self.close(link.id(), CloseReason::Lost, registry);
         }
     }
 
-    /// Hints that the next write is probably the only one. That write then needs one commit instead of three, because no entries are needed
-    /// to open and close a session. The write is still executed only once. Further writes open a session as usual.
-    pub fn expect_single_write(&mut self) {
+    /// Returns the time until the state machine's next deadline, rounded up to whole milliseconds, the resolution of `poll`.
+    pub(crate) fn time_to_next_deadline(&self) -> Duration {
+        let left = self.machine.next_deadline().map_or(u64::MAX, |due| due.0.saturating_sub(self.now().0));
+        Duration::from_nanos(left.saturating_add(999_999) / 1_000_000 * 1_000_000)
+    }
+
+    /// Hands over the open connection to `endpoint`, on which no operation may be in flight.
+    pub(crate) fn take_link(&mut self, endpoint: EndpointId) -> Option<Link> {
+        let link = self.links.remove(&endpoint)?;
+        self.machine.hand_over(link.id());
+        Some(link)
+    }
+
+    /// Makes the next operation begin at another endpoint than this one.
+    pub(crate) fn avoid(&mut self, endpoint: EndpointId) {
+        self.machine.avoid(self.now(), endpoint);
+    }
+
+    /// Adds the members that a node has listed to the endpoints, so that the client outlasts the nodes that it was
+    /// given. A client of a Unix socket learns none, because it has its rights only on that node.
+    pub(crate) fn learn_members(&mut self, status: &NodeStatus) {
+        let uses_socket = self.settings.endpoints.iter().any(|endpoint| socket_path(endpoint).is_some());
+        if uses_socket || !self.settings.follow_redirects || status.cluster == ClusterId(0) {
+            return;
+        }
+        if self.cluster == ClusterId(0) {
+            self.cluster = status.cluster;
+        }
+        for member in status.members.iter().filter(|member| check_address(&member.client_address).is_ok()) {
+            self.machine.named_endpoint(&member.client_address);
+        }
+    }
+
+    pub(crate) fn expect_single_write(&mut self) {
         self.machine.expect_single_write(random());
     }
 
-    /// Restricts the client to the cluster of the first node that answers, and treats endpoints of other clusters as unreachable. Use this
-    /// when the endpoints are guessed. By default, the client accepts a new cluster at the same addresses, such as one restored from a backup.
-    pub fn stay_in_one_cluster(&mut self) {
-        self.stays_in_cluster = true;
+    pub(crate) fn pending(&self) -> usize {
+        self.operations.len()
     }
 
-    /// Returns the id of the cluster that has answered, or 0 before the first answer.
-    pub fn cluster(&self) -> ClusterId {
-        self.cluster
-    }
-
-    /// Returns the number of operations that have been submitted but not completed.
-    pub fn pending(&self) -> usize {
-        self.operations.len() + self.unsent.len()
-    }
-
-    /// Returns the endpoint id of an address, for [`Submission::only`]. Returns `None` if the endpoint table is full.
-    pub fn endpoint(&mut self, address: &str) -> Option<EndpointId> {
+    pub(crate) fn endpoint(&mut self, address: &str) -> Option<EndpointId> {
         self.machine.endpoint(address)
     }
 
-    /// Like `endpoint`, for an address reported by a node. Such an endpoint is not used if it leads to another cluster.
     pub(crate) fn named_endpoint(&mut self, address: &str) -> Option<EndpointId> {
         self.machine.named_endpoint(address)
     }
 
-    /// The `host:port` of an endpoint.
-    pub fn address(&self, endpoint: EndpointId) -> &str {
+    pub(crate) fn address(&self, endpoint: EndpointId) -> &str {
         self.machine.address(endpoint)
-    }
-
-    /// Returns the endpoint whose reply was most recently returned to the caller.
-    pub fn last_answered(&self) -> EndpointId {
-        self.last_answered
-    }
-
-    /// Returns the pipeline's settings.
-    pub fn settings(&self) -> &Settings {
-        &self.settings
-    }
-
-    /// Changes [`Settings::timeout`] for the operations that are submitted from now on.
-    pub fn set_timeout(&mut self, timeout: Duration) {
-        self.settings.timeout = timeout;
-    }
-
-    /// Returns the pipeline's TLS settings and credentials.
-    pub fn access(&self) -> &Access {
-        &self.access
     }
 
     fn now(&self) -> Time {
@@ -356,18 +327,19 @@ impl Pipeline {
         Time(1 + span(self.started.elapsed()).0)
     }
 
-    /// Returns the time until the state machine's next deadline, rounded up to whole milliseconds, the resolution of `poll`.
-    fn time_to_next_deadline(&self) -> Duration {
-        let now = self.now();
-        let left = self.machine.next_deadline().map_or(u64::MAX, |due| due.0.saturating_sub(now.0));
-        Duration::from_nanos(left.saturating_add(999_999) / 1_000_000 * 1_000_000)
+    fn flush_until_broken(&mut self) -> Option<ConnectionId> {
+        self.links.values_mut().find_map(|link| link.flush().is_err().then(|| link.id()))
+    }
+
+    fn token(&self, endpoint: EndpointId) -> mio::Token {
+        mio::Token(self.first_token.0 + endpoint.0 as usize)
     }
 
     /// Performs the state machine's actions.
-    fn act(&mut self) {
+    fn act(&mut self, registry: &Registry) {
         while let Some(action) = self.machine.next_action() {
             match action {
-                Action::Connect(connection) => self.connect(connection),
+                Action::Connect(connection) => self.connect(connection, registry),
                 Action::Disconnect(connection) => {
                     self.names.forget(connection);
                     if self.links.get(&connection.endpoint).is_some_and(|link| link.id() == connection) {
@@ -387,26 +359,38 @@ impl Pipeline {
         }
     }
 
-    fn connect(&mut self, connection: ConnectionId) {
+    fn connect(&mut self, connection: ConnectionId, registry: &Registry) {
         let address = self.machine.address(connection.endpoint);
         // Only the caller may specify a Unix socket: a node must not be able to redirect the client to one.
         if let Some(path) = socket_path(address).filter(|_| !self.machine.is_named_only(connection.endpoint)) {
-            let link = Link::open_unix(connection, path, self.cluster_at(connection.endpoint), self.poll.registry());
+            let link = Link::open_unix(
+                connection,
+                path,
+                self.cluster_at(connection.endpoint),
+                registry,
+                self.token(connection.endpoint),
+            );
             return self.keep(connection, link);
         }
-        match self.names.look_up(connection, address, self.poll.registry(), NAMES) {
-            Ok(Some(address)) => self.open(connection, Ok(vec![address])),
+        match self.names.look_up(connection, address, registry) {
+            Ok(Some(address)) => self.open(connection, Ok(vec![address]), registry),
             Ok(None) => {}
-            Err(error) => self.open(connection, Err(error)),
+            Err(error) => self.open(connection, Err(error), registry),
         }
     }
 
     /// Continues opening a connection after its DNS lookup has succeeded or failed.
-    fn open(&mut self, connection: ConnectionId, addresses: io::Result<Vec<SocketAddr>>) {
+    fn open(&mut self, connection: ConnectionId, addresses: io::Result<Vec<SocketAddr>>, registry: &Registry) {
         let host = host_of(self.machine.address(connection.endpoint)).to_owned();
         let link = addresses.and_then(|addresses| {
             let route = Route { host, addresses: addresses.into(), access: self.access.current() };
-            Link::open(connection, route, self.cluster_at(connection.endpoint), self.poll.registry())
+            Link::open(
+                connection,
+                route,
+                self.cluster_at(connection.endpoint),
+                registry,
+                self.token(connection.endpoint),
+            )
         });
         self.keep(connection, link);
     }
@@ -447,13 +431,6 @@ impl Pipeline {
         }
     }
 
-    fn take_names(&mut self) {
-        while let Some((connection, addresses)) = self.names.next() {
-            self.open(connection, addresses);
-            self.act();
-        }
-    }
-
     fn send_own(&mut self, connection: ConnectionId, request: RequestId, own: Own, deadline_ms: u32) {
         let (command, session) = self.machine.own_request(own);
         let header = RequestHeader { request, deadline_ms, session, ..RequestHeader::default() };
@@ -471,6 +448,11 @@ impl Pipeline {
     ) {
         let operation = self.operations.get(&token).expect("what is sent was submitted");
         let link = self.links.get_mut(&connection.endpoint).expect("what is sent goes to an open connection");
+        if ![ClusterId(0), link.reported].contains(&operation.cluster) {
+            // A node that had no cluster may have joined one since, which only a new connection can show.
+            self.outdated.extend((link.reported == ClusterId(0)).then_some(connection));
+            return self.machine.withhold(self.now(), connection, request);
+        }
         let (frame, _) = frame::split(&operation.frame, FRAME_BYTES_MAX).expect("encoded here").expect("whole");
         let incoming = Request::decode(&frame).expect("encoded here");
         let Operation { read_mode, explain, .. } = *operation;
@@ -490,52 +472,28 @@ impl Pipeline {
         link.push(request, |out| incoming.request.encode(&header, out));
     }
 
-    /// Sends the queued requests, with one write per connection.
-    fn flush(&mut self) {
-        let failed: Vec<ConnectionId> =
-            self.links.values_mut().filter_map(|link| link.flush().is_err().then(|| link.id())).collect();
-        for connection in failed {
-            self.close(connection, CloseReason::Lost);
-        }
-    }
-
-    fn close(&mut self, connection: ConnectionId, ended: CloseReason) {
+    fn close(&mut self, connection: ConnectionId, ended: CloseReason, registry: &Registry) {
         let Some(link) = self.links.remove(&connection.endpoint) else { return };
         let (sent, incompatible) = (link.sent(), matches!(ended, CloseReason::Incompatible));
         self.record_close(connection, ended);
-        let next = if incompatible { None } else { link.open_next(self.poll.registry()) };
+        let next = if incompatible { None } else { link.open_next(registry) };
         if let Some(next) = next {
             self.links.insert(connection.endpoint, next);
             return;
         }
         let now = self.now();
         self.machine.step(now, Input::Closed { connection, sent, incompatible });
-        self.act();
-    }
-
-    fn take_events(&mut self, done: &mut dyn FnMut(Completion<'_>)) -> usize {
-        let mut ready = Vec::new();
-        let is_name_known = self.events.iter().any(|event| event.token() == NAMES);
-        for event in self.events.iter().filter(|event| event.token() != NAMES) {
-            let endpoint = EndpointId(u32::try_from(event.token().0).expect("tokens are endpoints"));
-            if let (true, Some(link)) = (event.is_read_closed() || event.is_error(), self.links.get_mut(&endpoint)) {
-                link.set_closing();
-            }
-            ready.push(endpoint);
-        }
-        if is_name_known {
-            self.take_names();
-        }
-        ready.into_iter().map(|endpoint| self.take_arrived(endpoint, done)).sum()
+        self.act(registry);
     }
 
     /// Reads all available frames from one connection and returns the number of completions.
-    fn take_arrived(&mut self, endpoint: EndpointId, done: &mut dyn FnMut(Completion<'_>)) -> usize {
+    fn take_arrived(&mut self, endpoint: EndpointId, registry: &Registry, done: Done<'_>) -> usize {
         let mut count = 0;
         // The link is removed from the map while replies borrow its buffer.
         let Some(mut link) = self.links.remove(&endpoint) else { return 0 };
         let (connection, now) = (link.id(), self.now());
         let ended = loop {
+            let cluster = link.reported;
             match link.next(FRAME_BYTES_MAX) {
                 Ok(Arrived::Nothing) => break None,
                 Ok(Arrived::LoggingIn) => self.machine.logging_in(connection, span(LOGIN_EXTRA_TIME)),
@@ -545,18 +503,19 @@ impl Pipeline {
                     }
                     self.links.insert(endpoint, link);
                     self.machine.step(now, Input::Connected(connection));
-                    self.act();
+                    self.act(registry);
                     link = self.links.remove(&endpoint).expect("just put back");
                 }
-                Ok(Arrived::Reply(reply)) => count += self.take_reply(connection, reply, done),
+                Ok(Arrived::Reply(reply)) => count += self.take_reply(connection, cluster, reply, now, done),
+                Ok(Arrived::Events(_)) => break Some(CloseReason::Incompatible),
                 Err(error) => break Some(error),
             }
         };
         self.links.insert(endpoint, link);
         // Perform the redirects and retries that the replies caused, now that this connection is back in the map.
-        self.act();
+        self.act(registry);
         if let Some(ended) = ended {
-            self.close(connection, ended);
+            self.close(connection, ended, registry);
         }
         count
     }
@@ -564,8 +523,10 @@ impl Pipeline {
     fn take_reply(
         &mut self,
         connection: ConnectionId,
+        cluster: ClusterId,
         reply: Reply<'_>,
-        done: &mut dyn FnMut(Completion<'_>),
+        now: Time,
+        done: Done<'_>,
     ) -> usize {
         let header = reply.header;
         if header.reason != Reason::None {
@@ -579,7 +540,6 @@ impl Pipeline {
         if let Some(leader) = leader {
             leader.clone_into(&mut self.named_leader);
         }
-        let now = self.now();
         self.machine.step(
             now,
             Input::Reply {
@@ -602,14 +562,14 @@ impl Pipeline {
         let good = (header.status as u16) < 300;
         let result =
             if good { Ok(reply) } else { Err(self.beyond_socket(self.answer_error(&reply, endpoint, attempts))) };
-        done(Completion { token, result });
+        done(Completion { token, result }, Origin { endpoint, cluster });
         1
     }
 
     fn forget(&mut self, token: Token) {
         let operation = self.operations.remove(&token).expect("an operation ends once");
-        if self.spare.len() < SPARE_MAX {
-            self.spare.push(operation.frame);
+        if let Some(spare) = self.spare.as_mut().filter(|spare| spare.len() < SPARE_MAX) {
+            spare.push(operation.frame);
         }
     }
 
@@ -675,12 +635,9 @@ impl Pipeline {
         }
     }
 
-    fn deliver_failures(&mut self, done: &mut dyn FnMut(Completion<'_>)) -> usize {
-        let (failed, unsent) = (std::mem::take(&mut self.failed), std::mem::take(&mut self.unsent));
-        let count = failed.len() + unsent.len();
-        for (token, error) in unsent {
-            done(Completion { token, result: Err(error) });
-        }
+    fn deliver_failures(&mut self, done: Done<'_>) -> usize {
+        let failed = std::mem::take(&mut self.failed);
+        let count = failed.len();
         for (token, failure) in failed {
             self.forget(token);
             let failure = self.with_last_refusal(failure);
@@ -701,7 +658,8 @@ impl Pipeline {
                 Some(denied) if failure.cause == Cause::Denied => error.denied(denied),
                 _ => error,
             };
-            done(Completion { token, result: Err(self.beyond_socket(error)) });
+            let origin = Origin { endpoint: self.last_answered, cluster: self.cluster };
+            done(Completion { token, result: Err(self.beyond_socket(error)) }, origin);
         }
         count
     }
@@ -709,7 +667,7 @@ impl Pipeline {
 
 /// Closes the session, unless a write is in flight or has an unknown outcome that may still be queried. Does not wait for the
 /// reply: if the request is lost, the session expires anyway.
-impl Drop for Pipeline {
+impl Drop for Driver {
     fn drop(&mut self) {
         let Some((connection, request, session)) = self.machine.close_session() else { return };
         if let Some(link) = self.links.get_mut(&connection.endpoint) {

@@ -27,10 +27,14 @@ pub enum Cause {
     ViewLost,
     /// No connection could be opened because TLS or the login failed: see [`Error::denial`].
     Denied,
+    /// An endpoint, a variable or an argument is invalid. Nothing was sent.
+    Invalid,
+    /// This process could not start or run the client, for example because it has no file descriptors left.
+    Local,
 }
 
 /// A failed operation, including whether it can have taken effect.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Error {
     /// The status code, which is set even if no server answered. 503 means definitely not executed, and 504 means that the outcome is unknown.
     pub status: Status,
@@ -106,6 +110,7 @@ impl Error {
         match self.cause {
             Cause::Unreachable | Cause::ConnectionLost | Cause::Incompatible => Self { cause: Cause::ViewLost, ..self },
             Cause::Answered | Cause::Deadline | Cause::TooLong | Cause::ViewLost | Cause::Denied => self,
+            Cause::Invalid | Cause::Local => self,
         }
     }
 
@@ -113,6 +118,37 @@ impl Error {
     pub(crate) fn cannot_wait(error: &std::io::Error) -> Self {
         let message = format!("this process cannot wait for its sockets: {error}");
         Self::new(Status::Unknown, Effect::Unknown, Cause::ConnectionLost, message)
+    }
+
+    /// Creates the error for a client that could not be created.
+    pub(crate) fn cannot_start(error: &std::io::Error) -> Self {
+        if error.kind() == std::io::ErrorKind::InvalidInput {
+            return Self::invalid(error.to_string());
+        }
+        Self::new(Status::NotExecuted, Effect::None, Cause::Local, format!("the client cannot be started: {error}"))
+    }
+
+    /// Creates the error for a setting or an argument that cannot be used.
+    pub(crate) fn invalid(message: impl Into<String>) -> Self {
+        Self::new(Status::BadRequest, Effect::None, Cause::Invalid, message.into())
+    }
+
+    /// Returns whether the same request may succeed once the cluster has recovered from a fault.
+    pub(crate) fn is_transient(&self) -> bool {
+        let is_unserved = matches!(self.status, Status::NotExecuted | Status::Unknown | Status::ViewExpired);
+        let is_lasting = matches!(self.reason, Reason::NoSpace | Reason::Unsupported)
+            || matches!(self.cause, Cause::Incompatible | Cause::Local);
+        is_unserved && !is_lasting && self.denial().is_none()
+    }
+
+    /// Returns the node's refusal in words, for a reply that has only a status.
+    fn refusal(&self) -> &'static str {
+        match self.status {
+            Status::NotFound => "the key or name does not exist",
+            Status::Exists => "the key or name exists already",
+            Status::ViewExpired => "the scan was not finished in time; start it again",
+            _ => "the node gave no reason",
+        }
     }
 
     /// Creates the error for a node that could not be reached at `address`.
@@ -136,13 +172,18 @@ impl fmt::Display for Error {
         let is_about_history = matches!(self.reason, Reason::Compacted | Reason::FutureRevision | Reason::HistoryOff);
         let status = if is_about_history { "refused" } else { status };
         match self.cause {
+            Cause::Invalid | Cause::Local => f.write_str(&self.message),
+            // The client made this error itself, so no node has refused anything.
+            Cause::Answered if self.endpoint.is_none() && !self.message.is_empty() => f.write_str(&self.message),
             Cause::Answered if !self.message.is_empty() => write!(f, "{status}{at}: {}", self.message),
+            Cause::Answered if self.reason == Reason::None => write!(f, "refused{at}: {}", self.refusal()),
             Cause::Answered => write!(f, "{status}{at} ({})", self.reason),
             Cause::Unreachable => write!(f, "no node could be reached; the last tried{at}"),
             Cause::Deadline if self.reason != Reason::None => {
                 write!(f, "the deadline passed; the last answer{at}: {}", self.reason)
             }
             Cause::Deadline => write!(f, "the deadline passed{at}"),
+            Cause::ConnectionLost if self.endpoint.is_none() && !self.message.is_empty() => f.write_str(&self.message),
             Cause::ConnectionLost => write!(f, "the connection{at} closed before the reply arrived"),
             Cause::Incompatible => write!(f, "the node{at} does not speak this client's protocol"),
             Cause::Denied => {
@@ -153,6 +194,22 @@ impl fmt::Display for Error {
             Cause::ViewLost => {
                 write!(f, "the node{at} has gone away, and no other node can continue the scan; start it again")
             }
+        }
+    }
+}
+
+/// Begins with the sentence, because `unwrap` and a failed `main` print this form.
+impl fmt::Debug for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { status, reason, effect, cause, attempts, .. } = self;
+        write!(f, "{self} (effect: {effect:?}, status: {status:?}, reason: {reason:?}, cause: {cause:?}")?;
+        write!(f, ", attempts: {attempts}")?;
+        if let Some(leader) = &self.leader {
+            write!(f, ", leader: {leader}")?;
+        }
+        match self.more {
+            More::Nothing => f.write_str(")"),
+            more => write!(f, ", more: {more:?})"),
         }
     }
 }

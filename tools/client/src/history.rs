@@ -4,14 +4,16 @@ use std::collections::VecDeque;
 
 use protocol::command::Command;
 use protocol::history::{HistoryAction, HistoryStatus};
-use protocol::reply::{Reason, ReplyBody};
+use protocol::reply::{Reason, Reply, ReplyBody};
 use protocol::request::Request;
 use protocol::timeline::Stamp;
 use protocol::watch::Happened;
 use protocol::Index;
 
-use crate::client::{owned, Call, Client, Entry, ScanOptions};
+use crate::caller::{run, Call, Caller};
+use crate::client::{owned, Client, Entry};
 use crate::error::Error;
+use crate::scan::{key_after, scan_all, ScanOptions};
 use crate::watch::Removal;
 
 /// One version of a key.
@@ -43,6 +45,15 @@ pub struct Versions<'a> {
     last_stamp: Stamp,
 }
 
+/// One page of a key's versions, owned.
+pub(crate) struct VersionPage {
+    pub(crate) versions: Vec<Version>,
+    /// The revision at which the next page starts, or `None` on the last page.
+    pub(crate) resume: Option<Index>,
+    compacted: Index,
+    stamps: Vec<Stamp>,
+}
+
 impl Version {
     /// Returns the revision at which the key was written or removed.
     pub fn revision(&self) -> Index {
@@ -72,31 +83,21 @@ impl Versions<'_> {
     }
 
     fn fetch(&mut self, revision: Index) -> Result<(), Error> {
-        let version = |what: &Happened<'_>| match what {
-            Happened::Written(versioned) => Version::Written(owned(versioned)),
-            removal => Version::Removed { revision: removal.revision(), why: Removal::of(removal) },
-        };
         let key = &self.key;
         let request = match self.stamps {
             Some(_) => Request::VersionsWithStamps { key, revision },
             None => Request::Versions { key, revision },
         };
-        let page = self.client.call(request, Call::default(), |reply| match &reply.body {
-            ReplyBody::Versions(page) => {
-                let stamps = Stamp::of_page(page.changes.len(), reply.trailer).unwrap_or_default();
-                Some((page.compacted, page.resume, page.changes.iter().map(version).collect(), stamps))
-            }
-            _ => None,
-        });
+        let page = self.client.call(request, Call::default(), version_page);
         let is_unsupported = page.as_ref().is_err_and(|error| error.reason == Reason::Unsupported);
         if is_unsupported && self.stamps.take().is_some() {
             return self.fetch(revision);
         }
-        let (resume, stamps);
-        (self.compacted, resume, self.page, stamps) =
-            page?.ok_or_else(|| Error::unexpected("the reply does not list versions"))?;
-        self.stamps = self.stamps.take().map(|_| stamps.into());
-        self.resume = Some(resume).filter(|resume| *resume > Index(0));
+        let page = page??;
+        self.compacted = page.compacted;
+        self.page = page.versions.into();
+        self.stamps = self.stamps.take().map(|_| page.stamps.into());
+        self.resume = page.resume;
         Ok(())
     }
 }
@@ -121,8 +122,7 @@ impl Client {
     /// [`Reason::Compacted`](crate::Reason::Compacted) if the history does not reach back that far, and with
     /// [`Reason::HistoryOff`](crate::Reason::HistoryOff) if there is no history. [`Scan::at`](crate::Scan::at) reads a range.
     pub fn get_at(&mut self, key: &[u8], revision: Index) -> Result<Option<Entry>, Error> {
-        let options = ScanOptions { from: key.to_vec(), to: [key, &[0]].concat(), ..ScanOptions::default() };
-        Ok(self.scan(options)?.at(revision).next().transpose()?.map(|item| item.entry))
+        run(get_at(self, key, revision))
     }
 
     /// Lists the versions of a key that the history has, newest first. If one entry changed the key several times, only its last change is listed.
@@ -140,15 +140,40 @@ impl Client {
 
     /// Returns whether history is on, and how far back it reaches.
     pub fn history(&mut self) -> Result<HistoryStatus, Error> {
-        let status = self.call(Request::History, Call::default(), |reply| match reply.body {
-            ReplyBody::History(status) => Some(status),
-            _ => None,
-        })?;
-        status.ok_or_else(|| Error::unexpected("the reply does not describe the history"))
+        self.call(Request::History, Call::default(), history_status)?
     }
 
     /// Turns history on or off, or compacts it. Returns the revision of the entry that did so. Needs the admin right on all keys.
     pub fn change_history(&mut self, action: HistoryAction) -> Result<Index, Error> {
         self.write(Command::History(action)).map(|written| written.revision)
+    }
+}
+
+pub(crate) async fn get_at(caller: &mut impl Caller, key: &[u8], revision: Index) -> Result<Option<Entry>, Error> {
+    let options = ScanOptions { from: key.to_vec(), to: key_after(key), ..ScanOptions::default() };
+    let (mut items, _) = scan_all(caller, options, Some(revision)).await?;
+    Ok(items.pop().map(|item| item.entry))
+}
+
+pub(crate) fn version_page(reply: &Reply<'_>) -> Result<VersionPage, Error> {
+    let ReplyBody::Versions(page) = &reply.body else {
+        return Err(Error::unexpected("the reply does not list versions"));
+    };
+    let version = |what: &Happened<'_>| match what {
+        Happened::Written(versioned) => Version::Written(owned(versioned)),
+        removal => Version::Removed { revision: removal.revision(), why: Removal::of(removal) },
+    };
+    Ok(VersionPage {
+        versions: page.changes.iter().map(version).collect(),
+        resume: Some(page.resume).filter(|resume| *resume > Index(0)),
+        compacted: page.compacted,
+        stamps: Stamp::of_page(page.changes.len(), reply.trailer).unwrap_or_default(),
+    })
+}
+
+pub(crate) fn history_status(reply: &Reply<'_>) -> Result<HistoryStatus, Error> {
+    match reply.body {
+        ReplyBody::History(status) => Ok(status),
+        _ => Err(Error::unexpected("the reply does not describe the history")),
     }
 }

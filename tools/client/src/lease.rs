@@ -7,17 +7,17 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use protocol::command::Operation;
-use protocol::reply::{Effect, Fate, Reason, Status};
-use protocol::transaction::{CompareTarget, Comparison, Condition, Step};
 use protocol::{Index, SessionId};
 
 use crate::access::Access;
+use crate::caller::run;
 use crate::client::Client;
 use crate::clock::uptime;
-use crate::driver::Settings;
-use crate::error::{Error, More};
-use crate::machine::Number;
+use crate::coordination::keys::{self, Created};
+use crate::coordination::safe_time::{is_gone, SafeTime};
+use crate::coordination::POLL_INTERVAL;
+use crate::error::Error;
+use crate::pipeline::Settings;
 
 /// A lease that a background thread renews. Dropping the value closes the lease and removes the keys that it owns. If the process
 /// dies or cannot reach the cluster, the lease expires after its TTL.
@@ -37,8 +37,7 @@ struct Shared {
 
 #[derive(Debug)]
 struct State {
-    /// The [`uptime`] until which the lease is guaranteed to exist.
-    until: Duration,
+    safe: SafeTime,
     /// The address of the node that last opened or renewed the lease.
     leader: String,
     is_lost: bool,
@@ -57,15 +56,6 @@ struct ReleasedKey {
     created: Created,
 }
 
-/// Identifies when a key was created. Other code that shares the lease may create the same key again, and that newer key must not be removed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Created {
-    At(Index),
-    /// The key was created, if at all, by the transaction with this number. That transaction may still be in flight.
-    By(Number),
-    Unknown,
-}
-
 impl Lease {
     /// Opens a lease that expires if it is not renewed for `ttl`. The TTL must be between two seconds and one day.
     pub fn open(settings: Settings, ttl: Duration) -> Result<Self, Error> {
@@ -75,11 +65,11 @@ impl Lease {
     /// Like [`Lease::open`], but with TLS or a login. The lease belongs to the authenticated user.
     pub fn open_with(settings: Settings, access: Access, ttl: Duration) -> Result<Self, Error> {
         let mut client =
-            Client::with_access(settings.clone(), access.clone()).map_err(|error| Error::cannot_wait(&error))?;
+            Client::with_access(settings.clone(), access.clone()).map_err(|error| Error::cannot_start(&error))?;
         let sent = uptime();
         let id = client.open_lease(ttl)?.id;
         let state = Mutex::new(State {
-            until: sent + safe_time(ttl, ttl),
+            safe: SafeTime::new(ttl, sent),
             leader: last_answered(&mut client),
             is_lost: false,
             is_closing: false,
@@ -88,14 +78,13 @@ impl Lease {
         });
         let shared = Arc::new(Shared { state, changed: Condvar::new() });
         let own = Arc::clone(&shared);
-        let keeper = std::thread::Builder::new()
-            .name("session".to_owned())
-            .spawn(move || renew_until_closed(&own, client, id, ttl));
-        let thread = Some(keeper.map_err(|error| Error::cannot_wait(&error))?);
+        let keeper =
+            std::thread::Builder::new().name("session".to_owned()).spawn(move || renew_until_closed(&own, client, id));
+        let thread = Some(keeper.map_err(|error| Error::cannot_start(&error))?);
         let lease = Self { id, access: access.clone(), shared: Arc::clone(&shared), thread };
-        let bridge = move || pauses::bridge(&shared, &settings, &access, id, ttl);
+        let bridge = move || pauses::bridge(&shared, &settings, &access, id);
         let bridging = std::thread::Builder::new().name("lease-pauses".to_owned()).spawn(bridge);
-        bridging.map(|_| lease).map_err(|error| Error::cannot_wait(&error))
+        bridging.map(|_| lease).map_err(|error| Error::cannot_start(&error))
     }
 
     /// Returns the lease's id, which is used to attach keys to the lease.
@@ -109,8 +98,7 @@ impl Lease {
 
     /// Schedules the removal of `key` after the transaction to create it returned `error`. Does nothing if that transaction definitely had no effect.
     pub(crate) fn undo(&self, key: &[u8], error: &Error) {
-        if error.effect != Effect::None {
-            let created = if let More::Number(number) = error.more { Created::By(number) } else { Created::Unknown };
+        if let Some(created) = Created::despite(error) {
             self.schedule_removal(ReleasedKey { key: key.to_vec(), created });
         }
     }
@@ -141,7 +129,7 @@ impl Lease {
     /// must not happen twice should still carry the key's create revision as a fencing token.
     pub fn is_alive(&self) -> bool {
         let state = self.shared.lock();
-        !state.is_lost && uptime() < state.until
+        !state.is_lost && !state.safe.has_ended()
     }
 
     /// Waits at most `timeout` for the lease to be lost. Returns `true` if the lease is no longer guaranteed to exist.
@@ -150,14 +138,14 @@ impl Lease {
         let mut state = self.shared.lock();
         loop {
             let now = uptime();
-            if state.is_lost || now >= state.until {
+            if state.is_lost || now >= state.safe.until() {
                 return true;
             }
             if now >= end {
                 return false;
             }
             // Wait in short steps, because the condition variable's timeout does not count system suspend.
-            let left = POLL_INTERVAL.min(end.min(state.until) - now);
+            let left = POLL_INTERVAL.min(end.min(state.safe.until()) - now);
             state = self.shared.changed.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0;
         }
     }
@@ -184,19 +172,10 @@ impl Shared {
     }
 }
 
-/// The interval at which a blocked call checks whether it should keep waiting.
-pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-/// Returns how long the client relies on a lease that has `left` of its `ttl`. The margin is a tenth of the TTL however
-/// little is left. It gives the holder time to stop before the next one starts, and covers clocks that run at
-/// different rates, and log time that runs up to 10% fast on older servers.
-fn safe_time(left: Duration, ttl: Duration) -> Duration {
-    left.saturating_sub(ttl / 10)
-}
-
 /// Renews the lease until its handle is dropped or the lease is lost.
-fn renew_until_closed(shared: &Shared, mut client: Client, id: SessionId, ttl: Duration) {
-    let mut pause = ttl / 3;
+fn renew_until_closed(shared: &Shared, mut client: Client, id: SessionId) {
+    let interval = shared.lock().safe.renewal_interval();
+    let mut pause = interval;
     loop {
         let state = shared.lock();
         let wait = shared.changed.wait_timeout_while(state, pause, |state| !state.has_work);
@@ -215,12 +194,12 @@ fn renew_until_closed(shared: &Shared, mut client: Client, id: SessionId, ttl: D
         let mut state = shared.lock();
         match &kept {
             Ok(()) => {
-                state.until = state.until.max(sent + safe_time(ttl, ttl));
+                state.safe.renewed(sent);
                 state.leader = last_answered(&mut client);
             }
             Err(error) => {
-                state.is_lost = error.reason == Reason::SessionExpired || uptime() >= state.until;
-                pause = Duration::from_millis(200).min(ttl / 10);
+                state.is_lost = is_gone(error) || state.safe.has_ended();
+                pause = state.safe.retry_pause();
             }
         }
         let is_lost = state.is_lost;
@@ -231,10 +210,10 @@ fn renew_until_closed(shared: &Shared, mut client: Client, id: SessionId, ttl: D
         }
         if kept.is_ok() {
             // Use the time until the next renewal to remove released keys.
-            let in_time = left.iter().take_while(|_| uptime() < sent + ttl / 3);
+            let in_time = left.iter().take_while(|_| uptime() < sent + interval);
             let gone: Vec<&ReleasedKey> = in_time.filter(|left| release(&mut client, id, left).is_ok()).collect();
             shared.lock().left.retain(|left| !gone.contains(&left));
-            pause = (sent + ttl / 3).saturating_sub(uptime());
+            pause = (sent + interval).saturating_sub(uptime());
         }
     }
 }
@@ -244,28 +223,6 @@ fn last_answered(client: &mut Client) -> String {
     pipeline.address(pipeline.last_answered()).to_owned()
 }
 
-/// Removes a key, unless it is already gone or was recreated.
-fn release(client: &mut Client, lease: SessionId, ReleasedKey { key, created }: &ReleasedKey) -> Result<(), Error> {
-    let fact = match *created {
-        Created::At(revision) => CompareTarget::CreateRevision(revision),
-        // The query also prevents a delayed attempt from creating the key afterwards.
-        Created::By(number) => match client.outcome(number)? {
-            Fate::Executed(answer) => CompareTarget::CreateRevision(answer.revision),
-            Fate::Never => return Ok(()),
-            Fate::Forgotten | Fate::SessionExpired => CompareTarget::Owner(lease),
-        },
-        Created::Unknown => CompareTarget::Owner(lease),
-    };
-    let is_own = Condition { key, fact, is: Comparison::Equal };
-    client.apply_if(&[is_own], &[Step::change(Operation::Remove { key })]).map(drop)
-}
-
-/// Returns the error for a lease that was lost during an operation.
-pub(crate) fn lost() -> Error {
-    Error {
-        status: Status::NotExecuted,
-        reason: Reason::SessionExpired,
-        effect: Effect::None,
-        ..Error::unexpected("the lease has expired or was closed")
-    }
+fn release(client: &mut Client, lease: SessionId, left: &ReleasedKey) -> Result<(), Error> {
+    run(keys::release(client, lease, &left.key, left.created))
 }

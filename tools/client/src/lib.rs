@@ -23,6 +23,8 @@
 //! # }
 //! ```
 //!
+//! * [`AsyncClient`] is one handle that async tasks share, on any runtime. It has keys, scans, transactions, history,
+//!   watches, leases, locks, elections and queues. The other types below are for programs without a runtime.
 //! * [`Client`] is the simple, blocking interface: one request at a time, on one thread.
 //! * [`Watch`] reports every change to a range of keys.
 //! * [`Lease`] is a lease that is renewed in the background. Its keys are removed when it expires or is dropped. [`Lock`],
@@ -41,34 +43,37 @@
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
-/// Compiles the manual's examples as doctests.
-#[cfg(doctest)]
-#[doc = include_str!("../../../docs/clients/recipes.md")]
-struct Recipes;
-
 mod access;
 mod address;
+mod async_client;
+mod background;
 mod blocking;
+mod caller;
 mod client;
 mod clock;
+mod coordination;
 #[doc(hidden)]
 pub mod crypto;
 mod denial;
 mod driver;
+mod environment;
 mod error;
 mod fetch;
 mod history;
 mod lease;
+mod limits;
 mod link;
 mod lock;
 pub mod machine;
 mod names;
 #[doc(hidden)]
 pub mod pem;
+mod pipeline;
 mod queue;
 mod roles;
 #[cfg(all(feature = "sabotage", debug_assertions))]
 pub mod sabotage;
+mod scan;
 mod socket;
 mod timeline;
 mod tls;
@@ -79,16 +84,21 @@ mod watch;
 
 pub use access::Access;
 pub use address::{check_address, check_endpoint, socket_path, Address};
-pub use client::{Client, Entry, Explained, NodeReport, Scan, ScanItem, ScanOptions, Written};
+pub use async_client::{
+    AsyncClient, AsyncElection, AsyncJob, AsyncLease, AsyncLock, AsyncQueue, AsyncScan, AsyncTransaction, AsyncWatch,
+    Items, KeyWrite, Leader,
+};
+pub use client::{Client, Entry, Explained, NodeReport, Written};
 pub use denial::Denial;
-pub use driver::{Completion, Pipeline, Settings, Submission};
 pub use error::{Cause, Error, More};
 pub use fetch::{FetchError, SnapshotFetch, SnapshotFile};
 pub use history::{Version, Versions};
 pub use lease::Lease;
 pub use lock::{holder, Election, Lock};
 pub use machine::{EndpointId, Number, Token};
+pub use pipeline::{Completion, Pipeline, Settings, Submission};
 pub use queue::{Job, Queue};
+pub use scan::{Scan, ScanItem, ScanOptions};
 pub use timeline::{Difference, Differences, PastKey, Revisions};
 pub use tls::{Tls, TlsError};
 pub use transaction::Decision;

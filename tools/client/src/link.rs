@@ -1,4 +1,4 @@
-//! One non-blocking connection: the HELLO handshake, login and framing. The pipeline polls the socket.
+//! One non-blocking connection: the HELLO handshake, login and framing. The link's owner polls the socket.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "this is where sockets are")]
 
 use std::collections::VecDeque;
@@ -7,12 +7,14 @@ use std::io::{self, Read, Write};
 use std::net::SocketAddr;
 use std::path::Path;
 
+use mio::event::Event;
 use mio::net::{TcpStream, UnixStream};
 use mio::{Interest, Registry};
 use protocol::format::{negotiate, Hello, HelloReply};
 use protocol::frame;
 use protocol::kind::Kind;
 use protocol::reply::{Reason, Reply};
+use protocol::watch::Events;
 use protocol::{ClusterId, RequestId};
 
 use crate::access::Access;
@@ -27,11 +29,14 @@ type Stream = Transport<Socket<TcpStream, UnixStream>>;
 #[derive(Debug)]
 pub(crate) struct Link {
     id: ConnectionId,
+    token: mio::Token,
     stream: Stream,
     /// The remaining addresses to try if this one fails.
     others: Route,
     /// The cluster id that the node must report, or 0 for any. A node without a cluster is always accepted.
     cluster: ClusterId,
+    /// The cluster id that the node has reported in its HELLO, or 0.
+    pub(crate) reported: ClusterId,
     stage: Stage,
     out: Outbox,
     input: Vec<u8>,
@@ -57,8 +62,8 @@ pub(crate) struct Route {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Hello,
-    /// Waiting for the reply to LOGIN. Contains the cluster id that the node reported in HELLO.
-    Login(ClusterId),
+    /// Waiting for the reply to LOGIN.
+    Login,
     Open,
 }
 
@@ -84,6 +89,8 @@ pub(crate) enum Arrived<'a> {
     Welcome(ClusterId),
     /// A reply.
     Reply(Reply<'a>),
+    /// Events of a watch.
+    Events(Events<'a>),
 }
 
 /// The reason why a connection closed.
@@ -99,6 +106,7 @@ pub(crate) enum CloseReason {
 }
 
 const READ_BYTES: usize = 64 * 1024;
+const INTEREST: Interest = Interest::READABLE.add(Interest::WRITABLE);
 
 impl Link {
     /// Starts connecting to the first usable address. Each attempt starts one address further along the list. Otherwise, a first address
@@ -108,10 +116,11 @@ impl Link {
         mut route: Route,
         cluster: ClusterId,
         registry: &Registry,
+        token: mio::Token,
     ) -> io::Result<Self> {
         let attempt = id.life.saturating_sub(1) as usize;
         route.addresses.rotate_left(attempt % route.addresses.len().max(1));
-        Self::new(id, route.connect()?, route, cluster, registry)
+        Self::new(id, route.connect()?, route, cluster, registry, token)
     }
 
     /// Connects to a node's Unix socket, without TLS or login.
@@ -120,17 +129,18 @@ impl Link {
         path: &Path,
         cluster: ClusterId,
         registry: &Registry,
+        token: mio::Token,
     ) -> io::Result<Self> {
-        Self::new(id, Transport::plain(Socket::Unix(connect_unix(path)?)), Route::default(), cluster, registry)
+        Self::new(id, Transport::plain(Socket::Unix(connect_unix(path)?)), Route::default(), cluster, registry, token)
     }
 
     /// Tries the host's next address, if there is one and this connection never opened.
     pub(crate) fn open_next(self, registry: &Registry) -> Option<Self> {
-        let Self { id, mut others, cluster, stage, .. } = self;
+        let Self { id, token, mut others, cluster, stage, .. } = self;
         if stage == Stage::Open {
             return None;
         }
-        Self::new(id, others.connect().ok()?, others, cluster, registry).ok()
+        Self::new(id, others.connect().ok()?, others, cluster, registry, token).ok()
     }
 
     fn new(
@@ -139,19 +149,21 @@ impl Link {
         others: Route,
         cluster: ClusterId,
         registry: &Registry,
+        token: mio::Token,
     ) -> io::Result<Self> {
-        let (token, interest) = (mio::Token(id.endpoint.0 as usize), Interest::READABLE | Interest::WRITABLE);
         match stream.socket() {
-            Socket::Tcp(socket) => registry.register(socket, token, interest)?,
-            Socket::Unix(socket) => registry.register(socket, token, interest)?,
+            Socket::Tcp(socket) => registry.register(socket, token, INTEREST)?,
+            Socket::Unix(socket) => registry.register(socket, token, INTEREST)?,
         }
         let mut out = Outbox { bytes: Vec::with_capacity(READ_BYTES), ..Outbox::default() };
         others.access.greet(&Hello::client(), &mut out.bytes);
         Ok(Self {
             id,
+            token,
             stream,
             others,
             cluster,
+            reported: ClusterId(0),
             stage: Stage::Hello,
             out,
             input: vec![0; READ_BYTES],
@@ -171,9 +183,28 @@ impl Link {
         self.out.sent
     }
 
-    /// Records that a poll event reported the other side as closed.
-    pub(crate) fn set_closing(&mut self) {
-        self.closing = true;
+    /// Returns whether the handshake and the login are complete.
+    pub(crate) fn is_open(&self) -> bool {
+        self.stage == Stage::Open
+    }
+
+    pub(crate) fn unsent_bytes(&self) -> usize {
+        self.out.bytes.len() - self.out.written
+    }
+
+    /// Gives the link another poll token.
+    pub(crate) fn reregister(&mut self, registry: &Registry, token: mio::Token) -> io::Result<()> {
+        self.token = token;
+        match self.stream.socket() {
+            Socket::Tcp(socket) => registry.reregister(socket, token, INTEREST),
+            Socket::Unix(socket) => registry.reregister(socket, token, INTEREST),
+        }
+    }
+
+    /// Records a poll event. An owner that stopped reading in the middle of the buffer must not miss the new data.
+    pub(crate) fn take_event(&mut self, event: &Event) {
+        self.closing |= event.is_read_closed() || event.is_error();
+        self.drained = false;
     }
 
     /// Queues a request.
@@ -243,8 +274,9 @@ impl Link {
                         // This address leads to another cluster, so the intended node is elsewhere.
                         return Err(CloseReason::Lost);
                     }
+                    self.reported = theirs.cluster;
                     if self.others.access.user().is_some() {
-                        self.stage = Stage::Login(theirs.cluster);
+                        self.stage = Stage::Login;
                         return Ok(Arrived::LoggingIn);
                     }
                     self.stage = Stage::Open;
@@ -255,16 +287,19 @@ impl Link {
                 }
                 _ => wrong,
             },
+            Ok(Kind::Events) if self.stage == Stage::Open => Events::decode(&frame).map(Arrived::Events).or(wrong),
             Ok(Kind::Reply) => {
                 let Ok(reply) = Reply::decode(&frame) else { return wrong };
-                let Stage::Login(cluster) = self.stage else { return Ok(Arrived::Reply(reply)) };
+                if self.stage != Stage::Login {
+                    return Ok(Arrived::Reply(reply));
+                }
                 check_login(&reply).map_err(|error| {
                     Denied::within(&error)
                         .cloned()
                         .map_or(CloseReason::Undecided(reply.header.reason), CloseReason::Denied)
                 })?;
                 self.stage = Stage::Open;
-                Ok(Arrived::Welcome(cluster))
+                Ok(Arrived::Welcome(self.reported))
             }
             _ => wrong,
         }
@@ -308,8 +343,10 @@ impl Outbox {
         while self.ends.front().is_some_and(|(end, _)| *end <= self.written) {
             self.sent = self.ends.pop_front().expect("looked at").1;
         }
-        if self.written == self.bytes.len() {
-            self.bytes.clear();
+        // On a saturated connection the buffer may never be empty.
+        if self.written >= self.bytes.len() - self.written {
+            self.bytes.drain(..self.written);
+            self.ends.iter_mut().for_each(|(end, _)| *end -= self.written);
             self.written = 0;
         }
         result

@@ -5,22 +5,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use protocol::command::Operation;
-use protocol::locks::{self, LockKey};
-use protocol::reply::{Effect, Reason, Status};
-use protocol::transaction::{Action, CompareTarget, Comparison, Condition, Step, StepResult, TransactionBuilder, Ttl};
-use protocol::watch::Start;
-use protocol::Index;
+use protocol::{locks, Index};
 
 use crate::access::Access;
-use crate::client::{Client, ScanItem, ScanOptions};
-use crate::driver::Settings;
+use crate::caller::run;
+use crate::client::Client;
+use crate::coordination::contenders::{self, taken, Guard, Place};
+use crate::coordination::safe_time::lost;
+use crate::coordination::POLL_INTERVAL;
 use crate::error::Error;
-use crate::lease::{lost, Lease, POLL_INTERVAL};
-use crate::watch::{Event, Watch, WatchOptions};
-
-/// The number of keys whose leases one request checks. So many of the longest keys fit into a transaction.
-const CHECKED_KEYS_MAX: usize = 128;
+use crate::lease::Lease;
+use crate::pipeline::Settings;
+use crate::watch::{Event, Watch};
 
 /// A held lock or a won election. Dropping the value releases the lock.
 ///
@@ -39,7 +35,7 @@ pub struct Lock<'s> {
 impl<'s> Lock<'s> {
     /// Acquires the lock `name`, waiting at most `timeout`. Returns `None` if another client still holds the lock.
     ///
-    /// `value` is visible to other clients and typically identifies the holder. Fails with [`Status::Exists`] if the lease already holds
+    /// `value` is visible to other clients and typically identifies the holder. Fails with [`Status::Exists`](crate::Status::Exists) if the lease already holds
     /// or is waiting for this lock. Connections use the lease's [`Access`].
     pub fn acquire(
         settings: &Settings,
@@ -61,14 +57,18 @@ impl<'s> Lock<'s> {
         keep_waiting: impl FnMut() -> bool,
     ) -> Result<Option<Self>, Error> {
         let mut client = Client::with_access(settings.clone(), lease.access().clone())
-            .map_err(|error| Error::cannot_wait(&error))?;
+            .map_err(|error| Error::cannot_start(&error))?;
         let key = locks::key(name, lease.id());
         if lease.is_being_removed(&key) {
             return Err(taken());
         }
-        let token = queue_up(&mut client, lease, &key, value).inspect_err(|error| lease.undo(&key, error))?;
+        let mut entry = contenders::queue_up(&key, value, lease.id());
+        let decision = client.transaction(entry.transaction()).inspect_err(|error| lease.undo(&key, error))?;
+        if !decision.held {
+            return Err(taken());
+        }
         // From here on, dropping `lock` gives up the place in the queue.
-        let lock = Self { lease, client, key, token, is_removed: Arc::default() };
+        let lock = Self { lease, client, key, token: decision.revision, is_removed: Arc::default() };
         lock.wait(settings, name, keep_waiting)
     }
 
@@ -91,9 +91,7 @@ impl<'s> Lock<'s> {
 
     /// Changes the value that other clients see, keeping the token. Returns `false` and writes nothing if the lock was lost.
     pub fn proclaim(&mut self, value: &[u8]) -> Result<bool, Error> {
-        let key = &self.key[..];
-        let is_held = Condition { key, fact: CompareTarget::CreateRevision(self.token), is: Comparison::Equal };
-        Ok(self.client.apply_if(&[is_held], &[Step::change(Operation::Update { key, value })])?.held)
+        run(contenders::proclaim(&mut self.client, &self.key, self.token, value))
     }
 
     fn wait(
@@ -103,31 +101,20 @@ impl<'s> Lock<'s> {
         mut keep_waiting: impl FnMut() -> bool,
     ) -> Result<Option<Self>, Error> {
         loop {
-            let (waiting, revision) = match holders(&mut self.client, name) {
-                Ok(found) => found,
+            let (options, is_first) = match run(contenders::place(&mut self.client, name, &self.key, self.token)) {
+                Ok(Place::First(options)) => (options, true),
+                Ok(Place::Behind(options)) => (options, false),
+                Ok(Place::Gone) => return Err(lost()),
                 Err(error) if error.denial().is_some() => return Err(error),
                 // The place in the queue is kept as long as the lease is alive.
                 Err(_) if keep_waiting() && !self.lease.wait_lost(POLL_INTERVAL) => continue,
                 Err(error) => return Err(if self.lease.is_alive() { error } else { lost() }),
             };
-            if !waiting.iter().any(|item| item.key == self.key && item.entry.create_revision == self.token) {
-                return Err(lost());
-            }
-            let before = waiting.iter().rfind(|item| item.entry.create_revision < self.token);
-            let key = before.map_or(&self.key, |before| &before.key);
-            let start = Start::After(revision);
-            let options = WatchOptions {
-                from: key.clone(),
-                to: [&key[..], &[0]].concat(),
-                start,
-                keys_only: true,
-                with_previous: false,
-            };
             let mut watch = Watch::with_access(settings.endpoints.clone(), options, self.lease.access().clone());
-            if before.is_none() {
+            if is_first {
                 let (token, is_removed) = (self.token, Arc::downgrade(&self.is_removed));
                 let thread = std::thread::Builder::new().name("lock".to_owned());
-                thread.spawn(move || guard(watch, token, &is_removed)).map_err(|error| Error::cannot_wait(&error))?;
+                thread.spawn(move || guard(watch, token, &is_removed)).map_err(|error| Error::cannot_start(&error))?;
                 return Ok(Some(self));
             }
             loop {
@@ -165,20 +152,10 @@ impl Drop for Lock<'_> {
 fn guard(mut watch: Watch, token: Index, is_removed: &Weak<AtomicBool>) {
     // Wait first, so that a briefly held lock needs no watch connection. The watch starts at its original revision and misses nothing.
     std::thread::sleep(POLL_INTERVAL);
-    let mut is_known = true;
+    let mut guard = Guard::new(token);
     while is_removed.strong_count() > 0 {
         let is_lost = match watch.next(10 * POLL_INTERVAL) {
-            Ok(Some(Event::Removed { .. })) => true,
-            Ok(Some(Event::Written { entry, .. })) => {
-                is_known = true;
-                entry.create_revision != token
-            }
-            Ok(Some(Event::Reset)) => {
-                is_known = false;
-                false
-            }
-            Ok(Some(Event::Complete(_))) => !is_known,
-            Ok(Some(Event::Previous(_)) | None) => false,
+            Ok(event) => event.is_some_and(|event| guard.is_lost(&event)),
             Err(_) => {
                 std::thread::sleep(10 * POLL_INTERVAL);
                 false
@@ -226,70 +203,6 @@ impl Election {
 
 /// Returns the value and fencing token of the current holder of a lock or election, or `None` if there is no holder.
 pub fn holder(client: &mut Client, name: &[u8]) -> Result<Option<(Vec<u8>, Index)>, Error> {
-    let first = holders(client, name)?.0.into_iter().next();
+    let first = run(contenders::holder(client, name))?.0;
     Ok(first.map(|item| (item.entry.value, item.entry.create_revision)))
-}
-
-/// Returns the keys of the holder and all waiters, oldest first, and the revision of the scan.
-fn holders(client: &mut Client, name: &[u8]) -> Result<(Vec<ScanItem>, Index), Error> {
-    let (from, to) = locks::range(name);
-    let mut scan = client.scan(ScanOptions { from, to, ..ScanOptions::default() })?;
-    let items = scan.by_ref().collect::<Result<Vec<_>, _>>()?;
-    let revision = scan.revision().unwrap_or_default();
-    drop(scan);
-    let mut contenders = Vec::new();
-    let mut unsure = Vec::new();
-    for item in items {
-        // The range also has the keys of nested locks, such as NAME/MORE.
-        let Some(lock_key) = LockKey::of(&item.key).filter(|lock_key| lock_key.name() == name) else { continue };
-        if lock_key.always_contends() {
-            contenders.push(item);
-        } else {
-            unsure.extend(lock_key.lease_names().map(|lease| (item.clone(), lease)));
-        }
-    }
-    for keys in unsure.chunks(CHECKED_KEYS_MAX) {
-        contenders.extend(with_their_named_leases(client, keys)?);
-    }
-    contenders.sort_by_key(|item| item.entry.create_revision);
-    Ok((contenders, revision))
-}
-
-/// Returns those of the keys that belong to the lease with the given name.
-fn with_their_named_leases(client: &mut Client, keys: &[(ScanItem, u64)]) -> Result<Vec<ScanItem>, Error> {
-    let mut checks = TransactionBuilder::default();
-    for (ScanItem { key, .. }, lease) in keys {
-        let mut check = TransactionBuilder::default();
-        check.condition(Condition { key, fact: CompareTarget::LeaseName(*lease), is: Comparison::Equal });
-        checks.then(Step::new(Action::Nested(check.transaction())));
-    }
-    let decision = match client.read_transaction(checks.transaction()) {
-        // A server that does not know the request has no named leases either.
-        Err(error) if error.reason == Reason::Unsupported => return Ok(Vec::new()),
-        decision => decision?,
-    };
-    let results = decision.results().ok_or_else(|| Error::unexpected("a read has no results"))?;
-    let checked = keys.iter().zip(results).filter(|(_, result)| *result == StepResult::Nested { held: true });
-    Ok(checked.map(|((item, _), _)| item.clone()).collect())
-}
-
-/// Creates the lease's key for a lock and returns the key's create revision.
-fn queue_up(client: &mut Client, lease: &Lease, key: &[u8], value: &[u8]) -> Result<Index, Error> {
-    let own = Step::change(Operation::Put { key, value }).with_ttl(Ttl::With(lease.id()));
-    let decision = client.apply_if(&[Condition::missing(key)], &[own])?;
-    // A retry returns the original result, so this call did not create the existing key. Other code that shares the lease did.
-    if decision.held {
-        Ok(decision.revision)
-    } else {
-        Err(taken())
-    }
-}
-
-/// Returns the error for a lease that already has a key for the lock.
-fn taken() -> Error {
-    Error {
-        status: Status::Exists,
-        effect: Effect::None,
-        ..Error::unexpected("this lease already holds the lock or is waiting for it")
-    }
 }

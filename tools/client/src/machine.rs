@@ -169,6 +169,30 @@ impl Machine {
         self.endpoints.find_or_add(address, false)
     }
 
+    /// Records that the driver has given away an open connection that no attempt uses.
+    pub(crate) fn hand_over(&mut self, connection: ConnectionId) {
+        assert!(self.sent.values().all(|operation| !operation.is_on(connection)), "the connection is idle");
+        self.endpoints.hand_over(connection.endpoint);
+    }
+
+    /// Takes back an attempt that the driver has not sent, because the node is not of the operation's cluster.
+    pub(crate) fn withhold(&mut self, now: Time, connection: ConnectionId, request: RequestId) {
+        let Some(mut operation) = self.sent.remove(&request) else { return };
+        operation.attempt = None;
+        operation.attempts -= 1;
+        operation.reason = Reason::WrongCluster;
+        operation.cause = Cause::Answered;
+        self.avoid(now, connection.endpoint);
+        self.retry_with_backoff(operation, now);
+    }
+
+    /// Prefers another endpoint if this one is preferred.
+    pub(crate) fn avoid(&mut self, now: Time, endpoint: EndpointId) {
+        if endpoint == self.endpoints.preferred() {
+            self.endpoints.prefer_another(now);
+        }
+    }
+
     /// Returns whether an endpoint's address was reported only by nodes. From the client's network, such an address may lead to a different node.
     pub fn is_named_only(&self, endpoint: EndpointId) -> bool {
         self.endpoints.is_named_only(endpoint)
@@ -265,9 +289,12 @@ impl Machine {
         }
         let cause = if incompatible { Cause::Incompatible } else { Cause::Unreachable };
         self.mark_down(now, connection.endpoint);
-        let on_it = |operation: &Operation| operation.attempt.is_some_and(|(on, _)| on == connection);
-        let ended: Vec<RequestId> =
-            self.sent.iter().filter(|(_, operation)| on_it(operation)).map(|(request, _)| *request).collect();
+        let ended: Vec<RequestId> = self
+            .sent
+            .iter()
+            .filter(|(_, operation)| operation.is_on(connection))
+            .map(|(request, _)| *request)
+            .collect();
         for request in ended {
             let mut operation = self.sent.remove(&request).expect("just listed");
             operation.attempt = None;
@@ -318,8 +345,7 @@ impl Machine {
     }
 
     fn replied(&mut self, now: Time, connection: ConnectionId, request: RequestId, answer: &Answer<'_>) {
-        let mine =
-            self.sent.get(&request).is_some_and(|operation| operation.attempt.is_some_and(|(on, _)| on == connection));
+        let mine = self.sent.get(&request).is_some_and(|operation| operation.is_on(connection));
         if !mine {
             // A late or unsolicited reply: the operation has completed or was retried elsewhere.
             return;
@@ -565,7 +591,8 @@ impl Machine {
         let late: Vec<RequestId> =
             self.sent.iter().filter(|sent| due(*sent) <= now).map(|(request, _)| *request).collect();
         for request in late {
-            let mut operation = self.sent.remove(&request).expect("just listed");
+            // An earlier timeout may have closed this attempt's connection.
+            let Some(mut operation) = self.sent.remove(&request) else { continue };
             let connection = operation.attempt.take().map(|(connection, _)| connection);
             operation.cause = Cause::Deadline;
             operation.uncertain |= operation.kind != Kind::Read;
@@ -581,17 +608,23 @@ impl Machine {
         self.alarm = self.sent.iter().map(due).min().map_or(self.alarm, |next| self.alarm.min(next));
     }
 
-    /// Switches away from an endpoint after an attempt timed out. For an urgent attempt, also closes the connection if no other attempt uses it.
+    /// Switches away from an endpoint after an attempt timed out. For an urgent attempt, also closes the connection if only urgent attempts use it.
     ///
     /// Closing helps because followers keep redirecting to a hung leader for a while. The client then probes that leader with a new
     /// connection, which shows sooner than a request whether the leader has recovered.
     fn abandon_silent_endpoint(&mut self, now: Time, connection: ConnectionId, is_urgent: bool) {
-        let is_used = self.sent.values().any(|other| other.attempt.is_some_and(|(on, _)| on == connection));
+        let is_used = self.sent.values().any(|other| other.is_on(connection) && !other.is_urgent);
         if is_urgent && !is_used {
             self.actions.push_back(Action::Disconnect(connection));
             self.mark_down(now, connection.endpoint);
-        } else if connection.endpoint == self.endpoints.preferred() {
-            self.endpoints.prefer_another(now);
+            let others: Vec<RequestId> =
+                self.sent.iter().filter(|(_, other)| other.is_on(connection)).map(|(request, _)| *request).collect();
+            for request in others {
+                let other = self.sent.remove(&request).expect("just listed");
+                self.unsettled(Operation { attempt: None, cause: Cause::Deadline, ..other }, now);
+            }
+        } else {
+            self.avoid(now, connection.endpoint);
         }
     }
 

@@ -9,7 +9,10 @@ use mio::{Registry, Waker};
 
 use crate::machine::{ConnectionId, EndpointId};
 
-/// The DNS lookups of one pipeline, at most one per endpoint.
+/// The poll token for completed DNS lookups. Endpoints use the low token values.
+pub(crate) const NAMES: mio::Token = mio::Token(usize::MAX >> 1);
+
+/// The DNS lookups of one driver, at most one per endpoint.
 #[derive(Debug, Default)]
 pub(crate) struct Names {
     /// The pending lookups by endpoint, each with the connection that is still waiting for the result, if any.
@@ -28,14 +31,18 @@ struct Resolver {
 type Found = (EndpointId, io::Result<Vec<SocketAddr>>);
 
 impl Names {
+    /// Creates lookups for a poll that already has its one waker, with the token [`NAMES`].
+    pub(crate) fn with_waker(waker: Arc<Waker>) -> Self {
+        Self { under_way: BTreeMap::new(), link: Some(Resolver { waker, found: Arc::default() }) }
+    }
+
     /// Starts resolving `address` for a new connection. A numeric address is returned at once. Otherwise [`Names::next`] returns the
-    /// result after an event for `token`.
+    /// result after an event for [`NAMES`].
     pub(crate) fn look_up(
         &mut self,
         connection: ConnectionId,
         address: &str,
         registry: &Registry,
-        token: mio::Token,
     ) -> io::Result<Option<SocketAddr>> {
         if let Ok(numeric) = address.parse() {
             return Ok(Some(numeric));
@@ -47,13 +54,13 @@ impl Names {
         }
         let link = match &mut self.link {
             Some(link) => link,
-            none => none.insert(Resolver::new(registry, token)?),
+            none => none.insert(Resolver::new(registry)?),
         };
         let (waker, queue, address) = (Arc::clone(&link.waker), Arc::clone(&link.found), address.to_owned());
         std::thread::Builder::new().name("name".to_owned()).spawn(move || {
             let found = address.to_socket_addrs().map(Iterator::collect);
             queue.lock().unwrap_or_else(PoisonError::into_inner).push_back((endpoint, found));
-            // The pipeline may be gone by now.
+            // The driver may be gone by now.
             let _ = waker.wake();
         })?;
         self.under_way.insert(endpoint, Some(connection));
@@ -69,18 +76,19 @@ impl Names {
 
     /// Returns the next completed lookup that a connection is still waiting for.
     pub(crate) fn next(&mut self) -> Option<(ConnectionId, io::Result<Vec<SocketAddr>>)> {
-        loop {
+        while !self.under_way.is_empty() {
             let (endpoint, found) =
                 self.link.as_ref()?.found.lock().unwrap_or_else(PoisonError::into_inner).pop_front()?;
             if let Some(Some(connection)) = self.under_way.remove(&endpoint) {
                 return Some((connection, found));
             }
         }
+        None
     }
 }
 
 impl Resolver {
-    fn new(registry: &Registry, token: mio::Token) -> io::Result<Self> {
-        Ok(Self { waker: Arc::new(Waker::new(registry, token)?), found: Arc::default() })
+    fn new(registry: &Registry) -> io::Result<Self> {
+        Ok(Self { waker: Arc::new(Waker::new(registry, NAMES)?), found: Arc::default() })
     }
 }

@@ -6,7 +6,8 @@ use protocol::request::Request;
 use protocol::roles::{AuthChange, KeyRange, Permission, Role, BOUND_BYTES_MAX};
 use protocol::users::Rights;
 
-use crate::client::{Call, Client, Written};
+use crate::caller::Call;
+use crate::client::{Client, Written};
 use crate::error::Error;
 use crate::users::{check_name, invalid_change};
 

@@ -3,12 +3,13 @@
 
 use std::collections::VecDeque;
 
-use protocol::reply::{KeyExpiry, ReplyBody};
+use protocol::reply::{KeyExpiry, Reply, ReplyBody};
 use protocol::request::Request;
 use protocol::timeline::{KeyState, RevisionAt, RevisionSummary, Span};
 use protocol::Index;
 
-use crate::client::{owned, Call, Client, Entry};
+use crate::caller::{run, Call, Caller, Read};
+use crate::client::{owned, Client, Entry};
 use crate::error::Error;
 
 /// A key at one revision.
@@ -55,14 +56,18 @@ pub struct Differences<'a> {
     has_hidden: bool,
 }
 
+/// One page of differences, owned.
+pub(crate) struct DifferencePage {
+    pub(crate) differences: Vec<Difference>,
+    /// The `skip` of the next page, or 0 on the last page.
+    pub(crate) skip: u64,
+    has_hidden: bool,
+}
+
 impl Client {
     /// Looks up the last revision at or before `time`, which is in seconds since 1970.
     pub fn revision_at(&mut self, time: u64) -> Result<RevisionAt, Error> {
-        let found = self.call(Request::RevisionAt { time }, Call::default(), |reply| match reply.body {
-            ReplyBody::RevisionAt(found) => Some(found),
-            _ => None,
-        })?;
-        found.ok_or_else(|| Error::unexpected("the reply does not name a revision"))
+        self.call(Request::RevisionAt { time }, Call::default(), revision_at)?
     }
 
     /// Lists the revisions of a span that have changed its range, as far as the history has them.
@@ -77,39 +82,17 @@ impl Client {
     }
 }
 
-impl<'a> Revisions<'a> {
-    /// Whether the first summary of the page is that of a whole revision.
-    fn has_whole(&self) -> bool {
-        let is_whole = |summary: &RevisionSummary| self.next.is_none_or(|next| next.up_to < summary.revision);
-        self.page.front().is_some_and(is_whole)
-    }
-
-    fn fetch(&mut self, span: Span<'a>) -> Result<(), Error> {
-        let page = self.client.call(Request::Revisions(span), Call::default(), |reply| match &reply.body {
-            ReplyBody::Revisions(page) => Some(page.clone()),
-            _ => None,
-        })?;
-        let page = page.ok_or_else(|| Error::unexpected("the reply does not list revisions"))?;
-        self.next = (page.resume > Index(0)).then_some(Span { up_to: page.resume, skip: page.skip, ..span });
-        for summary in page.revisions {
-            match self.page.back_mut().filter(|last| last.revision == summary.revision) {
-                Some(first_part) => first_part.add(summary),
-                None => self.page.push_back(summary),
-            }
-        }
-        Ok(())
-    }
-}
-
 impl Iterator for Revisions<'_> {
     type Item = Result<RevisionSummary, Error>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        while !self.has_whole() {
-            let span = self.next.take()?;
-            if let Err(error) = self.fetch(span) {
-                self.page.clear();
-                return Some(Err(error));
+        while self.page.is_empty() {
+            match run(next_revisions(self.client, self.next.take()?)) {
+                Ok((page, next)) => {
+                    self.page = page.into();
+                    self.next = next;
+                }
+                Err(error) => return Some(Err(error)),
             }
         }
         self.page.pop_front().map(Ok)
@@ -123,26 +106,11 @@ impl<'a> Differences<'a> {
     }
 
     fn fetch(&mut self, span: Span<'a>) -> Result<(), Error> {
-        let past = |state: KeyState<'_>| PastKey {
-            since: state.since,
-            value: state.value.map(|(versioned, expiry)| (owned(&versioned), expiry)),
-        };
-        let difference = |each: &protocol::timeline::Difference<'_>| Difference {
-            key: each.key.to_vec(),
-            before: past(each.before),
-            after: past(each.after),
-            latest: each.latest,
-        };
-        let page = self.client.call(Request::Differences(span), Call::default(), |reply| match &reply.body {
-            ReplyBody::Differences(page) => {
-                Some((page.skip, page.has_hidden, page.differences.iter().map(difference).collect()))
-            }
-            _ => None,
-        })?;
-        let (skip, has_hidden, page) = page.ok_or_else(|| Error::unexpected("the reply does not list differences"))?;
+        let DifferencePage { differences, skip, has_hidden } =
+            self.client.call(Request::Differences(span), Call::default(), difference_page)??;
         self.next = (skip > 0).then_some(Span { skip, ..span });
         self.has_hidden |= has_hidden;
-        self.page = page;
+        self.page = differences.into();
         Ok(())
     }
 }
@@ -158,5 +126,58 @@ impl Iterator for Differences<'_> {
             }
         }
         self.page.pop_front().map(Ok)
+    }
+}
+
+/// Returns the summaries of the span's newest revisions, and the span of the others if any are left. A revision that
+/// takes several pages is read to its end.
+pub(crate) async fn next_revisions<'a>(
+    caller: &mut impl Caller,
+    mut span: Span<'a>,
+) -> Result<(Vec<RevisionSummary>, Option<Span<'a>>), Error> {
+    let read: Read<_> = |reply| match &reply.body {
+        ReplyBody::Revisions(page) => Ok(page.clone()),
+        _ => Err(Error::unexpected("the reply does not list revisions")),
+    };
+    let mut summaries: Vec<RevisionSummary> = Vec::new();
+    loop {
+        let page = caller.ask(Request::Revisions(span), Call::default(), read).await?.0?;
+        for summary in page.revisions {
+            match summaries.last_mut().filter(|last| last.revision == summary.revision) {
+                Some(first_part) => first_part.add(summary),
+                None => summaries.push(summary),
+            }
+        }
+        span = Span { up_to: page.resume, skip: page.skip, ..span };
+        if page.resume == Index(0) {
+            return Ok((summaries, None));
+        }
+        if summaries.last().is_none_or(|last| page.resume < last.revision) {
+            return Ok((summaries, Some(span)));
+        }
+    }
+}
+
+pub(crate) fn difference_page(reply: &Reply<'_>) -> Result<DifferencePage, Error> {
+    let ReplyBody::Differences(page) = &reply.body else {
+        return Err(Error::unexpected("the reply does not list differences"));
+    };
+    let past = |state: KeyState<'_>| PastKey {
+        since: state.since,
+        value: state.value.map(|(versioned, expiry)| (owned(&versioned), expiry)),
+    };
+    let differences = page.differences.iter().map(|each| Difference {
+        key: each.key.to_vec(),
+        before: past(each.before),
+        after: past(each.after),
+        latest: each.latest,
+    });
+    Ok(DifferencePage { differences: differences.collect(), skip: page.skip, has_hidden: page.has_hidden })
+}
+
+pub(crate) fn revision_at(reply: &Reply<'_>) -> Result<RevisionAt, Error> {
+    match reply.body {
+        ReplyBody::RevisionAt(found) => Ok(found),
+        _ => Err(Error::unexpected("the reply does not name a revision")),
     }
 }

@@ -4,12 +4,13 @@ use std::num::NonZeroU64;
 use std::time::Duration;
 
 use protocol::command::{Command, Leases};
-use protocol::reply::{KeyExpiry, OpenLease, Reply, ReplyBody, SessionTerms, Status};
+use protocol::reply::{Effect, KeyExpiry, OpenLease, Reason, Reply, ReplyBody, SessionTerms};
 use protocol::request::Request;
 use protocol::transaction::{Action, Condition, Results, Step, StepResult, Transaction, TransactionBuilder};
 use protocol::{Index, SessionId};
 
-use crate::client::{Call, Client};
+use crate::caller::{if_found, run, Call, Caller, Read};
+use crate::client::Client;
 use crate::error::Error;
 
 /// The result of a transaction.
@@ -34,85 +35,40 @@ impl Client {
     /// Executes a transaction atomically at one revision. If a required step is refused, nothing is applied, and the error contains the
     /// step's position ([`More::Refused`](crate::More::Refused)). Positions count through the first list of steps and continue in the second.
     pub fn transaction(&mut self, transaction: Transaction<'_>) -> Result<Decision, Error> {
-        self.decide(Request::Write(Command::Transaction(transaction)))
+        self.call(Request::Write(Command::Transaction(transaction)), Call::default(), decision)?
     }
 
     /// Executes a transaction that does not [write](Transaction::writes) as a linearizable read, which any node serves without a log entry. Older
-    /// servers refuse this with [`Reason::Unsupported`](crate::Reason::Unsupported).
+    /// servers refuse this with [`Reason::Unsupported`].
     pub fn read_transaction(&mut self, transaction: Transaction<'_>) -> Result<Decision, Error> {
-        self.decide(Request::ReadTransaction(transaction))
+        self.call(Request::ReadTransaction(transaction), Call::default(), decision)?
     }
 
     /// Removes all keys from `from` up to `to`, exclusive, atomically at one revision. An empty `to` means unbounded. Returns the number of removed
     /// keys, which is `None` in the rare case that [`Decision::results`] describes, and the revision.
     pub fn remove_range(&mut self, from: &[u8], to: &[u8]) -> Result<(Option<u64>, Index), Error> {
-        let decision = self.apply_if(&[], &[Step::new(Action::RemoveRange { from, to })])?;
-        let count = match decision.results().and_then(|mut results| results.next()) {
-            Some(StepResult::RemovedRange(count)) => Some(count),
-            _ => None,
-        };
-        Ok((count, decision.revision))
-    }
-
-    fn decide(&mut self, request: Request<'_>) -> Result<Decision, Error> {
-        let answer = self.call(request, Call::default(), |reply| match &reply.body {
-            ReplyBody::Decided(decided) => {
-                let encoded = |results: Results<'_>| {
-                    let mut encoded = Vec::new();
-                    results.for_each(|result| result.encode(&mut encoded));
-                    encoded
-                };
-                let results = decided.results.map(encoded);
-                Some(Decision { held: decided.held, revision: reply.header.revision, results })
-            }
-            _ => None,
-        })?;
-        answer.ok_or_else(|| Error::unexpected("the transaction got an unexpected reply"))
-    }
-
-    /// Applies a few `steps` atomically if all `conditions` hold.
-    pub(crate) fn apply_if(&mut self, conditions: &[Condition<'_>], steps: &[Step<'_>]) -> Result<Decision, Error> {
-        let mut builder = TransactionBuilder::default();
-        let fits = conditions.iter().all(|condition| builder.condition(*condition))
-            && steps.iter().all(|step| builder.then(*step));
-        assert!(fits, "there are few conditions and steps");
-        self.transaction(builder.transaction())
+        run(remove_range(self, from, to))
     }
 
     /// Returns the expiry of a key, or `None` if the key does not exist.
     pub fn expiry_of(&mut self, key: &[u8]) -> Result<Option<KeyExpiry>, Error> {
-        let got = self.call(Request::GetEnd { key }, Call::default(), |reply| match reply.body {
-            ReplyBody::KeyEnd(end) => Some(end),
-            _ => None,
-        });
-        match got {
-            Err(error) if error.status == Status::NotFound => Ok(None),
-            got => got,
-        }
+        run(expiry_of(self, key))
     }
 
     /// Opens a lease that expires unless it is renewed within `ttl`. Use [`Lease`](crate::Lease) for a lease that is renewed automatically.
     pub fn open_lease(&mut self, ttl: Duration) -> Result<SessionTerms, Error> {
-        let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
-        self.open(Command::OpenLease { ttl_ms })
+        self.open(Command::OpenLease { ttl_ms: millis(ttl) })
     }
 
     /// Opens a [named lease](Command::OpenNamedLease), to which writes attach keys with [`Ttl::Named`](crate::Ttl::Named). It is renewed and closed
-    /// by its id, like any lease. Fails with [`Status::Exists`] if an open lease has this name. The error's effect is
+    /// by its id, like any lease. Fails with [`Status::Exists`](crate::Status::Exists) if an open lease has this name. The error's effect is
     /// unknown if an earlier attempt, whose reply was lost, may have opened that lease.
     pub fn open_named_lease(&mut self, name: NonZeroU64, ttl: Duration) -> Result<SessionTerms, Error> {
-        self.open(Command::OpenNamedLease {
-            name: name.get(),
-            ttl_ms: u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX),
-        })
+        self.open(Command::OpenNamedLease { name: name.get(), ttl_ms: millis(ttl) })
     }
 
     fn open(&mut self, command: Command<'_>) -> Result<SessionTerms, Error> {
-        let terms = self.call(Request::Write(command), Call::repeatable(), |reply: &Reply<'_>| match reply.body {
-            ReplyBody::Session(terms) => Some(terms),
-            _ => None,
-        })?;
-        terms.ok_or_else(|| Error::unexpected("the reply does not contain the new lease"))
+        self.call(Request::Write(command), Call::repeatable(), terms)?
     }
 
     /// Returns all leases, sorted by id. Leases that open, close or expire during the call may or may not be included.
@@ -131,22 +87,14 @@ impl Client {
         }
     }
 
-    /// Renews a lease. Fails with [`Reason::SessionExpired`](crate::Reason::SessionExpired) if the lease no longer exists.
+    /// Renews a lease. Fails with [`Reason::SessionExpired`] if the lease no longer exists.
     pub fn keep_lease(&mut self, lease: SessionId) -> Result<(), Error> {
-        let id = lease.0.to_le_bytes();
-        self.call(Request::Write(Command::KeepLeases(Leases::one(&id))), Call::repeatable(), |_| ())
+        run(keep_lease(self, lease))
     }
 
-    /// Closes a lease and removes its keys. Fails with [`Reason::SessionExpired`](crate::Reason::SessionExpired) if the lease no longer exists.
+    /// Closes a lease and removes its keys. Fails with [`Reason::SessionExpired`] if the lease no longer exists.
     pub fn close_lease(&mut self, lease: SessionId) -> Result<(), Error> {
-        let closed = self.call(Request::Write(Command::CloseLease { lease }), Call::repeatable(), |_| ());
-        match closed {
-            // An earlier attempt, whose reply was lost, has closed the lease.
-            Err(error) if error.reason == crate::Reason::SessionExpired && error.effect == crate::Effect::Unknown => {
-                Ok(())
-            }
-            closed => closed,
-        }
+        run(close_lease(self, lease))
     }
 }
 
@@ -156,4 +104,77 @@ impl Client {
     pub fn end_of(&mut self, key: &[u8]) -> Result<Option<KeyExpiry>, Error> {
         self.expiry_of(key)
     }
+}
+
+/// Builds a transaction of a few `steps` that run if all `conditions` hold.
+pub(crate) fn only_if(conditions: &[Condition<'_>], steps: &[Step<'_>]) -> TransactionBuilder {
+    let mut builder = TransactionBuilder::default();
+    let fits = conditions.iter().all(|condition| builder.condition(*condition))
+        && steps.iter().all(|step| builder.then(*step));
+    assert!(fits, "there are few conditions and steps");
+    builder
+}
+
+/// Executes a transaction as a write.
+pub(crate) async fn apply(caller: &mut impl Caller, mut builder: TransactionBuilder) -> Result<Decision, Error> {
+    caller.ask(Request::Write(Command::Transaction(builder.transaction())), Call::default(), decision).await?.0
+}
+
+pub(crate) async fn remove_range(
+    caller: &mut impl Caller,
+    from: &[u8],
+    to: &[u8],
+) -> Result<(Option<u64>, Index), Error> {
+    let decision = apply(caller, only_if(&[], &[Step::new(Action::RemoveRange { from, to })])).await?;
+    let count = match decision.results().and_then(|mut results| results.next()) {
+        Some(StepResult::RemovedRange(count)) => Some(count),
+        _ => None,
+    };
+    Ok((count, decision.revision))
+}
+
+pub(crate) async fn expiry_of(caller: &mut impl Caller, key: &[u8]) -> Result<Option<KeyExpiry>, Error> {
+    let read: Read<_> = |reply| match reply.body {
+        ReplyBody::KeyEnd(expiry) => Some(expiry),
+        _ => None,
+    };
+    if_found(caller.ask(Request::GetEnd { key }, Call::default(), read).await)
+}
+
+pub(crate) async fn keep_lease(caller: &mut impl Caller, lease: SessionId) -> Result<(), Error> {
+    let id = lease.0.to_le_bytes();
+    caller.ask(Request::Write(Command::KeepLeases(Leases::one(&id))), Call::repeatable(), |_| ()).await.map(drop)
+}
+
+pub(crate) async fn close_lease(caller: &mut impl Caller, lease: SessionId) -> Result<(), Error> {
+    match caller.ask(Request::Write(Command::CloseLease { lease }), Call::repeatable(), |_| ()).await {
+        // An earlier attempt, whose reply was lost, has closed the lease.
+        Err(error) if error.reason == Reason::SessionExpired && error.effect == Effect::Unknown => Ok(()),
+        closed => closed.map(drop),
+    }
+}
+
+/// Reads the reply to a transaction.
+pub(crate) fn decision(reply: &Reply<'_>) -> Result<Decision, Error> {
+    let ReplyBody::Decided(decided) = &reply.body else {
+        return Err(Error::unexpected("the transaction got an unexpected reply"));
+    };
+    let encoded = |results: Results<'_>| {
+        let mut encoded = Vec::new();
+        results.for_each(|result| result.encode(&mut encoded));
+        encoded
+    };
+    Ok(Decision { held: decided.held, revision: reply.header.revision, results: decided.results.map(encoded) })
+}
+
+/// Reads the reply to the opening of a lease.
+pub(crate) fn terms(reply: &Reply<'_>) -> Result<SessionTerms, Error> {
+    match reply.body {
+        ReplyBody::Session(terms) => Ok(terms),
+        _ => Err(Error::unexpected("the reply does not contain the new lease")),
+    }
+}
+
+pub(crate) fn millis(ttl: Duration) -> u64 {
+    u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)
 }

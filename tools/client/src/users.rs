@@ -6,7 +6,8 @@ use protocol::reply::{Effect, ReplyBody, Status};
 use protocol::request::Request;
 use protocol::users::{is_name, Rights, UserAction, UserChange, UserList, NAME_BYTES_MAX, PREFIX_BYTES_MAX};
 
-use crate::client::{Call, Client, Written};
+use crate::caller::Call;
+use crate::client::{Client, Written};
 use crate::error::Error;
 
 /// Changing users requires the admin right on all keys. Changes are executed only once, like other writes, and fail with

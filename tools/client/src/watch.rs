@@ -1,6 +1,8 @@
 //! Watches a range of keys over a dedicated connection. If the connection is lost, the watch resumes on another node.
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "this is where sockets and clocks are")]
 
+mod cursor;
+
 use std::collections::VecDeque;
 use std::io;
 use std::time::{Duration, Instant};
@@ -8,17 +10,18 @@ use std::time::{Duration, Instant};
 use protocol::format::{Hello, HelloReply};
 use protocol::frame::Frame;
 use protocol::kind::Kind;
-use protocol::reply::{Effect, Reason, Reply, ReplyBody, Status};
-use protocol::request::{Request, RequestHeader};
-use protocol::watch::{self, Change, Events, Happened, Part, Start};
+use protocol::reply::{Reply, ReplyBody};
+use protocol::request::Request;
+use protocol::watch::{Events, Happened, Start};
 use protocol::{ClusterId, Index, RequestId};
 
 use crate::access::Access;
-use crate::address::socket_path;
+use crate::address::{check_some_endpoint, socket_path};
 use crate::blocking::Connection;
-use crate::client::{owned, Entry};
-use crate::denial::{Denial, Denied};
-use crate::error::{Cause, Error};
+use crate::client::Entry;
+use crate::denial::Denied;
+use crate::error::Error;
+pub(crate) use cursor::{header, reconnect_pause, Cursor, SILENCE};
 
 /// The range and options of a watch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -77,6 +80,13 @@ pub enum Removal {
     OwnerEnded,
 }
 
+impl WatchOptions {
+    /// Returns the options for learning which keys of a range change after `revision`.
+    pub(crate) fn of_keys_after(from: Vec<u8>, to: Vec<u8>, revision: Index) -> Self {
+        Self { from, to, start: Start::After(revision), keys_only: true, with_previous: false }
+    }
+}
+
 impl Removal {
     pub(crate) fn of(removal: &Happened<'_>) -> Removal {
         match removal {
@@ -97,14 +107,7 @@ pub struct Watch {
     served_by: Option<String>,
     /// The index of the next endpoint to try.
     next: usize,
-    options: WatchOptions,
-    /// The revision up to which all changes have been received. The revision belongs to `cluster`.
-    position: Option<Index>,
-    /// The number of events after `position` that were received, because a very large revision arrives in several frames.
-    received: usize,
-    /// The number of those events that the current connection has yet to repeat.
-    repeated: usize,
-    cluster: ClusterId,
+    cursor: Cursor,
     link: Option<Link>,
     events: VecDeque<Event>,
     /// The number of connections lost since the last event, which determines the backoff.
@@ -123,11 +126,7 @@ struct Link {
 
 const WATCH: RequestId = RequestId(1);
 const STATUS: RequestId = RequestId(2);
-/// How long a node may be silent before its connection is abandoned. A healthy node sends a frame every second.
-const SILENCE: Duration = Duration::from_secs(5);
 const CONNECT: Duration = Duration::from_secs(1);
-/// The reconnect delay per failed connection.
-const PAUSE: Duration = Duration::from_millis(50);
 /// The maximum number of endpoints, including those reported by nodes.
 const ENDPOINTS_MAX: usize = 32;
 
@@ -143,20 +142,15 @@ impl Watch {
     /// handshake and login.
     pub fn with_access(endpoints: Vec<String>, options: WatchOptions, access: Access) -> Self {
         assert!(!endpoints.is_empty(), "a watch needs an endpoint to start from");
-        let (cluster, link, events) = (ClusterId(0), None, VecDeque::new());
         let not_before = Instant::now();
         Self {
             endpoints,
             access,
             served_by: None,
             next: 0,
-            options,
-            position: None,
-            received: 0,
-            repeated: 0,
-            cluster,
-            link,
-            events,
+            cursor: Cursor::new(options),
+            link: None,
+            events: VecDeque::new(),
             failures: 0,
             met_another: false,
             not_before,
@@ -191,12 +185,13 @@ impl Watch {
 
     /// Returns the revision up to which all changes have been received. Another watch can resume from there with [`Start::After`].
     pub fn position(&self) -> Option<Index> {
-        self.position
+        self.cursor.position()
     }
 
     /// Tries each endpoint once, accepting only the cluster being watched. If all fail and some endpoint belongs to another cluster, usually
     /// one restored from a backup, tries the endpoints again and accepts any cluster.
     fn connect(&mut self, until: Instant) -> Result<(), Error> {
+        check_some_endpoint(&self.endpoints).map_err(Error::invalid)?;
         let first = self.connect_to(until, false);
         if first.is_ok() || !self.met_another {
             return first;
@@ -239,25 +234,12 @@ impl Watch {
         if theirs.cluster == ClusterId(0) {
             return Err(io::Error::other("it belongs to no cluster yet"));
         }
-        if ![ClusterId(0), theirs.cluster].contains(&self.cluster) {
-            if !may_change {
-                self.met_another = true;
-                return Err(io::Error::other("it belongs to another cluster"));
-            }
-            // The old cluster's revisions mean nothing in this cluster.
-            (self.position, self.options.start) = (None, Start::State);
+        if self.cursor.is_of_another(theirs.cluster) && !may_change {
+            self.met_another = true;
+            return Err(io::Error::other("it belongs to another cluster"));
         }
-        self.cluster = theirs.cluster;
-        let WatchOptions { from, to, keys_only, with_previous, .. } = &self.options;
-        let cluster = if self.position.is_some() { self.cluster } else { ClusterId(0) };
-        let start = self.position.map_or(self.options.start, Start::After);
-        self.received = if matches!(start, Start::After(_)) { self.received } else { 0 };
-        self.repeated = self.received;
-        let watch = watch::Watch { from, to, start, cluster, keys_only: *keys_only };
         let mut out = Vec::new();
-        let header = |request| RequestHeader { request, deadline_ms: 5_000, ..RequestHeader::default() };
-        let request = if *with_previous { Request::WatchWithPrevious(watch) } else { Request::Watch(watch) };
-        request.encode(&header(WATCH), &mut out);
+        self.cursor.resume(theirs.cluster).encode(&header(WATCH), &mut out);
         // The status lists the addresses of the other nodes.
         Request::Status.encode(&header(STATUS), &mut out);
         connection.send(&out)?;
@@ -286,7 +268,7 @@ impl Watch {
     /// Moves on to the next endpoint, with backoff, after a connection was lost.
     fn lost(&mut self) -> CloseReason {
         self.next += 1;
-        self.not_before = Instant::now() + PAUSE * self.failures.min(20);
+        self.not_before = Instant::now() + reconnect_pause(self.failures);
         self.failures = self.failures.saturating_add(1);
         CloseReason::Lost
     }
@@ -294,7 +276,8 @@ impl Watch {
     fn take(&mut self, frame: &Frame<'_>, address: &str) -> Result<(), CloseReason> {
         if matches!(frame.kind(), Ok(Kind::Events)) {
             let events = Events::decode(frame).map_err(|_| CloseReason::Lost)?;
-            self.take_events(&events);
+            self.failures = 0;
+            self.cursor.take_events(&events, &mut self.events);
             return Ok(());
         }
         let reply = Reply::decode(frame).map_err(|_| CloseReason::Lost)?;
@@ -310,37 +293,10 @@ impl Watch {
                 Ok(())
             }
             (STATUS, _) => Ok(()),
-            _ if Denial::of(reply.header.reason).is_some() => {
-                Err(CloseReason::Refused(Box::new(refused(&reply, address))))
-            }
-            // The revision belongs to another cluster or to an abandoned log: restart from the current state.
-            _ if reply.header.status == Status::ViewExpired && reply.header.reason != Reason::HistoryOff => {
-                (self.position, self.options.start) = (None, Start::State);
-                Err(CloseReason::Lost)
-            }
-            _ if matches!(reply.header.status, Status::NotExecuted | Status::Redirect) => Err(CloseReason::Lost),
-            _ => Err(CloseReason::Refused(Box::new(refused(&reply, address)))),
-        }
-    }
-
-    fn take_events(&mut self, events: &Events<'_>) {
-        self.failures = 0;
-        if events.part == Part::First {
-            // If the connection is lost before all keys have arrived, the watch must request them again.
-            (self.position, self.options.start) = (None, Start::State);
-            (self.received, self.repeated) = (0, 0);
-            self.events.push_back(Event::Reset);
-        }
-        let repeated = self.repeated.min(events.changes.len());
-        self.events.extend(events.changes[repeated..].iter().map(event));
-        self.repeated -= repeated;
-        self.received += events.changes.len() - repeated;
-        if events.part == Part::Changes {
-            (self.position, self.received) = (Some(events.revision), self.repeated);
-            // The caller may already have events of a later revision.
-            if self.repeated == 0 {
-                self.events.push_back(Event::Complete(events.revision));
-            }
+            _ => match self.cursor.take_end(&reply, address) {
+                Ok(()) => Err(CloseReason::Lost),
+                Err(error) => Err(CloseReason::Refused(Box::new(error))),
+            },
         }
     }
 }
@@ -351,48 +307,4 @@ enum CloseReason {
     Lost,
     /// No node will serve the watch.
     Refused(Box<Error>),
-}
-
-fn event(change: &Change<'_>) -> Event {
-    let key = change.key.to_vec();
-    match &change.what {
-        Happened::Written(versioned) => Event::Written { key, entry: owned(versioned) },
-        Happened::Previous(versioned) => Event::Previous(owned(versioned)),
-        removal => Event::Removed { key, revision: removal.revision(), why: Removal::of(removal) },
-    }
-}
-
-fn refused(reply: &Reply<'_>, address: &str) -> Error {
-    let message = if let ReplyBody::Message(text) = reply.body { text.to_owned() } else { String::new() };
-    let (status, reason) = (reply.header.status, reply.header.reason);
-    // Report a refusal without a reason as unsupported. A server that predates watches reports an unknown kind instead.
-    let reason = if reason == Reason::None { Reason::Unsupported } else { reason };
-    let error = Error::new(status, Effect::None, Cause::Answered, message);
-    Error { reason, endpoint: Some(address.to_owned()), attempts: 1, ..error }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_part_of_a_revision_that_arrived_before_a_reconnection_is_not_delivered_again() {
-        let mut watch = Watch::new(vec!["unused:1".to_owned()], WatchOptions::default());
-        let frame = |part, revision, keys: &'static [u8]| {
-            let changes = keys.chunks(1).map(|key| Change { key, what: Happened::Removed(Index(9)) }).collect();
-            Events { request: WATCH, revision: Index(revision), part, changes }
-        };
-        watch.take_events(&frame(Part::Changes, 5, b""));
-        watch.take_events(&frame(Part::More, 8, b"abc"));
-        watch.repeated = watch.received; // as a new connection does
-        [frame(Part::Changes, 8, b""), frame(Part::More, 8, b"ab"), frame(Part::Changes, 9, b"cd")]
-            .iter()
-            .for_each(|frame| watch.take_events(frame));
-        let short = |event: &Event| match event {
-            Event::Removed { key, .. } => key[0],
-            _ => b'.',
-        };
-        assert_eq!(watch.events.iter().map(short).collect::<Vec<_>>(), b".abcd.");
-        assert_eq!((watch.position(), watch.received), (Some(Index(9)), 0));
-    }
 }

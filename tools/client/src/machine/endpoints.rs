@@ -192,6 +192,11 @@ impl Endpoints {
         until
     }
 
+    /// Forgets an open connection without counting it as a failure.
+    pub(super) fn hand_over(&mut self, endpoint: EndpointId) {
+        self.of_mut(endpoint).link = Link::Idle;
+    }
+
     /// Extends the timeout of a connection that is being opened.
     pub(super) fn prolong(&mut self, endpoint: EndpointId, more: Span) {
         if let Link::Connecting(since) = &mut self.of_mut(endpoint).link {

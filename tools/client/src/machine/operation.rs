@@ -79,6 +79,11 @@ impl Operation {
         }
     }
 
+    /// Returns whether an attempt is in flight on this connection.
+    pub(super) fn is_on(&self, connection: ConnectionId) -> bool {
+        self.attempt.is_some_and(|(on, _)| on == connection)
+    }
+
     /// Returns whether the operation is safe to retry even if an earlier attempt was executed.
     pub(super) fn may_repeat(&self) -> bool {
         self.kind != Kind::Write || self.number.is_some()

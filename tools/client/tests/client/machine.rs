@@ -422,3 +422,21 @@ fn a_slow_first_endpoint_is_used_if_it_answers_first() {
     connect(&rig.wait());
     assert_eq!(send(&rig.step(Input::Connected(first))).connection, first);
 }
+
+/// Followers name a hung leader for a while. A connection that stayed open would take the next attempts too.
+#[test]
+fn a_silent_connection_with_several_renewals_is_closed() {
+    let mut rig = Rig::new();
+    let deadline = Time(rig.now.0 + 5000 * MS);
+    rig.machine.submit_urgent(rig.now, Token(1), deadline, None);
+    let hung = connect(&rig.step(Input::Tick));
+    rig.step(Input::Connected(hung));
+    rig.now.0 += 300 * MS;
+    rig.machine.submit_urgent(rig.now, Token(2), deadline, None);
+    rig.step(Input::Tick);
+    let actions = rig.wait();
+    assert_eq!(actions[0], Action::Disconnect(hung));
+    let next = connect(&actions[1..]);
+    let resent = rig.step(Input::Connected(next));
+    assert!(next.endpoint != hung.endpoint && matches!(resent[..], [Action::Send { .. }, Action::Send { .. }]));
+}

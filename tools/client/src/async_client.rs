@@ -1,0 +1,169 @@
+//! The handle that tasks share. Its calls, watches and leases all run on one [background](crate::background) thread.
+
+mod election;
+mod history;
+mod items;
+mod keys;
+mod lease;
+mod leased_key;
+mod lock;
+mod queue;
+mod scan;
+mod transaction;
+mod watch;
+
+use std::fmt;
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use protocol::request::{Request, ViewId};
+use protocol::ClusterId;
+
+use crate::access::Access;
+use crate::address::{check_endpoint, split_endpoints};
+use crate::background::Background;
+use crate::caller::{Call, Caller, Read};
+use crate::clock::uptime;
+use crate::driver::random;
+use crate::error::Error;
+use crate::machine::EndpointId;
+use crate::pipeline::Settings;
+pub use election::{AsyncElection, Leader};
+pub use items::Items;
+pub use keys::KeyWrite;
+pub use lease::AsyncLease;
+pub use lock::AsyncLock;
+pub use queue::{AsyncJob, AsyncQueue};
+pub use scan::AsyncScan;
+pub use transaction::AsyncTransaction;
+pub use watch::AsyncWatch;
+
+/// A client that any number of tasks share, on any async runtime. Clone it freely.
+///
+/// All clones use one thread, which sends the tasks' requests in batches, serves the watches and renews the leases. The
+/// thread ends after the last clone, and everything that was made from one, has been dropped. No drop blocks.
+///
+/// Keys and values are anything that gives bytes, such as `&str`, `String` or `Vec<u8>`.
+///
+/// * A write is executed at most once, although the client retries it. If its future is dropped, the write may still be
+///   executed. Calls that run at the same time may be executed in any order.
+/// * If too many calls are in flight, further ones wait for their turn. [`Settings::timeout`] counts from that turn.
+///   While the cluster serves no call at all, the waiting ones fail too.
+///
+/// ```no_run
+/// use raftkv_client::{AsyncClient, Error};
+/// use std::time::Duration;
+///
+/// async fn example() -> Result<(), Error> {
+///     let kv = AsyncClient::from_env()?;
+///     kv.update("app/port", "8080").await?;
+///     kv.put("web/1", "up").ttl(Duration::from_secs(15)).await?;
+///     for item in kv.scan_prefix("app/").await? {
+///         println!("{}", item.entry.text());
+///     }
+///     Ok(())
+/// }
+/// ```
+#[derive(Clone)]
+pub struct AsyncClient {
+    shared: Arc<Shared>,
+    /// The only cluster that this clone's calls may reach, or 0 for any. A lease's own clone has its cluster, because a
+    /// new cluster at the same addresses may have given the lease's id to another client.
+    cluster: ClusterId,
+}
+
+/// What all clones own together. The thread's own futures hold clones too, so it runs until they have cleaned up.
+struct Shared {
+    background: Arc<Background>,
+    settings: Settings,
+    leases: lease::Leases,
+}
+
+impl AsyncClient {
+    /// Creates a client with the default settings for a list of nodes, such as `"db1:7400,db2:7400,db3:7400"`.
+    /// Connections are opened when they are first needed. Fails if any endpoint is malformed.
+    pub fn new(endpoints: &str) -> Result<Self, Error> {
+        Self::with_access(Settings::new(split_endpoints(endpoints)), Access::default())
+    }
+
+    /// Creates a client from the variables that the command line uses: see [`Settings::from_env`] and [`Access::from_env`].
+    pub fn from_env() -> Result<Self, Error> {
+        Self::with_access(Settings::from_env()?, Access::from_env()?)
+    }
+
+    /// Like [`AsyncClient::new`], but with other settings, TLS or a login.
+    pub fn with_access(mut settings: Settings, access: Access) -> Result<Self, Error> {
+        if settings.endpoints.is_empty() {
+            return Err(Error::invalid("the client needs at least one endpoint, such as 127.0.0.1:7400"));
+        }
+        settings.endpoints.iter().try_for_each(|endpoint| check_endpoint(endpoint)).map_err(Error::invalid)?;
+        if settings.seed == 0 {
+            settings.seed = random();
+        }
+        let background = Background::start(&settings, &access).map_err(|error| Error::cannot_start(&error))?;
+        let shared = Arc::new(Shared { background, settings, leases: lease::Leases::default() });
+        Ok(Self { shared, cluster: ClusterId(0) })
+    }
+
+    fn background(&self) -> &Background {
+        &self.shared.background
+    }
+
+    fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + '_ {
+        self.background().sleep_until(uptime().saturating_add(duration))
+    }
+
+    /// Executes one request with the default options.
+    async fn call<T: Send + 'static>(&self, request: Request<'_>, read: Read<T>) -> Result<T, Error> {
+        Ok(self.call_with(request, Call::default(), read).await?.0)
+    }
+
+    async fn call_with<T: Send + 'static>(
+        &self,
+        request: Request<'_>,
+        call: Call,
+        read: Read<T>,
+    ) -> Result<(T, EndpointId), Error> {
+        let background = self.background();
+        let turn = background.turn(&request).await?;
+        let (value, origin) = background.submit(turn, self.cluster, request, call, read).await?;
+        Ok((value, origin.endpoint))
+    }
+}
+
+impl Caller for AsyncClient {
+    fn ask<T: Send + 'static>(
+        &mut self,
+        request: Request<'_>,
+        call: Call,
+        read: Read<T>,
+    ) -> impl Future<Output = Result<(T, EndpointId), Error>> + Send {
+        self.call_with(request, call, read)
+    }
+
+    async fn ask_node<T: Send + 'static>(
+        &mut self,
+        address: &str,
+        request: Request<'_>,
+        read: Read<T>,
+    ) -> Result<T, Error> {
+        Ok(self.background().submit_to(address, request, read).await?.0)
+    }
+
+    fn close_view(&mut self, view: ViewId, holder: EndpointId) {
+        self.background().close_view(view, holder);
+    }
+}
+
+impl fmt::Debug for AsyncClient {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("AsyncClient").field("settings", &self.shared.settings).finish_non_exhaustive()
+    }
+}
+
+impl Drop for Shared {
+    fn drop(&mut self) {
+        self.background.close();
+    }
+}

@@ -1,0 +1,77 @@
+//! Elections: locks whose value identifies the leader.
+
+use std::time::Duration;
+
+use protocol::{locks, Index};
+
+use super::{AsyncClient, AsyncLock, Items};
+use crate::coordination::{contenders, POLL_INTERVAL};
+use crate::error::Error;
+use crate::watch::WatchOptions;
+
+/// A leader election. It has the same candidates as the blocking [`Election`](crate::Election) and `raftkv elect`.
+#[derive(Clone, Debug)]
+pub struct AsyncElection {
+    client: AsyncClient,
+    name: Vec<u8>,
+}
+
+/// The leader of an election, or the holder of a lock.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Leader {
+    /// The value that the leader has campaigned with or proclaimed.
+    pub value: Vec<u8>,
+    /// The fencing token, which increases with each leader.
+    pub token: Index,
+}
+
+impl AsyncClient {
+    /// Creates a handle for the election `name`, without contacting the cluster.
+    pub fn election(&self, name: impl AsRef<[u8]>) -> AsyncElection {
+        AsyncElection { client: self.clone(), name: name.as_ref().to_vec() }
+    }
+}
+
+impl AsyncElection {
+    /// Waits until this candidate leads, like [`AsyncClient::lock`]. It must stop its work when [`AsyncLock::lost`] ends,
+    /// and resigns by releasing the lock.
+    pub async fn campaign(&self, value: impl AsRef<[u8]>, ttl: Duration) -> Result<AsyncLock, Error> {
+        self.client.lock_as(&self.name, value.as_ref(), ttl).await
+    }
+
+    /// Returns the leader, or `None` if there is no candidate.
+    pub async fn leader(&self) -> Result<Option<Leader>, Error> {
+        Ok(self.read().await?.0)
+    }
+
+    /// Delivers the current leader, and then the new one after each change. `None` means that there is no candidate. Like
+    /// a watch, the stream outlasts faults. It may skip a leader that has been replaced before it is read.
+    pub fn leaders(&self) -> Items<Option<Leader>> {
+        Items::new((self.clone(), None), |(election, known): (Self, Option<Option<Leader>>)| async move {
+            loop {
+                match election.other_than(known.as_ref()).await {
+                    Ok(leader) => return Ok((vec![leader.clone()], Some((election, Some(leader))))),
+                    Err(error) if error.is_transient() => election.client.sleep(POLL_INTERVAL).await,
+                    Err(error) => return Err(error),
+                }
+            }
+        })
+    }
+
+    async fn other_than(&self, known: Option<&Option<Leader>>) -> Result<Option<Leader>, Error> {
+        loop {
+            let (leader, revision) = self.read().await?;
+            if known != Some(&leader) {
+                return Ok(leader);
+            }
+            let (from, to) = locks::range(&self.name);
+            self.client.wait_for_change(WatchOptions::of_keys_after(from, to, revision)).await?;
+        }
+    }
+
+    async fn read(&self) -> Result<(Option<Leader>, Index), Error> {
+        let (holder, revision) = contenders::holder(&mut self.client.clone(), &self.name).await?;
+        Ok((holder.map(|item| Leader { value: item.entry.value, token: item.entry.create_revision }), revision))
+    }
+}

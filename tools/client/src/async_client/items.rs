@@ -1,0 +1,88 @@
+//! A stream of results that arrive in pages.
+
+use std::fmt;
+use std::future::{poll_fn, Future};
+use std::pin::Pin;
+use std::task::{ready, Context, Poll};
+
+use futures_core::Stream;
+
+use crate::background::BoxFuture;
+use crate::error::Error;
+
+/// A stream of results, such as the keys of a scan, which are fetched as they are needed. It ends after the first error.
+#[must_use = "nothing is fetched until the stream is read"]
+pub struct Items<T> {
+    page: std::vec::IntoIter<T>,
+    next_page: Option<NextPage<T>>,
+}
+
+struct NextPage<T>(BoxFuture<'static, Fetched<T, NextPage<T>>>);
+
+/// A page, and the position of the next one if there is any.
+pub(super) type Fetched<T, P> = Result<(Vec<T>, Option<P>), Error>;
+
+impl<T: 'static> Items<T> {
+    /// Creates the stream of the pages that `fetch` returns, from the position `first` on.
+    pub(super) fn new<P, F>(first: P, fetch: fn(P) -> F) -> Self
+    where
+        P: Send + 'static,
+        F: Future<Output = Fetched<T, P>> + Send + 'static,
+    {
+        Self { page: Vec::new().into_iter(), next_page: Some(NextPage::new(first, fetch)) }
+    }
+}
+
+impl<T> Items<T> {
+    /// Returns the next item, or `None` after the last one. No item is lost if this future is dropped.
+    pub async fn next(&mut self) -> Option<Result<T, Error>> {
+        poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await
+    }
+
+    /// Returns all remaining items.
+    pub async fn all(mut self) -> Result<Vec<T>, Error> {
+        let mut all = Vec::new();
+        while let Some(item) = self.next().await {
+            all.push(item?);
+        }
+        Ok(all)
+    }
+}
+
+impl<T: 'static> NextPage<T> {
+    fn new<P, F>(position: P, fetch: fn(P) -> F) -> Self
+    where
+        P: Send + 'static,
+        F: Future<Output = Fetched<T, P>> + Send + 'static,
+    {
+        Self(Box::pin(async move {
+            let (page, next) = fetch(position).await?;
+            Ok((page, next.map(|next| Self::new(next, fetch))))
+        }))
+    }
+}
+
+// The items are only moved out of the page, so they are never pinned.
+impl<T> Unpin for Items<T> {}
+
+impl<T> Stream for Items<T> {
+    type Item = Result<T, Error>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        while self.page.len() == 0 {
+            let Some(NextPage(fetching)) = &mut self.next_page else { return Poll::Ready(None) };
+            let fetched = ready!(fetching.as_mut().poll(context));
+            self.next_page = None;
+            let (page, next_page) = fetched?;
+            self.page = page.into_iter();
+            self.next_page = next_page;
+        }
+        Poll::Ready(self.page.next().map(Ok))
+    }
+}
+
+impl<T> fmt::Debug for Items<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Items").field("fetched", &self.page.len()).finish_non_exhaustive()
+    }
+}

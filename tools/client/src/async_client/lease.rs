@@ -1,0 +1,248 @@
+//! Leases, which the client's thread renews.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::future::Future;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use protocol::command::Command;
+use protocol::reply::Effect;
+use protocol::request::Request;
+use protocol::{ClusterId, SessionId};
+
+use super::leased_key::KeysInUse;
+use super::AsyncClient;
+use crate::background::{lock, race, stopped, Observed};
+use crate::caller::Call;
+use crate::clock::uptime;
+use crate::coordination::safe_time::{is_gone, lost, times_left, SafeTime, TimesLeft};
+use crate::coordination::POLL_INTERVAL;
+use crate::error::Error;
+use crate::transaction::{close_lease, keep_lease, millis, terms};
+
+/// A lease that the client's thread renews, however busy the program's executor is. If the process dies or cannot reach
+/// the cluster, the lease expires after its TTL, and its keys are removed.
+///
+/// When the last clone is dropped, and all locks and jobs of the lease too, the lease is closed in the background. A
+/// program that is about to exit should await [`Self::close`] instead.
+#[derive(Clone)]
+pub struct AsyncLease(Arc<Holder>);
+
+/// Closes the lease when the program no longer holds it.
+struct Holder(Arc<Core>);
+
+/// A lease, as the program and the thread's futures share it.
+pub(super) struct Core {
+    pub(super) client: AsyncClient,
+    pub(super) id: SessionId,
+    pub(super) keys: KeysInUse,
+    state: Observed<State>,
+}
+
+struct State {
+    safe: SafeTime,
+    is_lost: bool,
+    is_closing: bool,
+    /// The result of closing the lease.
+    closed: Option<Result<(), Error>>,
+}
+
+/// The leases that a client is renewing. The value is `None` while no future bridges their pauses.
+#[derive(Default)]
+pub(super) struct Leases(Mutex<Option<BTreeMap<SessionId, Arc<Core>>>>);
+
+/// Renews and closes one lease. However it ends, the lease counts as lost then.
+struct Keeper(Arc<Core>);
+
+impl AsyncClient {
+    /// Opens a lease that expires if it is not renewed for `ttl`. The TTL must be between two seconds and one day.
+    pub async fn lease(&self, ttl: Duration) -> Result<AsyncLease, Error> {
+        let request = Request::Write(Command::OpenLease { ttl_ms: millis(ttl) });
+        let turn = self.background().turn(&request).await?;
+        let sent = uptime();
+        let (terms, origin) = self.background().submit(turn, self.cluster, request, Call::repeatable(), terms).await?;
+        let id = terms?.id;
+        let client = Self { cluster: origin.cluster, ..self.clone() };
+        let state = State { safe: SafeTime::new(ttl, sent), is_lost: false, is_closing: false, closed: None };
+        let core = Arc::new(Core { client, id, keys: KeysInUse::default(), state: Observed::new(state) });
+        self.background().spawn(Keeper(Arc::clone(&core)).run(sent));
+        Ok(AsyncLease(Arc::new(Holder(core))))
+    }
+}
+
+impl AsyncLease {
+    /// Returns the lease's id.
+    pub fn id(&self) -> SessionId {
+        self.core().id
+    }
+
+    /// Returns whether the lease is guaranteed to exist right now. The process can be paused just after this call, so an
+    /// action that must not happen twice should still carry a fencing token.
+    pub fn is_alive(&self) -> bool {
+        self.core().is_alive()
+    }
+
+    /// Ends when [`Self::is_alive`] turns false: when the lease is found to be gone, or at nine tenths of the TTL after the
+    /// last acknowledged renewal was sent. A lost lease is not renewed again, so open a new one.
+    pub fn lost(&self) -> impl Future<Output = ()> + Send + 'static {
+        let core = Arc::clone(self.core());
+        async move { core.lost().await }
+    }
+
+    /// Closes the lease for all its clones, and waits until its keys have been removed.
+    pub async fn close(self) -> Result<(), Error> {
+        let state = &self.core().state;
+        state.update(|state| state.is_closing = true);
+        state.until(|state| state.closed.is_some()).await;
+        state.read(|state| state.closed.clone()).expect("the lease has been closed")
+    }
+
+    pub(super) fn core(&self) -> &Arc<Core> {
+        &self.0 .0
+    }
+
+    /// Runs `work` until it ends or the lease is lost.
+    pub(super) async fn while_alive<T>(&self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+        let loss = async {
+            self.core().lost().await;
+            Err(lost())
+        };
+        race(loss, work).await
+    }
+}
+
+impl fmt::Debug for AsyncLease {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("AsyncLease").field("id", &self.id()).field("is_alive", &self.is_alive()).finish()
+    }
+}
+
+impl Drop for Holder {
+    fn drop(&mut self) {
+        self.0.state.update(|state| state.is_closing = true);
+    }
+}
+
+impl Core {
+    pub(super) fn is_alive(&self) -> bool {
+        self.state.read(State::is_alive)
+    }
+
+    pub(super) async fn lost(&self) {
+        self.state.until(|state| !state.is_alive()).await;
+    }
+
+    pub(super) fn safe_time(&self) -> SafeTime {
+        self.state.read(|state| state.safe)
+    }
+
+    /// Changes the safe time, unless it has ended. The program may have seen the loss, which must therefore be final.
+    fn prolong(&self, change: impl FnOnce(&mut SafeTime)) {
+        self.state.update(|state| state.is_alive().then(|| change(&mut state.safe)));
+    }
+
+    /// Renews the lease, whose opening was sent at `opened`, until a renewal shows that it is gone.
+    async fn renew(&self, opened: Duration) {
+        let mut client = self.client.clone();
+        let safe = self.safe_time();
+        let mut due = opened + safe.renewal_interval();
+        loop {
+            client.background().sleep_until(due).await;
+            let sent = uptime();
+            match keep_lease(&mut client, self.id).await {
+                Ok(()) => {
+                    self.prolong(|safe| safe.renewed(sent));
+                    due = sent + safe.renewal_interval();
+                }
+                Err(error) if is_gone(&error) => return,
+                Err(_) => due = uptime() + safe.retry_pause(),
+            }
+        }
+    }
+
+    /// Waits until the lease is no longer alive. Unlike [`Self::lost`], this notices the end of the safe time by itself.
+    async fn expire(&self) {
+        while self.is_alive() {
+            race(self.lost(), self.client.background().sleep_until(self.safe_time().until())).await;
+        }
+    }
+}
+
+impl State {
+    fn is_alive(&self) -> bool {
+        !self.is_lost && !self.is_closing && !self.safe.has_ended()
+    }
+}
+
+impl Keeper {
+    async fn run(self, opened: Duration) {
+        let core = &self.0;
+        Leases::add(core);
+        race(core.expire(), core.renew(opened)).await;
+        core.client.shared.leases.remove(core.id);
+        core.state.update(|state| state.is_lost = true);
+        // A lost lease is not closed at once, because the rest of its TTL is the holder's time to stop.
+        core.state.until(|state| state.is_closing).await;
+        let closed = match close_lease(&mut core.client.clone(), core.id).await {
+            Err(error) if is_gone(&error) => Ok(()),
+            closed => closed,
+        };
+        core.state.update(|state| state.closed = Some(closed));
+    }
+}
+
+impl Drop for Keeper {
+    fn drop(&mut self) {
+        self.0.client.shared.leases.remove(self.0.id);
+        self.0.state.update(|state| {
+            state.is_lost = true;
+            state.closed.get_or_insert_with(|| Err(stopped(Effect::Unknown)));
+        });
+    }
+}
+
+impl Leases {
+    fn add(core: &Arc<Core>) {
+        let mut leases = lock(&core.client.shared.leases.0);
+        let is_first = leases.is_none();
+        leases.get_or_insert_default().insert(core.id, Arc::clone(core));
+        drop(leases);
+        if is_first {
+            core.client.background().spawn(bridge_pauses(core.client.clone()));
+        }
+    }
+
+    fn remove(&self, id: SessionId) {
+        if let Some(leases) = &mut *lock(&self.0) {
+            leases.remove(&id);
+        }
+    }
+
+    /// Returns the leases whose renewals are late, or `None` if there is no lease any more.
+    fn late(&self) -> Option<BTreeMap<SessionId, Arc<Core>>> {
+        let mut leases = lock(&self.0);
+        leases.take_if(|leases| leases.is_empty());
+        let now = uptime();
+        let late = leases.as_ref()?.values().filter(|core| now >= core.safe_time().late_from());
+        Some(late.map(|core| (core.id, Arc::clone(core))).collect())
+    }
+}
+
+/// Keeps the client's leases through a pause of the cluster's disks. One question to the leader serves all of them.
+async fn bridge_pauses(mut client: AsyncClient) {
+    while let Some(late) = client.shared.leases.late() {
+        if !late.is_empty() {
+            let ids: Vec<SessionId> = late.keys().copied().collect();
+            let leader = client.background().leader();
+            let TimesLeft { cluster, asked, times } = times_left(&mut client, leader, &ids).await.unwrap_or_default();
+            for (id, left) in times {
+                let core = &late[&id];
+                if [ClusterId(0), cluster].contains(&core.client.cluster) {
+                    core.prolong(|safe| safe.extend(asked, left));
+                }
+            }
+        }
+        client.sleep(POLL_INTERVAL).await;
+    }
+}

@@ -1,0 +1,196 @@
+//! A job queue with at-least-once delivery.
+
+use std::fmt;
+use std::future::Future;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use protocol::Index;
+
+use super::leased_key::LeasedKey;
+use super::{AsyncClient, AsyncLease};
+use crate::background::{lock, race};
+use crate::clock::uptime;
+use crate::coordination::claims::{self, QueueName};
+use crate::coordination::returned::Returned;
+use crate::coordination::POLL_INTERVAL;
+use crate::error::Error;
+
+/// The pause before a worker looks again at jobs that other tasks with its lease were claiming or returning.
+const CONTENDED_PAUSE: Duration = Duration::from_millis(10);
+
+/// A producer's or worker's handle to a job queue, which it shares with the blocking [`Queue`](crate::Queue). Each job is
+/// delivered at least once. Clones remember together which jobs they have returned.
+#[derive(Clone, Debug)]
+pub struct AsyncQueue {
+    client: AsyncClient,
+    name: QueueName,
+    returned: Arc<Mutex<Returned>>,
+}
+
+/// A claimed job. [`Self::finish`] removes the job, and dropping it returns it to the queue in the background.
+#[must_use = "the job returns to the queue when this value is dropped"]
+pub struct AsyncJob {
+    queue: AsyncQueue,
+    /// The job's id, or `None` once the job is finished or counted as returned.
+    id: Option<Vec<u8>>,
+    key: Vec<u8>,
+    claim: LeasedKey,
+    token: Index,
+    value: Vec<u8>,
+}
+
+/// The result of one look at the queue.
+enum Round {
+    Claimed(AsyncJob),
+    /// Other workers were faster, and further jobs may be free.
+    Outrun,
+    /// No job can be claimed until the queue changes after this revision, or until this time.
+    Idle(Index, Option<Duration>),
+}
+
+impl AsyncClient {
+    /// Creates a handle for the queue `name`, without contacting the cluster.
+    pub fn queue(&self, name: impl AsRef<[u8]>) -> AsyncQueue {
+        AsyncQueue { client: self.clone(), name: QueueName(name.as_ref().to_vec()), returned: Arc::default() }
+    }
+}
+
+impl AsyncQueue {
+    /// Adds a job after all jobs that were pushed before this call, and returns the job's key.
+    pub async fn push(&self, value: impl AsRef<[u8]>) -> Result<Vec<u8>, Error> {
+        self.name.push(&mut self.client.clone(), value.as_ref()).await
+    }
+
+    /// Waits for the oldest free job, and claims it until the lease ends. The wait outlasts faults as long as the lease
+    /// does. Dropping the future leaves no claim behind.
+    ///
+    /// Other free jobs go before one that this handle has returned. From its second return on, that job is also passed
+    /// over for a delay, which doubles from 0.1 s to 5 s.
+    pub async fn claim(&self, lease: &AsyncLease) -> Result<AsyncJob, Error> {
+        let claiming = async {
+            loop {
+                let waited = match self.round(lease).await {
+                    Ok(Round::Claimed(job)) => return Ok(job),
+                    Ok(Round::Outrun) => Ok(()),
+                    Ok(Round::Idle(revision, until)) => self.wait(revision, until).await,
+                    Err(error) => Err(error),
+                };
+                match waited {
+                    Err(error) if error.is_transient() => self.client.sleep(POLL_INTERVAL).await,
+                    waited => waited?,
+                }
+            }
+        };
+        lease.while_alive(claiming).await
+    }
+
+    /// Like [`Self::claim`], but returns `None` instead of waiting if no job is free.
+    pub async fn try_claim(&self, lease: &AsyncLease) -> Result<Option<AsyncJob>, Error> {
+        loop {
+            match lease.while_alive(self.round(lease)).await? {
+                Round::Claimed(job) => return Ok(Some(job)),
+                Round::Outrun => {}
+                Round::Idle(..) => return Ok(None),
+            }
+        }
+    }
+
+    async fn round(&self, lease: &AsyncLease) -> Result<Round, Error> {
+        let mut client = self.client.clone();
+        let returned = lock(&self.returned).len();
+        let front = self.name.front(&mut client, returned).await?;
+        let candidates = lock(&self.returned).candidates(&front, uptime());
+        if candidates.ids.is_empty() {
+            return Ok(Round::Idle(front.revision, candidates.next_due));
+        }
+        let mut has_tried = false;
+        for id in candidates.ids {
+            let Some(mut claim) = LeasedKey::try_reserve(lease, &self.name.claim_key(&id)) else { continue };
+            has_tried = true;
+            let Some(offer) = self.name.offer(&mut client, &id, lease.id()).await? else { continue };
+            if let Some(token) = claim.create(offer.claim).await? {
+                lock(&self.returned).claimed(&id);
+                let key = self.name.job_key(&id);
+                return Ok(Round::Claimed(AsyncJob {
+                    queue: self.clone(),
+                    id: Some(id),
+                    key,
+                    claim,
+                    token,
+                    value: offer.value,
+                }));
+            }
+        }
+        if !has_tried {
+            client.sleep(CONTENDED_PAUSE).await;
+        }
+        Ok(Round::Outrun)
+    }
+
+    async fn wait(&self, revision: Index, until: Option<Duration>) -> Result<(), Error> {
+        let change = self.client.wait_for_change(self.name.changes_after(revision));
+        let Some(until) = until else { return change.await };
+        let delay = async {
+            self.client.background().sleep_until(until).await;
+            Ok(())
+        };
+        race(change, delay).await
+    }
+}
+
+impl AsyncJob {
+    /// Returns the value that was pushed.
+    pub fn value(&self) -> &[u8] {
+        &self.value
+    }
+
+    /// Returns the job's key, which is the same for every worker that claims the job.
+    pub fn key(&self) -> &[u8] {
+        &self.key
+    }
+
+    /// Returns the fencing token, which increases with each claim, like [`AsyncLock::token`](crate::AsyncLock::token).
+    pub fn token(&self) -> Index {
+        self.token
+    }
+
+    /// Ends when the worker's lease is lost. Another worker may then get the job.
+    pub fn lost(&self) -> impl Future<Output = ()> + Send + 'static {
+        self.claim.lease().lost()
+    }
+
+    /// Removes the job from the queue. Returns `false` if the worker's lease was lost, and its claim with it. Another
+    /// worker then repeats the job.
+    pub async fn finish(mut self) -> Result<bool, Error> {
+        let is_finished = claims::finish(&mut self.queue.client, &self.key, self.claim.key(), self.token).await?;
+        self.id = None;
+        self.claim.forget();
+        Ok(is_finished)
+    }
+
+    /// Returns the job to the queue, and waits until other workers can claim it.
+    pub async fn release(mut self) -> Result<(), Error> {
+        self.count_return();
+        self.claim.remove().await
+    }
+
+    fn count_return(&mut self) {
+        if let Some(id) = self.id.take() {
+            lock(&self.queue.returned).returned(id, uptime());
+        }
+    }
+}
+
+impl Drop for AsyncJob {
+    fn drop(&mut self) {
+        self.count_return();
+    }
+}
+
+impl fmt::Debug for AsyncJob {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let key = String::from_utf8_lossy(&self.key);
+        f.debug_struct("AsyncJob").field("key", &key).field("token", &self.token).finish_non_exhaustive()
+    }
+}

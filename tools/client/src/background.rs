@@ -1,0 +1,116 @@
+//! The thread of an [`AsyncClient`](crate::AsyncClient), and what the tasks share with it.
+//!
+//! A call waits at a [`Gate`] until it may be in flight, is encoded on its own task, and goes to the [`Inbox`]. The
+//! thread takes the whole inbox in each turn, so the calls of many tasks share one system call. It copies each reply
+//! into the call's slot and wakes the task. It also serves the [`watches`], and runs the futures that renew leases and
+//! clean up after dropped values.
+
+mod call;
+mod event_loop;
+mod feed;
+mod gate;
+mod inbox;
+mod observed;
+mod tasks;
+mod timers;
+mod watches;
+
+use std::future::{poll_fn, Future};
+use std::io;
+use std::pin::{pin, Pin};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Poll;
+use std::time::Duration;
+
+use protocol::reply::{Effect, Status};
+
+use crate::access::Access;
+use crate::error::{Cause, Error};
+use crate::limits::{READS_MAX, RENEWALS_MAX, WRITES_MAX};
+use crate::names::NAMES;
+use crate::pipeline::Settings;
+pub(crate) use call::Pending;
+use event_loop::EventLoop;
+pub(crate) use feed::Subscription;
+use gate::Gate;
+use inbox::{Inbox, Message};
+pub(crate) use observed::Observed;
+use timers::Timers;
+
+pub(crate) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// The state that the tasks share with the thread.
+pub(crate) struct Background {
+    inbox: Arc<Inbox>,
+    /// One gate for each [`Class`].
+    gates: [Gate; 3],
+    timers: Timers,
+    /// The address of the node that last acknowledged a write or a renewal.
+    leader: Mutex<String>,
+}
+
+/// The kinds of calls. Each has its own limits, so that none waits for another kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Class {
+    Read,
+    Write,
+    Renewal,
+}
+
+impl Background {
+    /// Starts the thread, which runs until [`Self::close`] is called and the calls in flight have completed.
+    pub(crate) fn start(settings: &Settings, access: &Access) -> io::Result<Arc<Self>> {
+        let poll = mio::Poll::new()?;
+        let bell = Arc::new(mio::Waker::new(poll.registry(), NAMES)?);
+        let background = Arc::new(Self {
+            inbox: Arc::new(Inbox::new(Arc::clone(&bell))),
+            gates: [READS_MAX, WRITES_MAX, RENEWALS_MAX].map(Gate::new),
+            timers: Timers::default(),
+            leader: Mutex::default(),
+        });
+        let event_loop = EventLoop::new(Arc::clone(&background), poll, &bell, settings, access);
+        std::thread::Builder::new().name("raftkv-client".to_owned()).spawn(move || event_loop.run())?;
+        Ok(background)
+    }
+
+    pub(crate) fn close(&self) {
+        self.inbox.send(Message::Close);
+    }
+
+    /// Runs a future on the thread.
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.inbox.send(Message::Spawn(Box::pin(task)));
+    }
+
+    /// Waits until [`uptime`](crate::clock::uptime) has reached `time`.
+    pub(crate) fn sleep_until(&self, time: Duration) -> impl Future<Output = ()> + '_ {
+        self.timers.sleep_until(time, &self.inbox)
+    }
+
+    pub(crate) fn leader(&self) -> String {
+        lock(&self.leader).clone()
+    }
+}
+
+/// Returns the result of the future that is ready first, and drops the other. If both are ready, `first` wins.
+pub(crate) async fn race<T>(first: impl Future<Output = T>, second: impl Future<Output = T>) -> T {
+    let mut first = pin!(first);
+    let mut second = pin!(second);
+    poll_fn(|context| match first.as_mut().poll(context) {
+        Poll::Pending => second.as_mut().poll(context),
+        ready => ready,
+    })
+    .await
+}
+
+/// Locks a mutex even if it is poisoned. Under these mutexes only the executor's wakers can panic, and the state is
+/// consistent then.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Returns the error for whatever needs the thread after it has failed.
+pub(crate) fn stopped(effect: Effect) -> Error {
+    let status = if effect == Effect::None { Status::NotExecuted } else { Status::Unknown };
+    Error::new(status, effect, Cause::Local, "the client's thread has stopped; create a new client".to_owned())
+}

@@ -1,0 +1,136 @@
+//! The events of one watch on their way from the thread to the task that reads them.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Waker};
+
+use protocol::reply::Effect;
+
+use super::inbox::{Inbox, Message};
+use super::watches::{Command, WatchId};
+use super::{lock, stopped, Background};
+use crate::error::Error;
+use crate::limits::{UNREAD_BYTES_MAX, WATCH_BOUNDS_BYTES_MAX};
+use crate::watch::{Event, WatchOptions};
+
+/// The task's end of a watch. Dropping it ends the watch.
+pub(crate) struct Subscription {
+    id: WatchId,
+    unread: Arc<Mutex<Unread>>,
+    inbox: Arc<Inbox>,
+}
+
+/// The thread's end of a watch. Dropping it ends the subscription with an error.
+pub(super) struct Feed(Arc<Mutex<Unread>>);
+
+#[derive(Default)]
+struct Unread {
+    events: VecDeque<Event>,
+    /// The memory of `events`.
+    bytes: usize,
+    /// Whether the thread waits for [`Command::Resume`].
+    is_full: bool,
+    has_ended: bool,
+    /// The error that has ended the watch, until it is delivered.
+    error: Option<Error>,
+    waker: Option<Waker>,
+}
+
+impl Background {
+    pub(crate) fn subscribe(&self, options: WatchOptions) -> Subscription {
+        static LAST_ID: AtomicU64 = AtomicU64::new(0);
+        let id = WatchId(LAST_ID.fetch_add(1, Ordering::Relaxed));
+        let unread = Arc::default();
+        let feed = Feed(Arc::clone(&unread));
+        // An oversized frame would make the node close the connection, which other watches share.
+        if options.from.len() + options.to.len() > WATCH_BOUNDS_BYTES_MAX {
+            feed.fail(Error::invalid("the key, prefix or range of the watch is longer than any key"));
+        } else {
+            self.inbox.send(Message::Watch(Command::Start(id, options, feed)));
+        }
+        Subscription { id, unread, inbox: Arc::clone(&self.inbox) }
+    }
+}
+
+impl Subscription {
+    /// Waits for the first event of a watch that has not been read, and drops it if it only reports the start.
+    pub(crate) fn poll_begun(&self, context: &mut Context<'_>) -> Poll<Result<(), Error>> {
+        let mut unread = lock(&self.unread);
+        match unread.events.front() {
+            Some(Event::Complete(_)) => unread.bytes -= unread.events.pop_front().as_ref().map_or(0, size),
+            Some(_) => {}
+            None if unread.has_ended => return Poll::Ready(unread.error.take().map_or(Ok(()), Err)),
+            None => {
+                unread.waker = Some(context.waker().clone());
+                return Poll::Pending;
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    pub(crate) fn poll_next(&self, context: &mut Context<'_>) -> Poll<Option<Result<Event, Error>>> {
+        let mut unread = lock(&self.unread);
+        let Some(event) = unread.events.pop_front() else {
+            if unread.has_ended {
+                return Poll::Ready(unread.error.take().map(Err));
+            }
+            // A burst must not keep its memory for the life of the watch.
+            unread.events.shrink_to(8);
+            unread.waker = Some(context.waker().clone());
+            return Poll::Pending;
+        };
+        unread.bytes -= size(&event);
+        if unread.is_full && unread.bytes <= UNREAD_BYTES_MAX / 2 {
+            unread.is_full = false;
+            drop(unread);
+            self.inbox.send(Message::Watch(Command::Resume(self.id)));
+        }
+        Poll::Ready(Some(Ok(event)))
+    }
+}
+
+impl Drop for Subscription {
+    fn drop(&mut self) {
+        self.inbox.send(Message::Watch(Command::Stop(self.id)));
+    }
+}
+
+impl Feed {
+    /// Moves `events` to the subscription. Returns whether it is full, so that the watch must pause until it is resumed.
+    pub(super) fn deliver(&self, events: &mut VecDeque<Event>, wakers: &mut Vec<Waker>) -> bool {
+        let bytes: usize = events.iter().map(size).sum();
+        let mut unread = lock(&self.0);
+        unread.events.append(events);
+        unread.bytes += bytes;
+        unread.is_full = unread.bytes >= UNREAD_BYTES_MAX;
+        wakers.extend(unread.waker.take());
+        unread.is_full
+    }
+
+    /// Ends the subscription with an error, which follows the unread events.
+    pub(super) fn fail(self, error: Error) {
+        lock(&self.0).error = Some(error);
+    }
+}
+
+impl Drop for Feed {
+    fn drop(&mut self) {
+        let mut unread = lock(&self.0);
+        unread.has_ended = true;
+        unread.error.get_or_insert_with(|| stopped(Effect::None));
+        let waker = unread.waker.take();
+        drop(unread);
+        waker.into_iter().for_each(Waker::wake);
+    }
+}
+
+fn size(event: &Event) -> usize {
+    let owned = match event {
+        Event::Written { key, entry } => key.len() + entry.value.len(),
+        Event::Removed { key, .. } => key.len(),
+        Event::Previous(entry) => entry.value.len(),
+        Event::Reset | Event::Complete(_) => 0,
+    };
+    size_of::<Event>() + owned
+}

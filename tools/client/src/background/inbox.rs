@@ -1,0 +1,80 @@
+//! The messages from the tasks to the thread. Only the first message to a sleeping thread costs a system call.
+
+use std::sync::{Arc, Mutex};
+
+use super::call::Submitted;
+use super::tasks::TaskId;
+use super::watches::Command;
+use super::{lock, BoxFuture};
+
+pub(super) enum Message {
+    Call(Submitted),
+    Watch(Command),
+    Spawn(BoxFuture<'static, ()>),
+    Wake(TaskId),
+    /// The thread must compute its timeout again.
+    Reschedule,
+    /// The last clone of the client is gone.
+    Close,
+}
+
+pub(super) struct Inbox {
+    state: Mutex<State>,
+    bell: Arc<mio::Waker>,
+}
+
+#[derive(Default)]
+struct State {
+    messages: Vec<Message>,
+    /// Whether the thread may be waiting in its poll, and the bell has not been rung since.
+    is_asleep: bool,
+    is_stopped: bool,
+}
+
+impl Inbox {
+    pub(super) fn new(bell: Arc<mio::Waker>) -> Self {
+        Self { state: Mutex::default(), bell }
+    }
+
+    /// Queues a message. If the thread has stopped, the message is dropped, which fails its call or watch.
+    pub(super) fn send(&self, message: Message) {
+        let mut state = lock(&self.state);
+        if state.is_stopped {
+            // The message's destructor may send another one.
+            drop(state);
+            return;
+        }
+        state.messages.push(message);
+        let is_asleep = std::mem::take(&mut state.is_asleep);
+        drop(state);
+        if is_asleep {
+            // Waking fails only if the poll is gone, and the thread with it.
+            let _ = self.bell.wake();
+        }
+    }
+
+    /// Returns whether the thread may wait in its poll, because there is no message. The next one then rings the bell.
+    pub(super) fn fall_asleep(&self) -> bool {
+        let mut state = lock(&self.state);
+        state.is_asleep = state.messages.is_empty();
+        state.is_asleep
+    }
+
+    pub(super) fn wake_up(&self) {
+        lock(&self.state).is_asleep = false;
+    }
+
+    /// Exchanges the messages for the empty `batch`.
+    pub(super) fn take(&self, batch: &mut Vec<Message>) {
+        std::mem::swap(&mut lock(&self.state).messages, batch);
+    }
+
+    /// Drops all messages, now and from now on.
+    pub(super) fn stop(&self) {
+        let mut state = lock(&self.state);
+        state.is_stopped = true;
+        let messages = std::mem::take(&mut state.messages);
+        drop(state);
+        drop(messages);
+    }
+}

@@ -1,0 +1,156 @@
+//! What the blocking and the async client have in common: a way to send one request and get its reply.
+//!
+//! Procedures of several requests, such as a scan or finding a lock's holder, are written once, as async functions over
+//! a [`Caller`]. The futures of the blocking client are always ready, so [`run`] needs no executor for them.
+
+use std::future::{ready, Future};
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use protocol::command::Command;
+use protocol::reply::{Fate, Reply, ReplyBody, Status};
+use protocol::request::{ReadMode, Request, ViewId};
+
+use crate::client::{owned, Client, Entry};
+use crate::error::Error;
+use crate::machine::{EndpointId, Number, Token};
+use crate::pipeline::Submission;
+
+/// How long the release of a view may take. If it fails, the node releases the idle view after a timeout.
+const CLOSE_VIEW_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// Copies the wanted part of a successful reply out of the connection's buffer.
+pub(crate) type Read<T> = fn(&Reply<'_>) -> T;
+
+pub(crate) trait Caller: Send {
+    /// Executes one request. Returns what `read` made of the reply, and the endpoint that answered.
+    fn ask<T: Send + 'static>(
+        &mut self,
+        request: Request<'_>,
+        call: Call,
+        read: Read<T>,
+    ) -> impl Future<Output = Result<(T, EndpointId), Error>> + Send;
+
+    /// Executes a read at the node with this address.
+    fn ask_node<T: Send + 'static>(
+        &mut self,
+        address: &str,
+        request: Request<'_>,
+        read: Read<T>,
+    ) -> impl Future<Output = Result<T, Error>> + Send;
+
+    /// Releases the view of an unfinished scan.
+    fn close_view(&mut self, view: ViewId, holder: EndpointId);
+}
+
+/// Per-call overrides of the client's settings.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Call {
+    pub(crate) read_mode: ReadMode,
+    pub(crate) repeatable: bool,
+    pub(crate) only: Option<EndpointId>,
+    pub(crate) timeout: Option<Duration>,
+    pub(crate) explain: bool,
+}
+
+impl Call {
+    /// Returns the options for a request that is safe to execute twice.
+    pub(crate) fn repeatable() -> Self {
+        Self { repeatable: true, ..Self::default() }
+    }
+
+    /// Returns the options for releasing a view.
+    pub(crate) fn close_view(holder: EndpointId) -> Self {
+        Self { only: Some(holder), timeout: Some(CLOSE_VIEW_TIMEOUT), ..Self::default() }
+    }
+
+    pub(crate) fn submission(self, token: Token, request: Request<'_>) -> Submission<'_> {
+        let Self { read_mode, repeatable, only, timeout, explain } = self;
+        Submission { token, request, read_mode, repeatable, only, timeout, explain }
+    }
+}
+
+impl Caller for Client {
+    fn ask<T: Send + 'static>(
+        &mut self,
+        request: Request<'_>,
+        call: Call,
+        read: Read<T>,
+    ) -> impl Future<Output = Result<(T, EndpointId), Error>> + Send {
+        ready(self.call(request, call, read).map(|value| (value, self.pipeline().last_answered())))
+    }
+
+    fn ask_node<T: Send + 'static>(
+        &mut self,
+        address: &str,
+        request: Request<'_>,
+        read: Read<T>,
+    ) -> impl Future<Output = Result<T, Error>> + Send {
+        let only = self.pipeline().endpoint(address);
+        ready(self.call(request, Call { only, ..Call::default() }, read))
+    }
+
+    fn close_view(&mut self, view: ViewId, holder: EndpointId) {
+        let _ = self.call(Request::CloseView(view), Call::close_view(holder), |_| ());
+    }
+}
+
+impl<C: Caller> Caller for &mut C {
+    fn ask<T: Send + 'static>(
+        &mut self,
+        request: Request<'_>,
+        call: Call,
+        read: Read<T>,
+    ) -> impl Future<Output = Result<(T, EndpointId), Error>> + Send {
+        C::ask(self, request, call, read)
+    }
+
+    fn ask_node<T: Send + 'static>(
+        &mut self,
+        address: &str,
+        request: Request<'_>,
+        read: Read<T>,
+    ) -> impl Future<Output = Result<T, Error>> + Send {
+        C::ask_node(self, address, request, read)
+    }
+
+    fn close_view(&mut self, view: ViewId, holder: EndpointId) {
+        C::close_view(self, view, holder);
+    }
+}
+
+/// Runs a procedure whose caller is a blocking [`Client`].
+pub(crate) fn run<T>(procedure: impl Future<Output = T>) -> T {
+    match pin!(procedure).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(result) => result,
+        Poll::Pending => unreachable!("the blocking client answers before it returns"),
+    }
+}
+
+/// Reads a key. Returns `None` if the key does not exist.
+pub(crate) async fn get(caller: &mut impl Caller, key: &[u8]) -> Result<Option<Entry>, Error> {
+    let read: Read<_> = |reply| match &reply.body {
+        ReplyBody::Value(versioned) => Some(owned(versioned)),
+        _ => None,
+    };
+    if_found(caller.ask(Request::Get { key }, Call::default(), read).await)
+}
+
+/// Turns the error for a missing key into `None`.
+pub(crate) fn if_found<T>(answer: Result<(Option<T>, EndpointId), Error>) -> Result<Option<T>, Error> {
+    match answer {
+        Ok((found, _)) => Ok(found),
+        Err(error) if error.status == Status::NotFound => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Queries the outcome of an earlier write.
+pub(crate) async fn outcome(caller: &mut impl Caller, Number { session, sequence }: Number) -> Result<Fate, Error> {
+    let read: Read<_> = |reply| match reply.body {
+        ReplyBody::Fate(fate) => Ok(fate),
+        _ => Err(Error::unexpected("the outcome query got an unexpected reply")),
+    };
+    caller.ask(Request::Write(Command::QueryOutcome { session, sequence }), Call::default(), read).await?.0
+}

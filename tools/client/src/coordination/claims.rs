@@ -1,0 +1,125 @@
+//! The keys of a job queue.
+//!
+//! | key | contents |
+//! |---|---|
+//! | `NAME/jobs/ID` | a job. The id starts with the revision at which the job was pushed, so the oldest job sorts first |
+//! | `NAME/claims/ID` | a claim: marks the job as taken. The worker's lease owns this key, so the job becomes free again if the worker dies |
+
+use std::collections::BTreeSet;
+
+use protocol::command::{Command, Operation};
+use protocol::request::Request;
+use protocol::transaction::{Condition, Step, TransactionBuilder};
+use protocol::{Index, SessionId};
+
+use super::keys;
+use crate::caller::{get, Call, Caller};
+use crate::driver::random;
+use crate::error::Error;
+use crate::scan::{scan_all, Pager, ScanOptions};
+use crate::transaction::{apply, only_if};
+use crate::watch::WatchOptions;
+
+const JOBS: &[u8] = b"/jobs";
+const CLAIMS: &[u8] = b"/claims";
+/// The number of free jobs that a worker tries to claim before it scans the queue again.
+const CANDIDATES: u64 = 16;
+
+/// The name of a queue, from which its keys are made.
+#[derive(Clone, Debug)]
+pub(crate) struct QueueName(pub(crate) Vec<u8>);
+
+/// The ids at the front of a queue.
+#[derive(Debug, Default)]
+pub(crate) struct Front {
+    pub(crate) jobs: BTreeSet<Vec<u8>>,
+    pub(crate) claimed: BTreeSet<Vec<u8>>,
+    /// Whether `jobs` has all jobs of the queue.
+    pub(crate) is_whole: bool,
+    /// A revision after which any change may have freed a job.
+    pub(crate) revision: Index,
+}
+
+/// A job that seems to be free, with the transaction that claims it.
+#[derive(Debug)]
+pub(crate) struct Offer {
+    pub(crate) value: Vec<u8>,
+    pub(crate) claim: TransactionBuilder,
+}
+
+impl QueueName {
+    pub(crate) fn job_key(&self, id: &[u8]) -> Vec<u8> {
+        self.key(JOBS, id)
+    }
+
+    pub(crate) fn claim_key(&self, id: &[u8]) -> Vec<u8> {
+        self.key(CLAIMS, id)
+    }
+
+    /// Returns the watch of the queue's changes after `revision`.
+    pub(crate) fn changes_after(&self, revision: Index) -> WatchOptions {
+        let (from, to) = self.range(b"");
+        WatchOptions::of_keys_after(from, to, revision)
+    }
+
+    /// Adds a job after all jobs that were pushed before this call, and returns the job's key.
+    pub(crate) async fn push(&self, caller: &mut impl Caller, value: &[u8]) -> Result<Vec<u8>, Error> {
+        // Count an empty range to get the current revision: this is a linearizable read that needs no view.
+        let nothing = ScanOptions { from: self.job_key(b""), to: self.job_key(&[0]), ..ScanOptions::default() };
+        let (_, revision) = Pager::new(&mut *caller, nothing, None).count().await?;
+        let key = self.job_key(format!("{:020}-{:016x}", revision.0, random()).as_bytes());
+        caller.ask(Request::Write(Command::Put { key: &key, value }), Call::default(), |_| ()).await?;
+        Ok(key)
+    }
+
+    /// Reads enough of the queue to find free jobs, although the worker may pass over `returned` of them.
+    pub(crate) async fn front(&self, caller: &mut impl Caller, returned: usize) -> Result<Front, Error> {
+        let (claimed, revision) = self.ids(caller, CLAIMS, 0).await?;
+        let limit = (claimed.len() + returned) as u64 + CANDIDATES;
+        let (jobs, _) = self.ids(caller, JOBS, limit).await?;
+        Ok(Front { is_whole: (jobs.len() as u64) < limit, jobs, claimed, revision })
+    }
+
+    /// Reads a job in order to claim it. Returns `None` if another worker has finished it.
+    pub(crate) async fn offer(
+        &self,
+        caller: &mut impl Caller,
+        id: &[u8],
+        lease: SessionId,
+    ) -> Result<Option<Offer>, Error> {
+        let key = self.job_key(id);
+        let claim = self.claim_key(id);
+        let Some(job) = get(caller, &key).await? else { return Ok(None) };
+        let is_free = [Condition::unchanged(&key, job.revision), Condition::missing(&claim)];
+        Ok(Some(Offer { value: job.value, claim: only_if(&is_free, &[keys::create(&claim, b"", lease)]) }))
+    }
+
+    /// Returns the first `limit` ids of jobs or claims (0 for all), and the revision of the scan.
+    async fn ids(
+        &self,
+        caller: &mut impl Caller,
+        part: &[u8],
+        limit: u64,
+    ) -> Result<(BTreeSet<Vec<u8>>, Index), Error> {
+        let (from, to) = self.range(part);
+        let prefix = from.len();
+        let options = ScanOptions { from, to, limit, keys_only: true, ..ScanOptions::default() };
+        let (items, revision) = scan_all(caller, options, None).await?;
+        Ok((items.into_iter().map(|item| item.key.into_iter().skip(prefix).collect()).collect(), revision))
+    }
+
+    fn key(&self, part: &[u8], id: &[u8]) -> Vec<u8> {
+        [&self.0, part, b"/", id].concat()
+    }
+
+    fn range(&self, part: &[u8]) -> (Vec<u8>, Vec<u8>) {
+        (self.key(part, b""), [&self.0, part, b"0"].concat())
+    }
+}
+
+/// Removes a job and its claim. Returns `false` and removes nothing if the claim with this token is gone.
+pub(crate) async fn finish(caller: &mut impl Caller, job: &[u8], claim: &[u8], token: Index) -> Result<bool, Error> {
+    let remove = |key| Step::change(Operation::Remove { key });
+    let removal = only_if(&[keys::is_held(claim, token)], &[remove(job).or_not(), remove(claim)]);
+    Ok(apply(caller, removal).await?.held)
+}

@@ -1,0 +1,143 @@
+//! The contenders for a lock or an election.
+//!
+//! Each contender creates a key under the lock's name, owned by its lease. The oldest key holds the lock. Each waiter
+//! watches only the key before its own, so a release wakes exactly one waiter.
+
+use protocol::command::Operation;
+use protocol::locks::{self, LockKey};
+use protocol::reply::{Effect, Reason, Status};
+use protocol::request::Request;
+use protocol::transaction::{Action, CompareTarget, Comparison, Condition, Step, StepResult, TransactionBuilder};
+use protocol::{Index, SessionId};
+
+use super::keys;
+use crate::caller::{Call, Caller};
+use crate::error::Error;
+use crate::scan::{key_after, scan_all, ScanItem, ScanOptions};
+use crate::transaction::{apply, decision, only_if};
+use crate::watch::{Event, WatchOptions};
+
+/// The number of keys whose leases one request checks. So many of the longest keys fit into a transaction.
+const CHECKED_KEYS_MAX: usize = 128;
+
+/// A contender's place in the line, with the watch that reports when the place may have changed.
+#[derive(Debug)]
+pub(crate) enum Place {
+    /// The contender holds the lock, and watches its own key.
+    First(WatchOptions),
+    /// The contender waits, and watches the key before its own.
+    Behind(WatchOptions),
+    /// The contender's key no longer exists.
+    Gone,
+}
+
+/// Follows the events of a holder's own key. A watch that fails does not count as losing the lock.
+#[derive(Debug)]
+pub(crate) struct Guard {
+    token: Index,
+    /// This is `false` during a reset, until the key is listed.
+    is_known: bool,
+}
+
+impl Guard {
+    pub(crate) fn new(token: Index) -> Self {
+        Self { token, is_known: true }
+    }
+
+    /// Returns whether the event shows that the key was removed or recreated.
+    pub(crate) fn is_lost(&mut self, event: &Event) -> bool {
+        match event {
+            Event::Removed { .. } => true,
+            Event::Written { entry, .. } => {
+                self.is_known = true;
+                entry.create_revision != self.token
+            }
+            Event::Reset => {
+                self.is_known = false;
+                false
+            }
+            Event::Complete(_) => !self.is_known,
+            Event::Previous(_) => false,
+        }
+    }
+}
+
+/// Returns the transaction that creates a contender's key. A retry returns the original result, so if the condition
+/// fails, other code that shares the lease has created the key.
+pub(crate) fn queue_up(key: &[u8], value: &[u8], lease: SessionId) -> TransactionBuilder {
+    only_if(&[Condition::missing(key)], &[keys::create(key, value, lease)])
+}
+
+/// Finds the place of the contender with this key and token.
+pub(crate) async fn place(caller: &mut impl Caller, name: &[u8], key: &[u8], token: Index) -> Result<Place, Error> {
+    let (line, revision) = contenders(caller, name).await?;
+    let watch = |key: &[u8]| WatchOptions::of_keys_after(key.to_vec(), key_after(key), revision);
+    if !line.iter().any(|item| item.key == key && item.entry.create_revision == token) {
+        return Ok(Place::Gone);
+    }
+    Ok(match line.iter().rfind(|item| item.entry.create_revision < token) {
+        Some(before) => Place::Behind(watch(&before.key)),
+        None => Place::First(watch(key)),
+    })
+}
+
+/// Returns the holder's key, if there is a holder, and the revision at which it was read.
+pub(crate) async fn holder(caller: &mut impl Caller, name: &[u8]) -> Result<(Option<ScanItem>, Index), Error> {
+    let (line, revision) = contenders(caller, name).await?;
+    Ok((line.into_iter().next(), revision))
+}
+
+/// Changes a holder's value. Returns `false` and writes nothing if its key is gone.
+pub(crate) async fn proclaim(caller: &mut impl Caller, key: &[u8], token: Index, value: &[u8]) -> Result<bool, Error> {
+    let update = only_if(&[keys::is_held(key, token)], &[Step::change(Operation::Update { key, value })]);
+    Ok(apply(caller, update).await?.held)
+}
+
+/// Returns the error for a lease that already has a key for the lock.
+pub(crate) fn taken() -> Error {
+    Error {
+        status: Status::Exists,
+        effect: Effect::None,
+        ..Error::unexpected("this lease already holds the lock or is waiting for it")
+    }
+}
+
+/// Returns the keys of the holder and all waiters, oldest first, and the revision of the scan.
+async fn contenders(caller: &mut impl Caller, name: &[u8]) -> Result<(Vec<ScanItem>, Index), Error> {
+    let (from, to) = locks::range(name);
+    let (items, revision) = scan_all(caller, ScanOptions { from, to, ..ScanOptions::default() }, None).await?;
+    let mut contenders = Vec::new();
+    let mut unsure = Vec::new();
+    for item in items {
+        // The range also has the keys of nested locks, such as NAME/MORE.
+        let Some(lock_key) = LockKey::of(&item.key).filter(|lock_key| lock_key.name() == name) else { continue };
+        if lock_key.always_contends() {
+            contenders.push(item);
+        } else {
+            unsure.extend(lock_key.lease_names().map(|lease| (item.clone(), lease)));
+        }
+    }
+    for keys in unsure.chunks(CHECKED_KEYS_MAX) {
+        contenders.extend(with_their_named_leases(caller, keys).await?);
+    }
+    contenders.sort_by_key(|item| item.entry.create_revision);
+    Ok((contenders, revision))
+}
+
+/// Returns those of the keys that belong to the lease with the given name.
+async fn with_their_named_leases(caller: &mut impl Caller, keys: &[(ScanItem, u64)]) -> Result<Vec<ScanItem>, Error> {
+    let mut checks = TransactionBuilder::default();
+    for (ScanItem { key, .. }, lease) in keys {
+        let mut check = TransactionBuilder::default();
+        check.condition(Condition { key, fact: CompareTarget::LeaseName(*lease), is: Comparison::Equal });
+        checks.then(Step::new(Action::Nested(check.transaction())));
+    }
+    let decision = match caller.ask(Request::ReadTransaction(checks.transaction()), Call::default(), decision).await {
+        // A server that does not know the request has no named leases either.
+        Err(error) if error.reason == Reason::Unsupported => return Ok(Vec::new()),
+        answer => answer?.0?,
+    };
+    let results = decision.results().ok_or_else(|| Error::unexpected("a read has no results"))?;
+    let checked = keys.iter().zip(results).filter(|(_, result)| *result == StepResult::Nested { held: true });
+    Ok(checked.map(|((item, _), _)| item.clone()).collect())
+}
