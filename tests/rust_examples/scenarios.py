@@ -1,0 +1,209 @@
+"""What each Rust example of the manual must do, also under the faults that its text names."""
+
+import json
+import shutil
+import subprocess
+from collections.abc import Callable
+from pathlib import Path
+
+from stage import until
+
+RUST = "docs/clients/rust.md"
+RECIPES = "docs/clients/recipes.md"
+ROUND = "one round of the leader's work"
+
+# Each scenario, with its example's page and some words that only this example has there.
+SCENARIOS: dict[Callable, tuple[str, str]] = {}
+
+
+def example(page, words):
+    def register(scenario):
+        SCENARIOS[scenario] = (page, words)
+        return scenario
+
+    return register
+
+
+def start_with_certificates(stage):
+    """Starts a cluster with TLS, in which app1 has a certificate and admin has a password."""
+    ca = stage.directory / stage.start_cluster(1, "--tls")["tls_ca"]
+    stage.environment["RAFTKV_TLS_CA"] = str(ca)
+    shutil.copytree(ca.parent, stage.directory / "pki")
+    stage.raftkv("user", "add", "app1", "--no-password")
+    stage.raftkv("user", "grant", "app1", "read,write", "app")
+    stage.raftkv("certificate", "new", "app1", "--dir", "pki")
+    (stage.directory / "password").write_text("correct horse\n")
+    stage.raftkv("user", "add", "admin", "--new-password-file", "password")
+    stage.raftkv("user", "grant", "admin", "read,write,admin", "")
+    stage.raftkv("user", "revoke", "default", "read,write", "")
+
+
+@example(RUST, "app/banner")
+def first_program(stage):
+    printed = (Path(__file__).parents[2] / RUST).read_text().split("```text\n")[1].split("```")[0]
+    start_with_certificates(stage)
+    assert stage.start(RAFTKV_TLS_CERT="pki/app1.crt").exits() == printed
+    assert "lacks a permission" in stage.start().exits(1)
+    assert "give the client the cluster's CA certificate" in stage.start(RAFTKV_TLS_CA="").exits(1)
+    assert "omit `http://`" in stage.start(RAFTKV_ENDPOINTS=f"http://{stage.endpoints[0]}").exits(1)
+    assert stage.start(RAFTKV_USER="admin", RAFTKV_PASSWORD_FILE="password").exits() == printed
+
+
+@example(RUST, "pki/ca.crt")
+def own_settings(stage):
+    start_with_certificates(stage)
+    stage.start(RAFTKV_TLS_CA="").exits()
+    assert stage.raftkv("--tls-cert", "pki/app1.crt", "get", "app1/port") == "80"
+
+
+@example(RUST, "if_unchanged")
+def transaction_with_rivals(stage):
+    stage.start_cluster(1)
+    stage.raftkv("put", "draft", "news")
+    rivals = [stage.start() for _ in range(8)]
+    assert "".join(rival.exits() for rival in rivals) == "published news\n"
+    assert stage.raftkv("scan", "") == "published\tnews"
+
+
+@example(RUST, "deployer")
+def lock_and_watch_outlast_the_leader(stage):
+    leader = stage.start_cluster(3)["leader"]
+    holder = stage.start(RAFTKV_ENDPOINTS=stage.endpoints[leader])
+    holder.prints("holding the lock")
+    stage.raftkv("update", "app/port", "80")
+    holder.prints("app/port is 80")
+    keys = stage.keys("deployer/")
+    stage.raftkv("dev", "kill", leader)
+    # This key takes longer to expire than the lock would.
+    stage.raftkv("update", "app/clock", "running", "--ttl", "12s")
+    holder.prints("app/clock is running")
+    until("the TTL has passed", lambda: not stage.keys("app/clock"))
+    assert stage.keys("deployer/") == keys
+    stage.raftkv("remove", "app/port")
+    assert "another process" not in holder.exits()
+    assert not stage.keys("deployer/")
+
+
+@example(RUST, "tokio::test")
+def fixture(stage):
+    command = ["cargo", "test", "--quiet", "--test", stage.name]
+    done = subprocess.run(command, cwd=stage.project, capture_output=True, text=True)
+    assert "1 passed" in done.stdout, done.stdout + done.stderr
+
+
+@example(RUST, 'b"greeting"')
+def blocking_program(stage):
+    stage.start_cluster(1)
+    assert stage.start().exits() == "hello\n"
+
+
+@example("tools/client/README.md", "greeting")
+def program_of_the_crate(stage):
+    blocking_program(stage)
+
+
+@example(RECIPES, "backup(")
+def lock_is_broken(stage):
+    stage.start_cluster(1)
+    first = stage.start()
+    first.prints("backing up")
+    stage.raftkv("remove", *stage.keys("nightly/"))
+    second = stage.start()
+    assert "another process may have the lock now" in first.exits(1)
+    assert int(second.exits().split()[-1]) > int(first.output().splitlines()[0].split()[-1])
+    assert not stage.keys("nightly/")
+
+
+def replace_leader(stage):
+    """Removes a leader's key, and returns it and its successor once the successor has worked for three rounds."""
+    first = stage.start()
+    first.prints(ROUND)
+    (key,) = stage.keys("scheduler/")
+    second = stage.start()
+    until("the second campaigns", lambda: len(stage.keys("scheduler/")) == 2)
+    assert second.count(ROUND) == 0
+    stage.raftkv("remove", key)
+    second.prints(ROUND, 2)
+    rounds = first.count(ROUND)
+    second.prints(ROUND, 5)
+    assert first.count(ROUND) == rounds, "the former leader works beside its successor"
+    return first, second
+
+
+@example(RECIPES, "schedule()")
+def election_loses_its_key_and_its_majority(stage):
+    stage.start_cluster(3)
+    first, second = replace_leader(stage)
+    for node in [0, 1]:
+        stage.raftkv("dev", "kill", node)
+    second.prints("no longer the leader")
+    rounds = first.count(ROUND) + second.count(ROUND)
+    stage.raftkv("dev", "start")
+    until("one leads again", lambda: first.count(ROUND) + second.count(ROUND) > rounds)
+
+
+@example(RECIPES, "fn lead(")
+def blocking_election_loses_its_key(stage):
+    stage.start_cluster(1)
+    replace_leader(stage)[0].exits()
+
+
+@example(RECIPES, "fn register(")
+def registry_outlasts_an_outage(stage):
+    stage.start_cluster(1)
+    instance = stage.start()
+    until("it registers", lambda: stage.keys("web/"))
+
+    def created():
+        return json.loads(stage.raftkv("get", "web/10.0.0.7", "-o", "json"))["create_revision"]
+
+    before = created()
+    stage.raftkv("dev", "kill", 0)
+    instance.prints("cannot register")
+    stage.raftkv("dev", "start")
+    until("it registers again", lambda: stage.keys("web/") and created() > before)
+    instance.kill()
+    until("the key of the dead instance expires", lambda: not stage.keys("web/"))
+
+
+@example(RECIPES, "settings.clear()")
+def configuration_outlasts_a_restart(stage):
+    stage.start_cluster(1)
+    stage.raftkv("put", "app/old", "1")
+    follower = stage.start()
+    follower.prints('applying {"app/old": "1"}')
+    stage.raftkv("dev", "kill", 0)
+    stage.raftkv("dev", "start")
+    stage.raftkv("remove", "app/old")
+    stage.raftkv("put", "app/new", "2")
+    follower.prints('applying {"app/new": "2"}')
+
+
+@example(RECIPES, "fn follow(")
+def blocking_watch_outlasts_a_restart(stage):
+    stage.start_cluster(1)
+    follower = stage.start()
+    follower.prints("all keys follow")
+    stage.raftkv("dev", "kill", 0)
+    follower.prints("trying again")
+    stage.raftkv("dev", "start")
+    stage.raftkv("put", "app/new", "2")
+    follower.prints("app/new is 2")
+
+
+@example(RECIPES, "fn resize(")
+def queue_has_a_failing_job_a_dead_worker_and_an_outage(stage):
+    stage.start_cluster(1)
+    for number, order in enumerate(["broken", "a.png", "b.png"]):
+        stage.raftkv("put", f"images/jobs/{number}", order)
+    first = stage.start()
+    first.prints("working on broken", 2)
+    assert [line.split()[-1] for line in first.output().splitlines()[:4]] == ["broken", "a.png", "b.png", "broken"]
+    first.kill()
+    second = stage.start()
+    second.prints("working on broken")
+    stage.raftkv("dev", "kill", 0)
+    second.prints("starting over")
+    stage.raftkv("dev", "start")
+    stage.raftkv("put", "images/jobs/3", "c.png")
+    until("only the failing job is left", lambda: stage.keys("images/jobs/") == ["images/jobs/0"])
