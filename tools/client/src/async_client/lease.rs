@@ -60,10 +60,15 @@ impl AsyncClient {
     pub async fn lease(&self, ttl: Duration) -> Result<AsyncLease, Error> {
         let request = Request::Write(Command::OpenLease { ttl_ms: millis(ttl) });
         let turn = self.background().turn(&request).await?;
-        let sent = uptime();
+        let mut sent = uptime();
         let (terms, origin) = self.background().submit(turn, self.cluster, request, Call::repeatable(), terms).await?;
         let id = terms?.id;
-        let client = Self { cluster: origin.cluster, ..self.clone() };
+        let mut client = Self { cluster: origin.cluster, ..self.clone() };
+        // An opening that has waited through an election may have used up the safe time, and a loss is final.
+        if uptime() >= SafeTime::new(ttl, sent).late_from() {
+            sent = uptime();
+            keep_lease(&mut client, id).await?;
+        }
         let state = State { safe: SafeTime::new(ttl, sent), is_lost: false, is_closing: false, closed: None };
         let core = Arc::new(Core { client, id, keys: KeysInUse::default(), state: Observed::new(state) });
         self.background().spawn(Keeper(Arc::clone(&core)).run(sent));
