@@ -49,6 +49,12 @@ def first_program(stage):
     assert stage.start(RAFTKV_USER="admin", RAFTKV_PASSWORD_FILE="password").exits() == printed
 
 
+@example("README.md", "visits")
+def program_of_the_readme(stage):
+    stage.start_cluster(1)
+    assert [stage.start().exits() for _ in range(2)] == ["visit number 1\n", "visit number 2\n"]
+
+
 @example(RUST, "pki/ca.crt")
 def own_settings(stage):
     start_with_certificates(stage)
