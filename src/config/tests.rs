@@ -174,7 +174,10 @@ fn the_template_is_valid_and_shows_the_defaults() {
         }
     }
     typed.settings.id = Some(value::Id::Number(1));
-    assert_eq!(format!("{:?}", check(&typed).expect("valid")), format!("{config:?}"));
+    let uncommented = check(&typed).expect("valid");
+    assert!(config.differences(&uncommented).is_empty());
+    // Only the record of what was given may differ.
+    assert_eq!(format!("{:?}", Config { settings: config.settings.clone(), ..uncommented }), format!("{config:?}"));
     for line in text.lines().filter(|line| line.starts_with('#') && line.contains(" = ") && !line.starts_with("# ")) {
         source::parse(Path::new("f"), &line[1..]).unwrap_or_else(|error| panic!("{line}: {error}"));
     }

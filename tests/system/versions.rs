@@ -4,7 +4,8 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 const CHANGELOG: &str = include_str!("../../CHANGELOG.md");
 
 /// The formats of each release, newest first. Add a row at each release, and never change one.
-const RELEASED: [(&str, &str); 5] = [
+const RELEASED: [(&str, &str); 6] = [
+    ("0.6.0", "protocol 1, log 1, meta 2, snapshot 6, feature level 8"),
     ("0.5.0", "protocol 1, log 1, meta 2, snapshot 6, feature level 8"),
     ("0.4.0", "protocol 1, log 1, meta 2, snapshot 6, feature level 7"),
     ("0.3.0", "protocol 1, log 1, meta 2, snapshot 5, feature level 6"),

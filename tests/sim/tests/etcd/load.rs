@@ -140,12 +140,16 @@ fn a_call_above_the_limit_of_streams_is_refused_with_that_limit_c90() {
 }
 
 #[test]
-fn a_burst_of_logins_shares_one_token_c92() {
+fn a_burst_of_logins_shares_one_token_once_half_of_the_places_are_taken_c92() {
     let mut client = Player::new(Raftkv::new());
     client.play("user app read,write app/");
     client.play("restrict");
+    let login = "Auth/Authenticate name=\"app\" password=\"app\"";
+    for _ in 0..kv::limits::TOKENS_PER_USER_MAX / 2 {
+        client.play(login);
+    }
     let before = client.server.cluster.nodes[0].replica.store().applied();
-    let replies = client.play(&["Auth/Authenticate name=\"app\" password=\"app\""; 3].join(" & "));
+    let replies = client.play(&[login; 3].join(" & "));
     assert_eq!(replies, ["@1 token=*"; 3]);
     assert_eq!(client.server.cluster.nodes[0].replica.store().applied(), before.next());
 }
