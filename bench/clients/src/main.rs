@@ -50,11 +50,11 @@ async fn compare(leader: &str, plan: &Plan) -> Result<()> {
     let port: u16 = port.parse()?;
     let redis = redis::Client::open(format!("redis://{host}:{}", port + REDIS_OFFSET))?;
     // The crate's default of half a second would end the run at a slow sync.
-    let patient = redis::AsyncConnectionConfig::new().set_response_timeout(Some(Duration::from_secs(5)));
+    let config = redis::AsyncConnectionConfig::new().set_response_timeout(Some(Duration::from_secs(5)));
     let etcd = etcd_client::Client::connect([format!("{host}:{}", port + ETCD_OFFSET)], None).await?;
     let libraries = [
         Library::Raftkv(AsyncClient::new(leader)?),
-        Library::Redis(redis.get_multiplexed_async_connection_with_config(&patient).await?),
+        Library::Redis(redis.get_multiplexed_async_connection_with_config(&config).await?),
         Library::Etcd(Box::new(etcd.kv_client())),
     ];
     println!("requests a second, values of {} B, median of {} turns of {:?}", VALUE.len(), plan.rounds, plan.turn);

@@ -73,7 +73,7 @@ pub struct AsyncClient {
     cluster: ClusterId,
 }
 
-/// What all clones own together. The thread's own futures hold clones too, so it runs until they have cleaned up.
+/// The state that all clones share. The thread's own futures hold clones too, so it runs until they have cleaned up.
 struct Shared {
     background: Arc<Background>,
     settings: Settings,

@@ -1,4 +1,4 @@
-//! What the blocking and the async client have in common: a way to send one request and get its reply.
+//! The interface that the blocking and the async client share: sending one request and getting its reply.
 //!
 //! Procedures of several requests, such as a scan or finding a lock's holder, are written once, as async functions over
 //! a [`Caller`]. The futures of the blocking client are always ready, so [`run`] needs no executor for them.

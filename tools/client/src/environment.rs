@@ -25,7 +25,7 @@ const DEFAULT_ENDPOINT: &str = "127.0.0.1:7400";
 #[derive(Clone, Copy)]
 struct Variables<'a>(&'a dyn Fn(&str) -> Option<OsString>);
 
-/// What the variables say about access. The files have not been read yet.
+/// The access settings from the variables. The files have not been read yet.
 struct Credentials {
     ca: Option<NamedFile>,
     /// The client's certificate and its key.

@@ -62,7 +62,7 @@ trait Fill: Send + Sync {
     fn fill(&self, result: Result<(&Reply<'_>, Origin), Error>, leftover: Leftover) -> Option<Waker>;
 }
 
-/// What a reply has opened in the cluster. It is closed again unless the task takes the result.
+/// A resource that a reply has opened in the cluster. It is closed again unless the task takes the result.
 struct Leftover(Option<(Opened, Arc<Inbox>)>);
 
 enum Opened {
