@@ -1,4 +1,4 @@
-//! The archive: a continuous backup from which any second can be restored (C-190 to C-198).
+//! The archive: a continuous backup from which any second can be restored (C-190 to C-196).
 //!
 //! An archive holds *bases*, which are ordinary backups, and *chunks* of the committed log. The stored objects are its
 //! only state, and their names say how they fit together.

@@ -31,7 +31,7 @@ pub(crate) struct Line {
     pub(crate) strands: Vec<Strand>,
     /// The last revision of any object, which cannot be restored if it follows a gap.
     end: Index,
-    /// The objects of `strands`. Reads extend it backwards as far as they need (C-197).
+    /// The objects of `strands`. Reads extend it backwards as far as they need (see `listing`).
     listing: Listing,
     /// The rest of a running cluster's log. If it is set, the line has only the objects that lead to it.
     unstored_tip: Option<Arc<Object>>,

@@ -1,4 +1,4 @@
-//! Lists only the part of a line that a command needs (C-197).
+//! Lists only the part of a line that a command needs.
 //!
 //! Names sort by their first revision, and a location lists forwards from any name. The first page shows where a line
 //! begins. A binary search finds its end, and from there the listing grows backwards until it has enough.
@@ -10,6 +10,18 @@
 //!
 //! The objects of an idle cluster all have one revision. Its daily bases sort first, and then its idle marks by their
 //! times. Only the first and the last marks say anything, so a listing skips to the time of the newest of those bases.
+//! It never skips the first or the last chunk of a revision.
+//!
+//! | command | what it lists |
+//! |---|---|
+//! | a restore | back to the base that it needs, and the rest only if that fails |
+//! | a restore of a time | also the day before, to see whether the clock has shown that time twice |
+//! | a restore of the newest state | also the last day, where the final chunk of a second archiver may begin |
+//! | a query of the history | further back as it goes |
+//! | an undo | back to the revision of a saved plan, to find any gap since then |
+//! | retention | from the beginning, and it assumes that whatever reaches the end of that part goes on |
+//!
+//! With less, a base would seem to have no chunks, so retention would delete it, or a gap would be reported.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-"""The logins of AWS against a stand-in on loopback (C-198): unshare --net logins.py RAFTKV DIRECTORY."""
+"""The logins of AWS against a stand-in on loopback: unshare --net logins.py RAFTKV DIRECTORY."""
 
 import json
 import os

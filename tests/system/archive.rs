@@ -322,7 +322,7 @@ fn arguments_that_would_expose_or_delete_data_are_refused() {
 }
 
 #[test]
-fn the_json_of_a_status_counts_a_long_line_unless_only_its_last_days_are_asked_for_c197() {
+fn the_json_of_a_status_counts_a_long_line_unless_only_its_last_days_are_asked_for() {
     let cluster = Cluster::prepare("archive-recent", 1, Setup::default());
     let line = cluster.dir.join("archive/00000000000000ab");
     std::fs::create_dir_all(&line).expect("a directory");

@@ -1,5 +1,6 @@
 //! Reads files for the library of AWS's logins. That library is stricter about profiles than raftkv has been, so it
-//! gets their two files in a regular form (C-198).
+//! gets their two files in a regular form. `[NAME]` equals `[profile NAME]`, settings may be indented, and other
+//! lines are skipped.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,19 @@
-//! Finds credentials as AWS's own tools do, and signs requests with them (C-198).
+//! Finds credentials as AWS's own tools do, and signs requests with them.
+//!
+//! Only the configured login is used, so that a mistyped variable cannot make an archiver act with the role of its
+//! machine. The first login that is configured decides, and its failure is reported. The built-in metadata addresses of
+//! EC2 and ECS are called only with `--instance-role`, even if a profile names them as its source. A file that a
+//! variable names must be readable, unless variables give the keys, the region and the endpoint.
+//!
+//! A login that is named but incomplete is an error, at the place where botocore reaches it:
+//!
+//! - a profile that `AWS_DEFAULT_PROFILE` or else `AWS_PROFILE` names, and that neither file has;
+//! - a missing `services` section of the profile, unless a variable gives the endpoint;
+//! - a key without its secret, and also a secret without its key, which botocore ignores;
+//! - the token file of a web identity without a role;
+//! - a `login_session` without another login, because raftkv cannot use it.
+//!
+//! `tests/archive/logins.py` tests the logins against a stand-in.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -181,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn no_other_login_stands_in_for_an_incomplete_one_c198() {
+    fn no_other_login_stands_in_for_an_incomplete_one() {
         assert_refused(key("", KEYS, &WHOLE_KEY[..1]), "no AWS_SECRET_ACCESS_KEY");
         assert_refused(key("", KEYS, &WHOLE_KEY[1..]), "no AWS_ACCESS_KEY_ID");
         assert_refused(key("", KEYS, &[("AWS_PROFILE", "gone")]), "AWS_PROFILE names the profile `gone`");
@@ -203,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_comes_between_the_two_files_as_in_botocore_c198() {
+    fn a_program_comes_between_the_two_files_as_in_botocore() {
         let process = "[default]\ncredential_process = false";
         let half = "[default]\naws_access_key_id = own";
         assert_refused(key(process, half, &[]), "no aws_secret_access_key");
@@ -211,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn either_variable_chooses_the_keys_of_a_profile_c198() {
+    fn either_variable_chooses_the_keys_of_a_profile() {
         let credentials = format!("{KEYS}\n[other]\naws_access_key_id = other\naws_secret_access_key = s");
         for variable in ["AWS_PROFILE", "AWS_DEFAULT_PROFILE"] {
             assert_eq!(key("", &credentials, &[(variable, "other")]).as_deref(), Ok("other"));
@@ -219,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn the_keys_of_a_profile_work_when_indented_or_beside_a_role_c198() {
+    fn the_keys_of_a_profile_work_when_indented_or_beside_a_role() {
         let keys = "[default]\n  aws_access_key_id = own\n  aws_secret_access_key = s";
         for (config, credentials) in [(keys, ""), ("", keys), ("[default]\nrole_arn = role", keys)] {
             assert_eq!(key(config, credentials, &[]).as_deref(), Ok("own"));
@@ -227,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_login_that_fails_is_reported_after_one_attempt_c198() {
+    fn a_login_that_fails_is_reported_after_one_attempt() {
         let runs = tempfile::NamedTempFile::new().expect("a file");
         let count = || std::fs::read(runs.path()).expect("it is there").len();
         let process = format!("[default]\ncredential_process = sh -c \"echo >>{} && false\"", runs.path().display());

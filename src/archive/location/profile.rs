@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn every_spelling_of_a_profile_gives_its_endpoint_c198() {
+    fn every_spelling_of_a_profile_gives_its_endpoint() {
         let chosen = [("AWS_PROFILE", "minio")];
         let expected = Some("http://localhost/b".to_owned());
         for start in [
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_named_profile_must_exist_c198() {
+    fn a_named_profile_must_exist() {
         let config = "[profile minio]\nendpoint_url = own\n[profile empty]\n[profile \"a b\"]\n[services other]\na = b";
         for variable in PROFILE_VARIABLES {
             assert_eq!(url(config, "", &[(variable, "minio")]).as_deref(), Some("own/b"));
@@ -148,14 +148,14 @@ mod tests {
     }
 
     #[test]
-    fn a_named_section_of_services_must_exist_unless_a_variable_has_the_endpoint_c198() {
+    fn a_named_section_of_services_must_exist_unless_a_variable_has_the_endpoint() {
         let config = "[default]\nservices = onw\n[services own]\ns3 =\n  endpoint_url = own";
         assert_eq!(url(config, "", &[]), None);
         assert_eq!(url(config, "", &[("AWS_ENDPOINT_URL", "set")]).as_deref(), Some("set/b"));
     }
 
     #[test]
-    fn an_unreadable_file_matters_unless_variables_supply_everything_c198() {
+    fn an_unreadable_file_matters_unless_variables_supply_everything() {
         let mut variables = vec![("AWS_CONFIG_FILE", "/dev/null/missing")];
         for names in SUFFICIENT {
             assert_eq!(url("", "", &variables), None);

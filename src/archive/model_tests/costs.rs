@@ -62,7 +62,7 @@ fn all_versions(queries: &mut Queries, key: &[u8], with_stamps: bool) -> Vec<Ind
 }
 
 #[test]
-fn a_status_a_start_and_a_restore_list_no_more_of_an_older_archive_c197() {
+fn a_status_a_start_and_a_restore_list_no_more_of_an_older_archive() {
     let [young, old] = [40_000, 400_000].map(|age_ms| {
         let mut rig = Rig::new(1, None);
         rig.run(age_ms, true);
@@ -83,7 +83,7 @@ fn a_status_a_start_and_a_restore_list_no_more_of_an_older_archive_c197() {
 }
 
 #[test]
-fn a_base_that_was_not_listed_stands_in_for_damaged_ones_c197() {
+fn a_base_that_was_not_listed_stands_in_for_damaged_ones() {
     let mut rig = Rig::new(1, None);
     rig.run(80_000, true);
     let strand = rig.strands().remove(0);
@@ -96,7 +96,7 @@ fn a_base_that_was_not_listed_stands_in_for_damaged_ones_c197() {
 }
 
 #[test]
-fn a_directory_is_listed_in_parts_like_a_bucket_c197() {
+fn a_directory_is_listed_in_parts_like_a_bucket() {
     let mut rig = Rig::new(1, None);
     rig.run(80_000, true);
     rig.world().roll_back(5);
@@ -116,7 +116,7 @@ fn a_directory_is_listed_in_parts_like_a_bucket_c197() {
 }
 
 #[test]
-fn a_second_replay_downloads_nothing_c197() {
+fn a_second_replay_downloads_nothing() {
     let mut rig = Rig::new(1, None);
     rig.run(6_000, true);
     let mut line = rig.line(None).expect("one line");
@@ -127,7 +127,7 @@ fn a_second_replay_downloads_nothing_c197() {
 }
 
 #[test]
-fn a_history_and_an_undo_list_no_more_of_an_older_archive_and_download_once_c197() {
+fn a_history_and_an_undo_list_no_more_of_an_older_archive_and_download_once() {
     let [young, old] = [60_000, 400_000].map(|age_ms| {
         let mut rig = Rig::new(1, None);
         rig.run(age_ms, true);
@@ -149,7 +149,7 @@ fn a_history_and_an_undo_list_no_more_of_an_older_archive_and_download_once_c197
 }
 
 #[test]
-fn a_gap_that_was_not_listed_at_first_is_crossed_by_a_history_and_ends_an_undo_c197() {
+fn a_gap_that_was_not_listed_at_first_is_crossed_by_a_history_and_ends_an_undo() {
     let mut rig = Rig::new(1, None);
     rig.run(20_000, true);
     rig.archivers[0] = None;
@@ -177,7 +177,7 @@ fn a_gap_that_was_not_listed_at_first_is_crossed_by_a_history_and_ends_an_undo_c
 }
 
 #[test]
-fn the_marks_of_an_idle_cluster_are_skipped_and_all_of_its_times_are_restored_c197() {
+fn the_marks_of_an_idle_cluster_are_skipped_and_all_of_its_times_are_restored() {
     let [young, old] = [3, 12].map(|hours| {
         let mut rig = Rig::hourly(Some(99 * HOUR_MS));
         rig.idle(hours * HOUR_MS + HOUR_MS / 2);
@@ -198,7 +198,7 @@ fn the_marks_of_an_idle_cluster_are_skipped_and_all_of_its_times_are_restored_c1
 }
 
 #[test]
-fn skipped_marks_expire_and_are_counted_and_hide_neither_the_last_mark_nor_a_write_c197() {
+fn skipped_marks_expire_and_are_counted_and_hide_neither_the_last_mark_nor_a_write() {
     let mut rig = Rig::hourly(Some(4 * HOUR_MS));
     rig.idle(9 * HOUR_MS);
     assert!(rig.strands()[0].chunks.len() < 6 * 60, "the old marks are deleted");
@@ -238,7 +238,7 @@ fn with_a_restarting_archiver() -> Rig {
 }
 
 #[test]
-fn a_verification_downloads_each_object_once_and_compares_every_base_c197() {
+fn a_verification_downloads_each_object_once_and_compares_every_base() {
     let rig = with_a_restarting_archiver();
     rig.bucket.contents().downloaded.clear();
     let verified = verify_lines(&reader_of(rig.bucket.clone()), None).expect("checked");
@@ -250,7 +250,7 @@ fn a_verification_downloads_each_object_once_and_compares_every_base_c197() {
 }
 
 #[test]
-fn damage_in_any_strand_is_found_without_a_replay_of_each_c197() {
+fn damage_in_any_strand_is_found_without_a_replay_of_each() {
     let rig = with_a_restarting_archiver();
     let intact = rig.bucket.contents().objects.clone();
     for name in intact.keys() {

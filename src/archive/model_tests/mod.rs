@@ -287,13 +287,13 @@ fn a_restore_is_the_state_at_its_time_or_is_refused_c191_c192_c195() {
         let promised = restorable(&rig.bucket, 0);
         for name in rig.names() {
             let Ok(mut line) = rig.line(Some(name)) else { continue };
-            assert_eq!(rig.line_for(name, None).newest().ok(), line.newest().ok(), "C-197");
+            assert_eq!(rig.line_for(name, None).newest().ok(), line.newest().ok(), "a partial listing");
             for second in (0..seconds + 3).map(|second| BEGINNING_MS / 1_000 + second) {
                 match rig.check_second(&mut line, second) {
                     Ok(link) if second.is_multiple_of(4) => {
                         let time = Point::Time { seconds: second, has_fraction: false, typed: String::new() };
                         let partly = rig.check_second(&mut rig.line_for(name, Some(&time)), second);
-                        assert_eq!(partly.ok(), Some(link), "C-197");
+                        assert_eq!(partly.ok(), Some(link), "a partial listing");
                     }
                     Ok(_) => restored += 1,
                     Err(error) => {
