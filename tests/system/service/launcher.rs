@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixDatagram;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Output, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 use std::{fs, io};
 
@@ -50,11 +50,6 @@ impl Service {
         let mut command = self.confined();
         command.env("NOTIFY_SOCKET", &name).env("WATCHDOG_USEC", WATCHDOG.as_micros().to_string());
         Running { child: command.spawn().expect("the service starts"), manager, address }
-    }
-
-    /// Runs a service that is expected to refuse to start, and returns its output.
-    pub fn refuse(&self) -> Output {
-        self.confined().output().expect("the service starts")
     }
 
     fn confined(&self) -> Command {

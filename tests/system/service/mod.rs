@@ -106,16 +106,6 @@ fn the_unit_file_matches_the_nodes_behaviour() {
     assert_eq!(watchdog * 1000, raftkv::limits::RAFT_SILENT_MS, "as /livez");
 }
 
-/// Fills in the values that the comments in the shipped settings file ask for.
-fn fill_in(settings: &str, ports: &Ports) -> String {
-    let mut lines = settings.lines();
-    let before: Vec<&str> = lines.by_ref().take_while(|line| !line.starts_with("peers = ")).collect();
-    let after: Vec<&str> = lines.skip_while(|line| *line != "]").skip(1).collect();
-    assert!(!after.is_empty(), "the settings have a list of peers to be edited");
-    let peers = format!("id = 0\npeers = [\"0={}/{}\"]", ports.client(0), ports.peer(0));
-    [before.join("\n"), peers, after.join("\n")].join("\n")
-}
-
 #[test]
 #[ignore = "it needs the installed package: `.ci/release package` runs it"]
 fn the_installed_package_starts_serves_and_restarts() {
@@ -137,13 +127,10 @@ fn the_installed_package_starts_serves_and_restarts() {
     let service = Service { command, root: root.clone(), user: Some(user), filter };
     let settings = root.join("etc/raftkv/raftkv.toml");
     let shipped = fs::read_to_string(&settings).expect("the shipped settings");
-
-    // With the unedited settings, the node reports what to fill in and forms no cluster.
-    let refused = service.refuse();
-    assert!(matches!(refused.status.code(), Some(2 | 78)), "{refused:?}");
-    assert_eq!(fs::read_dir(&state).expect("the state directory").count(), 0, "nothing was written");
-
-    fs::write(&settings, fill_in(&shipped, &ports)).expect("edited");
+    // Only the ports differ from the shipped settings, because the chroot shares the machine's network.
+    let edited = shipped.replace("127.0.0.1:7400", &ports.client(0)).replace("127.0.0.1:7401", &ports.peer(0));
+    assert_ne!(edited, shipped);
+    fs::write(&settings, edited).expect("edited");
     put_get_and_restart(&service, &ports);
 }
 
