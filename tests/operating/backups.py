@@ -1,0 +1,72 @@
+"""The scenarios for backup.md."""
+
+from hosts import Host, eventually, on_each
+from membership import try_single_node
+from pages import MANUAL
+from procedures import await_healthy, check_states_are_equal, machines
+from security import set_up_users, start_with_tls
+from writer import Writer
+
+BACKUP = MANUAL["backup"]
+RESTORE = BACKUP["Restore"]
+
+
+def backup_and_restore() -> None:
+    """A cluster with TLS and users is restored from a backup, and then recovered from its last node."""
+    laptop, *nodes = machines("laptop", "db1", "db2", "db3")
+    writer = start_with_tls(laptop, nodes)
+    set_up_users(laptop, nodes, writer)
+
+    before_backup = writer.acknowledged[-1]
+    laptop.sh("mkdir /mnt/backups")
+    laptop.follow(BACKUP["Back up"])
+    with writer.outage():
+        on_each(nodes, lambda node: node.follow(RESTORE[1], "systemctl stop"))
+        # The page promises the writes that were acknowledged before the backup began.
+        writer.give_up_after(before_backup)
+        restore(laptop, laptop, nodes, "backup.snap")
+
+    steps = BACKUP["Recover from a lost majority"]
+    with writer.outage():
+        # A survivor may lack the newest writes, unless it is the leader.
+        laptop.sh("raftkv member lead 0")
+        on_each(nodes[1:], lambda node: node.sh("systemctl kill --signal KILL raftkv && systemctl stop raftkv"))
+        on_each(nodes[1:], lambda node: node.sh("rm -r /var/lib/raftkv"))
+        nodes[0].follow(steps[1], "systemctl stop")
+        nodes[0].follow(steps[2])
+        nodes[0].follow(steps[3])
+        restore(laptop, nodes[0], nodes, "recovered.snap")
+    writer.stop()
+
+
+def restore(operator: Host, source: Host, nodes: list[Host], file: str) -> None:
+    for node_id, node in enumerate(nodes):
+        source.copy(file, node)
+        if node.attempt("test -e /var/lib/raftkv")[0] == 0:
+            node.follow(RESTORE[3], swap={"node-0": f"node-{node_id}"})
+        node.follow(RESTORE[4], swap={"backup.snap": file})
+    on_each(nodes, lambda node: node.follow(RESTORE[5], "systemctl enable"))
+    operator.follow(RESTORE[5], "raftkv status")
+    await_healthy(operator)
+    check_states_are_equal(operator)
+
+
+def damaged_file() -> None:
+    """A single node finds its log damaged after a crash, and is restored from what is left."""
+    [db1] = machines("db1")
+    try_single_node(db1)
+    writer = Writer(db1)
+    with writer.outage():
+        before_damage = writer.acknowledged[-1]
+        db1.sh("raftkv put damaged to-be-damaged")
+        writer.check()
+        db1.sh("systemctl kill --signal KILL raftkv && systemctl stop raftkv")
+        db1.sh("LC_ALL=C sed -i s/to-be-damaged/to-be-DAMAGED/ /var/lib/raftkv/node-0/log-*")
+        writer.give_up_after(before_damage)
+        assert db1.attempt("systemctl start raftkv")[0] != 0
+        eventually(lambda: db1.sh("systemctl show --property ExecMainStatus raftkv | grep =78"))
+        db1.follow(BACKUP["Recover a single node with a damaged file"], exits=[0, 9])
+        db1.follow(RESTORE[3])
+        db1.follow(RESTORE[4], swap={"backup.snap": "recovered.snap"}, compare=False)
+        db1.follow(RESTORE[5], "systemctl enable")
+    writer.stop()
