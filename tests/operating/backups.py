@@ -52,8 +52,10 @@ def restore(operator: Host, source: Host, nodes: list[Host], file: str) -> None:
 
 
 def damaged_file() -> None:
-    """A single node finds its log damaged after a crash, and is restored from what is left."""
+    """A single node with variables for its unit finds its log damaged, and is restored from what is left."""
     [db1] = machines("db1")
+    db1.unset("data")
+    db1.write("/etc/default/raftkv", "RAFTKV_DATA=/var/lib/raftkv/node-0\n")
     try_single_node(db1)
     writer = Writer(db1)
     with writer.outage():
@@ -65,8 +67,11 @@ def damaged_file() -> None:
         writer.give_up_after(before_damage)
         assert db1.attempt("systemctl start raftkv")[0] != 0
         eventually(lambda: db1.sh("systemctl show --property ExecMainStatus raftkv | grep =78"))
-        db1.follow(BACKUP["Recover a single node with a damaged file"], exits=[0, 9])
+        # The rest of the warning depends on whether an intact record names a later revision.
+        saved = db1.follow(BACKUP["Recover a single node with a damaged file"], compare=False)
+        assert "warning: the log is damaged" in saved, saved
         db1.follow(RESTORE[3])
+        db1.follow(RESTORE[4], "set -a")
         db1.follow(RESTORE[4], swap={"backup.snap": "recovered.snap"}, compare=False)
         db1.follow(RESTORE[5], "systemctl enable")
     writer.stop()

@@ -35,6 +35,7 @@ def one_to_three() -> None:
     steps = MANUAL["cluster"]["From one node to three"]
     with writer.outage():
         db1.write(SETTINGS, THREE_MACHINES[2].settings())
+        assert "still alone" in db1.follow(THREE_MACHINES[3], compare=False)
         db1.follow(steps[1])
     assert "still alone" in db1.attempt("raftkv status")[1]
     on_each([db2, db3], configure_and_start)
@@ -44,7 +45,7 @@ def one_to_three() -> None:
     writer.check()
 
     replace_disk(db2, db1, 0)
-    assert db1.sh("raftkv get hello 2>/dev/null") == "raftkv\n"
+    assert db1.sh("raftkv get hello 2>/dev/null") == "raftkv"
     writer.stop()
     remove_and_purge(db3)
 
@@ -66,6 +67,8 @@ def members() -> None:
     """Three machines, of which one was tried alone, gain and lose a node, a disk and their addresses."""
     laptop, db4, *nodes = machines("laptop", "db4", "db1", "db2", "db3")
     try_single_node(nodes[1])
+    nodes[1].write(SETTINGS, THREE_MACHINES[2].settings())
+    assert "/var/lib/raftkv/node-0 has the data" in nodes[1].follow(THREE_MACHINES[3], compare=False)
     nodes[1].follow(THREE_MACHINES, "systemctl stop")
     on_each(nodes, configure_and_start)
     writer = try_cluster(laptop)
