@@ -159,7 +159,7 @@ pub(crate) const INDENT: &str = "  ";
 /// Wraps a line at spaces to fit into `columns`. Longer words are not split.
 pub(crate) fn wrap(line: &str, columns: usize) -> String {
     let (mut text, mut column) = (String::new(), 0);
-    for (position, word) in line.split(' ').enumerate() {
+    for (position, word) in unbroken_parts(line, columns.saturating_sub(INDENT.len())).into_iter().enumerate() {
         let width = word.chars().count();
         if position > 0 && column + 1 + width > columns {
             text.extend(["\n", INDENT]);
@@ -168,10 +168,29 @@ pub(crate) fn wrap(line: &str, columns: usize) -> String {
             text.push(' ');
             column += 1;
         }
-        text += word;
+        text += &word;
         column += width;
     }
     text
+}
+
+/// Splits a line at blanks. A command in backticks stays whole if it fits into `width`, so that it can be pasted.
+fn unbroken_parts(line: &str, width: usize) -> Vec<String> {
+    let words = Vec::from_iter(line.split(' '));
+    let has_one_end = |word: &&str| word.matches('`').count() % 2 == 1;
+    let mut parts = Vec::new();
+    let mut rest = &words[..];
+    while let Some((first, later)) = rest.split_first() {
+        let closing = has_one_end(first).then(|| later.iter().position(has_one_end)).flatten();
+        let (quoted, after) = rest.split_at(closing.map_or(1, |position| position + 2));
+        let whole = quoted.join(" ");
+        match whole.chars().count() <= width {
+            true => parts.push(whole),
+            false => parts.extend(quoted.iter().map(|word| (*word).to_owned())),
+        }
+        rest = after;
+    }
+    parts
 }
 
 /// Escapes control characters and direction marks, so that the text cannot control a terminal or forge a line.
@@ -235,6 +254,14 @@ mod tests {
         }
         let long = format!("b64:{}", "?".repeat(300_000));
         assert!(parse(&long).expect_err("no letters").what.len() < 200);
+    }
+
+    #[test]
+    fn a_command_is_broken_only_if_it_is_longer_than_a_line() {
+        let line = "so run `a b c`, or `d` or `e f`";
+        assert_eq!(wrap(line, 11), "so run\n  `a b c`,\n  or `d` or\n  `e f`");
+        assert_eq!(wrap(line, 9), "so run `a\n  b c`,\n  or `d`\n  or\n  `e f`");
+        assert_eq!(wrap("one ` alone", 7), "one `\n  alone");
     }
 
     #[test]
