@@ -142,9 +142,12 @@ pub fn behind(nodes: &[Node], status: &NodeStatus) -> Option<u64> {
 /// Whether a node's own finding is only a consequence of a cluster-wide finding.
 fn is_explained(own: &Finding, status: &NodeStatus, nodes: &[Node], known: &[Finding]) -> bool {
     let has = |kind| known.iter().any(|finding| finding.kind == kind);
-    // A member without a cluster reports its own reason for not being connected.
     let is_absent = |member: &MemberStatus| {
-        nodes.iter().any(|node| node.id == Some(member.id.0) && !node.has_cluster() && node.denied.is_none())
+        nodes.iter().filter(|node| node.id == Some(member.id.0)).any(|node| match &node.status {
+            // A member without a cluster reports its own reason for not being connected.
+            Some(status) => !is_formed(status),
+            None => has(Kind::Down) && node.denied.is_none(),
+        })
     };
     let advice = Advice::decode(&own.text);
     match own.kind {
@@ -154,7 +157,9 @@ fn is_explained(own: &Finding, status: &NodeStatus, nodes: &[Node], known: &[Fin
         _ if has(Kind::MajorityLost) && advice == Some(Advice::ReplaceMember) => true,
         Kind::NoLeader => has(Kind::NoLeader),
         Kind::NotConnected => {
-            has(Kind::Down) && status.members.iter().all(|member| member.connected || is_absent(member))
+            let others = status.members.iter().filter(|member| member.id != status.id);
+            let missing = Vec::from_iter(others.filter(|member| !member.connected));
+            !missing.is_empty() && missing.into_iter().all(is_absent)
         }
         Kind::NotFormed | Kind::Refused => has(Kind::PeersDiffer),
         Kind::CatchingUp => known.iter().any(|finding| (finding.kind, &finding.nodes) == (own.kind, &own.nodes)),

@@ -75,6 +75,10 @@ kinds! {
     ClientsRefused = "clients_refused";
     /// The settings file was changed, and could not be loaded.
     ReloadFailed = "reload_failed";
+    /// The cluster knows a member at other addresses than its settings give it.
+    AddressDiffers = "address_differs";
+    /// A node is its cluster's only member, although its `peers` setting lists others.
+    StillAlone = "still_alone";
     /// A setting that affects clients differs between nodes.
     SettingDiffers = "setting_differs";
     /// A changed setting takes effect at the next start.
@@ -108,6 +112,8 @@ impl Kind {
             self,
             ClientsRefused
                 | ReloadFailed
+                | AddressDiffers
+                | StillAlone
                 | SettingDiffers
                 | RestartNeeded
                 | ArchiveStale

@@ -15,6 +15,6 @@ pub use cluster::{
     LAST_TERM_COUNTER, LEADER_COMMIT_COUNTER, LIMITED_COUNTER, OPEN_COUNTER, RESTORED_COUNTER,
 };
 pub use finding::{named, Finding, Kind, STALLED};
-pub use peers::{peers_difference, Peer};
+pub use peers::{peer, peers_difference, unheeded_settings, Peer};
 pub use probe::{Probe, Question, Vitals, CANNOT_COMMIT, HEALTHY, NO_LEADER, NO_SPACE};
 pub use voters::{impaired_counter, Voters};

@@ -134,7 +134,7 @@ fn set_damaged_data_aside(
     if place.is_none() && config.members.len() < 2 && config.join.is_empty() {
         return Err(refused(&format!(
             "This node's settings list no other node that could have a copy. If there are other nodes, move the data directory away and \
-             start the node with --join and the address of one of them; otherwise {plan} shows what can be saved"
+             start the node with all members in `peers`; otherwise {plan} shows what can be saved"
         )));
     }
     directory.set_aside(&why.to_string()).map_err(|error| not_set_aside(&why.to_string(), &error))

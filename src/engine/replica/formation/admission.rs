@@ -126,5 +126,5 @@ impl Formation {
 }
 
 fn peers(members: &[Member]) -> Vec<Peer<'_>> {
-    members.iter().map(|member| (member.id, &*member.client_address, &*member.peer_address)).collect()
+    members.iter().map(health::peer).collect()
 }

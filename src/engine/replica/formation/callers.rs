@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use base::sabotage;
 use base::time::{Span, Time};
 use protocol::format::{Hello, Member};
-use protocol::{ClusterId, NodeId};
+use protocol::ClusterId;
 
 use super::claims::{self, Decision, Own, Stage, Why};
 use super::hello::{mark, Caller};
@@ -105,7 +105,7 @@ impl Formation {
                 let text = format!("no new cluster is formed: {}", explain(why, &claim, &caller));
                 self.callers.blocked.insert((now + CALL_KEPT, text)).1.clone()
             }
-            Decision::Stop => self.stop_serving(&claim, caller.node),
+            Decision::Stop => self.stop_serving(&claim),
             Decision::Join(id) => {
                 if self.take_place(&caller, id) {
                     let next = id.map_or("this node forms no cluster".to_owned(), |id| format!("joining as node {id}"));
@@ -158,7 +158,7 @@ impl Formation {
 
     /// Returns the reason. It outlasts the process only on a sole member under etcd's flags, for which
     /// `--force-new-cluster` is a way out. That flag would split a cluster of several.
-    fn stop_serving(&mut self, claim: &str, caller: NodeId) -> String {
+    fn stop_serving(&mut self, claim: &str) -> String {
         let is_alone = self.members.len() == 1;
         let remedy = match (&self.enrolled, is_alone) {
             (Some(_), true) => "To rejoin that cluster, stop this node, move its data directory away, and start it again. If \
@@ -168,7 +168,7 @@ impl Formation {
             (None, true) => format!(
                 "If that cluster is retired, such as after a restore, keep the data: stop that cluster's nodes, and restart \
                  this one. Otherwise that cluster lists it as a member with another data directory, which was lost. Then \
-                 stop this node, move its data directory away, start it with --join and the address of node {caller}, and \
+                 stop this node, move its data directory away, start it with all members of that cluster in `peers`, and \
                  admit it with `raftkv member replace {}`",
                 self.id
             ),
@@ -190,6 +190,11 @@ impl Callers {
     pub(super) fn new(now: Time) -> Callers {
         let first_call = Span::millis(limits::PEER_YIELD_MS + limits::PEER_GREETING_MS);
         Callers { first_answers_due: Some(now + first_call), ..Callers::default() }
+    }
+
+    /// Whether a member of any cluster has lately called or answered.
+    pub(super) fn include_member(&self) -> bool {
+        !self.recent.is_empty() || self.answers.values().any(|(_, cluster)| *cluster != Some(ClusterId(0)))
     }
 
     pub(super) fn include_cluster_without_token(&self) -> bool {

@@ -1,7 +1,7 @@
 //! Describes the state of formation to the operator: what a node waits for, the findings for the status, and warnings
 //! about the `peers` setting.
 
-use health::{Finding, Kind};
+use health::{peer, Finding, Kind};
 use protocol::format::Member;
 use protocol::roster::Listing;
 
@@ -40,7 +40,12 @@ impl Formation {
                 let addition = self.why_flags_are_outranked(&enrolled.flags);
                 format!("all {founders} founders are needed; waiting for {}{addition}", missing.join(", "))
             }
-            None if self.joins => "waiting for a member of the cluster: no --join address answers".to_owned(),
+            None if self.joins && (!self.links.is_empty() || self.callers.include_member()) => {
+                "waiting to be admitted; on a member's machine, `raftkv status` shows how".to_owned()
+            }
+            None if self.joins => "waiting for a member of the cluster: none answers at the addresses in `join` or \
+                                   `peers`; start the members, or correct that setting and restart this node"
+                .to_owned(),
             None if missing.is_empty() => {
                 format!("all nodes are connected: waiting for node {} to form the cluster", self.members[0].id)
             }
@@ -105,13 +110,7 @@ impl Formation {
             );
             find(Kind::CatchingUp, &text);
         }
-        let may_form = !self.joins && self.enrolled.is_none();
-        let names_nobody = may_form && matches!(&self.initial_members[..], [only] if only.id == self.id);
-        if names_nobody && self.members.len() > 1 {
-            let id = self.id;
-            let text = format!(
-                "if node {id} lost its data, its settings would form another cluster: start it with --join from now on"
-            );
+        if let Some(text) = self.why_settings_are_unsafe() {
             find(Kind::UnsafeSettings, &text);
         }
         if self.is_damaged() && self.identity().is_none() {
@@ -122,13 +121,47 @@ impl Formation {
         }
         let refusals = self.blocker().into_iter().chain(self.turned_away.values().map(|refusal| &refusal.text));
         refusals.for_each(|text| find(Kind::Refused, text));
+        findings.extend(self.unheeded_settings());
         findings
+    }
+
+    /// The finding of a node that was founded alone, has other members now, and names none of them in its settings.
+    fn why_settings_are_unsafe(&self) -> Option<String> {
+        let may_form = !self.joins && self.enrolled.is_none();
+        let [own] = &self.initial_members[..] else { return None };
+        (may_form && own.id == self.id && self.members.len() > 1).then(|| {
+            // The cluster may know this node at former addresses.
+            let members = self.members.iter().map(|member| if member.id == own.id { own } else { member });
+            let entries = members.map(peer).map(|(id, client, peer)| format!("\"{id}={client}/{peer}\""));
+            format!(
+                "if node {} lost its data, its settings would form another cluster: set `peers = [{}]` on it, and \
+                 restart it",
+                own.id,
+                Vec::from_iter(entries).join(", ")
+            )
+        })
+    }
+
+    /// The settings that the cluster does not follow (C-240). A node that no member has admitted may be a copy, and
+    /// must not be advised to take the original's place.
+    fn unheeded_settings(&self) -> Vec<Finding> {
+        let is_accepted = self.members.len() == 1 || !self.links.is_empty();
+        if self.identity().is_none() || self.enrolled.is_some() || self.is_second_cluster() || !is_accepted {
+            return Vec::new();
+        }
+        let listed = Vec::from_iter(self.initial_members.iter().map(peer));
+        let members = Vec::from_iter(self.members.iter().map(peer));
+        health::unheeded_settings(self.id, &listed, &members)
     }
 
     /// Warnings about differences between the `peers` setting and the stored member list, which takes precedence.
     pub(in crate::replica) fn flag_warnings(&self) -> Vec<String> {
         if self.identity().is_none() || self.joins || self.initial_members.is_empty() {
             return Vec::new();
+        }
+        // No member can record the addresses of a sole one, and it ignores all other entries.
+        if self.members.len() == 1 && self.enrolled.is_none() {
+            return self.unheeded_settings().into_iter().map(|finding| finding.text).collect();
         }
         let addresses = |member: &Member| format!("{}/{}", member.client_address, member.peer_address);
         let mut warnings = Vec::new();

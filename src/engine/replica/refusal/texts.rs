@@ -55,7 +55,8 @@ impl fmt::Display for Refusal {
             Refusal::NotAMember(node) => write!(f, "refused node {node}: it is not a member of this cluster"),
             Refusal::Waits(node) => write!(
                 f,
-                "refused node {node}: it is not a member of this cluster yet; `raftkv member add {node}` admits it"
+                "refused node {node}: it is not a member of this cluster yet; on a member's machine, \
+                 `raftkv member add {node}` admits it"
             ),
             Refusal::Reserved(node) => {
                 write!(f, "refused node {node}: it was added, and is admitted once the leader has reached its peer URL")
@@ -115,8 +116,9 @@ impl fmt::Display for Refusal {
             ),
             Refusal::Removed(node) => write!(
                 f,
-                "refused node {node}: it was removed from the cluster; to add it again, start it with a new data \
-                 directory and --join, and admit it with `raftkv member add {node}`"
+                "refused node {node}: it was removed from the cluster; to add it again, start it with an empty data \
+                 directory and with the members in `peers` or `join`, and run `raftkv member add {node}` on a member's \
+                 machine"
             ),
             Refusal::Replaced { node, by } => write!(
                 f,
@@ -212,7 +214,7 @@ impl fmt::Display for Refusal {
                 f,
                 "refused node {node}: its data directory (disk id {:016x}) is not the one that joined the cluster \
                  ({:016x}); start it with its original data directory. If that is lost, `raftkv member replace \
-                 {node}` admits the new one; without a majority, see `raftkv recover`",
+                 {node}` on a member's machine admits the new one; without a majority, see `raftkv recover`",
                 theirs.0, expected.0
             ),
         }
