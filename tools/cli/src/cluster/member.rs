@@ -25,6 +25,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const STUCK: Duration = Duration::from_secs(60);
 /// The JSON `result` of a removal. The wording is unchanged from earlier releases, because scripts may depend on it.
 const REMOVED: &str = "is no member any more";
+const HINT_ASK_MEMBER: &str =
+    "run the command on a member's machine, or give a member's client address with --endpoints";
 
 pub(crate) fn run(
     client: &mut Client,
@@ -91,7 +93,7 @@ fn check(client: &mut Client, globals: &Globals, ids_below: u32) -> Result<ExitC
 /// The state of the cluster, combined from the replies of all nodes.
 struct Cluster {
     rows: Vec<Row>,
-    /// The member list from the leader, or else from the first node that answers.
+    /// The member list from the leader, or else from the first member that answers.
     members: Members,
 }
 
@@ -99,7 +101,8 @@ fn poll(client: &mut Client, only_known: bool) -> Result<Cluster, Report> {
     let mut reports = status::examine_all(client, "member")?;
     let mut members = Members::default();
     for report in &reports {
-        let Ok(status) = &report.status else { continue };
+        // A node without a cluster lists only what its own settings say.
+        let Some(status) = report.status.as_ref().ok().filter(|status| status.cluster.0 != 0) else { continue };
         // Older versions do not support this request.
         let said = match client.members(&report.address) {
             Ok(said) => said,
@@ -121,7 +124,23 @@ fn poll(client: &mut Client, only_known: bool) -> Result<Cluster, Report> {
     Ok(Cluster { rows, members: Members { waiting, ..members } })
 }
 
+/// Like [`poll`], but fails unless a member answers.
+fn poll_members(client: &mut Client) -> Result<Cluster, Report> {
+    let cluster = poll(client, false)?;
+    match cluster.why_no_member_answers() {
+        Some(why) => Err(Report::new("FORMING", exit::NOT_APPLIED, why, HINT_ASK_MEMBER)),
+        None => Ok(cluster),
+    }
+}
+
 impl Cluster {
+    /// Returns `None` if a node with a cluster has answered.
+    fn why_no_member_answers(&self) -> Option<String> {
+        let answered = Vec::from_iter(self.rows.iter().filter(|row| row.status.is_some()).map(Row::name));
+        let has_member = self.rows.iter().any(Row::has_cluster);
+        (!has_member).then(|| format!("no member of a cluster has answered, only {}", health::named(&answered)))
+    }
+
     fn state(&self, id: u32) -> Option<&MemberState> {
         self.members.members.iter().find(|state| state.member.id.0 == id)
     }
@@ -213,7 +232,10 @@ fn list(client: &mut Client, globals: &Globals, only_known: bool) -> Result<(), 
             });
             let lines: Vec<_> = rows.iter().map(cells).chain(waiting).collect();
             let table = table::render(&["node", "role", "clients", "peers"], &[0], &lines);
-            let words = tolerated_in_words(tolerated);
+            let words = match cluster.why_no_member_answers() {
+                Some(why) => text::wrap(&format!("{why}; {HINT_ASK_MEMBER}"), 80),
+                None => tolerated_in_words(tolerated),
+            };
             let hint = members.waiting.first().map(|node| format!("\n{}", admission(&cluster, node)));
             let findings = health::judge(rows).into_iter().filter(|finding| finding.kind == Kind::Replacement);
             let countdowns: String =
@@ -253,7 +275,7 @@ fn admit(
     is_rehearsal: bool,
     replaces: bool,
 ) -> Result<(), Report> {
-    let cluster = poll(client, false)?;
+    let cluster = poll_members(client)?;
     let waiting = cluster.members.waiting.iter().find(|node| node.member.id.0 == id);
     if let Some(state) = cluster.state(id).filter(|_| !replaces) {
         let (what, hint) = match waiting {
@@ -290,6 +312,7 @@ fn admit(
         return Err(Report::new("NO_SUCH_NODE", exit::NOT_FOUND, what, &hint));
     };
     check_reachable(&cluster.members, id, [&member.client_address, &member.peer_address])?;
+    check_sole_member(&cluster, member)?;
     let member = member.clone();
     let (client_address, peer_address) = (&*member.client_address, &*member.peer_address);
     let action = MemberAction::Admit { is_to_vote, client_address, peer_address };
@@ -306,12 +329,6 @@ fn admit(
 
 /// Rejects a loopback address unless another member also uses loopback. On other machines, a loopback address would not reach this node.
 fn check_reachable(members: &Members, id: u32, [client, peer]: [&str; 2]) -> Result<(), Report> {
-    let is_loopback = |address: &str| {
-        Address::parse(address).is_ok_and(|address| match address.ip() {
-            Some(ip) => ip.to_canonical().is_loopback(),
-            None => address.host.eq_ignore_ascii_case("localhost"),
-        })
-    };
     let others: Vec<&Member> = members.members.iter().map(|state| &state.member).filter(|it| it.id.0 != id).collect();
     let check = |setting: &str, address: &str, of: fn(&Member) -> &str| {
         if !is_loopback(address) || others.is_empty() || others.iter().any(|other| is_loopback(of(other))) {
@@ -323,6 +340,34 @@ fn check_reachable(members: &Members, id: u32, [client, peer]: [&str; 2]) -> Res
     };
     check("advertise-client", client, |member| &member.client_address)?;
     check("advertise-peer", peer, |member| &member.peer_address)
+}
+
+/// Keeps a cluster from growing while its only member is known at an address at which the `new` node will not reach it.
+/// Nothing would correct that address afterwards (C-240).
+fn check_sole_member(cluster: &Cluster, new: &Member) -> Result<(), Report> {
+    let [MemberState { member: sole, .. }] = &cluster.members.members[..] else { return Ok(()) };
+    let Member { id, client_address, peer_address, .. } = sole;
+    let findings = health::judge(&cluster.rows);
+    if let Some(finding) = findings.iter().find(|finding| finding.kind == Kind::AddressDiffers) {
+        let what = format!("node {} would look for node {id} at an outdated address", new.id);
+        return Err(Report::new("OUTDATED_ADDRESS", exit::CONFLICT, what, &format!("{finding}, and try again")));
+    }
+    if is_loopback(peer_address) && !is_loopback(&new.peer_address) {
+        let what = format!("node {id} is known at {client_address}/{peer_address}, which other machines cannot reach");
+        let hint = format!(
+            "give node {id} the addresses of its machine in `peers`, restart it, and run \
+             `raftkv member move {id} --client HOST:PORT --peer HOST:PORT` with them"
+        );
+        return Err(Report::new("LOOPBACK_ADDRESS", exit::CONFLICT, what, &hint));
+    }
+    Ok(())
+}
+
+fn is_loopback(address: &str) -> bool {
+    Address::parse(address).is_ok_and(|address| match address.ip() {
+        Some(ip) => ip.to_canonical().is_loopback(),
+        None => address.host.eq_ignore_ascii_case("localhost"),
+    })
 }
 
 /// Shows a new member's progress until it has caught up.
@@ -357,7 +402,7 @@ fn change(
     is_rehearsal: bool,
     done: &str,
 ) -> Result<(), Report> {
-    let cluster = poll(client, false)?;
+    let cluster = poll_members(client)?;
     let Some(state) = cluster.state(id) else {
         let hint = "`raftkv member list` shows the members";
         return Err(Report::new("NO_SUCH_NODE", exit::NOT_FOUND, format!("node {id} is not a member"), hint));
