@@ -13,7 +13,7 @@ use super::effective::{effective, Effective};
 use super::source::{MergedSettings, ServeArgs};
 use super::template::{template, toml_value};
 use super::tls::TlsMode;
-use super::{check, preflight, stored_keys, ConfigError, EtcdArgs};
+use super::{check, preflight, stored_keys, tried_node, ConfigError, EtcdArgs};
 
 /// The subcommands of `raftkv config`. None needs a running server.
 #[derive(Subcommand, Clone, Debug)]
@@ -62,9 +62,11 @@ pub fn run(
             let mut config = check(&typed)?;
             preflight::check_ports(&config, &typed).map_err(ConfigError::Refused)?;
             config.warnings.extend(preflight::unreadable_key(&config, &typed));
-            let of_keys = stored_keys::warning(&config);
-            let result = if of_keys.is_some() { "the settings are valid" } else { "all is well" };
-            config.warnings.extend(of_keys);
+            let mut of_data = tried_node::data_of_other_ids(&config, &typed);
+            of_data.extend(tried_node::unheeded_settings(&config));
+            of_data.extend(stored_keys::warning(&config));
+            let result = if of_data.is_empty() { "all is well" } else { "the settings are valid" };
+            config.warnings.extend(of_data);
             Ok(if as_json {
                 summary_as_json(&config).to_string()
             } else {

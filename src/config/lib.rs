@@ -21,6 +21,7 @@ mod stored_keys;
 mod template;
 mod tls;
 mod traits;
+mod tried_node;
 mod value;
 
 use std::fmt;
@@ -74,13 +75,22 @@ impl ConfigError {
             ConfigError::PortTaken(_) => exit::BUSY,
         }
     }
+
+    /// Appends a sentence to the message.
+    fn followed_by(mut self, sentence: &str) -> ConfigError {
+        use ConfigError::*;
+        let (Usage(text) | Refused(text) | TlsFiles(text) | NotYet(text) | PortTaken(text)) = &mut self;
+        text.extend([". ", sentence]);
+        self
+    }
 }
 
 /// Reads the configuration file, if any, and validates all settings. The node's own host names may still be unresolved.
 pub fn load(args: ServeArgs) -> Result<Config, ConfigError> {
     let typed = MergedSettings::read(args)?;
-    let config = check(&typed)?;
+    let mut config = check(&typed)?;
     preflight::check_ports(&config, &typed).map_err(ConfigError::PortTaken)?;
+    config.warnings.extend(tried_node::data_of_other_ids(&config, &typed));
     Ok(config)
 }
 

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use client::Address;
+use datadir::layout::Layout;
 use notation::{items, plain, Peers};
 use protocol::NodeId;
 
@@ -12,8 +13,8 @@ use super::{members, paths, ConfigError, Settings};
 
 /// The settings file of the Debian package.
 const PACKAGE_SETTINGS: &str = "/etc/raftkv/raftkv.toml";
-/// The data directory that kubeadm and most other deployers give etcd.
-const ETCD_DATA: &str = "/var/lib/etcd";
+/// The data directories that etcd gets from kubeadm and most other deployers, and from Debian's etcd.service.
+const ETCD_DATA: [&str; 2] = ["/var/lib/etcd", "/var/lib/etcd/default"];
 
 #[derive(Clone, Debug, Default)]
 pub struct OwnNode {
@@ -37,18 +38,42 @@ impl OwnNode {
 
     /// Reads the node's variables, and the file of `RAFTKV_CONFIG` or of the package. Returns `None` if this machine
     /// shows no sign of a node.
+    ///
+    /// The package's file is there even if the node runs as etcd, so the data directories decide between the two
+    /// (C-241). Which node answers does not matter, or a command would go to another cluster while its own is down.
     pub fn of_machine() -> Result<Option<OwnNode>, ConfigError> {
         let mut args = ServeArgs::of_variables(&[])?;
+        let is_named = args.config.is_some() || args.settings.data.is_some() || args.settings.peers.is_some();
         if args.config.is_none() && Path::new(PACKAGE_SETTINGS).exists() {
             args.config = Some(PACKAGE_SETTINGS.into());
         }
-        if args.config.is_some() || args.settings.data.is_some() || args.settings.peers.is_some() {
+        if is_named {
             return OwnNode::read(args).map(Some);
         }
-        // Only its deployer knows the flags of a node that runs as etcd, but its socket is enough.
-        let data = std::env::var_os("ETCD_DATA_DIR").map_or_else(|| ETCD_DATA.into(), PathBuf::from);
-        let origin = format!("the data directory {}", data.display());
-        Ok(data.is_dir().then(|| OwnNode { origin, data: vec![data], ..OwnNode::default() }))
+        let of_package = args.config.is_some().then(|| OwnNode::read(args)).transpose()?;
+        let mut candidates = Vec::from_iter(of_package.into_iter().chain(OwnNode::as_etcd()));
+        // The sort is stable, so the package's node comes first among equals.
+        candidates.sort_by_key(|node| !node.has_data());
+        Ok(candidates.into_iter().next())
+    }
+
+    /// Only its deployer knows the flags of a node that runs as etcd, but its socket is enough.
+    fn as_etcd() -> impl Iterator<Item = OwnNode> {
+        let directories = match std::env::var_os("ETCD_DATA_DIR") {
+            Some(data) => vec![PathBuf::from(data)],
+            None => ETCD_DATA.map(PathBuf::from).into(),
+        };
+        directories.into_iter().filter(|data| data.is_dir()).map(|data| {
+            let origin = format!("the data directory {}", data.display());
+            OwnNode { origin, data: vec![data], ..OwnNode::default() }
+        })
+    }
+
+    /// Whether raftkv has run in the data directory. The files of a real etcd do not count.
+    fn has_data(&self) -> bool {
+        let mut directories =
+            self.data.iter().flat_map(|data| [Layout::Flat, Layout::Member].map(|it| it.node_dir(data)));
+        directories.any(|directory| paths::has_meta_files(&directory))
     }
 
     /// Whether the settings make a node listen at this port of 127.0.0.1.

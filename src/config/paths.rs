@@ -47,5 +47,9 @@ pub(super) fn path(
 
 /// Returns true if the directory contains a node's meta files, or a member in etcd's layout.
 pub(super) fn holds_data(directory: &Path) -> bool {
-    ["meta-a", "meta-b", "member"].iter().any(|name| directory.join(name).exists())
+    has_meta_files(directory) || directory.join("member").exists()
+}
+
+pub(super) fn has_meta_files(directory: &Path) -> bool {
+    ["meta-a", "meta-b"].iter().any(|name| directory.join(name).exists())
 }

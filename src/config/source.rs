@@ -150,6 +150,11 @@ impl MergedSettings {
         matches!(self.origin(key), Origin::Etcd(_))
     }
 
+    /// Returns true if any setting comes from a configuration file.
+    pub(super) fn has_file(&self) -> bool {
+        self.origins.values().any(|origin| matches!(origin, Origin::File { .. }))
+    }
+
     /// Returns the source of the setting.
     pub(super) fn origin(&self, key: &str) -> Origin {
         self.origins.get(key).cloned().unwrap_or(Origin::Default)

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use client::{Client, Settings};
 use datadir::recover::{self, StoredKeys};
+use protocol::reply::NodeStatus;
 use raftkv::runtime::Config;
 
 /// Returns no warning either if the keys cannot be measured, because a start explains what is wrong with a directory.
@@ -27,9 +28,13 @@ pub(super) fn warning(config: &Config) -> Option<String> {
 
 /// Asks the node that holds the lock of `data`. Versions before 0.4.0 do not report these figures.
 fn of_running_node(data: &Path) -> Option<StoredKeys> {
-    let socket = Some(data.join(raftkv::net::local::NAME)).filter(|socket| socket.exists())?;
-    let address = format!("unix:{}", socket.display());
-    let status = Client::new(Settings::new(vec![address.clone()])).ok()?.status_of(&address).ok()?;
+    let status = status_of_running_node(data)?;
     let counter = |wanted: &str| status.counters.iter().find(|(name, _)| name == wanted).map(|(_, bytes)| *bytes);
     Some(StoredKeys { bytes: counter("memory_keys_bytes")?, overhead: counter("memory_reserve_bytes")? })
+}
+
+pub(super) fn status_of_running_node(data: &Path) -> Option<NodeStatus> {
+    let socket = Some(data.join(raftkv::net::local::NAME)).filter(|socket| socket.exists())?;
+    let address = format!("unix:{}", socket.display());
+    Client::new(Settings::new(vec![address.clone()])).ok()?.status_of(&address).ok()
 }

@@ -16,7 +16,7 @@ use raftkv::net::tls::{
 use raftkv::runtime::{is_inherited, CertifiedHosts, TlsConfig, Url};
 use rustls::pki_types::{DnsName, UnixTime};
 
-use super::source::MergedSettings;
+use super::source::{MergedSettings, Origin};
 use super::{absent, paths, refuse, ConfigError, Settings};
 
 /// Whether a TLS client must present a certificate.
@@ -89,6 +89,28 @@ pub(super) fn load(
     if mode(&typed.settings) == Mode::Off {
         return Ok(None);
     }
+    load_files(typed, id, members, warnings).map(Some).map_err(|error| match variables_of_clients(typed) {
+        Some(cause) => error.followed_by(&cause),
+        None => error,
+    })
+}
+
+/// Names the variables that override a settings file, although the shell may have them only for client commands.
+fn variables_of_clients(typed: &MergedSettings) -> Option<String> {
+    let keys = ["tls-ca", "tls-cert", "tls-key"].into_iter().filter(|key| typed.origin(key) == Origin::Variable);
+    let names = Vec::from_iter(keys.map(|key| typed.name(key)));
+    (typed.has_file() && !names.is_empty()).then(|| {
+        let names = names.join(" ");
+        format!("Variables override the settings file; if they are meant for client commands, run `unset {names}`")
+    })
+}
+
+fn load_files(
+    typed: &MergedSettings,
+    id: NodeId,
+    members: &[Member],
+    warnings: &mut Vec<String>,
+) -> Result<TlsConfig, ConfigError> {
     let policy = policy(typed)?;
     let files = files(typed, id, warnings)?;
     let material = material(typed, &files, &policy.nodes, members)?;
@@ -103,7 +125,7 @@ pub(super) fn load(
             warnings.push(format!("{} {} can be read by every user: `chmod o-r` it", typed.name(key), path.display()));
         }
     }
-    Ok(Some(TlsConfig { files, hosts, credentials: Arc::new(Credentials::new(policy, material)) }))
+    Ok(TlsConfig { files, hosts, credentials: Arc::new(Credentials::new(policy, material)) })
 }
 
 /// Reads and checks the files. Dates are no reason to refuse them if time cures that, or if nobody gets the

@@ -113,8 +113,8 @@ impl DataDirectory {
                 format!("the restore of {dir} from a backup was interrupted: run `raftkv snapshot restore` again")
             }
             State::Removed => format!(
-                "this node was removed from the cluster (see {}). To add it again, start it with a new data directory \
-                 and --join, and admit it with `raftkv member add`",
+                "this node was removed from the cluster (see {}). To add it again, start it with an empty data directory \
+                 and with the members in `peers` or `join`, and run `raftkv member add ID` on a member's machine",
                 marker()
             ),
             State::Diverged => format!(
@@ -123,8 +123,8 @@ impl DataDirectory {
             ),
             State::Stale => format!(
                 "this data directory is a copy, or was rolled back, and must not vote (see {} for details). Start the \
-                 node with the original. If that is lost, remove this directory: `raftkv member replace` then admits \
-                 the new one",
+                 node with the original. If that is lost, remove this directory, start the node, and run \
+                 `raftkv member replace ID` on a member's machine",
                 marker()
             ),
             State::Damaged | State::Rejoins | State::Unmarked => return Ok(()),
@@ -257,6 +257,12 @@ pub(crate) fn is_node_file(name: &Path) -> bool {
 /// Whether this is the name of a log segment or a meta file, which a running node must not lose (C-76).
 pub fn is_log_or_meta(name: &Path) -> bool {
     begins_with(name, &[META_FILES, LOG_FILES]) && name.extension().is_none()
+}
+
+/// Whether `dir` has any of a cluster's data. A node that waits for its cluster has only meta files.
+pub fn has_log_or_snapshot(dir: &Path) -> bool {
+    let names = Disk::real().list(dir).unwrap_or_default();
+    names.iter().any(|name| begins_with(name, &[LOG_FILES, SNAPSHOT_FILES]))
 }
 
 /// Whether this name shows that its directory is a node's, also if that node has no data at the moment.

@@ -4,6 +4,7 @@
 
 mod plan;
 mod save;
+mod sole_member;
 mod stored_keys;
 mod survivor;
 #[cfg(test)]
@@ -19,6 +20,7 @@ use storage::wal::WalError;
 
 pub use plan::{plan, Plan};
 pub use save::{save, save_on, Saved};
+pub use sole_member::sole_member;
 pub use stored_keys::{stored_keys, StoredKeys};
 pub(crate) use survivor::Survivor;
 
