@@ -40,8 +40,8 @@ pub use backup::snapshot::{SaveArgs, SnapshotCheck, TakeArgs, WholeSnapshot};
 pub use backup::{ArchiveArgs, ReadBackup, ReaderRequest, S3Args};
 use cluster::{log_level, member, status, verify};
 pub use connection::etcdctl::{EtcdTarget, EtcdctlArgs};
-use connection::profile;
 pub use connection::socket::socket_if_needed;
+use connection::{profile, turned_away};
 use coordination::{lease, lock};
 use diagnosis::{clients, doctor, explain, top, usage};
 use history::source::Source;
@@ -125,19 +125,20 @@ pub struct Program {
 
 /// Runs one client command.
 pub fn run(command: ClientCommand, globals: &Globals, program: Program) -> ExitCode {
-    dispatch(command, globals, program).unwrap_or_else(|report| report.with_origin(globals).show(globals.output))
+    dispatch(command, globals, program)
+        .unwrap_or_else(|report| turned_away::explain(report, globals).show(globals.output))
 }
 
 /// Runs `snapshot take`.
 pub fn take_snapshot(arguments: &TakeArgs, globals: &Globals) -> ExitCode {
     let taken = connect(globals).and_then(|mut client| snapshot::take(&mut client, globals, arguments));
-    taken.unwrap_or_else(|report| report.with_origin(globals).show(globals.output))
+    taken.unwrap_or_else(|report| turned_away::explain(report, globals).show(globals.output))
 }
 
 /// Runs `snapshot save`. `check` creates a checker for the downloaded file.
 pub fn save_snapshot(arguments: &SaveArgs, globals: &Globals, check: fn() -> SnapshotCheck) -> ExitCode {
     let saved = connect(globals).and_then(|mut client| snapshot::save(&mut client, globals, arguments, check));
-    saved.unwrap_or_else(|report| report.with_origin(globals).show(globals.output))
+    saved.unwrap_or_else(|report| turned_away::explain(report, globals).show(globals.output))
 }
 
 /// Reports that a command on local files failed without effect, and returns the exit code.

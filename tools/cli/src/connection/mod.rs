@@ -5,3 +5,4 @@ pub(crate) mod etcdctl;
 pub(crate) mod password;
 pub(crate) mod profile;
 pub(crate) mod socket;
+pub(crate) mod turned_away;
