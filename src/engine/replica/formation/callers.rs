@@ -102,7 +102,14 @@ impl Formation {
             ),
             Decision::Report(why) => self.callers.reported.insert((now, explain(why, &claim, &caller))).1.clone(),
             Decision::Block(why) => {
-                let text = format!("no new cluster is formed: {}", explain(why, &claim, &caller));
+                let mut text = format!("no new cluster is formed: {}", explain(why, &claim, &caller));
+                if why == Why::OlderCluster {
+                    text += &format!(
+                        ". If it has a leader, and only this node's data is lost, run `raftkv member replace {}` on a \
+                         member's machine",
+                        self.id
+                    );
+                }
                 self.callers.blocked.insert((now + CALL_KEPT, text)).1.clone()
             }
             Decision::Stop => self.stop_serving(&claim),
