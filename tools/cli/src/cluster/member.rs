@@ -25,8 +25,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const STUCK: Duration = Duration::from_secs(60);
 /// The JSON `result` of a removal. The wording is unchanged from earlier releases, because scripts may depend on it.
 const REMOVED: &str = "is no member any more";
-const HINT_ASK_MEMBER: &str =
-    "run the command on a member's machine, or give a member's client address with --endpoints";
+const HINT_ASK_MEMBER: &str = "run the command on a member's machine, or give a member's client address with \
+    --endpoints; if the cluster is new, `raftkv status` shows what it waits for";
 
 pub(crate) fn run(
     client: &mut Client,

@@ -16,7 +16,8 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 
 const HINT: &str = "a node does that when its clients have used up their memory (client-bytes), or at \
     clients-per-address or its limit of open files; its server log says which. Close some clients, or use the socket \
-    on the leader's machine: `--endpoints unix:DIR`, where DIR is the data directory";
+    on the leader's machine: `--endpoints unix:DIR`, where DIR is the data directory. A proxy or a forwarded port does \
+    the same if no node runs behind it";
 
 /// Completes the report of a failed command with what is known about its endpoints.
 pub(crate) fn explain(report: Report, globals: &Globals) -> Report {
