@@ -40,6 +40,7 @@ mod protocol_page;
 mod queue;
 mod recover;
 mod redis;
+mod remedies;
 mod restarts;
 mod service;
 mod settings;

@@ -126,7 +126,8 @@ fn config_check_warns_if_the_stored_keys_exceed_the_limit() {
         cluster.import(records("b"));
     }
     let check = |cluster: &Cluster| {
-        let line = format!("$0 config check --id 0 --data {} --state-bytes-max", cluster.data(0).display());
+        let node = format!("--id 0 --data {} --peers {}", cluster.data(0).display(), cluster.peers());
+        let line = format!("$0 config check {node} --state-bytes-max");
         let warning = "take 3 MiB, but are limited to 2 MiB, so new keys will be refused: raise state-bytes-max";
         expect(&cluster.dir, &format!("{line} 2MiB"), 0, warning);
         expect(&cluster.dir, &format!("{line} 3MiB"), 0, "all is well");

@@ -73,3 +73,29 @@ fn under_tls_commands_use_the_socket_unless_they_have_credentials() {
         shell.run("get where --tls-ca ca.crt --tls-cert app1.crt --tls-server-name wrong", 7, "NODE_CERTIFICATE");
     }
 }
+
+#[test]
+fn the_data_directories_decide_between_the_package_and_a_node_that_runs_as_etcd_c241() {
+    let machine = "ip address add 10.77.0.1/32 dev lo && mount -t tmpfs none /etc && mount -t tmpfs none /var/lib && \
+                   mkdir -p /etc/raftkv /var/lib/etcd/default";
+    if !in_own_network(machine) {
+        return;
+    }
+    let shell = Shell::new();
+    let settings = format!("data = '/var/lib/raftkv/node-{{id}}'\ninsecure = true\npeers = '{PEERS}'");
+    std::fs::write("/etc/raftkv/raftkv.toml", settings).expect("a file");
+    shell.run("status --timeout 100ms", 5, "the endpoints come from the settings in /etc/raftkv/raftkv.toml");
+
+    std::os::unix::fs::symlink(crate::harness::raftkv(), "etcd").expect("a link");
+    let mut etcd = std::process::Command::new("./etcd");
+    etcd.args(["--data-dir", "/var/lib/etcd/default"]).env_clear();
+    etcd.args(["--listen-client-urls=http://127.0.0.1:2379", "--advertise-client-urls=http://127.0.0.1:2379"]);
+    etcd.args(["--listen-peer-urls=http://127.0.0.1:2380", "--initial-advertise-peer-urls=http://127.0.0.1:2380"]);
+    let _etcd = Killed(etcd.spawn().expect("it starts"));
+    wait_until(LONG, "all is well", || shell.command("status").output().expect("it runs").status.success());
+    shell.run("status", 0, "found by the data directory /var/lib/etcd/default");
+
+    // Once the package's node has data, it stays the machine's node while it is down.
+    drop(serve(&shell, "--config /etc/raftkv/raftkv.toml", "/var/lib/raftkv/node-0"));
+    shell.run("status --timeout 100ms", 5, "the endpoints come from the settings in /etc/raftkv/raftkv.toml");
+}
