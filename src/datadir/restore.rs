@@ -155,12 +155,6 @@ pub fn restore_on(
     create(directory, || rewound(disk, dir, plain()?, at), node, random, set_owner)
 }
 
-/// Creates a node's data directory from the state of a frozen etcd. No write is missing, so revisions do not jump.
-pub(crate) fn continue_from(state: ForeignState, node: &NewNode, random: [u64; 2]) -> Result<(), RestoreError> {
-    let origin = Origin::Etcd(etcd::EtcdSummary::of(&state, etcd::ReadArgs::default()), 0, None);
-    convert(&DataDirectory::new(&Disk::real(), &node.data), state, origin, node, random, &|_| Ok(())).map(drop)
-}
-
 /// Like [`create`], from a state of etcd. Its memory is freed as soon as it is written.
 fn convert(
     directory: &DataDirectory,

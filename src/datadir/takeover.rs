@@ -25,7 +25,7 @@ use base::disk::{Disk, Failed};
 use log::info;
 
 use crate::layout;
-use crate::restore::etcd::{self, Alarm, NodeLimits, StoredCluster};
+use crate::restore::etcd::{self, Alarm, FrozenFile, NodeLimits, StoredCluster};
 use conversion::Conversion;
 pub use error::TakeoverError;
 pub use etcd_files::copy_in;
@@ -87,7 +87,7 @@ pub fn begin(
     info!("etcd is frozen: reading {}", database.display());
     // An earlier conversion has the space already, or frees it.
     let limits = if conversion.has_files() { *limits } else { limits.with_disk_of(&member.data.join(layout::MEMBER)) };
-    conversion.update(etcd::read_within(&disk, &database, &limits)?, &founders, random)?;
+    conversion.update(FrozenFile::open(&disk, &database, &limits)?, &founders, random)?;
     info!("until the cluster has formed, you can start etcd again on every member, and run `raftkv move cancel`");
     Ok(Some(Takeover { files, conversion, _lock: lock }))
 }

@@ -6,8 +6,12 @@ mod cluster;
 pub mod convert;
 mod footprint;
 mod freeze;
+mod frozen;
+mod key_index;
 mod obstacle;
 pub(crate) mod placeholder;
+mod recent;
+mod records;
 mod salts;
 mod summary;
 mod users;
@@ -26,11 +30,13 @@ pub use bolt::Hash;
 #[cfg(test)]
 pub(crate) use bolt::Writer;
 use bolt::{is_bolt, ReadAt, ReadError, RECOGNISED_BY};
-pub use buckets::read as read_buckets;
+pub use buckets::{read as read_buckets, KeysDigest};
 pub use cluster::{Alarm, StoredCluster, StoredMember};
 pub use footprint::{Footprint, NodeLimits};
 pub use freeze::Freeze;
+pub(crate) use frozen::FrozenFile;
 pub use obstacle::Obstacle;
+pub use recent::MovedHistory;
 pub use salts::{Passwords, Substitutes};
 pub use summary::{EtcdSummary, Survey};
 
@@ -91,12 +97,6 @@ pub fn read(disk: &Disk, path: &Path, args: ReadArgs) -> Result<Option<ForeignSt
     read_at(disk, path, args, None).map(|read| read.map(|(state, _)| state))
 }
 
-/// Reads a member's own file, if its state fits a node with these limits.
-pub(crate) fn read_within(disk: &Disk, path: &Path, limits: &NodeLimits) -> Result<ForeignState, RestoreError> {
-    let file = disk.open_to_read(path).map_err(RestoreError::io("open", path))?;
-    read_file(&file, path, ReadArgs { skip_hash_check: true }, Index(u64::MAX), Some(limits)).map(|(state, _)| state)
-}
-
 /// Like [`read`], but keeps no values, and returns the obstacles instead of failing.
 pub fn survey(disk: &Disk, path: &Path, args: ReadArgs) -> Result<Option<Survey>, RestoreError> {
     let Some(file) = open(disk, path) else { return placeholder::refuse(disk, path).map(|()| None) };
@@ -106,7 +106,18 @@ pub fn survey(disk: &Disk, path: &Path, args: ReadArgs) -> Result<Option<Survey>
 
 /// Like [`survey`], for a file that has no path. Errors call it `name`.
 pub fn survey_bytes(read_at: ReadAt<'_>, bytes: u64, name: &Path, args: ReadArgs) -> Result<Survey, RestoreError> {
-    with_progress(read_at, args.hashed(bytes) + bytes, |read_at| Survey::read(read_at, bytes, args))
+    survey_at(read_at, bytes, name, args, None)
+}
+
+/// Like [`survey_bytes`], but [`Survey::keys`] is for the revision `at` instead of the file's last.
+pub fn survey_at(
+    read_at: ReadAt<'_>,
+    bytes: u64,
+    name: &Path,
+    args: ReadArgs,
+    at: Option<Index>,
+) -> Result<Survey, RestoreError> {
+    with_progress(read_at, args.hashed(bytes) + bytes, |read_at| Survey::read(read_at, bytes, args, at))
         .map_err(|error| unreadable(name, error))
 }
 
@@ -132,7 +143,7 @@ pub(super) fn read_at(
         Some(Point::Revision(revision)) => Some(*revision),
         Some(Point::Time { .. }) => return Err(past::no_times_in_etcd()),
     };
-    let (state, first) = read_file(&file, path, args, until.unwrap_or(Index(u64::MAX)), None)?;
+    let (state, first) = read_file(&file, path, args, until.unwrap_or(Index(u64::MAX)))?;
     let revision = until.unwrap_or(state.revision);
     if !(first..=state.revision).contains(&revision) {
         return Err(past::not_in_file(revision, first, state.revision));
@@ -149,15 +160,9 @@ pub fn read_cluster(disk: &Disk, path: &Path) -> Result<StoredCluster, RestoreEr
     opened.and_then(|mut file| cluster::read(&mut file)).map_err(|error| unreadable(path, error))
 }
 
-fn read_file(
-    file: &File,
-    path: &Path,
-    args: ReadArgs,
-    until: Index,
-    limits: Option<&NodeLimits>,
-) -> Result<(ForeignState, Index), RestoreError> {
+fn read_file(file: &File, path: &Path, args: ReadArgs, until: Index) -> Result<(ForeignState, Index), RestoreError> {
     let bytes = file.size().map_err(RestoreError::io("read", path))?;
-    let read = |read_at: ReadAt<'_>| buckets::read_until(read_at, bytes, args.hash(), until, limits);
+    let read = |read_at: ReadAt<'_>| buckets::read_until(read_at, bytes, args.hash(), until);
     with_progress(&mut |offset, buffer| file.read_at(offset, buffer), args.hashed(bytes) + 2 * bytes, read)
         .map_err(|error| unreadable(path, error))
 }

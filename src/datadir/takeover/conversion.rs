@@ -6,15 +6,14 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use base::disk::{Disk, Failed};
-use kv::snapshot::fold;
 use log::info;
-use storage::snapshot::ForeignState;
 use storage::wal::OfflineDirectory;
 
 use super::etcd_files::{remove_tree, sync};
 use super::{Founders, TakeoverError};
 use crate::layout::{Layout, FROM_ETCD, MEMBER, UNFINISHED};
-use crate::restore::{self, NewNode, RestoreError};
+use crate::restore::etcd::FrozenFile;
+use crate::restore::{NewNode, RestoreError};
 
 #[derive(Debug)]
 pub(super) struct Conversion {
@@ -36,14 +35,16 @@ impl Conversion {
         self.exists() || self.member.join(UNFINISHED).exists()
     }
 
-    /// Converts `state`, unless that is what the directory has. A conversion appears and disappears by one rename.
+    /// Converts `file`, unless that is what the directory has. A conversion appears and disappears by one rename.
     pub(super) fn update(
         &self,
-        state: ForeignState,
+        file: FrozenFile,
         founders: &Founders,
         random: &dyn Fn() -> io::Result<u64>,
     ) -> Result<(), TakeoverError> {
-        let source = describe(&state, founders);
+        let members = Vec::from_iter(founders.all.iter().map(|founder| founder.peer_address.as_str()));
+        // This line is equal on two members exactly if they can form a cluster.
+        let source = format!("{file}, members {}", members.join(" "));
         let marker = format!("node {} from {source}\n", founders.own.id);
         let unfinished = self.member.join(UNFINISHED);
         remove_tree(&unfinished)?;
@@ -58,7 +59,7 @@ impl Conversion {
             remove_tree(&unfinished)?;
         }
         let node = NewNode { id: founders.own.id, data: unfinished.clone(), members: founders.all.clone() };
-        convert(state, &node, &marker, random).inspect_err(|_| drop(remove_tree(&unfinished)))?;
+        convert(file, &node, &marker, random).inspect_err(|_| drop(remove_tree(&unfinished)))?;
         self.rename(&unfinished, &self.node)?;
         info!("converted etcd's data: {source}");
         Ok(())
@@ -84,36 +85,15 @@ impl Conversion {
 }
 
 fn convert(
-    state: ForeignState,
+    file: FrozenFile,
     node: &NewNode,
     marker: &str,
     random: &dyn Fn() -> io::Result<u64>,
 ) -> Result<(), RestoreError> {
     let random = || random().map_err(Failed::to("draw", Path::new("a random number")));
-    restore::continue_from(state, node, [random()?, random()?])?;
+    file.convert(&Disk::real(), node, [random()?, random()?])?;
     let path = node.data.join(FROM_ETCD);
     let write = |mut file: File| file.write_all(marker.as_bytes()).and_then(|()| file.sync_all());
     File::create(&path).and_then(write).map_err(Failed::to("write", &path))?;
     Ok(sync(&node.data)?)
-}
-
-/// Returns a line that is equal on two members exactly if they can form a cluster.
-fn describe(state: &ForeignState, founders: &Founders) -> String {
-    let number = |hash, number: u64| fold(hash, &number.to_le_bytes());
-    let mut hash = state.users.digest();
-    for (key, stored) in &state.keys {
-        let numbers = [stored.revision.0, stored.create_revision.0, stored.version, stored.lease];
-        hash = numbers.into_iter().fold(fold(fold(hash, key), &stored.value), number);
-    }
-    for (&name, &ttl_ms) in &state.leases {
-        hash = number(number(hash, name), ttl_ms);
-    }
-    let members = Vec::from_iter(founders.all.iter().map(|founder| founder.peer_address.as_str()));
-    format!(
-        "revision {}, keys {}, leases {}, checksum {hash:016x}, members {}",
-        state.revision,
-        state.keys.len(),
-        state.leases.len(),
-        members.join(" ")
-    )
 }

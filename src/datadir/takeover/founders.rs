@@ -21,7 +21,7 @@ pub(super) struct Founders {
 
 impl Founders {
     pub(super) fn of(stored: &[StoredMember], member: FormerMember<'_>) -> Result<Founders, Obstacle> {
-        obstacles(stored).into_iter().next().map_or(Ok(()), Err)?;
+        obstacles_in_file(stored).into_iter().next().map_or(Ok(()), Err)?;
         let own = own_address(stored, member.name, member.peer_address)?;
         let addresses = if stored.len() == 1 { vec![own.clone()] } else { stored.iter().filter_map(address).collect() };
         let all = enrolment::founders(addresses);
@@ -30,14 +30,16 @@ impl Founders {
     }
 }
 
-/// Returns the peer address of the member whose flags have this name and this address. etcd stores the name at each
-/// start, but reads the peer URLs from its flags only at the first.
+/// Returns the peer address of the member whose flags have this name and this address. The address decides, because the
+/// names in a file may be missing or out of date. A name helps only if the flags have an address that is no member's,
+/// which happens because etcd reads the peer URLs from its flags only at its first start.
 pub fn own_address(members: &[StoredMember], name: &str, in_flags: &str) -> Result<String, Obstacle> {
     let found = match Vec::from_iter(members.iter().filter(|member| member.name == name))[..] {
         // Nobody dials a sole member, so the URL in its file is often out of date.
         _ if members.len() == 1 => Some(in_flags.to_owned()),
+        _ if members.iter().filter_map(address).any(|address| address == in_flags) => Some(in_flags.to_owned()),
         [named] => address(named),
-        _ => members.iter().filter_map(address).find(|address| address == in_flags),
+        _ => None,
     };
     let what = format!("the settings are those of {name} at {in_flags}, which is no member of this etcd");
     found.ok_or_else(|| Obstacle::new("not_member", what, "give all flags and variables with which the member runs"))
@@ -47,8 +49,25 @@ fn address(member: &StoredMember) -> Option<String> {
     roster::peer_address(&member.peer_urls)
 }
 
-/// Returns the reasons why these members cannot found a cluster of raftkv.
-pub fn obstacles(members: &[StoredMember]) -> Vec<Obstacle> {
+/// Returns the reasons why the members that a running etcd lists cannot found a cluster of raftkv.
+pub fn obstacles(listed: &[StoredMember]) -> Vec<Obstacle> {
+    let mut obstacles = obstacles_in_file(listed);
+    obstacles.extend(listed.iter().filter(|_| listed.len() > 1).filter_map(lack_of_vote));
+    obstacles
+}
+
+fn lack_of_vote(StoredMember { id, name, is_learner, .. }: &StoredMember) -> Option<Obstacle> {
+    if name.is_empty() {
+        let remedy = format!("start it, or run `etcdctl member remove {id:x}`");
+        return Some(Obstacle::new("not_started", format!("member {id:x} was added, but has not started"), remedy));
+    }
+    let remedy = format!("run `etcdctl member promote {id:x}`, or remove it");
+    is_learner.then(|| Obstacle::new("learner", format!("member {name} is a learner"), remedy))
+}
+
+/// Like [`obstacles`], for the members in a file. etcd 3.5.1 to 3.5.19 never update those records, so an added member has
+/// no name there, and a promoted one is still a learner. Only the number of members and their URLs count (C-217).
+pub fn obstacles_in_file(members: &[StoredMember]) -> Vec<Obstacle> {
     let mut obstacles = Vec::new();
     // A sole member takes its address from its flags.
     if members.len() == 1 {
@@ -59,18 +78,7 @@ pub fn obstacles(members: &[StoredMember]) -> Vec<Obstacle> {
         obstacles.push(Obstacle::new("members", what, format!("remove some, or {BY_RESTORE}")));
     }
     let mut addresses = BTreeSet::new();
-    for member @ StoredMember { id, name, peer_urls, .. } in members {
-        if name.is_empty() {
-            let what = format!("member {id:x} was added, but has not started");
-            obstacles.push(Obstacle::new(
-                "not_started",
-                what,
-                format!("start it, or run `etcdctl member remove {id:x}`"),
-            ));
-        } else if member.is_learner {
-            let remedy = format!("run `etcdctl member promote {id:x}`, or remove it");
-            obstacles.push(Obstacle::new("learner", format!("member {name} is a learner"), remedy));
-        }
+    for member @ StoredMember { id, peer_urls, .. } in members {
         let with_tls = peer_urls.iter().filter(|url| url.starts_with("https")).count();
         let is_wildcard = |address: &str| address.starts_with("0.0.0.0:") || address.starts_with("[::]:");
         let why = match roster::peer_address(peer_urls) {
@@ -114,5 +122,8 @@ mod tests {
         assert!(kinds(&ten[..9]).is_empty());
         ten[0].is_learner = true;
         assert_eq!(kinds(&ten), ["members", "learner"]);
+        ten[1].name.clear();
+        assert_eq!(kinds(&ten[..9]), ["learner", "not_started"]);
+        assert_eq!(obstacles_in_file(&ten[..9]), []);
     }
 }

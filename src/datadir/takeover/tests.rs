@@ -1,3 +1,5 @@
+mod history;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -141,7 +143,7 @@ type Change = fn(&mut Etcd);
 
 #[test]
 fn a_refusal_has_a_remedy_and_changes_nothing_c210() {
-    let cases: [(Change, &str); 12] = [
+    let cases: [(Change, &str); 11] = [
         (Etcd::disarm, "raftkv move freeze"),
         (|etcd| fs::remove_file(etcd.database()).expect("removed"), "raftkv move freeze"),
         (|etcd| etcd.raise(AlarmType::Corrupt, 2), "the alarm CORRUPT"),
@@ -160,7 +162,6 @@ fn a_refusal_has_a_remedy_and_changes_nothing_c210() {
             },
             "check the users",
         ),
-        (|etcd| etcd.list(4, "d", "https://d:2380", true), "is a learner"),
         (|etcd| etcd.list(4, "old", "https://a:2380", false), "the address of another member"),
         (|etcd| etcd.list(2, "other", "https://b:2380", false), "no member of this etcd"),
         (|etcd| etcd.put(3, &vec![0; 2 << 20]), "the limit is 1.5 MiB"),
@@ -199,7 +200,7 @@ fn a_start_converts_anew_exactly_if_the_contents_have_changed_c211() {
         (|_| {}, false),
         (|etcd| etcd.put(3, b"newer"), true),
         (|etcd| etcd.put(3, b"other"), true),
-        (|etcd| etcd.set("meta", b"scheduledCompactRev", &position(3)), false),
+        (|etcd| etcd.set("meta", b"scheduledCompactRev", &position(3)), true),
         (
             |etcd| {
                 etcd.buckets.entry("key").or_default().remove(&position(2));
@@ -222,7 +223,7 @@ fn a_start_converts_anew_exactly_if_the_contents_have_changed_c211() {
 }
 
 #[test]
-fn a_member_finds_itself_by_a_unique_name_or_by_its_url_c211() {
+fn a_member_finds_itself_by_its_url_or_by_a_unique_name_c211() {
     let mut etcd = Etcd::frozen();
     let (_, founder) = etcd.convert();
     assert_eq!((founder.id, founder.peer_address.as_str()), (NodeId(1), "b:2380"));
@@ -231,6 +232,28 @@ fn a_member_finds_itself_by_a_unique_name_or_by_its_url_c211() {
     etcd.buckets.remove("members");
     etcd.list(1, "default", "http://localhost:2380", false);
     assert_eq!(etcd.convert().1.peer_address, etcd.member().peer_address, "a sole member goes by its flags");
+}
+
+/// These are the records that etcd 3.5.1 to 3.5.19 leave of members that were added, promoted and renamed.
+#[test]
+fn the_names_and_learners_in_the_file_do_not_count_c217() {
+    let mut etcd = Etcd::frozen();
+    etcd.list(1, "b", "https://c:2380", false);
+    etcd.list(2, "", "https://b:2380", true);
+    etcd.list(3, "", "https://a:2380", false);
+    let member = FormerMember { peer_address: "b:2380", ..etcd.member() };
+    assert!(begin(member, &etcd.limits, &random).expect("converted").is_some());
+    let founder = crate::enrol::peek_restored(&etcd.node()).expect("restored");
+    assert_eq!((founder.id, founder.peer_address.as_str()), (NodeId(1), "b:2380"));
+}
+
+#[test]
+fn a_conversion_by_an_older_rule_is_redone_c215() {
+    let etcd = Etcd::frozen();
+    let (disk, _) = etcd.convert();
+    let older = "node 1 from revision 2, keys 1, leases 0, checksum 0123456789abcdef, members a:2380 b:2380 c:2380\n";
+    fs::write(etcd.node().join(layout::FROM_ETCD), older).expect("written");
+    assert_ne!(etcd.convert().0, disk);
 }
 
 #[test]

@@ -49,7 +49,9 @@ use reader::SnapshotReader;
 pub use backup_file::{prelude, read_stream, LogTail, Trailer};
 pub use error::SnapshotError;
 pub use fallback::ReadBack;
-pub use foreign::{ForeignKey, ForeignState};
+pub use foreign::{
+    is_continuation, ForeignChange, ForeignKey, ForeignOutline, ForeignState, ForeignVersion, ForeignWriter,
+};
 pub use inspect::{inspect, verify, verify_stream, Report};
 pub use loader::{in_turn, RunBoth, SnapshotLoader};
 pub use offline::{keep_only, load, load_within, newest_damaged, restored_member, write, write_into, Loaded, Newest};

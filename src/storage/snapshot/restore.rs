@@ -89,7 +89,7 @@ impl RestorePoint {
     }
 
     /// The header of a node's initial snapshot, whose state comes from a snapshot with the header `source`.
-    fn header(&self, source: &Header, Taker { node, incarnation }: Taker, boot: u64) -> Header {
+    pub(super) fn header(&self, source: &Header, Taker { node, incarnation }: Taker, boot: u64) -> Header {
         let RestorePoint { identity, position, configuration } = self.clone();
         let mut features = source.features;
         if position.id.index != source.position.id.index {
@@ -98,7 +98,7 @@ impl RestorePoint {
         Header { node, incarnation, boot, position, identity, configuration, features, users: source.users.clone() }
     }
 
-    fn path_in(&self, dir: &Path) -> PathBuf {
+    pub(super) fn path_in(&self, dir: &Path) -> PathBuf {
         dir.join(format!("{PREFIX}{:016x}", self.position.id.index.0))
     }
 }

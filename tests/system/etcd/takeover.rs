@@ -182,6 +182,8 @@ fn a_cancelled_move_is_repeated_with_the_writes_since_c211() {
 #[test]
 fn a_watch_resumes_and_etcd_no_longer_starts_c213() {
     let Some(mut etcd) = RealEtcd::prepare("takeover-watch", 1).map(RealEtcd::started) else { return };
+    call(&etcd, 0, "put other compacted");
+    succeeded(&etcd.etcdctl(0, &["compact", "2"]));
     call(&etcd, 0, "put k before");
     let watch = |etcd: &RealEtcd| {
         let file = fs::File::options().create(true).append(true).open(etcd.dir.join("events")).expect("a file");
@@ -199,7 +201,7 @@ fn a_watch_resumes_and_etcd_no_longer_starts_c213() {
     call(&etcd, 0, "put k after");
     expect("k\nafter");
     let _outdated = watch(&etcd);
-    expect("compacted");
+    expect("has been compacted");
 
     let copy = etcd.data(0).join("member/etcd-copy");
     assert!(status(&etcd).contains(copy.to_str().expect("text")), "{}", status(&etcd));

@@ -19,6 +19,8 @@ const BRANCH: u64 = 1;
 const LEAF: u64 = 2;
 /// A snapshot ends with the SHA-256 of its pages. A copy of a member's file does not.
 const HASH_BYTES: u64 = 32;
+/// The first read of a page takes this much, which is usually all of it.
+const USUAL_PAGE_BYTES: u64 = 4096;
 /// A leaf holds at least two values, and etcd's operators may raise their limit to about 10 MiB.
 const PAGE_BYTES_MAX: u64 = 256 << 20;
 
@@ -50,13 +52,16 @@ pub type ReadAt<'a> = &'a mut dyn FnMut(u64, &mut [u8]) -> io::Result<()>;
 /// Takes a key and its value.
 type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<(), ReadError>;
 
+/// Takes a key, its value, and the value's offset in the file.
+type VisitAt<'a> = &'a mut dyn FnMut(&[u8], &[u8], u64) -> Result<(), ReadError>;
+
 pub(super) struct File<'a> {
     read_at: ReadAt<'a>,
     page_bytes: u64,
     /// Whether each page has been read.
     is_read: Vec<bool>,
-    /// The name and the header of each top-level bucket.
-    buckets: Vec<(Vec<u8>, Vec<u8>)>,
+    /// The name, the header and the header's offset of each top-level bucket.
+    buckets: Vec<(Vec<u8>, Vec<u8>, u64)>,
 }
 
 pub fn is_bolt(start: &[u8]) -> bool {
@@ -81,8 +86,8 @@ impl<'a> File<'a> {
         }
         let (mut file, mut buckets) =
             (File { read_at, page_bytes, is_read: vec![false; pages as usize], buckets: Vec::new() }, Vec::new());
-        file.tree(root, &mut |name, header| {
-            buckets.push((name.to_vec(), header.to_vec()));
+        file.tree(root, &mut |name, header, offset| {
+            buckets.push((name.to_vec(), header.to_vec(), offset));
             Ok(())
         })?;
         Ok(File { buckets, ..file })
@@ -90,45 +95,67 @@ impl<'a> File<'a> {
 
     /// Visits the keys of a top-level bucket in ascending order. Returns false if there is no such bucket.
     pub fn bucket(&mut self, name: &str, visit: Visit<'_>) -> Result<bool, ReadError> {
-        let Some((_, header)) = self.buckets.iter().find(|(own, _)| own == name.as_bytes()) else { return Ok(false) };
+        self.bucket_with_offsets(name, &mut |key, value, _| visit(key, value))
+    }
+
+    /// Like [`File::bucket`], for a reader that comes back for some of the values.
+    pub fn bucket_with_offsets(&mut self, name: &str, visit: VisitAt<'_>) -> Result<bool, ReadError> {
+        let found = self.buckets.iter().find(|(own, ..)| own == name.as_bytes());
+        let Some((_, header, offset)) = found else { return Ok(false) };
         match (number(header, 0, 8), header.get(16..)) {
             // A small bucket's only page follows its header.
-            (Some(0), Some(page)) => leaf(page, 0, visit)?,
+            (Some(0), Some(page)) => leaf(page, offset + 16, visit)?,
             (Some(root), _) => self.tree(root, visit)?,
             (None, _) => return Err(ReadError::Damaged(0, "the header of a bucket is incomplete")),
         }
         Ok(true)
     }
 
-    fn tree(&mut self, root: u64, visit: Visit<'_>) -> Result<(), ReadError> {
+    fn tree(&mut self, root: u64, visit: VisitAt<'_>) -> Result<(), ReadError> {
         let mut unread = vec![root];
+        let mut buffer = Vec::new();
         while let Some(id) = unread.pop() {
-            let (page, offset) = (self.page(id)?, id * self.page_bytes);
-            if number(&page, 8, 2) != Some(BRANCH) {
-                leaf(&page, offset, visit)?;
+            let page = self.page(id, &mut buffer)?;
+            let offset = id * self.page_bytes;
+            if number(page, 8, 2) != Some(BRANCH) {
+                leaf(page, offset, visit)?;
                 continue;
             }
-            for element in elements(&page).rev() {
+            for element in elements(page).rev() {
                 unread.push(
-                    number(&page, element + 8, 8).ok_or(ReadError::Damaged(offset, "a branch page is incomplete"))?,
+                    number(page, element + 8, 8).ok_or(ReadError::Damaged(offset, "a branch page is incomplete"))?,
                 );
             }
         }
         Ok(())
     }
 
-    fn page(&mut self, id: u64) -> Result<Vec<u8>, ReadError> {
-        let (offset, mut head) = (id.saturating_mul(self.page_bytes), [0; PAGE_HEAD_BYTES]);
+    /// Reads a page, with those into which it overflows.
+    fn page<'b>(&mut self, id: u64, buffer: &'b mut Vec<u8>) -> Result<&'b [u8], ReadError> {
+        let offset = id.saturating_mul(self.page_bytes);
         let invalid = || ReadError::Damaged(offset, "a page lies outside the file, or is used twice");
         let marks = self.is_read.get_mut(id as usize..).filter(|marks| !marks.is_empty()).ok_or_else(invalid)?;
-        (self.read_at)(offset, &mut head).map_err(ReadError::Io)?;
-        let pages = 1 + number(&head, 12, 4).unwrap_or(0);
-        let fits = number(&head, 0, 8) == Some(id) && pages * self.page_bytes <= PAGE_BYTES_MAX;
+        let start = front(buffer, self.page_bytes.min(USUAL_PAGE_BYTES) as usize);
+        (self.read_at)(offset, start).map_err(ReadError::Io)?;
+        let pages = 1 + number(start, 12, 4).unwrap_or(0);
+        let fits = number(start, 0, 8) == Some(id) && pages * self.page_bytes <= PAGE_BYTES_MAX;
         marks.get_mut(..pages as usize).filter(|marks| fits && !marks.contains(&true)).ok_or_else(invalid)?.fill(true);
-        let mut page = vec![0; (pages * self.page_bytes) as usize];
-        (self.read_at)(offset, &mut page).map_err(ReadError::Io)?;
+        let done = start.len();
+        let page = front(buffer, (pages * self.page_bytes) as usize);
+        if page.len() > done {
+            (self.read_at)(offset + done as u64, &mut page[done..]).map_err(ReadError::Io)?;
+        }
         Ok(page)
     }
+}
+
+/// Returns the first `bytes` of a buffer that is used again and again. It never shrinks, so no byte is zeroed twice.
+pub(super) fn front(buffer: &mut Vec<u8>, bytes: usize) -> &mut [u8] {
+    if buffer.len() < bytes {
+        buffer.reserve_exact(bytes - buffer.len());
+        buffer.resize(bytes, 0);
+    }
+    &mut buffer[..bytes]
 }
 
 struct Meta {
@@ -182,18 +209,19 @@ fn hash_of(read_at: ReadAt<'_>, bytes: u64) -> io::Result<Digest> {
     Ok(hasher.finish())
 }
 
-fn leaf(page: &[u8], offset: u64, visit: Visit<'_>) -> Result<(), ReadError> {
+fn leaf(page: &[u8], offset: u64, visit: VisitAt<'_>) -> Result<(), ReadError> {
     if number(page, 8, 2) != Some(LEAF) {
         return Err(ReadError::Damaged(offset, "a page has an unexpected type"));
     }
     let pair = |element: usize| {
         let [position, key, value] = [4, 8, 12].map(|at| number(page, element + at, 4).map(|number| number as usize));
         let (key, rest) = page.get(element + position?..)?.split_at_checked(key?)?;
-        Some((key, rest.get(..value?)?))
+        Some((key, rest.get(..value?)?, page.len() - rest.len()))
     };
     elements(page).try_for_each(|element| {
-        let (key, value) = pair(element).ok_or(ReadError::Damaged(offset, "a key or value lies outside its page"))?;
-        visit(key, value)
+        let (key, value, start) =
+            pair(element).ok_or(ReadError::Damaged(offset, "a key or value lies outside its page"))?;
+        visit(key, value, offset + start as u64)
     })
 }
 

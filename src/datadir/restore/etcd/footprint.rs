@@ -12,6 +12,7 @@ use storage::limits::LOG_RESERVE_BYTES;
 use storage::snapshot::ForeignState;
 
 use super::Obstacle;
+use crate::limits::ETCD_BATCH_BYTES;
 use crate::restore::owner::first_existing;
 
 const MIB: u64 = 1 << 20;
@@ -27,14 +28,20 @@ const LEASE_BYTES: usize = 16;
 const EXPIRY_ROW_BYTES: u64 = 16;
 /// The disk space of a node without keys, with its reserves.
 const EMPTY_DISK_BYTES: u64 = 256 * MIB;
+/// The memory of a converting process beside its index: a batch of records, a page, a block, and the program's own.
+const CONVERSION_BUFFER_BYTES: u64 = 2 * ETCD_BATCH_BYTES as u64 + 16 * MIB;
 
 /// The size of a state in a node's memory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Footprint {
     /// The part that `state-bytes-max` limits.
     pub state_bytes: u64,
     /// The waste in slabs, and the reserve for the expiry of keys.
     overhead_bytes: u64,
+    /// The history that a takeover keeps. A node with too little memory for it compacts it (C-99).
+    history_bytes: u64,
+    /// The peak of a takeover's memory before the node loads its store.
+    conversion_bytes: u64,
 }
 
 /// The limits that a node has by its settings and its machine.
@@ -68,7 +75,12 @@ impl Footprint {
     }
 
     pub(super) fn of_leases(leases: usize) -> Footprint {
-        Footprint { state_bytes: leases as u64 * SESSION_BYTES, overhead_bytes: 0 }
+        Footprint { state_bytes: leases as u64 * SESSION_BYTES, ..Footprint::default() }
+    }
+
+    /// Adds the needs of a takeover, whose reader takes `index_bytes` to know where the records are.
+    pub(super) fn in_takeover(self, history_bytes: u64, index_bytes: usize) -> Footprint {
+        Footprint { history_bytes, conversion_bytes: index_bytes as u64 + CONVERSION_BUFFER_BYTES, ..self }
     }
 
     pub(super) fn add_key(&mut self, key_bytes: usize, value_bytes: usize, has_lease: bool) {
@@ -85,14 +97,14 @@ impl Footprint {
         }
     }
 
-    /// The memory of a node with default settings that holds this state, and a quarter more for history and growth.
+    /// The memory of a node with default settings that converts and holds this state, and a quarter more for growth.
     pub fn memory_bytes(self) -> u64 {
         self.memory_above(Budgets::within(SMALL_MEMORY_BYTES, Budgets::UNLIMITED.shape))
     }
 
     /// The disk space for two snapshots, the log, and the next snapshot while it is written.
     pub fn disk_bytes(self) -> u64 {
-        (4 * with_history(self.state_bytes)).next_multiple_of(MIB) + EMPTY_DISK_BYTES
+        (4 * self.with_history(self.state_bytes)).next_multiple_of(MIB) + EMPTY_DISK_BYTES
     }
 
     /// Returns the reasons why a node with these limits could not convert the state, or would refuse new keys at once.
@@ -111,10 +123,16 @@ impl Footprint {
             let what = format!("{keys_take}, which is too much for {} MiB of memory", node.budgets.memory / MIB);
             let remedy = format!("give the member {} MiB, or remove keys", self.memory_above(node.budgets) / MIB);
             obstacles.push(Obstacle::new("memory", what, remedy));
+        } else if self.conversion_bytes > node.budgets.memory {
+            let needed = self.conversion_bytes.div_ceil(MIB);
+            let what =
+                format!("the conversion takes {needed} MiB, but there are {} MiB of memory", node.budgets.memory / MIB);
+            let remedy = format!("give the member {} MiB, or compact etcd", self.memory_above(node.budgets) / MIB);
+            obstacles.push(Obstacle::new("memory", what, remedy));
         }
-        // A conversion writes the state twice: as a backup, and as the node's first snapshot. The node then accepts
-        // writes only if it has space for its log and the log's reserve.
-        if node.free_bytes.is_some_and(|free| free < 2 * (self.state_bytes + LOG_RESERVE_BYTES)) {
+        // The cluster's first snapshot is written beside the converted one. The node accepts writes only if it also has
+        // space for its log and the log's reserve.
+        if node.free_bytes.is_some_and(|free| free < 2 * (self.state_bytes + self.history_bytes + LOG_RESERVE_BYTES)) {
             obstacles.extend(self.lack_of_disk(node));
         }
         obstacles
@@ -128,13 +146,15 @@ impl Footprint {
     }
 
     fn memory_above(self, budgets: Budgets) -> u64 {
-        let wanted = with_history(self.state_bytes + self.overhead_bytes);
-        budgets.memory + if budgets.keys_max() < wanted { budgets.missing_for(wanted) } else { 0 }
+        let wanted = self.with_history(self.state_bytes + self.overhead_bytes);
+        let for_store = budgets.memory + if budgets.keys_max() < wanted { budgets.missing_for(wanted) } else { 0 };
+        for_store.max(self.conversion_bytes.next_multiple_of(16 * MIB))
     }
-}
 
-fn with_history(bytes: u64) -> u64 {
-    bytes + bytes / 4
+    /// Adds the moved history, and a quarter for the history and the keys to come.
+    fn with_history(self, bytes: u64) -> u64 {
+        bytes + bytes / 4 + self.history_bytes
+    }
 }
 
 #[cfg(test)]
@@ -169,7 +189,7 @@ mod tests {
 
     #[test]
     fn each_shortage_is_named_and_the_advised_node_has_none() {
-        let footprint = Footprint { state_bytes: 900 * MIB, overhead_bytes: 20 * MIB };
+        let footprint = Footprint { state_bytes: 900 * MIB, overhead_bytes: 20 * MIB, ..Footprint::default() };
         let kinds = |memory, limit: Option<u64>, free| {
             let budgets = Budgets::within(memory, Budgets::UNLIMITED.shape);
             let node = NodeLimits { budgets, state_bytes_max: limit.unwrap_or(budgets.state), free_bytes: Some(free) };
@@ -179,5 +199,17 @@ mod tests {
         assert_eq!(kinds(1024 * MIB, None, 2048 * MIB), "memory");
         assert_eq!(kinds(footprint.memory_bytes(), None, 1809 * MIB), "disk", "the conversion fits, but no write");
         assert_eq!(kinds(1024 * MIB, Some(16 * MIB), 1024 * MIB), "state_limit memory disk");
+    }
+
+    /// etcd's history may have had many more keys than are left.
+    #[test]
+    fn the_advice_covers_the_conversion_and_the_moved_history_c216() {
+        let keys = Footprint { state_bytes: 150 * MIB, ..Footprint::default() };
+        assert!(keys.in_takeover(64 * MIB, 0).memory_bytes() >= keys.memory_bytes() + 64 * MIB);
+        let footprint = keys.in_takeover(0, 900 << 20);
+        let obstacles =
+            |memory| footprint.obstacles(&NodeLimits::new(Budgets::within(memory, Budgets::UNLIMITED.shape), u64::MAX));
+        assert!(obstacles(900 * MIB)[0].what.starts_with("the conversion takes"));
+        assert_eq!(obstacles(footprint.memory_bytes()), []);
     }
 }

@@ -9,8 +9,8 @@ use serde_json::{json, Value};
 use storage::snapshot::ForeignState;
 
 use super::bolt::{File, Hash, ReadAt, ReadError};
-use super::buckets::{self, Contents};
-use super::{cluster, Footprint, NodeLimits, Obstacle, ReadArgs, StoredCluster};
+use super::buckets::{self, Contents, Scope};
+use super::{cluster, Footprint, KeysDigest, MovedHistory, NodeLimits, Obstacle, ReadArgs, StoredCluster};
 
 /// The result of checking a file.
 #[derive(Debug)]
@@ -21,6 +21,13 @@ pub struct Survey {
     pub cluster: StoredCluster,
     /// The keys, leases, users and roles that raftkv cannot take.
     pub obstacles: Vec<Obstacle>,
+    /// The keys at the revision that was asked for, or `None` if the file cannot be read at that revision.
+    pub keys: Option<KeysDigest>,
+    /// The TTL of each lease in milliseconds, by its id.
+    pub leases: BTreeMap<u64, u64>,
+    pub moved: MovedHistory,
+    /// Frozen members with the same member list form a cluster exactly if this is equal (C-211).
+    pub checksum: u64,
 }
 
 /// The contents of a snapshot of etcd, for people.
@@ -40,14 +47,22 @@ pub struct EtcdSummary {
 }
 
 impl Survey {
-    pub(super) fn read(read_at: ReadAt<'_>, bytes: u64, args: ReadArgs) -> Result<Survey, ReadError> {
-        let Contents { first, revision, current, footprint, leases, users, obstacles } =
-            buckets::contents(&mut File::open(read_at, bytes, args.hash())?, Index(u64::MAX))?;
+    pub(super) fn read(
+        read_at: ReadAt<'_>,
+        bytes: u64,
+        args: ReadArgs,
+        at: Option<Index>,
+    ) -> Result<Survey, ReadError> {
+        let scope = Scope { digest_at: at, ..Scope::WHOLE };
+        let contents = buckets::contents(&mut File::open(read_at, bytes, args.hash())?, scope)?;
+        let checksum = contents.checksum();
+        let Contents { first, revision, keys, digest, recent, footprint, leases, users, obstacles } = contents;
         // Both readers visit the bucket `auth`, and an open file yields each page only once. A restore needs none of
         // the cluster's records, so their damage is no error.
         let cluster = cluster::read(&mut File::open(read_at, bytes, Hash::Ignored)?).unwrap_or_default();
-        let summary = EtcdSummary::new(revision, current.len(), &leases, &users, footprint, args).in_cluster(&cluster);
-        Ok(Survey { summary, history: [first, revision], cluster, obstacles })
+        let summary = EtcdSummary::new(revision, keys.count(), &leases, &users, footprint, args).in_cluster(&cluster);
+        let moved = recent.summary();
+        Ok(Survey { summary, history: [first, revision], cluster, obstacles, keys: digest, leases, moved, checksum })
     }
 }
 

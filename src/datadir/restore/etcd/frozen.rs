@@ -1,0 +1,112 @@
+//! The file of a frozen member, from which a takeover writes a node's first snapshot without loading the state (C-216).
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use base::disk::{Disk, File};
+use storage::snapshot::{ForeignChange, ForeignOutline, ForeignWriter};
+
+use super::bolt::{self, Hash, ReadError};
+use super::buckets::{self, Contents, Scope};
+use super::key_index::KeyIndex;
+use super::recent::{Change, RecentChanges, RULE_VERSION};
+use super::records::{Record, Records};
+use super::{unreadable, with_progress, NodeLimits};
+use crate::data_directory::DataDirectory;
+use crate::restore::{write_meta, NewNode, RestoreError};
+
+/// A member's own file that has been checked, and whose state fits the node. The caller holds etcd's lock on it.
+pub(crate) struct FrozenFile {
+    file: File,
+    path: PathBuf,
+    contents: Contents,
+    checksum: u64,
+}
+
+impl FrozenFile {
+    /// Reads the whole file once, and keeps no value.
+    pub(crate) fn open(disk: &Disk, path: &Path, limits: &NodeLimits) -> Result<FrozenFile, RestoreError> {
+        let file = disk.open_to_read(path).map_err(RestoreError::io("open", path))?;
+        let bytes = file.size().map_err(RestoreError::io("read", path))?;
+        let read = with_progress(&mut |offset, buffer| file.read_at(offset, buffer), bytes, |read_at| {
+            buckets::contents(&mut bolt::File::open(read_at, bytes, Hash::Ignored)?, Scope::WHOLE)
+        });
+        let mut contents = read.map_err(|error| unreadable(path, error))?;
+        contents.obstacles.extend(contents.footprint.obstacles(limits));
+        if !contents.obstacles.is_empty() {
+            return Err(unreadable(path, ReadError::Unsupported(contents.obstacles)));
+        }
+        Ok(FrozenFile { file, path: path.to_owned(), checksum: contents.checksum(), contents })
+    }
+
+    /// Writes the durable files of a founder. There is no marker, so the caller must delete the node's directory after a
+    /// failure or a crash.
+    pub(crate) fn convert(self, disk: &Disk, node: &NewNode, [disk_id, boot]: [u64; 2]) -> Result<(), RestoreError> {
+        let FrozenFile { file, path, contents: Contents { revision, keys, recent, leases, users, .. }, checksum } =
+            self;
+        let outline = ForeignOutline::new(revision, &leases, Arc::new(users));
+        let beginning = outline.continuation(&node.members, checksum);
+        let directory = DataDirectory::new(disk, &node.data);
+        directory.create()?;
+        let taker = write_meta(&directory, directory.lock()?, node.id, &beginning, outline.level(), disk_id)?;
+        let first = recent.summary().first;
+        outline.write_continuation((disk, &node.data), (&beginning, taker, boot), first, |writer| {
+            let mut read_at = |offset, buffer: &mut [u8]| file.read_at(offset, buffer);
+            let mut records = Records::new(&mut read_at);
+            write_changes(recent, &mut records, writer, &path)?;
+            write_keys(keys, &mut records, writer, &path)
+        })?;
+        Ok(directory.sync()?)
+    }
+}
+
+/// The line is equal for two files exactly if their conversions have the same state.
+impl fmt::Display for FrozenFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Contents { revision, keys, recent, leases, .. } = &self.contents;
+        write!(f, "revision {revision}, keys {}, leases {}, ", keys.count(), leases.len())?;
+        write!(f, "history from {} by rule {RULE_VERSION}, checksum {:016x}", recent.summary().first, self.checksum)
+    }
+}
+
+fn write_changes(
+    recent: RecentChanges,
+    records: &mut Records<'_>,
+    writer: &mut ForeignWriter<'_>,
+    path: &Path,
+) -> Result<(), RestoreError> {
+    let mut replaced = Vec::with_capacity(recent.changes().len());
+    replaced.extend(recent.changes().iter().filter_map(|change| change.replaced).map(|place| place.offset));
+    replaced.sort_unstable();
+    let places = |change: &Change| [change.place].into_iter().chain(change.replaced);
+    let write = |changes: &[Change], records: &[Record<'_>]| {
+        let mut records = records.iter();
+        let mut next = || records.next().expect("each place has a record");
+        writer.changes(changes.iter().map(|change| {
+            let record = next();
+            ForeignChange {
+                key: record.key,
+                revision: change.revision,
+                written: (!change.is_removal).then_some(record.version),
+                replaced: change.replaced.map(|_| next().version),
+                is_current: replaced.binary_search(&change.place.offset).is_err(),
+            }
+        }))
+    };
+    Ok(records.visit(recent.changes(), places, write).map_err(|error| unreadable(path, error))??)
+}
+
+fn write_keys(
+    keys: KeyIndex,
+    records: &mut Records<'_>,
+    writer: &mut ForeignWriter<'_>,
+    path: &Path,
+) -> Result<(), RestoreError> {
+    let written = records.visit(
+        &keys.into_sorted(),
+        |place| [*place],
+        |_, records| writer.keys(records.iter().map(|record| (record.key, record.version))),
+    );
+    Ok(written.map_err(|error| unreadable(path, error))??)
+}

@@ -1,0 +1,108 @@
+//! Chooses the part of etcd's history that a takeover keeps (C-215).
+//!
+//! Every founder must choose the same changes. So the choice depends only on the revision of etcd's last compaction, on
+//! the records after it, and on the values that these replace. All members have those, however far they have come with
+//! that compaction.
+
+use kv::snapshot::fold;
+use protocol::Index;
+
+use super::key_index::reserve;
+use super::records::Place;
+
+/// The version of this choice, and of all else that decides the state of a conversion. Founders that differ in it form
+/// no cluster.
+pub(crate) const RULE_VERSION: u64 = 1;
+/// The bytes that a change counts beside its key and its value. This is part of the rule, so it does not follow the
+/// store's own figure.
+const CHANGE_BYTES: usize = 104;
+
+/// The history that a takeover keeps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MovedHistory {
+    /// The oldest revision from which a watch can resume. It follows the file's last revision if nothing moves.
+    pub first: Index,
+    pub changes: u64,
+    /// The size as `history-bytes-max` counts it.
+    pub bytes: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Change {
+    pub(super) revision: Index,
+    pub(super) place: Place,
+    pub(super) is_removal: bool,
+    pub(super) replaced: Option<Place>,
+    /// The result of [`size_of_change`].
+    pub(super) bytes: u32,
+    /// The hash of the written and the replaced version.
+    pub(super) hash: u64,
+}
+
+/// The newest whole revisions among the changes so far.
+pub(super) struct RecentChanges {
+    /// The changes up to this revision stay behind.
+    floor: Index,
+    /// The changes before `start` have been dropped.
+    changes: Vec<Change>,
+    start: usize,
+    bytes: u64,
+    bytes_max: u64,
+}
+
+impl RecentChanges {
+    pub(super) fn after(compacted: Index, bytes_max: u64) -> RecentChanges {
+        RecentChanges { floor: compacted, changes: Vec::new(), start: 0, bytes: 0, bytes_max }
+    }
+
+    /// Whether a change of this revision may still be kept.
+    pub(super) fn wants(&self, revision: Index) -> bool {
+        revision > self.floor
+    }
+
+    /// Adds a wanted change, which is not older than any before it.
+    pub(super) fn push(&mut self, change: Change) {
+        if self.changes.len() == self.changes.capacity() && self.start > self.changes.len() / 8 {
+            self.changes.drain(..std::mem::take(&mut self.start));
+        }
+        reserve(&mut self.changes, 1);
+        self.changes.push(change);
+        self.bytes += u64::from(change.bytes);
+        while self.bytes > self.bytes_max {
+            self.drop_up_to(self.changes[self.start].revision);
+        }
+    }
+
+    /// Leaves this revision behind, and all before it.
+    pub(super) fn drop_up_to(&mut self, revision: Index) {
+        self.floor = self.floor.max(revision);
+        while let Some(oldest) = self.changes.get(self.start).filter(|oldest| oldest.revision <= revision) {
+            self.bytes -= u64::from(oldest.bytes);
+            self.start += 1;
+        }
+    }
+
+    pub(super) fn changes(&self) -> &[Change] {
+        &self.changes[self.start..]
+    }
+
+    pub(super) fn summary(&self) -> MovedHistory {
+        MovedHistory { first: self.floor.next(), changes: self.changes().len() as u64, bytes: self.bytes }
+    }
+
+    pub(super) fn hash(&self) -> u64 {
+        let add =
+            |hash, change: &Change| fold(hash, [change.revision.0, change.hash].map(u64::to_le_bytes).as_flattened());
+        self.changes().iter().fold(self.floor.0, add)
+    }
+
+    /// The most memory that the changes have taken, with the list of replaced records that their writer makes.
+    pub(super) fn memory(&self) -> usize {
+        self.changes.capacity() * size_of::<Change>() + self.changes().len() * size_of::<u64>()
+    }
+}
+
+/// Returns the size of a change, given the larger of its old and its new value.
+pub(super) fn size_of_change(key_bytes: usize, value_bytes: usize) -> u32 {
+    u32::try_from(CHANGE_BYTES + key_bytes + value_bytes).expect("a page is bounded")
+}
