@@ -216,6 +216,7 @@ fn decide(flags: &Flags, stored: Option<Enrolment>, found: &Found, is_set_aside:
             advertised: flags.advertised.clone(),
             alias: flags.alias.clone(),
             is_on_loopback: flags.is_on_loopback,
+            is_takeover: false,
             others,
             token: flags.token(),
         },

@@ -166,8 +166,9 @@ fn start(mut config: Config, hooks: &Hooks) -> Result<Server, StartError> {
     let readers = (0..config.io_threads).map(|_| store.reader()).collect();
     let snapshot_reader = store.reader();
     let diagnostics_readers = [store.reader(), store.reader()];
-    let settings =
+    let mut settings =
         config.of_replica(incarnation, &starts, formation, former, place, system::random).map_err(cannot_start)?;
+    settings.initial_flags.is_takeover = takeover.is_some();
     let outset = Outset::of(&settings).map(|outset| if takeover.is_some() { outset.in_takeover() } else { outset });
     let mut replica = Replica::new(now, settings, recovered, store);
     if config.listen_etcd.is_some() {

@@ -16,6 +16,13 @@ const FOUND_ANEW: &str = "To form a new, empty cluster instead, stop this node, 
 /// The addition to [`FOUND_ANEW`] if a cluster without a token calls, which would claim the node again.
 const STOP_CALLERS: &str = ". The cluster that has called matches any token, so all its nodes must be stopped first";
 
+/// The ways out of a move from etcd in which a member does not come (C-217).
+const END_THE_MOVE: &str =
+    "Start raftkv on every member in etcd's file, learners included. If one cannot come, go back: \
+                            start etcd again on the others, remove that member with `etcdctl member remove`, and run \
+                            `raftkv move cancel`. To go on alone instead, stop the others, and start this node once \
+                            with --force-new-cluster";
+
 impl Formation {
     /// The message that explains why this node has no cluster yet, and how the wait can end.
     pub(super) fn wait(&self) -> Option<String> {
@@ -36,6 +43,9 @@ impl Formation {
                 format!("listening for {} s, in case a cluster has a member at {own}", SOLE_FOUNDER_LISTENS_MS / 1000)
             }
             Some(_) if missing.is_empty() => "all founders are connected".to_owned(),
+            Some(enrolled) if enrolled.flags.is_takeover => {
+                format!("all {founders} founders are needed; waiting for {}. {END_THE_MOVE}", missing.join(", "))
+            }
             Some(enrolled) => {
                 let addition = self.why_flags_are_outranked(&enrolled.flags);
                 format!("all {founders} founders are needed; waiting for {}{addition}", missing.join(", "))

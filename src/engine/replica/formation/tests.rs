@@ -711,6 +711,18 @@ fn an_empty_node_says_what_it_is_not_ready_for_c177() {
 }
 
 #[test]
+fn founders_with_and_without_the_history_of_etcd_say_so_c215() {
+    let outline = storage::snapshot::ForeignOutline::new(protocol::Index(5), &Default::default(), Default::default());
+    let mark = outline.continuation(&members(1), 77).identity.members[0].incarnation;
+    let newer = restored(0, mark.0, 500);
+    let older = restored(2, 78, 501);
+    for refusal in [newer.admit(&older.hello()), older.admit(&newer.hello())] {
+        let text = refusal.expect_err("refused").to_string();
+        assert!(text.contains("node 0 has taken over from etcd with its history, and node 2 has not"), "{text}");
+    }
+}
+
+#[test]
 fn a_founder_says_that_its_directory_outranks_another_list_c134() {
     let mut founder = empty(2, false, None);
     let wait = |founder: &Formation| founder.wait().expect("it has no cluster");

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use protocol::format::Hello;
+use storage::snapshot::is_continuation;
 
 use super::received::{NOT_ADDED, OF_CLUSTER, PERMANENT_REFUSAL};
 use super::Refusal;
@@ -187,6 +188,15 @@ impl fmt::Display for Refusal {
                 "refused node {node}: it was restored from a backup, and node {own} is a new node; restore node \
                  {own} from the same file. {LOST_IN_A_MOVE}"
             ),
+            Refusal::OtherBackup { node, theirs, own, ours } if is_continuation(*theirs) != is_continuation(*ours) => {
+                let (with, without) = if is_continuation(*ours) { (own, node) } else { (node, own) };
+                write!(
+                    f,
+                    "refused node {node}: node {with} has taken over from etcd with its history, and node {without} has \
+                     not, because it runs a raftkv before 0.7.0 or was restored from a snapshot; start the same version \
+                     of raftkv on etcd's data directory on every member"
+                )
+            }
             Refusal::OtherBackup { node, own, .. } => write!(
                 f,
                 "refused node {node}: it was restored from another snapshot than node {own}, or with another \
