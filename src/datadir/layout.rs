@@ -80,7 +80,7 @@ pub(crate) fn is_etcds(data: &Path) -> bool {
 }
 
 fn contents(data: &Path) -> Result<Contents, String> {
-    // Whoever opens a directory that cannot be listed reports that.
+    // Whoever opens a directory that cannot be listed or searched reports that. Others, such as `config check`, go on.
     let is_flat = list(data).unwrap_or_default().iter().any(|name| is_sign_of_node(name));
     let (member, nested) = (data.join(MEMBER), Layout::Member.node_dir(data));
     if !is_flat && member.is_symlink() && matches!(member.try_exists(), Ok(false)) {
@@ -89,13 +89,16 @@ fn contents(data: &Path) -> Result<Contents, String> {
     if !member.is_dir() || is_flat && !nested.is_dir() {
         return Ok(if is_flat { Contents::Node(Layout::Flat) } else { Contents::Nothing });
     }
-    let [wal, snap] = ["wal", "snap"].map(|name| list(&member.join(name)));
-    let unknown = |error: io::Error| format!("cannot tell whether {} holds data: {error}", member.display());
-    let has_wal = wal.map_err(unknown)?.iter().any(|name| name.extension().is_some_and(|end| end == "wal"));
-    let has_database = snap.map_err(unknown)?.len() > usize::from(is_placeholder(&member));
+    let [wal, snap, node] = ["wal", "snap", NODE].map(|name| {
+        let dir = member.join(name);
+        list(&dir).map_err(|error| unreadable(data, &dir, &error))
+    });
+    let has_wal = wal?.iter().any(|name| name.extension().is_some_and(|end| end == "wal"));
+    let has_database = snap?.len() > usize::from(is_placeholder(&member));
+    let is_conversion = node?.iter().any(|name| name == Path::new(FROM_ETCD));
     match (is_flat, nested.is_dir()) {
         (true, _) => Err(both(data, &nested)),
-        (false, true) if nested.join(FROM_ETCD).exists() => Ok(Contents::Etcd),
+        (false, true) if is_conversion => Ok(Contents::Etcd),
         (false, true) if has_wal => Err(both(&member.join("wal"), &nested)),
         (false, true) => Ok(Contents::Node(Layout::Member)),
         (false, false) if has_wal || has_database => Ok(Contents::Etcd),
@@ -200,6 +203,29 @@ pub(crate) fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
     match fs::read_dir(dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
         entries => entries?.map(|entry| Ok(entry?.file_name().into())).collect(),
+    }
+}
+
+/// Says that `dir`, which is inside `data`, cannot be listed. That is no sign that it is empty.
+fn unreadable(data: &Path, dir: &Path, error: &io::Error) -> String {
+    let text = format!("cannot tell whether {} holds data: {error}", dir.display());
+    let owner = |path: &Path| fs::metadata(path).ok().map(|found| (found.uid(), found.gid()));
+    match (error.kind(), owner(data), dir.ancestors().find_map(|path| Some((path, owner(path)?)))) {
+        // Someone has tried raftkv here as another user, usually as root.
+        (ErrorKind::PermissionDenied, Some((user, group)), Some((path, (other, _)))) if other != user => {
+            let path = path.display().to_string();
+            format!(
+                "{text}. It belongs to user {other}, but the data directory to user {user}. If raftkv is to run as that \
+                 user, run as root: chown -R {user}:{group} {}",
+                quoted(&path)
+            )
+        }
+        (ErrorKind::PermissionDenied, Some((user, _)), _) => {
+            format!(
+                "{text}. Run raftkv as the owner of the data directory, user {user}, and let that user read all of it"
+            )
+        }
+        _ => text,
     }
 }
 

@@ -72,12 +72,12 @@ pub fn begin(
     }
     let files = EtcdFiles::of(member);
     let conversion = Conversion::of(member.data);
-    if conversion.exists() && files.is_replaced() {
+    if conversion.exists()? && files.is_replaced() {
         return clean_up(&files, &conversion).map(|()| None).map_err(TakeoverError::Unfinished);
     }
     let disk = Disk::real();
     let database = files.database();
-    if files.is_replaced() || !database.try_exists().map_err(Failed::to("open", &database))? {
+    if files.is_replaced() || !etcd_files::exists(&database)? {
         return Err(TakeoverError::NotFrozen(member.data.to_owned()));
     }
     let lock = files.lock()?;
@@ -86,7 +86,7 @@ pub fn begin(
     let founders = Founders::of(&cluster.members, member).map_err(TakeoverError::Members)?;
     info!("etcd is frozen: reading {}", database.display());
     // An earlier conversion has the space already, or frees it.
-    let limits = if conversion.has_files() { *limits } else { limits.with_disk_of(&member.data.join(layout::MEMBER)) };
+    let limits = if conversion.has_files()? { *limits } else { limits.with_disk_of(&member.data.join(layout::MEMBER)) };
     conversion.update(FrozenFile::open(&disk, &database, &limits)?, &founders, random)?;
     info!("until the cluster has formed, you can start etcd again on every member, and run `raftkv move cancel`");
     Ok(Some(Takeover { files, conversion, _lock: lock }))

@@ -1,9 +1,10 @@
 //! One surviving data directory.
 
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use base::disk::Disk;
+use base::disk::{Disk, Failed};
 use engine::replica;
 use kv::snapshot::Header;
 use kv::{Restored, Store};
@@ -41,7 +42,13 @@ impl Survivor {
         // A node that is waiting for a new copy keeps its old files in a subdirectory (C-34).
         let aside = dir.join(ASIDE);
         let own = Self::open_at(disk, dir);
-        if disk.list(&aside).unwrap_or_default().is_empty() {
+        let has_old_files = match disk.list(&aside) {
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+                return own.and(Err(RecoverError::Disk(Failed::to("list", &aside)(error))));
+            }
+            names => names.is_ok_and(|names| !names.is_empty()),
+        };
+        if !has_old_files {
             return own;
         }
         let open_old = || Self::open_at(disk, &aside).map(|old| Survivor { is_retired: true, ..old });

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 
 use base::disk::{Disk, Failed};
 use log::info;
-use storage::wal::OfflineDirectory;
+use storage::wal::{OfflineDirectory, WalError};
 
-use super::etcd_files::{remove_tree, sync};
+use super::etcd_files::{exists, remove_tree, sync};
 use super::{Founders, TakeoverError};
 use crate::layout::{Layout, FROM_ETCD, MEMBER, UNFINISHED};
 use crate::restore::etcd::FrozenFile;
@@ -26,13 +26,13 @@ impl Conversion {
         Conversion { member: data.join(MEMBER), node: Layout::Member.node_dir(data) }
     }
 
-    pub(super) fn exists(&self) -> bool {
-        self.node.join(FROM_ETCD).exists()
+    pub(super) fn exists(&self) -> Result<bool, Failed> {
+        exists(&self.node.join(FROM_ETCD))
     }
 
     /// Whether a conversion takes up space, even an interrupted one.
-    pub(super) fn has_files(&self) -> bool {
-        self.exists() || self.member.join(UNFINISHED).exists()
+    pub(super) fn has_files(&self) -> Result<bool, Failed> {
+        Ok(self.exists()? || exists(&self.member.join(UNFINISHED))?)
     }
 
     /// Converts `file`, unless that is what the directory has. A conversion appears and disappears by one rename.
@@ -48,7 +48,7 @@ impl Conversion {
         let marker = format!("node {} from {source}\n", founders.own.id);
         let unfinished = self.member.join(UNFINISHED);
         remove_tree(&unfinished)?;
-        if self.exists() {
+        if self.exists()? {
             self.check_unused()?;
             let path = self.node.join(FROM_ETCD);
             if fs::read(&path).map_err(Failed::to("read", &path))? == marker.as_bytes() {
@@ -73,8 +73,10 @@ impl Conversion {
 
     /// An earlier version of raftkv does not know the marker, and may have served from the directory.
     fn check_unused(&self) -> Result<(), TakeoverError> {
-        let opened = OfflineDirectory::open(&Disk::real(), &self.node);
-        let is_unused = opened.is_ok_and(|found| found.is_none_or(|found| found.meta().identity.is_none()));
+        let is_unused = match OfflineDirectory::open(&Disk::real(), &self.node) {
+            Err(WalError::Disk(failed)) => return Err(failed.into()),
+            opened => opened.is_ok_and(|found| found.is_none_or(|found| found.meta().identity.is_none())),
+        };
         is_unused.then_some(()).ok_or_else(|| TakeoverError::Used(self.node.clone()))
     }
 

@@ -85,7 +85,10 @@ impl EtcdFiles {
     /// Removes all but the placeholder, which first becomes durable.
     pub(super) fn remove_rest(&self) -> Result<(), Failed> {
         sync(&self.snap)?;
-        for dir in [&self.snap, &self.wal].into_iter().filter(|dir| dir.exists()) {
+        for dir in [&self.snap, &self.wal] {
+            if !exists(dir)? {
+                continue;
+            }
             let paths = files_of_etcd(dir)?.into_iter().map(|name| dir.join(name));
             for path in paths.filter(|path| *path != self.database()) {
                 fs::remove_file(&path).map_err(Failed::to("remove", &path))?;
@@ -107,6 +110,11 @@ fn files_of_etcd(dir: &Path) -> Result<Vec<PathBuf>, Failed> {
     let mut names = layout::list(dir).map_err(Failed::to("list", dir))?;
     names.retain(|name| name.to_str().is_some_and(is_etcds));
     Ok(names)
+}
+
+/// Unlike [`Path::exists`], this does not take a denied permission for absence.
+pub(super) fn exists(path: &Path) -> Result<bool, Failed> {
+    path.try_exists().map_err(Failed::to("open", path))
 }
 
 pub(super) fn remove_tree(dir: &Path) -> Result<(), Failed> {

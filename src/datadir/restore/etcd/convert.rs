@@ -97,8 +97,13 @@ pub fn convert(args: &ConvertArgs) -> Result<Converted, ConvertError> {
 
 fn convert_on(disk: &Disk, args: &ConvertArgs, keys_per_pass: usize) -> Result<Converted, ConvertError> {
     let ConvertArgs { file, new_file, to: Format::Etcd, bump_revision } = args;
-    if disk.open_to_read(new_file).is_ok() {
-        return Err(ConvertError::Exists(new_file.clone()));
+    match disk.open_to_read(new_file) {
+        Ok(_) => return Err(ConvertError::Exists(new_file.clone())),
+        // Another user's file would be replaced.
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+            return Err(RestoreError::io("open", new_file)(error).into());
+        }
+        Err(_) => {}
     }
     if super::open(disk, file).is_some() {
         return Err(ConvertError::AlreadyEtcd(file.clone()));

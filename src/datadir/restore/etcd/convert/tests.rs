@@ -197,3 +197,24 @@ fn a_restore_refuses_by_name_what_it_cannot_keep_c113() {
         assert!(refusal.contains(why), "{refusal}");
     }
 }
+
+#[test]
+fn a_file_that_cannot_be_read_is_not_replaced() {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    let source = Source::new();
+    let [file, new_file] = ["backup", "taken"].map(|name| source.dir.path().join(name));
+    snapshot::write(&Disk::real(), &file, &source.header(), &source.store).expect("a backup");
+    std::fs::write(&new_file, "another user's").expect("written");
+    for (path, mode) in [(source.dir.path(), 0o777), (&file, 0o644), (&new_file, 0)] {
+        std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).expect("permissions");
+    }
+    let args = ConvertArgs { file, new_file, to: Format::Etcd, bump_revision: None };
+    let as_user = || {
+        // The system call changes only this thread. Root could read the file.
+        let _ = rustix::thread::set_thread_uid(rustix::process::Uid::from_raw(12_345));
+        convert(&args).err().map(|error| error.to_string())
+    };
+    let refusal = std::thread::scope(|scope| scope.spawn(as_user).join()).expect("no panic").expect("refused");
+    assert!(refusal.contains("taken: Permission denied"), "{refusal}");
+}
