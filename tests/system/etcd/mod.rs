@@ -23,6 +23,7 @@ mod roles;
 mod streams;
 mod survivor;
 mod takeover;
+mod takeover_history;
 mod upgrade;
 mod users;
 mod zabbix;
