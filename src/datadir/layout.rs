@@ -215,8 +215,8 @@ fn unreadable(data: &Path, dir: &Path, error: &io::Error) -> String {
         (ErrorKind::PermissionDenied, Some((user, group)), Some((path, (other, _)))) if other != user => {
             let path = path.display().to_string();
             format!(
-                "{text}. It belongs to user {other}, but the data directory to user {user}. If raftkv is to run as that \
-                 user, run as root: chown -R {user}:{group} {}",
+                "{text}. It belongs to user {other}, but the data directory to user {user}. If raftkv is to run as \
+                 that user, run as root: chown -R {user}:{group} {}",
                 quoted(&path)
             )
         }

@@ -122,7 +122,7 @@ fn locate(disk: &Disk, survivor: &Survivor, until: &Point) -> Result<(Index, Opt
     Ok((revision, dated))
 }
 
-/// The snapshot, unless it was restored. Its position is then provisional, and its history is empty.
+/// The snapshot, unless it was restored with a growing jump. Its position is then provisional, and it has no history.
 fn history(survivor: &Survivor) -> Option<&Backup> {
     survivor.snapshot.as_ref().filter(|backup| backup.past().last == survivor.certain().id.index)
 }

@@ -65,8 +65,8 @@ fn lack_of_vote(StoredMember { id, name, is_learner, .. }: &StoredMember) -> Opt
     is_learner.then(|| Obstacle::new("learner", format!("member {name} is a learner"), remedy))
 }
 
-/// Like [`obstacles`], for the members in a file. etcd 3.5.1 to 3.5.19 never update those records, so an added member has
-/// no name there, and a promoted one is still a learner. Only the number of members and their URLs count (C-217).
+/// Like [`obstacles`], for the members in a file. etcd 3.5.1 to 3.5.19 never update those records, so an added member
+/// has no name there, and a promoted one is still a learner. Only the number of members and their URLs count (C-217).
 pub fn obstacles_in_file(members: &[StoredMember]) -> Vec<Obstacle> {
     let mut obstacles = Vec::new();
     // A sole member takes its address from its flags.

@@ -40,8 +40,8 @@ impl FrozenFile {
         Ok(FrozenFile { file, path: path.to_owned(), checksum: contents.checksum(), contents })
     }
 
-    /// Writes the durable files of a founder. There is no marker, so the caller must delete the node's directory after a
-    /// failure or a crash.
+    /// Writes the durable files of a founder. There is no marker, so the caller must delete the node's directory
+    /// after a failure or a crash.
     pub(crate) fn convert(self, disk: &Disk, node: &NewNode, [disk_id, boot]: [u64; 2]) -> Result<(), RestoreError> {
         let FrozenFile { file, path, contents: Contents { revision, keys, recent, leases, users, .. }, checksum } =
             self;

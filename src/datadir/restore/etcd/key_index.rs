@@ -1,4 +1,4 @@
-//! The keys of a file of etcd while its changes are replayed. Each key has the place of its latest version, but no value.
+//! The keys of a file of etcd while its changes are replayed. Each has the place of its latest version, but no value.
 //!
 //! All keys share three allocations, which the allocator returns to the system before the node loads its store. Removed
 //! keys leave them after a while, so the memory follows the most keys that etcd had at one time.
@@ -160,8 +160,8 @@ fn widened(hash: u32) -> u64 {
     u64::from(hash).wrapping_mul(0x9E37_79B9_7F4A_7C15)
 }
 
-/// Returns the first bytes of `rest` in the highest bits of a number. Their count follows them, which orders a key before
-/// the same key with more zero bytes.
+/// Returns the first bytes of `rest` in the highest bits of a number. Their count follows them, which orders a key
+/// before the same key with more zero bytes.
 fn piece_of(rest: &[u8]) -> u128 {
     let bytes = rest.len().min(PIECE_BYTES);
     let mut piece = [0; size_of::<u128>()];
