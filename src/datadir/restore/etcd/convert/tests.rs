@@ -199,6 +199,7 @@ fn a_restore_refuses_by_name_what_it_cannot_keep_c113() {
 }
 
 #[test]
+#[allow(clippy::disallowed_methods, reason = "only the files of a machine have permissions")]
 fn a_file_that_cannot_be_read_is_not_replaced() {
     use std::os::unix::fs::PermissionsExt as _;
 
