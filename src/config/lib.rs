@@ -36,7 +36,7 @@ use protocol::format::Member;
 use protocol::NodeId;
 
 pub use commands::{run, ConfigCommand};
-pub use etcd::{founder, help as etcd_help, EtcdArgs};
+pub use etcd::{founder, help as etcd_help, CommandLine, EtcdArgs};
 pub use identity::{identity, Identity, IdentityArgs};
 pub use logging::LogSinks;
 pub use own_node::OwnNode;

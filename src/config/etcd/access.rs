@@ -10,7 +10,7 @@ use crate::ConfigError;
 const JWT_TTL_MS: u64 = 300_000;
 
 /// The tokens that `--auth-token` asks for.
-enum Tokens {
+pub(super) enum Tokens {
     Simple,
     Jwt { ttl_ms: u64 },
 }
@@ -48,7 +48,7 @@ impl Translation<'_> {
 }
 
 /// Parses `TYPE,OPTION=VALUE,...`. An error quotes nothing but the lifetime, because the rest may be a secret.
-fn tokens(text: &str) -> Result<Tokens, String> {
+pub(super) fn tokens(text: &str) -> Result<Tokens, String> {
     let words = go::phrases(text);
     let option = |name| {
         let found = words.iter().find_map(|word| word.split_once('=').filter(|(own, _)| *own == name));

@@ -1,8 +1,8 @@
 //! Collects etcd's flags from the command line, the environment or the file, and applies the table to them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use datadir::layout::{self, Layout};
 use notation::{existing_or_intended, unquoted};
@@ -10,7 +10,7 @@ use raftkv::runtime::is_inherited;
 
 use super::table::{nearest, Rule, Takes, OBSOLETE, RESTRICT_IF_EMPTY};
 use super::yaml::{self, Key};
-use super::{go, member};
+use super::{go, member, working_directory};
 use crate::{refuse, ConfigError};
 
 const PREFIX: &str = "ETCD_";
@@ -24,6 +24,19 @@ pub struct EtcdArgs {
     /// The arguments after the program's name.
     pub(super) words: Vec<OsString>,
     pub(super) variables: Vec<(OsString, OsString)>,
+    pub(super) place: Place,
+}
+
+/// Says where and when the member runs whose flags are read.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Place {
+    /// It is this process, or would be started like it.
+    #[default]
+    Here,
+    /// It will run on this host with etcd's data, perhaps in a container whose directories this process does not see.
+    ThisHost,
+    /// It will run with etcd's data, and nothing on this host says anything about it.
+    OtherHost,
 }
 
 /// A flag's value, before it is parsed.
@@ -46,8 +59,11 @@ pub(super) struct Given {
     /// The warnings about keys that are ignored because etcd does not read them where they stand.
     pub(super) misplaced: Vec<String>,
     pub(super) has_file: bool,
+    pub(super) place: Place,
     /// The messages about the flags that cannot be honoured, which are reported together.
-    refused: Vec<String>,
+    pub(super) refused: Vec<String>,
+    /// The flags that are refused unless the directory has data, each with its remedy.
+    for_first_start: Vec<(String, &'static str)>,
 }
 
 impl EtcdArgs {
@@ -58,11 +74,15 @@ impl EtcdArgs {
 
     pub(crate) fn with_variables(words: Vec<OsString>, all: impl Iterator<Item = (OsString, OsString)>) -> EtcdArgs {
         let is_etcds = |(name, _): &(OsString, OsString)| name.as_encoded_bytes().starts_with(PREFIX.as_bytes());
-        EtcdArgs { words, variables: all.filter(is_etcds).collect() }
+        EtcdArgs { words, variables: all.filter(is_etcds).collect(), place: Place::Here }
     }
 
     pub fn without_variables(words: Vec<OsString>) -> EtcdArgs {
-        EtcdArgs { words, variables: Vec::new() }
+        EtcdArgs { words, ..EtcdArgs::default() }
+    }
+
+    pub(crate) fn at(self, place: Place) -> EtcdArgs {
+        EtcdArgs { place, ..self }
     }
 
     /// Returns true if the command line has this switch, such as `version`.
@@ -70,6 +90,21 @@ impl EtcdArgs {
         let is_switch =
             |word: &str| flag_in(word).is_some_and(|flag| flag == (name, None) || flag == (name, Some("true")));
         self.words.iter().filter_map(|word| word.to_str()).any(is_switch)
+    }
+
+    /// Returns the names of the flags that are given, also as variables. A file replaces all others.
+    pub(crate) fn names(&self) -> BTreeSet<String> {
+        if matches!(self.file(), Ok(Some(_))) {
+            return BTreeSet::from(["config-file".to_owned()]);
+        }
+        let variables = self.variables().unwrap_or_default();
+        self.flags().unwrap_or_default().into_iter().chain(variables).map(|(name, _)| name).collect()
+    }
+
+    /// Returns the value of `--config-file` or of its variable.
+    pub(super) fn file(&self) -> Result<Option<Value>, ConfigError> {
+        let named = self.flags()?.into_iter().chain(self.variables()?).find(|(name, _)| name == "config-file");
+        Ok(named.map(|(_, file)| file).filter(|file| !file.text.is_empty()))
     }
 
     /// Returns the flags by their names. As in Go, the last of a repeated flag holds.
@@ -119,16 +154,27 @@ impl EtcdArgs {
 }
 
 impl Given {
+    /// Reads the flags of a server.
     pub(super) fn read(args: &EtcdArgs) -> Result<Given, ConfigError> {
+        let mut given = Given::collect(args)?;
+        if args.place != Place::Here {
+            return given.beside_data(true).unless_refused();
+        }
+        given.follow_data();
+        let has_data = working_directory::has_data(&given.data_dir());
+        given.beside_data(has_data).unless_refused()
+    }
+
+    /// Reads the flags without regard to the data directory.
+    pub(super) fn collect(args: &EtcdArgs) -> Result<Given, ConfigError> {
         let mut flags = args.flags()?;
         let variables = args.variables()?;
-        let in_variable = || variables.iter().find(|(name, _)| name == "config-file").map(|(_, file)| file);
-        let file = flags.get("config-file").or_else(in_variable).filter(|file| !file.text.is_empty()).cloned();
-        let mut given = Given { has_file: file.is_some(), ..Given::default() };
+        let file = args.file()?;
+        let mut given = Given { has_file: file.is_some(), place: args.place, ..Given::default() };
         if let Some(file) = file {
             let replaced = flags.into_iter().chain(variables).filter(|(name, _)| name != "config-file");
             given.ignored.extend(replaced.map(|(_, value)| value.source));
-            return given.read_file(&file).and_then(|()| given.unless_refused());
+            return given.read_file(&file).map(|()| given);
         }
         for (name, value) in variables {
             let is_honoured = Rule::of(&name).is_some_and(|rule| rule.takes().is_some());
@@ -140,10 +186,43 @@ impl Given {
             };
         }
         flags.into_iter().for_each(|(name, value)| given.add(&name, value));
-        given.unless_refused()
+        Ok(given)
     }
 
-    fn unless_refused(self) -> Result<Given, ConfigError> {
+    /// Decides about the flags that etcd reads only at a member's first start.
+    pub(super) fn beside_data(mut self, has_data: bool) -> Given {
+        for (source, remedy) in std::mem::take(&mut self.for_first_start) {
+            if has_data {
+                self.ignored.push(source);
+            } else {
+                self.refused.push(format!("{source} cannot be honoured: {remedy}"));
+            }
+        }
+        self
+    }
+
+    pub(super) fn data_dir(&self) -> PathBuf {
+        member::data_dir(self.get("data-dir"), self.get("name"))
+    }
+
+    /// Makes the relative directories absolute, if the data is under the working directory of an earlier image.
+    fn follow_data(&mut self) {
+        let data = self.data_dir();
+        let Some(former) = working_directory::former(&data) else { return };
+        let absolute = |path: &Path| former.join(path).display().to_string();
+        let found = absolute(&data);
+        let source = self.source("data-dir");
+        self.warnings.push(format!(
+            "the working directory has no data in {}, so the member uses {found}; set {source} to that path",
+            data.display()
+        ));
+        self.values.insert("data-dir".to_owned(), Value { text: found, items: Vec::new(), source });
+        if let Some(wal) = self.values.get_mut("wal-dir") {
+            wal.text = absolute(Path::new(&wal.text));
+        }
+    }
+
+    pub(super) fn unless_refused(self) -> Result<Given, ConfigError> {
         if !self.refused.is_empty() {
             return refuse(self.refused.join("\n"));
         }
@@ -236,6 +315,7 @@ impl Given {
                 self.values.insert(name.to_owned(), value);
             }
             Some(Rule::Ignored(_)) | None => self.ignored.push(value.source),
+            Some(Rule::RefusedAtFirstStart(remedy)) => self.for_first_start.push((value.source, remedy)),
             Some(Rule::Refused(accepted, remedy)) => {
                 if !accepted.iter().any(|accepted| accepted.eq_ignore_ascii_case(&value.text)) {
                     self.refused.push(format!("{} cannot be honoured: {remedy}", value.source));
@@ -287,12 +367,19 @@ fn names_inherited_directory(keys: &[Key]) -> bool {
     let value =
         |flag: &str| keys.iter().find(|key| key.flag == flag && !key.value.text.is_empty()).map(|key| &key.value);
     let data = member::data_dir(value("data-dir"), value("name"));
+    let data = working_directory::former(&data).unwrap_or_default().join(data);
     layout::node_dir(&data, Layout::Member).is_ok_and(|dir| is_inherited(&dir))
 }
 
 /// Returns true if the source of a value is one of etcd's variables.
 pub(crate) fn is_variable(source: &str) -> bool {
     source.starts_with(PREFIX)
+}
+
+/// Returns true if the text of a variable is a list of etcd's flags, which a unit passes on its command line.
+pub(crate) fn are_flags(text: &str) -> bool {
+    let mut flags = text.split_whitespace().map(|word| flag_in(unquoted(word))).peekable();
+    flags.peek().is_some_and(Option::is_some) && flags.flatten().any(|(name, _)| Rule::of(name).is_some())
 }
 
 /// Splits `-name`, `--name` or `--name=value`. Go treats one dash and two alike.

@@ -14,7 +14,7 @@ use notation::Peers;
 use protocol::roster;
 use raftkv::runtime::{EtcdMember, InitialMember, Url};
 
-use super::given::{EtcdArgs, Given, Value};
+use super::given::{EtcdArgs, Given, Place, Value};
 use super::go;
 use crate::machine::{is_local, look_up};
 use crate::value::Id;
@@ -60,7 +60,7 @@ pub(super) fn read(given: &Given) -> Result<EtcdMember, ConfigError> {
     })?;
     let learners_max = given.parsed("max-learners", go::unsigned)?.unwrap_or(1);
     let mut member = EtcdMember {
-        data_dir: data_dir(given.get("data-dir"), given.get("name")),
+        data_dir: given.data_dir(),
         wal_dir: given.get("wal-dir").map(|dir| PathBuf::from(&dir.text)),
         client_urls: advertised(given, "advertise-client-urls", CLIENT_URL)?,
         advertised: given.get("initial-advertise-peer-urls").map(|_| Url::first(&peer_urls).address.clone()),
@@ -74,37 +74,58 @@ pub(super) fn read(given: &Given) -> Result<EtcdMember, ConfigError> {
         forces_new_cluster: given.is_on("force-new-cluster")?,
         learners_max: usize::try_from(learners_max).unwrap_or(usize::MAX),
     };
+    if given.place != Place::OtherHost {
+        find_urls(given, &mut member)?;
+    }
+    check_wal_dir(given)?;
+    if member.description(name).encoded_len() > DESCRIPTION_BYTES_MAX {
+        return refuse(format!("--name and the advertised URLs may have {DESCRIPTION_BYTES_MAX} bytes together"));
+    }
+    Ok(member)
+}
+
+/// Corrects the member's URLs by its data directory, and by the names and addresses of this host.
+fn find_urls(given: &Given, member: &mut EtcdMember) -> Result<(), ConfigError> {
+    let name = name(given);
     let dir = layout::node_dir_as_etcd(&member.data_dir).ok();
     let record = dir.as_deref().map(enrol::peek).unwrap_or_default();
     let recorded = record.kept_address(member.advertised.as_deref());
     let former = member.former(name);
     let restored = match takeover::peek_address(former) {
         Some(address) => Some(address).filter(|address| address != former.peer_address),
-        None => dir.and_then(|dir| restored_address(&dir, &member)),
+        None => dir.and_then(|dir| restored_address(&dir, member)),
     };
     match recorded.or(restored.as_deref()) {
         Some(address) => {
             member.is_updated = record.advertised.as_deref() != Some(address);
-            use_recorded_address(given, &mut member, address);
+            use_recorded_address(given, member, address);
         }
         None => {
-            member.peer_urls = listed_for_wildcard(given, &member)?.unwrap_or(member.peer_urls);
-            member.peer_urls = listed_urls(&member, name, &record)?.unwrap_or(member.peer_urls);
+            if let Some(listed) = listed_for_wildcard(given, member)? {
+                member.peer_urls = listed;
+            }
+            if let Some(listed) = listed_urls(member, name, &record)? {
+                member.peer_urls = listed;
+            }
         }
     }
-    member.alias = entry_by_name(&member, name).map(|entry| Url::first(&entry.peer_urls).address.clone());
-    member.client_urls = client_urls_for_wildcard(given, &member)?.unwrap_or(member.client_urls);
+    member.alias = entry_by_name(member, name).map(|entry| Url::first(&entry.peer_urls).address.clone());
+    if let Some(reachable) = client_urls_for_wildcard(given, member)? {
+        member.client_urls = reachable;
+    }
+    Ok(())
+}
+
+pub(super) fn check_wal_dir(given: &Given) -> Result<(), ConfigError> {
+    let data = given.data_dir();
     // The member's directory may have been expanded, which `wal-dir` has not.
-    let written = given.get("data-dir").map_or(member.data_dir.as_path(), |dir| Path::new(&dir.text));
-    let is_in_data = |wal: &Path| is_inside(wal, written) || is_inside(wal, &member.data_dir);
+    let written = given.get("data-dir").map_or(data.as_path(), |dir| Path::new(&dir.text));
+    let is_in_data = |wal: &Path| is_inside(wal, written) || is_inside(wal, &data);
     if let Some(wal) = given.get("wal-dir").filter(|wal| !is_in_data(Path::new(&wal.text))) {
         let remedy = "the log is kept in the data directory; put that on the fast disk";
         return refuse(format!("{} cannot be honoured: {remedy}", wal.source));
     }
-    if member.description(name).encoded_len() > DESCRIPTION_BYTES_MAX {
-        return refuse(format!("--name and the advertised URLs may have {DESCRIPTION_BYTES_MAX} bytes together"));
-    }
-    Ok(member)
+    Ok(())
 }
 
 /// Returns the address that a restore has given the member, if that replaces the default peer URL (C-134). The record
@@ -226,7 +247,7 @@ fn advertised(given: &Given, flag: &str, default: &str) -> Result<Vec<Url>, Conf
 /// Returns the node that `etcdutl snapshot restore` creates. All founders must get the same list of members, so it has
 /// no client addresses.
 pub fn founder(args: &EtcdArgs) -> Result<Identity, ConfigError> {
-    let given = Given::read(args)?;
+    let given = Given::collect(args)?.beside_data(false).unless_refused()?;
     let EtcdMember { data_dir, peer_urls, initial_cluster, .. } = read(&given)?;
     let own = Url::first(&peer_urls);
     let addresses = initial_cluster.iter().map(|member| Url::first(&member.peer_urls).address.clone());
@@ -275,7 +296,7 @@ fn url(text: &str) -> Result<Url, String> {
 }
 
 /// Parses `NAME=URL,...`. A name that repeats has several URLs.
-fn initial_cluster(text: &str) -> Result<Vec<InitialMember>, String> {
+pub(super) fn initial_cluster(text: &str) -> Result<Vec<InitialMember>, String> {
     let mut members: Vec<InitialMember> = Vec::new();
     for entry in go::phrases(text) {
         let malformed = || format!("`{}` is not NAME=URL, such as a=https://10.0.0.1:2380", entry.escape_debug());

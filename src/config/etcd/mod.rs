@@ -7,6 +7,7 @@
 //! ```
 
 mod access;
+mod command_line;
 mod given;
 mod go;
 mod logging;
@@ -15,6 +16,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod working_directory;
 mod yaml;
 
 use std::collections::BTreeMap;
@@ -30,8 +32,9 @@ use super::source::{MergedSettings, Origin};
 use super::traits::Bounds;
 use super::value::{Listen, OptionalTimeout};
 use super::{ConfigError, Settings};
-pub(super) use given::is_variable;
+pub use command_line::CommandLine;
 pub use given::EtcdArgs;
+pub(super) use given::{are_flags, is_variable, Place};
 use given::{Given, Value};
 pub use member::founder;
 use raftkv::net::tls::{KeyPair, Restrictions};

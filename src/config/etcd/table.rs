@@ -1,7 +1,7 @@
 //! The table of the flags of etcd 3.4 to 3.6. It decides alone whether a flag, its variable and its key in the file are
 //! honoured, ignored or refused (C-120).
 
-use Rule::{Honoured, Ignored, Refused};
+use Rule::{Honoured, Ignored, Refused, RefusedAtFirstStart};
 use Takes::{Switch, Value};
 
 use crate::template::wrap;
@@ -21,6 +21,8 @@ pub(super) enum Rule {
     Ignored(&'static str),
     /// The flag is refused with this remedy, unless it is empty or has one of the listed values.
     Refused(&'static [&'static str], &'static str),
+    /// The flag is refused with this remedy, unless the directory has data. There it is ignored, as in etcd.
+    RefusedAtFirstStart(&'static str),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -100,7 +102,7 @@ pub(super) const TABLE: &[Row] = &[
     row("log-rotation-config-json", Honoured(Value, "`maxsize`, `maxbackups` and `compress` are used")),
     row(
         "discovery discovery-srv discovery-endpoints discovery-token",
-        Refused(&[], "raftkv has no discovery; list the members in --initial-cluster"),
+        RefusedAtFirstStart("raftkv has no discovery; list the members in --initial-cluster"),
     ),
     row("tls-max-version", Refused(&["TLS1.3"], "nodes always use TLS 1.3 with each other")),
     row("experimental-enable-v2v3", Refused(&[], "raftkv has only the v3 API")),
@@ -179,7 +181,7 @@ impl Rule {
     pub(super) fn takes(self) -> Option<Takes> {
         match self {
             Honoured(takes, _) => Some(takes),
-            Refused(..) => Some(Value),
+            Refused(..) | RefusedAtFirstStart(_) => Some(Value),
             Ignored(_) => None,
         }
     }
@@ -199,13 +201,14 @@ pub(super) const TITLES: [&str; 3] = ["Honoured", "Refused", "Ignored"];
 pub(super) fn rows(title: &str) -> impl Iterator<Item = (String, &'static str)> + '_ {
     let values = REFUSED_VALUES.iter().filter(move |_| title == TITLES[1]);
     let flags = TABLE.iter().filter_map(move |row| {
-        let (section, accepted, text) = match row.rule {
+        let (section, exception, text) = match row.rule {
             Honoured(_, text) => (0, None, text),
-            Refused(accepted, text) => (1, accepted.first(), text),
+            Refused(accepted, text) => (1, accepted.first().map(|value| format!("`{value}`")), text),
+            RefusedAtFirstStart(text) => (1, Some("the directory has data".to_owned()), text),
             Ignored(text) => (2, None, text),
         };
         let names: Vec<String> = row.names().map(|name| format!("`{name}`")).collect();
-        let unless = accepted.map(|value| format!(", unless `{value}`")).unwrap_or_default();
+        let unless = exception.map(|exception| format!(", unless {exception}")).unwrap_or_default();
         (TITLES[section] == title).then(|| (names.join(", ") + &unless, text))
     });
     flags.chain(values.map(|(value, remedy)| ((*value).to_owned(), *remedy)))

@@ -20,6 +20,7 @@ fn load_with(line: &str, settings: Settings) -> Result<Config, ConfigError> {
     let flags = EtcdArgs {
         words: words.into_iter().map(Into::into).collect(),
         variables: variables.map(|(name, value)| (name.into(), value.into())).collect(),
+        place: Place::Here,
     };
     let mut args = ServeArgs::new(None, settings, Settings::keys(), Vec::new());
     args.etcd = Some(flags);
@@ -253,6 +254,16 @@ fn two_listeners_on_one_port_exit_like_any_port_that_is_taken() {
 }
 
 #[test]
+fn discovery_flags_are_ignored_once_the_directory_has_data_c120() {
+    let data = tempfile::tempdir().expect("a directory");
+    let line = format!("--data-dir={} --discovery-srv=example.org", data.path().display());
+    std::fs::create_dir(data.path().join("member")).expect("a directory");
+    assert!(refused(&line).contains("raftkv has no discovery"));
+    std::fs::create_dir(data.path().join("member/raftkv")).expect("a directory");
+    assert_eq!(loaded(&line).warnings, ["raftkv ignores --discovery-srv"]);
+}
+
+#[test]
 fn a_file_that_cannot_be_read_is_refused_with_its_line() {
     let laughs: String = (1..30).map(|level| format!("k{level}: &a{level} [*a{0}, *a{0}]\n", level - 1)).collect();
     for (text, why) in [
@@ -370,7 +381,8 @@ fn the_last_value_of_a_repeated_key_holds() {
 fn a_comment_after_a_variable_names_no_directory() {
     for variable in ["ETCD_DATA_DIR", "ETCD_NAME", "ETCD_MAX_TXN_OPS"] {
         let mut args = ServeArgs::new(None, Settings::default(), Settings::keys(), Vec::new());
-        args.etcd = Some(EtcdArgs { words: Vec::new(), variables: vec![(variable.into(), "5 # fast".into())] });
+        let variables = vec![(variable.into(), "5 # fast".into())];
+        args.etcd = Some(EtcdArgs { variables, ..EtcdArgs::default() });
         let said = load(args).expect_err(variable).to_string();
         assert!(said.starts_with(variable) && said.contains("seems to end with a comment"), "{said}");
     }

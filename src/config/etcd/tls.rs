@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use notation::Notation as _;
 use rustls::CipherSuite;
 
-use super::given::{Given, Value};
+use super::given::{Given, Place, Value};
 use super::{go, Translation};
 use crate::tls::{ClientCerts, TlsUserNames, TlsVersion};
 use crate::{refuse, ConfigError};
@@ -97,7 +97,8 @@ impl Translation<'_> {
         self.auto_tls("peer-auto-tls", "peer-cert-file", own.is_https)?;
         if !own.is_https {
             self.unused(&OF_PEERS, requires_certs.then_some("peer-client-cert-auth"), "peer");
-            if given.get("peer-cert-file").is_none() && listed.clone().all(|url| !url.is_https) {
+            let never_dials_tls = given.get("peer-cert-file").is_none() && listed.clone().all(|url| !url.is_https);
+            if never_dials_tls || given.place == Place::OtherHost {
                 return Ok(());
             }
             // The files serve only to dial members that have TLS already, so their faults do not prevent the start.
@@ -220,7 +221,7 @@ fn allowed(given: &Given, common_names: &str, hosts: &str) -> Result<AllowedName
 }
 
 /// Returns those of the listed suites that raftkv has. As in Go, the list does not apply to TLS 1.3.
-fn suites(text: &str) -> Result<Vec<CipherSuite>, String> {
+pub(super) fn suites(text: &str) -> Result<Vec<CipherSuite>, String> {
     let names = go::words(text);
     let is_tls13 = |name: &String| name.starts_with("TLS_AES_") || name.starts_with("TLS_CHACHA20_");
     let is_older = |name: &String| {

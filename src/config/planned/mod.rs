@@ -3,7 +3,7 @@
 mod environment;
 mod manifest;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
@@ -11,6 +11,7 @@ use base::limits::memory::{default_io_threads, Budgets, Shape};
 use datadir::restore::etcd::NodeLimits;
 use notation::{decode, read_at_most, set_variable_of};
 
+use crate::etcd::Place;
 use crate::source::{variable, MergedSettings};
 use crate::{check, preflight, quota, ConfigError, EtcdArgs, ServeArgs, Settings};
 
@@ -50,11 +51,13 @@ pub struct PlannedNode {
     pub member: Option<PlannedMember>,
 }
 
-/// The values by which a takeover finds its member among etcd's.
+/// The values by which the settings are matched with one of etcd's members.
 #[derive(Debug)]
 pub struct PlannedMember {
     pub name: String,
     pub peer_address: String,
+    /// The names of the flags that are given, also as variables.
+    pub flags: BTreeSet<String>,
 }
 
 /// The way in which a deployer starts etcd.
@@ -86,8 +89,9 @@ impl MemberArgs {
             None if has_variables => Some(EtcdArgs::new(words)),
             None => return Ok(None),
         };
+        let flags = etcd.as_ref().map(EtcdArgs::names).unwrap_or_default();
         Ok(Some(match merged(self.config.as_deref(), etcd) {
-            Ok(typed) => PlannedNode::of(typed, memory),
+            Ok(typed) => PlannedNode::of(typed, flags, memory),
             Err(error) => PlannedNode { refusal: Some(error), ..PlannedNode::default() },
         }))
     }
@@ -106,7 +110,7 @@ impl Launch {
 }
 
 impl PlannedNode {
-    fn of(typed: MergedSettings, memory: Option<u64>) -> PlannedNode {
+    fn of(typed: MergedSettings, flags: BTreeSet<String>, memory: Option<u64>) -> PlannedNode {
         let limits = limits_within(&typed, memory);
         let limits = Some(typed.settings.data.as_ref().map_or(limits, |data| limits.with_disk_of(data)));
         match check(&typed) {
@@ -114,7 +118,7 @@ impl PlannedNode {
                 let refusal = preflight::check_ports(&config, &typed).err().map(ConfigError::Refused);
                 config.warnings.extend(preflight::unreadable_key(&config, &typed));
                 let former = config.etcd.as_ref().map(|etcd| etcd.former(&config.name).peer_address.to_owned());
-                let member = former.map(|peer_address| PlannedMember { name: config.name, peer_address });
+                let member = former.map(|peer_address| PlannedMember { name: config.name, peer_address, flags });
                 PlannedNode { refusal, warnings: config.warnings, limits, member }
             }
             Err(error) => PlannedNode { refusal: Some(error), warnings: typed.warnings, limits, member: None },
@@ -130,7 +134,7 @@ pub fn node_limits(file: Option<&Path>) -> Result<NodeLimits, ConfigError> {
 fn merged(file: Option<&Path>, etcd: Option<EtcdArgs>) -> Result<MergedSettings, ConfigError> {
     let mut args = ServeArgs::of_variables(&[])?;
     args.config = file.map(Path::to_owned).or(args.config);
-    args.etcd = etcd;
+    args.etcd = etcd.map(|etcd| etcd.at(Place::ThisHost));
     MergedSettings::read(args)
 }
 
