@@ -3,12 +3,13 @@
 use std::path::Path;
 
 use base::disk::{Disk, Failed};
-use datadir::restore::etcd::{self, Obstacle, ReadArgs, StoredMember, Substitutes};
+use datadir::restore::etcd::{self, Obstacle, ReadArgs, StoredMember, Substitutes, Survey};
 use datadir::restore::RestoreError;
 use datadir::takeover::founders;
 
 use super::cluster::{Cluster, Voter};
 use super::error::MoveError;
+use super::flags::{self, MemberFlags};
 use super::report::{MemberRow, Report};
 use super::{download, rules, Plan};
 
@@ -16,9 +17,9 @@ pub(super) fn file(path: &Path, read: ReadArgs, plan: Plan) -> Result<Report, Mo
     let disk = Disk::real();
     disk.open_to_read(path).map_err(|error| RestoreError::Disk(Failed::to("open", path)(error)))?;
     let survey = etcd::survey(&disk, path, read)?.ok_or_else(|| MoveError::NotSnapshot(path.display().to_string()))?;
-    let mut report = Report::of(survey);
+    let mut report = Report::of(survey, plan);
     if !plan.for_restore {
-        report.obstacles.extend(founders::obstacles(&report.stored.members));
+        report.obstacles.extend(founders::obstacles_in_file(&report.stored.members));
     }
     report.obstacles.extend(rules::of_alarms(&report.stored.alarms));
     Ok(report)
@@ -28,7 +29,7 @@ pub(super) fn running(cluster: &mut Cluster, plan: Plan) -> Result<Report, MoveE
     let alarms = cluster.alarms()?;
     let is_frozen = alarms.iter().any(|alarm| alarm.freeze().is_some());
     let thawed = cluster.on_each(|voter| {
-        // The member catches up by this call, so that its snapshot has all that the operator has just changed.
+        // The member catches up by this call, so that it knows of the freeze.
         voter.connection.alarms()?;
         Ok((is_frozen && !voter.connection.refuses_writes()?).then(|| rules::thawed(&voter.name)))
     })?;
@@ -40,6 +41,9 @@ pub(super) fn running(cluster: &mut Cluster, plan: Plan) -> Result<Report, MoveE
     }
     for voter in &cluster.voters {
         judge_voter(voter, &mut report);
+    }
+    if !plan.for_restore {
+        judge_flags(&cluster.voters, plan, &mut report);
     }
     let v2_pages = cluster.voters.iter().filter(|voter| voter.status.is_before(6));
     let mut v2_pages = v2_pages.filter_map(|voter| voter.connection.page("/v2/keys/"));
@@ -56,51 +60,68 @@ pub(super) fn running(cluster: &mut Cluster, plan: Plan) -> Result<Report, MoveE
     Ok(report)
 }
 
-/// Surveys the data of one member, and judges the founders that the members' files name.
+/// Judges the members' files as their takeovers would (C-218). A restore needs only one of them.
 fn read_files(cluster: &mut Cluster, plan: Plan) -> Result<Report, MoveError> {
     // A follower comes first, because a download slows a member.
     cluster.voters.sort_by_key(|voter| voter.status.leads);
     let (first, others) = cluster.voters.split_first_mut().expect("a cluster has a voter");
-    let mut report = Report::of(download::survey(first)?);
+    let reference = download::survey(first, None)?;
     if plan.for_restore {
-        return Ok(report);
+        return Ok(Report::of(reference, plan));
     }
+    // etcd 3.5.1 to 3.5.19 never update a member's record in the file, so names and learners come from the live list.
     let real: Vec<StoredMember> = cluster.listed.iter().map(|listed| listed.record.clone()).collect();
-    report.obstacles.extend(founders::obstacles(&real));
-    report.obstacles.extend(rules::of_stored_members(&first.name, &report.stored.members, &real));
-    let mut passwords = vec![report.stored.passwords.clone()];
-    let has_passwords = !report.stored.passwords.is_empty();
-    // From 3.6 on, etcd itself takes its members from the file, but its passwords may be older.
-    for voter in others.iter_mut().filter(|voter| voter.status.is_before(6) || has_passwords) {
-        let stored = download::survey(voter)?.cluster;
-        report.obstacles.extend(rules::of_stored_members(&voter.name, &stored.members, &real));
-        if voter.status.is_before(6) && stored.auth_revision != report.stored.auth_revision {
-            report.obstacles.push(rules::differing_users(&first.name, &voter.name));
+    let mut obstacles = founders::obstacles(&real);
+    obstacles.extend(rules::of_stored_members(&first.name, &reference.cluster.members, &real));
+    let mut warnings = Vec::new();
+    let mut passwords = vec![reference.cluster.passwords.clone()];
+    let mut differing_files = Vec::new();
+    for voter in others {
+        // Writes go on, so this file is newer than the first one, and is read as of that one's revision.
+        let survey = download::survey(voter, Some(reference.history[1]))?;
+        let names = [first.name.as_str(), voter.name.as_str()];
+        obstacles.extend(rules::of_stored_members(&voter.name, &survey.cluster.members, &real));
+        if voter.status.is_before(6) && survey.cluster.auth_revision != reference.cluster.auth_revision {
+            obstacles.push(rules::differing_users(&first.name, &voter.name));
         }
-        passwords.push(stored.passwords);
+        match survey.keys {
+            None => warnings.push(rules::uncompared_keys(names)),
+            keys if keys != reference.keys => obstacles.push(rules::differing_keys(names)),
+            Some(_) => {}
+        }
+        obstacles.extend(rules::of_leases(names, [&reference.leases, &survey.leases]));
+        differing_files.extend(are_final_and_differ(&reference, &survey).then(|| rules::differing_files(names)));
+        passwords.push(survey.cluster.passwords);
     }
+    let mut report = Report::of(reference, plan);
     report.substitutes = Substitutes::among(&passwords);
     if report.stored.is_frozen() && !report.substitutes.records().is_subset(report.stored.substitutes.records()) {
-        report.obstacles.push(rules::differing_passwords());
+        obstacles.push(rules::differing_passwords());
     }
-    report.obstacles.extend(compare_keys(cluster)?);
+    // Any other obstacle says more about the cause than a checksum does.
+    report.obstacles.extend(if obstacles.is_empty() { differing_files } else { obstacles });
+    report.warnings.extend(warnings);
     Ok(report)
 }
 
-/// Finds members whose keys have diverged, and which would therefore form no cluster.
-fn compare_keys(cluster: &mut Cluster) -> Result<Option<Obstacle>, MoveError> {
-    let revision = cluster.voters.iter().map(|voter| voter.status.revision).min().unwrap_or_default();
-    let hashes = cluster.on_each(|Voter { name, status, connection }| {
-        let named = |(compacted, hash)| rules::KeysHash {
-            member: name.clone(),
-            version: status.version.clone(),
-            compacted,
-            hash,
-        };
-        // The call fails if the revision has been compacted since.
-        Ok(connection.hash_keys(revision).ok().map(named))
-    })?;
-    Ok(rules::of_hashes(&Vec::from_iter(hashes.into_iter().flatten())))
+/// The files of a frozen etcd no longer change, so all that their takeovers compare can be compared now.
+fn are_final_and_differ(one: &Survey, other: &Survey) -> bool {
+    one.cluster.is_frozen() && other.cluster.is_frozen() && one.checksum != other.checksum
+}
+
+fn judge_flags(voters: &[Voter], plan: Plan, report: &mut Report) {
+    for Voter { name, connection, .. } in voters {
+        let page = connection.page(flags::PAGE);
+        report.flags.push(MemberFlags::of(name, page.as_ref().map(|page| page.body.as_str())));
+    }
+    report.flags.sort_by(|one, other| one.name.cmp(&other.name));
+    let refused = flags::refused(&report.flags);
+    if plan.flags_will_change {
+        let remedy = "change the flag at the swap, or raftkv will not start";
+        report.warnings.extend(refused.into_iter().map(|finding| Obstacle::new(finding.kind, finding.what, remedy)));
+    } else {
+        report.obstacles.extend(refused);
+    }
 }
 
 fn judge_voter(Voter { name, status, connection }: &Voter, report: &mut Report) {

@@ -16,7 +16,7 @@ use super::error::Failure;
 /// A page that no server has. raftkv names itself in the error, whereas its other replies imitate etcd's. A call would
 /// not do, because a founder that waits for the others does not answer gRPC.
 const ABSENT_PAGE: &str = "/move-probe";
-/// The least time limit for a call that reads the member's whole file.
+/// The least time limit for a snapshot, before which the member commits its file.
 const WHOLE_FILE_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) struct Connection {
@@ -168,22 +168,11 @@ impl Connection {
         }
     }
 
-    /// Makes the member write all that it has applied to its file. etcd does that before it hashes the file.
+    /// Makes the member write all that it has applied to its file. etcd does that before it sends the first piece of a
+    /// snapshot. Its calls for hashes would do it too, but they then read the whole file.
     pub(super) fn commit_file(&mut self) -> Result<(), Failure> {
-        self.over_whole_file(|caller| caller.call(path::HASH, &mut |_| {}, |_| Ok(())))
-    }
-
-    /// Returns the revision of the last compaction, and the hash of the history from there to `revision`.
-    pub(super) fn hash_keys(&mut self, revision: i64) -> Result<(i64, u32), Failure> {
-        let encode = &mut |out: &mut Vec<u8>| {
-            messages::HashKvRequest::write(out).revision(revision);
-        };
-        self.over_whole_file(|caller| {
-            caller.call(path::HASH_KV, encode, |reply| {
-                let reply = messages::HashKvResponse::decode(reply)?;
-                Ok((reply.compact_revision, reply.hash))
-            })
-        })
+        let endpoints = self.endpoints.clone().for_grpc();
+        self.over_whole_file(|caller| caller.await_first_reply(&endpoints, path::SNAPSHOT))
     }
 
     /// Passes each piece of a snapshot to `take`, with the number of bytes that remain.

@@ -7,12 +7,14 @@ use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
 use datadir::restore::etcd::{self, ReadArgs, Survey};
+use protocol::Index;
 use terminal::{size, ProgressLine};
 
 use super::cluster::Voter;
 use super::error::MoveError;
 
-pub(super) fn survey(voter: &mut Voter) -> Result<Survey, MoveError> {
+/// Digests the keys as of the revision `at`, by default the last one.
+pub(super) fn survey(voter: &mut Voter, at: Option<Index>) -> Result<Survey, MoveError> {
     let name = format!("the snapshot of {}", voter.name);
     let mut file = private_file().map_err(MoveError::Scratch)?;
     let mut progress = ProgressLine::default();
@@ -20,6 +22,8 @@ pub(super) fn survey(voter: &mut Voter) -> Result<Survey, MoveError> {
     let mut write_error = None;
     // The token may have expired during the download from another member.
     voter.connection.log_in()?;
+    // The member catches up by this call, so that its snapshot has all that any earlier one had.
+    voter.connection.alarms()?;
     let downloaded = voter.connection.snapshot(&mut |piece, remaining| {
         bytes += piece.len() as u64;
         progress.update(|_| {
@@ -33,7 +37,7 @@ pub(super) fn survey(voter: &mut Voter) -> Result<Survey, MoveError> {
     }
     downloaded?;
     let mut read_at = |offset, buffer: &mut [u8]| file.read_exact_at(buffer, offset);
-    Ok(etcd::survey_bytes(&mut read_at, bytes, Path::new(&name), ReadArgs::default())?)
+    Ok(etcd::survey_at(&mut read_at, bytes, Path::new(&name), ReadArgs::default(), at)?)
 }
 
 /// Creates a file for secrets. The file loses its name while it is empty, so not even SIGKILL leaves data behind.

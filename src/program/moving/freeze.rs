@@ -13,6 +13,16 @@ use super::error::{Failure, MoveError};
 use super::report::Report;
 use super::{check, rules, Plan};
 
+/// A frozen member has everything in its file, so killing it is safe (C-210).
+const SWAP: &str = "\
+Now kill etcd on every host, and start raftkv's program or image with the same
+flags and data directory. Writes resume when all have started. After SIGTERM,
+etcd waits for its watches, so that clients can lose their locks.
+  systemd      systemctl kill --signal=KILL etcd && systemctl restart etcd
+  Compose      docker compose kill SERVICES, and then `up` with the new image
+  StatefulSet  set the image under OnDelete, then kubectl delete pod --now PODS
+  kubeadm      move the manifest into place that the manual has prepared";
+
 pub(super) struct Frozen {
     freeze: Freeze,
     was_frozen: bool,
@@ -145,9 +155,7 @@ impl fmt::Display for Frozen {
         let next = if self.plan.for_restore {
             "Now run `etcdctl snapshot save`, and `raftkv snapshot restore` on each new host."
         } else {
-            "Now replace etcd's image or program by raftkv's on every host, and restart it\n\
-             with the same flags and data directory. Writes resume when all have started.\n\
-             Under kubeadm, keep the pod's UID as the manual shows, or that takes a minute."
+            SWAP
         };
         write!(f, "{}\n{next}\nTo stay with etcd, run `raftkv move cancel`.", cli::paragraph(&result))
     }

@@ -6,6 +6,7 @@
 //! | `cluster` | finds all members, and connects to each |
 //! | `download` | surveys a member's snapshot |
 //! | `rules` | decides which members and alarms are obstacles, without any I/O |
+//! | `flags` | does the same for the members' command lines |
 //! | `check`, `report` | collect all findings, and show them |
 //! | `freeze` | raises and ends the alarm |
 
@@ -14,6 +15,7 @@ mod cluster;
 mod connection;
 mod download;
 mod error;
+mod flags;
 mod freeze;
 mod report;
 mod rules;
@@ -34,7 +36,7 @@ use report::Report;
 
 #[derive(Subcommand)]
 pub(crate) enum MoveVerb {
-    /// List every obstacle to the move; changes nothing; exit code 9 if there is one
+    /// List the obstacles to the move; changes nothing; exit code 9 if there is one
     #[command(before_help = CHECK_EXAMPLES)]
     Check {
         /// A snapshot of etcd to check instead of the running cluster
@@ -75,6 +77,9 @@ pub(crate) struct Plan {
     /// Accept that etcd before 3.6 lets any client change users and roles while it is frozen
     #[arg(long)]
     accept_unprotected_users: bool,
+    /// The members get other flags at the swap, so a running member's flag that raftkv refuses is only a warning
+    #[arg(long)]
+    flags_will_change: bool,
 }
 
 pub(crate) const EXAMPLES: &str = "\

@@ -3,13 +3,15 @@
 use std::fmt;
 
 use cli::paragraph;
-use config::PlannedNode;
-use datadir::restore::etcd::{EtcdSummary, Obstacle, StoredCluster, Substitutes, Survey};
+use config::{PlannedMember, PlannedNode};
+use datadir::restore::etcd::{EtcdSummary, MovedHistory, Obstacle, StoredCluster, Substitutes, Survey};
 use datadir::takeover::founders;
+use protocol::roster;
 use serde_json::{json, Value};
 use terminal::table;
 
 use super::connection::{Listed, MemberStatus};
+use super::flags::{self, MemberFlags};
 use super::Plan;
 
 pub(super) const CONSEQUENCES: &str = "\
@@ -20,10 +22,14 @@ raftkv runs, so first put its image or its program on every host.";
 
 pub(super) struct Report {
     summary: EtcdSummary,
+    /// A restore moves no history.
+    history: Option<MovedHistory>,
     pub(super) stored: StoredCluster,
     pub(super) substitutes: Substitutes,
     /// The list is empty if a file was checked.
     pub(super) members: Vec<MemberRow>,
+    /// The list is empty unless the running members are to be taken over.
+    pub(super) flags: Vec<MemberFlags>,
     has_settings: bool,
     pub(super) obstacles: Vec<Obstacle>,
     pub(super) warnings: Vec<Obstacle>,
@@ -35,36 +41,66 @@ pub(super) struct MemberRow {
 }
 
 impl Report {
-    pub(super) fn of(Survey { mut summary, cluster, mut obstacles, .. }: Survey) -> Report {
+    pub(super) fn of(Survey { mut summary, cluster, mut obstacles, moved, .. }: Survey, plan: Plan) -> Report {
         obstacles.append(&mut summary.warnings);
         Report {
             summary,
+            history: (!plan.for_restore).then_some(moved),
             stored: cluster,
             substitutes: Substitutes::default(),
             members: Vec::new(),
+            flags: Vec::new(),
             has_settings: false,
             obstacles,
             warnings: Vec::new(),
         }
     }
 
-    /// Adds the findings about a member's settings, and about the data on such a member.
+    /// Adds the findings about a member's settings, and about the data on such a member. Warns of all other members.
     pub(super) fn with_node(mut self, node: Option<PlannedNode>, plan: Plan) -> Report {
-        let Some(PlannedNode { refusal, warnings, limits, member }) = node else { return self };
+        if let Some(node) = node {
+            self.add_node(node, plan);
+        }
+        self.warnings.extend(flags::warnings(&self.flags));
+        self
+    }
+
+    fn add_node(&mut self, PlannedNode { refusal, warnings, limits, member }: PlannedNode, plan: Plan) {
         let refusal = refusal.map(|error| error.to_string()).unwrap_or_default();
         let remedy = "change the member's settings, with which raftkv would not start";
         self.obstacles.extend(refusal.lines().map(|what| Obstacle::new("settings", what, remedy)));
         self.warnings.extend(warnings.into_iter().map(|what| Obstacle::new("settings", what, "")));
         if let Some(member) = member.filter(|_| !plan.for_restore) {
-            self.obstacles
-                .extend(founders::own_address(&self.stored.members, &member.name, &member.peer_address).err());
+            match self.name_of(&member) {
+                Ok(Some(name)) => self.count_as_seen(&name, &member, plan),
+                Ok(None) => {}
+                Err(obstacle) => self.obstacles.push(obstacle),
+            }
         }
         if let Some(limits) = limits {
             let footprint = self.summary.footprint;
             self.obstacles.extend(footprint.obstacles(&limits));
             self.warnings.extend(footprint.lack_of_disk(&limits).filter(|lack| !self.obstacles.contains(lack)));
         }
-        Report { has_settings: true, ..self }
+        self.has_settings = true;
+    }
+
+    /// Drops the findings about a member's command line, if the given settings include it or will replace it.
+    fn count_as_seen(&mut self, name: &str, planned: &PlannedMember, plan: Plan) {
+        let Some(place) = self.flags.iter().position(|flags| flags.name == name) else { return };
+        match self.flags[place].beyond(&planned.flags).filter(|_| !plan.flags_will_change) {
+            Some(warning) => self.warnings.push(warning),
+            None => drop(self.flags.remove(place)),
+        }
+    }
+
+    /// Returns the name of the running member whose place these settings would take.
+    fn name_of(&self, planned: &PlannedMember) -> Result<Option<String>, Obstacle> {
+        let address = founders::own_address(&self.stored.members, &planned.name, &planned.peer_address)?;
+        let mut records = self.members.iter().map(|row| &row.listed.record);
+        let is_sole = self.members.len() == 1;
+        let own = records.find(|record| is_sole || roster::peer_address(&record.peer_urls).as_ref() == Some(&address));
+        Ok(own.map(|record| record.name.clone()))
     }
 
     pub(super) fn json(&self) -> Value {
@@ -72,6 +108,9 @@ impl Report {
             "ok": self.obstacles.is_empty(),
             "frozen": self.stored.is_frozen(),
             "etcd": self.summary.json(),
+            "history": self.history.map(|moved| {
+                json!({ "first_revision": moved.first.0, "changes": moved.changes, "bytes": moved.bytes })
+            }),
             "members": Value::from_iter(self.members.iter().map(MemberRow::json)),
             "settings_checked": self.has_settings,
             "obstacles": Value::from_iter(self.obstacles.iter().map(Obstacle::json)),
@@ -87,6 +126,9 @@ impl fmt::Display for Report {
             writeln!(f, "{}\n", table::fitted(&["member", "client URL", "state", "version", "file"], &[4], rows))?;
         }
         writeln!(f, "read {}", self.summary)?;
+        if let Some(MovedHistory { first, bytes, .. }) = self.history {
+            writeln!(f, "watches can resume from revision {first}; that history takes {}", terminal::size(bytes))?;
+        }
         if let Some(seconds) = self.summary.shortest_ttl_seconds {
             writeln!(f, "the shortest TTL is {seconds} s; a lock's holder survives a swap of half that time")?;
         }
@@ -100,7 +142,8 @@ impl fmt::Display for Report {
             1 => write!(f, "\nfound 1 obstacle")?,
             count => write!(f, "\nfound {count} obstacles")?,
         }
-        if !self.has_settings {
+        // Otherwise a warning has said this.
+        if !self.has_settings && self.flags.is_empty() {
             write!(f, "\nTo check a member's flags, certificates, memory and disk too, run `move check`")?;
             write!(f, "\non its host with --manifest, --env-file, --config-file or `-- FLAGS`.")?;
         }

@@ -1,6 +1,6 @@
 //! The rules by which etcd's members, alarms and versions are obstacles.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use datadir::restore::etcd::{Alarm, Obstacle, StoredMember};
 use datadir::takeover::founders::BY_RESTORE;
@@ -11,18 +11,10 @@ const FREEZE_AGAIN: &str = "run `raftkv move cancel`, and freeze again";
 /// The space that must be left below the quota, unless that is more than a quarter of the quota.
 const QUOTA_MARGIN_BYTES: u64 = 64 << 20;
 
-/// The hash of a member's keys and their history.
-pub(super) struct KeysHash {
-    pub(super) member: String,
-    pub(super) version: String,
-    pub(super) compacted: i64,
-    pub(super) hash: u32,
-}
-
 /// Compares the members in the file of the member `owner` with the real ones. A restore by etcd 3.4 leaves those of the
-/// old cluster in the file, and raftkv would wait for them.
+/// old cluster in the file, and raftkv would wait for them. A takeover uses only their number and peer URLs.
 pub(super) fn of_stored_members(owner: &str, stored: &[StoredMember], real: &[StoredMember]) -> Option<Obstacle> {
-    let essence = |member: &StoredMember| (member.id, member.is_learner, BTreeSet::from_iter(member.peer_urls.clone()));
+    let essence = |member: &StoredMember| (member.id, BTreeSet::from_iter(member.peer_urls.clone()));
     let is_in = |list: &[StoredMember], member| list.iter().any(|other| essence(other) == essence(member));
     let differing = stored.iter().chain(real).filter(|member| !is_in(stored, member) || !is_in(real, member));
     let names = Vec::from_iter(BTreeSet::from_iter(differing.map(StoredMember::label))).join(", ");
@@ -104,13 +96,59 @@ pub(super) fn differing_passwords() -> Obstacle {
     Obstacle::new("passwords", "the members have different hashes for a password", FREEZE_AGAIN)
 }
 
-/// Compares the members' hashes of one revision. These differ anyway between versions, and during a compaction.
-pub(super) fn of_hashes(hashes: &[KeysHash]) -> Option<Obstacle> {
-    let mut pairs = hashes.iter().flat_map(|one| hashes.iter().map(move |other| (one, other)));
-    let (one, other) = pairs.find(|(one, other)| {
-        one.version == other.version && one.compacted == other.compacted && one.hash != other.hash
-    })?;
-    let what = format!("the keys of the members {} and {} differ", one.member, other.member);
+pub(super) fn differing_keys([one, other]: [&str; 2]) -> Obstacle {
     let remedy = format!("replace the wrong member, which `etcdctl endpoint hashkv --cluster` shows, or {BY_RESTORE}");
-    Some(Obstacle::new("diverged", what, remedy))
+    Obstacle::new("diverged", format!("the keys of the members {one} and {other} differ"), remedy)
+}
+
+pub(super) fn uncompared_keys([one, other]: [&str; 2]) -> Obstacle {
+    let what = format!("the keys of {one} and {other} were not compared, because their files share no revision");
+    Obstacle::new("uncompared", what, "check again; etcd has probably compacted its history during the downloads")
+}
+
+pub(super) fn differing_files([one, other]: [&str; 2]) -> Obstacle {
+    let what = format!("the leases, users or recent changes of the members {one} and {other} differ");
+    Obstacle::new("diverged", what, format!("run `raftkv move cancel`, and replace the wrong member, or {BY_RESTORE}"))
+}
+
+/// Compares the TTLs of the leases that two files have. Others were granted or have ended between the downloads.
+pub(super) fn of_leases([one, other]: [&str; 2], [ours, theirs]: [&BTreeMap<u64, u64>; 2]) -> Option<Obstacle> {
+    let shared = ours.iter().filter_map(|(id, ttl_ms)| Some((id, ttl_ms / 1_000, theirs.get(id)? / 1_000)));
+    let mut differing = shared.filter(|(_, ours, theirs)| ours != theirs);
+    let (id, ours, theirs) = differing.next()?;
+    let more = match differing.count() {
+        0 => String::new(),
+        count => format!(", and {count} more differ"),
+    };
+    let what = format!("the lease {id:x} has a TTL of {ours} s on {one}, but of {theirs} s on {other}{more}");
+    let remedy = format!(
+        "etcd raises a short TTL to fit each member's --election-timeout. Give all members the same timeout, and then \
+         revoke these leases or let them expire. Or {BY_RESTORE}"
+    );
+    Some(Obstacle::new("lease_ttl", what, remedy))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_must_agree_with_the_live_list_only_about_ids_and_peer_urls_c218() {
+        let real = StoredMember { id: 1, name: "a".into(), peer_urls: vec!["http://a:1".into()], is_learner: false };
+        let differs = |stored| of_stored_members("a", &[stored], std::slice::from_ref(&real)).is_some();
+        assert!(!differs(StoredMember { name: String::new(), is_learner: true, ..real.clone() }));
+        assert!(differs(StoredMember { id: 2, ..real.clone() }));
+        assert!(differs(StoredMember { peer_urls: vec!["http://a:2".into()], ..real.clone() }));
+    }
+
+    #[test]
+    fn only_the_leases_that_both_files_have_are_compared_c218() {
+        let ours = BTreeMap::from([(1, 5_000), (2, 5_000)]);
+        let found = |theirs: [(u64, u64); 2]| of_leases(["a", "b"], [&ours, &theirs.into()]).map(|found| found.what);
+        assert_eq!(found([(2, 5_000), (3, 8_000)]), None);
+        assert_eq!(
+            found([(2, 8_000), (3, 8_000)]).expect("found"),
+            "the lease 2 has a TTL of 5 s on a, but of 8 s on b"
+        );
+    }
 }

@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::{Command, Output, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use base::disk::Disk;
 use datadir::restore::etcd::{read_cluster, Alarm, Freeze, StoredCluster};
@@ -30,6 +31,13 @@ fn obstacles(etcd: &RealEtcd, words: &[&str]) -> String {
     kinds.join(" ")
 }
 
+/// Runs a check, and returns the messages of its warnings.
+fn warnings(etcd: &RealEtcd, words: &[&str]) -> Vec<String> {
+    let report = object(&etcd.run_move(&[&["check", "-o", "json"], words].concat()));
+    let all = report["warnings"].as_array().expect("a list");
+    Vec::from_iter(all.iter().filter_map(|warning| warning["message"].as_str().map(str::to_owned)))
+}
+
 fn stored(etcd: &RealEtcd, member: usize) -> StoredCluster {
     read_cluster(&Disk::real(), &etcd.data(member).join("member/snap/db")).expect("a file of etcd")
 }
@@ -41,12 +49,13 @@ fn put(etcd: &RealEtcd, key: &str, bytes: usize) {
     succeeded(&etcd.client("etcdctl", 0).args(["put", key]).stdin(value).output().expect("etcdctl runs"));
 }
 
-fn http(etcd: &RealEtcd, request: &str, body: &str) {
+fn http(etcd: &RealEtcd, request: &str, body: &str) -> String {
     let mut stream = TcpStream::connect(etcd.ports.etcd(0)).expect("etcd listens");
     write!(stream, "{request} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len()).expect("sent");
     let mut reply = String::new();
     stream.read_to_string(&mut reply).expect("a reply");
     assert!(reply.starts_with("HTTP/1.0 20"), "{reply}");
+    reply
 }
 
 fn alarm(etcd: &RealEtcd, action: &str, kind: &str) {
@@ -65,7 +74,8 @@ fn a_freeze_and_its_end_are_in_the_file_of_every_member() {
 
     let (code, words) = said(etcd.run_move(&["freeze", "--yes", ACCEPT]));
     assert!(code == 0 && words.contains("is frozen at revision 3, on m0, m1, m2"), "{words}");
-    assert!(words.contains("shortest TTL is 900 s") && !words.contains("warning"), "{words}");
+    assert!(words.contains("shortest TTL is 900 s") && words.matches("warning").count() == 1, "{words}");
+    assert!(words.contains("the ETCD_* variables of m0, m1, m2 were not checked"), "{words}");
     assert!(words.lines().all(|line| line.len() <= 80), "{words}");
     let freeze = Freeze::new(Some(stored(&etcd, 0).auth_revision.expect("authentication is on")));
     for member in 0..3 {
@@ -162,7 +172,7 @@ fn the_settings_of_a_running_member_are_judged_in_every_form() {
     ["a", "b"].into_iter().for_each(|key| put(&etcd, key, 1_000_000));
     let write = |name: &str, text: String| fs::write(etcd.dir.join(name), text).expect("a file");
     for (more, kinds) in [
-        ("--snapshot-count=10000", ""),
+        ("--snapshot-count=10000 --discovery-srv=example.invalid", ""),
         ("--quota-backend-bytes=1500000 --peer-key-file=client.key", "settings state_limit"),
         ("--experimental-enable-v2v3=/v2 --tls-max-version=TLS1.2", "settings settings"),
     ] {
@@ -172,10 +182,13 @@ fn the_settings_of_a_running_member_are_judged_in_every_form() {
         let lines = pairs.map(|(name, value)| format!("ETCD_{}=\"{value}\"", name.to_uppercase().replace('-', "_")));
         write("variables", Vec::from_iter(lines).join("\n"));
         write("pod", format!("spec:\n  containers:\n  - command:\n    - etcd\n    - {}\n", flags.join("\n    - ")));
-        for words in [vec!["--env-file=variables"], vec!["--manifest=pod"], [&["--"], &flags[..]].concat()] {
+        write("options", format!("ETCD_OPTS=\"{}\"\n", flags.join(" ")));
+        let files = ["--env-file=variables", "--env-file=options", "--manifest=pod"].map(|flag| vec![flag]);
+        for words in files.into_iter().chain([[&["--"], &flags[..]].concat()]) {
             assert_eq!(obstacles(&etcd, &words), kinds, "{words:?}");
         }
     }
+    assert!(warnings(&etcd, &["--manifest=pod"]).iter().any(|warning| warning.contains("variables of m0")));
     write("etcd.yml", "data-dir: data-0\nquota-backend-bytes: 1500000\n".to_owned());
     write("raftkv.toml", "id = 0\ndata = \"new\"\nstate-bytes-max = \"1MiB\"\n".to_owned());
     for flag in ["--config-file=etcd.yml", "--config=raftkv.toml"] {
@@ -258,4 +271,93 @@ fn other_alarms_are_noticed_and_never_ended() {
     put(&etcd, "thawed", 1);
     assert_refused(&etcd.run_move(&["freeze"]), 9, "accepts writes");
     assert_eq!(obstacles(&etcd, &[]), "thawed");
+}
+
+#[test]
+fn a_running_members_refused_flag_stops_the_freeze_unless_it_will_change_c219() {
+    let Some(mut etcd) = RealEtcd::prepare("move-flags", 2) else { return };
+    etcd.start(0);
+    etcd.more_flags = vec![format!("--wal-dir={}/fast", etcd.dir.display())];
+    etcd.start(1);
+    etcd.more_flags.clear();
+    (0..2).for_each(|member| etcd.wait_until_serving(member));
+    assert_refused(&etcd.run_move(&["freeze", "--yes"]), 9, "on m1, --wal-dir cannot be honoured");
+    assert_eq!(obstacles(&etcd, &["--for-restore"]), "");
+    put(&etcd, "k", 1);
+
+    let flags = etcd.flags(1);
+    let incomplete = Vec::from_iter(["--"].into_iter().chain(flags.iter().map(String::as_str)));
+    let lack = "the given settings lack these flags of m1: --wal-dir";
+    assert_eq!(warnings(&etcd, &incomplete), [lack, "the ETCD_* variables of m0, m1 were not checked"]);
+    let flags = etcd.flags(0);
+    let of_first = Vec::from_iter(["--flags-will-change", "--"].into_iter().chain(flags.iter().map(String::as_str)));
+    let found = warnings(&etcd, &of_first);
+    assert!(found[0].starts_with("on m1, --wal-dir"), "{found:?}");
+    assert_eq!(found[1..], ["the ETCD_* variables of m1 were not checked"]);
+    succeeded(&etcd.run_move(&["freeze", "--yes", "--flags-will-change"]));
+    etcd.more_flags = vec!["--discovery-srv=example.invalid".to_owned()];
+    (0..2).for_each(|member| etcd.kill(member));
+    (0..2).for_each(|member| etcd.start_raftkv(member));
+    etcd.wait_until_serving(1);
+    assert_eq!(succeeded(&etcd.etcdctl(1, &["get", "k"])), "k\nv\n");
+}
+
+#[test]
+fn the_members_files_are_compared_under_writes_and_without_a_scan_by_etcd_c218() {
+    let Some(mut etcd) = RealEtcd::prepare("move-compare", 2) else { return };
+    etcd.start(0);
+    etcd.more_flags = vec!["--election-timeout=5000".to_owned()];
+    etcd.start(1);
+    (0..2).for_each(|member| etcd.wait_until_serving(member));
+    let is_checked = AtomicBool::new(false);
+    let (found, uncompared) = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while !is_checked.load(Ordering::Relaxed) {
+                http(&etcd, "POST /v3/kv/put", r#"{"key": "aw=="}"#);
+            }
+        });
+        let output = etcd.run_move(&["check"]);
+        is_checked.store(true, Ordering::Relaxed);
+        (output.status.code(), text(&output.stdout).contains("not compared"))
+    });
+    assert_eq!((found, uncompared), (Some(0), false));
+
+    // The second member raises this TTL to 8 s. The freeze keeps the lease from expiring.
+    let freeze = json!({ "action": "ACTIVATE", "memberID": Freeze::new(None).member_id(), "alarm": "CORRUPT" });
+    http(&etcd, "POST /v3/lease/grant", r#"{"ID": 7, "TTL": 7}"#);
+    http(&etcd, "POST /v3/maintenance/alarm", &freeze.to_string());
+    assert_eq!(obstacles(&etcd, &[]), "lease_ttl");
+    succeeded(&etcd.run_move(&["cancel"]));
+    let metrics = http(&etcd, "GET /metrics", "");
+    for scan in ["hash", "hash_rev"] {
+        assert!(metrics.contains(&format!("etcd_mvcc_{scan}_duration_seconds_count 0\n")), "{scan}");
+    }
+}
+
+/// etcd 3.5.1 to 3.5.19 leave an added member without a name in the file, and a promoted one as a learner.
+#[test]
+fn outdated_names_and_learners_in_the_files_do_not_prevent_the_move_c218() {
+    let Some(mut etcd) = RealEtcd::prepare("move-outdated", 2).map(RealEtcd::started) else { return };
+    put(&etcd, "k", 1);
+    succeeded(&etcd.run_move(&["freeze", "--yes"]));
+    succeeded(&etcd.etcdctl(0, &["snapshot", "save", "etcd.db"]));
+    (0..2).for_each(|member| etcd.kill(member));
+    let files = (0..2).map(|member| etcd.data(member).join("member/snap/db")).chain([etcd.dir.join("etcd.db")]);
+    // The record keeps its length, because the part that has the name and the client URLs is replaced.
+    let current = format!(r#""name":"m1","clientURLs":["{}"]"#, etcd.client_url(1));
+    let outdated = format!("{:1$}", r#""isLearner":true"#, current.len());
+    for file in files {
+        let mut bytes = fs::read(&file).expect("a file");
+        while let Some(at) = bytes.windows(current.len()).position(|window| window == current.as_bytes()) {
+            bytes[at..][..current.len()].copy_from_slice(outdated.as_bytes());
+        }
+        fs::write(file, bytes).expect("written");
+    }
+    assert!(stored(&etcd, 0).members.iter().any(|member| member.is_learner && member.name.is_empty()));
+    let flags = etcd.flags(1);
+    let words = ["etcd.db", "--skip-hash-check", "--"].into_iter().chain(flags.iter().map(String::as_str));
+    assert_eq!(obstacles(&etcd, &Vec::from_iter(words)), "");
+    (0..2).for_each(|member| etcd.start_raftkv(member));
+    etcd.wait_until_serving(1);
+    assert_eq!(succeeded(&etcd.etcdctl(1, &["get", "k"])), "k\nv\n");
 }

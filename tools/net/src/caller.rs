@@ -105,6 +105,22 @@ impl Caller {
         }
     }
 
+    /// Makes a streaming call with an empty request, and abandons it at its first reply. The call has this login, but a
+    /// connection of its own, so that the further replies are dropped with that.
+    pub fn await_first_reply(&self, endpoints: &Endpoints, path: &str) -> io::Result<()> {
+        let mut own = Caller { token: self.token.clone(), timeout: self.timeout, ..Caller::dial(endpoints, 0)? };
+        let mut has_reply = false;
+        let ended = own.download(path, &mut |_| {
+            has_reply = true;
+            Err(ErrorKind::Interrupted.into())
+        });
+        match ended {
+            _ if has_reply => Ok(()),
+            Ok(()) => Err(io::Error::other(format!("{path} ended without a reply"))),
+            Err(error) => Err(error),
+        }
+    }
+
     pub fn status(&mut self) -> io::Result<MemberStatus> {
         self.call(path::STATUS, &mut |_| {}, |reply| {
             let status = StatusResponse::decode(reply)?;

@@ -25,8 +25,6 @@ pub mod path {
     pub const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
     pub const MEMBER_LIST: &str = "/etcdserverpb.Cluster/MemberList";
     pub const ALARM: &str = "/etcdserverpb.Maintenance/Alarm";
-    pub const HASH: &str = "/etcdserverpb.Maintenance/Hash";
-    pub const HASH_KV: &str = "/etcdserverpb.Maintenance/HashKV";
     pub const SNAPSHOT: &str = "/etcdserverpb.Maintenance/Snapshot";
     pub const STATUS: &str = "/etcdserverpb.Maintenance/Status";
     pub const MOVE_LEADER: &str = "/etcdserverpb.Maintenance/MoveLeader";
