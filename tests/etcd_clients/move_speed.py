@@ -37,16 +37,20 @@ def encode(data: bytes) -> str:
     return base64.b64encode(data).decode()
 
 
-def fill(members: Members, keys: int) -> None:
+def store_keys(endpoint: str, keys: int) -> None:
     def put_from(first: int) -> None:
         numbers = range(first, min(first + PUTS_PER_TRANSACTION, keys))
         puts = [{"key": encode(b"data/%09d" % number), "value": encode(os.urandom(VALUE_BYTES))} for number in numbers]
         request = {"success": [{"request_put": put} for put in puts]}
-        wait_until("etcd stores the keys", lambda: call(members.endpoints[0], "kv/txn", request))
+        wait_until("etcd stores the keys", lambda: call(endpoint, "kv/txn", request))
 
-    members.start_etcd()
     for first in range(0, keys, PUTS_PER_TRANSACTION):
         put_from(first)
+
+
+def fill(members: Members, keys: int) -> None:
+    members.start_etcd()
+    store_keys(members.endpoints[0], keys)
     members.wait_until_serving()
 
 
@@ -66,6 +70,13 @@ def verify(endpoint: str, keys: int, writes: list[Write]) -> None:
     assert not lost, f"{endpoint} lacks {len(lost)} acknowledged writes"
     counted = call(endpoint, "kv/range", {"key": encode(b"data/"), "range_end": encode(b"data0"), "count_only": True})
     assert int(counted["count"]) == keys, f"{endpoint} has {counted['count']} of {keys} keys"
+
+
+def pause_around(revision: int, writes: list[Write]) -> tuple[float, float]:
+    """Returns the times of the last write up to this revision, and of the first one after it."""
+    last = max(write.acknowledged_at for write in writes if write.revision <= revision)
+    first = min(write.acknowledged_at for write in writes if write.revision > revision)
+    return last, first
 
 
 def peak_mib(pid: int) -> float:
@@ -95,8 +106,7 @@ def measure(members: Members, keys: int) -> list[float]:
         writer.result()
     for endpoint in members.endpoints:
         verify(endpoint, keys, writes)
-    last = max(write.acknowledged_at for write in writes if write.revision <= revision)
-    first = min(write.acknowledged_at for write in writes if write.revision > revision)
+    last, first = pause_around(revision, writes)
     peaks = [peak_mib(process.pid) for process in members.processes]
     return [check, first - last, frozen_at - last, first - frozen_at, *peaks]
 

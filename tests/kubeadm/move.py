@@ -28,7 +28,8 @@ def commands_of(page: str) -> list[str]:
     return [textwrap.dedent(block) for block in re.findall(r"```sh\n(.*?) *```", text, re.DOTALL)]
 
 
-PREPARE, FREEZE, SWAP, REMOVE_UID, CONVERT = commands_of("move-from-etcd.md")
+# The blocks before these are for other deployers.
+PREPARE, FREEZE, SWAP, REMOVE_UID, CONVERT = commands_of("move-from-etcd.md")[-5:]
 STOP_API_SERVER, STOP_MEMBER, CHOOSE_RAFTKV, RESTORE = commands_of("in-place-of-etcd.md")
 # The operator's shell keeps the variables of the first step.
 CREDENTIALS = PREPARE.partition("cd ")[0]

@@ -14,11 +14,15 @@ SOCKET = "unix:///run/podman.sock"
 SERVICES = ["raftkv-0", "raftkv-1", "raftkv-2"]
 
 
-def start_engine(work):
-    """Returns the command that runs Compose."""
+def start_podman():
     engine = subprocess.Popen(["podman", "system", "service", "--time=0", SOCKET], stderr=subprocess.DEVNULL)
     atexit.register(engine.terminate)
     until("podman serves", lambda: run("podman", "--url", SOCKET, "version"))
+
+
+def start_engine(work):
+    """Returns the command that runs Compose."""
+    start_podman()
     run("podman", "tag", "localhost/raftkv:test", "raftkv")
     compose = ["env", f"DOCKER_HOST={SOCKET}", "docker-compose", "--file", FILE]
     services = json.loads(run(*compose, "config", "--format=json"))["services"]
