@@ -649,9 +649,13 @@ impl Published {
 
     pub(crate) fn set_numbers(&self, now: Time, numbers: &Numbers) {
         self.numbers.set(numbers);
+        // The wait for the other founders does not count, or clients would get `no leader` during the first election.
+        let has_just_formed = self.cluster() == ClusterId(0);
         match numbers.leader {
             Some(_) => self.leaderless_since.store(Time::NEVER.0, Ordering::Relaxed),
-            None if self.leaderless_since().is_none() => self.leaderless_since.store(now.0, Ordering::Relaxed),
+            None if has_just_formed || self.leaderless_since().is_none() => {
+                self.leaderless_since.store(now.0, Ordering::Relaxed)
+            }
             None => {}
         }
     }
@@ -750,6 +754,16 @@ mod tests {
         published.set_numbers(Time(0) + Span::secs(4), &Numbers::default());
         assert_eq!(published.leader(), None);
         assert_eq!(published.notes(Time(0) + Span::secs(5)), ["no leader for 2.0 s"]);
+    }
+
+    #[test]
+    fn the_time_without_a_leader_begins_when_the_cluster_forms() {
+        let published = Published::new(Time(0));
+        let formed = Time(0) + Span::secs(60);
+        published.set_numbers(formed, &Numbers::default());
+        published.set_names(ClusterId(1), Names::default());
+        published.set_numbers(formed + Span::secs(1), &Numbers::default());
+        assert_eq!(published.leaderless_since(), Some(formed));
     }
 
     /// The readiness of a formed node that has published these numbers.
