@@ -758,18 +758,6 @@ impl Effects {
     pub(super) fn answer_write(&mut self, reply_to: ReplyTo, result: WriteResult) {
         self.completions.push((reply_to.io_loop, Completion::Write { reply_to, result, credit: true }));
     }
-
-    /// Moves the answers to changes and calls out of `outbox`, so that they leave before a removed node is
-    /// disconnected.
-    pub(super) fn take_answers(&mut self, outbox: &mut Effects) {
-        self.completions.append(&mut outbox.completions);
-        for message in outbox.messages.drain(..) {
-            match message {
-                PeerMessage::Control { to, message } => self.send_control(to, message),
-                PeerMessage::Envelope(_) => self.messages.push(message),
-            }
-        }
-    }
 }
 
 /// Passes the value of an optional field to `handle`, if there is one.

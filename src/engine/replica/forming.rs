@@ -11,7 +11,7 @@ use protocol::Position;
 
 use super::local::Local;
 use super::member::Member;
-use super::{Effects, Settings, SnapshotFile, SpaceLimits};
+use super::{Settings, SnapshotFile, SpaceLimits};
 
 /// The sequence number of the append that stores the cluster identity. Raft's own appends start above it.
 const IDENTITY_SEQUENCE: raft::AppendSequence = raft::AppendSequence(0);
@@ -44,16 +44,14 @@ impl Forming {
     }
 
     /// Runs one batch.
-    pub fn effects(&mut self, now: Time, local: &mut Local, effects: &mut Effects) {
+    pub fn run_batch(&mut self, now: Time, local: &mut Local) {
         local.relay.await_route(now);
-        std::mem::swap(effects, &mut local.outbox);
         local.names_changed |= local.formation.unblock_if_due(now);
-        effects.notices.extend(local.formation.report_if_due(now));
-        self.try_to_form(now, effects, local);
-        local.calls.refuse_all(now, &local.formation, &mut local.outbox);
-        effects.take_answers(&mut local.outbox);
-        local.relay.complete(now, || None, effects);
-        local.finish_batch(now, effects);
+        local.effects.notices.extend(local.formation.report_if_due(now));
+        self.try_to_form(now, local);
+        local.calls.refuse_all(now, &local.formation, &mut local.effects);
+        local.relay.complete(now, || None, &mut local.effects);
+        local.finish_batch(now);
     }
 
     /// Handles a cluster identity received from a peer while this node has none.
@@ -63,14 +61,14 @@ impl Forming {
             Err(why) => {
                 local.published.count_refused_message();
                 local
-                    .outbox
+                    .effects
                     .warnings
                     .push(format!("ignored the cluster identity sent by node {}: {why}", envelope.from));
             }
         }
     }
 
-    fn try_to_form(&mut self, now: Time, effects: &mut Effects, local: &mut Local) {
+    fn try_to_form(&mut self, now: Time, local: &mut Local) {
         let Settings { cluster_if_formed, seed, .. } = local.settings;
         let draw = |file: &SnapshotFile| {
             provisional::draw(cluster_if_formed, file.position.log_time, local.rules.clock().wall(now), seed)
@@ -78,10 +76,6 @@ impl Forming {
         let drawn = self.beginning.as_ref().map(|(_, file)| draw(file));
         if let Some(identity) = local.formation.create(drawn) {
             self.store_identity(now, identity, local);
-            std::mem::swap(&mut effects.append, &mut local.outbox.append);
-            effects.members = local.outbox.members.take();
-            effects.disconnect.append(&mut local.outbox.disconnect);
-            effects.warnings.append(&mut local.outbox.warnings);
         }
     }
 
@@ -89,11 +83,11 @@ impl Forming {
     /// C-17).
     fn store_identity(&mut self, now: Time, identity: ClusterIdentity, local: &mut Local) {
         for (hello, refusal) in local.formation.non_members() {
-            local.outbox.disconnect.push(hello.node);
+            local.effects.disconnect.push(hello.node);
             local.refused(now, &hello, refusal.text_for(&hello));
         }
-        local.outbox.members = Some(local.formation.places());
-        local.outbox.append = Some(raft::Append {
+        local.effects.members = Some(local.formation.places());
+        local.effects.append = Some(raft::Append {
             base: self.beginning.as_ref().map(|(_, file)| first_position(file, &identity, local)),
             identity: Some(identity),
             waiting: local.formation.announcement(now),

@@ -51,8 +51,9 @@ pub(super) struct Local {
     pub names_changed: bool,
     /// The node is shutting down and no longer accepts a leadership transfer.
     pub is_stopping: bool,
-    /// The effects of the inputs so far, which the next batch returns.
-    pub outbox: Effects,
+    /// The only output queue. The inputs and the batch that follows them add to it, and all of it leaves at the end of
+    /// that batch.
+    pub effects: Effects,
 }
 
 impl Local {
@@ -75,15 +76,15 @@ impl Local {
             published: Arc::new(Published::new(now)),
             names_changed: true,
             is_stopping: false,
-            outbox: Effects::default(),
+            effects: Effects::default(),
             settings,
         }
     }
 
     /// Serves a request that needs no Raft, and refuses any other.
     pub fn request(&mut self, now: Time, request: Request) {
-        let Local { store, outbox, published, .. } = self;
-        let mut complete = |io_loop, completion| outbox.completions.push((io_loop, completion));
+        let Local { store, effects, published, .. } = self;
+        let mut complete = |io_loop, completion| effects.completions.push((io_loop, completion));
         match request {
             Request::Relay { reply_to, write, body_checksum, deadline, waits_for_apply } => {
                 self.relay.push(Relayed { reply_to, write, body_checksum, deadline, waits_for_apply });
@@ -101,11 +102,11 @@ impl Local {
             }
             Request::RecordValues => self.watches.expect_event_watches(store),
             Request::Watch { io_loop, is_on } => {
-                self.watches.set_watching(io_loop, is_on, store, &self.settings.budgets, outbox)
+                self.watches.set_watching(io_loop, is_on, store, &self.settings.budgets, effects)
             }
             Request::Propose { reply_to, body, deadline, .. } => {
                 let is_late = deadline <= now && !Command::keeps_leases(&body);
-                outbox.not_executed(reply_to, if is_late { Reason::Deadline } else { Reason::Forming }, None);
+                effects.not_executed(reply_to, if is_late { Reason::Deadline } else { Reason::Forming }, None);
             }
             Request::Read { io_loop, token, .. } => {
                 complete(io_loop, Completion::Read { token, result: Err((Reason::Forming, None)) })
@@ -127,25 +128,25 @@ impl Local {
     }
 
     pub fn control(&mut self, now: Time, from: NodeId, message: Control, raft: Option<&Raft>) {
-        let Local { formation, published, outbox, .. } = self;
+        let Local { formation, published, effects, .. } = self;
         match message {
-            Control::Start(report) => stale_disks::start_reported(from, report, raft, formation, published, outbox),
+            Control::Start(report) => stale_disks::start_reported(from, report, raft, formation, published, effects),
             Control::Memory(report) => self.memory.reported(from, report, formation),
-            Control::Disk(report, probing) => self.disks.reported(now, from, report, probing, outbox),
+            Control::Disk(report, probing) => self.disks.reported(now, from, report, probing, effects),
             Control::Member(message) if message.cluster != formation.cluster() => published.count_refused_message(),
-            Control::Member(message) => self.calls.receive(now, from, message, formation, outbox),
+            Control::Member(message) => self.calls.receive(now, from, message, formation, effects),
         }
     }
 
     /// Notes a new connection. It is refused if the peer was admitted before this node received its cluster identity.
     pub fn connected(&mut self, now: Time, hello: &Hello) -> Result<(), Refusal> {
         self.relay.connected(hello.node);
-        self.formation.admit(hello).inspect_err(|_| self.outbox.disconnect.push(hello.node))?;
+        self.formation.admit(hello).inspect_err(|_| self.effects.disconnect.push(hello.node))?;
         self.formation.connected(now, hello);
         self.memory.connected(hello.node, &self.formation);
         self.rules.clock_mut().want_offset_logged();
         self.names_changed = true;
-        self.disks.connected(hello.node, &self.formation, &mut self.outbox);
+        self.disks.connected(hello.node, &self.formation, &mut self.effects);
         Ok(())
     }
 
@@ -163,7 +164,7 @@ impl Local {
             text = format!("{text}. {way_out}");
         }
         self.names_changed |= self.formation.refused(now, hello, text.clone());
-        self.outbox.warnings.push(text);
+        self.effects.warnings.push(text);
     }
 
     /// Handles a peer's refusal of this node.
@@ -173,24 +174,24 @@ impl Local {
             if stop.mark == Some(Mark::Removed) {
                 self.calls.removed(self.settings.id);
             }
-            self.outbox.stop = Some(stop);
+            self.effects.stop = Some(stop);
         }
         self.names_changed |= self.formation.turned_away(by, refusal);
-        self.outbox.warnings.push(text);
-        self.outbox.warnings.extend(self.formation.replaced_cluster());
+        self.effects.warnings.push(text);
+        self.effects.warnings.extend(self.formation.replaced_cluster());
     }
 
     pub fn report_other_history(&mut self, now: Time, node: NodeId) {
-        stale_disks::report_other_history(now, node, &mut self.formation, &mut self.outbox);
+        stale_disks::report_other_history(now, node, &mut self.formation, &mut self.effects);
         self.names_changed = true;
     }
 
     /// The steps with which a batch ends in either phase.
-    pub fn finish_batch(&mut self, now: Time, effects: &mut Effects) {
+    pub fn finish_batch(&mut self, now: Time) {
         self.reclaim.poll(now, &mut self.store);
-        self.formation.give(now, &mut effects.messages);
-        effects.seen = self.formation.take_seen();
-        effects.enrolment = self.formation.take_enrolment();
+        self.formation.give(now, &mut self.effects.messages);
+        self.effects.seen = self.formation.take_seen();
+        self.effects.enrolment = self.formation.take_enrolment();
     }
 
     pub fn next_deadline(&self) -> Time {

@@ -108,7 +108,7 @@ impl Replica {
             None => Phase::Forming(Forming::new(snapshot.map(|file| (log, file)))),
         };
         local.users.predict(predicted_users, &local.published);
-        local.outbox.members = Some(local.formation.places());
+        local.effects.members = Some(local.formation.places());
         local.memory.read_store(&local.store);
         let mut replica = Replica { local, phase };
         // Clients may ask before the first batch, and must not find a node without a cluster and a log then (C-177).
@@ -136,7 +136,7 @@ impl Replica {
 
     /// Records the HELLO of a node that has dialled this node, whether or not the caller is admitted.
     pub fn called(&mut self, now: Time, hello: &Hello) {
-        self.local.names_changed |= self.local.formation.called(now, hello, &mut self.local.outbox);
+        self.local.names_changed |= self.local.formation.called(now, hello, &mut self.local.effects);
         if let Phase::Member(member) = &mut self.phase {
             member.withdraw_if_second_cluster(now, &self.local.formation);
         }
@@ -230,7 +230,7 @@ impl Replica {
                 local.names_changed |= local.formation.set_unreached(unreached);
             }
             (_, Input::Answered(hello)) => local.names_changed |= local.formation.answered(now, &hello),
-            (_, Input::SnapshotStored) => snapshots::stop_to_reload(&mut local.outbox),
+            (_, Input::SnapshotStored) => snapshots::stop_to_reload(&mut local.effects),
             (_, Input::Capacity(capacity)) => local.capacity.set_disk(capacity),
             (_, Input::VolumesRemembered(volumes)) => local.disks.remember_volumes(volumes),
         }
@@ -256,13 +256,14 @@ impl Replica {
     ///
     /// `now` must be read after all messages so far were received (C-14).
     pub fn effects(&mut self, now: Time, effects: &mut Effects) {
-        effects.deliver(|_| ());
         match &mut self.phase {
-            Phase::Forming(forming) => forming.effects(now, &mut self.local, effects),
-            Phase::Member(member) => member.effects(now, &mut self.local, effects),
+            Phase::Forming(forming) => forming.run_batch(now, &mut self.local),
+            Phase::Member(member) => member.run_batch(now, &mut self.local),
         }
         self.publish(now);
-        effects.more |= self.local.names_changed;
+        self.local.effects.more |= self.local.names_changed;
+        effects.deliver(|_| ());
+        std::mem::swap(effects, &mut self.local.effects);
     }
 
     /// Returns the entry vector of an append or a message for reuse, once its entries are written or sent

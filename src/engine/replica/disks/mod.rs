@@ -261,18 +261,18 @@ impl Disks {
     }
 
     /// Sends this node's report over a new connection, unless it is the default.
-    pub fn connected(&mut self, node: NodeId, formation: &Formation, outbox: &mut Effects) {
+    pub fn connected(&mut self, node: NodeId, formation: &Formation, effects: &mut Effects) {
         let own = self.condition.own;
         if own != DiskReport::default() && formation.supports_level(node, DISK_REPORT_LEVEL) {
-            outbox.send_control(node, Control::Disk(own, Probing::OnRequest));
+            effects.send_control(node, Control::Disk(own, Probing::OnRequest));
         }
     }
 
-    pub fn reported(&mut self, now: Time, from: NodeId, report: DiskReport, probing: Probing, outbox: &mut Effects) {
+    pub fn reported(&mut self, now: Time, from: NodeId, report: DiskReport, probing: Probing, effects: &mut Effects) {
         self.probes.received(now, from, probing);
         let before = self.received.insert(from, report).unwrap_or_default();
         // The stalled node's own server log may be on the disk that hangs.
-        log_change(from, before, report, outbox);
+        log_change(from, before, report, effects);
         self.next_review = Time(0);
     }
 

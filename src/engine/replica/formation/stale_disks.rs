@@ -158,7 +158,7 @@ fn stop_as_rolled_back(proof: &str, formation: &Formation, settings: &Settings) 
 }
 
 /// Logs that this node does not follow `node`, and shows it in the status.
-pub fn report_other_history(now: Time, node: NodeId, formation: &mut Formation, outbox: &mut Effects) {
+pub fn report_other_history(now: Time, node: NodeId, formation: &mut Formation, effects: &mut Effects) {
     let own = formation.id();
     let text = format!(
         "node {node} acts as the leader, but contradicts the history that node {own} has, so node {node} may have \
@@ -167,7 +167,7 @@ pub fn report_other_history(now: Time, node: NodeId, formation: &mut Formation, 
          writes at node {node} since the rollback"
     );
     formation.show_in_status(now, text.clone());
-    outbox.warnings.push(text);
+    effects.warnings.push(text);
 }
 
 /// Handles a peer's report that a leader has accepted a process start, either the peer's own or another member's.
@@ -177,7 +177,7 @@ pub fn start_reported(
     raft: Option<&Raft>,
     formation: &mut Formation,
     published: &Published,
-    outbox: &mut Effects,
+    effects: &mut Effects,
 ) {
     let StartReport { cluster, node, incarnation, start } = report;
     if cluster != formation.cluster() {
@@ -188,7 +188,7 @@ pub fn start_reported(
     if from == seen.node {
         formation.take_own_report(seen);
     } else if decides && formation.take_evidence(seen) {
-        outbox.disconnect.push(seen.node);
+        effects.disconnect.push(seen.node);
     }
 }
 

@@ -1,7 +1,4 @@
 //! The order in which a member's parts run after a batch of inputs.
-//!
-//! A part puts its answers either into the batch's `effects` or into the outbox. The outbox leaves with the next batch,
-//! unless a step here moves it into `effects` before.
 
 use base::exit;
 use base::time::Time;
@@ -20,40 +17,38 @@ use crate::replica::{Completion, Effects, Mark, PeerMessage, Stop};
 
 impl Member {
     /// Runs one batch.
-    pub fn effects(&mut self, now: Time, local: &mut Local, effects: &mut Effects) {
+    pub fn run_batch(&mut self, now: Time, local: &mut Local) {
         let mut checks = checks!(self, local);
-        self.writes.renewals().propose(now, &mut checks.log, &mut self.reads, &mut local.outbox);
-        self.writes.admit_forwarded(now, &mut checks, &local.published, &mut local.outbox);
+        self.writes.renewals().propose(now, &mut checks.log, &mut self.reads, &mut local.effects);
+        self.writes.admit_forwarded(now, &mut checks, &local.published, &mut local.effects);
         self.send_relayed(now, local);
-        std::mem::swap(effects, &mut local.outbox);
-
-        self.manage_memory(now, local, effects);
+        self.manage_memory(now, local);
         self.propose_writes(now, local);
         self.ask_reads(now, local);
-        self.watch_disks(now, local, effects);
-        self.take_ready(now, local, effects);
-        self.apply_committed(local, effects);
-        self.take_snapshot_if_due(now, local, effects);
-        self.settle_leadership(now, local, effects);
-        self.maintain_members(now, local, effects);
-        self.append_own_entries(now, local, effects);
-        self.answer_reads(now, local, effects);
-        local.watches.announce(effects, &local.formation);
-        self.writes.answer_forwarded(now, effects, &mut self.raft, &local.formation, &mut local.relay);
-        local.relay.complete(now, || Route::current(&self.raft, &local.formation), effects);
-        local.finish_batch(now, effects);
-        self.writes.return_credits(effects);
+        self.watch_disks(now, local);
+        self.take_ready(now, local);
+        self.apply_committed(local);
+        self.take_snapshot_if_due(now, local);
+        self.settle_leadership(now, local);
+        self.maintain_members(now, local);
+        self.append_own_entries(now, local);
+        self.answer_reads(now, local);
+        local.watches.announce(&mut local.effects, &local.formation);
+        self.writes.answer_forwarded(now, &mut local.effects, &mut self.raft, &local.formation, &mut local.relay);
+        local.relay.complete(now, || Route::current(&self.raft, &local.formation), &mut local.effects);
+        local.finish_batch(now);
+        self.writes.return_credits(&mut local.effects);
         let log = local.rules.appender(&mut self.raft, &local.store, &local.formation);
-        local.lease.publish(effects, &log, &local.published);
+        local.lease.publish(&local.effects, &log, &local.published);
     }
 
     pub fn propose_waiting(&mut self, now: Time, local: &mut Local) -> bool {
         self.send_relayed(now, local);
-        self.writes.propose_waiting(now, &mut checks!(self, local), &mut local.outbox)
+        self.writes.propose_waiting(now, &mut checks!(self, local), &mut local.effects)
     }
 
     pub fn propose_all(&mut self, now: Time, local: &mut Local) {
-        self.writes.propose_all(now, &mut checks!(self, local), &mut local.outbox);
+        self.writes.propose_all(now, &mut checks!(self, local), &mut local.effects);
     }
 
     /// Sends the relay's writes to the leader, which may be this node.
@@ -62,14 +57,14 @@ impl Member {
             let current = || Route::current(&self.raft, &local.formation);
             let Some(route) = local.relay.route_queue(now, queue, current) else { continue };
             let mut checks = checks!(self, local);
-            while let Some(write) = local.relay.send(now, queue, route, &checks.log, &mut local.outbox) {
-                self.writes.submit_forwarded(now, write, &mut checks, &mut local.outbox);
+            while let Some(write) = local.relay.send(now, queue, route, &checks.log, &mut local.effects) {
+                self.writes.submit_forwarded(now, write, &mut checks, &mut local.effects);
             }
         }
     }
 
-    fn manage_memory(&mut self, now: Time, local: &mut Local, effects: &mut Effects) {
-        let Local { memory, capacity, store, formation, published, .. } = local;
+    fn manage_memory(&mut self, now: Time, local: &mut Local) {
+        let Local { memory, capacity, store, formation, published, effects, .. } = local;
         let budgets = &local.settings.budgets;
         memory.take_readings(now, store, published);
         let plan = memory.make_plan(now, effects, &self.raft, store, capacity, budgets);
@@ -81,7 +76,7 @@ impl Member {
     }
 
     fn propose_writes(&mut self, now: Time, local: &mut Local) {
-        self.writes.propose_delayed(now, &mut checks!(self, local), &mut local.outbox);
+        self.writes.propose_delayed(now, &mut checks!(self, local), &mut local.effects);
         self.propose_waiting(now, local);
         self.writes.close_group(now);
     }
@@ -92,8 +87,8 @@ impl Member {
         local.lease.renew(&mut log, &local.published);
     }
 
-    fn watch_disks(&mut self, now: Time, local: &mut Local, effects: &mut Effects) {
-        let Local { disks, formation, store, memory, .. } = local;
+    fn watch_disks(&mut self, now: Time, local: &mut Local) {
+        let Local { disks, formation, store, memory, effects, .. } = local;
         disks.request_probes(now, effects, &self.raft, formation, &local.published);
         let state = OwnState {
             applied: store.applied(),
@@ -113,8 +108,9 @@ impl Member {
     }
 
     /// Takes Raft's `Ready`, and moves its I/O work into `effects`.
-    fn take_ready(&mut self, now: Time, local: &mut Local, effects: &mut Effects) {
+    fn take_ready(&mut self, now: Time, local: &mut Local) {
         let Member { raft, ready, .. } = self;
+        let effects = &mut local.effects;
         if local.memory.do_entries_wait() {
             raft.ready_without_committed(now, ready);
         } else {
@@ -143,9 +139,9 @@ impl Member {
     }
 
     /// Applies the committed entries of Raft's `Ready`, and tells the parts of each.
-    fn apply_committed(&mut self, local: &mut Local, effects: &mut Effects) {
+    fn apply_committed(&mut self, local: &mut Local) {
         let Member { raft, writes, snapshots, ready, .. } = self;
-        let Local { store, memory, rules, settings, .. } = local;
+        let Local { store, memory, rules, settings, effects, .. } = local;
         let notify = |applied: Applied<'_>, store: &Store, effects: &mut Effects| {
             let Applied { entry, command, executed, results } = applied;
             let id = entry.header.id;
@@ -153,7 +149,7 @@ impl Member {
             raft.applied(id.index);
             local.digests.take_if_due(id.index, raft, store, &local.published);
             local.relay.applied(&entry.header, executed, results.as_ref());
-            writes.applied(id, executed, results, raft, &mut local.outbox, effects);
+            writes.applied(id, executed, results, raft, effects);
         };
         let before = store.applied();
         let free = memory.plan().entries.granted().unwrap_or(0);
@@ -171,8 +167,9 @@ impl Member {
         ready.committed.clear();
     }
 
-    fn take_snapshot_if_due(&mut self, now: Time, local: &mut Local, effects: &mut Effects) {
-        self.snapshots.answer_with_newest(&mut local.outbox);
+    fn take_snapshot_if_due(&mut self, now: Time, local: &mut Local) {
+        let effects = &mut local.effects;
+        self.snapshots.answer_with_newest(effects);
         if self.snapshots.is_due(now, effects, &mut self.raft, &local.store, &local.capacity, &local.settings) {
             self.snapshots.take(now, effects, &self.raft, &mut local.store, &local.formation, &local.settings);
         } else if self.snapshots.is_copy_due(now, effects, &self.raft, &local.store) {
@@ -180,35 +177,35 @@ impl Member {
         }
     }
 
-    fn settle_leadership(&mut self, now: Time, local: &mut Local, effects: &mut Effects) {
-        self.writes.abandon_uncommitted(&self.raft, &mut local.outbox, effects);
+    fn settle_leadership(&mut self, now: Time, local: &mut Local) {
+        let effects = &mut local.effects;
+        self.writes.abandon_uncommitted(&self.raft, effects);
         effects.more |= self.reads.note_leader(now, self.raft.leader());
         let mut checks = checks!(self, local);
-        effects.more |= self.writes.propose_blocked(now, &mut checks, &mut local.outbox);
-        effects.completions.append(&mut local.outbox.completions);
-        self.members.settle_transfer(now, effects, &local.lease, &checks.log, &mut local.outbox);
+        effects.more |= self.writes.propose_blocked(now, &mut checks, effects);
+        self.members.settle_transfer(now, effects, &local.lease, &checks.log);
     }
 
-    fn maintain_members(&mut self, now: Time, local: &mut Local, effects: &mut Effects) {
-        let Local { calls, settings, outbox, .. } = local;
+    fn maintain_members(&mut self, now: Time, local: &mut Local) {
+        let Local { calls, settings, effects, .. } = local;
         if take_configuration(effects, &self.raft, &mut local.formation) {
             calls.check_listing(now);
             local.names_changed = true;
         }
-        self.members.answer_changes(&self.raft, outbox);
+        self.members.answer_changes(&self.raft, effects);
         let mut log = local.rules.appender(&mut self.raft, &local.store, &local.formation);
-        effects.more |= calls.advance(now, &mut log, &mut self.members, &mut local.disks, settings, outbox);
+        effects.more |= calls.advance(now, &mut log, &mut self.members, &mut local.disks, settings, effects);
         self.members.change_if_due(now, effects, &mut log, settings);
-        effects.take_answers(outbox);
         stale_disks::check_starts(effects, &self.raft, &mut local.formation, settings);
     }
 
     /// Proposes the entries that no client has asked for.
-    fn append_own_entries(&mut self, now: Time, local: &mut Local, effects: &mut Effects) {
+    fn append_own_entries(&mut self, now: Time, local: &mut Local) {
         // The log must end where the last safety copy does.
         if self.snapshots.is_finishing() {
             return;
         }
+        let effects = &mut local.effects;
         let mut log = local.rules.appender(&mut self.raft, &local.store, &local.formation);
         effects.more |= log.remove_expired_if_due(now);
         effects.more |= log.raise_level_if_due(now, &local.published);
@@ -223,15 +220,14 @@ impl Member {
         local.trimming.trim_if_due(now, effects, &mut log, &space);
     }
 
-    fn answer_reads(&mut self, now: Time, local: &mut Local, effects: &mut Effects) {
-        let Local { store, formation, outbox, .. } = local;
+    fn answer_reads(&mut self, now: Time, local: &mut Local) {
+        let Local { store, formation, effects, .. } = local;
         for (Reader { io_loop, token }, index) in self.reads.take_granted(&self.raft, store, formation) {
             if io_loop == RELAY {
-                self.writes.renewals().answer_late(now, token, &self.raft, store, formation, outbox);
+                self.writes.renewals().answer_late(now, token, &self.raft, store, formation, effects);
             } else {
                 effects.completions.push((io_loop, Completion::Read { token, result: Ok(index) }));
             }
         }
-        effects.completions.append(&mut outbox.completions);
     }
 }

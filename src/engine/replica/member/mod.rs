@@ -84,7 +84,7 @@ impl Member {
     /// Compares the settings of a restarted member with the configuration in its log.
     pub fn resume(&mut self, local: &mut Local) {
         local.formation.set_configuration(self.raft.configuration(), self.raft.committed_configuration());
-        local.outbox.warnings.extend(local.formation.flag_warnings());
+        local.effects.warnings.extend(local.formation.flag_warnings());
         if local.formation.has_moved() {
             self.members.note_moved();
         }
@@ -139,30 +139,30 @@ impl Member {
             Request::Propose { reply_to, body, body_checksum, session, sequence, user, credential, deadline } => {
                 let proposal = Proposal { kind: EntryKind::Command, session, sequence, user, body, body_checksum };
                 let write = QueuedWrite { reply_to, proposal, credential, deadline };
-                self.writes.submit(now, write, &mut checks!(self, local), &mut local.outbox);
+                self.writes.submit(now, write, &mut checks!(self, local), &mut local.effects);
             }
             Request::Read { io_loop, token, deadline, is_for_watches } if local.formation.serves_clients() => {
                 self.reads.add(now, Reader { io_loop, token }, deadline, is_for_watches);
             }
             Request::OpenView { io_loop, token } => {
                 let result = self.views.open(now, &mut local.store, &local.settings);
-                local.outbox.completions.push((io_loop, Completion::View { token, result }));
+                local.effects.completions.push((io_loop, Completion::View { token, result }));
             }
             Request::TouchView { view } => self.views.touched(now, view),
             Request::CloseView { view } => self.views.close(view, &mut local.store),
             Request::TakeSnapshot { reply_to, deadline } => {
-                self.snapshots.request(reply_to, deadline, &mut local.outbox)
+                self.snapshots.request(reply_to, deadline, &mut local.effects)
             }
             Request::Lead { .. } | Request::Change { .. } if local.disks.must_await_check(now, &self.raft) => {
                 local.disks.hold(request)
             }
             Request::Lead { reply_to, member } => {
                 let mut log = local.rules.appender(&mut self.raft, &local.store, &local.formation);
-                self.members.request_transfer(now, reply_to, member, &mut log, &mut local.outbox);
+                self.members.request_transfer(now, reply_to, member, &mut log, &mut local.effects);
             }
             Request::Change { reply_to, change } => {
                 let mut log = local.rules.appender(&mut self.raft, &local.store, &local.formation);
-                self.members.request_change(now, reply_to, &change, &mut log, &local.settings, &mut local.outbox);
+                self.members.request_change(now, reply_to, &change, &mut log, &local.settings, &mut local.effects);
             }
             _ => local.request(now, request),
         }
@@ -185,7 +185,7 @@ impl Member {
         }
         match stale_disks::intercept_other_history(now, &envelope, raft, &local.formation, &local.settings) {
             Some(Intercepted::Nothing) => {}
-            Some(Intercepted::Stop(stop)) => local.outbox.stop = Some(stop),
+            Some(Intercepted::Stop(stop)) => local.effects.stop = Some(stop),
             Some(Intercepted::OtherHistory) => local.report_other_history(now, from),
             None => self.take_message(now, envelope, local),
         }
@@ -207,7 +207,7 @@ impl Member {
                 self.raft.forward_arriving(now, from, term);
                 let forward = Forward { from, term, number, write };
                 let mut checks = checks!(self, local);
-                self.writes.take_forwarded(now, forward, &mut checks, budgets, &local.published, &mut local.outbox);
+                self.writes.take_forwarded(now, forward, &mut checks, budgets, &local.published, &mut local.effects);
             }
             Message::ForwardReply { number, verdict } => local.relay.record_result(now, from, number, verdict),
             Message::TimeoutNow if local.is_stopping => {}
@@ -218,9 +218,9 @@ impl Member {
     /// Runs the timers that are due, after all other input of the batch.
     pub fn tick(&mut self, now: Time, local: &mut Local) {
         self.raft.step(now, raft::Input::Tick);
-        self.writes.expire(now, &mut local.outbox);
-        self.reads.expire(now, &local.store, &local.memory, &mut local.outbox);
-        self.snapshots.expire_askers(now, &mut local.outbox);
+        self.writes.expire(now, &mut local.effects);
+        self.reads.expire(now, &local.store, &local.memory, &mut local.effects);
+        self.snapshots.expire_askers(now, &mut local.effects);
         self.views.close_idle(now, &mut local.store);
     }
 
@@ -240,15 +240,15 @@ impl Member {
     /// Tells the leader if a refused peer lacks a start that this node has recorded. The leader itself logs when it
     /// will admit the peer.
     pub fn refused(&mut self, now: Time, hello: &Hello, local: &mut Local) {
-        let Local { formation, settings, outbox, .. } = local;
+        let Local { formation, settings, effects, .. } = local;
         if let Some(leader) = self.raft.leader() {
-            formation.report_missing_start(hello, leader, outbox);
+            formation.report_missing_start(hello, leader, effects);
         }
-        self.members.announce_replacement(now, hello.node, &self.raft, formation, settings, outbox);
+        self.members.announce_replacement(now, hello.node, &self.raft, formation, settings, effects);
     }
 
     pub fn snapshot_taken(&mut self, now: Time, result: Result<SnapshotFile, NotTaken>, local: &mut Local) {
-        self.snapshots.taken(now, result, &mut self.raft, &mut local.store, &mut local.outbox);
+        self.snapshots.taken(now, result, &mut self.raft, &mut local.store, &mut local.effects);
     }
 
     pub fn copy_ended(&mut self, is_written: bool, local: &mut Local) {
@@ -264,13 +264,13 @@ impl Member {
     }
 
     pub fn snapshot_fetched(&mut self, now: Time, result: Result<(Box<Restored>, u64), String>, local: &mut Local) {
-        let Local { store, outbox, .. } = local;
-        if self.snapshots.fetched(now, result, &mut self.raft, store, &local.formation, outbox) {
+        let Local { store, effects, .. } = local;
+        if self.snapshots.fetched(now, result, &mut self.raft, store, &local.formation, effects) {
             self.views.clear();
-            local.watches.forget_changes(store, outbox);
+            local.watches.forget_changes(store, effects);
             local.digests.take_if_due(store.applied(), &mut self.raft, store, &local.published);
             local.relay.installed_snapshot();
-            self.writes.abandon_covered(store.applied(), outbox);
+            self.writes.abandon_covered(store.applied(), effects);
         }
     }
 
@@ -283,7 +283,7 @@ impl Member {
     }
 
     pub fn snapshot_damaged(&mut self, last: Index, why: &str, local: &mut Local) {
-        self.snapshots.mark_damaged(last, why, &mut self.raft, &mut local.outbox);
+        self.snapshots.mark_damaged(last, why, &mut self.raft, &mut local.effects);
     }
 
     pub fn fetch_overtaken(&mut self, now: Time) {

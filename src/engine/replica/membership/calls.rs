@@ -128,12 +128,12 @@ impl MemberCalls {
         from: NodeId,
         message: MemberMessage,
         formation: &Formation,
-        outbox: &mut Effects,
+        effects: &mut Effects,
     ) {
         let MemberMessage { number, body, .. } = message;
         match body {
             MemberBody::Call(_) if self.received.len() >= limits::MEMBER_CALLS_MAX => {
-                self.send(now, from, number, MemberBody::Reply(Err(CallError::Busy)), formation, outbox);
+                self.send(now, from, number, MemberBody::Reply(Err(CallError::Busy)), formation, effects);
             }
             MemberBody::Call(call) => {
                 let until = now + Span::millis(limits::MEMBER_CALL_MS);
@@ -150,7 +150,7 @@ impl MemberCalls {
         }
     }
 
-    /// Advances all calls, and leaves the results in the outbox. Returns whether there is more to do.
+    /// Advances all calls. Returns whether there is more to do.
     pub fn advance(
         &mut self,
         now: Time,
@@ -158,7 +158,7 @@ impl MemberCalls {
         members: &mut Members,
         disks: &mut Disks,
         settings: &Settings,
-        outbox: &mut Effects,
+        effects: &mut Effects,
     ) -> bool {
         if now >= self.publish_due {
             self.publish_self(now, log.raft, log.formation, settings);
@@ -166,23 +166,23 @@ impl MemberCalls {
         if self.made.is_empty() && self.received.is_empty() {
             return false;
         }
-        self.send_calls(now, log.raft, log.formation, outbox);
+        self.send_calls(now, log.raft, log.formation, effects);
         let before = (log.raft.last(), members.is_handing_over());
-        self.serve_calls(now, log.formation, outbox, |first| match first.entry {
+        self.serve_calls(now, log.formation, effects, |first| match first.entry {
             Some((entry, node)) => fate_of_change(entry, log.raft).map(|is_committed| {
                 is_committed.then_some(Done { node, index: entry.index }).ok_or(CallError::Unknown)
             }),
             None => serve_call(now, first, log, members, disks, settings).transpose(),
         });
         let has_acted = (log.raft.last(), members.is_handing_over()) != before;
-        self.finish_calls(now, Some(log.raft), log.formation, outbox);
-        has_acted || disks.is_check_wanted() || !outbox.messages.is_empty() || !outbox.completions.is_empty()
+        self.finish_calls(now, Some(log.raft), log.formation, effects);
+        has_acted || disks.is_check_wanted()
     }
 
     /// Fails all calls, because this node has no cluster yet.
-    pub fn refuse_all(&mut self, now: Time, formation: &Formation, outbox: &mut Effects) {
-        self.serve_calls(now, formation, outbox, |_| Some(Err(CallError::NoLeader)));
-        self.finish_calls(now, None, formation, outbox);
+    pub fn refuse_all(&mut self, now: Time, formation: &Formation, effects: &mut Effects) {
+        self.serve_calls(now, formation, effects, |_| Some(Err(CallError::NoLeader)));
+        self.finish_calls(now, None, formation, effects);
     }
 
     /// Has the next batch check whether this node's listing is outdated.
@@ -207,7 +207,7 @@ impl MemberCalls {
         }
     }
 
-    fn send_calls(&mut self, now: Time, raft: &Raft, formation: &Formation, outbox: &mut Effects) {
+    fn send_calls(&mut self, now: Time, raft: &Raft, formation: &Formation, effects: &mut Effects) {
         let own = formation.id();
         let is_reachable = |leader: &NodeId| *leader == own || formation.has_member(*leader);
         let Some(leader) = raft.leader().filter(is_reachable) else { return };
@@ -224,7 +224,7 @@ impl MemberCalls {
             made.stage = Stage::Sent(leader);
             let number = made.number;
             let body = MemberBody::Call(made.call.clone());
-            self.send(now, leader, number, body, formation, outbox);
+            self.send(now, leader, number, body, formation, effects);
         }
     }
 
@@ -233,7 +233,7 @@ impl MemberCalls {
         &mut self,
         now: Time,
         formation: &Formation,
-        outbox: &mut Effects,
+        effects: &mut Effects,
         mut serve: impl FnMut(&mut Received) -> Option<Result<Done, CallError>>,
     ) {
         while let Some(mut first) = self.received.pop_front() {
@@ -246,12 +246,12 @@ impl MemberCalls {
                 self.received.push_front(first);
                 break;
             };
-            self.send(now, first.from, first.number, MemberBody::Reply(result), formation, outbox);
+            self.send(now, first.from, first.number, MemberBody::Reply(result), formation, effects);
         }
     }
 
     /// Completes the calls that have their result. A client must find its change in this node's member list afterwards.
-    fn finish_calls(&mut self, now: Time, raft: Option<&Raft>, formation: &Formation, outbox: &mut Effects) {
+    fn finish_calls(&mut self, now: Time, raft: Option<&Raft>, formation: &Formation, effects: &mut Effects) {
         let own = formation.id();
         for made in std::mem::take(&mut self.made) {
             let has_effect_here =
@@ -268,7 +268,7 @@ impl MemberCalls {
             match (result.or((now >= made.deadline).then_some(Err(at_deadline))), made.reply_to) {
                 (None, _) => self.made.push(made),
                 (Some(result), Some(reply_to)) => {
-                    outbox.completions.push((reply_to.io_loop, Completion::Called { reply_to, result }));
+                    effects.completions.push((reply_to.io_loop, Completion::Called { reply_to, result }));
                 }
                 (Some(_), None) => self.publish_due = now + Span::millis(limits::PUBLISH_RETRY_MS),
             }
@@ -282,13 +282,13 @@ impl MemberCalls {
         number: u64,
         body: MemberBody,
         formation: &Formation,
-        outbox: &mut Effects,
+        effects: &mut Effects,
     ) {
         let message = MemberMessage { cluster: formation.cluster(), number, body };
         if to == formation.id() {
-            self.receive(now, to, message, formation, outbox);
+            self.receive(now, to, message, formation, effects);
         } else {
-            outbox.send_control(to, Control::Member(message));
+            effects.send_control(to, Control::Member(message));
         }
     }
 

@@ -54,7 +54,7 @@ impl Members {
         change: &Change,
         log: &mut Appender<'_>,
         settings: &Settings,
-        outbox: &mut Effects,
+        effects: &mut Effects,
     ) {
         let result = match change.change {
             MemberChange::Remove { node, incarnation }
@@ -66,16 +66,16 @@ impl Members {
                     _ if !can_go && log.raft.awaits_first_replies(now) => Err(NotChanged::Busy),
                     true if can_go => Ok(None),
                     true => Err(NotChanged::LeadsAlone),
-                    false => return self.leave(now, reply_to, log, outbox),
+                    false => return self.leave(now, reply_to, log, effects),
                 }
             }
             _ => change_members(now, change, log, settings),
         };
         match result {
-            Ok(None) => answer_change(reply_to, Ok(()), outbox),
+            Ok(None) => answer_change(reply_to, Ok(()), effects),
             Ok(Some(id)) if self.asked.is_none() => self.asked = Some((id, reply_to)),
-            Ok(Some(_)) => answer_change(reply_to, Err(NotChanged::Unknown), outbox),
-            Err(why) => answer_change(reply_to, Err(why), outbox),
+            Ok(Some(_)) => answer_change(reply_to, Err(NotChanged::Unknown), effects),
+            Err(why) => answer_change(reply_to, Err(why), effects),
         }
     }
 
@@ -127,26 +127,26 @@ impl Members {
         raft: &Raft,
         formation: &Formation,
         settings: &Settings,
-        outbox: &mut Effects,
+        effects: &mut Effects,
     ) {
         let due = replacements(now, raft, formation, settings)
             .find(|(waiting, _)| waiting.member.id == node)
             .map(|(_, due)| due);
         if let Some(due) = due.filter(|_| now >= self.next_countdown) {
             self.next_countdown = now + Span::secs(60);
-            outbox.warnings.push(countdown(node, due.since(now)));
+            effects.warnings.push(countdown(node, due.since(now)));
         }
     }
 
     /// Starts the removal of this node, the leader, by transferring leadership. The new leader removes it when the
     /// client retries.
-    fn leave(&mut self, now: Time, reply_to: ReplyTo, log: &mut Appender<'_>, outbox: &mut Effects) {
+    fn leave(&mut self, now: Time, reply_to: ReplyTo, log: &mut Appender<'_>, effects: &mut Effects) {
         let is_alone = log.formation.configuration().voters.len() == 1;
         if is_alone || self.leaves.is_some() {
             return answer_change(
                 reply_to,
                 Err(if is_alone { NotChanged::NoQuorum } else { NotChanged::Busy }),
-                outbox,
+                effects,
             );
         }
         self.hand_over(now, log);
@@ -154,19 +154,19 @@ impl Members {
     }
 
     /// Answers the requests whose change or transfer has ended.
-    pub fn answer_changes(&mut self, raft: &Raft, outbox: &mut Effects) {
+    pub fn answer_changes(&mut self, raft: &Raft, effects: &mut Effects) {
         let leader = raft.leader();
         let is_leader = raft.is_leader();
         if let Some((id, reply_to)) = self.asked {
             if let Some(is_committed) = fate_of_change(id, raft) {
                 self.asked = None;
-                answer_change(reply_to, is_committed.then_some(()).ok_or(NotChanged::Unknown), outbox);
+                answer_change(reply_to, is_committed.then_some(()).ok_or(NotChanged::Unknown), effects);
             }
         }
         if !self.is_handing_over() {
             if let Some(reply_to) = self.leaves.take() {
                 let why = if is_leader { NotChanged::LeadsAlone } else { NotChanged::NotLeader(leader) };
-                answer_change(reply_to, Err(why), outbox);
+                answer_change(reply_to, Err(why), effects);
             }
         }
     }
@@ -197,6 +197,6 @@ pub fn take_configuration(effects: &mut Effects, raft: &Raft, formation: &mut Fo
     true
 }
 
-fn answer_change(reply_to: ReplyTo, result: Result<(), NotChanged>, outbox: &mut Effects) {
-    outbox.completions.push((reply_to.io_loop, Completion::Changed { reply_to, result }));
+fn answer_change(reply_to: ReplyTo, result: Result<(), NotChanged>, effects: &mut Effects) {
+    effects.completions.push((reply_to.io_loop, Completion::Changed { reply_to, result }));
 }

@@ -49,12 +49,12 @@ impl Members {
         reply_to: ReplyTo,
         member: Option<NodeId>,
         log: &mut Appender<'_>,
-        outbox: &mut Effects,
+        effects: &mut Effects,
     ) {
         match self.begin_transfer(now, member, log) {
             Ok(Some(transfer)) => self.transfer = Some(Transfer { asker: Some(reply_to), ..transfer }),
-            Ok(None) => answer_lead(reply_to, Ok(log.formation.id()), outbox),
-            Err(why) => answer_lead(reply_to, Err(why), outbox),
+            Ok(None) => answer_lead(reply_to, Ok(log.formation.id()), effects),
+            Err(why) => answer_lead(reply_to, Err(why), effects),
         }
     }
 
@@ -95,14 +95,7 @@ impl Members {
     }
 
     /// Checks whether the transfer in progress has finished, and reports its result.
-    pub fn settle_transfer(
-        &mut self,
-        now: Time,
-        effects: &mut Effects,
-        lease: &LeasePolicy,
-        log: &Appender<'_>,
-        outbox: &mut Effects,
-    ) {
+    pub fn settle_transfer(&mut self, now: Time, effects: &mut Effects, lease: &LeasePolicy, log: &Appender<'_>) {
         // Raft begins a transfer by itself if this node's disk is too slow (C-13).
         self.transfer = self.transfer.or_else(|| Some(Transfer::new(now, log.raft, log.raft.transferring()?)));
         let Some(transfer) = self.transfer else { return };
@@ -117,9 +110,8 @@ impl Members {
         }
         self.transfer = None;
         if let Some(asker) = transfer.asker {
-            answer_lead(asker, result, outbox);
+            answer_lead(asker, result, effects);
         }
-        effects.completions.append(&mut outbox.completions);
         effects.more = true; // writes were queued during the transfer
     }
 
@@ -145,6 +137,6 @@ impl Transfer {
     }
 }
 
-fn answer_lead(reply_to: ReplyTo, result: Result<NodeId, NotLed>, outbox: &mut Effects) {
-    outbox.completions.push((reply_to.io_loop, Completion::Led { reply_to, result }));
+fn answer_lead(reply_to: ReplyTo, result: Result<NodeId, NotLed>, effects: &mut Effects) {
+    effects.completions.push((reply_to.io_loop, Completion::Led { reply_to, result }));
 }

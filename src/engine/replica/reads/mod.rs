@@ -78,14 +78,14 @@ impl Reads {
     }
 
     /// Refuses the requests whose deadline has passed.
-    pub fn expire(&mut self, now: Time, store: &Store, memory: &Memory, outbox: &mut Effects) {
+    pub fn expire(&mut self, now: Time, store: &Store, memory: &Memory, effects: &mut Effects) {
         let is_in_entry = store.is_unfinished() || memory.is_entry_blocked();
         self.permits.excuse_watches(now, is_in_entry.then(|| store.applied().next()));
         self.permits.expire(now, self.leader, &mut self.refused);
         // Late renewals that get no permit go on waiting for their entry.
         for Refused { reader, reason, leader } in self.refused.drain(..).filter(|it| it.reader.io_loop != RELAY) {
             let result = Err((reason, leader));
-            outbox.completions.push((reader.io_loop, Completion::Read { token: reader.token, result }));
+            effects.completions.push((reader.io_loop, Completion::Read { token: reader.token, result }));
         }
     }
 

@@ -126,7 +126,7 @@ impl Relay {
         queue: usize,
         route: Route,
         log: &Appender<'_>,
-        outbox: &mut Effects,
+        effects: &mut Effects,
     ) -> Option<QueuedWrite> {
         let Route { leader, term } = route;
         // An older leader would not keep a write within its term.
@@ -145,7 +145,7 @@ impl Relay {
                     write.body = as_of(&write.body, log.rules.clock().wall(now).0);
                 }
                 let envelope = log.formation.envelope(leader, Message::Forward { number, write });
-                outbox.messages.push(Envelope { term, ..envelope }.into());
+                effects.messages.push(Envelope { term, ..envelope }.into());
             } else {
                 self.record_result(now, leader, number, ForwardResult::NotExecuted(Reason::Version));
             }

@@ -116,7 +116,7 @@ impl LeaseRenewals {
         raft: &Raft,
         store: &Store,
         formation: &Formation,
-        outbox: &mut Effects,
+        effects: &mut Effects,
     ) {
         let has_applied_its_term = raft.leads_from().is_some_and(|first| store.applied() >= first);
         let Some(log_time) = raft.log_time(now).filter(|_| has_applied_its_term) else { return };
@@ -156,7 +156,7 @@ impl LeaseRenewals {
             merge_answered(&mut entry.requests);
         }
         for (reply_to, result) in answers {
-            outbox.answer_write(reply_to, result);
+            effects.answer_write(reply_to, result);
         }
     }
 }

@@ -102,20 +102,20 @@ impl LeaseRenewals {
     }
 
     /// Handles a client's request to renew leases.
-    pub fn request(&mut self, now: Time, write: &QueuedWrite, log: &Appender<'_>, outbox: &mut Effects) {
+    pub fn request(&mut self, now: Time, write: &QueuedWrite, log: &Appender<'_>, effects: &mut Effects) {
         let QueuedWrite { reply_to, deadline, ref proposal, .. } = *write;
         let Ok(Command::KeepLeases(leases)) = Command::decode(&proposal.body) else { return };
         // This precedes the permission check, because a follower's io threads may have resolved the user with an
         // outdated table.
         if let Some(result) = refusal(log.raft) {
-            return outbox.answer_write(reply_to, result);
+            return effects.answer_write(reply_to, result);
         }
         if !may_renew_leases(proposal.user, leases, log.store) {
-            return outbox.answer_write(reply_to, WriteResult::Done(Outcome::Denied, Index(0)));
+            return effects.answer_write(reply_to, WriteResult::Done(Outcome::Denied, Index(0)));
         }
         let before = self.leases.len();
         if before >= limits::LEASES_GATHERED_MAX {
-            return outbox.answer_write(reply_to, WriteResult::NotExecuted { reason: Reason::Overload, leader: None });
+            return effects.answer_write(reply_to, WriteResult::NotExecuted { reason: Reason::Overload, leader: None });
         }
         if self.gathered.is_empty() {
             self.due = now.max(self.not_before);
@@ -129,38 +129,38 @@ impl LeaseRenewals {
     }
 
     /// Proposes the collected renewals if they are due, or refuses them if this node cannot renew leases.
-    pub fn propose(&mut self, now: Time, log: &mut Appender<'_>, reads: &mut Reads, outbox: &mut Effects) {
-        while self.propose_entry(now, log, outbox) {}
+    pub fn propose(&mut self, now: Time, log: &mut Appender<'_>, reads: &mut Reads, effects: &mut Effects) {
+        while self.propose_entry(now, log, effects) {}
         self.confirm_late(now, log.raft, log.store, reads);
         self.release_log_time(now, log.raft);
     }
 
     /// Proposes the collected renewals without waiting for their next attempt, because the log has free space again.
-    pub fn propose_postponed(&mut self, now: Time, log: &mut Appender<'_>, outbox: &mut Effects) {
+    pub fn propose_postponed(&mut self, now: Time, log: &mut Appender<'_>, effects: &mut Effects) {
         if !self.gathered.is_empty() {
             self.due = self.not_before;
-            while self.propose_entry(now, log, outbox) {}
+            while self.propose_entry(now, log, effects) {}
         }
     }
 
     /// Proposes one entry of renewals. Returns false if there is nothing more to do now.
-    fn propose_entry(&mut self, now: Time, log: &mut Appender<'_>, outbox: &mut Effects) -> bool {
+    fn propose_entry(&mut self, now: Time, log: &mut Appender<'_>, effects: &mut Effects) -> bool {
         let waits = log.raft.is_leader() && now < self.due && !self.is_full();
         if self.gathered.is_empty() || waits {
             return false;
         }
         if let Some(result) = refusal(log.raft) {
-            self.refuse_all(result, outbox);
+            self.refuse_all(result, effects);
             return false;
         }
         match log.raise_level(now, protocol::command::KEEP_LEASES_LEVEL) {
             Ok(Raised::Recorded) => {}
             Ok(Raised::NotYet) => {
-                self.postpone(now, outbox);
+                self.postpone(now, effects);
                 return false;
             }
             Err(reason) => {
-                self.refuse_all(WriteResult::NotExecuted { reason, leader: None }, outbox);
+                self.refuse_all(WriteResult::NotExecuted { reason, leader: None }, effects);
                 return false;
             }
         }
@@ -168,7 +168,7 @@ impl LeaseRenewals {
         let mut encoded = Vec::new();
         Command::encode_keep_leases(&self.leases[..leases], &mut encoded);
         let Ok(id) = log.raft.propose(now, Proposal::own(EntryKind::Command, encoded)) else {
-            self.postpone(now, outbox);
+            self.postpone(now, effects);
             return false;
         };
         let log_time = log.raft.last_log_time();
@@ -181,14 +181,14 @@ impl LeaseRenewals {
     }
 
     /// Postpones the renewals because the log accepts no entry now. Requests whose deadline has passed are refused.
-    fn postpone(&mut self, now: Time, outbox: &mut Effects) {
+    fn postpone(&mut self, now: Time, effects: &mut Effects) {
         self.due = now + Span::millis(limits::LEASES_GATHERED_MS);
         let mut leases = std::mem::take(&mut self.leases).into_iter();
         for asker in std::mem::take(&mut self.gathered) {
             let own = leases.by_ref().take(asker.leases);
             if asker.deadline <= now {
                 own.for_each(drop);
-                answer(&asker, WriteResult::NotExecuted { reason: Reason::Overload, leader: None }, outbox);
+                answer(&asker, WriteResult::NotExecuted { reason: Reason::Overload, leader: None }, effects);
             } else {
                 self.leases.extend(own);
                 self.gathered.push(asker);
@@ -200,18 +200,18 @@ impl LeaseRenewals {
     }
 
     /// Answers all collected requests with the same result.
-    fn refuse_all(&mut self, result: WriteResult, outbox: &mut Effects) {
+    fn refuse_all(&mut self, result: WriteResult, effects: &mut Effects) {
         let askers = std::mem::take(&mut self.gathered);
         self.leases.clear();
         self.due = Time::NEVER;
         for asker in &askers {
-            answer(asker, result, outbox);
+            answer(asker, result, effects);
         }
     }
 
     /// Answers the renewals that waited for the applied entry `id`. For a renewal entry, `kept` has one byte per lease,
     /// 0 if the lease is gone.
-    pub fn applied(&mut self, id: EntryId, kept: Option<&[u8]>, outbox: &mut Effects) {
+    pub fn applied(&mut self, id: EntryId, kept: Option<&[u8]>, effects: &mut Effects) {
         if self.in_flight.front().is_none_or(|entry| entry.id.index > id.index) {
             return;
         }
@@ -227,14 +227,14 @@ impl LeaseRenewals {
                 }
                 None => WriteResult::NotExecuted { reason: Reason::Replaced, leader: None },
             };
-            answer(asker, result, outbox);
+            answer(asker, result, effects);
         }
     }
 
     /// Answers "unknown" for renewals that may or may not have been applied. That is the case if the entry is above
     /// `commit` and this node no longer leads its term, or if the entry is at or below `covered`, the end of an
     /// installed snapshot.
-    pub fn abandon(&mut self, leads: Option<Term>, commit: Index, covered: Index, outbox: &mut Effects) {
+    pub fn abandon(&mut self, leads: Option<Term>, commit: Index, covered: Index, effects: &mut Effects) {
         let is_lost =
             |id: &EntryId| id.index <= covered || id.index > commit && leads.is_none_or(|term| term != id.term);
         while let Some(place) = self.in_flight.iter().position(|entry| is_lost(&entry.id)) {
@@ -242,7 +242,7 @@ impl LeaseRenewals {
             self.late.forget(&entry);
             let result = WriteResult::Unknown { reason: Reason::LeaderChanged };
             for asker in &entry.requests {
-                answer(asker, result, outbox);
+                answer(asker, result, effects);
             }
         }
     }
@@ -256,9 +256,9 @@ impl LeaseRenewals {
     }
 }
 
-fn answer(request: &RenewalRequest, result: WriteResult, outbox: &mut Effects) {
+fn answer(request: &RenewalRequest, result: WriteResult, effects: &mut Effects) {
     if let Some(reply_to) = request.reply_to {
-        outbox.answer_write(reply_to, result);
+        effects.answer_write(reply_to, result);
     }
 }
 

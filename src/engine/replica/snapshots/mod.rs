@@ -191,9 +191,9 @@ impl Snapshots {
     }
 
     /// Handles a client's request for a snapshot of everything applied so far.
-    pub fn request(&mut self, reply_to: ReplyTo, deadline: Time, outbox: &mut Effects) {
+    pub fn request(&mut self, reply_to: ReplyTo, deadline: Time, effects: &mut Effects) {
         if self.askers() >= limits::SNAPSHOT_ASKERS_MAX {
-            return answer_asker(reply_to, Err(Reason::Overload), outbox);
+            return answer_asker(reply_to, Err(Reason::Overload), effects);
         }
         self.asked.push(Waiter { reply_to, deadline });
     }
@@ -336,7 +336,7 @@ impl Snapshots {
         result: Result<SnapshotFile, NotTaken>,
         raft: &mut Raft,
         store: &mut Store,
-        outbox: &mut Effects,
+        effects: &mut Effects,
     ) {
         let Some(taking) = self.taking.take() else { return };
         store.close_view(taking.view);
@@ -349,18 +349,18 @@ impl Snapshots {
                 raft.snapshot_taken(file.position, file.bytes);
                 self.newest = Some(file);
                 self.damaged = false;
-                answer_askers(taking.askers, Ok(file), outbox);
+                answer_askers(taking.askers, Ok(file), effects);
             }
-            Err(NotTaken::NoSpace(text)) => self.failed(now, taking.askers, Reason::NoSpace, &text, outbox),
-            Err(NotTaken::Failed(text)) => self.failed(now, taking.askers, Reason::None, &text, outbox),
+            Err(NotTaken::NoSpace(text)) => self.failed(now, taking.askers, Reason::NoSpace, &text, effects),
+            Err(NotTaken::Failed(text)) => self.failed(now, taking.askers, Reason::None, &text, effects),
         }
     }
 
     /// Schedules a retry with exponential backoff. Even a snapshot that only a client requested is retried, because
     /// status reports the failure until a retry succeeds. Clients that wait for the next snapshot also get the error,
     /// so that they do not wait for the backoff.
-    fn failed(&mut self, now: Time, mut askers: Vec<Waiter>, reason: Reason, text: &str, outbox: &mut Effects) {
-        outbox.warnings.push(format!("no snapshot could be taken: {text}"));
+    fn failed(&mut self, now: Time, mut askers: Vec<Waiter>, reason: Reason, text: &str, effects: &mut Effects) {
+        effects.warnings.push(format!("no snapshot could be taken: {text}"));
 
         askers.append(&mut self.asked);
         let pause = Span::millis(limits::SNAPSHOT_RETAKE_MS);
@@ -368,22 +368,22 @@ impl Snapshots {
         self.retry_at = Some(now + pause.times(1 << self.failures.min(limits::SNAPSHOT_RETAKE_DOUBLED_MAX)));
         self.failures += 1;
         self.failed_at = now;
-        answer_askers(askers, Err(reason), outbox);
+        answer_askers(askers, Err(reason), effects);
     }
 
     /// Marks the newest snapshot as damaged, if it ends at `last`.
-    pub fn mark_damaged(&mut self, last: Index, why: &str, raft: &mut Raft, outbox: &mut Effects) {
+    pub fn mark_damaged(&mut self, last: Index, why: &str, raft: &mut Raft, effects: &mut Effects) {
         if self.newest.take_if(|newest| newest.position.id.index == last).is_none() {
             return;
         }
         self.damaged = true;
-        outbox.warnings.push(format!("the snapshot at index {last} is damaged ({why}): taking a new one"));
+        effects.warnings.push(format!("the snapshot at index {last} is damaged ({why}): taking a new one"));
         raft.snapshot_damaged(last);
     }
 
-    pub fn expire_askers(&mut self, now: Time, outbox: &mut Effects) {
+    pub fn expire_askers(&mut self, now: Time, effects: &mut Effects) {
         for asker in self.take_askers(|asker| asker.deadline <= now) {
-            answer_asker(asker.reply_to, Err(Reason::Deadline), outbox);
+            answer_asker(asker.reply_to, Err(Reason::Deadline), effects);
         }
     }
 
@@ -427,7 +427,7 @@ impl Snapshots {
         raft: &mut Raft,
         store: &mut Store,
         formation: &Formation,
-        outbox: &mut Effects,
+        effects: &mut Effects,
     ) -> bool {
         self.is_fetching = false;
         self.failed_fetches += usize::from(result.is_err());
@@ -435,14 +435,14 @@ impl Snapshots {
             // Compare only the cluster id: the file from which a cluster was restored has backup marks in place of disk
             // ids (C-42).
             Ok((restored, _)) if restored.identity.cluster != formation.cluster() => {
-                outbox.discarded = Some(restored);
+                effects.discarded = Some(restored);
                 "it belongs to another cluster".to_owned()
             }
-            Ok((restored, bytes)) => return self.install(now, (restored, bytes), raft, store, formation, outbox),
+            Ok((restored, bytes)) => return self.install(now, (restored, bytes), raft, store, formation, effects),
             Err(text) => text,
         };
         raft.fetch_failed(now);
-        outbox.warnings.push(format!("no snapshot could be fetched: {failure}"));
+        effects.warnings.push(format!("no snapshot could be fetched: {failure}"));
         false
     }
 
@@ -453,14 +453,14 @@ impl Snapshots {
         raft: &mut Raft,
         store: &mut Store,
         formation: &Formation,
-        outbox: &mut Effects,
+        effects: &mut Effects,
     ) -> bool {
         let position = restored.position;
         let of_format = || Arc::new(formation.identity().map(Membership::of).unwrap_or_default());
         let configuration = restored.configuration.clone().unwrap_or_else(of_format);
         match raft.install(now, position, bytes, configuration) {
             Installed::Ignored => {
-                outbox.discarded = Some(restored);
+                effects.discarded = Some(restored);
                 // The log has just overtaken the fetch, but the file is the newest on disk. Unless it is the newest
                 // here too, the older snapshot cannot yield, and a third one may not fit (C-41).
                 let index = position.id.index;
@@ -472,8 +472,8 @@ impl Snapshots {
                 false
             }
             Installed::KeptTail | Installed::Restarted => {
-                assert!(outbox.retired.is_none() && !self.is_writing(), "one snapshot at a time");
-                outbox.retired = Some(store.replace(*restored));
+                assert!(effects.retired.is_none() && !self.is_writing(), "one snapshot at a time");
+                effects.retired = Some(store.replace(*restored));
                 self.applied = position;
                 self.note_fetched(SnapshotFile { position, bytes });
                 true
@@ -482,11 +482,11 @@ impl Snapshots {
     }
 
     /// Answers snapshot requests with the newest snapshot if no entry was applied since it was taken.
-    pub fn answer_with_newest(&mut self, outbox: &mut Effects) {
+    pub fn answer_with_newest(&mut self, effects: &mut Effects) {
         let Some(newest) = self.newest else { return };
         if newest.position == self.applied && !self.asked.is_empty() {
             let askers = std::mem::take(&mut self.asked);
-            answer_askers(askers, Ok(newest), outbox);
+            answer_askers(askers, Ok(newest), effects);
         }
     }
 
@@ -503,22 +503,22 @@ impl Snapshots {
 }
 
 /// Stops the process, so that a new process can load the fetched snapshot, which is durable on this node (C-5).
-pub fn stop_to_reload(outbox: &mut Effects) {
+pub fn stop_to_reload(effects: &mut Effects) {
     let text =
         "the leader's snapshot does not fit into memory beside this node's state, so the process restarts to load it";
-    outbox.stop = Some(Stop { exit_code: exit::TRY_AGAIN, text: text.to_owned(), mark: Some(Mark::Reload) });
+    effects.stop = Some(Stop { exit_code: exit::TRY_AGAIN, text: text.to_owned(), mark: Some(Mark::Reload) });
 }
 
 fn is_sole(raft: &Raft) -> bool {
     raft.is_leader() && raft.configuration().voters.len() == 1
 }
 
-fn answer_askers(askers: Vec<Waiter>, result: Result<SnapshotFile, Reason>, outbox: &mut Effects) {
+fn answer_askers(askers: Vec<Waiter>, result: Result<SnapshotFile, Reason>, effects: &mut Effects) {
     for asker in askers {
-        answer_asker(asker.reply_to, result, outbox);
+        answer_asker(asker.reply_to, result, effects);
     }
 }
 
-fn answer_asker(reply_to: ReplyTo, result: Result<SnapshotFile, Reason>, outbox: &mut Effects) {
-    outbox.completions.push((reply_to.io_loop, Completion::Snapshot { reply_to, result }));
+fn answer_asker(reply_to: ReplyTo, result: Result<SnapshotFile, Reason>, effects: &mut Effects) {
+    effects.completions.push((reply_to.io_loop, Completion::Snapshot { reply_to, result }));
 }

@@ -108,14 +108,14 @@ impl Watches {
         is_on: bool,
         store: &mut Store,
         budgets: &Budgets,
-        outbox: &mut Effects,
+        effects: &mut Effects,
     ) {
         self.loops.retain(|other| *other != io_loop);
         if is_on {
             self.record(store, budgets);
             self.loops.push(io_loop);
             let recent = self.recent.clone().expect("it is recorded");
-            outbox.completions.push((io_loop, Completion::RecentChanges(Box::new(recent))));
+            effects.completions.push((io_loop, Completion::RecentChanges(Box::new(recent))));
         }
     }
 
@@ -178,12 +178,12 @@ impl Watches {
 
     /// Resets the buffer after a snapshot has replaced the state, because the changes that led to the new state are
     /// unknown.
-    pub fn forget_changes(&mut self, store: &Store, outbox: &mut Effects) {
+    pub fn forget_changes(&mut self, store: &Store, effects: &mut Effects) {
         let Some(recent) = &mut self.recent else { return };
         *recent = RecentChanges { bytes_max: recent.bytes_max, ..RecentChanges::after(store.applied()) };
         for io_loop in &self.loops {
             let recent = Box::new(recent.clone());
-            outbox.completions.push((*io_loop, Completion::RecentChanges(recent)));
+            effects.completions.push((*io_loop, Completion::RecentChanges(recent)));
         }
     }
 

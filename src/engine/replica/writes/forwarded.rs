@@ -36,7 +36,7 @@ impl Writes {
         checks: &mut Checks<'_>,
         budgets: &Budgets,
         published: &Published,
-        outbox: &mut Effects,
+        effects: &mut Effects,
     ) {
         let Forward { from, term, number, mut write } = forward;
         let credential = Credential::take(&mut write.body);
@@ -61,19 +61,25 @@ impl Writes {
                 let follows_another = !is_urgent && self.result_shares.has_waiting(from);
                 if returns_values || follows_another {
                     self.result_shares.push(from, write, returns_values);
-                    return self.admit_forwarded(now, checks, published, outbox);
+                    return self.admit_forwarded(now, checks, published, effects);
                 }
-                return self.submit_forwarded(now, write, checks, outbox);
+                return self.submit_forwarded(now, write, checks, effects);
             }
             _ => Reason::UnknownKind,
         };
         let reply = Message::ForwardReply { number, verdict: ForwardResult::NotExecuted(reason) };
-        outbox.messages.push(checks.log.formation.envelope(from, reply).into());
+        effects.messages.push(checks.log.formation.envelope(from, reply).into());
     }
 
     /// Proposes the forwarded writes whose results fit into the memory now.
     #[inline]
-    pub fn admit_forwarded(&mut self, now: Time, checks: &mut Checks<'_>, published: &Published, outbox: &mut Effects) {
+    pub fn admit_forwarded(
+        &mut self,
+        now: Time,
+        checks: &mut Checks<'_>,
+        published: &Published,
+        effects: &mut Effects,
+    ) {
         while self.result_shares.bytes() > 0 {
             // Half of the clients' account is left to this node's own clients.
             let peers = checks.log.formation.members().len().saturating_sub(1).max(1);
@@ -85,17 +91,17 @@ impl Writes {
                 self.result_shares.note_unknown_writes();
             }
             let Some(write) = self.result_shares.pop(share, checks.log.store, will_be_refused) else { return };
-            self.submit_forwarded(now, write, checks, outbox);
+            self.submit_forwarded(now, write, checks, effects);
         }
     }
 
-    pub fn submit_forwarded(&mut self, now: Time, write: QueuedWrite, checks: &mut Checks<'_>, outbox: &mut Effects) {
+    pub fn submit_forwarded(&mut self, now: Time, write: QueuedWrite, checks: &mut Checks<'_>, effects: &mut Effects) {
         // Only the etcd port waits for its writes to be applied, and the leader itself may not have that port.
         if waits_for_apply(write.reply_to) {
             checks.log.rules.want_newest_level();
         }
         self.forwarded += 1;
-        self.submit(now, write, checks, outbox);
+        self.submit(now, write, checks, effects);
     }
 
     /// Converts the completions for [`RELAY`] into results for the forwarding nodes, which may include this one.

@@ -87,46 +87,46 @@ impl Writes {
     }
 
     /// Takes a write of a client or of another node.
-    pub fn submit(&mut self, now: Time, write: QueuedWrite, checks: &mut Checks<'_>, outbox: &mut Effects) {
+    pub fn submit(&mut self, now: Time, write: QueuedWrite, checks: &mut Checks<'_>, effects: &mut Effects) {
         if Command::keeps_leases(&write.proposal.body) && !checks.log.is_new_leader() {
-            return self.renewals.request(now, &write, &checks.log, outbox);
+            return self.renewals.request(now, &write, &checks.log, effects);
         }
         if write.deadline <= now {
-            return outbox.not_executed(write.reply_to, Reason::Deadline, None);
+            return effects.not_executed(write.reply_to, Reason::Deadline, None);
         }
         if !checks.log.formation.serves_clients() {
-            return outbox.not_executed(write.reply_to, Reason::Forming, None);
+            return effects.not_executed(write.reply_to, Reason::Forming, None);
         }
         self.result_shares.note_write(&write.proposal.body, checks.log.store);
         if !self.waiting.is_empty() || self.hold(now, checks.log.raft).is_some() {
             return self.waiting.push(write);
         }
-        if let Proposed::Blocked(write) = self.propose(now, write, checks, outbox) {
+        if let Proposed::Blocked(write) = self.propose(now, write, checks, effects) {
             self.waiting.block(write);
         }
     }
 
     /// Proposes the queued writes, unless group commit is holding them. Returns whether the queue is empty.
-    pub fn propose_waiting(&mut self, now: Time, checks: &mut Checks<'_>, outbox: &mut Effects) -> bool {
+    pub fn propose_waiting(&mut self, now: Time, checks: &mut Checks<'_>, effects: &mut Effects) -> bool {
         let commit = checks.log.raft.is_leader().then(|| checks.log.raft.commit_index());
         self.waiting.note_commit(now, commit);
         if self.waiting.is_blocked() || self.waiting.hold(now).is_none() {
-            self.propose_all(now, checks, outbox);
+            self.propose_all(now, checks, effects);
         }
         self.waiting.is_empty()
     }
 
     /// Proposes as many queued writes as fit, regardless of group commit. Timers may not have run yet, so writes whose
     /// deadline has passed are first answered "not executed".
-    pub fn propose_all(&mut self, now: Time, checks: &mut Checks<'_>, outbox: &mut Effects) {
-        self.expire_waiting(now, outbox);
+    pub fn propose_all(&mut self, now: Time, checks: &mut Checks<'_>, effects: &mut Effects) {
+        self.expire_waiting(now, effects);
         // A backlog of writes would take all the space that a commit frees, so that no lease is renewed or removed.
         if self.waiting.is_blocked() && checks.log.raft.takes_entries() {
-            self.renewals.propose_postponed(now, &mut checks.log, outbox);
+            self.renewals.propose_postponed(now, &mut checks.log, effects);
             checks.log.remove_expired_if_due(now);
         }
         while let Some(write) = self.waiting.pop() {
-            if let Proposed::Blocked(write) = self.propose(now, write, checks, outbox) {
+            if let Proposed::Blocked(write) = self.propose(now, write, checks, effects) {
                 return self.waiting.block(write);
             }
         }
@@ -134,28 +134,28 @@ impl Writes {
 
     /// Tries the blocked writes again. Returns whether the log has grown: even a write that stays blocked may have
     /// appended the entry that raises the level.
-    pub fn propose_blocked(&mut self, now: Time, checks: &mut Checks<'_>, outbox: &mut Effects) -> bool {
+    pub fn propose_blocked(&mut self, now: Time, checks: &mut Checks<'_>, effects: &mut Effects) -> bool {
         if !self.waiting.is_blocked() {
             return false;
         }
         let last = checks.log.raft.last();
-        self.propose_all(now, checks, outbox);
+        self.propose_all(now, checks, effects);
         checks.log.raft.last() != last
     }
 
     /// Proposes the delayed writes, as far as memory allows.
-    pub fn propose_delayed(&mut self, now: Time, checks: &mut Checks<'_>, outbox: &mut Effects) {
+    pub fn propose_delayed(&mut self, now: Time, checks: &mut Checks<'_>, effects: &mut Effects) {
         if checks.memory.delayed().is_empty() {
             return;
         }
         let mut delayed = checks.memory.take_delayed();
         delayed.expire(now, &mut self.expired);
         for reply_to in self.expired.drain(..) {
-            outbox.not_executed(reply_to, Reason::Overload, None);
+            effects.not_executed(reply_to, Reason::Overload, None);
         }
         while let Some(write) = delayed.pop() {
             checks.memory.keep_estimate_of(&write);
-            let remaining = match self.propose(now, write, checks, outbox) {
+            let remaining = match self.propose(now, write, checks, effects) {
                 Proposed::Blocked(write) => Some(write),
                 Proposed::Taken => checks.memory.take_delayed_again(),
             };
@@ -168,7 +168,7 @@ impl Writes {
     }
 
     /// Runs the checks, and carries out their outcome.
-    fn propose(&mut self, now: Time, write: QueuedWrite, checks: &mut Checks<'_>, outbox: &mut Effects) -> Proposed {
+    fn propose(&mut self, now: Time, write: QueuedWrite, checks: &mut Checks<'_>, effects: &mut Effects) -> Proposed {
         match checks.append(now, &write, self.password_change) {
             Ok(id) => {
                 self.waiting.group_commit.add(id.index);
@@ -177,20 +177,20 @@ impl Writes {
                     self.password_change = Some(id);
                 }
             }
-            Err(Diversion::Answer(result)) => outbox.answer_write(write.reply_to, result),
+            Err(Diversion::Answer(result)) => effects.answer_write(write.reply_to, result),
             Err(Diversion::Block) => return Proposed::Blocked(write),
             Err(Diversion::Delay) => checks.memory.delay(write),
-            Err(Diversion::Renew) => self.renewals.request(now, &write, &checks.log, outbox),
+            Err(Diversion::Renew) => self.renewals.request(now, &write, &checks.log, effects),
             Err(Diversion::ConvertTimes) => {
                 let proposal = checks.log.with_relative_times(now, &write.proposal);
-                if let Proposed::Blocked(_) = self.propose(now, QueuedWrite { proposal, ..write }, checks, outbox) {
+                if let Proposed::Blocked(_) = self.propose(now, QueuedWrite { proposal, ..write }, checks, effects) {
                     // The next attempt converts the times anew.
                     return Proposed::Blocked(write);
                 }
             }
             Err(Diversion::OpenSession) => {
                 let proposal = session_offers::ordinary(&write.proposal);
-                return self.propose(now, QueuedWrite { proposal, ..write }, checks, outbox);
+                return self.propose(now, QueuedWrite { proposal, ..write }, checks, effects);
             }
         }
         Proposed::Taken

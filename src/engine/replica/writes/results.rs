@@ -23,10 +23,9 @@ impl Writes {
         executed: Option<WriteResult>,
         results: Option<Arc<[u8]>>,
         raft: &Raft,
-        outbox: &mut Effects,
         effects: &mut Effects,
     ) {
-        self.renewals.applied(id, results.as_deref(), outbox);
+        self.renewals.applied(id, results.as_deref(), effects);
         let end = match self.pending.pop(id) {
             Some(Committed::Own(end)) => end,
             Some(Committed::Other(end)) => {
@@ -51,9 +50,9 @@ impl Writes {
 
     /// Answers "unknown" for the writes that this node left uncommitted when it lost leadership (C-23). Call this after
     /// Raft's `Ready` is processed.
-    pub fn abandon_uncommitted(&mut self, raft: &Raft, outbox: &mut Effects, effects: &mut Effects) {
+    pub fn abandon_uncommitted(&mut self, raft: &Raft, effects: &mut Effects) {
         let leads = raft.is_leader().then(|| raft.term());
-        self.renewals.abandon(leads, raft.commit_index(), Index(0), outbox);
+        self.renewals.abandon(leads, raft.commit_index(), Index(0), effects);
         // All pending writes above the commit index were proposed in the same term, the newest.
         if self.pending.newest_term().is_some_and(|term| leads != Some(term)) {
             self.pending.step_down(raft.commit_index(), &mut self.ends);
@@ -62,10 +61,10 @@ impl Writes {
     }
 
     /// Answers "unknown" for the writes that an installed snapshot covers, because they may have been executed (C-23).
-    pub fn abandon_covered(&mut self, last: Index, outbox: &mut Effects) {
+    pub fn abandon_covered(&mut self, last: Index, effects: &mut Effects) {
         self.pending.cover(last, &mut self.ends);
-        self.renewals.abandon(None, Index(u64::MAX), last, outbox);
-        self.end_as_unknown(outbox);
+        self.renewals.abandon(None, Index(u64::MAX), last, effects);
+        self.end_as_unknown(effects);
     }
 
     fn end_as_unknown(&mut self, effects: &mut Effects) {
@@ -102,25 +101,25 @@ impl Writes {
     }
 
     /// Answers the writes whose deadline has passed.
-    pub fn expire(&mut self, now: Time, outbox: &mut Effects) {
+    pub fn expire(&mut self, now: Time, effects: &mut Effects) {
         self.pending.expire(now, &mut self.expired);
         for reply_to in self.expired.drain(..) {
             let reason = Reason::Deadline;
             let result = WriteResult::Unknown { reason };
             let result = sabotage!(DefiniteAtDeadline, result, WriteResult::NotExecuted { reason, leader: None });
             let credit = sabotage!(CreditAtDeadline, false, true);
-            outbox.completions.push((reply_to.io_loop, Completion::Write { reply_to, result, credit }));
+            effects.completions.push((reply_to.io_loop, Completion::Write { reply_to, result, credit }));
         }
 
-        self.expire_waiting(now, outbox);
+        self.expire_waiting(now, effects);
     }
 
     /// Answers "not executed" for queued writes whose deadline has passed. They were never in the log.
-    pub(super) fn expire_waiting(&mut self, now: Time, outbox: &mut Effects) {
+    pub(super) fn expire_waiting(&mut self, now: Time, effects: &mut Effects) {
         let reason = if self.waiting.is_blocked() { Reason::Overload } else { Reason::Deadline };
         self.waiting.expire(now, &mut self.expired);
         for reply_to in self.expired.drain(..) {
-            outbox.not_executed(reply_to, reason, None);
+            effects.not_executed(reply_to, reason, None);
         }
     }
 }
