@@ -16,7 +16,7 @@ use protocol::reply::{OpenLease, Reason};
 use protocol::request::ViewId;
 use protocol::roster::{Description, Membership};
 use protocol::{
-    Chain, ClusterId, EntryId, Incarnation, Index, NodeId, Position, RequestId, Sequence, SessionId, UserId,
+    Chain, ClusterId, EntryId, Incarnation, Index, NodeId, Position, RequestId, Sequence, SessionId, Term, UserId,
 };
 use raft::Tuning;
 
@@ -120,6 +120,66 @@ pub struct ReplyTo {
     pub connection: ConnectionId,
     /// The client's own number for its request.
     pub request: RequestId,
+}
+
+/// The destination of a write's result. Only writes can come from another node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Requester {
+    Client(ReplyTo),
+    Relay(ForwardId),
+}
+
+/// Identifies a write that a node has forwarded to this one (C-69).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct ForwardId {
+    /// The forwarding node, which may be this one.
+    pub node: NodeId,
+    /// The only term in which the write may be appended.
+    pub term: Term,
+    /// The forwarding node's number for the write.
+    pub number: u64,
+    /// The forwarding node takes the result from the write's committed entry (C-89).
+    pub waits_for_apply: bool,
+}
+
+/// The end of a forwarded write.
+#[derive(Debug)]
+pub(super) struct ForwardEnd {
+    pub id: ForwardId,
+    pub result: WriteResult,
+    /// The encoded results of the steps, if the write is an executed transaction.
+    pub results: Option<Arc<[u8]>>,
+}
+
+impl Requester {
+    #[inline]
+    pub fn forward_id(self) -> Option<ForwardId> {
+        match self {
+            Requester::Client(_) => None,
+            Requester::Relay(id) => Some(id),
+        }
+    }
+
+    /// Whether the write was forwarded in another term than `term`.
+    #[inline]
+    pub fn is_outdated(self, term: Term) -> bool {
+        self.forward_id().is_some_and(|id| id.term != term)
+    }
+
+    #[inline]
+    pub fn waits_for_apply(self) -> bool {
+        self.forward_id().is_some_and(|id| id.waits_for_apply)
+    }
+
+    /// Whether both writes came over one connection. A node's forwarded writes of one term count as one connection,
+    /// because they complete in order (C-69).
+    pub fn shares_connection(self, other: Requester) -> bool {
+        match (self, other) {
+            (Requester::Client(a), Requester::Client(b)) => a.io_loop == b.io_loop && a.connection == b.connection,
+            (Requester::Relay(a), Requester::Relay(b)) => a.node == b.node && a.term == b.term,
+            _ => false,
+        }
+    }
 }
 
 /// A request from an io loop. Each holds one of the loop's flow-control credits from when it is decoded until it is
@@ -464,6 +524,8 @@ pub struct Effects {
     pub stop: Option<Stop>,
     /// More work is possible without further input. Call again after handling these effects.
     pub more: bool,
+    /// The forwarded writes that have ended. The batch turns them into messages, so the caller never gets any.
+    pub(super) forward_ends: Vec<ForwardEnd>,
 }
 
 /// A line for the server log about a lasting condition.
@@ -722,7 +784,9 @@ impl Effects {
             members,
             disconnect,
             more,
+            forward_ends,
         } = self;
+        debug_assert!(forward_ends.is_empty(), "a batch answers the forwarded writes that have ended");
         take(stop, |stop| Effect::Stop(stop, enrolment.as_ref()), &mut handle);
         notices.drain(..).map(Effect::Notice).for_each(&mut handle);
         warnings.drain(..).map(Effect::Warning).for_each(&mut handle);
@@ -749,14 +813,40 @@ impl Effects {
         self.messages.insert(first_envelope, PeerMessage::Control { to, message });
     }
 
-    pub(super) fn not_executed(&mut self, reply_to: ReplyTo, reason: Reason, leader: Option<NodeId>) {
+    pub(super) fn not_executed(&mut self, reply_to: Requester, reason: Reason, leader: Option<NodeId>) {
         self.answer_write(reply_to, WriteResult::NotExecuted { reason, leader });
     }
 
     /// Sends the result of a write, and returns its credit.
     #[inline]
-    pub(super) fn answer_write(&mut self, reply_to: ReplyTo, result: WriteResult) {
-        self.completions.push((reply_to.io_loop, Completion::Write { reply_to, result, credit: true }));
+    pub(super) fn answer_write(&mut self, reply_to: Requester, result: WriteResult) {
+        self.send_result(reply_to, result, true);
+    }
+
+    /// Sends the result of a write. Only a client's write has a credit to return.
+    #[inline]
+    pub(super) fn send_result(&mut self, reply_to: Requester, result: WriteResult, credit: bool) {
+        match reply_to {
+            Requester::Client(reply_to) => {
+                self.completions.push((reply_to.io_loop, Completion::Write { reply_to, result, credit }));
+            }
+            Requester::Relay(id) => self.forward_ends.push(ForwardEnd { id, result, results: None }),
+        }
+    }
+
+    /// Sends the results of an executed transaction, and returns its credit.
+    #[inline]
+    pub(super) fn answer_transaction(&mut self, reply_to: Requester, held: bool, revision: Index, results: Arc<[u8]>) {
+        match reply_to {
+            Requester::Client(reply_to) => {
+                let completion = Completion::TransactionResult { reply_to, held, revision, results };
+                self.completions.push((reply_to.io_loop, completion));
+            }
+            Requester::Relay(id) => {
+                let result = WriteResult::Done(Outcome::TransactionResult { held }, revision);
+                self.forward_ends.push(ForwardEnd { id, result, results: Some(results) });
+            }
+        }
     }
 }
 

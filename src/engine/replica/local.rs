@@ -23,7 +23,8 @@ use super::refusal::ReceivedRefusal;
 use super::relay::{Relay, Relayed};
 use super::watches::Watches;
 use super::{
-    Completion, Control, Effects, KnownUsers, Mark, NotChanged, NotLed, Published, Refusal, Request, Settings,
+    Completion, Control, Effects, KnownUsers, Mark, NotChanged, NotLed, Published, Refusal, Request, Requester,
+    Settings,
 };
 use crate::limits;
 
@@ -106,7 +107,8 @@ impl Local {
             }
             Request::Propose { reply_to, body, deadline, .. } => {
                 let is_late = deadline <= now && !Command::keeps_leases(&body);
-                effects.not_executed(reply_to, if is_late { Reason::Deadline } else { Reason::Forming }, None);
+                let reason = if is_late { Reason::Deadline } else { Reason::Forming };
+                effects.not_executed(Requester::Client(reply_to), reason, None);
             }
             Request::Read { io_loop, token, .. } => {
                 complete(io_loop, Completion::Read { token, result: Err((Reason::Forming, None)) })

@@ -49,6 +49,7 @@ use protocol::message::{Capacity, Envelope};
 use protocol::{ClusterId, Entry, Incarnation, NodeId};
 use raft::Raft;
 
+use self::effects::{ForwardEnd, ForwardId, Requester};
 use self::formation::stale_disks;
 use self::forming::Forming;
 use self::local::Local;

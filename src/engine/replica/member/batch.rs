@@ -12,7 +12,7 @@ use crate::replica::history::HistorySpace;
 use crate::replica::local::Local;
 use crate::replica::membership::take_configuration;
 use crate::replica::reads::Reader;
-use crate::replica::relay::{Relay, Route, RELAY};
+use crate::replica::relay::{Relay, Route};
 use crate::replica::{Completion, Effects, Mark, PeerMessage, Stop};
 
 impl Member {
@@ -222,11 +222,14 @@ impl Member {
 
     fn answer_reads(&mut self, now: Time, local: &mut Local) {
         let Local { store, formation, effects, .. } = local;
-        for (Reader { io_loop, token }, index) in self.reads.take_granted(&self.raft, store, formation) {
-            if io_loop == RELAY {
-                self.writes.renewals().answer_late(now, token, &self.raft, store, formation, effects);
-            } else {
-                effects.completions.push((io_loop, Completion::Read { token, result: Ok(index) }));
+        for (reader, index) in self.reads.take_granted(&self.raft, store, formation) {
+            match reader {
+                Reader::IoLoop { io_loop, token } => {
+                    effects.completions.push((io_loop, Completion::Read { token, result: Ok(index) }));
+                }
+                Reader::LateRenewals { token } => {
+                    self.writes.renewals().answer_late(now, token, &self.raft, store, formation, effects);
+                }
             }
         }
     }

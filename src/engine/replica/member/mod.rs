@@ -31,7 +31,7 @@ use super::membership::{change_members, Members};
 use super::reads::{Reader, Reads, Views};
 use super::snapshots::{LastCopy, Snapshots};
 use super::writes::{Forward, QueuedWrite, Writes};
-use super::{readiness, Change, Completion, NotChanged, NotTaken, Request, SnapshotFile, SpaceLimits};
+use super::{readiness, Change, Completion, NotChanged, NotTaken, Request, Requester, SnapshotFile, SpaceLimits};
 
 pub(super) struct Member {
     raft: Raft,
@@ -138,11 +138,11 @@ impl Member {
         match request {
             Request::Propose { reply_to, body, body_checksum, session, sequence, user, credential, deadline } => {
                 let proposal = Proposal { kind: EntryKind::Command, session, sequence, user, body, body_checksum };
-                let write = QueuedWrite { reply_to, proposal, credential, deadline };
+                let write = QueuedWrite { reply_to: Requester::Client(reply_to), proposal, credential, deadline };
                 self.writes.submit(now, write, &mut checks!(self, local), &mut local.effects);
             }
             Request::Read { io_loop, token, deadline, is_for_watches } if local.formation.serves_clients() => {
-                self.reads.add(now, Reader { io_loop, token }, deadline, is_for_watches);
+                self.reads.add(now, Reader::IoLoop { io_loop, token }, deadline, is_for_watches);
             }
             Request::OpenView { io_loop, token } => {
                 let result = self.views.open(now, &mut local.store, &local.settings);

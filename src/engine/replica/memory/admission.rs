@@ -17,7 +17,7 @@ use raft::Raft;
 use super::Memory;
 use crate::limits::COPIED_COMMAND_BYTES_MAX;
 use crate::replica::writes::{may_change_password, QueuedWrite, WaitingWrites};
-use crate::replica::{Credential, ReplyTo};
+use crate::replica::{Credential, Requester};
 
 /// The most memory that one byte of a command adds, if the command copies nothing and removes no range.
 const GROWTH_FACTOR: u64 = 16;
@@ -40,7 +40,7 @@ pub(super) struct Admitting {
 #[derive(Debug)]
 pub struct Estimate {
     /// Together these identify the write, because a client may use the id of a request again.
-    reply_to: ReplyTo,
+    reply_to: Requester,
     body: Bytes,
     need: Need,
     /// The ranges whose keys are not counted yet, each with whether it is removed.

@@ -16,7 +16,6 @@ use self::permits::{Permits, Refused};
 use super::formation::Formation;
 use super::membership::roster;
 use super::memory::Memory;
-use super::relay::RELAY;
 use super::{Completion, Effects};
 
 pub use self::lease::{LeasePolicy, ReadsBy};
@@ -82,10 +81,10 @@ impl Reads {
         let is_in_entry = store.is_unfinished() || memory.is_entry_blocked();
         self.permits.excuse_watches(now, is_in_entry.then(|| store.applied().next()));
         self.permits.expire(now, self.leader, &mut self.refused);
-        // Late renewals that get no permit go on waiting for their entry.
-        for Refused { reader, reason, leader } in self.refused.drain(..).filter(|it| it.reader.io_loop != RELAY) {
-            let result = Err((reason, leader));
-            effects.completions.push((reader.io_loop, Completion::Read { token: reader.token, result }));
+        for Refused { reader, reason, leader } in self.refused.drain(..) {
+            // Late renewals that get no permit go on waiting for their entry.
+            let Reader::IoLoop { io_loop, token } = reader else { continue };
+            effects.completions.push((io_loop, Completion::Read { token, result: Err((reason, leader)) }));
         }
     }
 

@@ -14,11 +14,13 @@ use crate::limits::READ_RETRY_MS;
 /// An entry that takes this long to apply can be the reason why a permit is late.
 const LARGE_ENTRY: Span = Span::secs(1);
 
-/// Identifies an io loop's request for a read permit. The pseudo io loop `RELAY` asks for late lease renewals.
+/// Identifies a request for a read permit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Reader {
-    pub io_loop: u16,
-    pub token: u64,
+pub enum Reader {
+    /// The linearizable reads of an io loop.
+    IoLoop { io_loop: u16, token: u64 },
+    /// The lease renewals with a number below `token`, whose entry is late.
+    LateRenewals { token: u64 },
 }
 
 /// A request for a read permit that reached its deadline.
@@ -172,7 +174,7 @@ mod tests {
     use super::*;
 
     fn reader(token: u64) -> Reader {
-        Reader { io_loop: 0, token }
+        Reader::IoLoop { io_loop: 0, token }
     }
 
     fn asked(reads: &mut Permits, now: Time) -> Vec<u64> {
@@ -249,6 +251,6 @@ mod tests {
         reads.expire(at(3), None, &mut refused);
         reads.take_ready(Index(9), &mut ready);
         assert_eq!(ready, [(reader(1), Index(0))]);
-        assert_eq!(refused.iter().map(|refused| refused.reader.token).collect::<Vec<_>>(), [0, 2, 3]);
+        assert_eq!(refused.iter().map(|refused| refused.reader).collect::<Vec<_>>(), [0, 2, 3].map(reader));
     }
 }

@@ -2,8 +2,8 @@
 //! C-69).
 //!
 //! ```text
-//! Request::Relay --> queue --FORWARD, or a call--> the leader's ordinary write path, for the pseudo io loop RELAY
-//! Completion::Relayed <-- queue <--FORWARD_REPLY, or a call-- its completion
+//! Request::Relay --> queue --FORWARD, or a call--> the leader's ordinary write path
+//! Completion::Relayed <-- queue <--FORWARD_REPLY, or a call-- its result
 //! ```
 //!
 //! From feature level 6 on, a write without a session carries a *tag* in its entry. The node finds out what became of
@@ -24,22 +24,17 @@ use protocol::history::HISTORY_LEVEL;
 use protocol::message::{Envelope, Message};
 use protocol::program::DATED_LEVEL;
 use protocol::reply::Reason;
-use protocol::{EntryHeader, EntryKind, Index, NodeId, RequestId, SessionId, Term};
+use protocol::{EntryHeader, EntryKind, Index, NodeId, SessionId, Term};
 use raft::{Proposal, Raft};
 
 use super::appender::Appender;
 use super::formation::Formation;
 use super::writes::{QueuedWrite, CREDENTIAL_LEVEL};
-use super::{as_of, Completion, ConnectionId, Credential, Effects, ReplyTo, WriteResult};
+use super::{as_of, Credential, Effects, ForwardEnd, ForwardId, Requester, WriteResult};
 use crate::limits::{FORWARDED_BYTES_MAX, WRITE_MS};
-use queue::Queue;
+use queue::{Queue, WAITS_FOR_APPLY};
 
-pub use queue::{Relayed, Route, WAITS_FOR_APPLY};
-
-/// The io loop number that marks a [`ReplyTo`] as belonging to a forwarded write. Its connection then holds the
-/// forwarding node's id and the write's term. Its request id holds that node's number for the write, and the bit
-/// [`WAITS_FOR_APPLY`].
-pub const RELAY: u16 = u16::MAX;
+pub use queue::{Relayed, Route};
 
 #[derive(Debug)]
 pub struct Relay {
@@ -189,7 +184,7 @@ impl Relay {
     }
 }
 
-/// Addresses a write that the node `from` has forwarded in `term` to [`RELAY`].
+/// Prepares a write that the node `from` has forwarded in `term` for the ordinary write path.
 pub fn relayed_write(
     now: Time,
     (from, term): (NodeId, Term),
@@ -199,39 +194,23 @@ pub fn relayed_write(
     body_checksum: u32,
 ) -> QueuedWrite {
     let Write { user, session, sequence, body } = write;
-    let connection = ConnectionId { slot: from.0, generation: term.0 as u32 };
-    let number = if session == SessionId(0) { number | sequence.0 & WAITS_FOR_APPLY } else { number };
+    let waits_for_apply = session == SessionId(0) && sequence.0 & WAITS_FOR_APPLY != 0;
     QueuedWrite {
-        reply_to: ReplyTo { io_loop: RELAY, connection, request: RequestId(number) },
+        reply_to: Requester::Relay(ForwardId { node: from, term, number, waits_for_apply }),
         proposal: Proposal { kind: EntryKind::Command, session, sequence, user, body, body_checksum },
         credential,
         deadline: now + Span::millis(WRITE_MS),
     }
 }
 
-/// Whether the forwarding node takes the write's result from its committed entry.
-pub fn waits_for_apply(reply_to: ReplyTo) -> bool {
-    reply_to.request.0 & WAITS_FOR_APPLY != 0
-}
-
-/// The node that has forwarded the request, which may be this one. `None` for a request of an io loop.
-pub fn forwarding_node(reply_to: ReplyTo) -> Option<NodeId> {
-    (reply_to.io_loop == RELAY).then_some(NodeId(reply_to.connection.slot))
-}
-
 /// Returns the result to send to the forwarding node. There is none if that node takes the result from the write's
 /// committed entry.
-pub fn forward_result_of(completion: Completion) -> (ReplyTo, Option<ForwardResult>) {
-    match completion {
-        Completion::TransactionResult { reply_to, .. } if waits_for_apply(reply_to) => (reply_to, None),
-        Completion::TransactionResult { reply_to, results, .. } => {
-            (reply_to, Some(ForwardResult::Many(Bytes::from_owner(results))))
-        }
-        Completion::Write { reply_to, result: WriteResult::Done(_, Index(1..)), .. } if waits_for_apply(reply_to) => {
-            (reply_to, None)
-        }
-        Completion::Write { reply_to, result, .. } => (reply_to, Some(forwarded(result))),
-        other => unreachable!("{other:?} is not the end of a write"),
+pub fn forward_result_of(end: ForwardEnd) -> Option<ForwardResult> {
+    let has_entry = matches!(end.result, WriteResult::Done(_, Index(1..)));
+    match end.results {
+        _ if has_entry && end.id.waits_for_apply => None,
+        Some(results) => Some(ForwardResult::Many(Bytes::from_owner(results))),
+        None => Some(forwarded(end.result)),
     }
 }
 

@@ -22,7 +22,6 @@ use super::{InFlight, LeaseRenewals, RenewalRequest};
 use crate::limits;
 use crate::replica::formation::Formation;
 use crate::replica::reads::{Reader, Reads};
-use crate::replica::relay::{forwarding_node, RELAY};
 use crate::replica::{Effects, WriteResult};
 
 /// etcd's clients are told a TTL in seconds, and take 0 for a lease that has expired.
@@ -105,7 +104,7 @@ impl LeaseRenewals {
         let token = self.next_number;
         self.late.asked = token;
         let deadline = now + Span::millis(limits::WRITE_MS);
-        reads.add(now, Reader { io_loop: RELAY, token }, deadline, false);
+        reads.add(now, Reader::LateRenewals { token }, deadline, false);
     }
 
     /// Answers the renewals with a number below `token` as far as that is safe. Their read permit has been granted.
@@ -140,7 +139,7 @@ impl LeaseRenewals {
                 let result = match assurance {
                     Some(Assurance::WholeTtl) => WriteResult::Done(Outcome::SessionKept, store.applied()),
                     // The reply of the native protocol has no TTL, so only the entry can answer.
-                    _ if !forwarding_node(asker).is_some_and(takes_shorter_ttl) => continue,
+                    _ if !asker.forward_id().is_some_and(|id| takes_shorter_ttl(id.node)) => continue,
                     Some(Assurance::Gone) => WriteResult::Done(Outcome::SessionExpired, store.applied()),
                     Some(Assurance::Milliseconds(ms @ SHORTEST_TTL_MS..)) => {
                         WriteResult::Done(Outcome::Number { sum: ms.cast_signed(), created: false }, store.applied())
@@ -183,12 +182,12 @@ pub(super) fn do_successors_extend(store: &Store, raft: &Raft) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::ReplyTo;
+    use crate::replica::{ReplyTo, Requester};
 
     #[test]
     fn answered_requests_are_merged_and_the_others_keep_their_leases_c179() {
         let request = |number| RenewalRequest {
-            reply_to: (number == 3).then(ReplyTo::default),
+            reply_to: (number == 3).then(|| Requester::Client(ReplyTo::default())),
             number,
             arrived: Time(0),
             deadline: Time::NEVER,

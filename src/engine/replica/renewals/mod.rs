@@ -21,7 +21,7 @@ use raft::{Proposal, Raft};
 use super::appender::{Appender, Raised};
 use super::reads::Reads;
 use super::writes::QueuedWrite;
-use super::{Effects, ReplyTo, WriteResult};
+use super::{Effects, Requester, WriteResult};
 use crate::limits;
 
 /// Pending lease renewals.
@@ -54,7 +54,7 @@ struct InFlight {
 #[derive(Clone, Copy, Debug)]
 struct RenewalRequest {
     /// `None` once the request has been answered ahead of its entry.
-    reply_to: Option<ReplyTo>,
+    reply_to: Option<Requester>,
     number: u64,
     arrived: Time,
     deadline: Time,

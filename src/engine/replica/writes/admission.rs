@@ -12,8 +12,7 @@ use super::{access, session_offers, QueuedWrite};
 use crate::replica::appender::{Appender, Raised};
 use crate::replica::capacity::OwnCapacity;
 use crate::replica::memory::Memory;
-use crate::replica::relay::RELAY;
-use crate::replica::{Credential, KnownUsers, ReplyTo, WriteResult};
+use crate::replica::{Credential, KnownUsers, Requester, WriteResult};
 
 /// The parts that have a say in whether a write enters the log.
 pub struct Checks<'a> {
@@ -73,9 +72,8 @@ impl Checks<'_> {
 
     /// A forwarded write is valid only in the term for which it was accepted, and may have waited long since.
     #[inline]
-    fn check_forwarded_term(&self, reply_to: ReplyTo) -> Result<(), Diversion> {
-        let is_outdated = reply_to.io_loop == RELAY && self.log.raft.term().0 as u32 != reply_to.connection.generation;
-        divert_if(is_outdated, refusal(Reason::NotLeader))
+    fn check_forwarded_term(&self, reply_to: Requester) -> Result<(), Diversion> {
+        divert_if(reply_to.is_outdated(self.log.raft.term()), refusal(Reason::NotLeader))
     }
 
     #[inline]

@@ -14,8 +14,8 @@ use super::{Checks, QueuedWrite, Writes};
 use crate::limits::{FORWARDED_BYTES_MAX, FORWARD_RESULT_BYTES_MAX};
 use crate::replica::formation::Formation;
 use crate::replica::memory::Memory;
-use crate::replica::relay::{forward_result_of, relayed_write, waits_for_apply, Relay, Route, RELAY, WAITS_FOR_APPLY};
-use crate::replica::{reads_values, Credential, Effects, Published};
+use crate::replica::relay::{forward_result_of, relayed_write, Relay, Route};
+use crate::replica::{reads_values, Credential, Effects, ForwardId, Published};
 
 /// A write that the node `from` has forwarded in `term`, with that node's number for it.
 pub struct Forward {
@@ -57,7 +57,7 @@ impl Writes {
                 // Leases would expire meanwhile, and a trim frees the memory that its node waits for (C-95).
                 let is_urgent = matches!(command, Command::KeepLeases(_) | Command::History(HistoryAction::Trim(_)));
                 let write = relayed_write(now, (from, term), number, write, credential, body_checksum);
-                let returns_values = reads_values && !waits_for_apply(write.reply_to);
+                let returns_values = reads_values && !write.reply_to.waits_for_apply();
                 let follows_another = !is_urgent && self.result_shares.has_waiting(from);
                 if returns_values || follows_another {
                     self.result_shares.push(from, write, returns_values);
@@ -84,9 +84,8 @@ impl Writes {
             // Half of the clients' account is left to this node's own clients.
             let peers = checks.log.formation.members().len().saturating_sub(1).max(1);
             let share = (published.clients.limit() as usize / 2 / peers).min(FORWARD_RESULT_BYTES_MAX);
-            let term = checks.log.raft.term().0 as u32;
-            let will_be_refused =
-                |write: &QueuedWrite| write.deadline <= now || term != write.reply_to.connection.generation;
+            let term = checks.log.raft.term();
+            let will_be_refused = |write: &QueuedWrite| write.deadline <= now || write.reply_to.is_outdated(term);
             if checks.log.is_new_leader() {
                 self.result_shares.note_unknown_writes();
             }
@@ -97,14 +96,13 @@ impl Writes {
 
     pub fn submit_forwarded(&mut self, now: Time, write: QueuedWrite, checks: &mut Checks<'_>, effects: &mut Effects) {
         // Only the etcd port waits for its writes to be applied, and the leader itself may not have that port.
-        if waits_for_apply(write.reply_to) {
+        if write.reply_to.waits_for_apply() {
             checks.log.rules.want_newest_level();
         }
-        self.forwarded += 1;
         self.submit(now, write, checks, effects);
     }
 
-    /// Converts the completions for [`RELAY`] into results for the forwarding nodes, which may include this one.
+    /// Sends the results of the forwarded writes that have ended to their nodes, which may include this one.
     pub fn answer_forwarded(
         &mut self,
         now: Time,
@@ -113,18 +111,15 @@ impl Writes {
         formation: &Formation,
         relay: &mut Relay,
     ) {
-        if self.forwarded == 0 {
+        if effects.forward_ends.is_empty() {
             return;
         }
         let earlier = effects.messages.len();
-        for (_, completion) in effects.completions.extract_if(.., |(io_loop, _)| *io_loop == RELAY) {
-            self.forwarded -= 1;
-            let (reply_to, result) = forward_result_of(completion);
-            let node = NodeId(reply_to.connection.slot);
-            let number = reply_to.request.0 & !WAITS_FOR_APPLY;
-            self.result_shares.answered(node, reply_to);
+        for end in effects.forward_ends.drain(..) {
+            let ForwardId { node, number, .. } = end.id;
+            self.result_shares.answered(end.id);
             effects.more |= self.result_shares.has_waiting(node);
-            match result {
+            match forward_result_of(end) {
                 None => effects.more |= raft.announce_commit(node),
                 Some(result) if node == formation.id() => relay.record_result(now, node, number, result),
                 Some(verdict) if formation.supports_level(node, FORWARD_LEVEL) => {

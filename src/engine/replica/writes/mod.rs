@@ -34,7 +34,7 @@ use self::pending::{Pending, Release};
 use self::result_shares::ResultShares;
 use super::memory::Memory;
 use super::renewals::LeaseRenewals;
-use super::{Effects, ReplyTo};
+use super::{Effects, Requester};
 
 pub use self::admission::Checks;
 pub use self::credential::{may_change_password, Credential, CREDENTIAL_LEVEL};
@@ -47,8 +47,6 @@ pub use self::waiting::{QueuedWrite, WaitingWrites};
 #[derive(Debug)]
 pub struct Writes {
     result_shares: ResultShares,
-    /// The number of forwarded writes, from any node, that were submitted and have no result yet.
-    forwarded: usize,
     waiting: WaitingWrites,
     renewals: LeaseRenewals,
     pending: Pending,
@@ -60,7 +58,7 @@ pub struct Writes {
     credits: Vec<u32>,
     /// These vectors are empty between calls, and are reused to avoid allocations.
     ends: Vec<Release>,
-    expired: Vec<ReplyTo>,
+    expired: Vec<Requester>,
 }
 
 /// Whether the caller still has to queue a write that it has proposed.
@@ -74,7 +72,6 @@ impl Writes {
     pub fn new() -> Writes {
         Writes {
             result_shares: ResultShares::default(),
-            forwarded: 0,
             waiting: WaitingWrites::default(),
             renewals: LeaseRenewals::default(),
             pending: Pending::new(),

@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 use base::time::Time;
 use protocol::{EntryId, Index, Term};
 
-use crate::replica::ReplyTo;
+use crate::replica::Requester;
 
 /// The waiting writes. Slot `i` belongs to index `base + i`; an index that no client waits for has an empty slot.
 #[derive(Debug)]
@@ -29,7 +29,7 @@ pub(super) struct Pending {
 #[derive(Clone, Copy, Debug)]
 struct Write {
     term: Term,
-    reply_to: ReplyTo,
+    reply_to: Requester,
     deadline: Time,
     /// The client was answered "unknown" at the deadline, and only the credit remains to be returned.
     answered: bool,
@@ -39,9 +39,9 @@ struct Write {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Release {
     /// The client is still waiting. Reply, and return the credit with the reply.
-    Answer(ReplyTo),
-    /// The client was answered at its deadline. Only return the credit to this io loop.
-    Credit(u16),
+    Answer(Requester),
+    /// The client was answered at its deadline. Only return the credit.
+    Credit(Requester),
 }
 
 /// Whether a committed entry is the write that was proposed at its index.
@@ -59,7 +59,7 @@ impl Pending {
     }
 
     /// Adds a write that was proposed as entry `id`.
-    pub(super) fn push(&mut self, id: EntryId, reply_to: ReplyTo, deadline: Time) {
+    pub(super) fn push(&mut self, id: EntryId, reply_to: Requester, deadline: Time) {
         if self.count == 0 {
             self.slots.clear();
             self.base = id.index;
@@ -110,7 +110,7 @@ impl Pending {
     }
 
     /// Collects the writes whose deadline has passed. They must be answered "unknown", and keep their credits.
-    pub(super) fn expire(&mut self, now: Time, expired: &mut Vec<ReplyTo>) {
+    pub(super) fn expire(&mut self, now: Time, expired: &mut Vec<Requester>) {
         if now < self.deadline_floor {
             return;
         }
@@ -154,7 +154,7 @@ impl Pending {
 impl Write {
     fn end(&self) -> Release {
         if self.answered {
-            Release::Credit(self.reply_to.io_loop)
+            Release::Credit(self.reply_to)
         } else {
             Release::Answer(self.reply_to)
         }
@@ -166,13 +166,14 @@ mod tests {
     use protocol::RequestId;
 
     use super::*;
+    use crate::replica::ReplyTo;
 
     fn id(term: u64, index: u64) -> EntryId {
         EntryId { term: Term(term), index: Index(index) }
     }
 
-    fn who(n: u64) -> ReplyTo {
-        ReplyTo { io_loop: n as u16, request: RequestId(n), ..ReplyTo::default() }
+    fn who(n: u64) -> Requester {
+        Requester::Client(ReplyTo { request: RequestId(n), ..ReplyTo::default() })
     }
 
     /// Writes 1, 2, 4 wait at indexes 5, 6, 8 of term 1. No write waits at index 7.
@@ -241,10 +242,10 @@ mod tests {
         pending.expire(Time(150), &mut expired);
         assert_eq!(expired, [], "nobody is answered twice");
         assert_eq!(pending.next_deadline(), Time(200));
-        assert_eq!(pending.pop(id(1, 5)), Some(Committed::Own(Release::Credit(1))));
+        assert_eq!(pending.pop(id(1, 5)), Some(Committed::Own(Release::Credit(who(1)))));
         let mut ends = Vec::new();
         pending.step_down(Index(5), &mut ends);
-        assert_eq!(ends, [Release::Answer(who(2)), Release::Credit(4)]);
+        assert_eq!(ends, [Release::Answer(who(2)), Release::Credit(who(4))]);
         assert_eq!(pending.next_deadline(), Time::NEVER);
     }
 

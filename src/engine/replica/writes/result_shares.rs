@@ -11,11 +11,11 @@ use base::account::LIGHT_BYTES;
 use base::time::Time;
 use kv::Store;
 use protocol::command::Command;
-use protocol::{Index, NodeId, RequestId};
+use protocol::{Index, NodeId};
 
 use super::growth::{Growth, InFlight};
 use super::QueuedWrite;
-use crate::replica::ReplyTo;
+use crate::replica::{ForwardId, Requester};
 
 #[derive(Debug, Default)]
 pub(super) struct ResultShares {
@@ -33,7 +33,7 @@ struct Peer {
     /// The waiting writes, oldest first, each with whether it returns values.
     waiting: VecDeque<(QueuedWrite, bool)>,
     /// The admitted writes that will return values, each with the most that its results take, and the sum of that.
-    promised: VecDeque<(RequestId, usize)>,
+    promised: VecDeque<(Requester, usize)>,
     promised_bytes: usize,
     /// The bytes of results that the peer's connection has not sent yet.
     unsent: usize,
@@ -73,7 +73,7 @@ impl ResultShares {
                 if !peer.has_space_for(bytes, share) {
                     continue;
                 }
-                peer.promised.push_back((write.reply_to.request, bytes));
+                peer.promised.push_back((write.reply_to, bytes));
                 peer.promised_bytes += bytes;
             }
             self.bytes -= write.proposal.body.len();
@@ -104,10 +104,10 @@ impl ResultShares {
         }
     }
 
-    /// Notes the end of one of the node's writes.
-    pub(super) fn answered(&mut self, node: NodeId, reply_to: ReplyTo) {
-        let Some(peer) = self.peers.get_mut(&node) else { return };
-        let position = peer.promised.iter().position(|(request, _)| *request == reply_to.request);
+    /// Notes the end of a forwarded write.
+    pub(super) fn answered(&mut self, id: ForwardId) {
+        let Some(peer) = self.peers.get_mut(&id.node) else { return };
+        let position = peer.promised.iter().position(|(reply_to, _)| *reply_to == Requester::Relay(id));
         if let Some((_, bytes)) = position.and_then(|position| peer.promised.remove(position)) {
             peer.promised_bytes -= bytes;
         }

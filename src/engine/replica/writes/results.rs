@@ -11,8 +11,7 @@ use raft::Raft;
 
 use super::pending::{Committed, Release};
 use super::Writes;
-use crate::replica::relay::RELAY;
-use crate::replica::{Completion, Effects, WriteResult};
+use crate::replica::{Completion, Effects, Requester, WriteResult};
 
 impl Writes {
     /// Answers the requests that have waited for the index of the applied entry `id`.
@@ -40,10 +39,7 @@ impl Writes {
                 Release::Answer(reply_to),
                 WriteResult::Done(Outcome::TransactionResult { held }, revision),
                 Some(results),
-            ) => {
-                let completion = Completion::TransactionResult { reply_to, held, revision, results };
-                effects.completions.push((reply_to.io_loop, completion));
-            }
+            ) => effects.answer_transaction(reply_to, held, revision, results),
             _ => self.end(end, executed, effects),
         }
     }
@@ -78,12 +74,10 @@ impl Writes {
     /// Answers a write that waited for an index, or only returns its credit.
     fn end(&mut self, end: Release, result: WriteResult, effects: &mut Effects) {
         match end {
-            Release::Answer(reply_to) => {
-                effects.completions.push((reply_to.io_loop, Completion::Write { reply_to, result, credit: true }));
-            }
-            Release::Credit(RELAY) => {}
-            Release::Credit(io_loop) => {
-                let io_loop = usize::from(io_loop);
+            Release::Answer(reply_to) => effects.answer_write(reply_to, result),
+            Release::Credit(Requester::Relay(_)) => {}
+            Release::Credit(Requester::Client(reply_to)) => {
+                let io_loop = usize::from(reply_to.io_loop);
                 if self.credits.len() <= io_loop {
                     self.credits.resize(io_loop + 1, 0);
                 }
@@ -108,7 +102,7 @@ impl Writes {
             let result = WriteResult::Unknown { reason };
             let result = sabotage!(DefiniteAtDeadline, result, WriteResult::NotExecuted { reason, leader: None });
             let credit = sabotage!(CreditAtDeadline, false, true);
-            effects.completions.push((reply_to.io_loop, Completion::Write { reply_to, result, credit }));
+            effects.send_result(reply_to, result, credit);
         }
 
         self.expire_waiting(now, effects);

@@ -14,12 +14,12 @@ use raft::Proposal;
 
 use super::group_commit::GroupCommit;
 use crate::limits;
-use crate::replica::{Credential, Hold, ReplyTo};
+use crate::replica::{Credential, Hold, Requester};
 
 /// A write that was not proposed yet.
 #[derive(Debug)]
 pub struct QueuedWrite {
-    pub reply_to: ReplyTo,
+    pub reply_to: Requester,
     pub proposal: Proposal,
     pub credential: Credential,
     pub deadline: Time,
@@ -77,13 +77,9 @@ impl WaitingWrites {
         self.is_blocked = true;
     }
 
-    /// Whether a write of the same connection is queued. All forwarded writes of a node count as one connection,
-    /// because they complete in order (C-69).
-    pub fn has_from(&self, other: ReplyTo) -> bool {
-        let is_same = |write: &QueuedWrite| {
-            (write.reply_to.io_loop, write.reply_to.connection) == (other.io_loop, other.connection)
-        };
-        self.queue.iter().rev().any(is_same)
+    /// Whether a write of the same connection is queued.
+    pub fn has_from(&self, other: Requester) -> bool {
+        self.queue.iter().rev().any(|write| write.reply_to.shares_connection(other))
     }
 
     pub fn bytes(&self) -> usize {
@@ -120,7 +116,7 @@ impl WaitingWrites {
     }
 
     /// Removes and collects the writes whose deadline has passed. They were never in the log.
-    pub fn expire(&mut self, now: Time, expired: &mut Vec<ReplyTo>) {
+    pub fn expire(&mut self, now: Time, expired: &mut Vec<Requester>) {
         if now < self.next_deadline {
             return;
         }
@@ -163,8 +159,13 @@ mod tests {
     use protocol::{EntryKind, RequestId, Sequence, SessionId};
 
     use super::*;
+    use crate::replica::ReplyTo;
 
     const AT: Time = Time(1_000_000_000);
+
+    fn client(request: u64) -> Requester {
+        Requester::Client(ReplyTo { request: RequestId(request), ..ReplyTo::default() })
+    }
 
     fn write(request: u64, bytes: usize) -> QueuedWrite {
         let proposal = Proposal {
@@ -175,7 +176,7 @@ mod tests {
             body: vec![0; bytes].into(),
             body_checksum: 0,
         };
-        let reply_to = ReplyTo { request: RequestId(request), ..ReplyTo::default() };
+        let reply_to = client(request);
         QueuedWrite { reply_to, proposal, credential: Credential::NONE, deadline: AT + Span::secs(request) }
     }
 
@@ -192,8 +193,8 @@ mod tests {
     fn writes_leave_in_order_and_have_a_deadline_until_then() {
         let mut writes = waiting();
         assert_eq!(writes.next_deadline(), AT + Span::micros(limits::PROPOSALS_WAIT_US));
-        let order = std::iter::from_fn(|| writes.pop()).map(|write| write.reply_to.request.0);
-        assert_eq!(order.collect::<Vec<_>>(), [1, 2]);
+        let order = std::iter::from_fn(|| writes.pop()).map(|write| write.reply_to);
+        assert_eq!(order.collect::<Vec<_>>(), [1, 2].map(client));
         assert_eq!(writes.next_deadline(), Time::NEVER);
     }
 
