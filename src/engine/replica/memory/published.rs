@@ -8,7 +8,7 @@ use protocol::NodeId;
 use super::Memory;
 use crate::replica::capacity::OwnCapacity;
 use crate::replica::formation::Formation;
-use crate::replica::published::Words;
+use crate::replica::published::Atomic;
 use crate::replica::Published;
 
 /// Events since the process started.
@@ -25,24 +25,30 @@ pub struct MemoryCounts {
 /// Two of these numbers may be from different moments.
 #[derive(Debug, Default)]
 pub struct PublishedMemory {
-    /// The fields of [`StoreMemory`].
-    ledger: Words<6>,
-    counts: Words<3>,
-    /// The memory of this node, the limit of its keys, the id and the memory of a larger member or 0, and the memory
-    /// that this node once had if it is full in less, or 0.
-    limits: Words<5>,
-    /// The sizes of the accounts, in the order of [`Budgets::accounts`](base::limits::memory::Budgets::accounts).
-    accounts: Words<3>,
-    /// The measured memory beyond the charges to *State*, what a password's hash may take of *State*, and the part
-    /// `buffers`.
-    uses: Words<3>,
+    ledger: Atomic<StoreMemory>,
+    counts: Atomic<MemoryCounts>,
+    limit: Atomic<u64>,
+    /// The limit that this node once had, if it is full in the present one. Otherwise 0.
+    lowered_from: Atomic<u64>,
+    keys_max: Atomic<u64>,
+    /// A member that has clearly more memory than this node, and that memory.
+    larger_member: Atomic<Option<NodeId>>,
+    larger_limit: Atomic<u64>,
+    /// The sizes of the three accounts.
+    fixed_size: Atomic<u64>,
+    clients_size: Atomic<u64>,
+    state_size: Atomic<u64>,
+    /// The measured memory beyond the charges to *State*.
+    measured: Atomic<u64>,
+    spare: Atomic<u64>,
+    /// The part `buffers` of [`PublishedMemory::parts`].
+    buffers: Atomic<u64>,
 }
 
 impl PublishedMemory {
     /// The charges to *State*. A state that is being received or freed counts as held.
     pub fn ledger(&self) -> StoreMemory {
-        let [keys, overhead, history, held, reserve, unused] = self.ledger.get();
-        StoreMemory { keys, overhead, history, held, reserve, unused }
+        self.ledger.get()
     }
 
     /// The uses of the node's memory, with their names. Without `reserve`, they add up to the anonymous memory of the
@@ -55,56 +61,55 @@ impl PublishedMemory {
             ("held", held),
             ("reserve", reserve),
             ("unused", unused),
-            ("buffers", self.uses.at(2)),
+            ("buffers", self.buffers.get()),
         ]
     }
 
     pub fn counts(&self) -> MemoryCounts {
-        let [delayed_writes, defragmentations, sheds] = self.counts.get();
-        MemoryCounts { delayed_writes, defragmentations, sheds }
+        self.counts.get()
     }
 
     /// The size of [`StoreMemory::keys`] at which this node is full: `state-bytes-max`, or less if memory binds.
     pub fn keys_max(&self) -> u64 {
-        self.limits.get()[1]
+        self.keys_max.get()
     }
 
     /// The memory that the process may use.
     pub fn limit(&self) -> u64 {
-        self.limits.at(0)
+        self.limit.get()
     }
 
     /// The name, the size and the use of each account. `for_clients` is the use of *Clients*. The use of *Fixed* is
     /// what a measurement of the process leaves beside the other two.
     pub fn accounts(&self, for_clients: u64) -> [(&'static str, u64, u64); 3] {
-        let [fixed, clients, state] = self.accounts.get();
-        let measured = self.uses.at(0);
         [
-            ("fixed", fixed, measured.saturating_sub(for_clients)),
-            ("clients", clients, for_clients),
-            ("state", state, self.ledger().pages()),
+            ("fixed", self.fixed_size.get(), self.measured.get().saturating_sub(for_clients)),
+            ("clients", self.clients_size.get(), for_clients),
+            ("state", self.state_size.get(), self.ledger().pages()),
         ]
     }
 
     /// The measured memory that no account covers. It decides nothing.
     pub fn excess(&self, for_clients: u64) -> u64 {
-        self.uses.at(0).saturating_sub(self.accounts.at(0) + for_clients)
+        self.measured.get().saturating_sub(self.fixed_size.get() + for_clients)
     }
 
     /// The memory that a password's hash may take now.
     pub fn spare(&self) -> u64 {
-        self.uses.at(1)
+        self.spare.get()
     }
 
     /// Reports a lowered limit that has made the store full, and another member that has more memory.
     pub(in crate::replica) fn findings(&self) -> impl Iterator<Item = Finding> {
-        let [memory, _, node, most, lowered_from] = self.limits.get();
-        let [memory_mib, most_mib, from_mib] = [memory, most, lowered_from].map(|bytes| bytes >> 20);
+        let memory_mib = self.limit.get() >> 20;
+        let lowered_from = self.lowered_from.get();
         let lowered = (lowered_from > 0).then(|| {
+            let from_mib = lowered_from >> 20;
             let text = format!("this node's memory limit has been lowered from {from_mib} MiB to {memory_mib} MiB");
             Finding::new(Kind::StateFull, text)
         });
-        let smaller = (most > 0).then(|| {
+        let smaller = self.larger_member.get().map(|NodeId(node)| {
+            let most_mib = self.larger_limit.get() >> 20;
             let text = format!(
                 "this node has {memory_mib} MiB of memory, and node {node} has {most_mib} MiB; the cluster keeps \
                  within the smaller"
@@ -125,16 +130,24 @@ impl Memory {
         let measured = buffers.saturating_sub(overhead);
         let keys_max = self.binding.keys.saturating_sub(overhead + reserve).min(capacity.state_bytes_max());
         let larger = self.reports.larger_member(formation.members(), budgets.memory);
-        let (node, most) = larger.unwrap_or((NodeId(0), 0));
         let is_full =
             self.readings.store.fixed() >= self.plan.own.keys || keys >= budgets.state.max(self.plan.own.state);
         let lowered_from = if is_full && self.highest_limit > budgets.memory { self.highest_limit } else { 0 };
 
         let published = &published.memory;
-        published.ledger.set([keys, overhead, history, held + other_states, reserve, unused]);
-        published.counts.set([self.counts.delayed_writes, self.counts.defragmentations, self.counts.sheds]);
-        published.limits.set([budgets.memory, keys_max, node.0.into(), most, lowered_from]);
-        published.accounts.set(budgets.accounts().map(|(_, bytes)| bytes));
-        published.uses.set([measured, self.plan.spare, buffers]);
+        published.ledger.set(StoreMemory { keys, overhead, history, held: held + other_states, reserve, unused });
+        published.counts.set(self.counts);
+        published.limit.set(budgets.memory);
+        published.lowered_from.set(lowered_from);
+        published.keys_max.set(keys_max);
+        published.larger_member.set(larger.map(|(node, _)| node));
+        published.larger_limit.set(larger.map_or(0, |(_, limit)| limit));
+        let [(_, fixed), (_, clients), (_, state)] = budgets.accounts();
+        published.fixed_size.set(fixed);
+        published.clients_size.set(clients);
+        published.state_size.set(state);
+        published.measured.set(measured);
+        published.spare.set(self.plan.spare);
+        published.buffers.set(buffers);
     }
 }

@@ -5,38 +5,58 @@ use std::fmt::Debug;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use kv::sessions::SessionCounts;
-use kv::{ChangeCounts, Deadlines};
+use kv::{ChangeCounts, Deadlines, StoreMemory};
 use protocol::message::Capacity;
 use protocol::reply::Role;
 use protocol::{Index, LogTime, NodeId, Term};
 
 use super::StateSize;
+use crate::replica::MemoryCounts;
 
-/// Numbers that one thread sets and any thread gets.
+/// A value that one thread sets and any thread gets.
+#[derive(Debug)]
+pub(in crate::replica) struct Atomic<T: Packed>(T::Cells);
+
+/// The cells of a value that consists of `N` numbers.
 #[derive(Debug)]
 pub(in crate::replica) struct Words<const N: usize>([AtomicU64; N]);
 
 /// A type whose values can be kept in atomics.
-pub(super) trait Packed: Copy {
+pub(in crate::replica) trait Packed: Copy {
     type Cells: Debug + Default;
 
     fn load(cells: &Self::Cells) -> Self;
     fn store(self, cells: &Self::Cells);
 }
 
+impl<T: Packed> Atomic<T> {
+    #[inline]
+    pub(in crate::replica) fn get(&self) -> T {
+        T::load(&self.0)
+    }
+
+    #[inline]
+    pub(in crate::replica) fn set(&self, value: T) {
+        value.store(&self.0);
+    }
+}
+
+impl<T: Packed + Default> Default for Atomic<T> {
+    fn default() -> Self {
+        let atomic = Atomic(T::Cells::default());
+        atomic.set(T::default());
+        atomic
+    }
+}
+
 impl<const N: usize> Words<N> {
     #[inline]
-    pub(in crate::replica) fn get(&self) -> [u64; N] {
-        std::array::from_fn(|index| self.at(index))
+    fn get(&self) -> [u64; N] {
+        std::array::from_fn(|index| self.0[index].load(Ordering::Relaxed))
     }
 
     #[inline]
-    pub(in crate::replica) fn at(&self, index: usize) -> u64 {
-        self.0[index].load(Ordering::Relaxed)
-    }
-
-    #[inline]
-    pub(in crate::replica) fn set(&self, words: [u64; N]) {
+    fn set(&self, words: [u64; N]) {
         self.0.iter().zip(words).for_each(|(cell, word)| cell.store(word, Ordering::Relaxed));
     }
 }
@@ -107,6 +127,18 @@ packed!(
     |[open, leases, expired, repeated]| SessionCounts { open, leases, expired, repeated }
 );
 packed!(
+    StoreMemory,
+    6,
+    |memory| [memory.keys, memory.overhead, memory.history, memory.held, memory.reserve, memory.unused],
+    |[keys, overhead, history, held, reserve, unused]| StoreMemory { keys, overhead, history, held, reserve, unused }
+);
+packed!(
+    MemoryCounts,
+    3,
+    |counts| [counts.delayed_writes, counts.defragmentations, counts.sheds],
+    |[delayed_writes, defragmentations, sheds]| MemoryCounts { delayed_writes, defragmentations, sheds }
+);
+packed!(
     StateSize,
     7,
     |size| [
@@ -151,6 +183,8 @@ mod tests {
         assert_kept(&[None, Some(Index(1))]);
         assert_kept(&[SessionCounts { open: 1, leases: 2, expired: 3, repeated: 4 }]);
         assert_kept(&[ChangeCounts { written: 1, removed: 2, expired: 3 }]);
+        assert_kept(&[StoreMemory { keys: 1, overhead: 2, history: 3, held: 4, reserve: 5, unused: 6 }]);
+        assert_kept(&[MemoryCounts { delayed_writes: 1, defragmentations: 2, sheds: 3 }]);
         assert_kept(&[StateSize {
             bytes: 1,
             snapshot_bytes: 2,

@@ -39,7 +39,7 @@ use super::memory::PublishedMemory;
 use crate::limits;
 use atomic::Packed;
 
-pub(super) use atomic::Words;
+pub(super) use atomic::Atomic;
 pub use digests::PublishedDigests;
 pub use read_lease::ReadLease;
 pub use users::KnownUsers;
