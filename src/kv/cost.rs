@@ -1,33 +1,16 @@
-//! The memory that applying a command allocates (C-95). The size of a request says little about that: a step of a few
-//! bytes that appends to a value, renames it or changes its TTL copies the whole value.
+//! Charges each step of an entry with the memory that it allocates, before the step is applied (C-95).
 
-use std::collections::BTreeMap;
-
-use base::limits::STORED_VALUE_BYTES_MAX;
-use protocol::accesses::AccessKind;
 use protocol::command::Command;
-use protocol::transaction::{Action, Step};
 use protocol::SessionId;
 
+use super::size::{self, Cost};
 use super::transaction::Paused;
-use super::{expiry_bytes, write_bytes_max, Store, REMOVAL_BYTES, RESULT_BYTES_MAX, SESSION_BYTES};
-use crate::limits::{FRACTION_BYTES_MAX, KEYS_EXPIRED_PER_ENTRY, PROGRAM_COPIED_BYTES_MAX};
+use super::{Store, REMOVAL_BYTES, RESULT_BYTES_MAX, SESSION_BYTES};
+use crate::limits::{KEYS_EXPIRED_PER_ENTRY, PROGRAM_COPIED_BYTES_MAX};
 
 /// No step allocates more while no snapshot is open. The largest is a program that copies all that it may, and has the
 /// most instructions.
 const STEP_BYTES_MAX: u64 = 3 * PROGRAM_COPIED_BYTES_MAX as u64;
-
-/// The most that a command allocates, apart from the removal of ranges.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Cost {
-    /// The bytes for the keys as they are now.
-    pub bytes: u64,
-    /// The bytes if earlier entries have made every value that it copies as long as a value can be.
-    pub bytes_max: u64,
-    pub removes_ranges: bool,
-    /// The number of ranges that the command compares, reads or removes.
-    pub ranges: u64,
-}
 
 /// The memory that the steps of a transaction may take before it pauses.
 #[derive(Clone, Copy, Debug)]
@@ -95,7 +78,7 @@ impl Store {
             // A transaction charges its own steps, but a single update takes a shorter path.
             Some(Command::Transaction(transaction)) => {
                 let only = transaction.then().next().filter(|_| transaction.then_count() == 1);
-                only.map_or(0, |step| step_bytes(&step, |_| 0))
+                only.map_or(0, |step| size::allocated_by_step(&step, |_| 0))
             }
             Some(command) => self.cost(command).bytes,
         };
@@ -113,83 +96,21 @@ impl Store {
     /// Returns the most that `command` allocates, whichever of its steps run.
     #[inline]
     pub fn cost(&self, command: &Command<'_>) -> Cost {
-        let mut cost = Cost { bytes: SESSION_BYTES, ..Cost::default() };
-        let mut writes = 0;
-        let mut copies = 0;
-        for access in command.accesses() {
-            cost.ranges += u64::from(access.to.is_some());
-            if !access.kind.writes() {
-                continue;
-            }
-            cost.removes_ranges |= access.to.is_some();
-            cost.bytes += match access.kind {
-                AccessKind::Remove => REMOVAL_BYTES,
-                _ => write_bytes(access.key.len(), access.value.len()),
-            };
-            writes += 1;
-            copies += usize::from(matches!(access.kind, AccessKind::Copy | AccessKind::SetTtl));
-        }
-        let copied_max = match command {
-            Command::Program(_) => PROGRAM_COPIED_BYTES_MAX.min(copies * STORED_VALUE_BYTES_MAX),
-            _ => copies * STORED_VALUE_BYTES_MAX,
-        };
-        let copied = if copies == 0 { 0 } else { self.copied_bytes(command, writes > 1).min(copied_max) };
-        Cost { bytes: cost.bytes + with_waste(copied), bytes_max: cost.bytes + with_waste(copied_max), ..cost }
+        size::allocated(command, |key| self.value_bytes(key))
     }
 
-    /// The bytes of the values that `command` copies. With `has_several` writes, one may copy what another has written.
-    fn copied_bytes(&self, command: &Command<'_>, has_several: bool) -> usize {
-        let mut longest: BTreeMap<&[u8], usize> = BTreeMap::new();
-        let mut copied = 0;
-        // The length of the value that the last access has renamed. The next access is to its new key.
-        let mut renamed = 0;
-        for access in command.accesses().filter(|access| access.kind.writes()) {
-            let stored = || self.get(access.key).map_or(0, |found| found.value.len());
-            let before = longest.get(access.key).copied().unwrap_or_else(stored);
-            let after = match access.kind {
-                AccessKind::Copy | AccessKind::SetTtl => {
-                    copied += before;
-                    before + access.value.len()
-                }
-                _ => before.max(access.value.len()).max(renamed),
-            };
-            renamed = if access.kind == AccessKind::Copy && access.value.is_empty() { before } else { 0 };
-            if has_several {
-                longest.insert(access.key, after);
-            }
-        }
-        copied
+    /// The length of a key's value, or 0 if the key is missing.
+    #[inline]
+    pub fn value_bytes(&self, key: &[u8]) -> usize {
+        self.get(key).map_or(0, |found| found.value.len())
     }
-}
-
-/// Returns the bytes that a step of a transaction allocates. `stored` returns the length of a key's value.
-#[inline]
-pub(super) fn step_bytes(step: &Step<'_>, stored: impl FnOnce(&[u8]) -> usize) -> u64 {
-    match step.action {
-        Action::Change(operation) => write_bytes(operation.key().len(), operation.value().len()),
-        Action::Keep { key } => write_bytes(key.len(), stored(key)),
-        _ => 0,
-    }
-}
-
-/// Returns the bytes that a write allocates: a node, a version that may hold a number, a record of the change, and an
-/// expiry with its reserve.
-#[inline]
-fn write_bytes(key_bytes: usize, value_bytes: usize) -> u64 {
-    write_bytes_max(key_bytes, value_bytes.max(FRACTION_BYTES_MAX)) + expiry_bytes(key_bytes) + REMOVAL_BYTES
-}
-
-/// Adds the most that a block wastes in its size class and its span.
-#[inline]
-fn with_waste(bytes: usize) -> u64 {
-    (bytes + bytes / 5) as u64
 }
 
 #[cfg(test)]
 mod tests {
     use protocol::command::Operation;
     use protocol::program::{Instruction, Op, ProgramBuilder, When};
-    use protocol::transaction::{TransactionBuilder, Ttl};
+    use protocol::transaction::{Action, Step, TransactionBuilder, Ttl};
     use protocol::Index;
 
     use super::*;

@@ -47,6 +47,7 @@ pub mod provisional;
 mod replace_tests;
 mod restored;
 pub mod sessions;
+pub mod size;
 mod skiplist;
 pub mod snapshot;
 mod stamps;
@@ -82,7 +83,6 @@ use tables::Tables;
 use view::Purpose;
 
 pub use changes::{ChangeCounts, Changes, Gap, RecordedChange};
-pub use cost::Cost;
 pub use cursor::{Cursor, Revised};
 pub use defragment::MOVE_RESERVE_BYTES;
 pub use history::{Bounds, HistoryLimit, HistorySize, KeyChange, OmittedValue};

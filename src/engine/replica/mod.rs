@@ -78,7 +78,6 @@ pub use reads::ReadsBy;
 pub use refusal::Refusal;
 pub use snapshots::LastCopy;
 pub use watches::RecentChanges;
-pub(crate) use writes::reads_values;
 pub use writes::{Credential, Hold};
 
 /// One node's Raft instance, state machine and pending requests.

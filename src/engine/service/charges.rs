@@ -4,8 +4,6 @@ use base::account::{Holder, Share, LIGHT_BYTES, PREPAID_BYTES};
 use bytes::Bytes;
 use kv::{limits, Pinned};
 use protocol::command::Command;
-use protocol::program::{Instruction, Op, Property};
-use protocol::transaction::{Action, Step, Transaction, RESULTS_BYTES_MAX};
 
 use super::answers::Due;
 use super::logs::Submitted;
@@ -93,22 +91,14 @@ impl Service {
         // Any of the connection's latest writes may have given a key its value by then.
         let latest = connection.writes.iter().rev().take(RECENT_WRITES_MAX);
         let mut written = None;
-        let mut value_len = |key: &[u8]| {
+        let bytes = kv::size::returned(command, |key| {
             let largest = || latest.clone().map(|write| write.body.len()).max().unwrap_or(0);
             value_len(key).max(*written.get_or_insert_with(largest))
-        };
-        let bytes = match command {
-            Command::Transaction(transaction) => result_bytes(*transaction, &mut value_len),
-            Command::Program(program) | Command::DatedProgram(program) => {
-                let reads = program.instructions().filter(|one| one.op == Op::Get(Property::Value));
-                reads.map(|Instruction { key, .. }| value_len(key)).sum()
-            }
-            _ => 0,
-        };
+        });
         if bytes <= REPLY_OVERHEAD_BYTES {
             0
         } else {
-            bytes.min(RESULTS_BYTES_MAX)
+            bytes
         }
     }
 
@@ -232,19 +222,4 @@ impl ReadKind {
             _ => {}
         }
     }
-}
-
-/// The bytes of the keys and values that both branches of a transaction read.
-fn result_bytes(transaction: Transaction<'_>, value_len: &mut dyn FnMut(&[u8]) -> usize) -> usize {
-    let of_step = |step: Step<'_>| match step.action {
-        Action::Get { key } => value_len(key),
-        Action::ReadRange(range) if range.count_only => 0,
-        Action::ReadRange(range) if range.keys_only && range.limit > 0 => {
-            range.limit as usize * base::limits::KEY_BYTES_MAX
-        }
-        Action::ReadRange(_) => RESULTS_BYTES_MAX,
-        Action::Nested(nested) => result_bytes(nested, &mut *value_len),
-        _ => 0,
-    };
-    transaction.steps().map(of_step).sum()
 }

@@ -20,7 +20,6 @@ use protocol::transaction::RESULTS_BYTES_MAX;
 use super::ranges::upper_bound;
 use super::{Connection, Service};
 use crate::limits::{FORWARD_OVERHEAD_BYTES, LIGHT_WRITE_BYTES_MAX, VISITED_KEY_BYTES};
-use crate::replica::reads_values;
 
 /// A range is weighed by visiting this many keys at most. A longer one weighs as much as the whole window.
 const WEIGHED_KEYS_MAX: u64 = 1024;
@@ -170,38 +169,12 @@ impl Service {
 
     /// The weight of what `command` copies, returns and visits in the store. A front end asks just before it submits it.
     pub fn stored_weight(&self, connection: &mut Connection, command: &Command<'_>, pinned: &Pinned<'_>) -> usize {
-        let mut weight = pinned.users().weight_of(command);
-        let mut largest = self.window.largest_write().max(self.published.largest_entry() as usize);
-        let mut copied = 0;
-        // A program often uses one key several times in a row, which needs only one search.
-        let mut last_found: Option<(&[u8], usize)> = None;
-        let mut returns_values = None;
-        for access in command.accesses() {
-            let uses_value = match access.kind {
-                AccessKind::Copy | AccessKind::SetTtl => true,
-                AccessKind::Read => *returns_values.get_or_insert_with(|| reads_values(command)),
-                _ => false,
-            };
-            if let Some(to) = access.to {
-                weight += self.window.range_weight(&access, to, pinned).max(largest);
-            } else if uses_value {
-                let stored = match last_found {
-                    Some((key, bytes)) if key == access.key => bytes,
-                    _ => pinned.get(access.key).map_or(0, |found| found.value.len()),
-                };
-                last_found = Some((access.key, stored));
-                weight += stored.max(largest);
-                if access.kind == AccessKind::Copy {
-                    copied = copied.max(stored);
-                }
-            }
-            // The command's later steps see what its earlier ones have written.
-            largest = largest.max(copied + access.value.len());
-            if weight >= self.window.weight_max {
-                break;
-            }
-        }
-        connection.offer.copied = copied;
-        weight
+        let of_users = pinned.users().weight_of(command);
+        let largest = self.window.largest_write().max(self.published.largest_entry() as usize);
+        let stored = |key: &[u8]| pinned.get(key).map_or(0, |found| found.value.len());
+        let of_range = |access: &Access<'_>, to: &[u8]| self.window.range_weight(access, to, pinned);
+        let touched = kv::size::touched(command, largest, self.window.weight_max, stored, of_range);
+        connection.offer.copied = touched.copied;
+        of_users + touched.bytes
     }
 }

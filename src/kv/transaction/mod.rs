@@ -15,9 +15,10 @@ use protocol::transaction::{Action, Step, StepResult, Steps, Transaction, Ttl, N
 use protocol::Index;
 
 use super::changes::Cause;
-use super::cost::{step_bytes, Grant};
+use super::cost::Grant;
 use super::operations::Applying;
 use super::outcome::{Outcome, Refusal};
+use super::size::allocated_by_step;
 use super::{Found, History, Range};
 use dry_run::{holds, DryRun, Halt};
 pub use ranges::{upper_bound, RangeCounts, Walks};
@@ -186,7 +187,8 @@ impl Applying<'_> {
         grant: &mut Grant,
     ) -> Result<(), Paused> {
         for step in steps.skip(progress.applied) {
-            grant.take(step_bytes(&step, |key| self.list.found(key).map_or(0, |found| found.versioned.value.len())))?;
+            let stored = |key: &[u8]| self.list.found(key).map_or(0, |found| found.versioned.value.len());
+            grant.take(allocated_by_step(&step, stored))?;
             // The refusal of an optional step is already among the results.
             let _: Result<Outcome, Refusal> = match step.action {
                 Action::Change(operation) => self.change(&operation, step.lasts),

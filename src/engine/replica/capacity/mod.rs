@@ -349,23 +349,8 @@ fn frees_what_it_adds(command: &Command<'_>, store: &Store) -> bool {
     true
 }
 
-/// The bytes of keys and values that `access` adds to the state, excluding overhead, or `None` if the amount is
-/// not known in advance.
 fn growth(access: &Access<'_>, store: &Store) -> Option<i64> {
-    let bytes = |bytes: &[u8]| i64::try_from(bytes.len()).expect("a key and a value fit memory");
-    let key = bytes(access.key);
-    let value = bytes(access.value);
-    Some(match (access.kind, store.get(access.key).map(|found| bytes(found.value))) {
-        // Only an append has a value.
-        (AccessKind::Copy, Some(_)) if value > 0 => value,
-        (AccessKind::Copy, _) => return None,
-        _ if access.to.is_some() => 0,
-        (AccessKind::Remove, Some(before)) => -(key + before),
-        (AccessKind::Replace | AccessKind::CompareAndSet, Some(before)) => value - before,
-        (kind, None) if kind.may_create() => key + value.max(1),
-        // Creating an existing key is refused, and a sum has only a few digits.
-        _ => 0,
-    })
+    kv::size::added(access, store.get(access.key).map(|found| found.value.len()))
 }
 
 /// Whether the command gives a deadline or a lease to a key that has neither. That takes a place in an index, and a

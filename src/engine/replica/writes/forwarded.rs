@@ -2,6 +2,7 @@
 
 use base::limits::memory::Budgets;
 use base::time::Time;
+use kv::size::reads_values;
 use protocol::command::Command;
 use protocol::forward::{ForwardResult, Write, FORWARD_LEVEL};
 use protocol::history::HistoryAction;
@@ -15,7 +16,7 @@ use crate::limits::{FORWARDED_BYTES_MAX, FORWARD_RESULT_BYTES_MAX};
 use crate::replica::formation::Formation;
 use crate::replica::memory::Memory;
 use crate::replica::relay::{forward_result_of, relayed_write, Relay, Route};
-use crate::replica::{reads_values, Credential, Effects, ForwardId, Published};
+use crate::replica::{Credential, Effects, ForwardId, Published};
 
 /// A write that the node `from` has forwarded in `term`, with that node's number for it.
 pub struct Forward {

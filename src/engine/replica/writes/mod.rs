@@ -22,6 +22,7 @@ mod session_offers;
 mod waiting;
 
 use base::time::Time;
+use kv::size::Growth;
 use kv::Store;
 use protocol::command::Command;
 use protocol::reply::Reason;
@@ -29,7 +30,7 @@ use protocol::{Entry, EntryId};
 use raft::Raft;
 
 use self::admission::Diversion;
-use self::growth::{Growth, InFlight};
+use self::growth::InFlight;
 use self::pending::{Pending, Release};
 use self::result_shares::ResultShares;
 use super::memory::Memory;
@@ -40,7 +41,6 @@ pub use self::admission::Checks;
 pub use self::credential::{may_change_password, Credential, CREDENTIAL_LEVEL};
 pub use self::forwarded::Forward;
 pub use self::group_commit::Hold;
-pub(crate) use self::growth::reads_values;
 pub use self::waiting::{QueuedWrite, WaitingWrites};
 
 /// The writes that this node has taken and not finished. Only those that wait for memory are with [`Memory`].
@@ -228,7 +228,8 @@ impl Writes {
 
     /// Notes entries that have entered this node's log.
     pub fn note_appended(&mut self, entries: &[Entry]) {
-        self.unapplied.add(Growth::of_entries(entries));
+        let longest = entries.iter().map(|entry| entry.body.len()).max();
+        self.unapplied.add(Growth::of_longest_command(longest.unwrap_or(0)));
     }
 
     /// Forgets the growth of the entries that have been applied.

@@ -9,12 +9,14 @@ use std::collections::{BTreeMap, VecDeque};
 
 use base::account::LIGHT_BYTES;
 use base::time::Time;
+use kv::size::Growth;
 use kv::Store;
 use protocol::command::Command;
 use protocol::{Index, NodeId};
 
-use super::growth::{Growth, InFlight};
+use super::growth::InFlight;
 use super::QueuedWrite;
+use crate::limits::FORWARD_OVERHEAD_BYTES;
 use crate::replica::{ForwardId, Requester};
 
 #[derive(Debug, Default)]
@@ -69,7 +71,7 @@ impl ResultShares {
             let Some((write, returns_values)) = peer.waiting.front() else { continue };
             if *returns_values && !will_be_refused(write) {
                 let command = Command::decode(&write.proposal.body).expect("it was decoded when it arrived");
-                let bytes = growth.of_results(&command, store);
+                let bytes = FORWARD_OVERHEAD_BYTES + growth.of_results(&command, |key| store.value_bytes(key));
                 if !peer.has_space_for(bytes, share) {
                     continue;
                 }
@@ -87,7 +89,7 @@ impl ResultShares {
     pub(super) fn note_write(&mut self, body: &[u8], store: &Store) {
         let Some(in_flight) = &mut self.in_flight else { return };
         if let Ok(command) = Command::decode(body) {
-            in_flight.add(Growth::of_command(&command, store));
+            in_flight.add(Growth::of_command(&command, |key| store.value_bytes(key)));
         }
     }
 
