@@ -6,7 +6,7 @@ use crate::history::{HistoryAction, HISTORY_LEVEL};
 use crate::ids::{Index, Sequence, SessionId};
 use crate::program::{Program, PROGRAM_LEVEL};
 use crate::roles::{AuthChange, ROLES_LEVEL};
-use crate::transaction::Transaction;
+use crate::transaction::{Transaction, LARGE_LEVEL};
 use crate::users::{UserAction, UserChange, TOKEN_TTL_LEVEL, USERS_LEVEL};
 
 /// The maximum number of operations in a batch. The limit bounds the time to apply one entry, during which later entries wait.
@@ -205,6 +205,7 @@ pub fn level_of(encoded: &[u8]) -> u32 {
         Some(kind) if *kind <= crate::codec::LAST_OF_LEVEL_0 => 0,
         // The level of this rare command depends on its action, and on its kind of password hash.
         Some(&crate::codec::CHANGE_USERS) => Command::decode(encoded).map_or(USERS_LEVEL, |command| command.level()),
+        Some(&crate::codec::LARGE_TRANSACTION) => LARGE_LEVEL,
         Some(kind) if *kind > crate::codec::LAST_OF_LEVEL_6 => ROLES_LEVEL,
         Some(kind) if *kind > crate::codec::LAST_OF_LEVEL_4 => HISTORY_LEVEL,
         Some(kind) if *kind > crate::codec::LAST_OF_LEVEL_3 => 4,
@@ -217,6 +218,7 @@ impl<'a> Command<'a> {
     /// Returns the feature level that all members need before this command may be appended to the log.
     pub fn level(&self) -> u32 {
         match self {
+            Self::Transaction(transaction) if transaction.is_large() => LARGE_LEVEL,
             Self::Transaction(transaction) if transaction.is_extended() => HISTORY_LEVEL,
             Self::History(_) | Self::OpenNamedLease { .. } => HISTORY_LEVEL,
             Self::Transaction(_) | Self::OpenLease { .. } | Self::RemoveEnded => 3,

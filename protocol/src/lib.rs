@@ -92,4 +92,6 @@ pub const VERSION_MAX: u16 = 1;
 /// 8. The features of version 0.5.0. A cluster reaches this level only when it first uses one of them.
 ///    - A login token has [a lifetime](users::UserAction::AddTokenWithTtl).
 ///    - The times of revisions [follow a clock that is set back](timeline::CLOCK_CORRECTION_LEVEL).
-pub const FEATURE_LEVEL: u32 = 8;
+/// 9. [Large transactions](transaction::Transaction::is_large), and the longer values that they write. A cluster reaches
+///    this level only with the first of them.
+pub const FEATURE_LEVEL: u32 = 9;

@@ -158,6 +158,9 @@ pub enum Request<'a> {
     /// Reads one [page of the keys](crate::timeline::DifferencePage) that a span has changed. The history must have
     /// both ends of the span.
     Differences(Span<'a>),
+    /// Like [`Request::Differences`], but the page ends after its first key, whose value before the span is left empty.
+    /// This gets past a key whose two values do not fit into one frame, for which the other request is refused.
+    NextDifference(Span<'a>),
 }
 
 /// A decoded request frame.

@@ -7,6 +7,10 @@ use crate::reply::Versioned;
 
 /// The maximum number of steps in a transaction, over both lists and all nested transactions. The same limit applies separately to the conditions.
 pub const STEPS_MAX: usize = 4096;
+/// Takes the place of [`STEPS_MAX`] in a [large](Transaction::is_large) transaction.
+pub const LARGE_STEPS_MAX: usize = 48 * 1024;
+/// The feature level of a [large](Transaction::is_large) transaction that writes.
+pub const LARGE_LEVEL: u32 = 9;
 /// The maximum number of levels of transactions within a transaction.
 pub const NESTING_MAX: usize = 16;
 /// The maximum size of a transaction's results in bytes. A transaction that would exceed it is refused before anything is written.
@@ -172,6 +176,7 @@ pub struct Transaction<'a> {
     pub(crate) otherwise_at: u32,
     pub(crate) counts: Counts,
     pub(crate) totals: Totals,
+    pub(crate) is_large: bool,
 }
 
 /// The properties of a transaction that include its nested transactions.
@@ -199,6 +204,8 @@ pub struct TransactionBuilder {
     counts: Counts,
     totals: Totals,
     encoded: Vec<u8>,
+    may_have_more_steps: bool,
+    is_large: bool,
 }
 
 /// An iterator over the conditions of a transaction.
@@ -309,13 +316,18 @@ impl Expiry {
 }
 
 impl Totals {
-    /// Adds a condition. Returns `None` if there would be too many.
+    /// Whether only a large transaction may have this many conditions or steps.
+    pub(crate) fn are_large(self) -> bool {
+        usize::from(self.conditions.max(self.steps)) > STEPS_MAX
+    }
+
+    /// Adds a condition. Returns `None` if there would be too many even for a large transaction.
     pub(crate) fn with_condition(self, condition: &Condition<'_>) -> Option<Totals> {
         let is_extended = matches!(condition.fact, CompareTarget::LeaseName(_) | CompareTarget::Range(_));
         self.with(Totals { conditions: 1, is_extended, ..Totals::default() })
     }
 
-    /// Adds a step. Returns `None` if that would exceed a limit.
+    /// Adds a step. Returns `None` if that would exceed a limit of a large transaction.
     pub(crate) fn with_step(self, step: &Step<'_>) -> Option<Totals> {
         let one = Totals { steps: 1, ..Totals::default() };
         self.with(match step.action {
@@ -329,12 +341,12 @@ impl Totals {
 
     fn with(self, more: Totals) -> Option<Totals> {
         let sum = Totals {
-            conditions: self.conditions + more.conditions,
-            steps: self.steps + more.steps,
+            conditions: self.conditions.saturating_add(more.conditions),
+            steps: self.steps.saturating_add(more.steps),
             nesting: self.nesting.max(more.nesting),
             is_extended: self.is_extended || more.is_extended,
         };
-        (usize::from(sum.conditions.max(sum.steps)) <= STEPS_MAX && usize::from(sum.nesting) <= NESTING_MAX)
+        (usize::from(sum.conditions.max(sum.steps)) <= LARGE_STEPS_MAX && usize::from(sum.nesting) <= NESTING_MAX)
             .then_some(sum)
     }
 }
@@ -454,6 +466,12 @@ impl<'a> Transaction<'a> {
         self.totals.is_extended
     }
 
+    /// Returns whether the transaction may exceed the usual limits of its steps and its values, and therefore needs
+    /// [`LARGE_LEVEL`]. See [`TransactionBuilder::make_large`] and [`TransactionBuilder::allow_more_steps`].
+    pub fn is_large(&self) -> bool {
+        self.is_large
+    }
+
     /// Returns whether any step can change a key.
     pub fn writes(&self) -> bool {
         crate::command::Command::Transaction(*self).accesses().any(|access| access.kind.writes())
@@ -477,9 +495,23 @@ impl TransactionBuilder {
         self.conditions.capacity() + self.then.capacity() + self.otherwise.capacity() + self.encoded.capacity()
     }
 
+    /// Makes the transaction a [large](Transaction::is_large) one, until [`TransactionBuilder::clear`]. A server takes
+    /// that only for a value above 1.5 MiB, and only within its setting `etcd-request-bytes-max`.
+    pub fn make_large(&mut self) {
+        self.is_large = true;
+    }
+
+    /// Raises [`STEPS_MAX`] to [`LARGE_STEPS_MAX`], until [`TransactionBuilder::clear`]. The transaction becomes a
+    /// [large](Transaction::is_large) one if it makes use of that. A server's native port refuses so many steps.
+    #[inline]
+    pub fn allow_more_steps(&mut self) {
+        self.may_have_more_steps = true;
+    }
+
     /// Adds a condition. Returns `false` and changes nothing if there are already [`STEPS_MAX`] conditions.
     pub fn condition(&mut self, condition: Condition<'_>) -> bool {
-        let Some(totals) = self.totals.with_condition(&condition) else { return false };
+        let totals = self.totals.with_condition(&condition).filter(|totals| self.allows(*totals));
+        let Some(totals) = totals else { return false };
         condition.encode(&mut self.conditions);
         (self.totals, self.counts.conditions) = (totals, self.counts.conditions + 1);
         true
@@ -510,7 +542,7 @@ impl TransactionBuilder {
     #[inline]
     pub fn clear(&mut self) {
         [&mut self.conditions, &mut self.then, &mut self.otherwise].into_iter().for_each(Vec::clear);
-        (self.counts, self.totals) = Default::default();
+        (self.counts, self.totals, self.may_have_more_steps, self.is_large) = Default::default();
     }
 
     /// Returns the transaction built so far.
@@ -525,11 +557,16 @@ impl TransactionBuilder {
             otherwise_at: end(self.conditions.len() + self.then.len()),
             counts: self.counts,
             totals: self.totals,
+            is_large: self.is_large || self.totals.are_large(),
         }
     }
 
+    fn allows(&self, totals: Totals) -> bool {
+        !totals.are_large() || self.may_have_more_steps
+    }
+
     fn admit(&mut self, step: &Step<'_>) -> bool {
-        let totals = self.totals.with_step(step).filter(|_| step.is_sound());
+        let totals = self.totals.with_step(step).filter(|totals| self.allows(*totals) && step.is_sound());
         self.totals = totals.unwrap_or(self.totals);
         totals.is_some()
     }

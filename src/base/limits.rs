@@ -11,9 +11,19 @@ pub mod thresholds;
 pub const KEY_BYTES_MAX: usize = 4 * 1024;
 /// Longest value, in bytes: a value must fit in one frame and one pool buffer, and must not delay a heartbeat.
 pub const VALUE_BYTES_MAX: usize = 1024 * 1024;
-/// Longest value that the store holds. Values above [`VALUE_BYTES_MAX`] come only in extended transactions, and so from
-/// feature level 6 on.
+/// Longest value that the store holds below feature level 9. Values above [`VALUE_BYTES_MAX`] come only in extended
+/// transactions, and so from feature level 6 on.
 pub const STORED_VALUE_BYTES_MAX: usize = 1536 * 1024;
+/// Longest value from feature level 9 on, and the largest request that an operator can allow (C-260). It is the most
+/// that etcd recommends, and fits into a native frame beside the rest of a watch's batch.
+pub const LARGE_VALUE_BYTES_MAX: usize = 10 * 1024 * 1024;
+/// Longest command of a large transaction.
+pub const LARGE_COMMAND_BYTES_MAX: usize = large_command_bytes(LARGE_VALUE_BYTES_MAX);
+
+/// The longest command for a large request of this size. A step has a longer head in a command than in a request.
+pub const fn large_command_bytes(request_bytes: usize) -> usize {
+    request_bytes + request_bytes / 5
+}
 
 // Watches.
 
@@ -27,7 +37,7 @@ pub const RECORDED_REVISION_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 // Lengths are stored in 32 bits.
 const _: () = assert!(KEY_BYTES_MAX < 1 << 32);
-const _: () = assert!(STORED_VALUE_BYTES_MAX < 1 << 32);
+const _: () = assert!(LARGE_COMMAND_BYTES_MAX < 1 << 32);
 
 // Bounds and defaults of settings.
 
@@ -74,8 +84,11 @@ pub const LOG_SHORT_LINE_BYTES: usize = 480;
 
 /// Bytes of entries in one AppendEntries. A larger entry is sent alone.
 pub const PEER_APPEND_BYTES_MAX: usize = 1024 * 1024;
-/// The largest peer frame: a full AppendEntries or the largest entry, plus headers.
+/// The largest peer frame without large requests: a full AppendEntries or the largest entry, plus headers.
 pub const PEER_FRAME_BYTES_MAX: usize = PEER_APPEND_BYTES_MAX + KEY_BYTES_MAX + STORED_VALUE_BYTES_MAX + 64 * 1024;
+/// The largest peer frame. The first large request is forwarded before it raises the level, and its entry may reach a
+/// follower before the entry that does. So every node accepts this size, and buffers grow only when it arrives (C-261).
+pub const LARGE_PEER_FRAME_BYTES_MAX: usize = LARGE_COMMAND_BYTES_MAX + 64 * 1024;
 
 // Snapshots, backups and archives.
 
@@ -109,6 +122,7 @@ pub const SHORTCUT_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Read buffer sizes, in bytes. The first holds one socket read, and the second a deep pipeline of small requests. The third is an
 /// intermediate size. The last two hold a request with the longest usual or stored value, plus the start of the next.
+/// A large request gets a buffer of its own size.
 pub const POOL_CLASS_BYTES: [usize; 5] =
     [16 * 1024, 64 * 1024, 256 * 1024, VALUE_BYTES_MAX + 64 * 1024, STORED_VALUE_BYTES_MAX + 64 * 1024];
 /// Pre-faulted memory that is kept ready for growing heaps, in bytes: two spans of 2 MiB. At 100,000 new keys of 256 B per second, a span

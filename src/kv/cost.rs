@@ -96,7 +96,7 @@ impl Store {
     /// Returns the most that `command` allocates, whichever of its steps run.
     #[inline]
     pub fn cost(&self, command: &Command<'_>) -> Cost {
-        size::allocated(command, |key| self.value_bytes(key))
+        size::allocated(command, self.level, |key| self.value_bytes(key))
     }
 
     /// The length of a key's value, or 0 if the key is missing.

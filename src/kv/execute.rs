@@ -8,7 +8,7 @@ use std::sync::Arc;
 use protocol::command::Command;
 use protocol::configuration::RECORDED_LEVEL;
 use protocol::history::HISTORY_LEVEL;
-use protocol::transaction::{Transaction, Ttl};
+use protocol::transaction::{Transaction, Ttl, LARGE_LEVEL};
 use protocol::{Index, LogTime, SessionId};
 
 use super::cost::Grant;
@@ -141,7 +141,9 @@ impl Store {
                 return Some(Reply::Executed(executed));
             }
             Command::Transaction(transaction) if self.sessions.is_new(origin, revision) => {
-                if transaction.is_extended() {
+                if transaction.is_large() {
+                    self.level = self.level.max(LARGE_LEVEL);
+                } else if transaction.is_extended() {
                     self.level = self.level.max(HISTORY_LEVEL);
                 }
                 return self.continue_transaction(revision, origin, transaction, Progress::default());

@@ -1,9 +1,17 @@
 //! The limits of the state machine, each with its unit and its reason.
 
-use base::limits::{IO_THREADS_MAX, VALUE_BYTES_MAX};
+use base::limits::{IO_THREADS_MAX, LARGE_VALUE_BYTES_MAX, STORED_VALUE_BYTES_MAX, VALUE_BYTES_MAX};
+use protocol::transaction::LARGE_LEVEL;
 
 // Keys and values.
 
+/// Longest value that a state of this feature level holds, in bytes (C-260).
+pub const fn value_bytes_max(level: u32) -> usize {
+    if level < LARGE_LEVEL {
+        return STORED_VALUE_BYTES_MAX;
+    }
+    LARGE_VALUE_BYTES_MAX
+}
 /// Longest value that is parsed as a number, in bytes: enough for any 64-bit number and some leading zeroes. Without this limit, a batch
 /// of 128 increments could make every node read 128 MiB to apply one entry.
 pub const NUMBER_BYTES_MAX: usize = 32;
@@ -115,6 +123,8 @@ pub const WARM_KEYS_KEPT: usize = 4 * WARM_KEYS;
 
 /// Bytes of keys and values in one scan page. A single larger item is still returned.
 pub const PAGE_BYTES_MAX: usize = 256 * 1024;
+/// Bytes of keys and values in any native reply. With its headers, the frame has at most the 16 MiB that clients accept.
+pub const REPLY_BYTES_MAX: usize = 16 * 1024 * 1024 - 1024;
 /// Keys covered by one page of a count-only scan. Counting them takes a few milliseconds.
 pub const PAGE_COUNTED_KEYS_MAX: u64 = 16 * 1024;
 /// Keys examined for one scan page, including keys that are skipped because they were created after the scan's revision. A page may

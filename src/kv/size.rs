@@ -4,6 +4,7 @@
 //! | measure | question | limit |
 //! |---|---|---|
 //! | [`allocated`] | How much memory does applying it take? | the memory plan (C-95) |
+//! | [`passing`] | How much do the copies of a large one take meanwhile? | the smallest member's memory (C-262) |
 //! | [`added`] | How much larger are the keys afterwards? | the capacity of a full node (C-41) |
 //! | [`returned`] | How large are the values in its results? | the memory for replies (C-180) |
 //! | [`Growth`] | How long can it make a value that a later write returns? | a peer's share of results (C-27) |
@@ -13,13 +14,12 @@
 
 use std::collections::BTreeMap;
 
-use base::limits::STORED_VALUE_BYTES_MAX;
 use protocol::accesses::{Access, AccessKind};
 use protocol::command::Command;
 use protocol::program::{Op, Property};
 use protocol::transaction::{Action, Step, Transaction, RESULTS_BYTES_MAX};
 
-use crate::limits::{FRACTION_BYTES_MAX, PROGRAM_COPIED_BYTES_MAX};
+use crate::limits::{value_bytes_max, FRACTION_BYTES_MAX, PROGRAM_COPIED_BYTES_MAX};
 use crate::{expiry_bytes, write_bytes_max, REMOVAL_BYTES, SESSION_BYTES};
 
 /// The most that a command allocates, apart from the removal of ranges.
@@ -54,7 +54,7 @@ pub struct Touched {
 
 impl Growth {
     /// The growth of writes that nobody has looked at.
-    pub const UNKNOWN: Growth = Growth { largest: RESULTS_BYTES_MAX, appended: 0 };
+    pub const UNKNOWN: Growth = Growth { largest: base::limits::LARGE_VALUE_BYTES_MAX, appended: 0 };
 
     pub fn of_command(command: &Command<'_>, stored: impl Fn(&[u8]) -> usize) -> Growth {
         let mut growth = Growth::default();
@@ -81,13 +81,13 @@ impl Growth {
         stored.max(self.largest) + self.appended
     }
 
-    /// The most that the results of `command` take, if it follows the writes.
-    pub fn of_results(self, command: &Command<'_>, stored: impl Fn(&[u8]) -> usize) -> usize {
+    /// The most that the results of `command` take, if it follows the writes in a state of this feature level.
+    pub fn of_results(self, command: &Command<'_>, level: u32, stored: impl Fn(&[u8]) -> usize) -> usize {
         let growth = self.and(Growth::of_command(command, &stored));
-        let values = returned(command, |key| growth.of_value(stored(key)));
+        let values = returned(command, |key| growth.of_value(stored(key)).min(value_bytes_max(level)));
         // Any step may return a number, or leave one for a later step.
         let numbers = command.accesses().count() * 2 * FRACTION_BYTES_MAX;
-        (values + numbers).min(RESULTS_BYTES_MAX)
+        (values + numbers).min(values.max(RESULTS_BYTES_MAX))
     }
 
     #[inline]
@@ -96,9 +96,9 @@ impl Growth {
     }
 }
 
-/// Returns the most that `command` allocates, whichever of its steps run.
+/// Returns the most that `command` allocates in a state of this feature level, whichever of its steps run.
 #[inline]
-pub fn allocated(command: &Command<'_>, stored: impl Fn(&[u8]) -> usize) -> Cost {
+pub fn allocated(command: &Command<'_>, level: u32, stored: impl Fn(&[u8]) -> usize) -> Cost {
     let mut cost = Cost { bytes: SESSION_BYTES, ..Cost::default() };
     let mut writes = 0;
     let mut copies = 0;
@@ -115,12 +115,21 @@ pub fn allocated(command: &Command<'_>, stored: impl Fn(&[u8]) -> usize) -> Cost
         writes += 1;
         copies += usize::from(matches!(access.kind, AccessKind::Copy | AccessKind::SetTtl));
     }
+    let longest = value_bytes_max(level);
     let copied_max = match command {
-        Command::Program(_) => PROGRAM_COPIED_BYTES_MAX.min(copies * STORED_VALUE_BYTES_MAX),
-        _ => copies * STORED_VALUE_BYTES_MAX,
+        // A program may always copy one value, however long that is.
+        Command::Program(_) => PROGRAM_COPIED_BYTES_MAX.max(longest).min(copies * longest),
+        _ => copies * longest,
     };
     let copied = if copies == 0 { 0 } else { copied_bytes(command, writes > 1, stored).min(copied_max) };
     Cost { bytes: cost.bytes + with_waste(copied), bytes_max: cost.bytes + with_waste(copied_max), ..cost }
+}
+
+/// The memory that a large transaction of `command_bytes` takes at a member until it is applied, beside what
+/// [`allocated`] counts (C-262): its frame, its entry, the pages of the log, and the record or the dry run of its
+/// changes.
+pub fn passing(command_bytes: usize) -> u64 {
+    4 * command_bytes as u64
 }
 
 /// Like [`allocated`], for one step of a transaction.
@@ -154,15 +163,17 @@ pub fn added(access: &Access<'_>, stored: Option<usize>) -> Option<i64> {
 
 /// The most bytes of keys and values in the results of `command`, whichever of its steps run.
 pub fn returned(command: &Command<'_>, mut stored: impl FnMut(&[u8]) -> usize) -> usize {
-    let bytes = match command {
-        Command::Transaction(transaction) => returned_by_steps(*transaction, &mut stored),
+    match command {
+        Command::Transaction(transaction) => returned_by_steps(*transaction, &mut stored).min(RESULTS_BYTES_MAX),
         Command::Program(program) | Command::DatedProgram(program) => {
             let reads = program.instructions().filter(|one| one.op == Op::Get(Property::Value));
-            reads.map(|read| stored(read.key)).sum()
+            let lengths = reads.map(|read| stored(read.key));
+            let (sum, longest) = lengths.fold((0, 0), |(sum, longest), bytes| (sum + bytes, bytes.max(longest)));
+            // A program may always return one value, however long that is.
+            sum.min(RESULTS_BYTES_MAX).max(longest)
         }
         _ => 0,
-    };
-    bytes.min(RESULTS_BYTES_MAX)
+    }
 }
 
 /// Whether the results of the command can be much longer than the command.
@@ -267,4 +278,28 @@ fn write_bytes(key_bytes: usize, value_bytes: usize) -> u64 {
 #[inline]
 fn with_waste(bytes: usize) -> u64 {
     (bytes + bytes / 5) as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::program::{Instruction, ProgramBuilder, When};
+    use protocol::transaction::LARGE_LEVEL;
+
+    use super::*;
+
+    /// Such a program is GETEX. The limits of programs apply only from their second value on.
+    #[test]
+    fn a_program_counts_the_whole_of_one_large_value_c262() {
+        const LARGE: usize = base::limits::LARGE_VALUE_BYTES_MAX;
+        let mut builder = ProgramBuilder::default();
+        for op in [Op::Get(Property::Value), Op::Expire(5)] {
+            builder.push(Instruction { key: b"k", op, when: When::Always, reports: true });
+        }
+        let command = Command::Program(builder.program().expect("a program"));
+        assert_eq!(returned(&command, |_| LARGE), LARGE);
+        assert!(allocated(&command, LARGE_LEVEL, |_| LARGE).bytes > LARGE as u64);
+        assert!(allocated(&command, LARGE_LEVEL, |_| 1).bytes_max > LARGE as u64);
+        let unknown = [8, LARGE_LEVEL].map(|level| Growth::UNKNOWN.of_results(&command, level, |_| 1));
+        assert_eq!(unknown, [base::limits::STORED_VALUE_BYTES_MAX, LARGE]);
+    }
 }

@@ -12,7 +12,7 @@ use protocol::{Index, LogTime, SessionId, UserId};
 
 use super::stamps::LEADER;
 use super::{Found, History, LoggedChange, Pinned, Refusal};
-use crate::limits::{PAGE_BYTES_MAX, PAGE_VISITED_KEYS_MAX};
+use crate::limits::{PAGE_BYTES_MAX, PAGE_VISITED_KEYS_MAX, REPLY_BYTES_MAX};
 
 /// A search for a revision or a key counts as this many visited changes.
 const SEARCH_COST: u64 = 8;
@@ -89,8 +89,28 @@ impl<'a> Timeline<'a> {
         Ok(page)
     }
 
-    /// Returns one page of the keys that the span has changed. Times to live count from `log_time`.
+    /// Returns one page of the keys that the span has changed. Times to live count from `log_time`. The page exceeds
+    /// [`REPLY_BYTES_MAX`] only if its first key does.
     pub fn differences(&mut self, span: &Span<'_>, log_time: LogTime) -> Result<DifferencePage<'a>, Refusal> {
+        self.differences_up_to(PAGE_BYTES_MAX, span, log_time)
+    }
+
+    /// Like [`Timeline::differences`], for a page of one key, without that key's earlier value.
+    pub fn next_difference(&mut self, span: &Span<'_>, log_time: LogTime) -> Result<DifferencePage<'a>, Refusal> {
+        let mut page = self.differences_up_to(1, span, log_time)?;
+        for (versioned, _) in page.differences.iter_mut().filter_map(|difference| difference.before.value.as_mut()) {
+            versioned.value = &[];
+        }
+        Ok(page)
+    }
+
+    /// Returns a page that takes no further key once it has `full_bytes`.
+    fn differences_up_to(
+        &mut self,
+        full_bytes: usize,
+        span: &Span<'_>,
+        log_time: LogTime,
+    ) -> Result<DifferencePage<'a>, Refusal> {
         self.history.at(span.after)?;
         let last_state = self.history.at(span.up_to)?;
         // Earlier revisions are readable only if the store was empty when the history began.
@@ -104,7 +124,7 @@ impl<'a> Timeline<'a> {
         let mut page = DifferencePage::default();
         let mut bytes = 0;
         for (position, change) in (skip..).zip(changes) {
-            if self.visited >= PAGE_VISITED_KEYS_MAX || bytes >= PAGE_BYTES_MAX {
+            if self.visited >= PAGE_VISITED_KEYS_MAX || bytes >= full_bytes {
                 return Ok(DifferencePage { skip: position, ..page });
             }
             self.visited += 1;
@@ -123,6 +143,9 @@ impl<'a> Timeline<'a> {
             let difference =
                 Difference { key, before, after: state(last.revision(), value), latest: newest.revision() };
             bytes += difference.encoded_len();
+            if bytes > REPLY_BYTES_MAX && !page.differences.is_empty() {
+                return Ok(DifferencePage { skip: position, ..page });
+            }
             page.differences.push(difference);
         }
         Ok(page)

@@ -134,6 +134,13 @@ impl Raft {
         of_volume.max(tuning.append_bytes_max).min(tuning.inflight_bytes_max)
     }
 
+    /// The longest large command that the volumes of this node and of the connected members can take (C-262). Beside a
+    /// window, it must fit into what is left of a log's reserve when its follower is paused.
+    pub fn large_command_bytes_max(&self) -> u64 {
+        let smallest = self.stalls.reports.iter().filter_map(|(_, report)| report.snapshot_max).min();
+        smallest.unwrap_or(u64::MAX) / limits::PEER_INFLIGHT_SNAPSHOT_SHARE * 2
+    }
+
     /// Leader: whether a follower lacks more committed entries than a whole window. They were accepted without regard
     /// to its space, so its reserve does not cover them, even if a majority now needs it.
     fn has_backlog(&self, peer: &Progress) -> bool {

@@ -56,6 +56,8 @@ const EXTENDED_TRANSACTION: u8 = 22;
 const HISTORY: u8 = 23;
 pub(crate) const OPEN_NAMED_LEASE: u8 = 24;
 const CHANGE_AUTH: u8 = 25;
+/// See [`Transaction::is_large`]. Such a transaction may also be an extended one.
+pub(crate) const LARGE_TRANSACTION: u8 = 26;
 
 impl<'a> Command<'a> {
     /// Returns the number of bytes that [`Command::encode`] appends.
@@ -119,8 +121,7 @@ impl<'a> Command<'a> {
                 out.put_slice(leases.encoded);
             }
             Self::Transaction(transaction) => {
-                let kind = if transaction.is_extended() { EXTENDED_TRANSACTION } else { TRANSACTION };
-                put_head(out, kind, transaction.count(), 0);
+                put_head(out, kind_of(transaction), transaction.count(), 0);
                 transaction.encode(out);
             }
             Self::History(action) => {
@@ -163,6 +164,12 @@ impl<'a> Command<'a> {
         encoded.first() == Some(&DATED_PROGRAM)
     }
 
+    /// Whether this encoded command is a [large](Transaction::is_large) transaction. Its first byte is enough.
+    #[inline]
+    pub fn is_large(encoded: &[u8]) -> bool {
+        encoded.first() == Some(&LARGE_TRANSACTION)
+    }
+
     /// Whether this encoded command is [`Command::OfferSession`].
     pub fn asks_for_offer(encoded: &[u8]) -> bool {
         encoded.first() == Some(&OFFER_SESSION)
@@ -183,7 +190,7 @@ impl<'a> Command<'a> {
     pub fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         let mut fields = Fields::new(bytes);
         let kind = fields.u8("command kind")?;
-        if !(PUT..=CHANGE_USERS).contains(&kind) && !(PROGRAM..=CHANGE_AUTH).contains(&kind) {
+        if !(PUT..=CHANGE_USERS).contains(&kind) && !(PROGRAM..=LARGE_TRANSACTION).contains(&kind) {
             return Err(DecodeError::UnknownCommand(kind));
         }
         if (PUT..=INCREMENT).contains(&kind) {
@@ -203,13 +210,16 @@ impl<'a> Command<'a> {
         if kind == DATED_PROGRAM {
             return Program::decode(count, fields).map(Self::DatedProgram);
         }
-        if kind == TRANSACTION || kind == EXTENDED_TRANSACTION {
-            let transaction = Transaction::decode(fields, 0)?;
+        if matches!(kind, TRANSACTION | EXTENDED_TRANSACTION | LARGE_TRANSACTION) {
+            let transaction = match kind {
+                LARGE_TRANSACTION => Transaction { is_large: true, ..Transaction::decode(fields, 0)? },
+                _ => Transaction::decode_usual(fields)?,
+            };
             if transaction.count() != count as usize {
                 return Err(DecodeError::Value { field: "number of steps", value: count.into() });
             }
             // The kind alone must tell which feature level the entry needs.
-            if transaction.is_extended() != (kind == EXTENDED_TRANSACTION) {
+            if kind != kind_of(&transaction) {
                 return Err(DecodeError::Value { field: "kind of transaction", value: kind.into() });
             }
             return Ok(Self::Transaction(transaction));
@@ -321,6 +331,15 @@ impl<'a> Iterator for Operations<'a> {
             return self.first.take();
         }
         next_checked(&mut self.rest, Operation::decode_next, "a batch is checked when it is made")
+    }
+}
+
+#[inline]
+fn kind_of(transaction: &Transaction<'_>) -> u8 {
+    match (transaction.is_large(), transaction.is_extended()) {
+        (true, _) => LARGE_TRANSACTION,
+        (false, true) => EXTENDED_TRANSACTION,
+        (false, false) => TRANSACTION,
     }
 }
 

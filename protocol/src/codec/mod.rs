@@ -24,7 +24,7 @@ mod users;
 mod watch;
 
 pub(crate) use command::{
-    CHANGE_USERS, DATED_PROGRAM as LAST_OF_LEVEL_4, OFFER_SESSION as LAST_OF_LEVEL_3,
+    CHANGE_USERS, DATED_PROGRAM as LAST_OF_LEVEL_4, LARGE_TRANSACTION, OFFER_SESSION as LAST_OF_LEVEL_3,
     OPEN_NAMED_LEASE as LAST_OF_LEVEL_6, QUERY_OUTCOME as LAST_OF_LEVEL_0,
 };
 pub(crate) use transaction::{Part, Parts};

@@ -47,6 +47,7 @@ const SCAN_STAMPED_VERSIONS: u8 = 7;
 const SCAN_REVISION_AT: u8 = 8;
 const SCAN_REVISIONS: u8 = 9;
 const SCAN_DIFFERENCES: u8 = 10;
+const SCAN_NEXT_DIFFERENCE: u8 = 11;
 
 impl ReadMode {
     /// The mode with this number.
@@ -94,7 +95,7 @@ impl<'a> Request<'a> {
             Self::Scan(_) | Self::ScanWithExpiry(_) | Self::ScanAt { .. } | Self::Roles => Kind::Scan,
             Self::Versions { .. } | Self::History | Self::ReadTransaction(_) | Self::Diagnostics { .. } => Kind::Scan,
             Self::VersionsWithStamps { .. } | Self::RevisionAt { .. } => Kind::Scan,
-            Self::Revisions(_) | Self::Differences(_) => Kind::Scan,
+            Self::Revisions(_) | Self::Differences(_) | Self::NextDifference(_) => Kind::Scan,
             Self::CloseView(_) => Kind::CloseView,
             Self::Watch(_) | Self::WatchWithPrevious(_) => Kind::Watch,
             Self::Unwatch(_) => Kind::Unwatch,
@@ -136,6 +137,7 @@ impl<'a> Request<'a> {
                 }
                 Self::Revisions(span) => put_span(out, SCAN_REVISIONS, span),
                 Self::Differences(span) => put_span(out, SCAN_DIFFERENCES, span),
+                Self::NextDifference(span) => put_span(out, SCAN_NEXT_DIFFERENCE, span),
                 Self::History => out.put_slice(&[0, SCAN_HISTORY, 0, 0]),
                 Self::Roles => out.put_slice(&[0, SCAN_ROLES, 0, 0]),
                 Self::ReadTransaction(transaction) => {
@@ -224,7 +226,9 @@ impl<'a> Request<'a> {
                 REQUEST_HEADER_BYTES + 12 + bytes_len(key)
             }
             Self::RevisionAt { .. } => REQUEST_HEADER_BYTES + 12,
-            Self::Revisions(span) | Self::Differences(span) => REQUEST_HEADER_BYTES + 4 + span.encoded_len(),
+            Self::Revisions(span) | Self::Differences(span) | Self::NextDifference(span) => {
+                REQUEST_HEADER_BYTES + 4 + span.encoded_len()
+            }
             Self::History | Self::Roles => REQUEST_HEADER_BYTES + 4,
             Self::Diagnostics { query } => REQUEST_HEADER_BYTES + 4 + bytes_len(query),
             Self::ReadTransaction(transaction) => REQUEST_HEADER_BYTES + 4 + transaction.encoded_len(),
@@ -384,12 +388,13 @@ fn decode_scan<'a>(fields: &mut Fields<'a>) -> Result<Request<'a>, DecodeError> 
         (SCAN_REVISION_AT, 0) => Request::RevisionAt { time: fields.u64("time")? },
         (SCAN_REVISIONS, 0) => Request::Revisions(Span::decode(fields)?),
         (SCAN_DIFFERENCES, 0) => Request::Differences(Span::decode(fields)?),
+        (SCAN_NEXT_DIFFERENCE, 0) => Request::NextDifference(Span::decode(fields)?),
         (SCAN_HISTORY, 0) => Request::History,
         (SCAN_ROLES, 0) => Request::Roles,
         (SCAN_DIAGNOSTICS, 0) => Request::Diagnostics { query: fields.text("query")? },
         (SCAN_TRANSACTION, 0) => {
             let encoded = fields.take(fields.rest().len(), "transaction")?;
-            Request::ReadTransaction(Transaction::decode(Fields::new(encoded), 0)?)
+            Request::ReadTransaction(Transaction::decode_usual(Fields::new(encoded))?)
         }
         _ => return Err(DecodeError::Reserved("scan reserved")),
     })

@@ -269,6 +269,16 @@ impl<'a> Transaction<'a> {
         out.put_slice(self.encoded);
     }
 
+    /// Decodes a transaction that may not be a large one.
+    #[inline]
+    pub(crate) fn decode_usual(fields: Fields<'a>) -> Result<Self, DecodeError> {
+        let transaction = Self::decode(fields, 0)?;
+        if transaction.is_large {
+            return Err(DecodeError::Value { field: "number of steps", value: transaction.count() as u64 });
+        }
+        Ok(transaction)
+    }
+
     /// Decodes and validates all of `fields`, so that iterating over the conditions and steps cannot fail. `depth` is 0 unless this is a nested
     /// transaction.
     pub(crate) fn decode(mut fields: Fields<'a>, depth: usize) -> Result<Self, DecodeError> {
@@ -298,7 +308,14 @@ impl<'a> Transaction<'a> {
             }
         }
         fields.end()?;
-        Ok(Self { encoded, steps_at: offsets[0], otherwise_at: offsets[1], counts, totals })
+        Ok(Self {
+            encoded,
+            steps_at: offsets[0],
+            otherwise_at: offsets[1],
+            counts,
+            totals,
+            is_large: totals.are_large(),
+        })
     }
 
     /// Returns an iterator over all conditions and steps, including nested ones, in the order of their encoding.
@@ -431,6 +448,36 @@ mod tests {
         let mut full = TransactionBuilder::default();
         while full.then(Step::get(b"k")) {}
         assert!(nest(&mut full).is_none());
+    }
+
+    #[test]
+    fn only_the_kind_of_a_large_transaction_may_have_more_steps_c260() {
+        let encoded = |builder: &mut TransactionBuilder| {
+            let mut bytes = Vec::new();
+            Command::Transaction(builder.transaction()).encode(&mut bytes);
+            assert_eq!(Command::decode(&bytes), Ok(Command::Transaction(builder.transaction())));
+            (crate::command::level_of(&bytes), bytes)
+        };
+        let mut builder = TransactionBuilder::default();
+        while builder.then(Step::get(b"k")) {}
+        builder.allow_more_steps();
+        assert_eq!(encoded(&mut builder).0, 3, "permission alone needs no level");
+        while builder.otherwise(Step::get(b"k")) {}
+        assert_eq!(builder.transaction().steps().count(), crate::transaction::LARGE_STEPS_MAX);
+        let (level, mut bytes) = encoded(&mut builder);
+        assert_eq!((level, Command::Transaction(builder.transaction()).level()), (9, 9));
+        for usual_kind in [11, 22] {
+            bytes[0] = usual_kind;
+            assert!(Command::decode(&bytes).is_err());
+        }
+
+        let mut outer = builder.clone();
+        assert!(!outer.then(Step::new(Action::Nested(builder.transaction()))), "the sum does not wrap");
+        builder.clear();
+        assert!(builder.then(Step::get(b"k")));
+        assert_eq!(encoded(&mut builder).0, 3);
+        builder.make_large();
+        assert_eq!(encoded(&mut builder).0, 9);
     }
 
     #[test]

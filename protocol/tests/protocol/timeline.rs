@@ -22,7 +22,8 @@ fn each_request_has_its_form_and_its_layout() {
         (Request::VersionsWithStamps { key: b"k", revision: Index(4) }, 7, b"\x04\0\0\0\0\0\0\0\x01\0\0\0k".to_vec()),
         (Request::RevisionAt { time: 5 }, 8, numbers(&[5])),
         (Request::Revisions(span), 9, of_span.clone()),
-        (Request::Differences(span), 10, of_span),
+        (Request::Differences(span), 10, of_span.clone()),
+        (Request::NextDifference(span), 11, of_span),
     ] {
         let header = RequestHeader { request: RequestId(1), ..RequestHeader::default() };
         let bytes = round_trip(&Sample::Request(header, request));

@@ -214,6 +214,14 @@ impl Budgets {
     }
 }
 
+/// The largest request that a node with this much memory can carry (C-262).
+///
+/// No line of *Fixed* is set aside for large requests. Instead, such a request is no larger than the lines for queues,
+/// which are shares of the memory, and which each exceed their bound by at most one entry.
+pub fn request_bytes_within(memory: u64) -> usize {
+    bounded(memory / 128, STORED_VALUE_BYTES_MAX, LARGE_VALUE_BYTES_MAX)
+}
+
 const BATCH_BYTES_MIN: usize = 256 * 1024;
 /// A request in flight has a record in each queue that it passes, and the queues keep their capacity.
 const CREDIT_BYTES: u64 = 1024;

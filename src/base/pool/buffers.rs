@@ -77,19 +77,22 @@ impl Buffers {
     /// Returns the capacity of the buffer that [`Buffers::take`] returns for `capacity_min` bytes.
     #[inline]
     pub fn capacity_for(capacity_min: usize) -> usize {
-        POOL_CLASS_BYTES.into_iter().find(|bytes| *bytes >= capacity_min).unwrap_or(capacity_min)
+        POOL_CLASS_BYTES
+            .into_iter()
+            .find(|bytes| *bytes >= capacity_min)
+            .unwrap_or(capacity_min.next_multiple_of(POOL_CLASS_BYTES[1]))
     }
 
-    /// Returns an empty buffer of at least `capacity_min` bytes. Returns `None` if no class is that large, or if the budget is used up
+    /// Returns an empty buffer of at least `capacity_min` bytes. Returns `None` if the budget is used up
     /// (retry after a buffer is dropped).
     pub fn take(&mut self, capacity_min: usize) -> Option<Buffer> {
         self.was_used = true;
-        let class = POOL_CLASS_BYTES.iter().position(|bytes| *bytes >= capacity_min)?;
-        if let Some(mut buffer) = self.last.get_mut(class).and_then(Option::take) {
+        let class = POOL_CLASS_BYTES.iter().position(|bytes| *bytes >= capacity_min);
+        if let Some(mut buffer) = class.and_then(|class| self.last.get_mut(class)?.take()) {
             buffer.len = 0;
             return Some(buffer);
         }
-        let capacity = POOL_CLASS_BYTES[class];
+        let capacity = Buffers::capacity_for(capacity_min);
         let block = self.cache.alloc(capacity).or_else(|| {
             // Free buffers of other sizes take up the budget.
             self.last = Default::default();

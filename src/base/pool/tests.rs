@@ -17,7 +17,17 @@ fn an_exhausted_pool_refuses_and_recovers() {
     assert_eq!(pool.used(), pool.budget());
     out.pop();
     assert!(buffers.take(1).is_some());
-    assert!(buffers.take(POOL_CLASS_BYTES[4] + 1).is_none(), "no class is that large");
+}
+
+#[test]
+fn a_buffer_beyond_the_classes_has_its_own_size_within_the_budget() {
+    let pool = Pool::new(8 << 20);
+    let mut buffers = pool.buffers();
+    let large = buffers.take(5_000_000).expect("within the budget");
+    assert!((5_000_000..5_100_000).contains(&large.capacity()));
+    assert!(buffers.take(5_000_000).is_none());
+    buffers.give(large);
+    assert!(buffers.take(7_000_000).is_some());
 }
 
 #[test]

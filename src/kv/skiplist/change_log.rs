@@ -23,7 +23,6 @@ use std::sync::Arc;
 use protocol::Index;
 
 pub(super) use self::readers::{Cursor, LogCache, PinnedLog, Retained, SharedLog};
-use base::limits;
 
 use super::node::{prefetch_node, prefetch_version, Node, NodeRef, Version, VersionRef};
 use crate::history::{seconds, Bounds, HistoryLimit, HistorySize};
@@ -31,8 +30,8 @@ use crate::sync::{AtomicPtr, Chunk, ChunkHeap, LOG_CHUNK as CHUNK};
 use crate::{digest, Hold};
 
 pub(super) const RECORD_BYTES: u64 = size_of::<Record>() as u64;
-// The totals within a chunk fit into 32 bits, even after the rounding of blocks.
-const _: () = assert!(CHUNK * 2 * (limits::KEY_BYTES_MAX + limits::STORED_VALUE_BYTES_MAX) as u64 <= u32::MAX as u64);
+/// The largest total that a record holds. The unit tests have less, so that their small values exceed it too.
+const SHORT_TOTAL_MAX: u64 = if cfg!(test) { u16::MAX as u64 } else { u32::MAX as u64 };
 /// The bytes that a change takes beyond its key and value: its record, and the header and jump of a version.
 const CHANGE_BYTES: u64 = 104;
 /// The nodes and versions of old changes are not in the CPU caches, so they are prefetched this many records ahead.
@@ -47,7 +46,7 @@ pub(super) struct Record {
     node: AtomicPtr<Node>,
     version: AtomicPtr<Version>,
     revision: AtomicU64,
-    /// The [`Totals`] of the earlier records of this chunk.
+    /// The [`Totals`] of the earlier records of this chunk, modulo 2^32. See [`ChangeLog::long_totals`].
     bytes_before: AtomicU32,
     memory_before: AtomicU32,
     hash_before: AtomicU32,
@@ -79,6 +78,9 @@ pub(crate) struct ChangeLog {
     chunks: Chunks,
     /// For each of `chunks`, the totals of all records before it.
     chunk_totals: VecDeque<Totals>,
+    /// The positions of the records for which a total within their chunk exceeds 32 bits, each with the totals of all
+    /// records before it. Only hundreds of large values in one chunk lead to that.
+    long_totals: VecDeque<(u64, Totals)>,
     heap: ChunkHeap,
     front: u64,
     expirable: u64,
@@ -211,8 +213,13 @@ impl ChangeLog {
         record.node.store(node.pointer().as_ptr(), Ordering::Relaxed);
         record.version.store(version.pointer().as_ptr(), Ordering::Relaxed);
         record.revision.store(version.revision(), Ordering::Relaxed);
-        record.bytes_before.store((self.totals.bytes - before_chunk.bytes) as u32, Ordering::Relaxed);
-        record.memory_before.store((self.totals.memory - before_chunk.memory) as u32, Ordering::Relaxed);
+        let bytes_before = self.totals.bytes - before_chunk.bytes;
+        let memory_before = self.totals.memory - before_chunk.memory;
+        if bytes_before | memory_before > SHORT_TOTAL_MAX {
+            self.long_totals.push_back((self.end, self.totals));
+        }
+        record.bytes_before.store((bytes_before & SHORT_TOTAL_MAX) as u32, Ordering::Relaxed);
+        record.memory_before.store((memory_before & SHORT_TOTAL_MAX) as u32, Ordering::Relaxed);
         record.hash_before.store(self.hash, Ordering::Relaxed);
         record.seconds.store(seconds, Ordering::Relaxed);
         let value_len = |version: VersionRef<'_>| version.versioned().value.len();
@@ -327,6 +334,8 @@ impl ChangeLog {
         self.front += 1;
         if self.front.is_multiple_of(CHUNK) {
             self.chunk_totals.pop_front();
+            let expired = self.long_totals.partition_point(|(position, _)| *position < self.front);
+            self.long_totals.drain(..expired);
             self.shared.drop_first_chunk();
             self.chunks.pop();
         }
@@ -489,10 +498,14 @@ impl ChangeLog {
         let next = self.chunk_totals.get(number + 1).unwrap_or(&self.totals);
         let earlier = position % CHUNK;
         let records = CHUNK.min(earlier + self.end - position);
+        let key_bytes = chunk.key_bytes + (next.key_bytes - chunk.key_bytes) * earlier / records;
+        if let Ok(long) = self.long_totals.binary_search_by_key(&position, |(position, _)| *position) {
+            return Totals { key_bytes, ..self.long_totals[long].1 };
+        }
         Totals {
             bytes: chunk.bytes + u64::from(record.bytes_before.load(Ordering::Relaxed)),
             memory: chunk.memory + u64::from(record.memory_before.load(Ordering::Relaxed)),
-            key_bytes: chunk.key_bytes + (next.key_bytes - chunk.key_bytes) * earlier / records,
+            key_bytes,
         }
     }
 

@@ -100,7 +100,7 @@ pub(super) struct NewVersion<'a> {
 const EXPIRY_SHIFT: u32 = 30;
 /// Bit position of the flag for a jump in `value_bytes`.
 const JUMP_SHIFT: u32 = 29;
-const _: () = assert!(base::limits::STORED_VALUE_BYTES_MAX < 1 << JUMP_SHIFT && size_of::<Jump>() <= JUMP_BYTES);
+const _: () = assert!(base::limits::LARGE_VALUE_BYTES_MAX < 1 << JUMP_SHIFT && size_of::<Jump>() <= JUMP_BYTES);
 const JUMP_BYTES: usize = 16;
 /// The charge for a tombstone.
 pub(super) const TOMBSTONE_BYTES: usize = charged_bytes(size_of::<Version>());

@@ -10,7 +10,7 @@ use protocol::format::ClusterIdentity;
 use protocol::history::HISTORY_LEVEL;
 use protocol::roles::Role;
 use protocol::roster::Membership;
-use protocol::transaction::Expiry;
+use protocol::transaction::{Expiry, LARGE_LEVEL};
 use protocol::users::{UserTable, TOKEN_TTL_LEVEL};
 use protocol::watch::Happened;
 use protocol::{
@@ -20,9 +20,10 @@ use protocol::{
 use super::records::{read_bounds, split_record, Items, KeyChanges, SessionRecords, BOUNDS_BYTES};
 use super::stamps::StampDecoder;
 use super::{
-    block_checksum, fold, header_checksum, Damaged, Footer, Header, Kind, NewerFormat, Reason, BLOCK_BODY_BYTES_MAX,
-    END_MAGIC, FIRST_VERSION, FOOTER_BODY_BYTES, FOOTER_BYTES, HEADER_FIXED_BYTES, HEAD_BYTES, MAGIC, VERSION,
-    VERSION_WITH_CONFIGURATION, VERSION_WITH_EXPIRY, VERSION_WITH_HISTORY, VERSION_WITH_USERS,
+    block_checksum, fold, header_checksum, records_bytes_max, Damaged, Footer, Header, Kind, NewerFormat, Reason,
+    END_MAGIC, FIRST_VERSION, FOOTER_BODY_BYTES, FOOTER_BYTES, FRAME_BYTES_MAX, HEADER_FIXED_BYTES, HEAD_BYTES, MAGIC,
+    VERSION, VERSION_WITH_CONFIGURATION, VERSION_WITH_EXPIRY, VERSION_WITH_HISTORY, VERSION_WITH_LEVEL,
+    VERSION_WITH_USERS,
 };
 use crate::users::Tokens;
 use crate::{limits, Features, Found, Session, StampRecord, Users, Versioned};
@@ -99,7 +100,7 @@ impl Decoder {
             Next::Header => HEADER_FIXED_BYTES,
             Next::ClusterIdentity(fixed) => header_bytes(&**fixed) - HEADER_FIXED_BYTES,
             Next::Head => HEAD_BYTES,
-            Next::Body(head) => head.body_bytes(),
+            Next::Body(head) => head.body_bytes() + head.next_block_bytes(),
             Next::Nothing => 0,
         }
     }
@@ -211,7 +212,8 @@ impl Decoder {
             level: match version {
                 ..VERSION_WITH_HISTORY => 0,
                 VERSION_WITH_HISTORY => HISTORY_LEVEL,
-                _ => RECORDED_LEVEL,
+                VERSION_WITH_LEVEL => RECORDED_LEVEL,
+                _ => LARGE_LEVEL,
             },
             history: None,
         };
@@ -237,8 +239,14 @@ impl Decoder {
             tokens = Tokens::decode(&mut body).ok_or(Reason::Field("tokens"))?;
         }
         if self.features.level >= RECORDED_LEVEL {
+            // A file has the lowest version that can hold its state.
+            let of_version = if self.features.level < LARGE_LEVEL {
+                RECORDED_LEVEL..=LARGE_LEVEL - 1
+            } else {
+                LARGE_LEVEL..=FEATURE_LEVEL
+            };
             self.features.level = match body.try_get_u32_le() {
-                Ok(level @ RECORDED_LEVEL..=FEATURE_LEVEL) => level,
+                Ok(level) if of_version.contains(&level) => level,
                 Ok(level) if level > FEATURE_LEVEL => return Err(Reason::Newer(NewerFormat::FeatureLevel(level))),
                 _ => return Err(Reason::Field("feature level")),
             };
@@ -268,15 +276,21 @@ impl Decoder {
     fn head<'a>(&mut self, bytes: &[u8]) -> Result<Piece<'a>, Reason> {
         let kind = Kind::of(&bytes[..4]).ok_or(Reason::Kind)?;
         let head = Head { kind, bytes: bytes.try_into().expect("as long as was wanted") };
+        let records_max = records_bytes_max(self.features.level);
+        let body_max = records_max.min(FRAME_BYTES_MAX - HEAD_BYTES);
         let bound = match kind {
-            Kind::Users | Kind::Stamps | Kind::Changes | Kind::Items | Kind::Sessions => 1..=BLOCK_BODY_BYTES_MAX,
+            Kind::Users | Kind::Stamps | Kind::Changes | Kind::Items | Kind::Sessions => 1..=body_max,
+            Kind::SplitChanges if self.features.level >= LARGE_LEVEL => 1..=body_max,
+            // The second of the two blocks is read with the first.
+            Kind::SplitChanges | Kind::Replaced => return Err(Reason::Kind),
             Kind::Footer => FOOTER_BODY_BYTES..=FOOTER_BODY_BYTES,
         };
-        if !bound.contains(&head.body_bytes()) {
+        if !bound.contains(&head.body_bytes()) || head.body_bytes() + head.next_block_bytes() > records_max + HEAD_BYTES
+        {
             return Err(Reason::Length("length of a block"));
         }
-        let is_late =
-            kind == Kind::Items && self.sessions > 0 || kind == Kind::Changes && self.keys + self.sessions > 0;
+        let has_changes = matches!(kind, Kind::Changes | Kind::SplitChanges);
+        let is_late = kind == Kind::Items && self.sessions > 0 || has_changes && self.keys + self.sessions > 0;
         let may_have_stamps =
             self.features.level >= RECORDED_LEVEL && self.last_change == Index(0) && self.keys + self.sessions == 0;
         if is_late || kind == Kind::Stamps && !may_have_stamps || (kind == Kind::Users) != self.header.is_some() {
@@ -286,7 +300,8 @@ impl Decoder {
         Ok(Piece::Part)
     }
 
-    fn body<'a>(&mut self, head: &Head, body: &'a [u8]) -> Result<Piece<'a>, Reason> {
+    fn body<'a>(&mut self, head: &Head, bytes: &'a [u8]) -> Result<Piece<'a>, Reason> {
+        let (body, next_block) = bytes.split_at(head.body_bytes());
         if head.checksum() != block_checksum(self.checksum, self.blocks, &head.bytes[..12], body) {
             return Err(Reason::Checksum);
         }
@@ -297,15 +312,32 @@ impl Decoder {
                 let last = self.features.history.map_or(Index(0), |_| self.position.id.index);
                 Piece::Stamps(self.stamps.block(head.count(), body, last, self.features.level)?)
             }
-            Kind::Changes => self.changes(head.count(), body)?,
+            Kind::Changes => self.changes(Some(head.count()), body)?,
+            Kind::SplitChanges => self.check_replaced(next_block).and_then(|()| self.changes(None, bytes))?,
+            Kind::Replaced => unreachable!("its head was refused"),
             Kind::Items => self.items(head.count(), body)?,
             Kind::Sessions => self.sessions(head.count(), body)?,
             Kind::Footer => return self.footer(body),
         };
         self.hash = fold(fold(self.hash, &head.bytes), body);
         self.blocks += 1;
+        if let Some((head, body)) = next_block.split_at_checked(HEAD_BYTES) {
+            self.hash = fold(fold(self.hash, head), body);
+            self.blocks += 1;
+        }
         self.next = Next::Head;
         Ok(piece)
+    }
+
+    /// Checks the block that follows the current one, and has the replaced value of its last change.
+    fn check_replaced(&self, block: &[u8]) -> Result<(), Reason> {
+        let (bytes, body) = block.split_first_chunk().expect("its head was wanted too");
+        let head = Head { kind: Kind::Replaced, bytes: *bytes };
+        if head.checksum() != block_checksum(self.checksum, self.blocks + 1, &bytes[..12], body) {
+            return Err(Reason::Checksum);
+        }
+        let is_expected = bytes.starts_with(head.kind.magic()) && head.body_bytes() == body.len() && head.count() == 1;
+        is_expected.then_some(()).ok_or(Reason::Kind)
     }
 
     fn check(&self, key: &[u8], Found { versioned, ends }: Found<'_>) -> Result<(), Reason> {
@@ -315,7 +347,7 @@ impl Decoder {
             return Err(Reason::Field("expiry of a key"));
         }
         let Versioned { value, revision, create_revision, version } = versioned;
-        if key.len() > base::limits::KEY_BYTES_MAX || value.len() > base::limits::STORED_VALUE_BYTES_MAX {
+        if key.len() > base::limits::KEY_BYTES_MAX || value.len() > limits::value_bytes_max(self.features.level) {
             return Err(Reason::Length("length of a key or value"));
         }
         if create_revision == Index(0) || create_revision > revision || revision > self.position.id.index {
@@ -327,7 +359,8 @@ impl Decoder {
         Ok(())
     }
 
-    fn changes<'a>(&mut self, count: u64, body: &'a [u8]) -> Result<Piece<'a>, Reason> {
+    /// `count` is `None` for a split block, whose head has no number of records.
+    fn changes<'a>(&mut self, count: Option<u64>, body: &'a [u8]) -> Result<Piece<'a>, Reason> {
         let first = self.features.history.ok_or(Reason::Kind)?.first();
         let (mut changes, mut last, mut read) = (KeyChanges(body), self.last_change.max(first), 0);
         for change in &mut changes {
@@ -339,7 +372,7 @@ impl Decoder {
                 _ => {}
             }
             let may_omit =
-                |bytes| self.features.level >= RECORDED_LEVEL && bytes <= base::limits::STORED_VALUE_BYTES_MAX;
+                |bytes| self.features.level >= RECORDED_LEVEL && bytes <= limits::value_bytes_max(self.features.level);
             if change.omitted.is_some_and(|omitted| !may_omit(omitted.bytes as usize)) {
                 return Err(Reason::Length("length of a key or value"));
             }
@@ -350,7 +383,7 @@ impl Decoder {
             }
             (last, read) = (change.what.revision(), read + 1);
         }
-        if !changes.0.is_empty() || read != count {
+        if !changes.0.is_empty() || count.is_some_and(|count| read != count) {
             return Err(Reason::Length("number of changes"));
         }
         self.last_change = last;
@@ -421,6 +454,15 @@ impl Decoder {
 impl Head {
     fn body_bytes(&self) -> usize {
         LittleEndian::read_u32(&self.bytes[4..]) as usize
+    }
+
+    /// The size of the next block, if that is read together with this one.
+    fn next_block_bytes(&self) -> usize {
+        if self.kind == Kind::SplitChanges {
+            HEAD_BYTES + self.count() as usize
+        } else {
+            0
+        }
     }
 
     fn count(&self) -> u64 {

@@ -8,15 +8,15 @@ use protocol::configuration::RECORDED_LEVEL;
 use protocol::history::HISTORY_LEVEL;
 use protocol::roles::Role;
 use protocol::roster::Membership;
-use protocol::transaction::Expiry;
+use protocol::transaction::{Expiry, LARGE_LEVEL};
 use protocol::users::USERS_LEVEL;
 
-use super::records::{put_bounds, put_change, put_item};
+use super::records::{put_bounds, put_change, put_item, split_change};
 use super::stamps::put_stamp;
 use super::{
     block_checksum, fold, header_checksum, Footer, Header, Kind, END_MAGIC, FIRST_VERSION, FOOTER_BODY_BYTES,
-    FOOTER_BYTES, HEADER_FIXED_BYTES, HEAD_BYTES, MAGIC, VERSION_WITH_CONFIGURATION, VERSION_WITH_EXPIRY,
-    VERSION_WITH_HISTORY, VERSION_WITH_LEVEL, VERSION_WITH_USERS,
+    FOOTER_BYTES, FRAME_BYTES_MAX, HEADER_FIXED_BYTES, HEAD_BYTES, MAGIC, VERSION_WITH_CONFIGURATION,
+    VERSION_WITH_EXPIRY, VERSION_WITH_HISTORY, VERSION_WITH_LARGE_VALUES, VERSION_WITH_LEVEL, VERSION_WITH_USERS,
 };
 use crate::{limits, Item, KeyChange, Session, StampRecord};
 
@@ -39,6 +39,7 @@ impl Encoder {
         let has_users =
             !header.users.are_initial() || configuration.is_some_and(|members| members.level >= USERS_LEVEL);
         let version = match configuration {
+            _ if header.features.level >= LARGE_LEVEL => VERSION_WITH_LARGE_VALUES,
             _ if header.features.level >= RECORDED_LEVEL => VERSION_WITH_LEVEL,
             _ if header.features.level >= HISTORY_LEVEL => VERSION_WITH_HISTORY,
             _ if has_users => VERSION_WITH_USERS,
@@ -148,9 +149,11 @@ impl Encoder {
         let start = out.len();
         out.resize(start + HEAD_BYTES, 0);
         let mut count = 0;
+        let mut last_record = start;
         while count < limits::SNAPSHOT_BLOCK_KEYS && out.len() - start - HEAD_BYTES < base::limits::SNAPSHOT_BLOCK_BYTES
         {
             let Some(record) = records.next() else { break };
+            last_record = out.len();
             put(record, out);
             count += 1;
         }
@@ -158,12 +161,33 @@ impl Encoder {
             out.truncate(start);
             return 0;
         }
-        let block = &mut out[start..];
+        if out.len() - start > FRAME_BYTES_MAX {
+            assert_eq!(kind, Kind::Changes, "any other record fits into a block");
+            self.seal_split(start, last_record, out);
+        } else {
+            self.seal(kind, count, &mut out[start..]);
+        }
+        count
+    }
+
+    /// Completes the changes from `start` on as two blocks. The second has the replaced value of the last change.
+    #[cold]
+    fn seal_split(&mut self, start: usize, last_record: usize, out: &mut Vec<u8>) {
+        let second = last_record + split_change(&mut out[last_record..]);
+        let replaced_bytes = out.len() - second;
+        out.reserve_exact(HEAD_BYTES);
+        out.extend_from_slice(&[0; HEAD_BYTES]);
+        out.copy_within(second..second + replaced_bytes, second + HEAD_BYTES);
+        self.seal(Kind::SplitChanges, replaced_bytes, &mut out[start..second]);
+        self.seal(Kind::Replaced, 1, &mut out[second..]);
+    }
+
+    /// Writes the head of a block, and counts the block.
+    fn seal(&mut self, kind: Kind, count: usize, block: &mut [u8]) {
         self.put_head(kind, count, block);
         self.footer.hash = fold(fold(self.footer.hash, &block[..HEAD_BYTES]), &block[HEAD_BYTES..]);
         self.footer.blocks += 1;
         self.footer.bytes += block.len() as u64;
-        count
     }
 
     fn put_head(&self, kind: Kind, count: usize, block: &mut [u8]) {

@@ -3,11 +3,7 @@
 use byteorder::{ByteOrder, LittleEndian};
 
 use super::{block_checksum, fold, header_checksum, Damaged, Kind, Reason};
-use super::{BLOCK_BODY_BYTES_MAX, FOOTER_BODY_BYTES, HEADER_FIXED_BYTES, HEAD_BYTES, MAGIC};
-
-/// The size that no header and no block exceeds in any version.
-const FRAME_BYTES_MAX: usize = 16 << 20;
-const _: () = assert!(HEAD_BYTES + BLOCK_BODY_BYTES_MAX <= FRAME_BYTES_MAX);
+use super::{FOOTER_BODY_BYTES, FRAME_BYTES_MAX, HEADER_FIXED_BYTES, HEAD_BYTES, MAGIC};
 
 /// Verifies the checksums and the hash of a file that arrives in pieces. A *frame* is the header, or a block with its
 /// head.

@@ -64,9 +64,13 @@
 //! |---|---|---|
 //! | 0 | 4 | log time in seconds |
 //! | 4 | 2 | 0 written, 1 removed, 2 expired, 3 removed with its lease, 4 written with the value that the key's item has (version 6) |
-//! | 6 | 2 | 1 if the replaced value follows, because it is older than the history |
+//! | 6 | 2 | 1 if the replaced value follows, because it is older than the history; 2 if it is in the next block (version 7) |
 //! | 8 | - | an item; that of a removal has only its key and revision; for kind 4, its value is the length (4) and the hash (4) of the real value |
 //! | - | - | the replaced value, as an item with an empty key |
+//!
+//! No block exceeds 16 MiB in any version. From version 7, a change with two large values may not fit. Its block then
+//! ends before the replaced value, and has the magic `rkvS`. That value is the only record of the next block, `rkvR`.
+//! The head of `rkvS` has the bytes of that record in place of its own number of records, so both are read at once.
 //!
 //! The changes precede the items, so that they can be released while the snapshot is still being written (C-83). The items alone are the whole
 //! current state.
@@ -99,6 +103,7 @@ use std::sync::Arc;
 use base::limits;
 use protocol::format::{ClusterIdentity, Member};
 use protocol::roster::Membership;
+use protocol::transaction::LARGE_LEVEL;
 use protocol::{ClusterId, Incarnation, NodeId, Position};
 
 use crate::{Features, Users};
@@ -116,7 +121,7 @@ pub const FOOTER_BYTES: usize = HEAD_BYTES + FOOTER_BODY_BYTES;
 const MAGIC: &[u8; 8] = b"RKVSNAP\n";
 const END_MAGIC: &[u8; 8] = b"RKVSEND\n";
 /// The newest version of the file format.
-pub const VERSION: u32 = VERSION_WITH_LEVEL;
+pub const VERSION: u32 = VERSION_WITH_LARGE_VALUES;
 /// The version of a snapshot whose members are still the initial ones. Each later version is named after what it adds.
 const FIRST_VERSION: u32 = 1;
 const VERSION_WITH_CONFIGURATION: u32 = 2;
@@ -125,6 +130,8 @@ const VERSION_WITH_USERS: u32 = 4;
 const VERSION_WITH_HISTORY: u32 = 5;
 /// The first version that states the feature level of its state.
 const VERSION_WITH_LEVEL: u32 = 6;
+/// The version of a state of feature level 9 or above. Its values and blocks are longer, and a change may be split.
+const VERSION_WITH_LARGE_VALUES: u32 = 7;
 /// The magic bytes of compressed files, with the name of the compression program.
 const COMPRESSED: [(&[u8], &str); 5] = [
     (b"\x1f\x8b", "gzip"),
@@ -135,8 +142,11 @@ const COMPRESSED: [(&[u8], &str); 5] = [
 ];
 const HEAD_BYTES: usize = 16;
 const FOOTER_BODY_BYTES: usize = 48;
-/// Largest block body: a block that is almost full can still receive one record of the largest size.
-const BLOCK_BODY_BYTES_MAX: usize = limits::SNAPSHOT_BLOCK_BYTES + records::BYTES_MAX;
+/// The size that no header and no block exceeds in any version.
+const FRAME_BYTES_MAX: usize = 16 << 20;
+// A change with one value always fits. One with two values is split if it does not.
+const _: () = assert!(records_bytes_max(protocol::FEATURE_LEVEL) - limits::LARGE_VALUE_BYTES_MAX < FRAME_BYTES_MAX);
+const _: () = assert!(HEAD_BYTES + records_bytes_max(LARGE_LEVEL - 1) <= FRAME_BYTES_MAX);
 
 /// A snapshot's metadata: its origin, its log position, and the cluster's members and users.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -176,6 +186,10 @@ enum Kind {
     Users,
     Stamps,
     Changes,
+    /// Changes, of which the last has its replaced value in the next block.
+    SplitChanges,
+    /// That value.
+    Replaced,
     Items,
     Sessions,
     Footer,
@@ -254,6 +268,8 @@ impl Kind {
             Kind::Users => b"rkvU",
             Kind::Stamps => b"rkvT",
             Kind::Changes => b"rkvC",
+            Kind::SplitChanges => b"rkvS",
+            Kind::Replaced => b"rkvR",
             Kind::Items => b"rkvI",
             Kind::Sessions => b"rkvN",
             Kind::Footer => b"rkvF",
@@ -261,7 +277,8 @@ impl Kind {
     }
 
     fn of(magic: &[u8]) -> Option<Kind> {
-        [Kind::Users, Kind::Stamps, Kind::Changes, Kind::Items, Kind::Sessions, Kind::Footer]
+        use Kind::*;
+        [Users, Stamps, Changes, SplitChanges, Replaced, Items, Sessions, Footer]
             .into_iter()
             .find(|kind| kind.magic() == magic)
     }
@@ -293,6 +310,11 @@ impl fmt::Display for Damaged {
             Reason::Trailing => write!(f, "there are extra bytes after its footer, at offset {}", self.offset),
         }
     }
+}
+
+/// The most bytes of records in a block: one that is almost full can still receive a record of the largest size.
+const fn records_bytes_max(level: u32) -> usize {
+    limits::SNAPSHOT_BLOCK_BYTES + records::bytes_max(level)
 }
 
 /// Computes the checksum of block `number`, seeded with the header's checksum.

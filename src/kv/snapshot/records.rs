@@ -8,21 +8,27 @@ use protocol::transaction::Expiry;
 use protocol::watch::Happened;
 use protocol::{Index, SessionId};
 
+use super::{Kind, HEAD_BYTES};
 use crate::changes::Cause;
+use crate::limits::value_bytes_max;
 use crate::{Bounds, Found, Item, KeyChange, OmittedValue, Session, Versioned};
 
 pub(super) const ITEM_HEAD_BYTES: usize = 32;
 pub(super) const BOUNDS_BYTES: usize = 24;
 const CHANGE_HEAD_BYTES: usize = 8;
-/// The size of the largest record: a change with both values.
-pub(super) const BYTES_MAX: usize =
-    CHANGE_HEAD_BYTES + limits::KEY_BYTES_MAX + 2 * (ITEM_HEAD_BYTES + limits::STORED_VALUE_BYTES_MAX + 16);
 /// Bit position of the expiry kind in the value's length field.
 const EXPIRY_SHIFT: u32 = 30;
 /// The expiry kind of a key with a named lease.
 const NAMED: u8 = 3;
 /// The kind of a change whose value is omitted.
 const OMITTED: u16 = 4;
+/// The flag of a change whose replaced value follows the head of the next block.
+const IN_NEXT_BLOCK: u16 = 2;
+
+/// The size of the largest record at a feature level: a change with both values.
+pub(super) const fn bytes_max(level: u32) -> usize {
+    CHANGE_HEAD_BYTES + limits::KEY_BYTES_MAX + 2 * (ITEM_HEAD_BYTES + value_bytes_max(level) + 16)
+}
 
 /// An iterator over the items of one block. It stops at a malformed item.
 #[derive(Clone, Debug)]
@@ -86,6 +92,15 @@ pub(super) fn put_change(out: &mut Vec<u8>, KeyChange { key, what, omitted, ends
     if let Some(Found { versioned, ends }) = base {
         put_item(out, Item { key: &[], versioned }, ends);
     }
+}
+
+/// Marks the replaced value of this encoded change as being in the next block. Returns that value's offset.
+pub(super) fn split_change(record: &mut [u8]) -> usize {
+    assert_eq!(LittleEndian::read_u16(&record[6..]), 1, "only a change with two values is too long for a block");
+    LittleEndian::write_u16(&mut record[6..], IN_NEXT_BLOCK);
+    let mut items = Items(&record[CHANGE_HEAD_BYTES..]);
+    items.next().expect("the change was just encoded");
+    record.len() - items.0.len()
 }
 
 pub(super) fn put_bounds(out: &mut Vec<u8>, bounds: Option<Bounds>) {
@@ -161,9 +176,13 @@ impl<'a> Iterator for KeyChanges<'a> {
             }
             Some(_) => return None,
         };
-        let base = match LittleEndian::read_u16(&head[6..]) {
+        let place_of_base = LittleEndian::read_u16(&head[6..]);
+        if place_of_base == IN_NEXT_BLOCK {
+            items.0 = items.0.get(HEAD_BYTES..).filter(|_| items.0.starts_with(Kind::Replaced.magic()))?;
+        }
+        let base = match place_of_base {
             0 => None,
-            1 => Some(
+            1 | IN_NEXT_BLOCK => Some(
                 items
                     .next()
                     .filter(|(item, _)| item.key.is_empty())

@@ -8,6 +8,7 @@ use protocol::command::Command;
 use protocol::format::{ClusterIdentity, Member};
 use protocol::roster::Membership;
 use protocol::transaction::Expiry;
+use protocol::watch::Happened;
 use protocol::{Chain, ClusterId, EntryId, Incarnation, Index, LogTime, NodeId, Position, Sequence, SessionId, Term};
 
 use super::*;
@@ -72,7 +73,7 @@ fn decode(bytes: &[u8]) -> Result<File, Damaged> {
     let (mut header, mut items, mut sessions) = (None, Vec::new(), Vec::new());
     loop {
         let wants = decoder.wants();
-        assert!((1..=BLOCK_BODY_BYTES_MAX).contains(&wants), "bounded, whatever the bytes say: {wants}");
+        assert!((1..=records_bytes_max(0)).contains(&wants), "bounded, whatever the bytes say: {wants}");
         let from = decoder.offset() as usize;
         let next = bytes.get(from..from + wants).ok_or_else(|| decoder.truncated())?;
         match decoder.take(next)? {
@@ -433,5 +434,71 @@ fn the_level_of_the_state_decides_between_versions_5_and_6_c36() {
         let mut bytes = Vec::new();
         Encoder::begin(&header, &mut bytes).finish(&mut bytes);
         assert_eq!((bytes[8], decode(&bytes).expect("it is whole").header), (version, header));
+    }
+}
+
+fn of_level(level: u32) -> Header {
+    let history = Some(crate::Bounds { compacted: Index(5), enabled_at: Index(1), ..Default::default() });
+    Header { features: Features { level, has_expiry: true, history }, ..header() }
+}
+
+/// Returns the lengths of the two values of each change, which must consist of the bytes 7 and 6.
+fn changed_values(file: &[u8]) -> Result<Vec<(usize, usize)>, Damaged> {
+    let mut decoder = Decoder::new();
+    let mut lengths = Vec::new();
+    while decoder.wants() > 0 {
+        let next = file[decoder.offset() as usize..].get(..decoder.wants()).ok_or_else(|| decoder.truncated())?;
+        let Piece::Changes(changes) = decoder.take(next)? else { continue };
+        for change in changes {
+            let Happened::Written(new) = change.what else { panic!("only writes were encoded") };
+            let old = change.base.expect("each has replaced a value").versioned;
+            assert!(new.value == vec![7; new.value.len()] && old.value == vec![6; old.value.len()]);
+            lengths.push((new.value.len(), old.value.len()));
+        }
+    }
+    Ok(lengths)
+}
+
+fn with_changes(level: u32, lengths: &[(usize, usize)]) -> Vec<u8> {
+    let values: Vec<_> = lengths.iter().map(|(new, old)| (vec![7; *new], vec![6; *old])).collect();
+    let at = |revision, value| Versioned { value, revision: Index(revision), create_revision: Index(2), version: 1 };
+    let mut changes = values.iter().map(|(new, old)| crate::KeyChange {
+        key: b"k",
+        what: Happened::Written(at(9, new)),
+        omitted: None,
+        ends: Expiry::Never,
+        base: Some(crate::Found { versioned: at(2, old), ends: Expiry::Never }),
+        seconds: 0,
+    });
+    let mut file = Vec::new();
+    let mut encoder = Encoder::begin(&of_level(level), &mut file);
+    while encoder.changes(&mut changes, &mut file) > 0 {}
+    encoder.finish(&mut file);
+    file
+}
+
+#[test]
+fn the_level_decides_the_version_and_the_longest_value_c261() {
+    use base::limits::{LARGE_VALUE_BYTES_MAX, STORED_VALUE_BYTES_MAX};
+    for (level, version, longest) in [(8, 6, STORED_VALUE_BYTES_MAX), (9, 7, LARGE_VALUE_BYTES_MAX)] {
+        let file = with_changes(level, &[(longest, 1)]);
+        assert_eq!((file[8], changed_values(&file)), (version, Ok(vec![(longest, 1)])));
+        let refused = changed_values(&with_changes(level, &[(longest + 1, 1)])).expect_err("the value is too long");
+        assert_eq!(refused.reason, Reason::Length("length of a key or value"));
+    }
+}
+
+#[test]
+fn a_change_of_two_large_values_keeps_the_framing_that_older_programs_check() {
+    let large = base::limits::LARGE_VALUE_BYTES_MAX;
+    let lengths = [(3, 4), (large, large), (5, 6)];
+    let mut file = with_changes(9, &lengths);
+    assert_eq!(changed_values(&file), Ok(lengths.to_vec()));
+    assert!(Framing::default().push(&file).expect("no block is too long").is_some());
+    let second = file.windows(4).skip(large).position(|magic| magic == b"rkvR").expect("it is split") + large;
+    for offset in [second - 1, second, second + 4, second + 8, second + 12, second + large] {
+        file[offset] ^= 1;
+        assert_eq!(changed_values(&file).map_err(|damaged| damaged.reason), Err(Reason::Checksum), "{offset}");
+        file[offset] ^= 1;
     }
 }

@@ -283,7 +283,7 @@ impl<'a, E: From<SnapshotError>> Input<'a, E> {
         let header = EntryHeader::decode(encoded).ok().filter(|header| header.verify_chain(previous.chain).is_ok());
         let Some(header) = header else { return Ok(Err(Reason::Checksum)) };
         let is_next = header.id.index.0.checked_sub(1) == Some(previous.id.index.0);
-        if !is_next || header.body_len as usize > limits::PEER_FRAME_BYTES_MAX {
+        if !is_next || header.body_len as usize > limits::LARGE_COMMAND_BYTES_MAX {
             return Ok(Err(Reason::Field("log entry")));
         }
         let Some(body) = self.take(header.body_len as usize)? else { return Ok(Err(Reason::Truncated)) };

@@ -139,6 +139,7 @@ impl Encoded {
             | Request::RevisionAt { .. }
             | Request::Revisions(_)
             | Request::Differences(_)
+            | Request::NextDifference(_)
             | Request::History
             | Request::ReadTransaction(_)
             | Request::CloseView(_)
