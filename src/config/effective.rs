@@ -41,6 +41,8 @@ pub(super) fn effective(typed: &MergedSettings, config: &Config) -> Vec<Effectiv
             "advertise-peer" => Some(own.peer_address.clone()),
             "io-threads" => Some(config.io_threads.to_string()),
             "client-bytes" if config.memory.is_some() => Some(Size(config.budgets.clients).show()),
+            "etcd-operations-max" => Some(config.etcd_operations_max.to_string()),
+            "etcd-request-bytes-max" => Some(Size(config.etcd_request_bytes_max as u64).show()),
             "credits" => Some(config.credits.to_string()),
             "pool-bytes" => Some(Size(config.pool_bytes as u64).show()),
             "state-bytes-max" => Some(Size(config.state_bytes_max).show()),

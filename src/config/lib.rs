@@ -7,6 +7,7 @@ mod commands;
 mod effective;
 mod etcd;
 mod identity;
+mod large_requests;
 pub mod limits;
 mod listen;
 mod logging;
@@ -195,6 +196,14 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
             budgets.state >> 20
         ));
     }
+    let operations = bounded(typed, "etcd-operations-max", operations, operations.into())? as usize;
+    let request = bounded(typed, "etcd-request-bytes-max", request, request.0)?.0 as usize;
+    let means = large_requests::Means {
+        memory,
+        shape,
+        pool_bytes: settings.pool_bytes.map(|_| pool_bytes),
+        segment_bytes: segment_bytes(typed, key_bytes_max as usize, value_bytes_max as usize)?,
+    };
     let config = Config {
         settings: Vec::new(),
         id,
@@ -212,8 +221,8 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
         etcd_allowed_hosts: settings.etcd_allowed_hosts.clone().map_or_else(Vec::new, |names| names.0),
         listen_metrics: listen::metrics(typed, &mut warnings)?,
         etcd_access: typed.etcd.as_ref().map(|etcd| etcd.access).unwrap_or_default(),
-        etcd_operations_max: bounded(typed, "etcd-operations-max", operations, operations.into())? as usize,
-        etcd_request_bytes_max: bounded(typed, "etcd-request-bytes-max", request, request.0)?.0 as usize,
+        etcd_operations_max: means.operations_max(typed, operations, &mut warnings),
+        etcd_request_bytes_max: means.request_bytes_max(typed, request, &mut warnings),
         etcd_progress_interval: Span::millis(bounded(typed, "etcd-progress-interval", progress, progress.0)?.0),
         bcrypt_cost: bounded(typed, "bcrypt-cost", bcrypt_cost, bcrypt_cost.into())?,
         listen_probes: probes,
@@ -223,7 +232,7 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
         pins_threads: settings.pin_threads == Some(true),
         election_timeout_min,
         heartbeat,
-        segment_bytes: segment_bytes(typed, key_bytes_max as usize, value_bytes_max as usize)?,
+        segment_bytes: means.segment_bytes,
         is_direct_io: settings.direct_io.unwrap_or(true),
         key_bytes_max: key_bytes_max as usize,
         value_bytes_max: value_bytes_max as usize,

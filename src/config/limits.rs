@@ -1,6 +1,6 @@
 //! The limits of the settings, each with its unit and its reason.
 
-use base::limits::{SizeLimits, KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use base::limits::{SizeLimits, KEY_BYTES_MAX, LARGE_VALUE_BYTES_MAX, VALUE_BYTES_MAX};
 use front::etcd::limits::WRITE_BYTES_MAX;
 
 /// The default of `history-min-age`, in milliseconds.
@@ -13,9 +13,9 @@ pub const ELECTION_TIMEOUT_MS_MAX: u64 = 600_000;
 pub const KEY_BYTES: SizeLimits = SizeLimits { min: 1, default: KEY_BYTES_MAX as u64, max: KEY_BYTES_MAX as u64 };
 /// The setting for the longest value, which can only lower [`VALUE_BYTES_MAX`].
 pub const VALUE_BYTES: SizeLimits = SizeLimits { min: 1, default: VALUE_BYTES_MAX as u64, max: VALUE_BYTES_MAX as u64 };
-/// The setting for the largest etcd request that writes, which can only lower the port's limit.
+/// The setting for the largest etcd request that writes.
 pub const ETCD_REQUEST_BYTES: SizeLimits =
-    SizeLimits { min: 1, default: WRITE_BYTES_MAX as u64, max: WRITE_BYTES_MAX as u64 };
+    SizeLimits { min: 1, default: WRITE_BYTES_MAX as u64, max: LARGE_VALUE_BYTES_MAX as u64 };
 /// Lowest configurable number of credits (requests in progress per io thread). Fewer would stall a pipeline and save nothing.
 pub const CREDITS_MIN: u32 = 16;
 /// Highest configurable number of credits. Each request in progress may hold a command in memory.

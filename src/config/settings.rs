@@ -150,10 +150,10 @@ settings! {
     /// HTTP address for only the etcd port's /metrics, /health, /livez and /readyz, without a login [default: off]
     #[arg(long, env = "RAFTKV_LISTEN_METRICS", value_parser = reader::<Listen>("listen-metrics"), value_name = "HOST:PORT")]
     listen_metrics: Listen,
-    /// Maximum comparisons, and operations per branch, in an etcd transaction, up to 4096 [default: 128]
+    /// Maximum comparisons, and operations per branch, in an etcd transaction, up to 16384 [default: 128]
     #[arg(long, env = "RAFTKV_ETCD_OPERATIONS_MAX", value_parser = reader::<u32>("etcd-operations-max"), value_name = "N")]
-    etcd_operations_max: u32 = FIXED.count(1, protocol::transaction::STEPS_MAX as u64, " operations"),
-    /// Maximum size of an etcd request that writes; it can only be lowered [default: 1536KiB]
+    etcd_operations_max: u32 = FIXED.count(1, front::etcd::limits::RAISED_OPERATIONS_MAX as u64, " operations"),
+    /// Maximum size of an etcd request that writes, up to 10MiB; raising it raises the limit of `import` too [default: 1536KiB]
     #[arg(long, env = "RAFTKV_ETCD_REQUEST_BYTES_MAX", value_parser = reader::<Size>("etcd-request-bytes-max"), value_name = "SIZE")]
     etcd_request_bytes_max: Size = FIXED.bytes(limits::ETCD_REQUEST_BYTES),
     /// Interval between the progress notifications of a quiet etcd watch that asks for them [default: 5s]

@@ -65,7 +65,7 @@ pub(super) const TABLE: &[Row] = &[
     ),
     row(
         "max-txn-ops max-request-bytes",
-        Honoured(Value, "`etcd-operations-max` up to 4,096, `etcd-request-bytes-max` up to 1.5 MiB"),
+        Honoured(Value, "`etcd-operations-max` up to 16,384, `etcd-request-bytes-max` up to 10 MiB"),
     ),
     row(
         "watch-progress-notify-interval experimental-watch-progress-notify-interval",

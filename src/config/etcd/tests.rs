@@ -453,8 +453,8 @@ fn limits_hold_as_far_as_formats_and_memory_allow() {
     let limits = (config.etcd_operations_max, config.etcd_request_bytes_max, config.state_bytes_max);
     assert_eq!(config.state_bytes_range, 0..=2 << 20, "below the quota, the limit follows the memory");
     assert_eq!((limits, config.warnings), ((1000, 4096, 2 << 20), Vec::new()));
-    let config = loaded("--max-txn-ops 10000 --max-request-bytes 10485760 --quota-backend-bytes 0x4000000000000");
-    assert_eq!((config.etcd_operations_max, config.etcd_request_bytes_max), (4096, 1536 << 10));
+    let config = loaded("--max-txn-ops 20000 --max-request-bytes 33554432 --quota-backend-bytes 0x4000000000000");
+    assert_eq!((config.etcd_operations_max, config.etcd_request_bytes_max), (16_384, 10 << 20));
     assert_eq!(config.state_bytes_max, loaded("--quota-backend-bytes 0").state_bytes_max);
     assert_eq!(config.state_bytes_range, 0..=base::limits::STATE_BYTES.max);
     for (warning, flag) in config.warnings.iter().zip(["--max-txn-ops is", "--max-request-bytes is", "--quota"]) {

@@ -1,11 +1,13 @@
 //! Validates requests before they are executed.
 
+use base::limits::{large_command_bytes, STORED_VALUE_BYTES_MAX};
 use kv::Reader;
 use protocol::accesses::{Access, AccessKind};
 use protocol::command::Command;
 use protocol::history::HistoryAction;
 use protocol::members::{MemberAction, MemberChange};
 use protocol::reply::Reason;
+use protocol::transaction::STEPS_MAX;
 use protocol::users::{Rights, UserAction, UserChange};
 use protocol::Incarnation;
 
@@ -18,17 +20,32 @@ use crate::replica::Standing;
 pub struct SizeLimits {
     pub key_bytes_max: usize,
     pub value_bytes_max: usize,
+    /// The setting `etcd-request-bytes-max`. Only a raised one matters here.
+    pub request_bytes_max: usize,
 }
 
 impl SizeLimits {
-    pub const LARGEST: SizeLimits =
-        SizeLimits { key_bytes_max: base::limits::KEY_BYTES_MAX, value_bytes_max: base::limits::VALUE_BYTES_MAX };
+    pub const DEFAULT: SizeLimits = SizeLimits {
+        key_bytes_max: base::limits::KEY_BYTES_MAX,
+        value_bytes_max: base::limits::VALUE_BYTES_MAX,
+        request_bytes_max: STORED_VALUE_BYTES_MAX,
+    };
 
     /// The longest value in an extended transaction, such as that of an etcd client or of an import. Every member can
     /// store it, because such a transaction needs feature level 6. A lowered `value-bytes-max` applies here too.
     pub fn extended_value_bytes_max(self) -> usize {
         match self.value_bytes_max {
-            base::limits::VALUE_BYTES_MAX => base::limits::STORED_VALUE_BYTES_MAX,
+            base::limits::VALUE_BYTES_MAX => STORED_VALUE_BYTES_MAX,
+            lowered => lowered,
+        }
+    }
+
+    /// The longest value in a large transaction. That is no more than in an extended one, unless the operator has raised
+    /// the limit of requests.
+    #[inline]
+    pub fn large_value_bytes_max(self) -> usize {
+        match self.extended_value_bytes_max() {
+            STORED_VALUE_BYTES_MAX => self.request_bytes_max.max(STORED_VALUE_BYTES_MAX),
             lowered => lowered,
         }
     }
@@ -49,6 +66,10 @@ impl Service {
     ) -> Result<(), Refusal> {
         check_command(command, write)?;
         let value_bytes_max = match command {
+            Command::Transaction(transaction) if transaction.is_large() => {
+                check_large(command, write, self.sizes)?;
+                self.sizes.large_value_bytes_max()
+            }
             Command::Transaction(transaction) if transaction.is_extended() => self.sizes.extended_value_bytes_max(),
             _ => self.sizes.value_bytes_max,
         };
@@ -135,6 +156,22 @@ pub(super) fn check_addresses(change: &MemberChange<'_>) -> Result<(), Refusal> 
     let is_valid = |address: &str| has_port(address) && address.len() <= limits::ADDRESS_BYTES_MAX;
     if change.incarnation == Incarnation(0) || ![client_address, peer_address].into_iter().all(is_valid) {
         return Err(Refusal::invalid(Reason::Malformed, "a member needs its disk id and two addresses, HOST:PORT"));
+    }
+    Ok(())
+}
+
+/// Checks that a client sends a large transaction only for a large value, as `import` and `undo` do. Any other would
+/// raise the feature level needlessly (C-260).
+#[cold]
+fn check_large(command: &Command<'_>, write: &Write<'_>, sizes: SizeLimits) -> Result<(), Refusal> {
+    let has_large_value =
+        command.accesses().any(|access| access.kind.writes() && access.value.len() > STORED_VALUE_BYTES_MAX);
+    if !has_large_value || command.accesses().count() > STEPS_MAX {
+        let text = "a large transaction needs a value above 1.5 MiB, and has at most 4,096 conditions and steps";
+        return Err(Refusal::invalid(Reason::Malformed, text));
+    }
+    if write.body.len() > large_command_bytes(sizes.large_value_bytes_max()) {
+        return Err(Refusal::invalid(Reason::ValueTooLarge, "the request is longer than this server accepts"));
     }
     Ok(())
 }

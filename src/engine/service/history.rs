@@ -4,7 +4,7 @@ use bytes::Bytes;
 use kv::{limits, History, Pinned, Timeline, Users};
 use protocol::history::{HistoryStatus, Versions};
 use protocol::reply::Reason;
-use protocol::timeline::Span;
+use protocol::timeline::{Difference, Span};
 use protocol::users::Rights;
 use protocol::watch::Change;
 use protocol::{Index, UserId};
@@ -24,6 +24,8 @@ pub enum PastQuery<'a> {
     RevisionAt(u64),
     Revisions(Span<'a>),
     Differences(Span<'a>),
+    /// The first of the differences, without its earlier value.
+    NextDifference(Span<'a>),
 }
 
 /// A query that waits for its read permit. Its keys are kept beside it.
@@ -79,7 +81,9 @@ impl<'a> PastQuery<'a> {
         match *self {
             PastQuery::Versions { key, .. } => (key, &[]),
             PastQuery::RevisionAt(_) => (&[], &[]),
-            PastQuery::Revisions(span) | PastQuery::Differences(span) => (span.from, span.to),
+            PastQuery::Revisions(span) | PastQuery::Differences(span) | PastQuery::NextDifference(span) => {
+                (span.from, span.to)
+            }
         }
     }
 
@@ -90,6 +94,7 @@ impl<'a> PastQuery<'a> {
             PastQuery::RevisionAt(time) => PastQuery::RevisionAt(time),
             PastQuery::Revisions(span) => PastQuery::Revisions(moved(span)),
             PastQuery::Differences(span) => PastQuery::Differences(moved(span)),
+            PastQuery::NextDifference(span) => PastQuery::NextDifference(moved(span)),
         }
     }
 }
@@ -114,8 +119,8 @@ impl Service {
         let named = match query {
             PastQuery::Versions { newest: Index(0), .. } | PastQuery::RevisionAt(_) => revision,
             PastQuery::Versions { newest, .. } => newest,
-            PastQuery::Differences(span) if span.up_to <= revision => span.after,
-            PastQuery::Revisions(span) | PastQuery::Differences(span) => span.up_to,
+            PastQuery::Differences(span) | PastQuery::NextDifference(span) if span.up_to <= revision => span.after,
+            PastQuery::Revisions(span) | PastQuery::Differences(span) | PastQuery::NextDifference(span) => span.up_to,
         };
         let log_time = self.published.log_time(self.now);
         let response = in_history(pinned, named, |history| {
@@ -130,8 +135,14 @@ impl Service {
                     Response::RevisionAt { found: timeline.revision_at(time, log_time), revision }
                 }
                 PastQuery::Revisions(span) => Response::Revisions { page: timeline.revisions(&span)?, revision },
-                PastQuery::Differences(span) => {
-                    Response::Differences { page: timeline.differences(&span, log_time)?, revision }
+                PastQuery::Differences(span) => match timeline.differences(&span, log_time)? {
+                    page if page.differences.first().is_some_and(exceeds_frame) => {
+                        Response::Refused(Refusal::values_exceed_frame())
+                    }
+                    page => Response::Differences { page, revision },
+                },
+                PastQuery::NextDifference(span) => {
+                    Response::Differences { page: timeline.next_difference(&span, log_time)?, revision }
                 }
             };
             self.scans.visited += timeline.visited;
@@ -151,6 +162,10 @@ impl Service {
         status.bytes_max = published.bytes_max;
         status
     }
+}
+
+fn exceeds_frame(difference: &Difference<'_>) -> bool {
+    difference.encoded_len() > limits::REPLY_BYTES_MAX
 }
 
 /// Returns one page of the versions of `key`, starting at `newest`. With a timeline, also returns their encoded stamps.

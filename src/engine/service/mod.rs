@@ -176,7 +176,7 @@ impl Service {
             ledger: Ledger::new(published.clients.clone()),
             io_loop,
             published,
-            sizes: SizeLimits::LARGEST,
+            sizes: SizeLimits::DEFAULT,
             now: Time(0),
             credits: credits.into(),
             writes_in_flight: 0,

@@ -133,6 +133,12 @@ pub enum Refusal {
 }
 
 impl Refusal {
+    /// The refusal of a read or a watch that needs a key's old and new value in one frame (C-263).
+    pub(super) fn values_exceed_frame() -> Refusal {
+        let text = "a key's old and new value together exceed the 16 MiB of a reply; read them one at a time";
+        Refusal::invalid(Reason::ResultsTooLarge, text)
+    }
+
     pub fn reason(&self) -> Reason {
         match self {
             Refusal::Invalid(reason, _) | Refusal::Unavailable { reason, .. } | Refusal::Expired(reason, _) => *reason,

@@ -115,6 +115,8 @@ pub(super) enum Next {
     Continue,
     /// The watch asks for previous values, but history is off.
     NeedsHistory,
+    /// The watch must end, because its next change and the previous value do not fit into a frame.
+    ExceedsFrame,
 }
 
 impl WatchId {
@@ -469,6 +471,9 @@ impl Watch {
         }
         let hit = if let Stage::Live { hit } = self.stage { hit } else { None };
         self.delivered = shared.gather(&self.range, self.delivered, hit, sources)?;
+        if shared.is_stuck() {
+            return Some(Next::ExceedsFrame);
+        }
         shared.send(id, respond);
         if self.delivered.revision < sources.recent.up_to() {
             self.stage = Stage::Behind;

@@ -2,16 +2,18 @@
 
 use base::limits::STORED_VALUE_BYTES_MAX;
 
-/// The largest request that writes.
+/// The default for the largest request that writes. A larger one needs feature level 9.
 pub const WRITE_BYTES_MAX: usize = STORED_VALUE_BYTES_MAX;
-/// The largest message that is received at all.
+/// The largest message that is received at all. It rises with the limit of writes.
 pub const MESSAGE_BYTES_MAX: usize = WRITE_BYTES_MAX + 512 * 1024;
-/// The largest JSON request. Base64 needs a third more than the bytes that it encodes.
-pub const JSON_BYTES_MAX: usize = MESSAGE_BYTES_MAX / 2 * 3;
 /// The largest message of a stream, which is a watch or a keep-alive.
 pub const STREAMED_BYTES_MAX: usize = 64 * 1024;
 /// The default for the most comparisons, and the most operations in each branch, of one transaction.
 pub const OPERATIONS_MAX: usize = 128;
+/// The most that an operator can raise it to. A large transaction has steps for both branches, and for their guards.
+pub const RAISED_OPERATIONS_MAX: usize = protocol::transaction::LARGE_STEPS_MAX / 3;
+/// The memory for replies that one operation of a transaction needs.
+pub const OPERATION_REPLY_BYTES: usize = 2 * super::kv::outcome::NODE_BYTES;
 /// How long a call waits for a leader, or for a step in the cluster, unless its client gives up sooner.
 pub const TIMEOUT_MS: u64 = 7_000;
 /// How long the Snapshot call waits for the node to write its snapshot.

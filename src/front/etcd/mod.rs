@@ -83,6 +83,14 @@ pub struct Settings {
     pub piece_bytes: usize,
 }
 
+impl Settings {
+    /// Whether the operator has raised a limit. Otherwise no request becomes a large transaction (C-260).
+    #[inline]
+    fn allows_large(&self) -> bool {
+        self.operations_max > limits::OPERATIONS_MAX || self.request_bytes_max > limits::WRITE_BYTES_MAX
+    }
+}
+
 impl Default for Settings {
     fn default() -> Settings {
         Settings {

@@ -100,9 +100,11 @@ statuses! {
     REQUEST_STALLED = Unavailable, "raftkv: the request took 30 s to arrive, or was too slow while others waited for memory; it was not executed: send faster, or raise client-bytes";
     COMPRESSED = Unimplemented, "raftkv: compressed requests are not supported: turn compression off in the client";
     KEY_TOO_LONG = InvalidArgument, "raftkv: a key is longer than 4 KiB or key-bytes-max; the request was not executed";
-    TOO_DEEP = InvalidArgument, "raftkv: a transaction may have 15 levels and 4,096 operations; the request was not executed";
+    TOO_DEEP = InvalidArgument, "raftkv: a transaction may have 15 levels and 4,096 operations, or 49,152 if etcd-operations-max is raised; the request was not executed";
     NO_HISTORY = Unavailable, "raftkv: history is not on yet, so the request was not executed; it needs a leader, all members upgraded, and cluster-level = auto";
     NO_ROLES_YET = FailedPrecondition, "raftkv: roles and etcd's passwords need feature level 7, so nothing was changed; upgrade all members, and set cluster-level = auto";
+    NO_LARGE_REQUESTS_YET = FailedPrecondition, "raftkv: the first request above 1.5 MiB or 4,096 operations raises the feature level to 9, so it was not executed; that needs all members upgraded and connected, and cluster-level = auto";
+    MEMBER_TOO_SMALL = ResourceExhausted, "raftkv: a member has too little memory or disk space for so large a request, which was not executed: send less, remove keys, or give all members more";
     INVALID_NAME = InvalidArgument, "raftkv: a name has 1 to 255 characters from A-Z a-z 0-9 . _ - @ : / +; nothing was changed";
     DEFAULT_USER = InvalidArgument, "raftkv: the name `default` stands for clients that do not log in, so nothing was changed; use another name, or `raftkv user`";
     PASSWORD_TOO_LONG = InvalidArgument, "raftkv: bcrypt takes a password of at most 72 bytes; nothing was changed";

@@ -26,6 +26,8 @@ pub use replies::write_body;
 const KIND_AT: usize = 12;
 /// The position of the session id in a request.
 const SESSION_AT: usize = frame::HEADER_BYTES + 8;
+/// The offset of the command in a WRITE frame.
+const COMMAND_AT: usize = frame::HEADER_BYTES + protocol::request::WRITE_HEAD_BYTES;
 
 pub(crate) struct FrontEnd {
     node: NodeId,
@@ -155,9 +157,11 @@ impl FrontEnd {
             (Stage::Backup, Some(kind)) if kind != Some(Kind::Login) => return Err(self.authorise_backup(turn)),
             _ => {}
         }
+        let sizes = turn.service.sizes();
         let value_bytes_max = match kind {
-            None | Some(Some(Kind::Write)) => turn.service.sizes().extended_value_bytes_max(),
-            Some(_) => turn.service.sizes().value_bytes_max,
+            None | Some(Some(Kind::Write)) if may_be_large(bytes) => sizes.large_value_bytes_max(),
+            None | Some(Some(Kind::Write)) => sizes.extended_value_bytes_max(),
+            Some(_) => sizes.value_bytes_max,
         };
         let mut bytes_max = frame::client_frame_bytes_max(base::limits::KEY_BYTES_MAX, value_bytes_max);
         if turn.service.must_log_in(turn.connection) {
@@ -190,6 +194,10 @@ impl FrontEnd {
                 }
                 taken
             }
+            // The limit may be lower once the command's kind has arrived, so no large buffer is taken before that.
+            Ok(None) if bytes.len() <= COMMAND_AT => Err(Step::Needs(
+                frame::needed(bytes, bytes_max).map_or(frame::HEADER_BYTES, |whole| whole.min(COMMAND_AT + 1)),
+            )),
             Ok(None) => Err(Step::Needs(frame::needed(bytes, bytes_max).unwrap_or(frame::HEADER_BYTES))),
             Err(error) => Err(self.refuse_stream(&error, turn)),
         }
@@ -258,6 +266,13 @@ fn may_take(service: &Service, connection: &Connection, kind: Option<Kind>, inpu
         Some(CloseView) => !service.is_batch_full(),
         _ => true,
     }
+}
+
+/// Whether the write at the start of `input` is a large transaction, or is too incomplete to tell. Any other write
+/// keeps the usual limit of its frame, because its entry needs no higher feature level (C-260).
+#[inline]
+fn may_be_large(input: &[u8]) -> bool {
+    input.len() <= COMMAND_AT || Command::is_large(&input[COMMAND_AT..])
 }
 
 #[cold]

@@ -87,9 +87,10 @@ impl FrontEnd {
     pub(super) fn refuse(&self, out: &mut Vec<u8>, request: RequestId, kind: RequestKind, refusal: &Refusal) {
         self.counts.errors(kind, ErrorKind::of(refusal.reason()), 1);
         let (status, text) = match refusal {
-            Refusal::Invalid(Reason::KeyTooLarge | Reason::ValueTooLarge | Reason::FrameTooLarge, text) => {
-                (Status::TooLarge, &**text)
-            }
+            Refusal::Invalid(
+                Reason::KeyTooLarge | Reason::ValueTooLarge | Reason::FrameTooLarge | Reason::ResultsTooLarge,
+                text,
+            ) => (Status::TooLarge, &**text),
             Refusal::Invalid(_, text) => (Status::BadRequest, &**text),
             Refusal::Expired(_, text) => (Status::ViewExpired, &**text),
             Refusal::Unavailable { text: Some(text), .. } => (Status::NotExecuted, *text),

@@ -142,6 +142,7 @@ impl Context<'_> {
             Request::RevisionAt { time } => Query::Past(PastQuery::RevisionAt(time)),
             Request::Revisions(span) => Query::Past(PastQuery::Revisions(span)),
             Request::Differences(span) => Query::Past(PastQuery::Differences(span)),
+            Request::NextDifference(span) => Query::Past(PastQuery::NextDifference(span)),
             Request::History => Query::History,
             Request::ReadTransaction(transaction) => Query::Transaction(transaction),
             Request::Watch(watch) => Query::Watch { watch, with_previous: false },
@@ -221,6 +222,7 @@ fn kind_of(request: &Request<'_>) -> RequestKind {
         | VersionsWithStamps { .. }
         | Revisions(_)
         | Differences(_)
+        | NextDifference(_)
         | ReadTransaction(_) => RequestKind::Read,
         Write(OpenSession | OfferSession | CloseSession | KeepAlive | QueryOutcome { .. }) => RequestKind::Lease,
         Write(OpenLease { .. } | OpenNamedLease { .. } | KeepLeases(_) | CloseLease { .. }) | Leases { .. } => {
@@ -269,7 +271,7 @@ fn first_key<'a>(request: &Request<'a>) -> &'a [u8] {
         Request::ReadTransaction(transaction) => of(Command::Transaction(transaction)),
         Request::Get { key } | Request::GetEnd { key } | Request::Versions { key, .. } => key,
         Request::VersionsWithStamps { key, .. } => key,
-        Request::Revisions(span) | Request::Differences(span) => span.from,
+        Request::Revisions(span) | Request::Differences(span) | Request::NextDifference(span) => span.from,
         Request::Scan(scan) | Request::ScanWithExpiry(scan) | Request::ScanAt { scan, .. } => scan.from,
         _ => &[],
     }

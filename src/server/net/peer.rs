@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use std::io::{self, ErrorKind, IoSlice, Write};
 use std::ops::Range;
 
-use base::limits::PEER_FRAME_BYTES_MAX;
+use base::limits::{LARGE_PEER_FRAME_BYTES_MAX, PEER_FRAME_BYTES_MAX};
 use bytes::Bytes;
 use engine::limits::FORWARD_RESULT_BYTES_MAX;
 use protocol::command::Command;
@@ -76,6 +76,9 @@ struct Outgoing {
     /// The frames of forwarded writes that wait for the queue to drain, oldest first. Empty if nothing is queued.
     deferred: VecDeque<Bytes>,
     deferred_bytes: usize,
+    /// The size of the largest message above [`PEER_FRAME_BYTES_MAX`] since the queue was last empty. The queue limit
+    /// is higher by that much, because a large entry would otherwise never be sent (C-261).
+    large_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -145,7 +148,7 @@ impl PeerConnection {
 
     /// Consumes and returns the next complete frame. `bytes_max` limits the frame's size; callers pass a small limit until HELLO arrives.
     pub fn next_frame(&mut self, bytes_max: usize) -> Result<Option<Frame<'_>>, FrameError> {
-        debug_assert!(bytes_max <= PEER_FRAME_BYTES_MAX);
+        debug_assert!(bytes_max <= LARGE_PEER_FRAME_BYTES_MAX);
         let Incoming { bytes, start, end } = &mut self.incoming;
         match frame::split(&bytes[*start..*end], bytes_max)? {
             Some((frame, whole)) => {
@@ -168,7 +171,12 @@ impl PeerConnection {
         let bytes = envelope.encoded_len();
         let is_result = matches!(envelope.message, Message::ForwardReply { .. });
         let results = self.outgoing.result_bytes + if is_result { bytes } else { 0 };
-        if self.queued() + bytes > PEER_QUEUE_BYTES_MAX + results.min(FORWARD_RESULT_BYTES_MAX) {
+        let is_large = bytes > PEER_FRAME_BYTES_MAX;
+        if is_large {
+            self.outgoing.large_bytes = self.outgoing.large_bytes.max(bytes);
+        }
+        let queued_max = PEER_QUEUE_BYTES_MAX + self.outgoing.large_bytes + results.min(FORWARD_RESULT_BYTES_MAX);
+        if self.queued() + bytes > queued_max {
             return false;
         }
         if is_result {
@@ -176,6 +184,10 @@ impl PeerConnection {
         }
         if self.outgoing.is_backlogged() && may_be_overtaken(&envelope.message) {
             self.outgoing.defer(envelope);
+            return true;
+        }
+        if is_large && envelope.entries().is_empty() {
+            self.outgoing.share(whole_frame(envelope));
             return true;
         }
         self.outgoing.copy(|out| envelope.encode_head(out));
@@ -256,6 +268,13 @@ fn may_be_overtaken(message: &Message) -> bool {
     matches!(message, Message::Forward { write, .. } if !Command::keeps_leases(&write.body))
 }
 
+/// Encodes a message on its own. A large one is queued like that, because the copy buffer moves its unsent bytes often.
+fn whole_frame(envelope: &Envelope) -> Bytes {
+    let mut frame = Vec::with_capacity(envelope.encoded_len());
+    envelope.encode(&mut frame);
+    frame.into()
+}
+
 impl Incoming {
     /// Moves unconsumed bytes to the front. Grows the buffer for an oversized frame. It keeps that size until
     /// [`Incoming::shrink`], because such frames come in runs, and each growth copies and clears memory.
@@ -280,7 +299,7 @@ impl Incoming {
     /// The size of the first unconsumed frame, as far as it is known.
     fn needed(&self) -> usize {
         // `next_frame` reports an invalid length. Here it just must not cause an allocation.
-        frame::needed(&self.bytes[self.start..self.end], PEER_FRAME_BYTES_MAX).unwrap_or(0)
+        frame::needed(&self.bytes[self.start..self.end], LARGE_PEER_FRAME_BYTES_MAX).unwrap_or(0)
     }
 }
 
@@ -290,10 +309,9 @@ impl Outgoing {
     }
 
     fn defer(&mut self, envelope: &Envelope) {
-        let mut frame = Vec::with_capacity(envelope.encoded_len());
-        envelope.encode(&mut frame);
+        let frame = whole_frame(envelope);
         self.deferred_bytes += frame.len();
-        self.deferred.push_back(frame.into());
+        self.deferred.push_back(frame);
     }
 
     /// Moves deferred frames into the queue while that is short.
@@ -301,7 +319,11 @@ impl Outgoing {
         while self.queued < PEER_BACKLOG_BYTES {
             let Some(frame) = self.deferred.pop_front() else { return };
             self.deferred_bytes -= frame.len();
-            self.copy(|out| out.extend_from_slice(&frame));
+            if frame.len() > PEER_FRAME_BYTES_MAX {
+                self.share(frame);
+            } else {
+                self.copy(|out| out.extend_from_slice(&frame));
+            }
         }
     }
 
@@ -390,6 +412,9 @@ impl Outgoing {
             self.copied.shrink_to(PEER_FRAME_BYTES_MAX); // a slow link may have made it grow
         }
         self.admit_deferred();
+        if self.queued == 0 {
+            self.large_bytes = 0;
+        }
     }
 }
 

@@ -241,7 +241,11 @@ impl IoLoop {
     /// Decodes requests, and sends them to the raft thread in one batch.
     fn read(&mut self, now: Time) {
         if let Some(config) = self.host.process.live.newer_than(&mut self.settings) {
-            let sizes = SizeLimits { key_bytes_max: config.key_bytes_max, value_bytes_max: config.value_bytes_max };
+            let sizes = SizeLimits {
+                key_bytes_max: config.key_bytes_max,
+                value_bytes_max: config.value_bytes_max,
+                request_bytes_max: self.host.process.config.etcd_request_bytes_max,
+            };
             self.connections.service_mut().set_sizes(sizes);
         }
         self.connections.read(now, &mut self.host);

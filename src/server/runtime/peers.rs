@@ -612,7 +612,7 @@ fn take_messages(
     let malformed = |error: FrameError| PeerError::Malformed(error.to_string());
     let unreadable =
         |error: &DecodeError| PeerError::Malformed(format!("node {peer} sent a malformed message: {error}"));
-    while let Some(frame) = socket.next_frame(base::limits::PEER_FRAME_BYTES_MAX).map_err(malformed)? {
+    while let Some(frame) = socket.next_frame(base::limits::LARGE_PEER_FRAME_BYTES_MAX).map_err(malformed)? {
         recorder.count(Counter::PeerFrames);
         if let Some(message) = Control::decode(&frame) {
             let message = message.map_err(|error| unreadable(&error))?;

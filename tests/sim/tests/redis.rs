@@ -260,7 +260,7 @@ fn the_operators_limits_hold_c74() {
     let (key, value) = (vec![b'k'; 4096], vec![b'v'; 1 << 20]);
     assert_eq!(rig.send(0, &encode(&[b"SET", &key, &value, b"NX", b"GET"])), b"$-1\r\n");
     assert!(rig.send(0, &encode(&[b"GETEX", &key, b"EX", b"5"])).starts_with(b"$1048576\r\n"));
-    rig.set_sizes(SizeLimits { key_bytes_max: 2, value_bytes_max: 2 });
+    rig.set_sizes(SizeLimits { key_bytes_max: 2, value_bytes_max: 2, ..SizeLimits::DEFAULT });
     rig.check("SET k 12", "+OK");
     for beyond in ["SET k 123", "APPEND k 3", "INCR key", "RENAME k key", "SET  v", "RENAME k "] {
         rig.check(&format!("{beyond}; GET k"), "-ERR...; 12");

@@ -8,7 +8,7 @@ use base::limits::thresholds::history_min;
 use bytes::Bytes;
 use kv::limits::SLICE_KEYS;
 use kv::memory_policy::{Admission, Fit, Need};
-use kv::size::Cost;
+use kv::size::{self, Cost};
 use kv::{upper_bound, RemovalCount, Store, REMOVAL_BYTES};
 use protocol::accesses::AccessKind;
 use protocol::command::Command;
@@ -104,7 +104,9 @@ impl Memory {
             let bytes = body.len() as u64 * GROWTH_FACTOR;
             Cost { bytes, bytes_max: bytes, ..Cost::default() }
         } else {
-            Command::decode(body).map(|command| store.cost(&command)).unwrap_or_default()
+            let cost = Command::decode(body).map(|command| store.cost(&command)).unwrap_or_default();
+            let passing = if Command::is_large(body) { size::passing(body.len()) } else { 0 };
+            Cost { bytes: cost.bytes + passing, bytes_max: cost.bytes_max + passing, ..cost }
         };
         let of_ranges = if cost.removes_ranges { store.memory_to_remove_all() } else { 0 };
         if cost.ranges <= PASSES_MAX && self.writes.admission.has_space_for(cost.bytes_max + of_ranges) {

@@ -80,6 +80,13 @@ impl Memory {
         formation.members().iter().all(is_known)
     }
 
+    /// Whether every other member has reported its memory.
+    pub fn has_all_reports(&self, formation: &Formation) -> bool {
+        let has_reported =
+            |member: &Member| member.id == formation.id() || self.reports.received.contains_key(&member.id);
+        formation.members().iter().all(has_reported)
+    }
+
     /// Whether all connected members have this node's `state-bytes-max`, as far as it knows. The others do not count,
     /// because the nodes may disagree about their last reports.
     pub fn is_state_limit_shared(&self, bytes_max: u64, formation: &Formation) -> bool {

@@ -24,6 +24,7 @@ use protocol::history::HISTORY_LEVEL;
 use protocol::message::{Envelope, Message};
 use protocol::program::DATED_LEVEL;
 use protocol::reply::Reason;
+use protocol::transaction::LARGE_LEVEL;
 use protocol::{EntryHeader, EntryKind, Index, NodeId, SessionId, Term};
 use raft::{Proposal, Raft};
 
@@ -132,7 +133,7 @@ impl Relay {
             if leader == log.formation.id() {
                 let credential = Credential::take(&mut write.body);
                 return Some(relayed_write(now, (leader, term), number, write, credential, body_checksum));
-            } else if log.formation.supports_level(leader, FORWARD_LEVEL) {
+            } else if log.formation.supports_level(leader, level_to_forward(&write)) {
                 if !log.formation.supports_level(leader, CREDENTIAL_LEVEL) {
                     Credential::take(&mut write.body);
                 }
@@ -181,6 +182,18 @@ impl Relay {
     pub fn assert_invariants(&self) {
         let window_bytes = Relay::window_bytes(self.bytes_max);
         assert!(self.queues.iter().all(|queue| queue.window_bytes == window_bytes), "a window follows its bound");
+    }
+}
+
+/// The feature level that a leader needs in order to receive the write. One that does not know large transactions
+/// would close the connection because of the frame's size (C-261).
+#[inline]
+fn level_to_forward(write: &Write) -> u32 {
+    let (_, command) = Credential::split(&write.body);
+    if Command::is_large(command) {
+        LARGE_LEVEL
+    } else {
+        FORWARD_LEVEL
     }
 }
 

@@ -15,6 +15,7 @@ use protocol::users::{UserAction, UserChange};
 use super::*;
 
 mod large_entries;
+mod large_requests;
 mod reclaiming;
 mod short_disks;
 

@@ -1,9 +1,12 @@
 //! The checks that a write passes on its way into the log. Their order decides which refusal a client gets.
 
+use base::limits::memory::request_bytes_within;
+use base::limits::{large_command_bytes, STORED_VALUE_BYTES_MAX};
 use base::time::Time;
 use kv::memory_policy::Fit;
 use protocol::command::{level_of, Command};
 use protocol::reply::Reason;
+use protocol::transaction::LARGE_LEVEL;
 use protocol::users::{TOKEN_TTL_LEVEL, USERS_LEVEL};
 use protocol::{EntryId, UserId};
 use raft::{Proposal, ProposeError};
@@ -62,6 +65,9 @@ impl Checks<'_> {
         let of_command = level_of(&proposal.body);
         let level = of_command.max(level_of_user(proposal.user));
         self.check_session_offer(now, proposal, level)?;
+        if of_command == LARGE_LEVEL {
+            self.check_large(proposal)?;
+        }
         let charge = self.check_memory(write, of_command)?;
         self.check_level(now, proposal, level)?;
         divert_if(!self.log.log_time_if_wrong(now), Diversion::Block)?;
@@ -110,6 +116,25 @@ impl Checks<'_> {
             return Err(session_offers::choose(now, &mut self.log));
         }
         Ok(())
+    }
+
+    /// Refuses a large transaction that would lock a member out (C-260), or that a member cannot carry (C-262).
+    #[cold]
+    fn check_large(&self, proposal: &Proposal) -> Result<(), Diversion> {
+        let Appender { raft, formation, .. } = &self.log;
+        if !raft.is_leader() {
+            return Ok(());
+        }
+        let may_raise = || {
+            self.log.all_support(LARGE_LEVEL)
+                && self.memory.has_all_reports(formation)
+                && !self.log.rules.is_level_held()
+        };
+        let has_level = raft.configuration().level.max(self.log.store.level()) >= LARGE_LEVEL;
+        divert_if(!has_level && !may_raise(), refusal(Reason::Version))?;
+        let of_memory = large_command_bytes(request_bytes_within(self.memory.smallest_member(formation).memory));
+        let of_volumes = raft.large_command_bytes_max().max(large_command_bytes(STORED_VALUE_BYTES_MAX) as u64);
+        divert_if(proposal.body.len() as u64 > of_volumes.min(of_memory as u64), refusal(Reason::RemovalTooLarge))
     }
 
     /// Returns the bytes to charge for the write, whose command has this feature level.

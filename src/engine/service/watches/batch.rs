@@ -33,6 +33,8 @@ pub(super) struct EventBatch {
     changed: Option<(Index, Index)>,
     /// The number of changes that were examined.
     visited: u64,
+    /// The batch has ended before a change that did not fit into its frame.
+    is_cut: bool,
 }
 
 /// The most recently built batch of changes. Watches of the same range at the same revision reuse it (C-47).
@@ -75,6 +77,11 @@ impl SharedBatch {
             self.of = Some((Arc::clone(range), from));
         }
         Some(self.end)
+    }
+
+    /// Whether the next change does not even fit into a frame of its own, because of its previous value (C-263).
+    pub(super) fn is_stuck(&self) -> bool {
+        self.batch.is_cut && self.batch.is_empty()
     }
 
     pub(super) fn send(&self, id: WatchId, respond: Respond<'_>) {
@@ -196,7 +203,7 @@ impl EventBatch {
             if range.has(change.key()) && wants(change.key(), change.revision()) {
                 self.add(&change, range);
             }
-            true
+            !self.is_cut
         })
     }
 
@@ -206,7 +213,13 @@ impl EventBatch {
             let first = self.changed.map_or(change.revision(), |(first, _)| first);
             self.changed = Some((first, change.revision()));
         } else {
+            let before = (self.encoded.len(), self.count);
             change.add_to(self, range);
+            if self.encoded.len() > kv::limits::REPLY_BYTES_MAX {
+                self.encoded.truncate(before.0);
+                self.count = before.1;
+                self.is_cut = true;
+            }
         }
     }
 
@@ -233,6 +246,7 @@ impl EventBatch {
 
     fn clear(&mut self) {
         (self.count, self.visited, self.changed) = (0, 0, None);
+        self.is_cut = false;
         self.encoded.clear();
     }
 

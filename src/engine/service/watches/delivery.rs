@@ -132,6 +132,10 @@ impl Service {
         match next {
             Next::Wait => {}
             Next::Continue => connection.postponed.push_back(Answer(Due::Watch(id))),
+            Next::ExceedsFrame => {
+                self.end_watch(id);
+                respond(id.tag(), Response::Refused(Refusal::values_exceed_frame()));
+            }
             Next::NeedsHistory => {
                 self.end_watch(id);
                 respond(

@@ -1,6 +1,6 @@
 //! The request messages of one call.
 
-use crate::etcd::limits::{JSON_BYTES_MAX, MESSAGE_BYTES_MAX, STREAMED_BYTES_MAX};
+use crate::etcd::limits::{MESSAGE_BYTES_MAX, STREAMED_BYTES_MAX};
 use crate::etcd::methods::{Method, Shape};
 use crate::etcd::status::{Code, Status};
 use crate::etcd::wire::json;
@@ -21,6 +21,8 @@ pub struct Inbox {
     reserved: usize,
     /// The body has changed since the window of its stream was last checked.
     pub has_changed: bool,
+    /// The bytes by which the operator has raised the limit of a request.
+    pub raised_by: u32,
 }
 
 impl Inbox {
@@ -36,7 +38,7 @@ impl Inbox {
         }
         self.body.extend_from_slice(data);
         // Flow control bounds the body of a gRPC call.
-        (is_grpc || self.body.len() - self.taken <= JSON_BYTES_MAX).then_some(()).ok_or(Status::TOO_LARGE)
+        (is_grpc || self.body.len() - self.taken <= self.json_bytes_max()).then_some(()).ok_or(Status::TOO_LARGE)
     }
 
     /// The bytes of the body that are not consumed.
@@ -88,10 +90,10 @@ impl Inbox {
         let length = match (body.first_chunk::<PREFIX_BYTES>(), content_length) {
             (Some(&[_, length @ ..]), _) if is_grpc => PREFIX_BYTES + u32::from_be_bytes(length) as usize,
             _ if is_grpc => PREFIX_BYTES,
-            (_, Some(length)) if length > JSON_BYTES_MAX as u64 => return Err(Status::TOO_LARGE),
+            (_, Some(length)) if length > self.json_bytes_max() as u64 => return Err(Status::TOO_LARGE),
             (_, Some(length)) => length as usize,
             // The byte after the limit shows that a body in chunks is too large.
-            _ if body.len() >= INITIAL_WINDOW / 2 => JSON_BYTES_MAX + 1,
+            _ if body.len() >= INITIAL_WINDOW / 2 => self.json_bytes_max() + 1,
             _ => INITIAL_WINDOW,
         };
         Ok((length, length.saturating_sub(body.len())))
@@ -103,10 +105,12 @@ impl Inbox {
             return Some(self.body.len());
         }
         if !is_grpc {
-            return Some(content_length.map_or(self.body.len(), |length| length.min(JSON_BYTES_MAX as u64) as usize));
+            return Some(
+                content_length.map_or(self.body.len(), |length| length.min(self.json_bytes_max() as u64) as usize),
+            );
         }
         let [_, length @ ..] = *self.body.first_chunk::<PREFIX_BYTES>()?;
-        Some(PREFIX_BYTES + (u32::from_be_bytes(length) as usize).min(MESSAGE_BYTES_MAX))
+        Some(PREFIX_BYTES + (u32::from_be_bytes(length) as usize).min(self.message_bytes_max()))
     }
 
     /// The unchecked bytes of the first gRPC message.
@@ -122,7 +126,7 @@ impl Inbox {
             return self.first_of_json(method);
         }
         let (body, is_stream) = (&self.body[self.taken..], method.takes_stream());
-        let bytes_max = if is_stream { STREAMED_BYTES_MAX } else { MESSAGE_BYTES_MAX };
+        let bytes_max = if is_stream { STREAMED_BYTES_MAX } else { self.message_bytes_max() };
         let message = match body.split_first_chunk::<PREFIX_BYTES>() {
             Some(([1..=u8::MAX, ..], _)) => return Err(Status::COMPRESSED),
             Some((&[_, length @ ..], rest)) => match u32::from_be_bytes(length) as usize {
@@ -154,6 +158,16 @@ impl Inbox {
             };
         }
         Ok(self.converted.as_ref().map(|(message, _)| &message[..]))
+    }
+
+    #[inline]
+    fn message_bytes_max(&self) -> usize {
+        MESSAGE_BYTES_MAX + self.raised_by as usize
+    }
+
+    /// Base64 needs a third more than the bytes that it encodes.
+    fn json_bytes_max(&self) -> usize {
+        self.message_bytes_max() / 2 * 3
     }
 
     /// Drops the first message, which has `length` bytes.

@@ -14,6 +14,7 @@ use super::headers::Headers;
 use super::pool::Pool;
 use super::Call;
 use crate::etcd::access::Entrance;
+use crate::etcd::limits::WRITE_BYTES_MAX;
 use crate::etcd::methods::Method;
 use crate::etcd::status::{Code, Status};
 use crate::etcd::Settings;
@@ -135,6 +136,7 @@ impl Intake<'_> {
             wake(&mut call, &mut self.calls.ready);
         }
         call.opened = self.now;
+        call.inbox.raised_by = self.settings.request_bytes_max.saturating_sub(WRITE_BYTES_MAX) as u32;
         call.charge_new(&mut self.holder);
         call.method.inspect(|method| self.pool.counts.started(method));
         self.counts.requests(call.kind(), 1);

@@ -25,6 +25,8 @@ pub struct Work {
     pub task: Task,
     /// The call has had a read permit.
     is_confirmed: bool,
+    /// The call's write is long, and has had to wait for the window.
+    pub is_held_back: bool,
 }
 
 #[derive(Default)]

@@ -1,12 +1,14 @@
 //! Put, DeleteRange and Txn. Each is checked and compiled to a native transaction that holds only its conditions and writes. The keys that it
 //! reads are taken from the history afterwards: see [`super::outcome`].
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use base::account::{Share, PREPAID_BYTES};
-use base::limits::KEY_BYTES_MAX;
-use engine::service::{Query, Route};
+use base::limits::{KEY_BYTES_MAX, LARGE_COMMAND_BYTES_MAX};
+use engine::replica::WriteResult;
+use engine::service::{Query, Route, SizeLimits};
 use protocol::command::{Command, Operation as Change};
+use protocol::reply::Reason;
 use protocol::request::ReadMode;
 use protocol::transaction::{
     Action, CompareTarget, Comparison, Condition, RangeRead, Step, TransactionBuilder, Ttl, NESTING_MAX,
@@ -19,12 +21,15 @@ use super::outcome::Tree;
 use crate::etcd::call::context::{Context, Executed, Halt, Operation};
 use crate::etcd::call::reply::Reply;
 use crate::etcd::call::work::{Task, Work};
-use crate::etcd::limits::WRITE_BYTES_MAX;
+use crate::etcd::limits::{PIECE_BYTES, WRITE_BYTES_MAX};
 use crate::etcd::messages::{
     self, Compare, CompareResult, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
 use crate::etcd::status::Status;
 use crate::etcd::wire::table::Elements;
+
+/// A longer command must be a large transaction.
+const USUAL_COMMAND_BYTES_MAX: usize = WRITE_BYTES_MAX + KEY_BYTES_MAX;
 
 /// A checked `RequestOp`.
 #[derive(Clone, Copy, Debug)]
@@ -59,11 +64,11 @@ struct Compiler<'c, 'x> {
     is_linearizable: bool,
 }
 
-/// The keys that a list of operations may write.
+/// The keys that a list of operations may write, each with the position of its operation.
 #[derive(Default)]
 struct Written<'a> {
-    puts: BTreeSet<&'a [u8]>,
-    deletes: Vec<KeyRange<'a>>,
+    puts: BTreeMap<&'a [u8], usize>,
+    deletes: Vec<(KeyRange<'a>, usize)>,
 }
 
 pub fn put(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
@@ -98,18 +103,7 @@ fn execute(
             if work.operation.is_refused_write() {
                 context.check_token()?;
             }
-            let executed = run(context, &mut work.operation, |context, builder| {
-                let mut compiler = Compiler { context, writes: 0, is_linearizable: false };
-                compiler.compile(request, builder)?;
-                if compiler.writes > 0 && bytes > compiler.context.shared.settings.request_bytes_max {
-                    return Err(Status::TOO_LARGE);
-                }
-                Ok((compiler.writes == 0).then_some(if compiler.is_linearizable {
-                    ReadMode::Linearizable
-                } else {
-                    ReadMode::Local
-                }))
-            })?;
+            let executed = compile_and_run(context, (request, bytes), work)?;
             let held = context.connection.holdings.of(Share::Replies);
             let bytes_max = context.service.ledger.allowance(Share::Replies, held).max(PREPAID_BYTES);
             let tree = Tree::of(context, request, &executed, bytes_max)?;
@@ -144,6 +138,52 @@ fn execute(
             Err(Halt::Yield)
         }
         Err(other) => Err(other.while_replying()),
+    }
+}
+
+#[inline]
+fn compile_and_run(
+    context: &mut Context<'_>,
+    (request, bytes): (Request<'_>, usize),
+    work: &mut Work,
+) -> Result<Executed, Halt> {
+    // A paused call is tried again in every iteration, and compiling it copies all its values.
+    if work.is_held_back && !context.service.admits_write(context.connection, bytes) {
+        return Err(Halt::Paused);
+    }
+    if let Operation::Written(WriteResult::NotExecuted { reason, .. }) = work.operation {
+        explain_large_refusal(context, reason, bytes)?;
+    }
+    let mut is_long_write = false;
+    let executed = run(context, &mut work.operation, |context, builder| {
+        let mut compiler = Compiler { context, writes: 0, is_linearizable: false };
+        compiler.compile(request, builder)?;
+        if compiler.writes == 0 {
+            return Ok(Some(if compiler.is_linearizable { ReadMode::Linearizable } else { ReadMode::Local }));
+        }
+        if bytes > compiler.context.shared.settings.request_bytes_max {
+            return Err(Status::TOO_LARGE);
+        }
+        if bytes > WRITE_BYTES_MAX {
+            builder.make_large();
+        }
+        is_long_write = bytes > PIECE_BYTES;
+        Ok(None)
+    });
+    work.is_held_back = is_long_write && matches!(executed, Err(Halt::Paused));
+    executed
+}
+
+/// Fails if the leader has refused a request of `bytes` because it is a large one.
+#[cold]
+fn explain_large_refusal(context: &Context<'_>, reason: Reason, bytes: usize) -> Result<(), Status> {
+    match reason {
+        // A cluster with history has the level of every other transaction.
+        Reason::Version if context.shared.settings.allows_large() && context.history.is_some() => {
+            Err(Status::NO_LARGE_REQUESTS_YET)
+        }
+        Reason::RemovalTooLarge if bytes > WRITE_BYTES_MAX => Err(Status::MEMBER_TOO_SMALL),
+        _ => Ok(()),
     }
 }
 
@@ -188,19 +228,7 @@ pub fn run(
         context.scratch.keeps_value = false;
         let started = match build(context, &mut builder)? {
             Some(mode) => context.read(0, Query::Transaction(builder.transaction()), mode),
-            None => {
-                let command = Command::Transaction(builder.transaction());
-                // Only an extended transaction can have ranges.
-                let is_extended = matches!(command, Command::Transaction(transaction) if transaction.is_extended());
-                if is_extended || context.scratch.keeps_value {
-                    context.scratch.stored_weight =
-                        context.service.stored_weight(context.connection, &command, context.pinned);
-                }
-                context.encode(&command);
-                let fits = context.scratch.command.len() <= WRITE_BYTES_MAX + KEY_BYTES_MAX;
-                fits.then_some(()).ok_or(Status::TOO_LARGE)?;
-                context.submit_audited(0, Route::ForwardAndApply, None, Some(&command))
-            }
+            None => submit(context, &mut builder),
         };
         context.scratch.transaction = builder;
         started
@@ -209,6 +237,30 @@ pub fn run(
         Operation::Transaction(executed) => Ok(executed),
         other => Err(other.failure()),
     }
+}
+
+/// Starts a transaction that writes.
+#[inline]
+fn submit(context: &mut Context<'_>, builder: &mut TransactionBuilder) -> Result<(), Halt> {
+    let mut transaction = builder.transaction();
+    let bytes = Command::Transaction(transaction).encoded_len();
+    if bytes > USUAL_COMMAND_BYTES_MAX {
+        if bytes > LARGE_COMMAND_BYTES_MAX || !context.shared.settings.allows_large() {
+            return Err(Status::TOO_LARGE.into());
+        }
+        // The heads of many steps can make the command longer than its request.
+        if !transaction.is_large() {
+            builder.make_large();
+            transaction = builder.transaction();
+        }
+    }
+    let command = Command::Transaction(transaction);
+    // Only an extended transaction can have ranges.
+    if transaction.is_extended() || context.scratch.keeps_value {
+        context.scratch.stored_weight = context.service.stored_weight(context.connection, &command, context.pinned);
+    }
+    context.encode(&command);
+    context.submit_audited(0, Route::ForwardAndApply, None, Some(&command))
 }
 
 impl<'a> Request<'a> {
@@ -295,6 +347,9 @@ impl Compiler<'_, '_> {
         (depth, operations_max): (usize, usize),
         builder: &mut TransactionBuilder,
     ) -> Result<(), Status> {
+        if self.context.shared.settings.allows_large() {
+            builder.allow_more_steps();
+        }
         let longest_list = transaction.compare.count.max(transaction.success.count).max(transaction.failure.count);
         let operations_max = operations_max.checked_sub(longest_list).ok_or(Status::TOO_MANY_OPERATIONS)?;
         if depth >= NESTING_MAX {
@@ -332,7 +387,8 @@ impl Compiler<'_, '_> {
             }
             Request::Put(put @ Put { key, value, lease, wants_previous }) => {
                 self.write(KeyRange::single(key), wants_previous)?;
-                check_sizes(self.context, key, value.unwrap_or_default())?;
+                let sizes = self.context.service.sizes();
+                check_lengths(sizes, key, value.unwrap_or_default(), sizes.large_value_bytes_max())?;
                 self.context.scratch.keeps_value |= value.is_none();
                 let has_guard = put.has_guard()
                     && nested.condition(Condition::missing(key))
@@ -418,47 +474,57 @@ fn check_bounds(range: KeyRange<'_>) -> Result<KeyRange<'_>, Status> {
     (range.key.len().max(range.end.len()) <= longest).then_some(range).ok_or(Status::KEY_TOO_LONG)
 }
 
-/// Applies the operator's limits. Unless `value-bytes-max` is lowered, only the size of the request limits a value.
+/// Applies the operator's limits to the key and the value of a lock or a campaign, which is never a large request.
 pub fn check_sizes(context: &Context<'_>, key: &[u8], value: &[u8]) -> Result<(), Status> {
     let sizes = context.service.sizes();
+    check_lengths(sizes, key, value, sizes.extended_value_bytes_max())
+}
+
+/// Unless `value-bytes-max` is lowered, only the size of the request limits a value.
+#[inline]
+fn check_lengths(sizes: SizeLimits, key: &[u8], value: &[u8], value_bytes_max: usize) -> Result<(), Status> {
     if key.len() > sizes.key_bytes_max {
         return Err(Status::KEY_TOO_LONG);
     }
-    (value.len() <= sizes.extended_value_bytes_max()).then_some(()).ok_or(Status::TOO_LARGE)
+    (value.len() <= value_bytes_max).then_some(()).ok_or(Status::TOO_LARGE)
 }
 
 impl<'a> Written<'a> {
     /// Collects the writes of both branches. Fails if one run of the transaction could put a key and also put or delete it again.
     fn of(transaction: Transaction<'a>) -> Result<Written<'a>, Status> {
-        let mut both = Written::default();
-        for is_success in [true, false] {
-            let mut branch = Written::default();
-            for request in Request::branch(transaction, is_success) {
-                let more = match request? {
-                    Request::Put(put) => Written { puts: BTreeSet::from([put.key]), deletes: Vec::new() },
-                    Request::Delete { range, .. } => Written { puts: BTreeSet::new(), deletes: vec![range] },
-                    Request::Transaction(nested) => Written::of(nested)?,
-                    Request::Range(_) => continue,
-                };
-                if !branch.puts.is_disjoint(&more.puts)
-                    || branch.deletes_any(&more.puts)
-                    || more.deletes_any(&branch.puts)
-                {
-                    return Err(Status::DUPLICATE_KEY);
-                }
-                branch.add(more);
-            }
-            both.add(branch);
-        }
+        let mut both = Written::of_branch(transaction, true)?;
+        let failure = Written::of_branch(transaction, false)?;
+        both.puts.extend(failure.puts);
+        both.deletes.extend(failure.deletes);
         Ok(both)
     }
 
-    fn deletes_any(&self, keys: &BTreeSet<&'a [u8]>) -> bool {
-        self.deletes.iter().any(|range| keys.range(range.key..).next().is_some_and(|key| range.contains(key)))
+    fn of_branch(transaction: Transaction<'a>, is_success: bool) -> Result<Written<'a>, Status> {
+        let mut branch = Written::default();
+        for (position, request) in Request::branch(transaction, is_success).enumerate() {
+            match request? {
+                Request::Put(put) => branch.put(put.key, position)?,
+                Request::Delete { range, .. } => branch.deletes.push((range, position)),
+                Request::Transaction(nested) => {
+                    let nested = Written::of(nested)?;
+                    nested.puts.into_keys().try_for_each(|key| branch.put(key, position))?;
+                    branch.deletes.extend(nested.deletes.into_iter().map(|(range, _)| (range, position)));
+                }
+                Request::Range(_) => {}
+            }
+        }
+        // One nested transaction may put a key in one of its branches, and delete it in the other.
+        let deletes_put = |&(range, position): &(KeyRange<'a>, usize)| {
+            let mut puts = branch.puts.range(range.key..).take_while(|(key, _)| range.contains(key));
+            puts.any(|(_, put_at)| *put_at != position)
+        };
+        if branch.deletes.iter().any(deletes_put) {
+            return Err(Status::DUPLICATE_KEY);
+        }
+        Ok(branch)
     }
 
-    fn add(&mut self, more: Written<'a>) {
-        self.puts.extend(more.puts);
-        self.deletes.extend(more.deletes);
+    fn put(&mut self, key: &'a [u8], position: usize) -> Result<(), Status> {
+        self.puts.insert(key, position).map_or(Ok(()), |_| Err(Status::DUPLICATE_KEY))
     }
 }

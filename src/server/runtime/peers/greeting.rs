@@ -27,8 +27,8 @@ impl Peers {
         let malformed = |error: &dyn std::fmt::Display| PeerError::Malformed(error.to_string());
         let socket = &mut self.connections[key].socket;
         if stage == Stage::Doubted {
-            let next =
-                frame::split(socket.untaken(), limits::PEER_FRAME_BYTES_MAX).map_err(|error| malformed(&error))?;
+            let next = frame::split(socket.untaken(), limits::LARGE_PEER_FRAME_BYTES_MAX)
+                .map_err(|error| malformed(&error))?;
             let Some((frame, _)) = next else { return Ok(false) };
             if let Some(refusal) = refusal_in(&frame) {
                 return Err(PeerError::Refused(refusal));
