@@ -17,6 +17,7 @@ mod dev;
 mod diagnosis;
 mod history;
 mod keys;
+mod long_values;
 mod output;
 mod process;
 mod security;

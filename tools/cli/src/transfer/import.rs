@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::sync::mpsc::{Receiver, TryRecvError};
 use std::time::Duration;
 
-use client::{Action, Client, Completion, Error, Operation, Step, Submission, Token, TransactionBuilder, Ttl};
+use client::{Client, Completion, Error, Operation, Step, Submission, Token, TransactionBuilder, Ttl};
 use protocol::command::Command;
 use protocol::reply::{Effect, Status};
 use protocol::request::Request;
@@ -19,8 +19,8 @@ use crate::output::progress::bar;
 use crate::output::report::Report;
 use crate::output::{self, exit};
 use crate::security::denied;
-use crate::text;
 use crate::transfer::records::{self, Fault, Fields, Form, Input, Pair};
+use crate::{long_values, text};
 
 /// The maximum number of records in flight.
 const DEPTH: usize = 256;
@@ -30,8 +30,6 @@ const DEPTH_BYTES: usize = 4 * 1024 * 1024;
 /// The number of chunks read ahead, each of at most [`CHUNK_BYTES`].
 const CHUNKS: usize = 4;
 const CHUNK_BYTES: usize = 256 * 1024;
-/// A longer value, as etcd clients can store, needs an extended transaction.
-const USUAL_VALUE_BYTES_MAX: usize = 1024 * 1024;
 /// The default timeout per record, long enough for an import to survive elections.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum number of duplicate keys named in the output.
@@ -192,14 +190,8 @@ impl Import<'_> {
         // A TTL of 0 becomes 1 ms, so that a key that was about to expire still replaces any existing value.
         let expiry = pair.ttl_ms.map(|ms| Ttl::For(ms.max(1))).or(pair.was_owned.then_some(Ttl::Forever));
         let step = Step::change(operation).with_ttl(expiry.unwrap_or(Ttl::AsBefore));
-        let command = if value.len() > USUAL_VALUE_BYTES_MAX {
-            // Nesting makes the transaction an extended one.
-            let mut nested = TransactionBuilder::default();
-            nested.then(step);
-            builder.then(Step::new(Action::Nested(nested.transaction())));
-            Command::Transaction(builder.transaction())
-        } else if expiry.is_some() {
-            builder.then(step);
+        let command = if value.len() > long_values::USUAL_BYTES_MAX || expiry.is_some() {
+            long_values::add_step(&mut builder, step, value.len());
             Command::Transaction(builder.transaction())
         } else {
             operation.into()
@@ -295,6 +287,9 @@ impl Tally {
         };
         report.what =
             format!("line {}: the record `{name}` {fate}: {}; {}", sent.line, report.what, self.there(nothing));
+        if let Some(remedy) = long_values::remedy(error, sent.value_bytes) {
+            remedy.clone_into(&mut report.hint);
+        }
         if self.done > 0 {
             report.hint = format!("{}; then {again}", report.hint);
         }

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use client::{Action, Condition, Effect, Error, Index, More, Operation, Reason, Status, Step, TransactionBuilder, Ttl};
+use client::{Condition, Effect, Error, Index, More, Operation, Reason, Status, Step, TransactionBuilder, Ttl};
 
 use super::cluster::Cluster;
 use super::kubernetes::EncryptionKeys;
@@ -17,7 +17,7 @@ use super::rules::Skip;
 use super::view::HIDDEN;
 use super::{failed, order, Undo};
 use crate::output::report::Report;
-use crate::text;
+use crate::{long_values, text};
 
 /// The size of a transaction that a server with the default settings accepts. A longer value travels alone.
 const TRANSACTION_BYTES_MAX: usize = 1024 * 1024;
@@ -392,7 +392,13 @@ impl<'u, 'a> Applier<'u, 'a> {
                 Ok([batch, second])
             }
             _ if error.status == Status::TooLarge => Ok([self.without(batch, |_| true, Skip::OverLimit)?, Vec::new()]),
-            _ => Err(Report::of(error, "undo")),
+            _ => {
+                let mut report = Report::of(error, "undo");
+                if let Some(remedy) = long_values::remedy(error, batch.iter().map(bytes_of).max().unwrap_or(0)) {
+                    remedy.clone_into(&mut report.hint);
+                }
+                Err(report)
+            }
         }
     }
 
@@ -493,19 +499,10 @@ fn transaction(batch: &[Write], now_ms: u64) -> TransactionBuilder {
             }
             Some(value) => {
                 let step = Step::change(Operation::CompareAndSet { key, expected: *expected, value }).with_ttl(ttl);
-                add(&mut builder, step, value.len())
+                long_values::add_step(&mut builder, step, value.len())
             }
         };
         assert!(fits, "a batch fits a transaction");
     }
     builder
-}
-
-/// Adds a step. A value as long as etcd's clients can store needs an extended transaction, which nesting makes.
-fn add(builder: &mut TransactionBuilder, step: Step<'_>, value_bytes: usize) -> bool {
-    if value_bytes <= TRANSACTION_BYTES_MAX {
-        return builder.then(step);
-    }
-    let mut nested = TransactionBuilder::default();
-    nested.then(step) && builder.then(Step::new(Action::Nested(nested.transaction())))
 }

@@ -151,6 +151,13 @@ pub(super) struct Remote<'a> {
 }
 
 impl ChangePage {
+    fn of_reply(reply: &Reply<'_>) -> Option<ChangePage> {
+        match &reply.body {
+            ReplyBody::Differences(page) => Some(ChangePage::of(page)),
+            _ => None,
+        }
+    }
+
     pub(super) fn of(page: &DifferencePage<'_>) -> ChangePage {
         let state = |state: KeyState<'_>| State {
             since: state.since,
@@ -177,6 +184,19 @@ impl VersionPage {
 }
 
 impl Remote<'_> {
+    /// Reads a page whose first key has two values that do not fit into one reply.
+    fn large_change(&mut self, span: Span<'_>) -> Result<ChangePage, Error> {
+        let mut page = self.call_all([Request::NextDifference(span)].into_iter(), ChangePage::of_reply).remove(0)?;
+        for Change { key, before, .. } in &mut page.changes {
+            let Some(Stored { entry, .. }) = &mut before.stored else { continue };
+            // The value may be older than the history, which begins before the span.
+            let found = self.client.get_at(key, entry.revision.max(span.after))?;
+            let found = found.filter(|found| found.revision == entry.revision);
+            *entry = found.ok_or_else(|| local_error("the history has changed while it was read".to_owned()))?;
+        }
+        Ok(page)
+    }
+
     /// Sends all requests at once, and returns their results in the same order. `take` returns `None` for a reply that
     /// does not fit its request.
     fn call_all<'r, T>(
@@ -263,11 +283,12 @@ impl Cluster for Remote<'_> {
         if let Some(archive) = &mut self.archive {
             return archive.change_pages(spans);
         }
-        let take = |reply: &Reply<'_>| match &reply.body {
-            ReplyBody::Differences(page) => Some(ChangePage::of(page)),
-            _ => None,
+        let pages = self.call_all(spans.iter().copied().map(Request::Differences), ChangePage::of_reply);
+        let complete = |(page, span): (Result<ChangePage, Error>, &Span<'_>)| match page {
+            Err(error) if error.reason == client::Reason::ResultsTooLarge => self.large_change(*span),
+            page => page,
         };
-        self.call_all(spans.iter().copied().map(Request::Differences), take)
+        pages.into_iter().zip(spans).map(complete).collect()
     }
 
     fn version_pages(&mut self, starts: &[(&[u8], Index)]) -> Vec<Result<VersionPage, Error>> {

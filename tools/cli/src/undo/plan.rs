@@ -39,7 +39,7 @@ const PROGRESS_BYTES: usize = 32;
 const REVISION_BYTES: u64 = 8;
 const RECORD_HEAD_BYTES: usize = 8;
 /// No key and value together are this long.
-const RECORD_BYTES_MAX: usize = 2 << 20;
+const RECORD_BYTES_MAX: usize = crate::long_values::BYTES_MAX + (512 << 10);
 const BUFFER_BYTES: usize = 1 << 20;
 /// The warnings for a plan of an earlier version, which has saved none. The second is for objects of Kubernetes.
 const OLD_RULES: &str =

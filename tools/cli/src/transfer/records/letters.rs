@@ -10,8 +10,8 @@ use super::Fault;
 
 /// The size of one read.
 const CHUNK_BYTES: usize = 64 * 1024;
-/// The longest record: a value of 1.5 MiB with every byte written as `\u00xx`, and a key.
-const RECORD_BYTES_MAX: u64 = 10 << 20;
+/// The longest record: a value of 10 MiB with every byte written as `\u00xx`, and a key.
+const RECORD_BYTES_MAX: u64 = 61 << 20;
 /// The byte-order mark that Windows programs put before UTF-8 text.
 const MARK: &[u8] = "\u{feff}".as_bytes();
 

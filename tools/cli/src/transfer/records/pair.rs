@@ -3,12 +3,11 @@
 use serde_json::Value;
 
 use super::Fields;
+use crate::long_values;
 use crate::text::{self, digits};
 
 /// The longest key that any server accepts.
 const KEY_BYTES_MAX: usize = 4 * 1024;
-/// The longest value that any server accepts.
-const VALUE_BYTES_MAX: usize = 1536 * 1024;
 /// The metadata fields in the output of `get -o json` and `scan -o json`. They always appear together.
 const HISTORY: &[&str] = &["revision", "create_revision", "version"];
 
@@ -38,7 +37,7 @@ impl Pair {
         if key.is_empty() {
             return Err("the key is empty; a key must have at least one byte".to_owned());
         }
-        for (what, bytes, most) in [("key", &key, KEY_BYTES_MAX), ("value", &value, VALUE_BYTES_MAX)] {
+        for (what, bytes, most) in [("key", &key, KEY_BYTES_MAX), ("value", &value, long_values::BYTES_MAX)] {
             if bytes.len() > most {
                 return Err(format!("the {what} has {} bytes, but the limit is {most}", bytes.len()));
             }
