@@ -6,7 +6,7 @@ use base::metrics::Metrics;
 use base::pool::Pool;
 use base::time::Time;
 use engine::replica::{Completion, ConnectionId, Published, Request};
-use engine::service::Caller;
+use engine::service::{Caller, SizeLimits};
 use front::{etcd, Accepted, Protocol};
 use kv::Reader;
 use protocol::format::Hello;
@@ -18,6 +18,8 @@ use crate::random::Random;
 
 /// The frame size limit of the real client.
 pub const FRAME_BYTES_MAX: usize = 16 << 20;
+/// The limit of requests is raised in every run, which alone must change nothing (C-260).
+const REQUEST_BYTES_MAX: usize = 2 << 20;
 /// The chance, in 1,000, that a socket accepts only a few bytes in an iteration.
 const SLOW_SOCKETS: u64 = 20;
 /// Limits on the unsent output of a connection, from which each process picks one at random. The small limits often
@@ -141,14 +143,16 @@ impl IoThread {
         settings.io_loop = number;
         settings.unsent_bytes_max = random.pick(&UNSENT_BYTES);
         // Small pieces make ordinary replies take the path of very large ones.
-        settings.etcd = Arc::new(etcd::Shared::new(etcd::Settings { piece_bytes: 64, ..Default::default() }));
-        let front = front::Connections::new(
+        let of_etcd = etcd::Settings { piece_bytes: 64, request_bytes_max: REQUEST_BYTES_MAX, ..Default::default() };
+        settings.etcd = Arc::new(etcd::Shared::new(of_etcd));
+        let mut front = front::Connections::new(
             settings,
             published,
             reader,
             Pool::new(1 << 26).buffers(),
             Metrics::default().recorder(),
         );
+        front.service_mut().set_sizes(SizeLimits { request_bytes_max: REQUEST_BYTES_MAX, ..SizeLimits::DEFAULT });
         let mut connections = Self { number, front, host: MemoryHost::default(), credits, random, locals: Vec::new() };
         connections.locals =
             locals.into_iter().map(|client| (connections.open(client.protocol(), Caller::local()), client)).collect();

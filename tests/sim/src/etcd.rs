@@ -20,6 +20,10 @@ const KEYS: u64 = 5;
 pub const VALUE_PREFIX: &str = "etcd";
 const PAUSE: Span = Span::millis(150);
 const CALLS_MAX: usize = 4;
+/// The share (per mille) of the writes that are large, in a run that has such writes.
+const LARGE_WRITES: u64 = 100;
+/// The most data in one frame. So much of a request may be sent before the server opens its window.
+const FRAME_BYTES: usize = 16_384;
 /// The errors that promise that a write was not executed.
 const REFUSALS: [&str; 6] =
     ["no leader", "too many requests", "space exceeded", "permission denied", "name is empty", "was not executed"];
@@ -33,6 +37,7 @@ pub struct EtcdClient {
     unsent: Vec<u8>,
     /// The open watch has not received all changes that are committed.
     is_behind: bool,
+    sends_large_requests: bool,
 }
 
 struct Call {
@@ -42,6 +47,8 @@ struct Call {
     data: Vec<u8>,
     /// The received bytes for which the server has not been granted a new window yet.
     ungranted: u32,
+    /// The rest of a large request, which waits for its window.
+    withheld: Vec<u8>,
 }
 
 #[derive(Debug)]
@@ -55,9 +62,18 @@ enum Ask {
 }
 
 impl EtcdClient {
-    pub fn new(mut random: Random) -> Self {
-        let unsent = grpc::greeting(random.pick(&[40, 200, 65_535]));
-        Self { random, calls: BTreeMap::new(), next_stream: 1, next_call: Time(0), unsent, is_behind: false }
+    pub fn new(mut random: Random, sends_large_requests: bool) -> Self {
+        let window = random.pick(&[40, 200, 65_535]);
+        let unsent = grpc::greeting(if sends_large_requests { window << 14 } else { window });
+        Self {
+            random,
+            calls: BTreeMap::new(),
+            next_stream: 1,
+            next_call: Time(0),
+            unsent,
+            is_behind: false,
+            sends_large_requests,
+        }
     }
 
     fn draw(&mut self, oracle: &Oracle, oldest: u64) -> Ask {
@@ -70,7 +86,38 @@ impl EtcdClient {
         }
         let key = [FROM, &[b'0' + self.random.below(KEYS) as u8]].concat();
         let if_modified_at = self.random.chance(300).then(|| modified_at(&oracle.model, &key, oracle.floor()));
-        Ask::Put { key, value: format!("{VALUE_PREFIX}{:x}", self.random.next()).into_bytes(), if_modified_at }
+        let mut value = format!("{VALUE_PREFIX}{:x}", self.random.next()).into_bytes();
+        if self.sends_large_requests && self.random.chance(LARGE_WRITES) {
+            value.resize(base::limits::STORED_VALUE_BYTES_MAX + 1 + self.random.below(100_000) as usize, b'.');
+        }
+        Ask::Put { key, value, if_modified_at }
+    }
+
+    /// Queues the start of a call. Returns the data that has to wait for the server's window.
+    fn begin_call(&mut self, path: &str, request: &Message) -> Vec<u8> {
+        if request.0.len() < FRAME_BYTES {
+            self.unsent.extend(grpc::call(self.next_stream, path, request));
+            return Vec::new();
+        }
+        let mut data = [&[0][..], &(request.0.len() as u32).to_be_bytes(), &request.0].concat();
+        let withheld = data.split_off(FRAME_BYTES);
+        self.unsent.extend(grpc::frame(grpc::HEADERS, grpc::END_HEADERS, self.next_stream, &grpc::headers(path)));
+        self.unsent.extend(grpc::frame(grpc::DATA, 0, self.next_stream, &data));
+        withheld
+    }
+
+    /// Sends the rest of each request whose window the server opens in these frames. It opens that for all of it.
+    fn follow_windows(&mut self, mut frames: &[u8]) {
+        while let Some((&[l0, l1, l2, kind, _, stream @ ..], rest)) = frames.split_first_chunk::<9>() {
+            frames = &rest[u32::from_be_bytes([0, l0, l1, l2]) as usize..];
+            let stream = u32::from_be_bytes(stream);
+            let Some(call) = self.calls.get_mut(&stream).filter(|_| kind == grpc::WINDOW_UPDATE) else { continue };
+            let withheld = std::mem::take(&mut call.withheld);
+            let mut pieces = withheld.chunks(FRAME_BYTES).peekable();
+            while let Some(piece) = pieces.next() {
+                self.unsent.extend(grpc::frame(grpc::DATA, pieces.peek().is_none().into(), stream, piece));
+            }
+        }
     }
 
     fn take(&mut self, frame: &Frame, node: u32, oracle: &mut Oracle) {
@@ -128,8 +175,9 @@ impl LocalClient for EtcdClient {
             }
             let ask = self.draw(oracle, bounds.compacted);
             let (path, request) = ask.request();
-            self.unsent.extend(grpc::call(self.next_stream, path, &request));
-            self.calls.insert(self.next_stream, Call { ask, floor: oracle.floor(), data: Vec::new(), ungranted: 0 });
+            let withheld = self.begin_call(path, &request);
+            let call = Call { ask, floor: oracle.floor(), data: Vec::new(), ungranted: 0, withheld };
+            self.calls.insert(self.next_stream, call);
             self.next_stream += 2;
         }
         self.is_behind = self.calls.values().any(|call| match call.ask {
@@ -140,6 +188,7 @@ impl LocalClient for EtcdClient {
     }
 
     fn check_replies(&mut self, mut bytes: &[u8], node: u32, oracle: &mut Oracle) {
+        self.follow_windows(bytes);
         while let Some(frame) = Frame::read(&mut bytes) {
             self.take(&frame, node, oracle);
         }
@@ -147,7 +196,7 @@ impl LocalClient for EtcdClient {
 
     /// The outcomes of the open calls stay unknown.
     fn reconnect(&mut self) -> bool {
-        *self = EtcdClient::new(self.random.clone());
+        *self = EtcdClient::new(self.random.clone(), self.sends_large_requests);
         true
     }
 }
@@ -194,6 +243,9 @@ impl Call {
             }
             Ask::Put { key, value, if_modified_at } => {
                 base::mark!("simulation: etcd write answered");
+                if value.len() > FRAME_BYTES {
+                    base::mark!("simulation: large request answered");
+                }
                 let has_held = if_modified_at.is_none_or(|expected| modified_at(model, key, revision - 1) == expected);
                 let is_own = model.written_once.get(value) == Some(&revision) && revision > self.floor;
                 ("C-89: a write's header names its revision", has_held && is_own)

@@ -202,7 +202,7 @@ impl Node {
         }
         if profile.etcd {
             replica.want_newest_level();
-            locals.push(Box::new(EtcdClient::new(own("etcd"))));
+            locals.push(Box::new(EtcdClient::new(own("etcd"), profile.large_requests)));
         }
         self.process = Some(Process {
             connections: Connections::new(readers, &replica.published(), profile.credits, random, locals),

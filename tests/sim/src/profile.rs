@@ -122,6 +122,8 @@ pub struct Profile {
     pub redis: bool,
     /// Each node has an etcd client, which makes calls while history is on.
     pub etcd: bool,
+    /// Some writes of the etcd clients are large requests.
+    pub large_requests: bool,
     /// Most operations are increments. All writes use sessions, and clients query the outcome of every indeterminate write.
     pub increments: bool,
     /// A deployer takes the place of the clients, and runs the nodes under etcd's flags.
@@ -145,6 +147,26 @@ impl Profile {
 
     pub fn short_beyond(seed: u64) -> Self {
         Self::beyond(seed).shortened()
+    }
+
+    /// A short profile with large requests (C-260). Its files and links are in proportion to them.
+    pub fn large(seed: u64) -> Self {
+        Self {
+            large_requests: true,
+            etcd: true,
+            history: true,
+            users: false,
+            reorder: false,
+            loss: 0,
+            duplicates: 0,
+            stragglers: 0,
+            scarce_memory: false,
+            full_disks: false,
+            segment_bytes: 2 << 20,
+            snapshot_log_bytes: 4 << 20,
+            bulk_step: Span::micros(50),
+            ..Self::short(seed)
+        }
     }
 
     fn shortened(self) -> Self {
@@ -399,6 +421,7 @@ impl Profile {
             defragments: Random::of(seed, "defragments").chance(200),
             redis: false,
             etcd: false,
+            large_requests: false,
             increments: false,
             deploys: false,
             favoured: 0,

@@ -36,6 +36,18 @@ fn no_answer_is_wrong_beyond_the_tolerated_faults() {
     assert!(failures.is_empty(), "{} of {count} seeds failed; the first: {}", failures.len(), failures[0]);
 }
 
+#[test]
+#[cfg(debug_assertions)]
+fn large_requests_keep_every_guarantee_c260() {
+    let first = number("RAFTKV_SEED").unwrap_or(0);
+    let seeds = first..first + number("RAFTKV_SEEDS").unwrap_or(amount(4, 16));
+    let has_large_write = |seed: &u64| {
+        let summary = runs::run(Profile::large(*seed)).unwrap_or_else(|failure| panic!("{failure:.2000}"));
+        summary.marks.contains_key("simulation: large request answered")
+    };
+    assert!(seeds.filter(has_large_write).count() > 0, "no run has executed a large request");
+}
+
 /// Read leases rely on a bound on clock error, but reads confirmed by a heartbeat round do not. When the clocks exceed the bound, the
 /// checks detect the stale read.
 #[test]

@@ -13,6 +13,7 @@ mod etcdctl;
 mod faults;
 mod issuers;
 mod keys;
+mod large;
 mod leases;
 mod migration;
 mod move_commands;

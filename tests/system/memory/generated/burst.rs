@@ -74,7 +74,8 @@ impl Plan {
     }
 
     pub fn arguments<'a>(&self, known: &'a Known) -> Draw<'a> {
-        Draw::new(known, self.seed, (BYTES_MAX / self.connections).min(STORED_VALUE_BYTES_MAX))
+        let request_bytes = known.large_bytes.unwrap_or(STORED_VALUE_BYTES_MAX);
+        Draw::new(known, self.seed, (BYTES_MAX / self.connections).min(request_bytes))
     }
 }
 

@@ -19,6 +19,8 @@ pub struct Known {
     pub revision: u64,
     /// A member's peer URL. Requests to add or move a member name it, so they are refused and nothing is dialled.
     pub peer_url: String,
+    /// The size of the large requests that the nodes accept, if the load has any.
+    pub large_bytes: Option<usize>,
 }
 
 /// Draws the requests of one burst. They all have the same shape, and differ only in their keys and leases.
@@ -113,7 +115,11 @@ impl<'a> Draw<'a> {
 
     pub fn value(&mut self) -> Vec<u8> {
         let own = CLASS_VALUE_BYTES[self.class];
-        let bytes = self.pick(&[1, 4, 4, own, own, 700, 30_000, VALUE_BYTES_MAX]).min(self.bytes_left);
+        let bytes = match self.pick(&[1, 4, 4, own, own, 700, 30_000, VALUE_BYTES_MAX]) {
+            VALUE_BYTES_MAX => self.known.large_bytes.filter(|_| self.one_in(2)).unwrap_or(VALUE_BYTES_MAX),
+            bytes => bytes,
+        };
+        let bytes = bytes.min(self.bytes_left);
         self.bytes_left -= bytes;
         vec![b'7'; bytes]
     }

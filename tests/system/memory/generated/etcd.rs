@@ -39,6 +39,8 @@ fn message(schema: &Schema, draw: &mut Draw<'_>, depth: usize) -> Message {
         true => [draw.key(), Vec::new()],
         false => Default::default(),
     };
+    let has_raised_limit = draw.known.large_bytes.is_some() && depth == 0;
+    let operations_max = if has_raised_limit { front::etcd::limits::RAISED_OPERATIONS_MAX } else { OPERATIONS_MAX };
     let is_plain = draw.one_in(2);
     let mut message = Message::default();
     for field in fields {
@@ -46,7 +48,7 @@ fn message(schema: &Schema, draw: &mut Draw<'_>, depth: usize) -> Message {
             Kind::Bool | Kind::Choice(_) if is_plain => {}
             Kind::Int if is_plain && field.name.contains("_revision") => {}
             Kind::List(_) if field.name != "success" && draw.one_in(2) => {}
-            Kind::List(&kind) => draw.list(OPERATIONS_MAX, |draw| {
+            Kind::List(&kind) => draw.list(operations_max, |draw| {
                 message = with_field(std::mem::take(&mut message), &Field { kind, ..*field }, &range, draw, depth);
             }),
             _ => message = with_field(message, field, &range, draw, depth),

@@ -83,3 +83,15 @@ fn remove_range(client: &mut Client, from: &[u8], to: &[u8]) {
         result => drop(result.expect("a range can be removed")),
     }
 }
+
+/// Writes large values to the first keys of the last class, while all members are connected and the store has space.
+pub fn write_large(client: &mut Client, bytes: usize) {
+    let value = vec![b'7'; bytes];
+    for number in 0..4 {
+        let key = key(CLASS_VALUE_BYTES.len() - 1, number);
+        let mut builder = client::TransactionBuilder::default();
+        builder.then(client::Step::change(client::Operation::Update { key: &key, value: &value }));
+        builder.make_large();
+        client.transaction(builder.transaction()).expect("every member can carry it");
+    }
+}

@@ -1,7 +1,7 @@
 //! A generated load of all commands of all ports, against three nodes in memory cgroups (C-94).
 //!
 //! A seed chooses the memory, whether the followers have more of it, how full the store is, and whether clients use
-//! TLS. Several threads then send random [bursts](burst), while one follower is killed again and again. No node may
+//! TLS and large requests. Several threads then send random [bursts](burst), while one follower is killed again and again. No node may
 //! exit or exceed its accounts, the [steady clients](steady) are served throughout, and the whole limit is usable once
 //! everything has been removed. Before that, an ordinary load on the empty store must see no refusal.
 
@@ -24,6 +24,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use base::limits::memory::request_bytes_within;
 use base::random::SplitMix64;
 use client::{Client, HistoryAction, NodeId, Reason};
 use protocol::format::Hello;
@@ -68,6 +69,7 @@ struct Nodes {
     groups: Vec<Cgroup>,
     memory: [u64; 3],
     io_threads: u64,
+    has_raised_limits: bool,
     /// The name of a planted bug that the nodes have.
     bug: Option<&'static str>,
     audits: [Audit; 3],
@@ -115,22 +117,27 @@ fn run(seed: u64, time: Duration, bug: Option<&'static str>) {
     let has_tls = seed % 2 == 1;
     // In the next 18, the followers have the most memory, and their windows with it.
     let of_followers = if seed / 18 % 2 == 1 { MEMORY_MIB[2] } else { mib };
-    let sizes = [mib, of_followers, of_followers];
+    // A fifth of the seeds have large requests. The limits of the etcd port need more memory, except for the victim.
+    let has_large = seed % 5 == 4;
+    let sizes = if has_large { [2048, 2048, 2 * mib] } else { [mib, of_followers, of_followers] };
+    let large_bytes = has_large.then(|| request_bytes_within(sizes[VICTIM] << 20) - (64 << 10));
     report(format!("seed {seed}: {sizes:?} MiB, {percent} % full, {} TLS", if has_tls { "with" } else { "without" }));
     let ca = Identity::ca();
     let mut random = SplitMix64::new(seed);
-    let Some(mut nodes) = Nodes::start(sizes.map(|mib| mib << 20), 1 + random.below(mib / 128).min(3), &ca, bug) else {
+    let Some(mut nodes) =
+        Nodes::start(sizes.map(|mib| mib << 20), 1 + random.below(mib / 128).min(3), has_large, &ca, bug)
+    else {
         return;
     };
     let mut client = nodes.cluster.client(TIMEOUT);
-    let keys_limit = nodes.metric("keys_limit_bytes");
+    let keys_limit = nodes.metric_of(if has_large { VICTIM } else { 0 }, "keys_limit_bytes");
     let mut steady = Steady::connect(&nodes.cluster.ports);
     let revision = steady.step();
     let keys = fill::keys_for(keys_limit / 100 * percent);
     let load = Load {
         ports: nodes.cluster.ports.clone(),
         commands: Command::all(&nodes.cluster),
-        known: Known { keys, revision, peer_url: format!("http://{}", nodes.cluster.ports.peer(1)) },
+        known: Known { keys, revision, peer_url: format!("http://{}", nodes.cluster.ports.peer(1)), large_bytes },
         revision: AtomicU64::new(revision),
         tls: has_tls.then(|| client_config(&ca, Some(&ca.client()))),
         bursts: AtomicU64::new(0),
@@ -142,6 +149,9 @@ fn run(seed: u64, time: Duration, bug: Option<&'static str>) {
         let _stop = Stop(load);
         let mut threads = vec![scope.spawn(|| load.serve(&mut steady))];
         load.check_ordinary(&nodes, &mut client, SplitMix64::new(!seed));
+        if let Some(bytes) = large_bytes {
+            fill::write_large(&mut client, bytes);
+        }
         load.fill(&mut client);
         threads.push(scope.spawn(|| load.keep_filled(&mut client)));
         for _ in 0..THREADS {
@@ -197,7 +207,13 @@ fn open_session(address: &str) -> SessionId {
 }
 
 impl Nodes {
-    fn start(memory: [u64; 3], io_threads: u64, ca: &Identity, bug: Option<&'static str>) -> Option<Nodes> {
+    fn start(
+        memory: [u64; 3],
+        io_threads: u64,
+        has_raised_limits: bool,
+        ca: &Identity,
+        bug: Option<&'static str>,
+    ) -> Option<Nodes> {
         // The election timeout allows for a machine that the load keeps busy. Any election fails the steady clients.
         // A Redis read may wait as long as the other steady clients.
         let redis_wait = format!("--redis-leader-wait={}s", steady::DELAY_MAX.as_secs());
@@ -205,8 +221,16 @@ impl Nodes {
         let create = |node: usize| Cgroup::create(&format!("{}-{node}", cluster.ports.base), memory[node]);
         let groups = (0..3).map(create).collect::<Result<_, _>>();
         let groups = groups.map_err(|error| testkit::skip("memory cgroups", &error.to_string())).ok()?;
-        let mut nodes =
-            Nodes { cluster, groups, memory, io_threads, bug, audits: Default::default(), is_victim_down: false };
+        let mut nodes = Nodes {
+            cluster,
+            groups,
+            memory,
+            io_threads,
+            has_raised_limits,
+            bug,
+            audits: Default::default(),
+            is_victim_down: false,
+        };
         nodes.cluster.client_flags.clear();
         (0..3).for_each(|node| nodes.start_node(node));
         nodes.cluster.wait_caught_up();
@@ -220,13 +244,21 @@ impl Nodes {
     fn start_node(&mut self, node: usize) {
         let mut command = self.cluster.command(node);
         command.args(port_flags(&self.cluster.ports, node)).arg(format!("--io-threads={}", self.io_threads));
+        // What the victim takes from its leader must not depend on its own settings (C-261).
+        if self.has_raised_limits && node != VICTIM {
+            command.args(["--etcd-request-bytes-max=10MiB", "--etcd-operations-max=16384"]);
+        }
         let mut command = self.groups[node].command(&command);
         command.envs(self.bug.map(|bug| ("RAFTKV_SABOTAGE", bug)));
         self.cluster.start_as(node, command);
     }
 
     fn metric(&self, series: &str) -> u64 {
-        Metrics::read(&self.cluster.ports.admin(0)).and_then(|metrics| metrics.get(series)).expect("a metric")
+        self.metric_of(0, series)
+    }
+
+    fn metric_of(&self, node: usize, series: &str) -> u64 {
+        Metrics::read(&self.cluster.ports.admin(node)).and_then(|metrics| metrics.get(series)).expect("a metric")
     }
 
     /// The part of the leader's state that no compaction or defragmentation frees.
@@ -307,7 +339,7 @@ impl Load {
     /// Checks that no node refuses a load that takes under half of its memory: many idle connections and watches, and
     /// beside them bursts of clients that read their replies.
     fn check_ordinary(&self, nodes: &Nodes, client: &mut Client, mut random: SplitMix64) {
-        let mib = (nodes.memory[0] >> 20) as usize;
+        let mib = (nodes.memory[0].min(nodes.memory[VICTIM]).min(1 << 30) >> 20) as usize;
         let tenths = random.below(11) as usize;
         let _connections = ordinary::open_connections(&self.ports.client(0), mib * tenths);
         let _watches = ordinary::open_watches(&self.ports.etcd(0), 8 * mib * (10 - tenths));

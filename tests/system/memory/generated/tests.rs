@@ -26,7 +26,8 @@ fn every_command_of_every_port_has_a_generator() {
     let mut client = cluster.client(super::TIMEOUT);
     let revision = client.change_history(client::HistoryAction::On).expect("history can be turned on").0;
     super::fill::open_standing_leases(&mut client, || true);
-    let known = Known { keys: [4; 5], revision, peer_url: format!("http://{}", cluster.ports.peer(0)) };
+    let known =
+        Known { keys: [4; 5], revision, peer_url: format!("http://{}", cluster.ports.peer(0)), large_bytes: None };
     let mut failures = Vec::new();
     for command in Command::all(&cluster) {
         let mut results = (0..TRIES).map(|seed| send(&cluster, &command, &known, seed));
