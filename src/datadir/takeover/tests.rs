@@ -164,7 +164,7 @@ fn a_refusal_has_a_remedy_and_changes_nothing_c210() {
         ),
         (|etcd| etcd.list(4, "old", "https://a:2380", false), "the address of another member"),
         (|etcd| etcd.list(2, "other", "https://b:2380", false), "no member of this etcd"),
-        (|etcd| etcd.put(3, &vec![0; 2 << 20]), "the limit is 1.5 MiB"),
+        (|etcd| etcd.put(3, &vec![0; (10 << 20) + 1]), "the limit is 10 MiB"),
         (|etcd| etcd.limits.state_bytes_max = 10, "--quota-backend-bytes"),
         (|etcd| fs::write(etcd.database(), [0; 20_000]).expect("written"), "replace this member"),
     ];

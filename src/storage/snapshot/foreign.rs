@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use base::disk::Disk;
+use base::limits::STORED_VALUE_BYTES_MAX;
 use kv::limits::named_leases_max;
 use kv::sessions::Origin;
 use kv::snapshot::Header;
@@ -14,7 +15,7 @@ use protocol::command::Command;
 use protocol::format::{ClusterIdentity, Member};
 use protocol::history::HISTORY_LEVEL;
 use protocol::roles::ROLES_LEVEL;
-use protocol::transaction::Expiry;
+use protocol::transaction::{Expiry, LARGE_LEVEL};
 use protocol::watch::Happened;
 use protocol::{ClusterId, EntryId, Incarnation, Index, LogTime, NodeId, Position, SessionId, Term};
 
@@ -96,7 +97,8 @@ impl ForeignState {
 
     /// Writes the backup, which has history on, but no changes.
     pub fn write(&self, disk: &Disk, path: &Path) -> Result<Summary, SnapshotError> {
-        let outline = ForeignOutline::new(self.revision, &self.leases, self.users.clone());
+        let longest_value = self.keys.values().map(|stored| stored.value.len()).max().unwrap_or(0);
+        let outline = ForeignOutline::new(self.revision, &self.leases, self.users.clone(), longest_value);
         let keys = self.keys.iter().map(|(key, stored)| {
             let &ForeignKey { ref value, revision, create_revision, version, lease } = stored;
             (&key[..], ForeignVersion { versioned: Versioned { value, revision, create_revision, version }, lease })
@@ -106,9 +108,15 @@ impl ForeignState {
 }
 
 impl ForeignOutline {
-    /// The arguments are as in [`ForeignState`]. Each lease starts with its whole time to live.
-    pub fn new(revision: Index, leases: &BTreeMap<u64, u64>, users: Arc<Users>) -> ForeignOutline {
-        let level = level(leases.len(), &users);
+    /// The first arguments are as in [`ForeignState`]. Each lease starts with its whole time to live. `longest_value` is
+    /// the most bytes of a value among the keys and in the history.
+    pub fn new(
+        revision: Index,
+        leases: &BTreeMap<u64, u64>,
+        users: Arc<Users>,
+        longest_value: usize,
+    ) -> ForeignOutline {
+        let level = level(leases.len(), &users, longest_value);
         let mut store = Store::new();
         let mut ids = BTreeMap::new();
         store.reach_level(Index(1), level);
@@ -227,9 +235,15 @@ pub fn is_continuation(mark: Incarnation) -> bool {
 }
 
 /// The lowest feature level that holds a state.
-fn level(leases: usize, users: &Users) -> u32 {
+fn level(leases: usize, users: &Users, longest_value: usize) -> u32 {
     let fits_history_level = users.are_initial() && leases <= named_leases_max(HISTORY_LEVEL);
-    let level = if fits_history_level { HISTORY_LEVEL } else { ROLES_LEVEL };
+    let level = if longest_value > STORED_VALUE_BYTES_MAX {
+        LARGE_LEVEL
+    } else if fits_history_level {
+        HISTORY_LEVEL
+    } else {
+        ROLES_LEVEL
+    };
     assert!(leases <= named_leases_max(level), "the reader of the other store bounds the leases");
     level
 }

@@ -1,6 +1,7 @@
 //! Requests above the default limits, and their values in every other part (C-260 to C-263).
 
 use std::fs::{self, File};
+use std::process::Command;
 use std::time::Duration;
 
 use client::{Event, Index, NodeId, Operation, Reason, Start, Step, TransactionBuilder, Watch, WatchOptions};
@@ -10,7 +11,7 @@ use support::resp::Resp;
 use super::clients::Gateway;
 use super::{b64, revision, start, start_node, wait_until_ready};
 use crate::backup::restore_with;
-use crate::harness::{assert_refused, succeeded, wait_until, Cluster, Killed, Setup, LONG};
+use crate::harness::{assert_refused, raftkv, succeeded, wait_until, Cluster, Killed, Setup, LONG};
 
 const MIB: usize = 1 << 20;
 /// A node lowers these limits if it has under 2 GiB of memory.
@@ -223,7 +224,14 @@ fn large_values_pass_through_import_undo_export_backups_and_the_archive_c263() {
 
     wait_for_archive(cluster.applied());
     assert_eq!(version_of_backup(&cluster, "backup"), 7);
-    for source in ["backup", "archive"] {
+    let [backup, converted] = ["backup", "etcd.db"].map(|name| cluster.dir.join(name).display().to_string());
+    succeeded(
+        &Command::new(raftkv())
+            .args(["snapshot", "convert", &backup, &converted, "--to=etcd"])
+            .output()
+            .expect("it runs"),
+    );
+    for source in ["backup", "archive", "etcd.db"] {
         let mut restored = Cluster::prepare("large-restored", 1, Setup::default());
         succeeded(&restore_with(&restored, 0, &cluster.dir.join(source), &[]));
         restored.start_all();

@@ -140,10 +140,18 @@ fn a_freeze_and_a_cancel_need_every_member_as_etcd() {
 #[test]
 fn all_obstacles_are_named_at_once() {
     let Some(etcd) = RealEtcd::prepare("move-obstacles", 1) else { return };
-    let etcd = etcd.with_flags(&["--enable-v2", "--max-request-bytes=2000000"]).started();
+    let etcd = etcd.with_flags(&["--enable-v2", "--max-request-bytes=11000000"]).started();
     assert_eq!(obstacles(&etcd, &[]), "");
-    for (key, bytes) in [("one", 1_600_000), ("two", 1_600_000), (&"k".repeat(5_000), 1)] {
+    for (key, bytes) in [("storable", 1_600_000), (&"k".repeat(5_000), 1)] {
         put(&etcd, key, bytes);
+    }
+    // etcdctl sends at most 2 MiB.
+    for key in ["one", "two"] {
+        http(
+            &etcd,
+            "POST /v3/kv/put",
+            &json!({ "key": super::b64(key), "value": "dnZ2".repeat(3_500_000) }).to_string(),
+        );
     }
     let learner = ["member", "add", "late", "--learner", "--peer-urls", &etcd.peer_url(1)];
     for words in [&["user", "add", "a b:c"][..], &["user", "add", "default:c"], &["role", "add", "ä"], &learner] {

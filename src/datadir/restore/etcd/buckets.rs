@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use base::limits::{KEY_BYTES_MAX, STORED_VALUE_BYTES_MAX};
+use base::limits::{KEY_BYTES_MAX, LARGE_VALUE_BYTES_MAX};
 use front::etcd::messages::StoredLease;
 use front::etcd::wire::table::Malformed;
 use kv::limits::named_leases_max;
@@ -151,6 +151,12 @@ pub(super) fn contents(file: &mut File<'_>, scope: Scope) -> Result<Contents, Re
 }
 
 impl Contents {
+    /// Returns the most bytes of a value among the keys and in the history that moves.
+    pub(super) fn longest_value(&self) -> usize {
+        let of_keys = self.keys.iter().map(|(_, latest)| latest.value_bytes);
+        of_keys.chain(self.recent.changes().iter().map(|change| change.value_bytes)).max().unwrap_or(0) as usize
+    }
+
     /// Returns a number that is equal for two files exactly if a takeover makes the same state of them (C-211).
     pub(super) fn checksum(&self) -> u64 {
         let of_state = [RULE_VERSION, self.revision.0, self.keys.sum(), self.recent.hash(), self.users.digest()];
@@ -191,6 +197,7 @@ impl Replay {
                 is_removal,
                 replaced: replaced.map(|replaced| replaced.place),
                 bytes: size_of_change(record.key.len(), value_bytes),
+                value_bytes: value_bytes as u32,
                 hash: fold(0, hashes.as_flattened()),
             });
         } else {
@@ -232,7 +239,7 @@ impl Replay {
 
 /// Whether raftkv can store a version of a key. A change of the result needs a new [`RULE_VERSION`].
 fn is_storable(key_bytes: usize, value_bytes: usize) -> bool {
-    key_bytes <= KEY_BYTES_MAX && value_bytes <= STORED_VALUE_BYTES_MAX
+    key_bytes <= KEY_BYTES_MAX && value_bytes <= LARGE_VALUE_BYTES_MAX
 }
 
 fn oversized(key: &[u8], value_bytes: usize) -> Option<Obstacle> {
@@ -244,7 +251,7 @@ fn oversized(key: &[u8], value_bytes: usize) -> Option<Obstacle> {
         let what = format!("the key that begins with `{name}` has {} bytes, but the limit is 4 KiB", key.len());
         return Some(Obstacle::new("key", what, "remove it, or store its value under a shorter key"));
     }
-    let what = format!("the value of `{name}` has {value_bytes} bytes, but the limit is 1.5 MiB");
+    let what = format!("the value of `{name}` has {value_bytes} bytes, but the limit is 10 MiB");
     Some(Obstacle::new("value", what, "shorten, split or remove it"))
 }
 

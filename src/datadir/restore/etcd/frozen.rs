@@ -43,9 +43,10 @@ impl FrozenFile {
     /// Writes the durable files of a founder. There is no marker, so the caller must delete the node's directory
     /// after a failure or a crash.
     pub(crate) fn convert(self, disk: &Disk, node: &NewNode, [disk_id, boot]: [u64; 2]) -> Result<(), RestoreError> {
+        let longest_value = self.contents.longest_value();
         let FrozenFile { file, path, contents: Contents { revision, keys, recent, leases, users, .. }, checksum } =
             self;
-        let outline = ForeignOutline::new(revision, &leases, Arc::new(users));
+        let outline = ForeignOutline::new(revision, &leases, Arc::new(users), longest_value);
         let beginning = outline.continuation(&node.members, checksum);
         let directory = DataDirectory::new(disk, &node.data);
         directory.create()?;

@@ -35,6 +35,8 @@ pub(super) struct Change {
     pub(super) replaced: Option<Place>,
     /// The result of [`size_of_change`].
     pub(super) bytes: u32,
+    /// The length of the longer of the written and the replaced value.
+    pub(super) value_bytes: u32,
     /// The hash of the written and the replaced version.
     pub(super) hash: u64,
 }

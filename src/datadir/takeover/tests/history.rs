@@ -1,7 +1,10 @@
 //! Compares the history of converted directories with a model of etcd's.
 
+use base::limits::{LARGE_VALUE_BYTES_MAX, STORED_VALUE_BYTES_MAX};
 use base::random::SplitMix64;
 use kv::{Found, Store};
+use protocol::history::HISTORY_LEVEL;
+use protocol::transaction::LARGE_LEVEL;
 use protocol::Index;
 
 use super::*;
@@ -230,6 +233,27 @@ fn the_history_begins_after_the_last_change_that_raftkv_cannot_store_c215() {
         model.compact(2, 2);
         model.assert_moves_from(5);
     }
+}
+
+#[test]
+fn large_values_move_and_only_they_need_their_level_c263() {
+    let assert_level = |model: &Model, first, level| {
+        model.assert_moves_from(first);
+        assert_eq!(load(&model.etcd).features().level, level);
+        fs::remove_dir_all(model.etcd.node()).expect("removed");
+    };
+    let mut model = Model::new();
+    model.put(b"other", &vec![1; STORED_VALUE_BYTES_MAX]);
+    assert_level(&model, 1, HISTORY_LEVEL);
+    model.put(b"key", &vec![2; LARGE_VALUE_BYTES_MAX]);
+    model.compact(3, 3);
+    assert_level(&model, 4, LARGE_LEVEL);
+    // From here on the large value is only the one that a change has replaced.
+    model.put(b"other", b"");
+    model.put(b"key", b"");
+    assert_level(&model, 4, LARGE_LEVEL);
+    model.compact(5, 5);
+    assert_level(&model, 6, HISTORY_LEVEL);
 }
 
 #[test]
