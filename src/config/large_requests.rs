@@ -149,7 +149,7 @@ mod tests {
         };
         let table = [
             (with_memory(128), 1536, "1856 MiB of memory"),
-            (with_memory(512), 3584, "1856 MiB of memory"),
+            (with_memory(512), 3712, "1856 MiB of memory"),
             (with_memory(1024), 5696, "1856 MiB of memory"),
             (with_memory(1856), 10_240, ""),
             (Means { memory: None, ..with_memory(0) }, 10_240, ""),
@@ -167,7 +167,7 @@ mod tests {
         let tiny = Means { segment_bytes: 128 << 10, ..with_memory(16) };
         assert_eq!(tiny.lower(WRITE_BYTES_MAX, WRITE_BYTES_MAX, Means::request_bytes), (WRITE_BYTES_MAX, None));
         let operations = |means: Means| means.lower(16_384, STEPS_MAX, Means::operations);
-        assert_eq!(operations(tiny), (STEPS_MAX, Some("512 MiB of memory".to_owned())));
-        assert_eq!(operations(with_memory(512)), (16_384, None));
+        assert_eq!(operations(tiny), (STEPS_MAX, Some("448 MiB of memory".to_owned())));
+        assert_eq!(operations(with_memory(448)), (16_384, None));
     }
 }
