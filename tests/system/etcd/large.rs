@@ -194,8 +194,10 @@ fn watches_deliver_large_values_unless_two_exceed_a_native_frame_c263() {
     assert_eq!(watch(true), [Ok(9 * MIB), Err(Reason::ResultsTooLarge)]);
 
     let mut redis = Resp::connect(cluster.ports.redis(0));
-    assert!(redis.ask("GET k").contains(&values[2]) && redis.ask("GETEX k EX 600").contains(&values[2]));
+    assert!(redis.ask("GET k") == values[2]);
+    redis.check("GETEX k EX 600; EXPIRE k 600", "-ERR the transaction could return more than 1 MiB...; :1");
     assert!(has_value(&cluster, "k", &values[2]));
+    assert!(redis.ask("GETDEL k") == values[2]);
 }
 
 #[test]
