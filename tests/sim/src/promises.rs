@@ -237,17 +237,18 @@ impl World {
         let process = self.nodes[id as usize].running();
         let Some(raft) = process.replica.raft() else { return };
         let (held, profile) = (raft.memory_usage(), &self.profile);
-        let append = profile.append_bytes.max(ENTRY_BYTES_MAX);
+        // The large requests of the clients are under 2 MiB.
+        let entry_max = if profile.large_requests { 2 << 20 } else { ENTRY_BYTES_MAX };
+        let append = profile.append_bytes.max(entry_max);
         let is_quiet =
             raft.last().index == process.replica.store().applied() && raft.durable_index() == raft.last().index;
-        let fetched_max =
-            profile.append_bytes + limits::KEY_BYTES_MAX + limits::STORED_VALUE_BYTES_MAX + ENTRY_BYTES_MAX;
+        let fetched_max = profile.append_bytes + limits::KEY_BYTES_MAX + limits::STORED_VALUE_BYTES_MAX + entry_max;
         let bounds = [
-            ("uncommitted bytes", held.uncommitted_bytes, profile.uncommitted_bytes + ENTRY_BYTES_MAX),
+            ("uncommitted bytes", held.uncommitted_bytes, profile.uncommitted_bytes + entry_max),
             ("bytes in flight", held.window_bytes, profile.append_bytes * 4 + append),
             ("messages in flight", held.window_messages, profile.inflight_messages),
             ("bytes fetched", held.fetched_bytes, fetched_max),
-            ("bytes of a quiet tail", if is_quiet { held.tail_bytes } else { 0 }, profile.tail_bytes + ENTRY_BYTES_MAX),
+            ("bytes of a quiet tail", if is_quiet { held.tail_bytes } else { 0 }, profile.tail_bytes + entry_max),
         ];
         if let Some((what, is, bound)) = bounds.into_iter().find(|(_, is, bound)| is > bound) {
             violated("I-21: every queue has its bound", id, format!("{what}: {is} of {bound}"));
