@@ -203,6 +203,12 @@ impl Historian {
                 let is_page = |all: Vec<Item<'_>>| all.len() as u64 == count && all[..all.len().min(PAGE)] == items;
                 possible.flatten().any(|bounds| bounds.items(model, from, *revision).is_some_and(is_page))
             }
+            // A native transaction cannot return a large value.
+            (Asked::Page(from, revision), _, _, Reason::ResultsTooLarge) => {
+                let is_large = |item: &Item<'_>| item.versioned.value.len() > base::limits::STORED_VALUE_BYTES_MAX;
+                let mut listings = possible.flatten().filter_map(|bounds| bounds.items(model, from, *revision));
+                listings.any(|all| all.iter().take(PAGE).any(is_large))
+            }
             // A node that has shed history reports its own bounds.
             (Asked::Versions(_) | Asked::Status, ..)
                 if model.history.at(seen).is_some_and(|bounds| bounds.compacted < oracle.shed) =>
