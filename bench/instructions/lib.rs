@@ -2,6 +2,8 @@
 //! measure time (`cargo bench --package raftkv-instructions`).
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a benchmark wires threads' parts by hand")]
 
+mod lone_write;
+
 use std::hint::black_box;
 use std::path::Path;
 use std::sync::Arc;
@@ -48,7 +50,7 @@ pub struct Case {
     pub times: [u64; 2],
 }
 
-pub const CASES: [Case; 21] = [
+pub const CASES: [Case; 22] = [
     Case { name: "decode-request", ready: decode_request, times: [1_000, 3_000] },
     Case { name: "encode-reply", ready: encode_reply, times: [1_000, 5_000] },
     Case { name: "entry-header", ready: entry_header, times: [1_000, 5_000] },
@@ -70,6 +72,7 @@ pub const CASES: [Case; 21] = [
     Case { name: "redis-series", ready: redis_series, times: [1_600, 4_800] },
     Case { name: "etcd-get", ready: || etcd("/etcdserverpb.KV/Range", b""), times: [1_600, 4_800] },
     Case { name: "etcd-put", ready: || etcd("/etcdserverpb.KV/Put", &VALUE), times: [1_600, 4_800] },
+    Case { name: "lone-write", ready: lone_write::lone_write, times: [1_000, 3_000] },
 ];
 
 // --- codec ---
