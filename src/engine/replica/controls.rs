@@ -20,6 +20,7 @@ impl Replica {
     /// Sets the size limit of the state. Beyond it, writes that enlarge the state are refused.
     pub fn set_state_bytes_max(&mut self, bytes: u64) {
         self.local.capacity.set_state_bytes_max(bytes);
+        self.local.chores.note_change();
     }
 
     /// Sets the number of entries between two digest comparisons, which must be a power of two. With a small value,
@@ -48,31 +49,40 @@ impl Replica {
     /// Sets the size limit of the history, which applies while this node leads.
     pub fn set_history_bytes_max(&mut self, bytes: u64) {
         self.local.trimming.set_history_bytes_max(bytes);
+        self.local.chores.note_change();
     }
 
     /// Sets the age below which changes may exceed the size limit of the history, as far as memory is free.
     pub fn set_history_min_age(&mut self, age: Span) {
         self.local.trimming.set_history_min_age(age);
+        self.local.chores.note_change();
     }
 
     /// Sets the retention of auto-compaction, which applies while this node leads.
     pub fn set_history_retention(&mut self, now: Time, retention: Option<Retention>) {
         self.local.trimming.set_history_retention(now, retention);
+        self.local.chores.note_change();
     }
 
     /// Prepares the cluster for this node's etcd port, which needs history and the rules of the newest feature level.
     pub fn serve_etcd(&mut self) {
         self.local.trimming.want_history();
+        self.local.chores.note_change();
         self.want_newest_level();
     }
 
     pub fn set_process_memory(&mut self, process: ProcessMemory) {
-        self.local.memory.set_process_memory(process);
+        if self.local.memory.set_process_memory(process) {
+            self.local.chores.note_change();
+        }
     }
 
     /// Sets the bytes of changes and results that the slowest io thread has not taken yet.
     pub fn set_undelivered(&mut self, bytes: u64) {
         self.local.memory.set_undelivered(bytes);
+        if bytes > self.budgets().undelivered_max() {
+            self.local.chores.note_change();
+        }
     }
 
     /// The memory that other nodes make this one hold beyond their line of *Fixed*, if their connections have
@@ -91,6 +101,9 @@ impl Replica {
     /// Takes a new split of the memory, whose limit has changed. The bounds of the log and of the forwarded writes rise
     /// only at a restart.
     pub fn set_budgets(&mut self, budgets: Budgets) {
+        if budgets != *self.budgets() {
+            self.local.chores.note_change();
+        }
         let tuning = &mut self.local.settings.tuning;
         tuning.tail_bytes_max = tuning.tail_bytes_max.min(budgets.tail);
         tuning.uncommitted_bytes_max = tuning.uncommitted_bytes_max.min(budgets.uncommitted);
@@ -122,6 +135,7 @@ impl Replica {
         // A node takes no steps of a cycle while its cluster forms.
         if self.raft().is_some() && !self.local.store.is_defragmenting() {
             self.local.store.begin_defragmenting(u64::MAX, u64::MAX);
+            self.local.chores.note_change();
         }
     }
 

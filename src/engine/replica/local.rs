@@ -13,6 +13,7 @@ use raft::Raft;
 use super::appender::LogRules;
 use super::apply::{Digests, Reclaim};
 use super::capacity::OwnCapacity;
+use super::chores::Chores;
 use super::disks::Disks;
 use super::formation::{stale_disks, Formation};
 use super::history::Trimming;
@@ -45,6 +46,7 @@ pub(super) struct Local {
     pub watches: Watches,
     pub digests: Digests,
     pub reclaim: Reclaim,
+    pub chores: Chores,
     /// The users that were published last.
     pub users: KnownUsers,
     pub published: Arc<Published>,
@@ -73,6 +75,7 @@ impl Local {
             watches: Watches::default(),
             digests: Digests::every(limits::DIGEST_INTERVAL),
             reclaim: Reclaim::default(),
+            chores: Chores::all_due(),
             users: KnownUsers::default(),
             published: Arc::new(Published::new(now)),
             names_changed: true,
@@ -190,7 +193,9 @@ impl Local {
 
     /// The steps with which a batch ends in either phase.
     pub fn finish_batch(&mut self, now: Time) {
-        self.reclaim.poll(now, &mut self.store);
+        if self.reclaim.poll(now, &mut self.store) {
+            self.chores.note_change();
+        }
         self.formation.give(now, &mut self.effects.messages);
         self.effects.seen = self.formation.take_seen();
         self.effects.enrolment = self.formation.take_enrolment();

@@ -20,6 +20,7 @@
 mod appender;
 mod apply;
 mod capacity;
+mod chores;
 mod controls;
 mod disks;
 mod effects;
@@ -73,7 +74,7 @@ pub use messages::{Control, PeerMessage};
 pub use published::{
     archive_label, readiness, KnownUsers, Published, PublishedDigests, ReadLease, Standing, StateSize, Wait, Waits,
 };
-pub(crate) use published::{Names, Numbers};
+pub(crate) use published::{Figures, Names, Numbers};
 pub use reads::ReadsBy;
 pub use refusal::Refusal;
 pub use snapshots::LastCopy;
@@ -136,6 +137,7 @@ impl Replica {
 
     /// Records the HELLO of a node that has dialled this node, whether or not the caller is admitted.
     pub fn called(&mut self, now: Time, hello: &Hello) {
+        self.local.chores.note_change();
         self.local.names_changed |= self.local.formation.called(now, hello, &mut self.local.effects);
         if let Phase::Member(member) = &mut self.phase {
             member.withdraw_if_second_cluster(now, &self.local.formation);
@@ -169,6 +171,9 @@ impl Replica {
     /// Processes one input. Call [`Replica::effects`] after each batch of inputs.
     pub fn step(&mut self, now: Time, input: Input) {
         let local = &mut self.local;
+        if !chores::is_routine(&input) {
+            local.chores.note_change();
+        }
         match (&mut self.phase, input) {
             (Phase::Member(member), Input::Request(request)) => member.request(now, request, local),
             (Phase::Member(member), Input::Peer(envelope)) => member.peer(now, envelope, local),
@@ -344,13 +349,32 @@ impl Replica {
         member.writes().hold(now, member.raft())
     }
 
-    /// Panics if a part breaks one of its invariants. They hold after each call of [`Replica::effects`] that does not
-    /// stop the process. This visits every pending request, so only tests and the simulator call it.
+    /// Panics if a part breaks one of its invariants, or if a chore that is not due would have a new result (C-270).
+    /// This holds after each call of [`Replica::effects`] that does not stop the process. It visits every pending
+    /// request, so only tests and the simulator call it.
     pub fn assert_invariants(&self) {
         self.local.assert_invariants();
         if let Some(member) = self.member() {
             member.assert_invariants(&self.local);
         }
+    }
+
+    /// Runs a batch, and panics if it has an effect or starts a timer. Only tests and the simulator call this, after a
+    /// batch that has applied entries and has asked for no further one (C-271).
+    pub fn assert_no_work(&mut self, now: Time) {
+        let deadline = self.next_deadline();
+        // A timer that is due causes a further batch by itself.
+        if deadline <= now {
+            return;
+        }
+        let mut effects = Effects::default();
+        self.effects(now, &mut effects);
+        let has_more = effects.deliver(|effect| match effect {
+            Effect::Messages(messages) => assert_eq!(messages.len(), 0, "C-271: {:?}", messages.as_slice()),
+            Effect::Completions(completions) => assert_eq!(completions.len(), 0, "C-271: {:?}", completions.as_slice()),
+            other => panic!("C-271: a skipped batch has the effect {:?}", std::mem::discriminant(&other)),
+        });
+        assert!(!has_more && self.next_deadline() >= deadline, "C-271: a skipped batch has work");
     }
 
     #[inline]
@@ -385,15 +409,21 @@ impl Replica {
 
     fn publish(&mut self, now: Time) {
         let local = &mut self.local;
+        if local.names_changed {
+            local.chores.note_change();
+        }
+        if local.chores.take_changes() {
+            match &self.phase {
+                Phase::Member(member) => member.publish_figures(local),
+                Phase::Forming(_) => local.published.set_keys(local.store.keys()),
+            }
+            local.memory.publish(&local.formation, &local.capacity, &local.settings.budgets, &local.published);
+        }
         local.users.publish(self.phase.raft(), &local.store, &local.published);
         match &mut self.phase {
             Phase::Member(member) => member.publish(now, local),
-            Phase::Forming(_) => {
-                local.published.set_paused(local.relay.is_full());
-                local.published.set_keys(local.store.keys());
-            }
+            Phase::Forming(_) => local.published.set_paused(local.relay.is_full()),
         }
-        local.memory.publish(&local.formation, &local.capacity, &local.settings.budgets, &local.published);
         if local.names_changed {
             self.local.names_changed = !self.publish_names(now);
         }

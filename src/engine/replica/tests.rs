@@ -21,6 +21,7 @@ use super::*;
 use crate::limits::VIEW_IDLE_MS;
 
 mod changes;
+mod chores;
 mod disk_probes;
 mod expiry;
 mod late_renewals;
@@ -179,9 +180,14 @@ impl Rig {
 
     /// Processes one batch of a node's effects. Returns whether that may have caused more.
     fn turn(&mut self, node: usize, effects: &mut Effects) -> bool {
-        self.replicas[node].effects(self.now, effects);
+        let replica = &mut self.replicas[node];
+        let before = replica.store().applied();
+        replica.effects(self.now, effects);
         if effects.stop.is_none() {
-            self.replicas[node].assert_invariants();
+            replica.assert_invariants();
+            if !effects.more && replica.store().applied() > before {
+                replica.assert_no_work(self.now);
+            }
         }
         let peak = self.peaks.entry(node).or_default();
         *peak = self.replicas[node].local.store.memory().pages().max(*peak);

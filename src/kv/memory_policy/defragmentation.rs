@@ -25,7 +25,7 @@ pub enum Moves {
     Continue(usize),
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Defragmentation {
     pub(super) cycle: Option<Cycle>,
     /// The time of the next step, or of the start of a cycle in the background.

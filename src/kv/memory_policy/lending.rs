@@ -24,7 +24,7 @@ pub struct Offer {
 }
 
 /// The wait for clients to be ended.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Recall {
     since: Option<Time>,
 }

@@ -5,8 +5,8 @@
 //!
 //! 1. Before the leader logs the write, [`Admission`] compares its [`Need`] with the free memory of the [`smallest`]
 //!    member. The write usually fits. Otherwise it waits or is refused, which is possible only at this point.
-//! 2. Once the entry is committed, every node must apply it. At the start of each batch, the replica passes its
-//!    [`Readings`] to the [`Planner`], and carries out the [`Plan`]. The plan usually lets entries allocate all free
+//! 2. Once the entry is committed, every node must apply it. Whenever its [`Readings`] have changed, the replica
+//!    passes them to the [`Planner`], and carries out the [`Plan`]. The plan usually lets entries allocate all free
 //!    memory. If their next step needs more, `planner` has the remedies.
 //!
 //! The plan also decides when the store is defragmented ([`Moves`]), and what clients may borrow ([`Offer`]). The

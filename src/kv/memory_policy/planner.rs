@@ -62,7 +62,7 @@ pub struct Readings {
     pub cannot_shed: bool,
 }
 
-/// What the committed entries may do in this batch.
+/// What the committed entries may do. The first batch that applies any uses up the grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Entries {
     /// Their steps may allocate this many bytes.
@@ -82,7 +82,7 @@ impl Entries {
     }
 }
 
-/// The decisions for one batch. Sizes are in bytes.
+/// The decisions for the next batches. Sizes are in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Plan {
     pub entries: Entries,
@@ -104,10 +104,13 @@ pub struct Plan {
     pub moves: Moves,
     /// When the planner must run again, even without input.
     pub next: Time,
+    /// Before this time, the same readings lead to the same plan (C-270). Only [`Readings::lendable`] and
+    /// [`Readings::can_free`] may differ, and [`Readings::undelivered`] within its limit.
+    pub valid_until: Time,
 }
 
 /// What the planner remembers between batches.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Planner {
     defragmentation: Defragmentation,
     recall: Recall,
@@ -183,7 +186,26 @@ impl Planner {
         let is_urgent = entries.granted().is_none() || is_short && has_relief || other_states > 0 && borrowed > 0;
         let next =
             if is_urgent { now + Span::millis(URGENT_MS) } else { self.defragmentation.due.unwrap_or(Time::NEVER) };
-        Plan { entries, for_another_state, own, loan, offer, spare, is_short, delays_writes, readers, moves, next }
+        // Other threads change what clients can lend and what views hold, so a plan that depends on those is used once.
+        let needs_loan = for_keys + for_hash > store || loan > 0;
+        let has_views = readings.for_snapshot + readings.for_views > 0 || readings.shares_sessions;
+        let has_waiting = step > 0 || entries.granted().is_none() || readings.planned_write.is_some();
+        let is_steady = !(is_short || needs_loan || has_views || has_waiting || is_moving || readings.is_replaying);
+        let valid_until = if is_steady { next.min(self.next_unseen.1) } else { now };
+        Plan {
+            entries,
+            for_another_state,
+            own,
+            loan,
+            offer,
+            spare,
+            is_short,
+            delays_writes,
+            readers,
+            moves,
+            next,
+            valid_until,
+        }
     }
 
     /// Gives readers the memory that neither the keys, nor the history, nor a snapshot needs (C-97).

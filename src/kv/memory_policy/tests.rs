@@ -281,3 +281,28 @@ fn a_raised_limit_allows_no_more_history_than_the_planner_expects_c97() {
     let raised = MemoryReport { state: u64::MAX, ..own };
     assert_eq!(allowed_history(&raised, &BUDGETS, &readings), allowed_history(&own, &BUDGETS, &readings));
 }
+
+#[test]
+fn a_plan_is_used_again_only_if_no_other_thread_can_change_it_c270() {
+    let now = Time(0) + Span::secs(1);
+    let mut planner = Planner::default();
+    let plan = planner.plan(now, &BUDGETS, &store(40, 10, 0));
+    assert_eq!(plan.valid_until, now + Span::millis(DELIVERY_MS));
+    let later = Readings { lendable: 0, can_free: true, undelivered: MIB, ..store(40, 10, 0) };
+    assert_eq!(planner.plan(Time(plan.valid_until.0 - 1), &BUDGETS, &later), plan);
+
+    let unsteady = [
+        ("the keys need a loan", store(79, 0, 0)),
+        ("memory is short", store(60, 21, 0)),
+        ("a step waits", blocked(40, 10, 0)),
+        ("a snapshot holds versions", Readings { for_snapshot: 1, ..store(40, 10, 0) }),
+        ("a snapshot shares the sessions", Readings { shares_sessions: true, ..store(40, 10, 0) }),
+        ("a view holds versions", Readings { for_views: 1, ..store(40, 10, 0) }),
+        ("an io thread is behind", Readings { undelivered: 17 * MIB, ..store(40, 10, 0) }),
+        ("keys are being moved", Readings { is_defragmenting: true, ..store(40, 10, 0) }),
+        ("the log is being replayed", Readings { is_replaying: true, ..store(40, 10, 0) }),
+    ];
+    for (why, readings) in unsteady {
+        assert_eq!(Planner::default().plan(now, &BUDGETS, &readings).valid_until, now, "{why}");
+    }
+}

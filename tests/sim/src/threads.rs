@@ -74,9 +74,16 @@ impl World {
     /// Delivers one round of effects. Returns whether the process still runs and has more of them.
     fn take_effects(&mut self, id: u32, local: Time) -> bool {
         let mut effects = std::mem::take(&mut self.effects);
-        self.process(id).replica.effects(local, &mut effects);
+        // The other runs show that nothing relies on the batch that this check adds.
+        let checks_further_batch = self.profile.seed % 2 == 1;
+        let replica = &mut self.process(id).replica;
+        let before = replica.store().applied();
+        replica.effects(local, &mut effects);
         if effects.stop.is_none() {
-            self.process(id).replica.assert_invariants();
+            replica.assert_invariants();
+            if checks_further_batch && !effects.more && replica.store().applied() > before {
+                replica.assert_no_work(local);
+            }
         }
         // A removed node sends its last replies before it exits (C-35).
         let removal = effects.stop.take_if(|stop| matches!(stop, Stop { mark: Some(Mark::Removed), .. }));

@@ -21,6 +21,11 @@ impl Digests {
         Digests { interval }
     }
 
+    /// Whether a digest is taken at an index after `before`, up to `last`.
+    pub fn is_any_due(&self, before: Index, last: Index) -> bool {
+        before.0 | (self.interval - 1) < last.0
+    }
+
     /// Takes a digest if one is due at `index`, which must be the last applied entry. Every node takes its digests at
     /// the same indexes.
     #[inline]

@@ -23,12 +23,14 @@ impl Default for Reclaim {
 }
 
 impl Reclaim {
-    /// Frees a bounded number of old versions if the store is idle and the timer has expired.
-    pub fn poll(&mut self, now: Time, store: &mut Store) {
+    /// Frees a bounded number of old versions if the store is idle and the timer has expired. Returns whether it has
+    /// tried to.
+    pub fn poll(&mut self, now: Time, store: &mut Store) -> bool {
         let applied = store.applied();
         let is_idle = std::mem::replace(&mut self.applied, applied) == applied;
         let is_urgent = store.backlog() > limits::RECLAIM_BACKLOG_MAX;
-        if (is_idle || is_urgent) && now >= self.due {
+        let is_due = (is_idle || is_urgent) && now >= self.due;
+        if is_due {
             store.reclaim();
         }
         if !store.is_reclaiming() {
@@ -36,6 +38,7 @@ impl Reclaim {
         } else if !(is_idle || is_urgent) || now >= self.due || self.due == Time::NEVER {
             self.due = now + Span::millis(if is_urgent { 1 } else { limits::RECLAIM_IDLE_MS });
         }
+        is_due
     }
 
     pub fn next_deadline(&self) -> Time {

@@ -127,6 +127,17 @@ impl OwnCapacity {
         self.disk != Capacity::Enough
     }
 
+    /// Whether all writes are accepted, and were at the last [`OwnCapacity::update`]. Another update then changes
+    /// nothing, unless the memory plan, the disk or the size limit has changed.
+    #[inline]
+    pub fn is_unrestricted(&self, raft: &Raft) -> bool {
+        let is_full = self.is_full() || self.of_own_memory > Fullness::Below;
+        !is_full
+            && raft.capacity() == Capacity::Enough
+            && !self.is_disk_short()
+            && self.history_yield == HistoryYield::NotBegun
+    }
+
     /// The capacity for writes, given Raft's. A majority decides about disk space and `state-bytes-max`, but a member
     /// that runs out of memory would stop, so the smallest decides about memory.
     #[inline]
@@ -156,7 +167,7 @@ impl OwnCapacity {
         self.of_state > Fullness::Below && self.state_bytes_max() != budgets.state
     }
 
-    /// Recomputes the capacity and passes it to Raft. Called once per batch of inputs. Returns whether the store has
+    /// Recomputes the capacity and passes it to Raft. Called after each memory plan. Returns whether the store has
     /// become full, or has ceased to be.
     pub fn update(
         &mut self,

@@ -179,6 +179,12 @@ impl Disks {
         }
     }
 
+    /// Whether this node has noted a wait that ends when it applies entries.
+    #[inline]
+    pub fn awaits_applying(&self) -> bool {
+        self.memory_wait.is_some() || self.disk_wait.is_some()
+    }
+
     /// See [`Published::has_fallen_behind`](super::Published::has_fallen_behind).
     pub fn has_fallen_behind(&self, now: Time) -> bool {
         self.disk_wait

@@ -141,6 +141,12 @@ impl Trimming {
             && raft.configuration().level < HISTORY_LEVEL
     }
 
+    /// Whether [`Trimming::trim_if_due`] may have work although the store and its limits are unchanged.
+    #[inline]
+    pub fn is_due(&self, now: Time, store: &Store) -> bool {
+        now >= self.next || self.awaits_history(store)
+    }
+
     /// Proposes a compaction if the history is too large, or exceeds its retention.
     pub fn trim_if_due(&mut self, now: Time, effects: &mut Effects, log: &mut Appender<'_>, space: &HistorySpace<'_>) {
         self.next = Time::NEVER;
@@ -281,6 +287,16 @@ impl Trimming {
 
     pub fn assert_invariants(&self) {
         assert!(self.peaks.past.len() as u64 <= PERIODS + 1, "old peaks are forgotten");
+    }
+
+    /// Panics if the history exceeds its memory or a disk, and neither an entry nor a timer will lead to a trim.
+    pub fn assert_no_trim_is_put_off(&self, raft: &Raft, store: &Store, space: &HistorySpace<'_>) {
+        let is_in_log = self.last.is_some_and(|id| id.term == raft.term() && id.index > store.applied());
+        if store.history_bounds().is_some() && !store.is_unfinished() && !is_in_log && self.next == Time::NEVER {
+            let revision =
+                compaction_for_memory(raft.is_leader(), store, space).max(compaction_for_disk(raft, store, space));
+            assert_eq!(revision, Index(0), "C-270: a due trim is not put off");
+        }
     }
 }
 

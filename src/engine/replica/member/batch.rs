@@ -1,14 +1,18 @@
 //! The order in which a member's parts run after a batch of inputs.
+//!
+//! Entries are applied in the middle of a batch. A part that runs earlier sees their results only in a further batch,
+//! which therefore follows at once if any such part may have work (C-271). After a write that arrives alone, none has.
 
 use base::exit;
 use base::time::Time;
 use kv::Store;
+use protocol::{Entry, EntryKind, Index};
 
 use super::Member;
+use crate::limits::COPIED_COMMAND_BYTES_MAX;
 use crate::replica::apply::{Applied, Applier};
 use crate::replica::disks::OwnState;
 use crate::replica::formation::stale_disks;
-use crate::replica::history::HistorySpace;
 use crate::replica::local::Local;
 use crate::replica::membership::take_configuration;
 use crate::replica::reads::Reader;
@@ -22,21 +26,34 @@ impl Member {
         self.writes.renewals().propose(now, &mut checks.log, &mut self.reads, &mut local.effects);
         self.writes.admit_forwarded(now, &mut checks, &local.published, &mut local.effects);
         self.send_relayed(now, local);
-        self.manage_memory(now, local);
+        self.plan_if_due(now, local);
         self.propose_writes(now, local);
         self.ask_reads(now, local);
-        self.watch_disks(now, local);
+        let has_reviewed_members = self.watch_disks(now, local);
         self.take_ready(now, local);
-        self.apply_committed(local);
+        let has_committed = !self.ready.committed.is_empty();
+        let before = local.store.applied();
+        if has_committed || local.store.is_unfinished() {
+            self.apply_committed(local);
+        }
+        self.writes.settle_growth(&self.raft, &local.store, &local.memory);
+        if has_committed {
+            // A review can change this node's report, which the next batch sends.
+            local.effects.more |= has_reviewed_members || self.may_have_caused_work(before, local);
+            self.ready.committed.clear();
+            self.measure_after_applying(now, local);
+        }
         self.take_snapshot_if_due(now, local);
         self.settle_leadership(now, local);
         self.maintain_members(now, local);
         self.append_own_entries(now, local);
+        self.trim_if_due(now, has_reviewed_members, local);
         self.answer_reads(now, local);
         local.watches.announce(&mut local.effects, &local.formation);
         self.writes.answer_forwarded(now, &mut local.effects, &mut self.raft, &local.formation, &mut local.relay);
         local.relay.complete(now, || Route::current(&self.raft, &local.formation), &mut local.effects);
         local.finish_batch(now);
+        local.effects.more |= has_committed && self.is_plan_due(now, local);
         self.writes.return_credits(&mut local.effects);
         let log = local.rules.appender(&mut self.raft, &local.store, &local.formation);
         local.lease.publish(&local.effects, &log, &local.published);
@@ -63,18 +80,6 @@ impl Member {
         }
     }
 
-    fn manage_memory(&mut self, now: Time, local: &mut Local) {
-        let Local { memory, capacity, store, formation, published, effects, .. } = local;
-        let budgets = &local.settings.budgets;
-        memory.take_readings(now, store, published);
-        let plan = memory.make_plan(now, effects, &self.raft, store, capacity, budgets);
-        memory.carry_out(plan, effects, store, published, budgets);
-        memory.update_limits(effects, &self.raft, store, formation, budgets);
-        if capacity.update(now, &mut self.raft, formation, memory, budgets) {
-            effects.conditions.push(capacity.describe_fullness(store, memory, budgets));
-        }
-    }
-
     fn propose_writes(&mut self, now: Time, local: &mut Local) {
         self.writes.propose_delayed(now, &mut checks!(self, local), &mut local.effects);
         self.propose_waiting(now, local);
@@ -87,7 +92,8 @@ impl Member {
         local.lease.renew(&mut log, &local.published);
     }
 
-    fn watch_disks(&mut self, now: Time, local: &mut Local) {
+    /// Returns whether it has reviewed the members' reports.
+    fn watch_disks(&mut self, now: Time, local: &mut Local) -> bool {
         let Local { disks, formation, store, memory, effects, .. } = local;
         disks.request_probes(now, effects, &self.raft, formation, &local.published);
         let state = OwnState {
@@ -98,13 +104,15 @@ impl Member {
             space: self.snapshots.space(),
         };
         let own = disks.judge(now, state, &mut self.raft);
-        if disks.report(now, own, formation, effects) {
+        let is_review_due = disks.report(now, own, formation, effects);
+        if is_review_due {
             let size = self.snapshots.state_size(store, memory);
             local.names_changed |= disks.review_members(now, own, size, &mut self.raft, formation, &local.settings);
         }
         for request in disks.settle_checks(now, effects, formation) {
             self.request(now, request, local);
         }
+        is_review_due
     }
 
     /// Takes Raft's `Ready`, and moves its I/O work into `effects`.
@@ -158,13 +166,34 @@ impl Member {
             local.watches.note_changes(effects, store, &settings.budgets);
         }
         raft.postpone(unapplied);
-        writes.settle_growth(raft, store, memory);
-        if !ready.committed.is_empty() {
+        local.chores.note_change();
+    }
+
+    fn measure_after_applying(&mut self, now: Time, local: &mut Local) {
+        if local.effects.more {
             // A removal turns keys into history. With the earlier reading, they would count twice against its limits.
-            memory.read_store(store);
-            effects.more = true;
+            local.memory.read_store(&local.store);
+        } else {
+            // No batch may follow, and the next write must meet a plan that knows of these entries (C-95).
+            self.plan_if_due(now, local);
         }
-        ready.committed.clear();
+    }
+
+    /// Whether a part that precedes applying may have work, now that the entries after `before` have been applied.
+    fn may_have_caused_work(&self, before: Index, local: &Local) -> bool {
+        let applied = local.store.applied();
+        // Raft acts on its own entries once they are applied, and frees a large one that its followers have.
+        let is_plain =
+            |entry: &Entry| entry.header.kind == EntryKind::Command && entry.body.len() <= COPIED_COMMAND_BYTES_MAX;
+        // Raft hands out one append, and one message for each follower, at a time.
+        let has_sent = local.effects.append.is_some() || self.raft.is_leader() && !local.effects.messages.is_empty();
+        applied < self.raft.commit_index()
+            || has_sent
+            || self.writes.may_await_applying()
+            || !local.memory.is_plan_reusable(&self.raft)
+            || local.disks.awaits_applying()
+            || local.digests.is_any_due(before, applied)
+            || !self.ready.committed.iter().all(is_plain)
     }
 
     fn take_snapshot_if_due(&mut self, now: Time, local: &mut Local) {
@@ -172,8 +201,10 @@ impl Member {
         self.snapshots.answer_with_newest(effects);
         if self.snapshots.is_due(now, effects, &mut self.raft, &local.store, &local.capacity, &local.settings) {
             self.snapshots.take(now, effects, &self.raft, &mut local.store, &local.formation, &local.settings);
+            local.chores.note_change();
         } else if self.snapshots.is_copy_due(now, effects, &self.raft, &local.store) {
             self.snapshots.take_copy(now, effects, &self.raft, &mut local.store, &local.formation, &local.settings);
+            local.chores.note_change();
         }
     }
 
@@ -210,14 +241,6 @@ impl Member {
         effects.more |= log.remove_expired_if_due(now);
         effects.more |= log.raise_level_if_due(now, &local.published);
         effects.more |= log.date_history_if_due(now);
-        let space = HistorySpace {
-            memory: &local.memory,
-            budgets: &local.settings.budgets,
-            capacity: &local.capacity,
-            disks: &local.disks,
-            snapshots: &self.snapshots,
-        };
-        local.trimming.trim_if_due(now, effects, &mut log, &space);
     }
 
     fn answer_reads(&mut self, now: Time, local: &mut Local) {

@@ -15,6 +15,7 @@ macro_rules! checks {
 }
 
 mod batch;
+mod planning;
 mod publishing;
 
 use base::time::Time;
@@ -78,6 +79,7 @@ impl Member {
         local.calls.check_listing(now);
         local.digests.take_if_due(applied.id.index, &mut member.raft, &local.store, &local.published);
         local.names_changed = true;
+        local.chores.note_change();
         member
     }
 
@@ -175,6 +177,7 @@ impl Member {
         match local.formation.sender(&envelope) {
             Sender::Foreign => return local.published.count_refused_message(),
             Sender::NewMember => {
+                local.chores.note_change();
                 raft.step(now, raft::Input::Connected(from));
                 // A request for a promise shows the new member that this cluster uses read leases.
                 if raft.is_leader() {
@@ -221,7 +224,10 @@ impl Member {
         self.writes.expire(now, &mut local.effects);
         self.reads.expire(now, &local.store, &local.memory, &mut local.effects);
         self.snapshots.expire_askers(now, &mut local.effects);
-        self.views.close_idle(now, &mut local.store);
+        if now >= self.views.next_deadline() {
+            self.views.close_idle(now, &mut local.store);
+            local.chores.note_change();
+        }
     }
 
     pub fn persisted(
@@ -340,6 +346,8 @@ impl Member {
         self.members.assert_invariants();
         self.snapshots.assert_invariants(&local.store);
         local.rules.assert_invariants(&self.raft);
+        self.assert_plan_is_current(local);
+        self.assert_figures_are_current(local);
     }
 }
 

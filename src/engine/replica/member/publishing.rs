@@ -4,7 +4,7 @@ use base::time::Time;
 
 use super::Member;
 use crate::replica::local::Local;
-use crate::replica::{Numbers, Standing, StateSize, Wait};
+use crate::replica::{Figures, Numbers, Standing, StateSize, Wait};
 
 impl Member {
     pub fn publish(&mut self, now: Time, local: &Local) {
@@ -27,25 +27,14 @@ impl Member {
             is_second_cluster: formation.is_second_cluster(),
             awaits_vote: raft.awaits_vote(),
             replayed_at: self.replay.advance(raft, store.applied()),
-            lacks_history: settings.enrolment.is_some() && trimming.awaits_history(store),
             is_history_held_off: trimming.is_history_held_off(raft, store, &local.rules),
             last_index: raft.last().index,
             last_term: raft.last().term,
             commit: raft.commit_index(),
             applied: store.applied(),
             durable: raft.durable_index(),
-            keys: store.keys(),
-            deadlines: store.deadlines(),
-            sessions: store.sessions().counts(),
-            changes: store.change_counts(),
-            state: StateSize {
-                is_replaying: published.replayed_at().is_none(),
-                ..self.snapshots.state_size(store, memory)
-            },
             own_capacity: capacity.for_writes(raft.capacity()),
             leader_capacity: disks.condition().leader_capacity,
-            is_state_full: capacity.is_setting_reached(&settings.budgets),
-            is_memory_full: capacity.is_full(),
             writes_refused: capacity.refused_writes(),
             paused: self.writes.is_blocked()
                 || local.relay.is_full()
@@ -54,10 +43,48 @@ impl Member {
         published.set_numbers(now, &numbers);
         let last = raft.is_leader().then(|| raft.last().index);
         published.waits.set(now, Wait::of(&numbers, last, !memory.delayed().is_empty()));
-        published.history.set(store, trimming.bytes_max());
         published.set_log_time(now, raft.log_time(now), self.snapshots.log_time());
         published.set_clock_offset(local.rules.clock().offset());
         published.archive.set_readable(numbers.applied.min(numbers.durable));
-        published.digests.set(raft, store);
+        published.digests.set_comparisons(raft);
+    }
+
+    /// Publishes what follows from the store.
+    pub fn publish_figures(&self, local: &Local) {
+        let Local { store, trimming, published, .. } = local;
+        published.set_figures(&self.figures(local));
+        published.history.set(store, trimming.bytes_max());
+        published.digests.set_newest(store);
+    }
+
+    fn figures(&self, local: &Local) -> Figures {
+        let Local { settings, store, memory, capacity, trimming, published, .. } = local;
+        Figures {
+            keys: store.keys(),
+            deadlines: store.deadlines(),
+            sessions: store.sessions().counts(),
+            changes: store.change_counts(),
+            state: StateSize {
+                is_replaying: published.replayed_at().is_none(),
+                ..self.snapshots.state_size(store, memory)
+            },
+            lacks_history: settings.enrolment.is_some() && trimming.awaits_history(store),
+            is_state_full: capacity.is_setting_reached(&settings.budgets),
+            is_memory_full: capacity.is_full(),
+        }
+    }
+
+    pub(super) fn assert_figures_are_current(&self, local: &Local) {
+        let Local { store, published, .. } = local;
+        let figures = self.figures(local);
+        // The batch that ends a replay publishes that after its figures.
+        let state = StateSize { is_replaying: published.state().is_replaying, ..figures.state };
+        let is_current = state == published.state()
+            && figures.keys == published.keys()
+            && figures.sessions == published.sessions()
+            && figures.lacks_history == published.lacks_history()
+            && figures.is_memory_full == published.is_memory_full()
+            && store.history_status().compacted == published.compacted();
+        assert!(is_current, "C-270: the batch that changes a figure publishes it: {figures:?}");
     }
 }

@@ -32,6 +32,10 @@ impl Reports {
         Reports { received: BTreeMap::new(), sent: MemoryReport::default(), grace_until }
     }
 
+    pub fn has_sent(&self, own: MemoryReport) -> bool {
+        self.sent == own
+    }
+
     /// The member with the most memory, and that memory, if it is clearly more than `memory`.
     pub fn larger_member(&self, members: &[Member], memory: u64) -> Option<(NodeId, u64)> {
         let all = members.iter().filter_map(|member| Some((member.id, self.received.get(&member.id)?.report.memory)));

@@ -1,5 +1,5 @@
-//! Connects the replica to the memory planner (C-94 to C-99): once per batch it takes the readings, and carries out the
-//! plan. The decisions are all in [`kv::memory_policy`].
+//! Connects the replica to the memory planner (C-94 to C-99): it takes the readings, and carries out the plan. The
+//! decisions are all in [`kv::memory_policy`].
 //!
 //! Invariant: the delayed writes wait for memory, and never for group commit.
 
@@ -27,7 +27,7 @@ use super::{Effects, Published, Stop};
 pub use self::published::{MemoryCounts, PublishedMemory};
 
 /// What only the owner of the process knows about its memory, in bytes.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ProcessMemory {
     /// The measured memory outside the heaps of states. It is only reported. It is negative while mapped spans are not
     /// resident.
@@ -47,9 +47,10 @@ pub struct ProcessMemory {
 pub struct Memory {
     planner: Planner,
     process: ProcessMemory,
-    /// The readings and the plan of this batch. The store is read again after entries were applied.
+    /// The last plan and its readings. The store is read again after entries were applied.
     readings: Readings,
     plan: Plan,
+    planned_as: Role,
     /// The entry whose next step did not fit into its plan, and the bytes that the step needs.
     blocked: Option<(Index, u64)>,
     /// The limits that this node keeps to: its own, and on a leader also those of the other members.
@@ -63,6 +64,20 @@ pub struct Memory {
     next_hurry: Time,
 }
 
+/// What a plan takes from Raft.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Role {
+    is_leader: bool,
+    needs_snapshot: bool,
+}
+
+impl Role {
+    #[inline]
+    fn of(raft: &Raft) -> Role {
+        Role { is_leader: raft.is_leader(), needs_snapshot: raft.needs_snapshot() }
+    }
+}
+
 impl Memory {
     pub fn new(now: Time, budgets: &Budgets) -> Memory {
         let mut planner = Planner::default();
@@ -72,6 +87,7 @@ impl Memory {
             process: ProcessMemory::default(),
             readings: Readings::default(),
             plan,
+            planned_as: Role::default(),
             blocked: None,
             binding: plan.own,
             reports: Reports::new(now),
@@ -86,8 +102,10 @@ impl Memory {
         self.plan.next.min(self.writes.delayed.next_deadline())
     }
 
-    pub fn set_process_memory(&mut self, process: ProcessMemory) {
-        self.process = process;
+    /// Returns whether anything has changed.
+    #[inline]
+    pub fn set_process_memory(&mut self, process: ProcessMemory) -> bool {
+        std::mem::replace(&mut self.process, process) != process
     }
 
     /// Sets the bytes of changes and results that the slowest io thread has not taken yet.
@@ -100,7 +118,13 @@ impl Memory {
         self.plan.entries.granted().is_none()
     }
 
-    /// Makes the plan from the readings. Called once per batch, before writes are proposed and entries are applied.
+    /// Whether the role in Raft is that of the last plan, and nothing waits for memory.
+    #[inline]
+    pub fn is_plan_reusable(&self, raft: &Raft) -> bool {
+        self.planned_as == Role::of(raft) && self.blocked.is_none() && self.writes.delayed.is_empty()
+    }
+
+    /// Makes the plan from the readings.
     pub fn make_plan(
         &mut self,
         now: Time,
@@ -110,6 +134,7 @@ impl Memory {
         capacity: &OwnCapacity,
         budgets: &Budgets,
     ) -> Plan {
+        self.planned_as = Role::of(raft);
         let mut plan = self.planner.plan(now, budgets, &self.readings);
         plan.readers.is_snapshot_urgent |= raft.needs_snapshot(); // a fetch waits for it
         store.limit_readers(plan.readers);
@@ -125,29 +150,31 @@ impl Memory {
         }
         if !self.writes.delayed.is_empty() {
             plan.next = plan.next.min(now + Span::millis(URGENT_MS));
+            plan.valid_until = now;
         }
-        plan.own.state = capacity.state_bytes_max();
-        plan.own.is_disk_short = capacity.is_disk_short();
-        plan
+        Plan { own: with_capacity(plan.own, capacity), ..plan }
     }
 
     /// Finds the limits that bind this node under the new plan, and reports its own to the others.
-    pub fn update_limits(
-        &mut self,
-        effects: &mut Effects,
-        raft: &Raft,
-        store: &Store,
-        formation: &Formation,
-        budgets: &Budgets,
-    ) {
-        let own = self.plan.own;
-        self.binding = if raft.is_leader() { self.smallest_member(formation) } else { own };
-        // A report does not depend on the node's load.
-        self.exchange_reports(MemoryReport { store: usable(budgets.store), ..own }, effects, formation);
-        self.update_admission(raft, store, budgets);
+    pub fn update_limits(&mut self, effects: &mut Effects, raft: &Raft, formation: &Formation, budgets: &Budgets) {
+        self.binding = self.binding_limits(raft, formation);
+        self.exchange_reports(self.own_report(budgets), effects, formation);
     }
 
-    /// Begins a batch. If memory is short, it first frees what it can.
+    fn binding_limits(&self, raft: &Raft, formation: &Formation) -> MemoryReport {
+        if raft.is_leader() {
+            self.smallest_member(formation)
+        } else {
+            self.plan.own
+        }
+    }
+
+    /// A report does not depend on the node's load.
+    fn own_report(&self, budgets: &Budgets) -> MemoryReport {
+        MemoryReport { store: usable(budgets.store), ..self.plan.own }
+    }
+
+    /// Begins a plan. If memory is short, it first frees what it can.
     pub fn take_readings(&mut self, now: Time, store: &mut Store, published: &Published) {
         if (self.plan.is_short || self.blocked.is_some()) && now >= self.next_hurry {
             self.next_hurry = now + Span::millis(URGENT_MS);
@@ -156,19 +183,24 @@ impl Memory {
             }
             store.release_idle();
         }
-        let ProcessMemory { states, hash_wanted, hash_running, borrowed, borrowed_by_connections, .. } = self.process;
-        let other_states = states.saturating_sub(store.mapped());
-        let shares_sessions = store.are_sessions_shared();
         // A step is measured again once it copies no sessions, or a snapshot has replaced its entry.
+        let shares_sessions = store.are_sessions_shared();
         let has_changed = shares_sessions != self.readings.shares_sessions;
         self.blocked.take_if(|(index, _)| has_changed || *index != store.applied().next());
-        self.readings = Readings {
+        self.readings = Readings { shares_sessions, ..self.read(store, published) };
+    }
+
+    #[inline]
+    pub fn read(&self, store: &Store, published: &Published) -> Readings {
+        let ProcessMemory { states, hash_wanted, hash_running, borrowed, borrowed_by_connections, .. } = self.process;
+        let other_states = states.saturating_sub(store.mapped());
+        Readings {
             store: store.memory(),
             unmapped: store.unmapped(),
             applied: store.applied(),
             is_replaying: published.replayed_at().is_none(),
             for_snapshot: store.snapshot_held_bytes(),
-            shares_sessions,
+            shares_sessions: store.are_sessions_shared(),
             for_views: store.client_held_bytes(),
             // An empty state maps this much, too.
             other_states: if other_states > UNCOUNTED_BYTES { other_states } else { 0 },
@@ -183,7 +215,7 @@ impl Memory {
             can_free: store.can_free(),
             is_defragmenting: store.is_defragmenting(),
             cannot_shed: false,
-        };
+        }
     }
 
     pub fn carry_out(
@@ -274,6 +306,32 @@ impl Memory {
         delayed.assert_invariants();
         assert!(delayed.is_empty() || delayed.is_blocked(), "delayed writes do not wait for group commit");
     }
+
+    /// Panics unless the planner would repeat the present plan, if it got `readings` at the time `at`.
+    pub fn assert_same_plan(
+        &self,
+        at: Time,
+        readings: &Readings,
+        raft: &Raft,
+        capacity: &OwnCapacity,
+        budgets: &Budgets,
+    ) {
+        assert_eq!(readings.store, self.readings.store, "C-270: the store changes only when a plan becomes due");
+        let mut plan = self.planner.clone().plan(at, budgets, readings);
+        plan.readers.is_snapshot_urgent |= raft.needs_snapshot();
+        plan.own = with_capacity(plan.own, capacity);
+        assert_eq!(plan, self.plan, "C-270: a plan that is not due would be the same");
+    }
+
+    pub fn assert_same_limits(&self, raft: &Raft, formation: &Formation, budgets: &Budgets) {
+        assert_eq!(self.binding_limits(raft, formation), self.binding, "C-270: the members' limits are current");
+        assert!(self.reports.has_sent(self.own_report(budgets)), "C-270: a due report is not put off");
+    }
+}
+
+/// Completes the planner's limits with those that it does not know.
+fn with_capacity(own: MemoryReport, capacity: &OwnCapacity) -> MemoryReport {
+    MemoryReport { state: capacity.state_bytes_max(), is_disk_short: capacity.is_disk_short(), ..own }
 }
 
 /// Stops the process if it would give this command another result than other nodes do (C-99).

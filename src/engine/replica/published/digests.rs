@@ -39,11 +39,14 @@ impl PublishedDigests {
         self.kept.set(index, digest);
     }
 
-    pub(in crate::replica) fn set(&self, raft: &Raft, store: &Store) {
+    pub(in crate::replica) fn set_newest(&self, store: &Store) {
         // A node that has shed history cannot be compared with the others (C-99).
         if !store.is_unfinished() && !store.has_shed_history() {
             self.newest.set(store.applied(), Digest::new(store.digest()));
         }
+    }
+
+    pub(in crate::replica) fn set_comparisons(&self, raft: &Raft) {
         self.equal.store(raft.equal_index().0, Ordering::Relaxed);
         self.undecided.store(raft.undecided_comparisons(), Ordering::Relaxed);
     }

@@ -37,7 +37,6 @@ use super::formation::Waiting;
 use super::membership::countdown;
 use super::memory::PublishedMemory;
 use crate::limits;
-use atomic::Packed;
 
 pub(super) use atomic::Atomic;
 pub use digests::PublishedDigests;
@@ -51,6 +50,7 @@ pub use waits::{Wait, Waits};
 #[derive(Debug)]
 pub struct Published {
     numbers: AtomicNumbers,
+    figures: AtomicFigures,
     standing: AtomicU8,
     /// [`Time::NEVER`] while a leader is known.
     leaderless_since: AtomicU64,
@@ -107,26 +107,26 @@ pub(crate) struct Names {
     pub(crate) condition: Condition,
 }
 
-/// Declares each value once: as a field of [`Numbers`], as an atomic, and as the method of [`Published`] that reads it.
-/// One struct under a lock would be simpler, but the raft thread would then have to wait for a reader or skip an
+/// Declares each value once: as a field of a plain struct, as an atomic, and as the method of [`Published`] that reads
+/// it. One struct under a lock would be simpler, but the raft thread would then have to wait for a reader or skip an
 /// update.
 macro_rules! numbers {
-    ($($(#[$doc:meta])* $name:ident: $type:ty,)*) => {
-        /// The values that are published after every batch.
+    ($(#[$about:meta])* $plain:ident in $field:ident: $atomic:ident; $($(#[$doc:meta])* $name:ident: $type:ty,)*) => {
+        $(#[$about])*
         #[derive(Clone, Copy, Debug, Default)]
-        pub(crate) struct Numbers {
+        pub(crate) struct $plain {
             $(pub(crate) $name: $type,)*
         }
 
         #[derive(Debug, Default)]
-        struct AtomicNumbers {
-            $($name: <$type as Packed>::Cells,)*
+        struct $atomic {
+            $($name: Atomic<$type>,)*
         }
 
-        impl AtomicNumbers {
+        impl $atomic {
             #[inline]
-            fn set(&self, numbers: &Numbers) {
-                $(numbers.$name.store(&self.$name);)*
+            fn set(&self, values: &$plain) {
+                $(self.$name.set(values.$name);)*
             }
         }
 
@@ -135,7 +135,7 @@ macro_rules! numbers {
                 $(#[$doc])*
                 #[inline]
                 pub fn $name(&self) -> $type {
-                    Packed::load(&self.numbers.$name)
+                    self.$field.$name.get()
                 }
             )*
         }
@@ -143,6 +143,8 @@ macro_rules! numbers {
 }
 
 numbers! {
+    /// The values that are published after every batch.
+    Numbers in numbers: AtomicNumbers;
     role: Role,
     term: Term,
     /// The size of the largest entry that may not be applied yet, in bytes.
@@ -161,8 +163,6 @@ numbers! {
     needs_snapshot: bool,
     /// The applied index from which on the state is at least as new as any that the node has shown before its start.
     replayed_at: Option<Index>,
-    /// See [`Facts::lacks_history`].
-    lacks_history: bool,
     /// Whether the etcd port needs history, and this leader's `cluster-level = hold` keeps it off.
     is_history_held_off: bool,
     /// The index and the term of the last entry in the log.
@@ -173,6 +173,23 @@ numbers! {
     applied: Index,
     /// The index of the last durable entry.
     durable: Index,
+    /// Whether io loops should stop reading from clients because writes are blocked, for example by the limit on
+    /// uncommitted bytes (C-26). Without this flag the loops would stop a little later, when they run out of credits.
+    paused: bool,
+    /// The kinds of writes that the node accepts. Writes are restricted when the node is low on disk space or memory. A
+    /// leader also restricts them when a majority of the nodes is low (C-41).
+    own_capacity: Capacity,
+    /// The writes that the leader accepts, if that is another node.
+    leader_capacity: Capacity,
+    /// The number of writes refused for lack of disk space or memory.
+    writes_refused: u64,
+    /// The current leader, if known.
+    leader: Option<NodeId>,
+}
+
+numbers! {
+    /// The values that follow from the store, which are published after each batch that may have changed them.
+    Figures in figures: AtomicFigures;
     keys: u64,
     /// The number of keys that expire at a deadline, and their mean deadline.
     deadlines: Deadlines,
@@ -182,22 +199,12 @@ numbers! {
     changes: ChangeCounts,
     /// The size of the state machine and the position of its newest snapshot.
     state: StateSize,
-    /// Whether io loops should stop reading from clients because writes are blocked, for example by the limit on
-    /// uncommitted bytes (C-26). Without this flag the loops would stop a little later, when they run out of credits.
-    paused: bool,
-    /// The kinds of writes that the node accepts. Writes are restricted when the node is low on disk space or memory. A
-    /// leader also restricts them when a majority of the nodes is low (C-41).
-    own_capacity: Capacity,
-    /// The writes that the leader accepts, if that is another node.
-    leader_capacity: Capacity,
+    /// See [`Facts::lacks_history`].
+    lacks_history: bool,
     /// Whether the state has reached its size limit.
     is_state_full: bool,
     /// Whether the keys fill the memory of the smallest member.
     is_memory_full: bool,
-    /// The number of writes refused for lack of disk space or memory.
-    writes_refused: u64,
-    /// The current leader, if known.
-    leader: Option<NodeId>,
 }
 
 /// Whether a node's state is recent enough to conclude that a missing key does not exist.
@@ -260,10 +267,9 @@ impl StateSize {
 impl Published {
     /// Creates the state of a node that has no cluster and no leader yet.
     pub fn new(now: Time) -> Self {
-        let numbers = AtomicNumbers::default();
-        numbers.set(&Numbers::default());
         Self {
-            numbers,
+            numbers: AtomicNumbers::default(),
+            figures: AtomicFigures::default(),
             standing: AtomicU8::new(Standing::Follows as u8),
             leaderless_since: AtomicU64::new(now.0),
             log_time: AtomicU64::new(0),
@@ -660,6 +666,10 @@ impl Published {
         }
     }
 
+    pub(super) fn set_figures(&self, figures: &Figures) {
+        self.figures.set(figures);
+    }
+
     pub(crate) fn set_standing(&self, standing: Standing) {
         self.standing.store(standing as u8, Ordering::Release); // partner: `standing`
     }
@@ -679,17 +689,17 @@ impl Published {
 
     /// Sets only the pause flag, for use while the cluster is forming.
     pub fn set_paused(&self, is_paused: bool) {
-        is_paused.store(&self.numbers.paused);
+        self.numbers.paused.set(is_paused);
     }
 
     /// Sets only the number of keys, for a node without a cluster, which has some if it was restored.
     pub(super) fn set_keys(&self, keys: u64) {
-        keys.store(&self.numbers.keys);
+        self.figures.keys.set(keys);
     }
 
     /// Sets only the end of the replay, for a front end that runs without a replica.
     pub fn set_replayed_at(&self, index: Index) {
-        Some(index).store(&self.numbers.replayed_at);
+        self.numbers.replayed_at.set(Some(index));
     }
 
     pub(super) fn count_refused_message(&self) {

@@ -60,6 +60,10 @@ impl LeaseRenewals {
         raft.hold_log_time(now, Some(holds[0].1));
     }
 
+    pub fn holds_log_time(&self) -> bool {
+        !self.holds.0.is_empty()
+    }
+
     /// Ends the holds whose requests have completed.
     pub(super) fn release_log_time(&mut self, now: Time, raft: &mut Raft) {
         if self.holds.0.is_empty() {

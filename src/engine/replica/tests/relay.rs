@@ -60,9 +60,10 @@ fn small_entries_that_copy_large_values_are_applied_in_bounded_batches_c66() {
         replica.step(rig.now, Input::Persisted { sequence, queue_us: 0, sync_us: 0 });
         while answered.len() < 30 {
             replica.effects(rig.now, &mut effects);
-            assert!((1..=9).contains(&effects.completions.len()) && effects.more, "{}", effects.completions.len());
+            assert!((1..=9).contains(&effects.completions.len()), "{}", effects.completions.len());
             assert!(replica.store().bytes() < 3 * crate::limits::APPLIED_BYTES_MAX);
             answered.extend(effects.completions.drain(..).map(|(_, completion)| completion));
+            assert!(effects.more || answered.len() == 30, "a batch follows while entries remain");
         }
         assert!(answered
             .into_iter()

@@ -218,6 +218,12 @@ impl Writes {
         !self.waiting.is_empty()
     }
 
+    /// Whether applying an entry may let a queued write into the log, or end a hold of log time.
+    #[inline]
+    pub fn may_await_applying(&self) -> bool {
+        self.has_waiting() || self.result_shares.bytes() > 0 || self.renewals.holds_log_time()
+    }
+
     pub fn waiting_bytes(&self) -> usize {
         self.waiting.bytes()
     }
