@@ -422,6 +422,8 @@ impl RaftLoop {
             if !has_more {
                 return false;
             }
+            // The replies do not wait for the further batch. Their state is published already (C-19).
+            self.flush_completions();
             self.replica.set_unsent_results(|node| self.peers.unsent_results(node));
             // The peers get their turn after each slice of a large entry (C-85).
             if self.replica.store().is_unfinished() {
@@ -554,6 +556,10 @@ impl RaftLoop {
     fn flush_links(&mut self) {
         self.links.jobs.flush();
         self.links.names.flush();
+        self.flush_completions();
+    }
+
+    fn flush_completions(&mut self) {
         for io in &mut self.links.io {
             io.completions.flush();
         }
