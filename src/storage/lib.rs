@@ -5,4 +5,5 @@
 pub mod limits;
 pub mod snapshot;
 pub mod space;
+pub mod unlinked;
 pub mod wal;

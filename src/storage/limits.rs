@@ -36,6 +36,11 @@ pub const LOG_SPACE_SECONDS_MAX: u64 = 64;
 pub const LOG_BYTES_PER_SECOND_MIN: u64 = 1 << 20;
 /// The share of a file system that the snapshot reserve and spare files leave free. A kubelet evicts pods below it.
 pub const KEPT_FREE_PERCENT: u64 = 15;
+/// Blocks are freed gradually only while this many snapshots and log reserves fit beside [`KEPT_FREE_PERCENT`]. The disk
+/// is then not tight, although the blocks that wait do not count as free.
+pub const PLENTY_SNAPSHOTS: u64 = 3;
+/// The most removed snapshots, and the most removed segments, that stay open while their blocks are freed.
+pub const UNLINKED_FILES_MAX: usize = 16;
 /// A short disk limits the history to no less than the size of the keys divided by this number, so that watches work.
 pub const HISTORY_KEPT_SHARE: u64 = 8;
 /// Few keys also keep half the log's reserve as history, up to the node's space divided by this number.
@@ -55,7 +60,8 @@ pub const SNAPSHOT_FETCH_STARTS_MAX: u32 = 3;
 pub const SNAPSHOT_SYNC_BYTES: u64 = 1024 * 1024;
 /// The same if the file is written directly.
 pub const SNAPSHOT_DIRECT_SYNC_BYTES: u64 = 16 * 1024 * 1024;
-/// The least size of a direct write to a snapshot file, in bytes. Each such write waits for the disk.
+/// The least size of a direct write to a snapshot file, in bytes, unless the caller asks for smaller pieces. Each such
+/// write waits for the disk.
 pub const SNAPSHOT_DIRECT_BYTES: usize = 384 * 1024;
 /// The largest state of which a sole member keeps a safety copy. A clean stop waits for that many bytes (C-201).
 pub const SAFETY_COPY_BYTES_MAX: u64 = 64 << 20;

@@ -13,7 +13,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["exit"],
         ],
     ),
-    ("src/storage/", &[&["limits"], &["snapshot", "space", "wal"]]),
+    ("src/storage/", &[&["limits"], &["unlinked"], &["snapshot", "space", "wal"]]),
     ("src/engine/", &[&["limits"], &["audit", "replica"], &["node", "slow"], &["service"]]),
     (
         "src/datadir/",

@@ -2,7 +2,11 @@
 //!
 //! Unless the operator sets a fixed rate, the rate adapts once per measuring window. It rises while the log's syncs are about as fast as they
 //! were before the work began, and halves when they are slower. It never falls so low that the log outruns the snapshot.
+//!
+//! A sync of the log waits for the whole write or truncation that is before it, so the rate alone does not bound its delay.
+//! Those calls are therefore as small as the rate allows ([`PieceSize`], D-60).
 
+use base::disk::PAGE_BYTES;
 use base::time::{Span, Time};
 use storage::space::Plan;
 
@@ -17,6 +21,17 @@ const LOG_GROWTH_BYTES: u64 = 16 << 20;
 const LOG_RATE_FACTOR: u64 = 2;
 /// The same on a disk with little space for the log (C-41).
 const TIGHT_LOG_RATE_FACTOR: u64 = 8;
+/// A thread's sleep is rounded up to whole milliseconds. A delay this short is made up for, or high rates could not be
+/// reached.
+const DELAY_MADE_UP: Span = Span::millis(2);
+/// The least size of a write to a snapshot file.
+const WRITE_PIECE_BYTES: u64 = 128 << 10;
+/// The least size of a truncation. Freeing a byte takes a third as long as writing one.
+const FREE_PIECE_BYTES: u64 = 256 << 10;
+/// The size to which pieces grow on a disk that cannot reach the rate.
+const PIECE_BYTES_MAX: u64 = 16 << 20;
+/// The rate at which an idle node frees blocks.
+const FREED_BYTES_PER_SECOND_MIN: u64 = 64 << 20;
 
 /// The log's activity since the process started.
 #[derive(Clone, Copy, Debug, Default)]
@@ -40,6 +55,8 @@ pub struct Pace {
     window: (Time, LogTotals),
     /// The snapshot bytes moved in the current window.
     moved: u64,
+    /// The bytes per second of the log and of snapshot work in the last window.
+    written_per_second: u64,
     /// The time until which the slowest task waits for its limit. Until then, the work counts as in progress.
     busy_until: Time,
     /// A moving average of the commit time without snapshot work, in microseconds. Zero until it is known.
@@ -59,6 +76,7 @@ impl Pace {
             is_fixed: fixed.is_some(),
             window: Default::default(),
             moved: 0,
+            written_per_second: 0,
             busy_until: Time(0),
             quiet_commit_us: 0,
             log_growth: 0,
@@ -75,20 +93,24 @@ impl Pace {
     /// Adapts the rate if the current window has ended. Call this before each step of snapshot work, and regularly while there is none.
     pub fn observe(&mut self, now: Time, totals: impl FnOnce() -> LogTotals) {
         let (began, before) = self.window;
-        if self.is_fixed || now.since(began) < WINDOW {
+        if now.since(began) < WINDOW {
             return;
         }
         self.window = (now, totals());
         let LogTotals { commits, commit_us, bytes, .. } = self.window.1;
         let commit_us = (commit_us - before.commit_us).checked_div(commits - before.commits);
         let (appended, moved) = (bytes - before.bytes, std::mem::take(&mut self.moved));
+        let per_second = |bytes: u64| bytes.saturating_mul(1_000_000) / now.since(began).as_micros();
+        self.written_per_second = per_second(appended + moved);
+        if self.is_fixed {
+            return;
+        }
         let slowest = limits::SNAPSHOT_BYTES_PER_SECOND.default;
         if moved == 0 && self.busy_until <= began {
             self.note_quiet(commit_us);
             (self.bytes_per_second, self.log_growth) = (slowest, 0);
             return;
         }
-        let per_second = |bytes: u64| bytes.saturating_mul(1_000_000) / now.since(began).as_micros();
         let rate = self.bytes_per_second;
         let delays_log = self.log_bytes_per_second.is_some_and(|max| per_second(appended) >= max / 2);
         let wanted = match commit_us {
@@ -132,12 +154,46 @@ impl Throttle {
 
     /// Records that `bytes` were transferred at `now`.
     pub(super) fn spend(&mut self, now: Time, bytes: u64, pace: &mut Pace) {
-        let nanoseconds = u128::from(bytes) * 1_000_000_000 / u128::from(pace.bytes_per_second);
-        // A thread's sleep is rounded up to whole milliseconds. Such a short delay is made up for, or high rates could not be reached.
-        let start = self.due.max(Time(now.0.saturating_sub(Span::millis(2).0)));
-        self.due = start + Span(u64::try_from(nanoseconds).unwrap_or(u64::MAX / 2));
+        self.advance(now, bytes, pace.bytes_per_second);
         pace.moved += bytes;
         pace.busy_until = pace.busy_until.max(self.due);
+    }
+
+    /// Records that `bytes` of the disk were freed at `now`. Blocks are freed twice as fast as the node takes others,
+    /// so those that wait never raise its use of the disk (C-276).
+    pub(super) fn spend_freed(&mut self, now: Time, bytes: u64, pace: &Pace) {
+        self.advance(now, bytes, FREED_BYTES_PER_SECOND_MIN.max(2 * pace.written_per_second));
+    }
+
+    fn advance(&mut self, now: Time, bytes: u64, bytes_per_second: u64) {
+        let nanoseconds = u128::from(bytes) * 1_000_000_000 / u128::from(bytes_per_second);
+        let start = self.due.max(Time(now.0.saturating_sub(DELAY_MADE_UP.0)));
+        self.due = start + Span(u64::try_from(nanoseconds).unwrap_or(u64::MAX / 2));
+    }
+}
+
+/// The size of the next write or truncation: the smallest with which a task keeps up with its [`Throttle`]. On a disk
+/// where each call takes long, small pieces would let the log outrun the snapshot (C-41).
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PieceSize {
+    least: u64,
+    /// The size of the last piece, or `None` before the first, which cannot be late.
+    last: Option<u64>,
+}
+
+impl PieceSize {
+    pub(super) const OF_WRITES: PieceSize = PieceSize { least: WRITE_PIECE_BYTES, last: None };
+    pub(super) const OF_FREEING: PieceSize = PieceSize { least: FREE_PIECE_BYTES, last: None };
+
+    /// The bytes of the piece that begins at `now`, in whole pages.
+    pub(super) fn next(&mut self, now: Time, throttle: &Throttle) -> u64 {
+        // A delay that is not made up for is lost, so the size grows faster than it shrinks.
+        let bytes = match self.last {
+            None => self.least,
+            Some(last) if now.since(throttle.due) > DELAY_MADE_UP => last + last / 2,
+            Some(last) => last - last / 8,
+        };
+        *self.last.insert(bytes.clamp(self.least, PIECE_BYTES_MAX) / PAGE_BYTES * PAGE_BYTES)
     }
 }
 
@@ -224,6 +280,38 @@ mod tests {
         rig.totals.is_committing = true;
         rig.second(true, 0, |_| 0);
         assert_eq!(rig.pace.bytes_per_second, 16 * MIB);
+    }
+
+    #[test]
+    fn pieces_are_as_small_as_the_disk_allows_without_losing_the_rate_c276() {
+        let largest_piece = |call_takes: Span| {
+            let mut pace = Pace::new(Some(60 * MIB));
+            let mut throttle = Throttle::default();
+            let mut pieces = PieceSize::OF_WRITES;
+            let mut now = Time(0) + Span::secs(1);
+            let mut largest = 0;
+            while now < Time(0) + Span::secs(11) {
+                let bytes = pieces.next(now, &throttle);
+                throttle.spend(now, bytes, &mut pace);
+                largest = largest.max(bytes);
+                now = throttle.due().max(now + call_takes);
+            }
+            assert!(pace.moved > 540 * MIB, "{} MiB in 10 s", pace.moved / MIB);
+            largest
+        };
+        assert_eq!(largest_piece(Span::micros(400)), WRITE_PIECE_BYTES);
+        assert!(largest_piece(Span::millis(10)) < MIB);
+    }
+
+    #[test]
+    fn blocks_are_freed_faster_than_the_log_takes_others_c276() {
+        for fixed in [None, Some(MIB)] {
+            let mut rig = Rig::new(fixed);
+            rig.second(false, 200 * MIB, |_| 200);
+            let mut throttle = Throttle::default();
+            throttle.spend_freed(rig.now, 400 * MIB, &rig.pace);
+            assert_eq!(throttle.due(), rig.now + Span::millis(998));
+        }
     }
 
     #[test]

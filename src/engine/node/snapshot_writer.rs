@@ -1,4 +1,4 @@
-//! Writes a snapshot while the state keeps changing. Each step writes one block, at a limited rate, which leaves disk and CPU time for
+//! Writes a snapshot while the state keeps changing. Each step writes one piece, at a limited rate, which leaves disk and CPU time for
 //! log syncs and client reads. The limit does not apply while the snapshot holds memory that is needed (C-21), or
 //! while a fetch (C-41) or a stop (C-201) waits for it.
 
@@ -8,7 +8,7 @@ use kv::Reader;
 use log::{debug, info, warn};
 use storage::snapshot::{Destination, IncrementalWriter, Progress, SnapshotError, Summary};
 
-use super::pace::Throttle;
+use super::pace::{PieceSize, Throttle};
 use super::snapshot_worker::Shared;
 use crate::replica::{Input, NotTaken, SnapshotFile, TakeSnapshot};
 
@@ -19,6 +19,7 @@ const URGENCY_CHECK: Span = Span::millis(50);
 pub struct SnapshotWriter {
     reader: Reader,
     throttle: Throttle,
+    pieces: PieceSize,
     active: Option<IncrementalWriter>,
     /// The process is stopping, and waits for its last safety copy.
     is_hurried: bool,
@@ -26,7 +27,13 @@ pub struct SnapshotWriter {
 
 impl SnapshotWriter {
     pub(super) fn new(reader: Reader) -> SnapshotWriter {
-        SnapshotWriter { reader, throttle: Throttle::default(), active: None, is_hurried: false }
+        SnapshotWriter {
+            reader,
+            throttle: Throttle::default(),
+            pieces: PieceSize::OF_WRITES,
+            active: None,
+            is_hurried: false,
+        }
     }
 
     /// Lifts the rate limit for good. That includes a file in progress, because the last safety copy waits for it.
@@ -37,6 +44,7 @@ impl SnapshotWriter {
     /// Starts a snapshot. Panics if one is in progress; the replica requests only one at a time.
     pub fn begin(&mut self, wanted: TakeSnapshot, shared: &mut Shared) {
         assert!(self.active.is_none(), "one snapshot is taken at a time");
+        self.pieces = PieceSize::OF_WRITES;
         let destination = if wanted.is_copy { Destination::SafetyCopy } else { Destination::Snapshot };
         match IncrementalWriter::begin(&shared.snapshots, shared.taker, wanted.contents, wanted.view) {
             Ok(taking) => self.active = Some(taking.with_destination(destination)),
@@ -55,7 +63,7 @@ impl SnapshotWriter {
         self.active.as_ref().map_or(0, IncrementalWriter::bytes_ahead)
     }
 
-    /// Writes one block. Returns when the next one is due.
+    /// Writes one piece. Returns when the next one is due.
     pub(super) fn step(&mut self, now: Time, shared: &mut Shared) -> Time {
         let Some(taking) = &mut self.active else { return Time::NEVER };
         let is_urgent = self.is_hurried || self.reader.is_snapshot_urgent();
@@ -67,10 +75,15 @@ impl SnapshotWriter {
         } else if now < self.throttle.due() {
             return self.throttle.due().min(now + URGENCY_CHECK);
         }
+        taking.set_piece_bytes(if is_urgent { u64::MAX } else { self.pieces.next(now, &self.throttle) });
         let before = taking.bytes();
+        let ahead_before = taking.bytes_ahead();
         let result = taking.step(&mut shared.snapshots, &mut self.reader);
         let written = taking.bytes() - before;
         self.throttle.spend(now, written, &mut shared.pace);
+        // A file that is smaller than the one that it was written over frees the rest in its last steps.
+        let freed = ahead_before.saturating_sub(taking.bytes_ahead() + written);
+        self.throttle.spend_freed(now, freed, &shared.pace);
         shared.recorder.add(Counter::SnapshotBytesWritten, written);
         let end = match result {
             Ok(Progress::More) if self.is_hurried || self.reader.is_snapshot_urgent() => return now,

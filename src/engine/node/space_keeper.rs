@@ -12,6 +12,7 @@ use storage::snapshot::{Progress, ReadBack, SnapshotError};
 use storage::space::{Plan, Sizes, Space, SpaceReport, Usage};
 use storage::wal::{LogReader, Preparer, Wal};
 
+use super::pace::{PieceSize, Throttle};
 use super::snapshot_worker::{Shared, SnapshotWorker};
 use super::space_record::{Needs, SpaceRecord};
 use crate::limits;
@@ -58,6 +59,9 @@ pub struct SpaceKeeper {
     /// Why the other snapshots could not be removed after the read-back. Each check tries again.
     removal_failure: Option<String>,
     yielded: Yielded,
+    /// The pace at which removed files and a surplus of the snapshot reserve are freed.
+    freeing: Throttle,
+    pieces: PieceSize,
     /// The error of the last check or read-back.
     failure: Option<String>,
 }
@@ -95,12 +99,14 @@ impl SpaceKeeper {
             is_new: true,
             removal_failure: None,
             yielded: Yielded::default(),
+            freeing: Throttle::default(),
+            pieces: PieceSize::OF_FREEING,
             failure: None,
         }
     }
 
-    /// Reads one block back, and checks the files if that is due. Call this before each [`SnapshotWorker::step`].
-    /// Returns when to call it again, and whether there was a check.
+    /// Reads one block back, checks the files if that is due, and frees a piece of the disk. Call this before each
+    /// [`SnapshotWorker::step`]. Returns when to call it again, and whether there was a check.
     pub fn turn(&mut self, now: Time, state: StateSize, worker: &mut SnapshotWorker) -> (Time, bool) {
         let was_reading = self.read_back.is_some();
         let verified_before = self.verified;
@@ -121,7 +127,8 @@ impl SpaceKeeper {
         let awaits_deletion = now < self.deleted_by && self.usage.fallback > 0 && self.report.plan.needs_all_space;
         worker.shared.is_yielding = self.read_back.is_some() || awaits_deletion;
         worker.shared.needs_all_space = self.report.plan.needs_all_space;
-        (if was_reading || self.read_back.is_some() { now } else { self.due }, is_due)
+        let next = self.free_piece(now, &worker.shared).min(self.due);
+        (if was_reading || self.read_back.is_some() { now } else { next }, is_due)
     }
 
     /// Records the needs of others for the next process. Call this after each check, with the replica's `volumes`.
@@ -187,7 +194,7 @@ impl SpaceKeeper {
         self.usage = usage;
         self.due = now + if now < self.busy_until || usage.unfinished.is_some() { BUSY_POLL } else { POLL };
         let capacity_before = self.report.plan.capacity;
-        match self.space.check(&self.sizes, &usage) {
+        match self.check_space(&usage, &worker.shared) {
             Ok(report) => self.report = report,
             Err(error) => return self.failure = Some(error.to_string()),
         }
@@ -207,6 +214,31 @@ impl SpaceKeeper {
         let is_short = plan.is_tight || plan.needs_space || plan.capacity != Capacity::Enough;
         let history_beyond = plan.next_max.filter(|max| state.is_held_at(*max)).map(|max| state.history_within(max));
         self.yielded = Yielded { fallback: is_alone && is_short, history_beyond };
+    }
+
+    /// Makes a plan. Unless there is plenty of space, all removed files are freed first, so that the plan counts them.
+    fn check_space(&mut self, usage: &Usage, shared: &Shared) -> std::io::Result<SpaceReport> {
+        let has_plenty = self.space.measure_plenty(&self.sizes, usage);
+        shared.snapshots.unlinked().set_gradual(has_plenty);
+        self.preparer.unlinked().set_gradual(has_plenty);
+        self.space.check(&self.sizes, usage)
+    }
+
+    /// Frees a piece of the blocks that the node has given up (C-276). Returns when the next one is due.
+    fn free_piece(&mut self, now: Time, shared: &Shared) -> Time {
+        if now < self.freeing.due() {
+            return self.freeing.due();
+        }
+        let bytes_max = self.pieces.next(now, &self.freeing);
+        let freed = (self.space.free_piece(bytes_max))
+            .or_else(|| self.preparer.unlinked().free_piece(bytes_max))
+            .or_else(|| shared.snapshots.unlinked().free_piece(bytes_max));
+        let Some(freed) = freed else {
+            self.pieces = PieceSize::OF_FREEING;
+            return Time::NEVER;
+        };
+        self.freeing.spend_freed(now, freed, &shared.pace);
+        self.freeing.due()
     }
 
     /// Goes on where the previous process has left off.
@@ -235,7 +267,7 @@ impl SpaceKeeper {
     /// next check reports any error.
     fn settle(&mut self, now: Time, state: StateSize, worker: &mut SnapshotWorker) {
         let usage = self.measure(now, self.verified, state, worker);
-        let Ok(SpaceReport { plan, .. }) = self.space.check(&self.sizes, &usage) else { return };
+        let Ok(SpaceReport { plan, .. }) = self.check_space(&usage, &worker.shared) else { return };
         self.preparer.limit_spares(plan.spares_max);
         if plan.needs_all_space {
             worker.server.stop_sending_before(self.verified);

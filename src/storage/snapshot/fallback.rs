@@ -1,7 +1,5 @@
 //! Measures the snapshot files, and gives up all but one after that one has been read back (C-41).
 
-use std::sync::Arc;
-
 use base::disk::Disk;
 use base::sabotage;
 use kv::snapshot::Piece;
@@ -73,8 +71,8 @@ impl Snapshots {
     pub fn keep_only(&mut self, verified: Index) -> Result<(), SnapshotError> {
         let only = self.find(verified)?.summary;
         while let Some(place) = self.kept.iter().position(|kept| kept.summary != only) {
-            let Kept { path, is_suspect, senders, .. } = &self.kept[place];
-            let is_reusable = !is_suspect && Arc::strong_count(senders) == 1;
+            let Kept { path, is_suspect, .. } = &self.kept[place];
+            let is_reusable = !is_suspect && !self.kept[place].is_being_read();
             let remove = if is_reusable { Disk::recycle } else { Disk::unlink };
             unless_gone(remove(&self.disk, path).map_err(SnapshotError::io("remove", path)))?;
             self.forget(place);

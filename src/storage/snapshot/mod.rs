@@ -37,13 +37,14 @@ mod writer;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
-use base::disk::Disk;
+use base::disk::{Disk, File};
 use base::limits::memory::Budgets;
 use kv::snapshot::Header;
 use kv::{provisional, Restored};
 use protocol::{ClusterId, Index, Position};
 
 use crate::limits;
+use crate::unlinked::Unlinked;
 use reader::SnapshotReader;
 
 pub use backup_file::{prelude, read_stream, LogTail, Trailer};
@@ -99,6 +100,7 @@ pub struct Snapshots {
     kept: Vec<Kept>,
     /// The senders and the sizes of removed snapshots.
     removed: Vec<(Weak<()>, u64)>,
+    unlinked: Unlinked,
     /// The size of the files that were set aside.
     damaged_bytes: u64,
     copy_bytes: u64,
@@ -123,6 +125,10 @@ impl Kept {
     fn new(summary: Summary, path: PathBuf) -> Kept {
         Kept { summary, path, is_suspect: false, senders: Arc::default() }
     }
+
+    fn is_being_read(&self) -> bool {
+        Arc::strong_count(&self.senders) > 1
+    }
 }
 
 impl Snapshots {
@@ -136,6 +142,7 @@ impl Snapshots {
             dir: dir.to_owned(),
             kept: Vec::new(),
             removed: Vec::new(),
+            unlinked: Unlinked::default(),
             damaged_bytes: 0,
             copy_bytes: 0,
             budgets: Budgets::UNLIMITED,
@@ -229,6 +236,11 @@ impl Snapshots {
         self.kept.last().map(|kept| kept.summary)
     }
 
+    /// The removed snapshots whose blocks are not all free yet.
+    pub fn unlinked(&self) -> &Unlinked {
+        &self.unlinked
+    }
+
     /// Reads the header of the snapshot at `index`.
     pub fn header(&self, index: Index) -> Result<Header, SnapshotError> {
         SnapshotReader::open(&self.disk, self.find(index)?.path.clone())?.header()
@@ -251,35 +263,45 @@ impl Snapshots {
     /// Removes all but the newest `keep` good snapshots. Once there are `keep` good snapshots, all suspect snapshots are set aside. Until then,
     /// at most `keep` suspect snapshots stay. Returns the number of snapshots removed or set aside.
     pub fn prune(&mut self, keep: usize) -> Result<usize, SnapshotError> {
-        let mut surplus = 0;
+        let mut removed = Vec::new();
         for is_suspect in [false, true] {
             let trusted = self.kept.iter().filter(|kept| !kept.is_suspect).count();
             let alike = self.kept.iter().filter(|kept| kept.is_suspect == is_suspect).count();
             let stay = if is_suspect && trusted >= keep { 0 } else { keep };
             for _ in stay..alike {
-                self.remove_oldest(is_suspect)?;
-                surplus += 1;
+                removed.push(self.remove_oldest(is_suspect)?);
             }
         }
+        let surplus = removed.len();
         if surplus > 0 {
             self.remove_parts_up_to_newest()?;
             self.sync_dir()?;
         }
+        removed.into_iter().for_each(|file| self.unlinked.free_later(file));
         Ok(surplus)
     }
 
-    fn remove_oldest(&mut self, is_suspect: bool) -> Result<(), SnapshotError> {
+    /// Returns the file if its blocks are to be freed later.
+    fn remove_oldest(&mut self, is_suspect: bool) -> Result<Option<File>, SnapshotError> {
         let place =
             self.kept.iter().position(|kept| kept.is_suspect == is_suspect).expect("the caller has counted them");
         let path = self.kept[place].path.clone();
+        let mut removed = None;
         if is_suspect {
             log::warn!("{} was found damaged and is not needed any more: set aside", path.display());
             unless_gone(self.rename_damaged(&path))?;
-        } else {
+        } else if self.kept[place].is_being_read() {
             unless_gone(self.disk.unlink(&path).map_err(SnapshotError::io("remove", &path)))?;
+        } else {
+            removed = self.remove_unread(&path)?;
         }
         self.forget(place);
-        Ok(())
+        Ok(removed)
+    }
+
+    /// See [`Unlinked::remove`].
+    fn remove_unread(&self, path: &Path) -> Result<Option<File>, SnapshotError> {
+        unless_gone(self.unlinked.remove(&self.disk, path).map_err(SnapshotError::io("remove", path)))
     }
 
     /// Takes a snapshot whose name is gone off the list.
@@ -386,8 +408,8 @@ impl Snapshots {
 }
 
 /// Ignores the failure to remove a file that an operator has removed already.
-fn unless_gone(removed: Result<(), SnapshotError>) -> Result<(), SnapshotError> {
-    removed.or_else(|error| if error.is_not_found() { Ok(()) } else { Err(error) })
+fn unless_gone<T: Default>(removed: Result<T, SnapshotError>) -> Result<T, SnapshotError> {
+    removed.or_else(|error| if error.is_not_found() { Ok(T::default()) } else { Err(error) })
 }
 
 const PREFIX: &str = "snapshot-";

@@ -1,4 +1,4 @@
-//! Output to a snapshot file, with periodic syncs.
+//! Output to a snapshot file, in pieces of a limited size and with periodic syncs.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,6 +14,11 @@ pub(super) struct Output {
     file: File,
     /// The bytes that are not written yet. Their offset is the number of bytes that are.
     pages: Pages,
+    /// The most bytes of one write or truncation (C-276).
+    piece_bytes: usize,
+    /// The end of a block that is larger than a piece. The bytes from `backlog_at` on are not in `pages` yet.
+    backlog: Vec<u8>,
+    backlog_at: usize,
     unsynced: u64,
     /// The length of the file, as far as it consists of blocks from the reserve.
     allocated: u64,
@@ -28,7 +33,17 @@ impl Output {
     /// Starts writing the empty `file`. Errors name `path`.
     pub(super) fn over(file: File, path: &Path) -> Output {
         let path = path.to_owned();
-        Output { path, file, pages: Pages::default(), unsynced: 0, allocated: 0 }
+        let pages = Pages::default();
+        Output {
+            path,
+            file,
+            pages,
+            piece_bytes: usize::MAX,
+            backlog: Vec::new(),
+            backlog_at: 0,
+            unsynced: 0,
+            allocated: 0,
+        }
     }
 
     /// Makes the output go into the blocks of the reserve. Call this before the first write.
@@ -46,12 +61,23 @@ impl Output {
         self.file.prefer_direct();
     }
 
+    /// Limits the size of later writes. Call [`Output::write`] until there is no backlog, before the next block.
+    pub(super) fn set_piece_bytes(&mut self, bytes: u64) {
+        assert!(bytes > 0, "a step makes progress");
+        self.piece_bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
+    }
+
+    pub(super) fn has_backlog(&self) -> bool {
+        self.backlog_at < self.backlog.len()
+    }
+
     /// The vector onto whose end the next block is encoded.
     pub(super) fn buffer(&mut self) -> &mut Vec<u8> {
+        assert!(!self.has_backlog(), "blocks are written in their order");
         self.pages.buffer()
     }
 
-    /// The bytes of output so far.
+    /// The bytes of output so far, without the backlog.
     pub(super) fn bytes(&self) -> u64 {
         self.written() + self.pages.appended().len() as u64
     }
@@ -61,9 +87,11 @@ impl Output {
         self.allocated.saturating_sub(self.bytes())
     }
 
-    /// Writes the buffered bytes, unless they are too few for a direct write, and syncs now and then.
+    /// Writes a piece of the buffered bytes, unless they are too few for a direct write, and syncs now and then.
     pub(super) fn write(&mut self) -> Result<(), SnapshotError> {
-        if self.file.is_direct() && self.pages.appended().len() < limits::SNAPSHOT_DIRECT_BYTES {
+        self.cut_piece();
+        let is_small = self.pages.appended().len() < limits::SNAPSHOT_DIRECT_BYTES.min(self.piece_bytes);
+        if self.file.is_direct() && is_small {
             return Ok(());
         }
         self.flush().map_err(SnapshotError::io("write", &self.path))?;
@@ -77,6 +105,17 @@ impl Output {
         Ok(())
     }
 
+    /// Frees a piece of the reserve's blocks that the output has not needed, unless [`Output::finish`] can free them
+    /// all. Returns whether it did.
+    pub(super) fn trim_piece(&mut self) -> Result<bool, SnapshotError> {
+        if self.bytes_ahead() <= self.piece_bytes as u64 {
+            return Ok(false);
+        }
+        self.allocated -= self.piece_bytes as u64;
+        self.file.truncate(self.allocated).map_err(SnapshotError::io("write", &self.path))?;
+        Ok(true)
+    }
+
     /// Writes the rest, and makes the file durable at its final length.
     pub(super) fn finish(&mut self) -> Result<(), SnapshotError> {
         self.flush().map_err(SnapshotError::io("write", &self.path))?;
@@ -84,6 +123,25 @@ impl Output {
             self.file.truncate(self.written()).map_err(SnapshotError::io("write", &self.path))?;
         }
         self.sync()
+    }
+
+    /// Moves bytes between `pages` and the backlog, so that `pages` has one piece or all that is left.
+    fn cut_piece(&mut self) {
+        let buffered = self.pages.appended().len();
+        let buffer = self.pages.buffer();
+        if buffered > self.piece_bytes {
+            assert_eq!(self.backlog_at, self.backlog.len(), "a piece that leaves a backlog is written at once");
+            let end = buffer.len() - (buffered - self.piece_bytes);
+            self.backlog.clear();
+            self.backlog.extend_from_slice(&buffer[end..]);
+            self.backlog_at = 0;
+            buffer.truncate(end);
+        } else {
+            let rest = &self.backlog[self.backlog_at..];
+            let bytes = rest.len().min(self.piece_bytes - buffered);
+            buffer.extend_from_slice(&rest[..bytes]);
+            self.backlog_at += bytes;
+        }
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -6,7 +6,7 @@ use std::path::Path;
 use base::disk::Disk;
 use protocol::{ClusterId, EntryId, Incarnation};
 
-use super::{unless_gone, Backup, SnapshotError, SnapshotReader, Snapshots, Summary};
+use super::{Backup, SnapshotError, SnapshotReader, Snapshots, Summary};
 
 pub(super) const NAME: &str = "snapshot-safety.copy";
 
@@ -64,9 +64,11 @@ impl Snapshots {
             return Ok(());
         }
         let path = self.dir.join(NAME);
-        unless_gone(self.disk.unlink(&path).map_err(SnapshotError::io("remove", &path)))?;
+        let removed = self.remove_unread(&path)?;
         self.copy_bytes = 0;
-        self.sync_dir()
+        self.sync_dir()?;
+        self.unlinked.free_later(removed);
+        Ok(())
     }
 
     /// Replaces the safety copy with a finished file.

@@ -110,6 +110,11 @@ impl IncrementalWriter {
         self.destination == Destination::SafetyCopy
     }
 
+    /// Makes each later step write or free at most this many bytes, so that a block can take several steps (C-276).
+    pub fn set_piece_bytes(&mut self, bytes: u64) {
+        self.output.set_piece_bytes(bytes);
+    }
+
     /// Writes one block, or finishes the file. After an error or [`Progress::Abandoned`] the file is removed, and no more steps are needed. The
     /// view may be closed as soon as the result is not [`Progress::More`].
     pub fn step(&mut self, snapshots: &mut Snapshots, reader: &mut Reader) -> Result<Progress<Summary>, SnapshotError> {
@@ -153,6 +158,8 @@ impl IncrementalWriter {
             }
         }
         match &mut self.stage {
+            Next::Ended => return Ok(Progress::Abandoned),
+            _ if self.output.has_backlog() => {}
             Next::Stamps(records) => {
                 if self.encoder.stamps(records, self.output.buffer()) == 0 {
                     self.stage = Next::after_stamps(&self.header);
@@ -189,8 +196,8 @@ impl IncrementalWriter {
                     self.stage = Next::Footer;
                 }
             }
+            Next::Footer if self.output.trim_piece()? => return Ok(Progress::More),
             Next::Footer => return self.finish(snapshots).map(Progress::Done),
-            Next::Ended => return Ok(Progress::Abandoned),
         }
         self.output.write()?;
         Ok(Progress::More)

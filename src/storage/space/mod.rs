@@ -46,6 +46,10 @@ pub struct Space {
     inherited: u64,
     /// The error that prevented the reserves from being allocated, although there is free space.
     reserve_error: Option<io::Error>,
+    /// The result of the last [`Space::measure_plenty`].
+    has_plenty: bool,
+    /// The size to which [`Space::free_piece`] shrinks the snapshot reserve, until the next check.
+    shrinks_to: Option<u64>,
 }
 
 /// The result of a free space check.
@@ -74,6 +78,8 @@ impl Space {
             capacity: Capacity::Enough,
             inherited: 0,
             reserve_error: None,
+            has_plenty: false,
+            shrinks_to: None,
         })
     }
 
@@ -101,6 +107,31 @@ impl Space {
         self.disk.with_reserve(&self.snapshots)
     }
 
+    /// Whether so much space is free that nothing waits for the blocks that the node gives up. If so, the next checks
+    /// leave it to [`Space::free_piece`] to shrink the snapshot reserve (C-276).
+    pub fn measure_plenty(&mut self, sizes: &Sizes, usage: &Usage) -> bool {
+        let needed = (usage.next + sizes.log_reserve).saturating_mul(limits::PLENTY_SNAPSHOTS);
+        let is_plenty = |found: disk::FreeSpace| {
+            let kept_free = found.total / 100 * limits::KEPT_FREE_PERCENT;
+            found.bytes >= kept_free.saturating_add(needed) && found.files >= limits::FILES_KEPT
+        };
+        // A quota shows only in the capacity.
+        self.has_plenty = self.capacity == Capacity::Enough && self.disk.free_space(&self.dir).is_ok_and(is_plenty);
+        self.has_plenty
+    }
+
+    /// Shrinks the snapshot reserve by at most `bytes_max` bytes. Returns their number, or `None` if it has its size.
+    pub fn free_piece(&mut self, bytes_max: u64) -> Option<u64> {
+        let has = self.snapshots.bytes();
+        let wanted = self.shrinks_to.filter(|wanted| *wanted < has)?;
+        let left = wanted.max(has.saturating_sub(bytes_max));
+        if let Err(error) = self.snapshots.resize(left) {
+            self.reserve_error = Some(error);
+            self.shrinks_to = None;
+        }
+        Some(has - left)
+    }
+
     /// Checks the free space, makes a plan, and resizes the reserves towards it. Call this a few times per second.
     pub fn check(&mut self, sizes: &Sizes, usage: &Usage) -> io::Result<SpaceReport> {
         let found = self.disk.free_space(&self.dir)?;
@@ -110,6 +141,9 @@ impl Space {
         self.log.keep(plan.log_reserve / limits::LOG_RESERVE_START_SHARE);
         // A reserve that shrinks comes first, because the other one may need its space.
         let snapshot_reserve = plan.snapshot_reserve.saturating_sub(usage.ahead);
+        let has = self.snapshots.bytes();
+        self.shrinks_to = Some(snapshot_reserve).filter(|wanted| self.has_plenty && *wanted < has);
+        let snapshot_reserve = if self.shrinks_to.is_some() { has } else { snapshot_reserve };
         let mut reserves = [(&self.log, plan.log_reserve), (&self.snapshots, snapshot_reserve)];
         reserves.sort_by_key(|(reserve, wanted)| reserve.bytes() <= *wanted);
         for (reserve, wanted) in reserves {

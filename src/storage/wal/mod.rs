@@ -434,6 +434,7 @@ impl Wal {
         self.refuse_if_poisoned()?;
         let recycler = self.preparer.recycler();
         recycler.limit_spares(0);
+        recycler.unlinked.set_gradual(false);
         let freed = std::iter::repeat_with(|| recycler.step()).find(|step| !matches!(step, Ok(true)));
         self.poison_on_error(freed.transpose().map(drop))
     }

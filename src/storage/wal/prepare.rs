@@ -17,6 +17,7 @@ use super::recycle::Recycler;
 use super::segment::{self, Active, Segment, Unfinished, SYNC_NEW};
 use super::{Options, WalError, Writes};
 use crate::limits;
+use crate::unlinked::Unlinked;
 
 /// Prepares the next segment and recycles obsolete ones, from any thread.
 #[derive(Clone, Debug)]
@@ -139,6 +140,11 @@ impl Preparer {
     /// The bytes of the files that the log has released, and that are not deleted.
     pub fn spare_bytes(&self) -> u64 {
         self.shared.recycler.spare_bytes()
+    }
+
+    /// The deleted segments and spare files whose blocks are not all free yet.
+    pub fn unlinked(&self) -> &Unlinked {
+        &self.shared.recycler.unlinked
     }
 
     pub fn segment_bytes(&self) -> u64 {

@@ -12,10 +12,11 @@ use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use base::disk::{self, Disk};
+use base::disk::{self, Disk, File};
 
 use super::segment::Segment;
 use super::WalError;
+use crate::unlinked::Unlinked;
 
 pub(super) const SPARE_PREFIX: &str = "log-spare-";
 
@@ -29,6 +30,7 @@ pub(super) struct Recycler {
     files: Mutex<Files>,
     /// Held for a whole step, so that segments leave the directory strictly in order (C-5).
     stepping: Mutex<()>,
+    pub(super) unlinked: Unlinked,
 }
 
 #[derive(Debug, Default)]
@@ -59,7 +61,14 @@ impl Files {
 impl Recycler {
     pub(super) fn new(disk: &Disk, dir: &Path, segment_bytes: u64) -> Recycler {
         let (files, stepping) = (Mutex::default(), Mutex::default());
-        Recycler { disk: disk.clone(), dir: dir.to_owned(), segment_bytes, files, stepping }
+        Recycler {
+            disk: disk.clone(),
+            dir: dir.to_owned(),
+            segment_bytes,
+            files,
+            stepping,
+            unlinked: Unlinked::default(),
+        }
     }
 
     /// Takes over the spare files of an earlier process.
@@ -143,24 +152,29 @@ impl Recycler {
     /// Durably removes the segment's name. If that fails, the segment and all later ones stay.
     fn retire(&self, mut segment: Arc<Segment>, has_space: bool) -> Result<(), WalError> {
         // A file that a reader still maps must never change (C-2).
-        let is_wanted = has_space && Arc::get_mut(&mut segment).is_some() && segment.header.bytes == self.segment_bytes;
+        let is_unread = Arc::get_mut(&mut segment).is_some();
+        let is_wanted = has_space && is_unread && segment.header.bytes == self.segment_bytes;
         let spare = self.dir.join(format!("{SPARE_PREFIX}{:016}.tmp", segment.header.sequence));
         let renamed = is_wanted.then(|| self.disk.rename(&segment.path, &spare));
         let is_kept = matches!(renamed, Some(Ok(())));
         let removed = match renamed {
             Some(Err(error)) if !disk::is_full(&error) => Err(error),
-            Some(Ok(())) => Ok(()),
-            _ => self.disk.unlink(&segment.path),
+            Some(Ok(())) => Ok(None),
+            _ if is_unread => self.unlinked.remove(&self.disk, &segment.path),
+            _ => self.disk.unlink(&segment.path).map(|()| None),
         };
-        if let Err(error) = removed {
-            let error = WalError::io("remove", &segment.path)(error);
-            self.files().obsolete.push_front(segment);
-            return Err(error);
-        }
+        let removed = match removed {
+            Ok(removed) => removed,
+            Err(error) => {
+                let error = WalError::io("remove", &segment.path)(error);
+                self.files().obsolete.push_front(segment);
+                return Err(error);
+            }
+        };
         base::mark!("wal: segment removed");
         drop(segment);
         // Without this sync, a power cut could bring back the old name after the file has got a new header.
-        self.disk.sync_dir(&self.dir).map_err(WalError::sync(&self.dir))?;
+        self.sync_removal(removed)?;
         if is_kept {
             self.files().spares.push(spare);
         }
@@ -168,15 +182,21 @@ impl Recycler {
     }
 
     fn delete_spare(&self, spare: PathBuf) -> Result<(), WalError> {
-        match self.disk.unlink(&spare) {
+        match self.unlinked.remove(&self.disk, &spare) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
                 let error = WalError::io("remove", &spare)(error);
                 self.files().spares.push(spare);
                 Err(error)
             }
             // Some file systems count the blocks as free only after the sync.
-            _ => self.disk.sync_dir(&self.dir).map_err(WalError::sync(&self.dir)),
+            removed => self.sync_removal(removed.unwrap_or(None)),
         }
+    }
+
+    fn sync_removal(&self, removed: Option<File>) -> Result<(), WalError> {
+        self.disk.sync_dir(&self.dir).map_err(WalError::sync(&self.dir))?;
+        self.unlinked.free_later(removed);
+        Ok(())
     }
 
     fn files(&self) -> MutexGuard<'_, Files> {

@@ -329,3 +329,55 @@ fn the_older_snapshot_stays_on_a_full_disk_until_the_log_takes_blocks_c41() {
     rig.run();
     assert_eq!(rig.worker.shared.snapshots.kept().count(), 1);
 }
+
+impl Rig {
+    /// A node with plenty of space and two snapshots of 1 MB.
+    fn with_plenty() -> Rig {
+        let mut rig = Rig::new(&[1_000_000, 1_000_000]);
+        rig.disk.set_free_space(Some(100_000_000));
+        rig.run();
+        rig
+    }
+
+    fn free(&self) -> u64 {
+        Disk::virtual_(self.disk.clone()).free_space(Path::new(DIR)).expect("a good disk").bytes
+    }
+
+    /// Runs the keeper for a while. Returns the most bytes that one turn has freed.
+    fn most_freed_at_once(&mut self, state: StateSize) -> u64 {
+        let turn = |_| {
+            let before = self.free();
+            self.now = self.keeper.turn(self.now, state, &mut self.worker).0;
+            self.free().saturating_sub(before)
+        };
+        (0..50).map(turn).fold(0, u64::max)
+    }
+}
+
+#[test]
+fn a_removed_snapshot_is_freed_in_pieces_c276() {
+    let mut rig = Rig::with_plenty();
+    let before = rig.free();
+    rig.worker.shared.snapshots.prune(1).expect("a good disk");
+    assert_eq!(rig.free(), before);
+    assert_eq!(rig.most_freed_at_once(StateSize { snapshot_bytes: 64, ..StateSize::default() }), 256 << 10);
+    assert!(rig.free() > before + 990_000);
+}
+
+#[test]
+fn the_snapshot_reserve_shrinks_in_pieces_c276() {
+    let mut rig = Rig::with_plenty();
+    // The state has shrunk, so the older snapshot becomes a reserve that is far too large.
+    assert_eq!(rig.most_freed_at_once(StateSize { snapshot_bytes: 64, ..StateSize::default() }), 256 << 10);
+    assert_eq!((rig.worker.shared.snapshots.kept().count(), rig.keeper.space.snapshot_reserve()), (1, 64));
+}
+
+/// Counterexample: another process fills the disk, and the node refuses writes while it holds a removed snapshot.
+#[test]
+fn a_removed_snapshot_is_freed_before_a_short_disk_is_planned_c276() {
+    let mut rig = Rig::with_plenty();
+    rig.worker.shared.snapshots.prune(1).expect("a good disk");
+    rig.disk.set_free_space(Some(100_000));
+    rig.keeper.check(rig.now, StateSize::default(), &mut rig.worker);
+    assert_eq!(rig.keeper.report().plan.capacity, Capacity::Enough);
+}

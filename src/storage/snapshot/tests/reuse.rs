@@ -127,3 +127,51 @@ fn after_a_power_cut_no_snapshot_shares_its_blocks_with_the_reserve_c41() {
         }
     }
 }
+
+/// The size of the pieces changes from step to step. The last snapshot is much smaller than the file that it gets.
+#[test]
+fn no_step_writes_or_frees_more_than_a_piece_c276() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let disk = Disk::real();
+    let mut rig = Rig::new();
+    let (mut snapshots, _) = open(&disk, directory.path());
+    let mut newest = take_two(&mut rig, &mut snapshots);
+    for value_bytes in [5_001, 301] {
+        snapshots.keep_only(newest.position.id.index).expect("a good disk");
+        rig.fill(300, value_bytes);
+        let mut taking = rig.begin(&snapshots).expect("a name");
+        let mut pieces = [40_960, 131_072, 12_288, 400_000].into_iter().cycle();
+        newest = loop {
+            let piece = pieces.next().expect("a cycle has no end");
+            let written = disk.counters().bytes_written;
+            let ahead = taking.bytes_ahead();
+            taking.set_piece_bytes(piece);
+            if let Progress::Done(summary) = taking.step(&mut snapshots, &mut rig.reader).expect("there is space") {
+                assert!(ahead <= piece, "the last step frees {ahead} bytes");
+                break summary;
+            }
+            let written = disk.counters().bytes_written - written;
+            assert!(written <= piece + 2 * base::disk::PAGE_BYTES, "{written} bytes for a piece of {piece}");
+            assert!(ahead.saturating_sub(taking.bytes_ahead()) <= piece);
+        };
+        assert!(rig.store.close_view(taking.view()));
+        assert_loads(&mut rig, &mut snapshots, newest);
+    }
+}
+
+#[test]
+fn a_pruned_snapshot_is_freed_in_pieces_unless_it_is_being_sent_c276() {
+    for is_sent in [false, true] {
+        let mut rig = Rig::new();
+        let (mut snapshots, _) = open(&Disk::virtual_(rig.disk.clone()), dir());
+        snapshots.unlinked().set_gradual(true);
+        take_two(&mut rig, &mut snapshots);
+        let older = snapshots.kept().next().expect("there are two");
+        let _sender = is_sent.then(|| SnapshotSender::open(&snapshots, older.position.id.index).expect("it is there"));
+        assert_eq!(snapshots.prune(1).expect("a good disk"), 1);
+        let freed: u64 = std::iter::from_fn(|| snapshots.unlinked().free_piece(100_000)).sum();
+        assert_eq!(freed, if is_sent { 0 } else { older.bytes });
+        rig.disk.power_cut(0);
+        assert_eq!(names(&rig.disk).len(), 1, "the name of a truncated file never comes back");
+    }
+}

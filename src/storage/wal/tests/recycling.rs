@@ -179,3 +179,28 @@ fn real_files_are_reused_unless_they_have_a_second_name_c2() {
     let (_, recovered) = open(&rig, 2);
     assert!(!recovered.is_torn && recovered.tail.len() >= 50 && rig.entries.ends_with(&recovered.tail));
 }
+
+#[test]
+fn deleted_segments_are_freed_in_pieces_unless_a_commit_waits_for_space_c276() {
+    let mut rig = Rig::after_cycles(3);
+    let preparer = rig.wal().preparer();
+    preparer.unlinked().set_gradual(true);
+    rig.retire_all();
+    let spares = rig.spares() as u64;
+    preparer.limit_spares(0);
+    assert!(spares > 1 && rig.retire_all() == 0);
+    let freed: u64 = std::iter::from_fn(|| preparer.unlinked().free_piece(1_000)).sum();
+    assert!(freed >= spares * preparer.segment_bytes(), "{freed} bytes of {spares} files");
+
+    rig.cycle(&mut 0).unwrap();
+    rig.retire_all();
+    preparer.limit_spares(0);
+    rig.retire_all();
+    assert_eq!(preparer.unlinked().free_piece(1_000), Some(1_000));
+    rig.wal().free_space().unwrap();
+    assert_eq!(preparer.unlinked().free_piece(1_000), None);
+    drop(preparer);
+    rig.disk.power_cut(0);
+    let acknowledged = rig.entries.len();
+    check_restart(&mut rig, acknowledged, "after the truncations");
+}
