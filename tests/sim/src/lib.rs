@@ -42,6 +42,7 @@ pub mod scenario;
 mod schedule;
 pub mod shrink;
 mod slowness;
+pub mod snapshot_times;
 mod stale_disks;
 mod supervisor;
 mod tenant;

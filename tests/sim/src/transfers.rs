@@ -14,6 +14,7 @@ use kv::{Reader, Retired};
 use protocol::format::{Hello, HelloReply};
 use protocol::message::Capacity;
 use protocol::split;
+use protocol::Index;
 use storage::snapshot::{Snapshots, Taker};
 
 use crate::connections::FRAME_BYTES_MAX;
@@ -41,6 +42,8 @@ pub struct Bulk {
     next_turn: Time,
     /// The record of a node under etcd's flags that the next iteration writes.
     pub unstored: Option<Enrolment>,
+    /// The last index of the snapshot that is being written.
+    pub taking: Option<Index>,
 }
 
 struct Serving {
@@ -70,10 +73,12 @@ impl Bulk {
             serving: BTreeMap::new(),
             next_turn: Time::NEVER,
             unstored: None,
+            taking: None,
         }
     }
 
     pub fn take_snapshot(&mut self, wanted: TakeSnapshot) {
+        self.taking = Some(wanted.view.revision).filter(|_| !wanted.is_copy);
         self.worker.writer.begin(wanted, &mut self.worker.shared);
     }
 
@@ -273,6 +278,7 @@ impl World {
 
     fn take_bulk_inputs(&mut self, id: u32) {
         for mut input in std::mem::take(&mut self.process(id).bulk.worker.shared.inputs) {
+            self.process(id).bulk.taking.take_if(|_| matches!(input, Input::SnapshotTaken(_)));
             let node = &mut self.nodes[id as usize];
             match &mut input {
                 Input::SnapshotTaken(Ok(file)) => {

@@ -9,4 +9,5 @@ mod linearizability;
 mod redis;
 mod seeds;
 mod slowness;
+mod snapshot_times;
 mod times;

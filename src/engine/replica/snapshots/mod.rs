@@ -5,6 +5,7 @@
 //! newest one ends no later.
 
 mod copy_schedule;
+mod phase;
 mod safety_copy;
 mod schedule;
 mod size;
@@ -21,8 +22,9 @@ use protocol::roster::Membership;
 use protocol::{Entry, EntryKind, Index, LogTime, Position};
 use raft::{Installed, Proposal, Raft};
 
+use self::phase::{Phase, Slot};
 use self::safety_copy::SafetyCopy;
-use self::schedule::{load_cost, Replay, Schedule, Threshold};
+use self::schedule::{load_cost, Period, Replay, Schedule, Threshold};
 use self::size::SnapshotSize;
 use super::capacity::OwnCapacity;
 use super::formation::Formation;
@@ -51,6 +53,7 @@ pub struct Snapshots {
     /// The largest load cost since then.
     peak_cost: u64,
     schedule: Schedule,
+    phase: Phase,
     copy: SafetyCopy,
     space: SpaceLimits,
     taking: Option<ActiveSnapshot>,
@@ -97,7 +100,8 @@ impl Snapshots {
     /// Creates the state at startup. `applied` is where `newest` ends, if it exists. A restored state has no snapshot,
     /// and gets one at once.
     pub fn new(applied: Position, newest: Option<SnapshotFile>) -> Self {
-        Self { applied, newest, is_forced: newest.is_none() && applied.id.index > Index(0), ..Self::default() }
+        let phase = Phase::new(applied.id.index, newest.is_none());
+        Self { applied, newest, phase, is_forced: newest.is_none() && applied.id.index > Index(0), ..Self::default() }
     }
 
     /// Makes a fetched file the newest snapshot. It stands in for any snapshot that was due.
@@ -187,6 +191,7 @@ impl Snapshots {
         self.applied = entry.header.position();
         let replay = Replay::of_entry(entry.encoded_len(), rebuilt);
         self.replay += replay;
+        self.phase.note_applied(entry.header.id.index, replay);
         self.copy.note_applied(replay);
     }
 
@@ -198,8 +203,8 @@ impl Snapshots {
         self.asked.push(Waiter { reply_to, deadline });
     }
 
-    /// Whether to [take](Snapshots::take) a snapshot now: the [`Schedule`] says so, the disk needs one, or a client has
-    /// requested one.
+    /// Whether to [take](Snapshots::take) a snapshot now: the [`Schedule`] or the [`Phase`] says so, the disk needs
+    /// one, or a client has requested one.
     pub fn is_due(
         &mut self,
         now: Time,
@@ -212,18 +217,22 @@ impl Snapshots {
         // Deadlines that have passed are cleared even if no snapshot can start, or the thread would never sleep.
         self.not_before = self.not_before.filter(|not_before| now < *not_before);
         self.is_forced |= self.retry_at.take_if(|at| *at <= now).is_some();
+        let bytes = load_cost(store.bytes(), store.history_size().changes);
+        let weigh = |cost: u64| cost.saturating_mul(settings.snapshot_state_percent) / 100;
+        let period = Period { log_bytes: settings.snapshot_log_bytes_min, load_cost: weigh(bytes) };
+        self.phase.advance(self.applied.id.index, period);
         if !self.can_begin(effects, store) {
             self.schedule.pause();
             return false;
         }
-        let bytes = load_cost(store.bytes(), store.history_size().changes);
         let growth = bytes.saturating_sub(*self.load_cost.get_or_insert(bytes));
-        let [load_cost, growth] =
-            [bytes, growth].map(|cost| cost.saturating_mul(settings.snapshot_state_percent) / 100);
-        let threshold = Threshold { log_bytes: settings.snapshot_log_bytes_min, load_cost, growth };
-        let is_due = self.schedule.is_due(now, self.replay, threshold);
-        let newest = self.newest.map_or(Index(0), |newest| newest.position.id.index);
-        let is_outdated = self.space.outdated == Some(newest) && self.applied.id.index > newest;
+        let threshold = Threshold { log_bytes: period.log_bytes, load_cost: period.load_cost, growth: weigh(growth) };
+        let may_shift = self.failures == 0 && !capacity.is_disk_short();
+        let slot = Slot::of(settings.id, raft.applied_configuration()).filter(|_| may_shift);
+        let is_shift_due = self.phase.is_shift_due(slot, threshold.progress(self.replay));
+        let is_due = self.schedule.is_due(now, self.replay, threshold) || is_shift_due;
+        let newest = self.newest_index();
+        let is_outdated = self.is_outdated();
         self.awaits_trim_since.take_if(|_| !is_outdated);
         self.peak_cost = self.peak_cost.max(bytes);
         // A state that has shrunk may fit on a follower that has no space for the entries. A follower that is behind
@@ -250,6 +259,15 @@ impl Snapshots {
         !(is_outdated && self.awaits_trim(now, SnapshotSize::of(store, &store.memory())))
     }
 
+    fn newest_index(&self) -> Index {
+        self.newest.map_or(Index(0), |newest| newest.position.id.index)
+    }
+
+    /// Whether the disk needs a newer snapshot (C-41).
+    fn is_outdated(&self) -> bool {
+        self.space.outdated == Some(self.newest_index()) && self.applied.id.index > self.newest_index()
+    }
+
     fn can_begin(&self, effects: &Effects, store: &Store) -> bool {
         let is_state_whole = self.applied.id.index > Index(0) && !store.is_unfinished() && !store.has_shed_history();
         is_state_whole && !self.is_writing() && !self.is_fetching && self.not_before.is_none() && effects.stop.is_none()
@@ -272,6 +290,7 @@ impl Snapshots {
         let bytes = load_cost(store.bytes(), store.history_size().changes);
         let size = SnapshotSize::of(store, &store.memory());
         let Some(wanted) = self.capture(now, raft, store, formation, settings) else { return };
+        self.phase.note_begun(self.is_outdated());
         self.is_forced = false;
         self.retry_at = None; // this snapshot serves as the retry
         self.awaits_trim_since = None;
@@ -475,6 +494,7 @@ impl Snapshots {
                 assert!(effects.retired.is_none() && !self.is_writing(), "one snapshot at a time");
                 effects.retired = Some(store.replace(*restored));
                 self.applied = position;
+                self.phase.note_installed(position.id.index);
                 self.note_fetched(SnapshotFile { position, bytes });
                 true
             }

@@ -62,6 +62,21 @@ impl AddAssign for Replay {
     }
 }
 
+/// The replay between two snapshots of a busy node whose state does not grow: the least bytes, and the least cost.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Period {
+    pub(super) log_bytes: u64,
+    pub(super) load_cost: u64,
+}
+
+impl Period {
+    /// The parts of `log_bytes` and of `load_cost` that `replay` makes up.
+    pub(super) fn parts(self, replay: Replay) -> [f64; 2] {
+        let part = |amount: u64, whole: u64| amount as f64 / whole.max(1) as f64;
+        [part(replay.size(), self.log_bytes), part(replay.cost(), self.load_cost)]
+    }
+}
+
 /// A busy node takes a snapshot once the replay has at least `log_bytes` and costs at least `load_cost` beyond the
 /// growth.
 #[derive(Clone, Copy, Debug)]
@@ -76,6 +91,12 @@ impl Threshold {
     /// Whether the replay has reached twice the threshold.
     pub(super) fn is_far_exceeded_by(self, replay: Replay) -> bool {
         replay.size() / 2 >= self.log_bytes && replay.cost() / 2 >= self.busy_cost()
+    }
+
+    /// The part of the threshold that `replay` has reached.
+    pub(super) fn progress(self, replay: Replay) -> f64 {
+        let [by_size, by_cost] = Period { log_bytes: self.log_bytes, load_cost: self.busy_cost() }.parts(replay);
+        by_size.min(by_cost)
     }
 
     fn busy_cost(self) -> u64 {
