@@ -95,7 +95,7 @@ print_table() {
 # The last commit of the program's own sources, with `+` if they have been edited since. A program that names this commit
 # needs no new link after a commit to pages or tests.
 commit_of_sources() {
-    local sources=(Cargo.* .cargo build.rs protocol src tools bench/{src,generator,build.rs,Cargo.toml})
+    local sources=(Cargo.* .cargo build.rs protocol src tools bench/{src,generator,Cargo.toml})
     echo "$(git log -1 --format=%h --abbrev=12 -- "${sources[@]}")$(git status --porcelain -- "${sources[@]}" | sed -n '1s/.*/+/p')"
 }
 

@@ -120,7 +120,8 @@ impl Shell {
             return testkit::skip("flame graph", "perf is not installed, or this user may not use it");
         }
         self.check(step);
-        assert!(self.read("flamegraph.svg").contains("</svg>"));
+        let graph = self.read("flamegraph.svg");
+        assert!(graph.contains("</svg>") && graph.contains("(leader)"));
     }
 
     fn read(&self, file: &str) -> String {

@@ -1,5 +1,5 @@
 //! `raftkv flamegraph`: profiles a node's CPU time under its current load. `perf record` takes the samples and unwinds
-//! the stacks by frame pointers; this module draws the graph.
+//! the stacks; this module draws the graph.
 
 mod picture;
 mod stacks;
@@ -13,6 +13,7 @@ use generator::machine::process::Monitored;
 use net::resolve;
 use protocol::reply::{Effect, Role};
 use protocol::NodeId;
+use serde_json::json;
 
 use crate::Environment;
 use stacks::Stacks;
@@ -28,20 +29,40 @@ pub struct FlamegraphArgs {
     /// Samples per second of CPU time
     #[arg(long, default_value_t = 499, value_parser = clap::value_parser!(u32).range(1..=20_000), value_name = "HZ")]
     frequency: u32,
+    /// How perf finds the callers of a sampled function
+    #[arg(long, value_enum, default_value = "dwarf", value_name = "METHOD")]
+    call_graph: CallGraph,
     /// Output file (SVG)
     #[arg(long, default_value = "flamegraph.svg", value_name = "FILE")]
     out: PathBuf,
 }
 
+/// glibc has no frame pointers, and its `send` and `recv` overwrite the register, so only DWARF finds their callers.
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+enum CallGraph {
+    /// Complete stacks; writes a temporary file of 32 KiB per sample
+    Dwarf,
+    /// Frame pointers: cheaper, but loses the callers of send and recv
+    Fp,
+}
+
+/// The node that is sampled.
+struct Sampled {
+    id: NodeId,
+    /// The node's role when the sampling began.
+    role: &'static str,
+    pid: u32,
+}
+
 /// Samples a node, writes the flame graph and prints its path.
 pub fn run(args: &FlamegraphArgs, environment: &Environment) -> ExitCode {
     match draw(args, environment) {
-        Ok((node, stacks)) => {
+        Ok((Sampled { id, role, .. }, stacks)) => {
             let (samples, file) = (stacks.samples(), args.out.display());
             if environment.json {
-                println!("{}", serde_json::json!({ "ok": true, "node": node.0, "samples": samples, "file": args.out }));
+                println!("{}", json!({ "ok": true, "node": id.0, "role": role, "samples": samples, "file": args.out }));
             } else {
-                println!("{samples} samples of node {node} in {} s; open {file} in a browser", args.seconds);
+                println!("{samples} samples of node {id} ({role}) in {} s; open {file} in a browser", args.seconds);
             }
             ExitCode::SUCCESS
         }
@@ -52,22 +73,23 @@ pub fn run(args: &FlamegraphArgs, environment: &Environment) -> ExitCode {
     }
 }
 
-fn draw(args: &FlamegraphArgs, environment: &Environment) -> io::Result<(NodeId, Stacks)> {
-    let (node, pid) = process(args.node, environment)?;
+fn draw(args: &FlamegraphArgs, environment: &Environment) -> io::Result<(Sampled, Stacks)> {
+    let node = process(args.node, environment)?;
+    let Sampled { id, role, pid } = node;
     let samples = std::env::temp_dir().join(format!("raftkv-flamegraph-{}", std::process::id()));
     let sampled = sample(args, pid, &samples);
     let _ = std::fs::remove_file(&samples); // perf may not have made it
     let stacks = Stacks::parse(&sampled?);
     if stacks.samples() == 0 {
-        return Err(io::Error::other(format!("node {node} used no CPU time in {} s; put it under load", args.seconds)));
+        return Err(io::Error::other(format!("node {id} used no CPU time in {} s; put it under load", args.seconds)));
     }
-    let title = format!("raftkv, node {node}: {} samples in {} s", stacks.samples(), args.seconds);
+    let title = format!("raftkv, node {id} ({role}): {} samples in {} s", stacks.samples(), args.seconds);
     std::fs::write(&args.out, picture::svg(&title, &stacks))?;
     Ok((node, stacks))
 }
 
 /// Finds the node to sample and its process id.
-fn process(wanted: Option<u32>, environment: &Environment) -> io::Result<(NodeId, u32)> {
+fn process(wanted: Option<u32>, environment: &Environment) -> io::Result<Sampled> {
     let Environment { endpoints, access, timeout, .. } = environment;
     let mut client =
         Client::with_access(Settings { timeout: *timeout, ..Settings::new(endpoints.clone()) }, access.clone())?;
@@ -86,7 +108,7 @@ fn process(wanted: Option<u32>, environment: &Environment) -> io::Result<(NodeId
     let own = status.members.iter().find(|member| member.id == status.id && client::socket_path(address).is_some());
     let address = own.map_or(*address, |member| &member.client_address);
     match Monitored::listening(&[resolve(address)?]).pids() {
-        [pid, ..] => Ok((status.id, *pid)),
+        [pid, ..] => Ok(Sampled { id: status.id, role: name_of(status.role), pid: *pid }),
         [] => Err(io::Error::other(format!(
             "no accessible local process listens on {address}; run this on the node's machine, as the node's user"
         ))),
@@ -99,15 +121,24 @@ fn error_if_unreachable(reports: &[NodeReport]) -> Option<client::Error> {
     reports.iter().all(|report| report.status.is_err()).then(|| first.clone())
 }
 
-/// The method by which perf unwinds stacks: frame pointers if this program was built with them, otherwise DWARF. DWARF
-/// copies the stack for each sample, which slows the node more. The node is assumed to be built the same way as this
-/// program.
-const CALLERS: &str = if cfg!(frame_pointers) { "fp" } else { "dwarf" };
+fn name_of(role: Role) -> &'static str {
+    match role {
+        Role::Follower => "follower",
+        Role::Candidate => "candidate",
+        Role::Leader => "leader",
+        Role::Learner => "learner",
+    }
+}
 
 /// Runs `perf record` and returns the output of `perf script`.
 fn sample(args: &FlamegraphArgs, pid: u32, file: &Path) -> io::Result<String> {
+    let call_graph = match args.call_graph {
+        // perf's default of 8 KiB cuts a sixth of the raft thread's stacks short.
+        CallGraph::Dwarf => "dwarf,32768",
+        CallGraph::Fp => "fp",
+    };
     let mut record = Command::new("perf");
-    record.args(["record", "-e", "cpu-clock", "-F", &args.frequency.to_string(), "--call-graph", CALLERS]);
+    record.args(["record", "-e", "cpu-clock", "-F", &args.frequency.to_string(), "--call-graph", call_graph]);
     record.args(["-p", &pid.to_string(), "-o"]).arg(file).args(["--", "sleep", &args.seconds.to_string()]);
     run_perf(&mut record)?;
     let mut script = Command::new("perf");

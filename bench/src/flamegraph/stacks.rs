@@ -2,6 +2,10 @@
 
 use std::collections::BTreeMap;
 
+/// The function in which Rust starts the code of every thread. Its own callers are the same everywhere, and a copy of a
+/// large stack ends at varying places among them, which would split a thread's graph.
+const THREAD_START: &str = "__rust_begin_short_backtrace";
+
 /// The call tree. The root's children are the threads.
 #[derive(Debug, Default)]
 pub(super) struct Stacks {
@@ -40,7 +44,8 @@ impl Stacks {
             let Some(thread) = lines.next() else { continue };
             // The last word is the thread's id.
             let name = thread.trim().rsplit_once(char::is_whitespace).map_or(thread, |(name, _)| name.trim());
-            let frames: Vec<(String, Place)> = lines.filter_map(frame).collect();
+            let frames: Vec<(String, Place)> =
+                lines.filter_map(frame).take_while(|(name, _)| !name.contains(THREAD_START)).collect();
             stacks.add(name, frames.into_iter().rev());
         }
         stacks
@@ -139,6 +144,14 @@ wal  78 \n\t    7f09 [unknown] (/lib/libc.so.6)\n";
         assert_eq!((main.samples, main.place), (2, Place::Library));
         assert_eq!(main.callees["raftkv::raft::step"].place, Place::Ours);
         assert_eq!(main.callees["raftkv::send"].callees["tcp_sendmsg"].place, Place::Kernel);
+    }
+
+    #[test]
+    fn stacks_that_are_cut_above_the_start_of_their_thread_are_merged() {
+        let own = "io-0 7\n\t1 __send (libc.so.6)\n\t2 raftkv::flush (raftkv)\n\
+            \t3 std::sys::backtrace::__rust_begin_short_backtrace (raftkv)\n";
+        let stacks = Stacks::parse(&format!("{own}\t4 clone3 (libc.so.6)\n\n{own}\tff [unknown] ([unknown])\n"));
+        assert_eq!(stacks.root.callees["io-0"].callees["raftkv::flush"].callees["__send"].samples, 2);
     }
 
     #[test]
