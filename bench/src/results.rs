@@ -25,6 +25,7 @@ pub(crate) const FLUSHES: &str = "disk_flushes_per_op";
 pub(crate) const DISK_BYTES: &str = "disk_bytes_per_op";
 pub(crate) const DRIVER_CPU: &str = "driver_cpu_us_per_op";
 pub(crate) const STOLEN: &str = "stolen_percent";
+pub(crate) const LATENESS: &str = "generator_late_p99_us";
 pub(crate) const FAILED: &str = "failed";
 
 #[derive(Clone, Debug)]
@@ -52,6 +53,9 @@ pub(crate) fn figures_of(run: &Run) -> Figures {
     figures.add(FLUSHES, "flushes/op", 4, per_operation(*flushes));
     figures.add(DISK_BYTES, "disk B/op", 0, per_operation(*disk_bytes));
     figures.add(DRIVER_CPU, "client CPU us/op", 1, us_per_operation(*own_cpu));
+    if !run.measured.lateness.is_empty() {
+        figures.add(LATENESS, "late p99 us", 0, run.measured.lateness.us(99.0));
+    }
     figures.add(STOLEN, "steal time %", 1, stolen_percent.unwrap_or(f64::NAN));
     figures.add_total(FAILED, "failed", run.measured.failures());
     figures
@@ -65,7 +69,7 @@ fn run_json(run: &Run, figures: &Figures) -> Value {
         "server_cpu_seconds": run.used.cpu.iter().map(Duration::as_secs_f64).collect::<Value>(),
         RESIDENT: run.used.resident,
     });
-    for name in [PER_SECOND, SERVER_CPU, FLUSHES, DISK_BYTES, DRIVER_CPU, STOLEN] {
+    for name in [PER_SECOND, SERVER_CPU, FLUSHES, DISK_BYTES, DRIVER_CPU, LATENESS, STOLEN] {
         object[name] = figures.value(name).into();
     }
     object
@@ -145,6 +149,7 @@ impl Report {
         line("disk flushes", series.figure(FLUSHES), "/op, whole machine");
         line("disk bytes", series.figure(DISK_BYTES), "B/op, whole machine");
         line("driver CPU", series.figure(DRIVER_CPU), "us/op");
+        line("driver late, p99", series.figure(LATENESS).shown_in(1.0, 1), "us");
         for (name, latencies) in merged.apart().into_iter().flatten() {
             let figures = PERCENTILES.map(|at| format!("{} {:.0}", percentile_name(at), latencies.us(at)));
             text += &wrap(&format!("  {name:<16} "), &format!("{} ({}, us)", latencies.len(), figures.join(", ")));
@@ -188,7 +193,7 @@ impl Report {
             "stages": stages_json(&self.stages()),
             "runs": self.runs.iter().zip(&series.runs).map(|(run, figures)| run_json(run, figures)).collect::<Value>(),
         });
-        for name in [PER_SECOND, SERVER_CPU, RESIDENT, FLUSHES, DISK_BYTES, DRIVER_CPU] {
+        for name in [PER_SECOND, SERVER_CPU, RESIDENT, FLUSHES, DISK_BYTES, DRIVER_CPU, LATENESS, STOLEN] {
             object[name] = series.median(name).into();
         }
         object

@@ -392,6 +392,25 @@ fn a_sweep_ends_when_the_servers_no_longer_keep_up() {
 }
 
 #[test]
+fn a_sweep_measures_the_baseline_at_the_same_rates_and_draws_both() {
+    let cluster = Cluster::start("bench-plot", 1);
+    let dir = tempfile::tempdir().expect("a directory");
+    let files = dir.path().join("files");
+    let plot = dir.path().join("latency.svg");
+    let flags = format!("--against baseline --dir {} --plot {}", files.display(), plot.display());
+    let report = report(&cluster, &format!("sweep update -c 2 --parts 10 --duration 0.5 {flags}"));
+    let steps = [&report["steps"][0], &report["against"][0]["steps"][0]];
+    assert_eq!(steps[0]["rate"], steps[1]["rate"], "{report}");
+    for step in steps {
+        assert!(step["completed"].as_u64() > Some(0) && step["generator_late_p99_us"].is_number(), "{report}");
+    }
+    let plot = std::fs::read_to_string(plot).expect("the plot is written");
+    assert!(plot.contains("raftkv: update") && plot.contains("baseline: update") && !files.exists(), "{plot}");
+    let refused = cluster.cli(&["bench", "sweep", "get", "--against", "baseline"]);
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("try --against redis"), "{refused:?}");
+}
+
+#[test]
 fn a_peer_that_is_not_installed_is_named_with_its_package() {
     let dir = tempfile::tempdir().expect("a directory");
     let output = Command::new(raftkv())

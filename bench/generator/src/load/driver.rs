@@ -206,7 +206,7 @@ impl Driver<'_> {
 
     /// In an open loop, submits all requests that are due, to the connections in turn.
     fn submit_due(&mut self) {
-        let Requests { load, now, end, .. } = self.requests;
+        let Requests { load, now, start, end, .. } = self.requests;
         let Some(rate) = load.rate else { return };
         let count = self.connections.len();
         while (self.due as u64) <= now && (self.due as u64) < end && self.requests.pending < PENDING_MAX {
@@ -216,6 +216,9 @@ impl Driver<'_> {
             let Some(index) = in_turn.find(takes_requests) else { return };
             let connection = self.connections[index].as_mut().expect("it takes requests");
             self.requests.submit_next(connection, self.due as u64, self.sockets.out(index));
+            if self.due as u64 >= start {
+                self.requests.measured.lateness.record(now - self.due as u64);
+            }
             self.next_connection = index + 1;
             self.due += 1e9 / rate;
         }

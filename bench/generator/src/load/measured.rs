@@ -10,6 +10,8 @@ use crate::latencies::Latencies;
 pub struct Measured {
     reads: Latencies,
     writes: Latencies,
+    /// In an open loop, the time from when a request was due until the generator sent it. The latencies include it.
+    pub lateness: Latencies,
     /// The number of reads of missing keys.
     pub missing: u64,
     /// The number of successes that arrived after the measured interval.
@@ -49,6 +51,7 @@ impl Measured {
     pub fn add(&mut self, other: &Measured) {
         self.reads.add(&other.reads);
         self.writes.add(&other.writes);
+        self.lateness.add(&other.lateness);
         self.missing += other.missing;
         self.late += other.late;
         other.failed.iter().for_each(|(why, times)| self.fail(why.clone(), *times));

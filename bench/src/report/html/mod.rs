@@ -13,7 +13,7 @@ use generator::machine::stages::Stages;
 use super::Figure;
 use crate::machine;
 use bars::{Bar, Group};
-pub(crate) use lines::{Line, Lines};
+pub(crate) use lines::{side_by_side, svg_document, Line, Lines};
 pub(crate) use scale::{grouped, short, time, Scale};
 
 /// An HTML report being built.
@@ -42,8 +42,12 @@ impl Page {
              <body><main>\n{}</main></body></html>\n",
             self.body
         );
-        std::fs::write(path, page).map_err(|error| not_written(path, &error))
+        write(path, &page)
     }
+}
+
+pub(crate) fn write(path: &Path, text: &str) -> io::Result<()> {
+    std::fs::write(path, text).map_err(|error| not_written(path, &error))
 }
 
 /// Checks that `path` is writable, so that a bad path fails before the measurement starts.
