@@ -1,6 +1,6 @@
-//! `raftkv bench snapshot`: measures the effect of snapshots on write latency. An open loop runs at a fraction of the
-//! measured peak, in pairs of runs with and without snapshots. The order within a pair alternates, so that drift in the
-//! machine's speed favours neither run.
+//! `raftkv bench snapshot`: measures the effect of snapshots on write latency. An open loop runs at a given rate or
+//! at a fraction of the measured peak, in pairs of runs with and without snapshots. The order within a pair alternates,
+//! so that drift in the machine's speed favours neither run.
 
 use std::io;
 use std::path::PathBuf;
@@ -11,7 +11,7 @@ use serde_json::{json, Value};
 
 use crate::args::{parse_duration, parse_rate};
 use crate::report::{wrap, Output, Table};
-use crate::results::{figures_of, Report, P999};
+use crate::results::{figures_of, Report, LATENESS, P99, P999};
 use crate::rounds::Rounds;
 use crate::stores::{Peer, Store};
 
@@ -35,6 +35,12 @@ pub struct Args {
     /// Write rate, as a percentage of the peak
     #[arg(long, default_value_t = 30.0, value_parser = parse_rate, value_name = "PERCENT")]
     load: f64,
+    /// Writes per second, instead of a percentage of the peak
+    #[arg(long, value_parser = parse_rate, conflicts_with = "load", value_name = "N")]
+    rate: Option<f64>,
+    /// The raftkv program that the nodes run [default: this one]
+    #[arg(long, value_name = "FILE")]
+    program: Option<PathBuf>,
     /// Directory for the servers' files; must be empty or created by a benchmark. Emptied first
     #[arg(long, default_value = "raftkv-bench-snapshot", value_name = "DIR")]
     dir: PathBuf,
@@ -42,16 +48,24 @@ pub struct Args {
 
 const SNAPSHOTS: &str = "snapshots";
 
-/// Fills a cluster, measures its peak throughput, and then measures the pairs of runs.
+/// Fills a cluster, measures its peak throughput unless a rate is given, and then measures the pairs of runs.
 pub fn run(args: &Args) -> io::Result<Output> {
     let Args { nodes, keys, load: percent, .. } = *args;
-    let store = Store { nodes: nodes as usize, ..Peer::Raftkv.store()?.without_automatic_snapshots() };
+    let own = Peer::Raftkv.store()?.without_automatic_snapshots();
+    let store = Store { nodes: nodes as usize, program: args.program.clone().unwrap_or(own.program), ..own };
     let cluster = store.start(&args.dir, Duration::from_secs(60))?;
     let duration = Duration::from_secs_f64(args.duration);
     let filled = Load { keys, value_bytes: args.value_bytes.into(), ..Load::updates() };
     let closed = Load { connections: 8, depth: 16, duration: duration / 2, ..filled };
-    let peak = Report::fill_and_measure(&closed, &cluster.target()?)?.per_second();
-    let open = Load { connections: 2, rate: Some(peak * percent / 100.0), duration, ..closed };
+    closed.fill(&cluster.target()?)?;
+    let (rate, peak) = match args.rate {
+        Some(rate) => (rate, None),
+        None => {
+            let peak = Report::measure(&closed, &cluster.target()?)?.per_second();
+            (peak * percent / 100.0, Some(peak))
+        }
+    };
+    let open = Load { connections: 2, rate: Some(rate), duration, ..closed };
     let mut series =
         Rounds { title: SNAPSHOTS, sides: vec!["without", "with"], count: args.pairs }.series(&mut |side| {
             let measure = || open.measure_once(&cluster.target()?);
@@ -64,6 +78,8 @@ pub fn run(args: &Args) -> io::Result<Output> {
     let pair = |round: usize| {
         let with = &series[1].runs[round];
         json!({
+            "without_p99_us": series[0].runs[round].value(P99),
+            "with_p99_us": with.value(P99),
             "without_p999_us": series[0].runs[round].value(P999),
             "with_p999_us": with.value(P999),
             SNAPSHOTS: with.value(SNAPSHOTS) as u64,
@@ -73,10 +89,12 @@ pub fn run(args: &Args) -> io::Result<Output> {
         "ok": true,
         "keys": keys,
         "peak_per_second": peak,
-        "load_percent": percent,
+        "load_percent": peak.map(|_| percent),
+        "rate": rate,
         "pairs": (0..args.pairs as usize).map(pair).collect::<Value>(),
         "median_ratio": series[2].median(P999),
     });
-    let title = format!("put at {percent} % of {peak:.0} /s during snapshots of {keys} keys, {nodes} nodes");
-    Ok(Output::new(wrap("", &title) + &Table::by_series(&series, &[P999, SNAPSHOTS]).text(), json))
+    let load = peak.map_or(format!("{rate:.0} /s"), |peak| format!("{percent} % of {peak:.0} /s"));
+    let title = format!("put at {load} during snapshots of {keys} keys, {nodes} nodes");
+    Ok(Output::new(wrap("", &title) + &Table::by_series(&series, &[P99, P999, LATENESS, SNAPSHOTS]).text(), json))
 }
