@@ -36,8 +36,8 @@ pub const LOG_SPACE_SECONDS_MAX: u64 = 64;
 pub const LOG_BYTES_PER_SECOND_MIN: u64 = 1 << 20;
 /// The share of a file system that the snapshot reserve and spare files leave free. A kubelet evicts pods below it.
 pub const KEPT_FREE_PERCENT: u64 = 15;
-/// Blocks are freed gradually only while this many snapshots and log reserves fit beside [`KEPT_FREE_PERCENT`]. The disk
-/// is then not tight, although the blocks that wait do not count as free.
+/// Blocks are freed gradually only while this many snapshots and log reserves fit beside [`KEPT_FREE_PERCENT`]. The
+/// disk is then not tight, although the blocks that wait do not count as free.
 pub const PLENTY_SNAPSHOTS: u64 = 3;
 /// The most removed snapshots, and the most removed segments, that stay open while their blocks are freed.
 pub const UNLINKED_FILES_MAX: usize = 16;

@@ -3,8 +3,8 @@
 //! Unless the operator sets a fixed rate, the rate adapts once per measuring window. It rises while the log's syncs are about as fast as they
 //! were before the work began, and halves when they are slower. It never falls so low that the log outruns the snapshot.
 //!
-//! A sync of the log waits for the whole write or truncation that is before it, so the rate alone does not bound its delay.
-//! Those calls are therefore as small as the rate allows ([`PieceSize`], D-60).
+//! A sync of the log waits for the whole write or truncation that is before it, so the rate alone does not bound its
+//! delay. Those calls are therefore as small as the rate allows ([`PieceSize`], D-60).
 
 use base::disk::PAGE_BYTES;
 use base::time::{Span, Time};

@@ -1,6 +1,6 @@
-//! Writes a snapshot while the state keeps changing. Each step writes one piece, at a limited rate, which leaves disk and CPU time for
-//! log syncs and client reads. The limit does not apply while the snapshot holds memory that is needed (C-21), or
-//! while a fetch (C-41) or a stop (C-201) waits for it.
+//! Writes a snapshot while the state keeps changing. Each step writes one piece, at a limited rate, which leaves disk
+//! and CPU time for log syncs and client reads. The limit does not apply while the snapshot holds memory that is needed
+//! (C-21), or while a fetch (C-41) or a stop (C-201) waits for it.
 
 use base::metrics::Counter;
 use base::time::{Span, Time};

@@ -1,6 +1,6 @@
 //! Snapshot files: taking, keeping, serving, receiving and loading them. This module starts no threads. The caller calls `step` until an
 //! operation other than loading is done, and can do other work in between. A step reads or writes one block (about 256 KiB, or one
-//! value of maximum size).
+//! value of maximum size), or a piece of it.
 //!
 //! ```text
 //! data directory

@@ -143,8 +143,8 @@ fn start_filled(peer: Peer, load: &Load, dir: PathBuf, timeout: Duration) -> io:
     Ok(cluster)
 }
 
-/// Measures each rate in turn. A store leaves the sweep when it fails to sustain a rate twice in a row, because a single
-/// failure may be caused by one disk stall. The sweep ends when the first store leaves.
+/// Measures each rate in turn. A store leaves the sweep when it fails to sustain a rate twice in a row, because a
+/// single failure may be caused by one disk stall. The sweep ends when raftkv, the first of `peers`, leaves.
 ///
 /// `measure` gets a rate and places in `peers`, and returns a report for each of them.
 fn climb(
