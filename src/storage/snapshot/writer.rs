@@ -32,6 +32,8 @@ pub struct IncrementalWriter {
     stage: Next,
     /// The first step has been made.
     has_begun: bool,
+    /// The most bytes that the output has had. A smaller piece can move some of them back into its backlog.
+    bytes: u64,
     destination: Destination,
     encoder: Encoder,
 }
@@ -97,6 +99,7 @@ impl IncrementalWriter {
             view,
             stage,
             has_begun: false,
+            bytes: 0,
             destination: Destination::Snapshot,
             encoder,
         })
@@ -119,6 +122,7 @@ impl IncrementalWriter {
     /// view may be closed as soon as the result is not [`Progress::More`].
     pub fn step(&mut self, snapshots: &mut Snapshots, reader: &mut Reader) -> Result<Progress<Summary>, SnapshotError> {
         let result = self.advance(snapshots, reader);
+        self.bytes = self.bytes.max(self.output.bytes());
         match &result {
             Ok(Progress::More | Progress::Done(_)) => {}
             // The blocks may be bad.
@@ -133,13 +137,9 @@ impl IncrementalWriter {
         self.view
     }
 
-    /// Bytes written so far.
+    /// Bytes written so far. They never decrease.
     pub fn bytes(&self) -> u64 {
-        if self.has_begun {
-            self.output.bytes()
-        } else {
-            0
-        }
+        self.bytes
     }
 
     /// The bytes that the file has taken from the reserve and not yet written over.

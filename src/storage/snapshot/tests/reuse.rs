@@ -145,6 +145,7 @@ fn no_step_writes_or_frees_more_than_a_piece_c276() {
             let piece = pieces.next().expect("a cycle has no end");
             let written = disk.counters().bytes_written;
             let ahead = taking.bytes_ahead();
+            let before = taking.bytes();
             taking.set_piece_bytes(piece);
             if let Progress::Done(summary) = taking.step(&mut snapshots, &mut rig.reader).expect("there is space") {
                 assert!(ahead <= piece, "the last step frees {ahead} bytes");
@@ -152,6 +153,7 @@ fn no_step_writes_or_frees_more_than_a_piece_c276() {
             }
             let written = disk.counters().bytes_written - written;
             assert!(written <= piece + 2 * base::disk::PAGE_BYTES, "{written} bytes for a piece of {piece}");
+            assert!(taking.bytes() >= before, "the caller paces itself by the difference");
             assert!(ahead.saturating_sub(taking.bytes_ahead()) <= piece);
         };
         assert!(rig.store.close_view(taking.view()));
