@@ -109,6 +109,11 @@ impl Output {
         self.bytes.len() - self.sent + self.in_transport
     }
 
+    /// The bytes that the transport has accepted since the connection was opened.
+    pub fn accepted(&self) -> u64 {
+        self.accepted
+    }
+
     /// The bytes that the client is known to have received.
     pub fn delivered(&self) -> u64 {
         self.accepted.saturating_sub(self.in_transport as u64)

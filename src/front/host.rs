@@ -29,6 +29,9 @@ pub trait Host {
     /// Measures the memory that the transport holds for a connection's data. This may cost a system call.
     fn queued(&self, id: ConnectionId) -> Queued;
 
+    /// Measures the bytes that the transport has accepted and has not begun to send. This may cost a system call.
+    fn unsent(&self, id: ConnectionId) -> usize;
+
     /// Takes back a connection that the loop has finished with.
     fn close(&mut self, id: ConnectionId, how: Closed<'_>);
 
@@ -117,6 +120,8 @@ pub enum Closed<'a> {
     Done,
     /// Like `Done`, but the transport must drop its output, which is no longer charged.
     Aborted,
+    /// The client has its last reply, and may still be sending. The host must discard that before it closes (C-251).
+    Early,
     /// The client sent these bytes, which are not the protocol of its port.
     OtherProtocol(&'a [u8]),
     /// A raftkv node connected to the client port, and was refused.

@@ -4,7 +4,7 @@
 
 /// Longest request on a connection that has not completed a required login, in bytes.
 pub const UNAUTHENTICATED_REQUEST_BYTES_MAX: usize = 16 * 1024;
-/// Maximum number of unauthenticated connections per io thread. The periodic timeout check closes the oldest connections beyond it.
+/// Maximum number of unauthenticated connections per io thread. The sweep closes those beyond it (C-250).
 pub const UNAUTHENTICATED_CONNECTIONS_MAX: usize = 1000;
 
 // Watches.
@@ -60,8 +60,17 @@ pub const CLIENT_READS_PER_TURN: usize = 4;
 pub const CLIENT_FRAMES_PER_TURN: u32 = 512;
 /// Interval at which an event loop with paused connections checks for freed resources, in milliseconds. Freeing them sends no wake-up.
 pub const PAUSED_POLL_MS: u64 = 5;
+/// How long the rest of a refused request is discarded, in milliseconds (C-251).
+pub const DISCARD_MS: u64 = 5_000;
 /// Interval between checks of the connections for timeouts, in milliseconds.
 pub const SWEEP_MS: u64 = 1_000;
+
+/// The most bytes of a refused request that are discarded at a port whose requests may have `request_bytes_max`
+/// (C-251). That is several times as much, because a request is often refused for its size, and JSON inflates it.
+pub const fn discarded_bytes_max(request_bytes_max: usize) -> usize {
+    let usual = base::limits::STORED_VALUE_BYTES_MAX;
+    8 * if request_bytes_max > usual { request_bytes_max } else { usual }
+}
 
 // Diagnostics (C-93).
 

@@ -237,13 +237,19 @@ impl FrontEnds {
     }
 
     /// Applies the front end's own timeouts.
-    pub(crate) fn sweep(&self, state: &mut State, service: &mut Service, connection: &mut Connection) -> After {
+    pub(crate) fn sweep(
+        &self,
+        state: &mut State,
+        service: &mut Service,
+        connection: &mut Connection,
+        out: &mut Vec<u8>,
+    ) -> After {
         match state {
             State::Redis(client) => {
                 client.settle(service, connection);
                 After::Nothing
             }
-            State::Etcd(client) => self.etcd.sweep(client, service),
+            State::Etcd(client) => self.etcd.sweep(client, service, out),
             _ => After::Nothing,
         }
     }
@@ -350,6 +356,26 @@ impl State {
             State::Etcd(client) => client.is_greeting(),
             State::EtcdOrNative => true,
         }
+    }
+
+    /// Whether the client has begun no request, at a port where it may wait with that for any time (C-250).
+    /// `has_received` says that any bytes have come from it.
+    pub(crate) fn is_silent(&self, has_received: bool) -> bool {
+        match self {
+            State::Native(_) => false,
+            State::Redis(_) | State::EtcdOrNative => !has_received,
+            State::Etcd(client) => client.is_silent(),
+        }
+    }
+
+    /// Whether the front end has taken the start of a request's body, and not its end.
+    pub(crate) fn is_inside_body(&self) -> bool {
+        matches!(self, State::Etcd(client) if client.is_inside_body())
+    }
+
+    /// Whether the protocol has pings that a client must answer (C-252).
+    pub(crate) fn answers_pings(&self) -> bool {
+        matches!(self, State::Etcd(client) if client.answers_pings())
     }
 
     /// Whether the front end has calls that need further turns of [`FrontEnds::take`] to be answered.

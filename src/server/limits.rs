@@ -133,8 +133,6 @@ pub const ADMIN_HEAD_MS: u64 = 5_000;
 pub const ADMIN_ANSWER_MS: u64 = 10_000;
 /// How long an admin connection may be idle between requests, in milliseconds. Scrapes arrive two to four times a minute.
 pub const ADMIN_IDLE_MS: u64 = 65_000;
-/// How long the client has to close the connection after the last response, in milliseconds.
-pub const ADMIN_DRAIN_MS: u64 = 1_000;
 
 // Timers of the raft thread.
 
@@ -155,6 +153,15 @@ pub const CLIENT_ACCEPTS_PER_TURN: usize = 256;
 /// unauthenticated connections to the peer port, polls and wakers. Without this reserve, clients could leave the log unable to open its
 /// next segment, and the process would exit.
 pub const OPEN_FILES_KEPT: usize = 128 + ADMIN_CONNECTIONS_MAX;
+/// Clients that may be open beyond their limit, while each is on its way to the thread at which it displaces another
+/// (C-250). They use some of [`OPEN_FILES_KEPT`].
+pub const DISPLACING_CLIENTS_MAX: usize = 8;
+/// Closed connections whose input an io thread still discards (C-251). A further one ends the oldest.
+pub const DISCARDED_CONNECTIONS_MAX: usize = 256;
+/// The size of one read of such input, in bytes.
+pub const DISCARD_READ_BYTES: usize = 16 * 1024;
+/// Such reads from one connection before the other connections are served.
+pub const DISCARD_READS_PER_TURN: usize = 16;
 /// How long a stopping leader waits for another node to take over, in milliseconds. A handover usually takes a few round trips.
 pub const HANDOVER_MS_MAX: u64 = 2_000;
 /// How long a stopping sole member waits for its safety copy, in milliseconds (C-201).

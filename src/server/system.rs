@@ -38,6 +38,17 @@ pub fn socket_memory(socket: BorrowedFd<'_>) -> io::Result<[usize; 2]> {
     Ok([number(libc::SK_MEMINFO_RMEM_ALLOC), output])
 }
 
+/// Returns the bytes that a TCP socket has accepted and has not begun to send (`SIOCOUTQNSD`).
+pub fn unsent_bytes(socket: BorrowedFd<'_>) -> io::Result<usize> {
+    const SIOCOUTQNSD: u16 = 0x894b;
+    let mut bytes: libc::c_int = 0;
+    // SAFETY: the descriptor is open, and for this request the kernel writes one `int`.
+    if unsafe { libc::ioctl(socket.as_raw_fd(), SIOCOUTQNSD.into(), &raw mut bytes) } != 0 {
+        return Err(io::Error::last_os_error());
+    }
+    Ok(bytes as usize)
+}
+
 /// Sets the largest window that a TCP socket advertises.
 pub fn set_window_clamp(socket: BorrowedFd<'_>, bytes: libc::c_int) -> io::Result<()> {
     let length = size_of_val(&bytes) as libc::socklen_t;

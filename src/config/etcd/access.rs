@@ -1,6 +1,8 @@
-//! Translates the flags that restrict HTTP and login tokens (C-125).
+//! Translates the flags that restrict HTTP and login tokens (C-125), and those of the pings to clients (C-252).
 
-use front::etcd::{Access, TokenTtl};
+use base::time::Span;
+use front::etcd::{Access, Keepalive, TokenTtl};
+use jiff::SignedDuration;
 
 use super::{go, Translation};
 use crate::value::Names;
@@ -27,10 +29,32 @@ impl Translation<'_> {
             is_http_separate: self.own.http_urls.is_some(),
             allows_only_listed_hosts: hosts.is_some(),
             token_ttl: self.token_ttl()?,
+            keepalive: self.keepalive(),
         };
         self.settings.etcd_allowed_hosts = hosts.filter(|hosts| !hosts.is_empty()).map(Names);
         self.note("etcd-allowed-hosts", "host-whitelist");
         Ok(())
+    }
+
+    /// As in etcd, the defaults apply to both times unless both are positive.
+    fn keepalive(&mut self) -> Keepalive {
+        let default = Keepalive::default();
+        let interval = self.keepalive_time("grpc-keepalive-interval").unwrap_or(default.interval);
+        let timeout = self.keepalive_time("grpc-keepalive-timeout").unwrap_or(default.timeout);
+        if interval == Span::ZERO || timeout == Span::ZERO {
+            return default;
+        }
+        Keepalive { interval, timeout }
+    }
+
+    /// A value that is no duration is ignored and not refused, because version 0.6.0 starts with it.
+    fn keepalive_time(&mut self, flag: &str) -> Option<Span> {
+        const YEAR_MS: u64 = 365 * 24 * 3_600_000;
+        let value = self.given.get(flag)?;
+        // etcd's file has durations in nanoseconds.
+        let bare = self.given.has_file.then(|| SignedDuration::from_nanos(1));
+        let time = go::duration(&value.text, bare).inspect_err(|_| self.ignored.push(value.source.clone())).ok()?;
+        Some(Span::millis(time.0.min(YEAR_MS)))
     }
 
     fn token_ttl(&mut self) -> Result<Option<TokenTtl>, ConfigError> {

@@ -71,6 +71,7 @@ pub(super) const TABLE: &[Row] = &[
         "watch-progress-notify-interval experimental-watch-progress-notify-interval",
         Honoured(Value, "`etcd-progress-interval`, from 1 s to 1 h"),
     ),
+    row("grpc-keepalive-interval grpc-keepalive-timeout", Honoured(Value, "as in etcd, to the second")),
     row("cert-file key-file trusted-ca-file", Honoured(Value, "`tls-server-cert`, `tls-server-key`, `tls-client-ca`")),
     row("peer-cert-file peer-key-file peer-trusted-ca-file", Honoured(Value, "`tls-cert`, `tls-key`, `tls-ca`")),
     row("peer-client-cert-file peer-client-key-file", Honoured(Value, "used towards members that have them too")),

@@ -158,6 +158,24 @@ fn flags_variables_and_files_give_the_same_settings_c120() {
 }
 
 #[test]
+fn the_times_of_pings_are_those_of_etcd_c252() {
+    let seconds = |config: Config| {
+        let keepalive = config.etcd_access.keepalive;
+        [keepalive.interval, keepalive.timeout].map(|time| time.as_millis() / 1_000)
+    };
+    for (flags, expected) in [
+        ("", [7_200, 20]),
+        ("--grpc-keepalive-interval 1m ETCD_GRPC_KEEPALIVE_TIMEOUT=5s", [60, 5]),
+        ("--grpc-keepalive-interval 10s --grpc-keepalive-min-time 5s", [10, 20]),
+        ("--grpc-keepalive-interval 10s --grpc-keepalive-timeout 0", [7_200, 20]),
+        ("--grpc-keepalive-interval=-1s", [7_200, 20]),
+    ] {
+        assert_eq!(seconds(loaded(flags)), expected, "{flags}");
+    }
+    assert_eq!(in_file("grpc-keepalive-interval: 30000000000", "").map(seconds), Ok([30, 20]));
+}
+
+#[test]
 fn what_is_ignored_is_named_once_and_without_its_value_c120() {
     let config =
         loaded("ETCD_ROOT_PASSWORD=secret --feature-gates=A=true --experimental-new 7 --discovery-password secret");

@@ -7,6 +7,7 @@ use kv::Pinned;
 
 use super::charges::Charges;
 use super::eviction::Activity;
+use super::keepalive::Ping;
 use super::life::{Life, Pause, Queue, Queues, Readiness};
 use super::timers::Timers;
 use crate::buffers::{Input, Output};
@@ -24,6 +25,7 @@ pub(super) struct Client {
     pub(super) pause: Option<Pause>,
     pub(super) queues: Queues,
     pub(super) timers: Timers,
+    pub(super) ping: Option<Ping>,
     pub(super) opened: Time,
     pub(super) needs_restricted_default: bool,
     pub(super) charges: Charges,
@@ -50,6 +52,7 @@ impl Client {
             pause: None,
             queues: Queues::default(),
             timers: Timers::STOPPED,
+            ping: None,
             opened: now,
             needs_restricted_default,
             charges: Charges::default(),
@@ -79,6 +82,17 @@ impl Client {
     /// Whether any input is still unprocessed: a whole or partial request, or a whole or partial TLS record.
     pub(super) fn holds_input(&self) -> bool {
         !self.input.untaken().is_empty() || self.readiness.has_partial_record
+    }
+
+    /// Whether the client must send more within the input timeout: the rest of a request, or of its handshake.
+    pub(super) fn owes_input(&self) -> bool {
+        self.holds_input() || self.state.is_greeting() && !self.is_silent()
+    }
+
+    /// Whether the client has got a reply, and seems to be still sending (C-251).
+    pub(super) fn is_answered_early(&self) -> bool {
+        let is_sending = self.holds_input() || self.readiness.has_unread() || self.state.is_inside_body();
+        is_sending && !self.readiness.has_hung_up && self.output.accepted() > 0
     }
 
     /// Whether `answer` may be encoded now, if the connection may have `unsent_max` bytes of unsent output. `staged`

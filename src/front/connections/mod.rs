@@ -14,8 +14,10 @@
 mod backlog;
 mod charges;
 mod client;
+mod displacement;
 mod eviction;
 mod holds;
+mod keepalive;
 mod life;
 mod limiting;
 mod listing;
@@ -72,7 +74,7 @@ pub struct Settings {
     pub unsent_bytes_max: usize,
     /// The time that a client has to complete its handshake, or a request that it has started to send.
     pub input_timeout: Span,
-    /// The time that a client has to log in, if it must.
+    /// The time that a client has to log in, if it must and is not silent (C-250).
     pub login_timeout: Span,
     pub redis: Arc<redis::Shared>,
     pub etcd: Arc<etcd::Shared>,
@@ -114,6 +116,10 @@ pub struct Connections {
     paused: VecDeque<ConnectionId>,
     /// Something that paused connections wait for has become available.
     may_resume: bool,
+    /// The connections that a newcomer could displace at the last sweep, and those opened since then, oldest first.
+    displaceable: VecDeque<ConnectionId>,
+    /// The connections that have not had their first turn, after which they join `displaceable`.
+    newcomers: Vec<ConnectionId>,
     unsent: Unsent,
     unmeasured: Unmeasured,
     inspections: Inspections,
@@ -154,6 +160,8 @@ impl Connections {
             readable: Vec::new(),
             paused: VecDeque::new(),
             may_resume: false,
+            displaceable: VecDeque::new(),
+            newcomers: Vec::new(),
             backlog: Backlog::default(),
             due: Vec::new(),
             next_sweep: Time(0),
@@ -193,13 +201,14 @@ impl Connections {
             self.service.ledger.note_refusal();
             client.timers.start(Timer::Brief, now + Span::millis(limits::BRIEF_CONNECTION_MS));
         }
-        if client.state.is_greeting() {
+        if client.owes_input() {
             client.timers.start(Timer::Input, now + self.settings.input_timeout);
         }
         client.timers.start(Timer::Login, now + self.settings.login_timeout);
         client.apply(after, &mut self.readable);
         client.note_readable(&mut self.readable);
         self.clients.insert(client);
+        self.newcomers.push(id);
         self.hold_history();
         admission == Admission::Full
     }
@@ -239,6 +248,9 @@ impl Connections {
         self.resume_limited();
         self.resume_paused(host);
         self.measured(Measure::DecodeUs, !self.readable.is_empty(), host, Self::read_clients);
+        if !self.newcomers.is_empty() {
+            self.displaceable.extend(self.newcomers.drain(..));
+        }
         self.permit_by_lease(host);
         self.encode_answers(host);
         self.may_resume |= self.service.are_scans_waiting();
@@ -307,7 +319,8 @@ impl Connections {
         // Paused connections are polled, because no event reports that memory was freed or that fewer bytes are
         // uncommitted.
         let must_poll = !self.paused.is_empty() || self.service.ledger.has_waiter();
-        let interval = Span::millis(if must_poll { limits::PAUSED_POLL_MS } else { limits::SWEEP_MS });
+        let until_sweep = self.next_sweep.since(self.service.now());
+        let interval = if must_poll { Span::millis(limits::PAUSED_POLL_MS) } else { until_sweep };
         let look = self.hold.next_look(self.service.now());
         let inspection = if self.clients.is_empty() { Time::NEVER } else { self.next_inspection().min(look) };
         match self.service.next_deadline().min(self.limiter.next_deadline()).min(inspection) {
@@ -324,6 +337,7 @@ impl Connections {
         self.buffers.trim();
         self.service.release_memory();
         self.clients.release_memory();
+        self.displaceable = VecDeque::new();
         self.release_buffers();
         self.service.ledger.exchange();
     }
@@ -378,6 +392,7 @@ impl Connections {
         let how = match client.life {
             Life::ClosingPeer => Closed::Peer,
             _ if is_aborted => Closed::Aborted,
+            Life::Closing if client.is_finished() && client.is_answered_early() => Closed::Early,
             _ => Closed::Done,
         };
         host.close(id, how);

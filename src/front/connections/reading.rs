@@ -261,17 +261,15 @@ impl Connections {
         let Some(client) = self.clients.get_mut(id) else { return };
         client.readiness.is_drained = true;
         client.input.release(&mut self.buffers);
-        if client.holds_input() {
+        if client.owes_input() {
             return self.start_input_timeout(id);
         }
         client.state.all_taken();
-        if !client.state.is_greeting() {
-            client.timers.stop(Timer::Input);
-        }
+        client.timers.stop(Timer::Input);
     }
 
     fn start_input_timeout(&mut self, id: ConnectionId) {
-        if let Some(client) = self.clients.get_mut(id).filter(|client| client.holds_input()) {
+        if let Some(client) = self.clients.get_mut(id).filter(|client| client.owes_input()) {
             client.timers.start(Timer::Input, self.service.now() + self.settings.input_timeout);
         }
     }

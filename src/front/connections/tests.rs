@@ -1,5 +1,7 @@
 //! Tests of the connection loop, with native clients on in-memory sockets. Each test plays the part of the replica.
 
+mod quiet;
+
 use base::account::Share;
 use base::metrics::Metrics;
 use base::pool::Pool;

@@ -1,9 +1,12 @@
 //! Closes connections that are too slow, that have not logged in in time (C-62), or that the node cannot serve (C-41).
 
+use std::cmp::Reverse;
+
 use base::metrics::Counter;
 use base::time::{Span, Time};
 use engine::slow::Ending;
 
+use super::displacement::DISPLACED;
 use super::life::Pause;
 use super::timers::Timer;
 use super::{Client, Connections};
@@ -11,10 +14,20 @@ use crate::protocols::NO_MEMORY;
 use crate::{limits, Host, BARRED};
 
 const NO_LOGIN: &str = "this cluster needs a login, and the connection has had none";
+const NO_ANSWER: &str = "the client has not answered a ping in time (--grpc-keepalive-timeout)";
 const LEFT_BEHIND: &str = "this node has fallen behind on a full or hung disk, so use another one";
 const TOO_SLOW: &str = "the client is too slow to send its request or to read its replies";
 /// How long a connection may make no progress after its client has hung up, in milliseconds.
 const ABANDONED_AFTER_MS: u64 = 25_000;
+
+/// The order in which connections are closed if too many have no login (C-250). Each has the connection's number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Surplus {
+    /// Those that may be displaced go first, from the oldest on.
+    Displaced(u64),
+    /// One that has a call does not make way for a newer one, so here the newest goes first.
+    Refused(Reverse<u64>),
+}
 
 impl Connections {
     /// Checks all connections once a second, and their memory more often while it is short.
@@ -29,15 +42,29 @@ impl Connections {
         self.next_sweep = now + Span::millis(limits::SWEEP_MS);
         let is_restricted = self.service.known_users().users.is_restricted();
         let is_left_behind = self.service.published().is_left_behind();
+        let keepalive = self.settings.etcd.settings().access.keepalive;
         let mut late = Vec::new();
+        let mut displaceable = Vec::new();
         let mut unauthenticated = Vec::new();
         for client in self.clients.iter_mut() {
-            let after = self.front_ends.sweep(&mut client.state, &mut self.service, &mut client.connection);
+            let unsent = client.output.unsent().len();
+            let Client { state, connection, output, .. } = client;
+            let after = self.front_ends.sweep(state, &mut self.service, connection, output.out());
             client.apply(after, &mut self.readable);
+            client.keep_alive(now, keepalive, host);
+            if client.output.unsent().len() > unsent {
+                self.unsent.note(client);
+            }
             client.state.report_unfinished(&mut self.service, &mut client.connection, Ending::Pending);
             client.connection.settle();
             self.service.count_queues(&mut client.connection);
             client.watch_for_abandonment(now);
+            let must_log_in = self.service.must_log_in(&mut client.connection);
+            if must_log_in && !client.is_silent() {
+                client.timers.start(Timer::Login, now + self.settings.login_timeout);
+            } else {
+                client.timers.stop(Timer::Login);
+            }
             let is_barred = client.needs_restricted_default && !is_restricted && !client.state.is_greeting();
             if is_barred {
                 late.push((client.id(), BARRED));
@@ -45,17 +72,21 @@ impl Connections {
                 late.push((client.id(), LEFT_BEHIND));
             } else if let Some(why) = client.missed_deadline(now) {
                 late.push((client.id(), why));
-            } else if self.service.must_log_in(&mut client.connection) {
-                client.timers.start(Timer::Login, now + self.settings.login_timeout);
-                unauthenticated.push((client.timers.deadline(Timer::Login), client.id()));
+            } else if client.has_missed_ping(keepalive) {
+                late.push((client.id(), NO_ANSWER));
             } else {
-                client.timers.stop(Timer::Login);
+                let number = client.connection.number;
+                let is_displaceable = client.is_displaceable(&mut self.service);
+                displaceable.extend(is_displaceable.then(|| (number, client.id())));
+                let rank = if is_displaceable { Surplus::Displaced(number) } else { Surplus::Refused(Reverse(number)) };
+                unauthenticated.extend(must_log_in.then(|| (rank, client.id())));
             }
         }
-        unauthenticated.sort_by_key(|(deadline, _)| *deadline);
-        let overdue = unauthenticated.partition_point(|(deadline, _)| *deadline <= now);
+        displaceable.sort_unstable_by_key(|(number, _)| *number);
+        self.displaceable = displaceable.into_iter().map(|(_, id)| id).collect();
+        unauthenticated.sort_unstable_by_key(|(rank, _)| *rank);
         let surplus = unauthenticated.len().saturating_sub(limits::UNAUTHENTICATED_CONNECTIONS_MAX);
-        late.extend(unauthenticated.iter().take(overdue.max(surplus)).map(|(_, id)| (*id, NO_LOGIN)));
+        late.extend(unauthenticated.iter().take(surplus).map(|(_, id)| (*id, DISPLACED)));
         for (id, why) in late {
             self.recorder.count(Counter::ClientConnectionsRefused);
             self.dismiss(id, why, host);
@@ -79,6 +110,7 @@ impl Client {
             // Clients that time out and reconnect would otherwise fill the queue with requests that nobody waits for.
             (Timer::RateLimit, self.readiness.has_hung_up, "the client has hung up while it waited for its rate limit"),
             (Timer::Abandoned, true, "the client has hung up while its request waited"),
+            (Timer::Login, true, NO_LOGIN),
         ];
         let missed = timeouts.into_iter().find(|&(timer, counts, _)| counts && self.timers.deadline(timer) <= now);
         missed.map(|(_, _, why)| why)

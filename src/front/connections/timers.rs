@@ -14,8 +14,8 @@ pub(super) enum Timer {
     RateLimit,
     /// The client has hung up, and the connection must make some progress.
     Abandoned,
-    /// The client must log in. The timer stops while no login is needed, so an old connection that loses its
-    /// permissions has as long as a new one.
+    /// The client must log in. The timer stops while no login is needed or the client is silent, so an old connection
+    /// has as long as a new one.
     Login,
 }
 

@@ -6,6 +6,9 @@
 //! | HTTP URL | no | yes | yes |
 //! | metrics URL | no | no | yes |
 
+use base::time::Span;
+
+use super::limits::{KEEPALIVE_INTERVAL_MS, KEEPALIVE_TIMEOUT_MS};
 use super::methods::{Method, Shape};
 use super::status::{Code, Status};
 use super::{Settings, TokenTtl};
@@ -21,6 +24,16 @@ pub struct Access {
     pub allows_only_listed_hosts: bool,
     /// The lifetime of a login token, if the operator has chosen one.
     pub token_ttl: Option<TokenTtl>,
+    pub keepalive: Keepalive,
+}
+
+/// The times by which an HTTP/2 client must show that it still runs (C-252).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Keepalive {
+    /// A client that has sent nothing for this long gets a ping.
+    pub interval: Span,
+    /// Its connection is closed if it then sends nothing for this long.
+    pub timeout: Span,
 }
 
 /// The kind of listener that has accepted a connection.
@@ -37,6 +50,12 @@ pub enum Listener {
 pub struct Entrance {
     pub listener: Listener,
     pub is_encrypted: bool,
+}
+
+impl Default for Keepalive {
+    fn default() -> Keepalive {
+        Keepalive { interval: Span::millis(KEEPALIVE_INTERVAL_MS), timeout: Span::millis(KEEPALIVE_TIMEOUT_MS) }
+    }
 }
 
 impl Entrance {

@@ -91,12 +91,8 @@ impl Recognised {
     #[inline]
     pub fn login(&mut self, context: &mut Context<'_>, text: &[u8], work: &mut Work) -> Result<Identity, Halt> {
         let users = context.pinned.users();
-        if self.text != text || self.users != users.digest() {
-            *self = Recognised { text: text.to_vec(), users: users.digest(), known: Known::of(context, text) };
-        }
         let log_time = log_time(context);
-        let valid = self.known.as_mut().filter(|known| known.expiry > log_time);
-        let Some(known) = valid else {
+        let Some(known) = self.valid(context, text, log_time) else {
             work.confirm_before_login(context)?;
             return (!users.is_restricted()).then_some(Identity::NONE).ok_or(Status::INVALID_TOKEN.into());
         };
@@ -112,6 +108,21 @@ impl Recognised {
             known.renew(context, text, work)?;
         }
         Ok(known.login)
+    }
+
+    /// Returns the login of a token that this node knows to be valid. Neither waits nor renews the token.
+    #[cold]
+    pub fn known_login(&mut self, context: &Context<'_>, text: &[u8]) -> Option<Identity> {
+        self.valid(context, text, log_time(context)).map(|known| known.login)
+    }
+
+    #[inline]
+    fn valid(&mut self, context: &Context<'_>, text: &[u8], log_time: LogTime) -> Option<&mut Known> {
+        let users = context.pinned.users().digest();
+        if self.text != text || self.users != users {
+            *self = Recognised { text: text.to_vec(), users, known: Known::of(context, text) };
+        }
+        self.known.as_mut().filter(|known| known.expiry > log_time)
     }
 }
 

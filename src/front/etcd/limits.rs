@@ -20,7 +20,11 @@ pub const TIMEOUT_MS: u64 = 7_000;
 pub const SNAPSHOT_WAIT_MS: u64 = 3_600_000;
 /// A call is reset if its request stays incomplete or its client takes nothing of a backup for this long.
 pub const STALL_MS: u64 = 30_000;
-/// How long the refusal of a gateway request over HTTP/2 waits for the end of that request.
+/// The default time of silence after which an HTTP/2 client gets a ping.
+pub const KEEPALIVE_INTERVAL_MS: u64 = 2 * 3_600_000;
+/// The default time that the client then has to send anything.
+pub const KEEPALIVE_TIMEOUT_MS: u64 = 20_000;
+/// How long the refusal of a small gateway request over HTTP/2 waits for the end of that request.
 pub const REFUSAL_DELAY_MS: u64 = 1_000;
 /// A reply up to this size is built at once. A larger one is written from the store in pieces of this size, as flow control allows.
 pub const PIECE_BYTES: usize = 128 * 1024;

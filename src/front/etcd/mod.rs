@@ -43,9 +43,9 @@ use crate::protocols::{Admission, After, Step, Turn};
 use crate::rates::Gate;
 use crate::requests::{Counts, ErrorKind};
 use crate::{Protocol, BARRED};
-pub use access::Access;
 use access::Entrance;
 pub(crate) use access::Listener;
+pub use access::{Access, Keepalive};
 pub use auth::token::TokenTtl;
 use call::admission::Sweep;
 use call::charges::{is_crowded, stream_limit};
@@ -88,6 +88,13 @@ impl Settings {
     #[inline]
     fn allows_large(&self) -> bool {
         self.operations_max > limits::OPERATIONS_MAX || self.request_bytes_max > limits::WRITE_BYTES_MAX
+    }
+}
+
+impl Settings {
+    /// The most bytes that are discarded of a refused request (C-251).
+    pub fn discarded_bytes_max(&self) -> usize {
+        crate::limits::discarded_bytes_max(self.request_bytes_max)
     }
 }
 
@@ -142,6 +149,10 @@ pub(crate) struct Client {
 impl Shared {
     pub fn new(settings: Settings) -> Shared {
         Shared { settings, issued: auth::Issued::default(), metrics: Default::default() }
+    }
+
+    pub fn settings(&self) -> &Settings {
+        &self.settings
     }
 
     fn gives_up_on_leader_at(&self, published: &Published) -> Option<Time> {
@@ -224,7 +235,8 @@ impl FrontEnd {
     }
 
     /// Fails the calls that have waited too long, and wakes those that have something to do from time to time.
-    pub(crate) fn sweep(&self, client: &mut Client, service: &Service) -> After {
+    pub(crate) fn sweep(&self, client: &mut Client, service: &Service, out: &mut Vec<u8>) -> After {
+        client.transport.sweep(service.now(), out);
         if client.is_ungreeted && !self.is_absent(service.published()) {
             return After::Read;
         }
@@ -412,7 +424,12 @@ fn run_call(
         let result = if gate.is_on() { call.run_limited(gate, context, line) } else { call.run(context, line) };
         // This is the login of the call's token, or the one that Authenticate has just made.
         let login = context.connection.caller.login();
-        *last_login = if login == Identity::NONE { *last_login } else { login };
+        if login != Identity::NONE {
+            *last_login = login;
+        } else if !call.headers.token.is_empty() {
+            // A health watch needs no token, but a valid one shows that its connection owes no login (C-250).
+            *last_login = recognised.known_login(context, &call.headers.token).unwrap_or(*last_login);
+        }
         result
     });
     call.reservation = std::mem::take(&mut context.reservation);
@@ -467,6 +484,19 @@ impl Client {
         let is_channel = self.transport.is_http2() && self.calls.entrance.listener != Listener::Metrics;
         let has_call = self.calls.open.values().any(|call| call.method.is_some_and(methods::Method::needs_state));
         has_call || is_channel && !self.has_calls()
+    }
+
+    /// Whether the client has begun no request. That earns it no time at the metrics port, which is open to anyone.
+    pub(crate) fn is_silent(&self) -> bool {
+        self.transport.is_silent() && self.calls.entrance.listener != Listener::Metrics
+    }
+
+    pub(crate) fn is_inside_body(&self) -> bool {
+        self.transport.is_inside_body()
+    }
+
+    pub(crate) fn answers_pings(&self) -> bool {
+        self.transport.is_http2() && !self.is_greeting()
     }
 
     pub(crate) fn is_greeting(&self) -> bool {

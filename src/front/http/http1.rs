@@ -11,8 +11,9 @@ const LINE_BYTES_MAX: usize = 1024;
 pub(crate) struct Connection {
     stream: StreamId,
     body: Body,
-    /// The bytes of the body that may still be taken. A body whose response has ended is dropped without a limit.
+    /// The bytes of the body that may still be taken, or dropped if its response has ended.
     window: usize,
+    discarded_bytes_max: usize,
     is_responding: bool,
     is_chunked: bool,
     /// The connection is closed after the current response.
@@ -34,6 +35,14 @@ enum Body {
 }
 
 impl Connection {
+    pub(super) fn new(discarded_bytes_max: usize) -> Connection {
+        Connection { discarded_bytes_max, ..Connection::default() }
+    }
+
+    pub(super) fn is_inside_body(&self) -> bool {
+        self.body != Body::Ended
+    }
+
     pub(super) fn take(
         &mut self,
         input: &[u8],
@@ -50,7 +59,9 @@ impl Connection {
             _ if input.is_empty() => return Err(Stop::Needs(1)),
             Body::Ended if self.is_responding => return Err(Stop::Waits),
             Body::Ended => self.head(input, requests, out)?,
-            Body::Bytes(_) | Body::Chunk(_) if self.window == 0 => return Err(Stop::Waits),
+            Body::Bytes(_) | Body::Chunk(_) if self.window == 0 => {
+                return Err(if self.is_responding { Stop::Waits } else { Stop::Close })
+            }
             Body::Bytes(left) | Body::Chunk(left) => {
                 let taken = left.min(input.len().min(self.window) as u64);
                 self.window -= taken as usize;
@@ -150,7 +161,7 @@ impl Connection {
         // An empty chunk ends the body.
         self.send_data(&[], out);
         self.is_responding = false;
-        self.window = usize::MAX;
+        self.window = self.discarded_bytes_max;
     }
 
     pub(super) fn open_window(&mut self, bytes: usize) {

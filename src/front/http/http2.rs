@@ -4,6 +4,9 @@
 //! iteration. No input is taken while too much output is unread, which bounds the answers to PING and SETTINGS. A stream that the client resets
 //! is forgotten at once, and any work that it has started keeps its credit until it ends.
 
+use base::time::Time;
+
+use super::discarded::Discarded;
 use super::{
     decimal, hpack, Event, Head, Requests, Stop, StreamId, StreamLimit, Streams, HEAD_BYTES_MAX, INITIAL_WINDOW,
     STREAMS_MAX,
@@ -67,6 +70,8 @@ type Fault = (ErrorCode, &'static str);
 pub(crate) struct Connection {
     decoder: hpack::Decoder,
     streams: Streams<Stream>,
+    discarded: Discarded,
+    discarded_bytes_max: u32,
     /// The limit of open streams that the client was told last.
     announced_streams: usize,
     last_stream: StreamId,
@@ -128,7 +133,8 @@ pub(crate) fn is_bare_greeting(input: &[u8]) -> bool {
 }
 
 impl Connection {
-    pub(super) fn new(limit: StreamLimit, out: &mut Vec<u8>) -> Connection {
+    pub(super) fn new(requests: &impl Requests, out: &mut Vec<u8>) -> Connection {
+        let limit = requests.stream_limit();
         let announced_streams = limit.lasting + limit.brief;
         let settings = [
             (INITIAL_WINDOW_SIZE, INITIAL_WINDOW),
@@ -140,6 +146,9 @@ impl Connection {
         Connection {
             decoder: hpack::Decoder::new(),
             streams: Streams::default(),
+            discarded: Discarded::default(),
+            // These bytes are added to a window, which must not overflow.
+            discarded_bytes_max: requests.discarded_bytes_max().min(WINDOW_MAX as usize / 2) as u32,
             announced_streams,
             last_stream: 0,
             last_closed: 0,
@@ -157,10 +166,14 @@ impl Connection {
         !self.has_settings
     }
 
+    pub(super) fn is_silent(&self) -> bool {
+        self.has_settings && self.last_stream == 0 && !self.is_inside_headers()
+    }
+
     #[inline]
     pub(super) fn held(&self) -> usize {
         let block = self.continued.as_ref().map_or(0, |continued| continued.block.capacity());
-        self.decoder.held() + self.streams.held() + block
+        self.decoder.held() + self.streams.held() + self.discarded.held() + block
     }
 
     pub(super) fn is_inside_headers(&self) -> bool {
@@ -220,7 +233,9 @@ impl Connection {
             }
             (kind::RST_STREAM, 1..) if payload.len() == 4 => {
                 self.last_closed = stream;
-                self.streams.remove(stream);
+                if self.streams.remove(stream).is_none() {
+                    self.discarded.remove(stream);
+                }
                 requests.event(stream, Event::Reset);
             }
             (kind::PING, 0) if payload.len() == 8 && flags & ACK == 0 => put_frame(out, kind::PING, ACK, 0, payload),
@@ -360,7 +375,7 @@ impl Connection {
                 Some(_) => self.refuse(id, ErrorCode::Protocol, requests, out),
                 None if id == self.last_closed => return Err((ErrorCode::StreamClosed, "the stream is closed")),
                 None if check.pseudo != 0 => return Err((ErrorCode::Protocol, "stream numbers must ascend")),
-                None => {}
+                None => self.discarded.remove(id),
             }
             return Ok(());
         }
@@ -399,13 +414,7 @@ impl Connection {
         if self.received >= CONNECTION_WINDOW / 4 {
             put_frame(out, kind::WINDOW_UPDATE, 0, 0, &std::mem::take(&mut self.received).to_be_bytes());
         }
-        let Some(stream) = self.streams.get_mut(id) else {
-            return if id == self.last_closed {
-                Err((ErrorCode::StreamClosed, "the stream is closed"))
-            } else {
-                Ok(())
-            };
-        };
+        let Some(stream) = self.streams.get_mut(id) else { return self.discard(flags, id, payload, out) };
         stream.receive_window -= payload.len() as i64;
         let error = match stream.expected.map(|expected| expected.checked_sub(data.len() as u64)) {
             _ if stream.is_ended => ErrorCode::StreamClosed,
@@ -421,6 +430,20 @@ impl Connection {
             }
         };
         self.refuse(id, error, requests, out);
+        Ok(())
+    }
+
+    /// Drops the data of a stream that this side has ended or reset.
+    #[cold]
+    fn discard(&mut self, flags: u8, id: StreamId, payload: &[u8], out: &mut Vec<u8>) -> Result<(), Fault> {
+        if id == self.last_closed {
+            return Err((ErrorCode::StreamClosed, "the stream is closed"));
+        }
+        if flags & END_STREAM != 0 {
+            self.discarded.remove(id);
+        } else if let Some(endless) = self.discarded.count(id, payload.len() as u32) {
+            self.reset(endless, ErrorCode::None, out);
+        }
         Ok(())
     }
 
@@ -462,14 +485,30 @@ impl Connection {
 
     #[inline]
     pub(super) fn finish(&mut self, id: StreamId, head: Option<Head>, trailers: &[(&str, &[u8])], out: &mut Vec<u8>) {
+        match self.streams.remove(id) {
+            Some(stream) if stream.is_ended => self.last_closed = id,
+            _ => self.begin_discarding(id, out),
+        }
         if head.is_none() && trailers.is_empty() {
             put_frame(out, kind::DATA, END_STREAM, id, &[]);
         } else {
             self.send_block(id, END_HEADERS | END_STREAM, head, trailers, out);
         }
-        match self.streams.remove(id) {
-            Some(stream) if stream.is_ended => self.last_closed = id,
-            _ => self.reset(id, ErrorCode::None, out),
+    }
+
+    /// Lets the client send the rest of its request (C-251). The window precedes the end of the response, because nginx
+    /// expects no frame after that.
+    #[cold]
+    fn begin_discarding(&mut self, id: StreamId, out: &mut Vec<u8>) {
+        put_frame(out, kind::WINDOW_UPDATE, 0, id, &self.discarded_bytes_max.to_be_bytes());
+        if let Some(oldest) = self.discarded.add(id, self.discarded_bytes_max) {
+            self.reset(oldest, ErrorCode::None, out);
+        }
+    }
+
+    pub(super) fn sweep(&mut self, now: Time, out: &mut Vec<u8>) {
+        while let Some(late) = self.discarded.take_late(now) {
+            self.reset(late, ErrorCode::None, out);
         }
     }
 
@@ -611,6 +650,10 @@ fn check_priority(stream: StreamId, priority: &[u8]) -> Result<(), Fault> {
 fn grow(window: &mut i64, increment: i64) -> Result<(), Fault> {
     *window += increment;
     (*window <= WINDOW_MAX).then_some(()).ok_or((ErrorCode::FlowControl, "a window has grown beyond 2 GiB"))
+}
+
+pub(crate) fn put_ping(out: &mut Vec<u8>) {
+    put_frame(out, kind::PING, 0, 0, &[0; 8]);
 }
 
 #[cold]

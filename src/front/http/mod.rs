@@ -2,6 +2,7 @@
 //!
 //! A `Transport` turns input into `Event`s of numbered streams, and writes their responses. HTTP/1.1 has one stream at a time.
 
+mod discarded;
 pub mod hpack;
 mod http1;
 mod http2;
@@ -11,8 +12,9 @@ mod streams;
 #[cfg(test)]
 mod tests;
 
+use base::time::Time;
 pub(crate) use http1::reason;
-pub(crate) use http2::{is_bare_greeting, ErrorCode};
+pub(crate) use http2::{is_bare_greeting, put_ping, ErrorCode};
 pub(crate) use request::host_of;
 pub use request::{BadHead, Framing, NamedHost, RequestHead, HEADERS_MAX};
 pub(crate) use streams::Streams;
@@ -48,6 +50,9 @@ pub(crate) struct StreamLimit {
 pub(crate) trait Requests {
     /// The limit with which an HTTP/2 connection begins.
     fn stream_limit(&self) -> StreamLimit;
+
+    /// The most bytes of a request that are dropped after the end of its response (C-251).
+    fn discarded_bytes_max(&self) -> usize;
 
     /// Takes a header of the next request. Names are in lower case. HTTP/1.1's request line and `Host` are passed as HTTP/2's pseudo-headers.
     fn header(&mut self, name: &[u8], value: &[u8]);
@@ -103,12 +108,12 @@ impl Transport {
             Transport::Http2(connection) => connection.take(input, requests, out),
             Transport::Http1(connection) => connection.take(input, requests, out),
             Transport::Unknown if input.starts_with(http2::PREFACE) => {
-                *self = Transport::Http2(Box::new(http2::Connection::new(requests.stream_limit(), out)));
+                *self = Transport::Http2(Box::new(http2::Connection::new(requests, out)));
                 Ok(http2::PREFACE.len())
             }
             Transport::Unknown if http2::PREFACE.starts_with(input) => Err(Stop::Needs(input.len() + 1)),
             Transport::Unknown if input[0].is_ascii_uppercase() => {
-                *self = Transport::Http1(http1::Connection::default());
+                *self = Transport::Http1(http1::Connection::new(requests.discarded_bytes_max()));
                 Ok(0)
             }
             Transport::Unknown => Err(Stop::OtherProtocol),
@@ -131,6 +136,20 @@ impl Transport {
     /// Whether a header block has arrived only in part.
     pub(crate) fn is_inside_headers(&self) -> bool {
         matches!(self, Transport::Http2(connection) if connection.is_inside_headers())
+    }
+
+    /// Whether the client has sent nothing, or no more than a whole handshake and frames that begin no request.
+    pub(crate) fn is_silent(&self) -> bool {
+        match self {
+            Transport::Unknown => true,
+            Transport::Http1(_) => false,
+            Transport::Http2(connection) => connection.is_silent(),
+        }
+    }
+
+    /// Whether more of an HTTP/1.1 request is on its way.
+    pub(crate) fn is_inside_body(&self) -> bool {
+        matches!(self, Transport::Http1(connection) if connection.is_inside_body())
     }
 
     /// Whether the client has yet to complete its handshake.
@@ -210,6 +229,13 @@ impl Transport {
     pub(crate) fn limit_streams(&mut self, limit: StreamLimit, out: &mut Vec<u8>) {
         if let Transport::Http2(connection) = self {
             connection.limit_streams(limit, out);
+        }
+    }
+
+    /// Resets the streams whose requests have gone on for too long after their responses. Call it once a second.
+    pub(crate) fn sweep(&mut self, now: Time, out: &mut Vec<u8>) {
+        if let Transport::Http2(connection) = self {
+            connection.sweep(now, out);
         }
     }
 

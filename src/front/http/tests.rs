@@ -1,12 +1,15 @@
 //! Tests of both transports on bytes.
 
 use base::random::SplitMix64;
+use base::time::Span;
 
+use super::discarded::DISCARDED_STREAMS_MAX;
 use super::http2::{kind, put_frame, END_HEADERS, END_STREAM, FRAME_HEAD_BYTES, PREFACE, TRACKED_STREAMS_MAX};
 use super::*;
 
 /// `:method: POST`, `:scheme: http` and `:path: /`.
 const POST: &[u8] = &[0x83, 0x86, 0x84];
+const DISCARDED_BYTES: usize = 100_000;
 
 #[derive(Default)]
 struct Seen(Vec<String>);
@@ -14,6 +17,10 @@ struct Seen(Vec<String>);
 impl Requests for Seen {
     fn stream_limit(&self) -> StreamLimit {
         StreamLimit { lasting: 0, brief: 100 }
+    }
+
+    fn discarded_bytes_max(&self) -> usize {
+        DISCARDED_BYTES
     }
 
     fn header(&mut self, name: &[u8], value: &[u8]) {
@@ -64,6 +71,22 @@ impl Rig {
         let mut frame = Vec::new();
         put_frame(&mut frame, kind, flags, stream, payload);
         self.feed(&frame)
+    }
+
+    /// Opens a stream, and ends its response at once.
+    fn refuse(&mut self, stream: StreamId) {
+        self.frame(kind::HEADERS, END_HEADERS, stream, POST);
+        self.transport.finish(stream, None, &[("grpc-status", b"16")], &mut self.out);
+    }
+
+    /// Takes the output, and returns the type and the stream of each frame.
+    fn sent(&mut self) -> Vec<(u8, StreamId)> {
+        let mut frames = Vec::new();
+        while let Some(&[l0, l1, l2, kind, _, stream @ ..]) = self.out.first_chunk::<FRAME_HEAD_BYTES>() {
+            frames.push((kind, u32::from_be_bytes(stream)));
+            self.out.drain(..FRAME_HEAD_BYTES + u32::from_be_bytes([0, l0, l1, l2]) as usize);
+        }
+        frames
     }
 
     /// The type and the error code of the first frame in the output, which is a GOAWAY or a RST_STREAM.
@@ -180,6 +203,42 @@ fn http1_takes_one_request_at_a_time_c90() {
         (Stop::Close, true),
         "the body's length is ambiguous"
     );
+}
+
+#[test]
+fn a_refused_stream_is_reset_only_if_it_goes_on_beyond_a_bound_c251() {
+    let mut rig = Rig::http2();
+    rig.refuse(1);
+    assert_eq!(rig.sent(), [(kind::WINDOW_UPDATE, 1), (kind::HEADERS, 1)]);
+    [3, 5, 7, 9].into_iter().for_each(|stream| rig.refuse(stream));
+    rig.out.clear();
+    for stream in [1, 3] {
+        (1..DISCARDED_BYTES / 10_000).for_each(|_| _ = rig.frame(kind::DATA, 0, stream, &[0; 10_000]));
+    }
+    rig.frame(kind::DATA, END_STREAM, 1, &[0; 10_000]);
+    rig.frame(kind::RST_STREAM, 0, 5, &[0; 4]);
+    rig.frame(kind::HEADERS, END_HEADERS | END_STREAM, 7, &[]);
+    assert_eq!(rig.sent(), []);
+    rig.frame(kind::DATA, 0, 3, &[0; 10_000]);
+    assert_eq!(rig.sent(), [(kind::RST_STREAM, 3)]);
+    for (seconds, sent) in [(0, &[][..]), (4, &[]), (5, &[(kind::RST_STREAM, 9)]), (60, &[])] {
+        rig.transport.sweep(Time(0) + Span::secs(seconds), &mut rig.out);
+        assert_eq!(rig.sent(), sent, "after {seconds} s");
+    }
+
+    (11..).step_by(2).take(DISCARDED_STREAMS_MAX + 1).for_each(|stream| rig.refuse(stream));
+    let resets: Vec<_> = rig.sent().into_iter().filter(|(sent, _)| *sent == kind::RST_STREAM).collect();
+    assert_eq!(resets, [(kind::RST_STREAM, 11)]);
+}
+
+#[test]
+fn http1_stays_open_after_a_refusal_unless_the_body_exceeds_a_bound_c251() {
+    for (bytes, stop) in [(DISCARDED_BYTES, Stop::Needs(1)), (DISCARDED_BYTES + 1, Stop::Close)] {
+        let mut rig = Rig::new();
+        rig.feed(format!("POST /a HTTP/1.1\r\nContent-Length: {bytes}\r\n\r\n").as_bytes());
+        rig.transport.finish(1, None, &[], &mut rig.out);
+        assert_eq!(rig.feed(&vec![b'x'; bytes]), stop);
+    }
 }
 
 #[test]

@@ -8,9 +8,6 @@ pub const RECORD_BYTES_MAX: usize = 5 + 16 * 1024 + 2048;
 pub const CHUNK_BYTES: usize = 64 * 1024;
 /// Handshake timeout, counted from accepting the connection, in milliseconds.
 pub const HANDSHAKE_MS: u64 = 5_000;
-/// How long a refused client has to read the reason before its connection is closed, in milliseconds. Closing at once, with the client's
-/// input unread, would reset the connection.
-pub const LINGER_MS: u64 = 500;
 /// Maximum number of handshakes in progress on all ports. Each kind of port has its own share, so that a flood of clients cannot block peers.
 pub const HANDSHAKES_MAX: usize = 1_000;
 /// Maximum number of handshakes in progress on the peer port.

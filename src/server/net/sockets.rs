@@ -82,6 +82,13 @@ impl<C: Socket> Sockets<C> {
         Ok(Key { slot, generation: self.generation })
     }
 
+    /// Makes the next poll report a connection again if it still has input. The connection must have no more to send.
+    pub fn poll_again(&mut self, key: Key) -> io::Result<()> {
+        let Some((_, connection)) = self.slots.get_mut(key.slot as usize) else { return Ok(()) };
+        let token = Token(key.slot as usize + FIRST);
+        self.registry.reregister(connection.stream().source(), token, Interest::READABLE)
+    }
+
     /// Removes a connection and deregisters it. A caller that keeps using the connection must check the deregistration result.
     pub fn take(&mut self, key: Key) -> Option<(C, io::Result<()>)> {
         self.get(key)?;

@@ -188,6 +188,18 @@ impl Stream {
         self.tcp().map_or(Ok(()), |socket| SockRef::from(socket).set_linger(Some(Duration::ZERO)))
     }
 
+    /// Shuts down the sending side of a TCP stream, and frees its TLS session. Its input can then only be discarded.
+    pub fn into_finished(self) -> io::Result<Stream> {
+        let socket = match self.transport {
+            Transport::Plain(socket) => socket,
+            // Dropping the session sends its `close_notify`.
+            Transport::Tls(session) => TcpStream::from_std(session.socket.as_fd().try_clone_to_owned()?.into()),
+            Transport::Local(_) => return Err(ErrorKind::Unsupported.into()),
+        };
+        socket.shutdown(Shutdown::Write)?;
+        Ok(Stream { transport: Transport::Plain(socket), ..self })
+    }
+
     /// Shuts down the sending side.
     pub fn finish(&mut self) -> io::Result<()> {
         match &mut self.transport {

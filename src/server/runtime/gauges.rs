@@ -28,6 +28,8 @@ pub(super) struct Gauges {
     watches: Box<[AtomicUsize]>,
     /// Open client connections, by io thread. Thread io-0 uses these counts to assign new connections.
     pub(super) clients: Box<[AtomicUsize]>,
+    /// The time at which the oldest connection was opened that a newcomer may displace, by io thread (C-250).
+    displaceable_since: Box<[AtomicU64]>,
     /// The counts of requests, by io thread.
     pub(super) counts: Box<[RequestCounts]>,
     /// When the last backup was sent, in seconds since 1970.
@@ -71,6 +73,7 @@ impl Gauges {
             credits_limit: AtomicU64::new(credits.into()),
             watches: (0..io_threads).map(|_| AtomicUsize::new(0)).collect(),
             clients: (0..io_threads).map(|_| AtomicUsize::new(0)).collect(),
+            displaceable_since: (0..io_threads).map(|_| AtomicU64::new(Time::NEVER.0)).collect(),
             counts: (0..io_threads).map(|_| RequestCounts::default()).collect(),
             last_backup: AtomicU64::new(0),
             stopping: AtomicBool::new(false),
@@ -135,6 +138,17 @@ impl Gauges {
     /// The total number of open client connections.
     pub(super) fn clients_open(&self) -> usize {
         self.clients.iter().map(|open| open.load(Ordering::Relaxed)).sum()
+    }
+
+    #[inline]
+    pub(super) fn set_displaceable_since(&self, io_thread: u16, opened: Option<Time>) {
+        self.displaceable_since[usize::from(io_thread)].store(opened.unwrap_or(Time::NEVER).0, Ordering::Relaxed);
+    }
+
+    /// The io thread that has the oldest connection which a newcomer may displace.
+    pub(super) fn thread_to_displace_at(&self) -> Option<usize> {
+        let times = self.displaceable_since.iter().map(|opened| Time(opened.load(Ordering::Relaxed))).zip(0..);
+        times.filter(|(opened, _)| *opened != Time::NEVER).min().map(|(_, io_thread)| io_thread)
     }
 
     /// The requests of all io threads, by protocol and kind.

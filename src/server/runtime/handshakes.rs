@@ -22,11 +22,12 @@ use super::process::Process;
 use super::sources::{self, Source, Sources};
 use super::threads::{spawn, Place};
 use crate::net::accept::{InTransit, Listeners, TransitGuard};
+use crate::net::discard::{Discard, Turn};
 use crate::net::keepalive::Keepalive;
 use crate::net::port::{Port, PortProtocol};
 use crate::net::refusals::{self, Cause};
 use crate::net::sockets::{Key, Ready, Socket, Sockets};
-use crate::net::stream::{read_once, Received, Remote, Stream};
+use crate::net::stream::{Remote, Stream};
 use crate::net::timeout::timeout;
 use crate::net::tls::{self, Mode};
 use crate::{limits, system};
@@ -75,6 +76,8 @@ struct Pending {
     last_event: Time,
     /// The TCP connection is established.
     is_connected: bool,
+    /// The input that is discarded if the connection is refused.
+    discard: Discard,
     seat: TransitGuard,
 }
 
@@ -245,14 +248,7 @@ impl HandshakeLoop {
                 }
             }
             let deadline = now + timeout(limits::tls::HANDSHAKE_MS);
-            self.insert(Pending {
-                stream,
-                stage: Stage::Silent,
-                deadline,
-                last_event: now,
-                is_connected: true,
-                seat: self.seats.take(),
-            });
+            self.insert(self.new_pending(now, stream, Stage::Silent, deadline));
         }
     }
 
@@ -261,11 +257,7 @@ impl HandshakeLoop {
         let calls = self.calls.take().map(|mut batch| std::mem::take(&mut *batch));
         for (target, address) in calls.unwrap_or_default() {
             match self.certificates.dial(address) {
-                Ok(stream) => {
-                    let stage = Stage::Dialling(target);
-                    let seat = self.seats.take();
-                    self.insert(Pending { stream, stage, deadline, last_event: now, is_connected: false, seat });
-                }
+                Ok(stream) => self.insert(self.new_pending(now, stream, Stage::Dialling(target), deadline)),
                 Err(error) => self.called.batch().push((target, Err(error))),
             }
         }
@@ -410,10 +402,10 @@ impl HandshakeLoop {
         self.linger(key);
     }
 
+    /// Keeps a refused connection until its client closes it, but no longer than a handshake (C-251).
     fn linger(&mut self, key: Key) {
         let pending = &mut self.pending[key];
         pending.stage = Stage::Refused;
-        pending.deadline = pending.deadline.min(system::now() + Span::millis(limits::tls::LINGER_MS));
         match pending.stream.finish() {
             Ok(()) => self.discard_input(key),
             Err(_) => self.close(key),
@@ -421,11 +413,23 @@ impl HandshakeLoop {
     }
 
     fn discard_input(&mut self, key: Key) {
-        let Some(socket) = self.pending[key].stream.tcp() else { return };
-        let mut input = [0; front::limits::HANDSHAKE_BYTES_MAX];
-        // The second read detects an end of file that arrived with the input.
-        if (0..2).any(|_| matches!(read_once(socket, &mut input), Ok(Received::End) | Err(_))) {
-            self.close(key);
+        let Pending { stream, discard, .. } = &mut self.pending[key];
+        match discard.turn(stream) {
+            Turn::Waits => {}
+            Turn::More if self.pending.poll_again(key).is_ok() => {}
+            Turn::More | Turn::Over => self.close(key),
+        }
+    }
+
+    fn new_pending(&self, now: Time, stream: Stream, stage: Stage, deadline: Time) -> Pending {
+        Pending {
+            stream,
+            stage,
+            deadline,
+            last_event: now,
+            is_connected: !matches!(stage, Stage::Dialling(_)),
+            discard: Discard::up_to(self.process.etcd.settings().discarded_bytes_max()),
+            seat: self.seats.take(),
         }
     }
 
@@ -437,7 +441,7 @@ impl HandshakeLoop {
             return;
         }
         let is_slow = |(_, pending): &(Key, &Pending)| {
-            let awaits_client = matches!(pending.stage, Stage::Silent | Stage::Accepting);
+            let awaits_client = matches!(pending.stage, Stage::Silent | Stage::Accepting | Stage::Refused);
             awaits_client && pending.last_event + Span::millis(front::limits::CLIENT_SLOW_AFTER_MS) <= now
         };
         for key in self.pending.iter().filter(is_slow).map(|(key, _)| key).collect::<Vec<_>>() {

@@ -1,6 +1,8 @@
 //! One io thread: it polls its clients' sockets and its mailboxes, and runs [`front::Connections`] over them.
 
+mod discarding;
 mod host;
+mod newcomers;
 mod threads;
 
 use std::io;
@@ -10,39 +12,26 @@ use std::time::Duration;
 
 use base::limits::memory::Budgets;
 use base::mailbox::{Batch as _, Flush, Receiver, Sender};
-use base::metrics::Counter;
 use base::time::{Span, Time};
 use engine::service::SizeLimits;
 use front::{ClientInfo, Connections, Samples};
 use kv::Reader;
-use log::warn;
 use mio::{Events, Poll};
 
 use super::client_limits::Limit;
 use super::errands::Inbox;
 use super::live::Copied;
 use super::memory;
-use super::process::Process;
 use super::raft_loop::{Completions, Requests};
 use super::revoked::Revoked;
 use super::threads::Place;
 use crate::logging::throttle::LogThrottle;
-use crate::net::accept::Listeners;
-use crate::net::port::Port;
-use crate::net::refusals::Cause;
 use crate::net::sockets::{Ready, WAKER};
-use crate::net::stream::Stream;
 use crate::net::timeout::timeout;
 use crate::{limits, system};
 use host::{Finished, IoHost};
+use newcomers::{Newcomer, Source};
 pub(super) use threads::{spawn_all, IoThreads};
-
-/// The way in which an io thread gets its clients' sockets.
-enum Source {
-    /// Thread 0 accepts the sockets, and gives each to the thread with the fewest connections. Holds the mailboxes of threads 1, 2, ...
-    Accepts(Vec<Sender<Vec<Stream>>>),
-    HandedOver(Receiver<Vec<Stream>>),
-}
 
 pub(super) struct IoLoop {
     place: Place<Poll>,
@@ -152,6 +141,8 @@ impl IoLoop {
             }
             self.host.process.gauges.set_credits(self.host.number, self.connections.service().credits());
             self.host.process.gauges.set_watches(self.host.number, self.connections.service().open_watches());
+            self.host.process.gauges.set_displaceable_since(self.host.number, self.connections.oldest_displaceable());
+            self.host.end_late_discarding(now);
             if let Some(errand) = self.errands.take() {
                 errand(&mut self);
             }
@@ -210,6 +201,7 @@ impl IoLoop {
             let Some(Ready { key, readable, writable, ends }) = self.host.sockets.ready(event) else { continue };
             if readable {
                 self.connections.readable(key, ends);
+                self.host.discard_input(key);
             }
             if writable {
                 self.connections.writable(key);
@@ -273,8 +265,9 @@ impl IoLoop {
             return Some(Duration::ZERO);
         }
         self.connections.rest();
-        let until_accept = (accepts != Time::NEVER).then(|| accepts.since(system::now()));
-        let timeout = self.connections.sleep_max(system::now).into_iter().chain(until_accept).min();
+        let due = accepts.min(self.host.discarding.next_deadline());
+        let until_due = (due != Time::NEVER).then(|| due.since(system::now()));
+        let timeout = self.connections.sleep_max(system::now).into_iter().chain(until_due).min();
         timeout.map(|timeout| timeout.max(Span::millis(1)).into())
     }
 
@@ -302,67 +295,4 @@ impl IoLoop {
             self.next_yield = now + Span(now.since(start).0 / limits::WATCH_YIELDED_PER_KEPT);
         }
     }
-
-    /// Takes new sockets, from the listeners or from thread 0.
-    fn adopt(&mut self, now: Time) {
-        let mut adopted = Vec::new();
-        match &mut self.source {
-            Source::Accepts(others) => {
-                let IoHost { sockets, process, recorder, .. } = &mut self.host;
-                let refused = accept(now, &mut sockets.listeners, others, process, &mut adopted);
-                recorder.add(Counter::ClientConnectionsRefused, refused);
-            }
-            Source::HandedOver(sockets) => {
-                while let Some(mut batch) = sockets.take() {
-                    adopted.append(&mut batch);
-                }
-            }
-        }
-        for stream in adopted {
-            if self.revoked.must_close(&stream) {
-                self.host.count_closed();
-            } else if let Err(error) = self.host.register(now, stream, &mut self.connections) {
-                warn!("cannot use a client's connection: {error}");
-            }
-        }
-    }
-}
-
-/// Accepts sockets, and gives each to the thread with the fewest connections. Returns how many were closed because too many are open.
-fn accept(
-    now: Time,
-    listeners: &mut Listeners,
-    others: &mut [Sender<Vec<Stream>>],
-    process: &Arc<Process>,
-    adopted: &mut Vec<Stream>,
-) -> u64 {
-    let (Process { gauges, clients_max, .. }, mut refused) = (&**process, 0);
-    let accepted = listeners.accept(now, limits::CLIENT_ACCEPTS_PER_TURN, |mut stream| {
-        if !process.admits(now, &mut stream) {
-            return;
-        }
-        if gauges.clients_open() >= *clients_max {
-            refused += 1;
-            return;
-        }
-        let counts = &gauges.clients;
-        let fewest = (0..counts.len()).min_by_key(|i| counts[*i].load(Ordering::Relaxed)).unwrap_or(0);
-        counts[fewest].fetch_add(1, Ordering::Relaxed);
-        match fewest.checked_sub(1) {
-            None => adopted.push(stream),
-            Some(other) => others[other].batch().push(stream),
-        }
-    });
-    if refused > 0 {
-        process.reached_limits.note(now, Limit::OpenFiles);
-        let what = || format!("closed a new connection, because {clients_max} are open");
-        gauges.refusals.refused(now, Port::Clients, Cause::Limit, refused, what);
-    }
-    if let Err(error) = accepted {
-        gauges.refusals.refused(now, Port::Clients, Cause::Limit, 1, || format!("cannot accept a client ({error})"));
-    }
-    for other in others {
-        other.flush();
-    }
-    refused
 }

@@ -129,6 +129,10 @@ impl Host for MemoryHost {
         self.sockets[id.slot as usize].queued
     }
 
+    fn unsent(&self, id: ConnectionId) -> usize {
+        self.queued(id).output
+    }
+
     fn close(&mut self, id: ConnectionId, _: Closed<'_>) {
         self.socket(id).is_closed = true;
     }

@@ -6,6 +6,7 @@ mod bench;
 mod certificates;
 mod clients;
 mod commands;
+mod connections;
 mod deployed;
 mod deployers;
 mod enrolment;

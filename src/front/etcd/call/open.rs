@@ -18,7 +18,7 @@ use crate::etcd::limits::WRITE_BYTES_MAX;
 use crate::etcd::methods::Method;
 use crate::etcd::status::{Code, Status};
 use crate::etcd::Settings;
-use crate::http::{Event, Requests, StreamId, StreamLimit, Streams, STREAMS_MAX};
+use crate::http::{Event, Requests, StreamId, StreamLimit, Streams, INITIAL_WINDOW, STREAMS_MAX};
 use crate::protocols::NO_MEMORY;
 use crate::requests::Counts;
 
@@ -129,7 +129,7 @@ impl Intake<'_> {
         let method = self.method(&call.headers);
         (call.stream, call.method, call.failure) = (stream, method.as_ref().ok().copied(), method.err());
         call.deadline = call.headers.timeout.map(|timeout| self.now + timeout);
-        // An answer before the end of its request resets an HTTP/2 stream. gRPC clients expect that, but others may report only the reset.
+        // A gateway request that is also malformed must get a reset, so the refusal of a small one waits for its end.
         if call.failure.is_some() && self.is_http2 && !call.headers.is_grpc {
             call.stalled_since = Some(self.now);
         } else {
@@ -150,6 +150,10 @@ impl Requests for Intake<'_> {
         stream_limit(&self.holder)
     }
 
+    fn discarded_bytes_max(&self) -> usize {
+        self.settings.discarded_bytes_max()
+    }
+
     #[inline]
     fn header(&mut self, name: &[u8], value: &[u8]) {
         self.calls.headers.take(name, value);
@@ -168,7 +172,12 @@ impl Requests for Intake<'_> {
                 open.values_mut().filter(|call| stream == 0 && call.has_output()).for_each(|call| _ = wake(call, ready))
             }
             (_, None) => {}
-            (Event::Data(_), Some(call)) if call.failure.is_some() => {}
+            (Event::Data(data), Some(call)) if call.failure.is_some() => {
+                call.moved += data.len() as u64;
+                if call.moved >= INITIAL_WINDOW as u64 / 2 {
+                    wake(call, ready);
+                }
+            }
             (Event::Data(data), Some(call)) => {
                 let is_anonymous = call.headers.token.is_empty() || call.method.is_some_and(Method::ignores_token);
                 let checked = match call.inbox.len() + data.len() {

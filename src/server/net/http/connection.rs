@@ -4,11 +4,13 @@
 use std::io::{self, Write as _};
 
 use base::time::{Span, Time};
+use front::limits::{discarded_bytes_max, DISCARD_MS};
 
 use super::{parse, Answer, Parsed, Request};
 use crate::limits;
+use crate::net::discard::{Discard, Turn};
 use crate::net::sockets::Socket;
-use crate::net::stream::{read_once, Received, Stream};
+use crate::net::stream::{Received, Stream};
 use crate::net::timeout::timeout;
 
 pub struct Connection {
@@ -32,20 +34,8 @@ enum Stage {
         /// Whether the connection closes after this response.
         is_last: bool,
     },
-    /// The last response has been sent. Input is discarded until the client closes, because closing with unread bytes would
-    /// reset the connection and could lose the response.
-    Draining,
-}
-
-/// The result of serving a connection once.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Turn {
-    /// There is nothing to do until the next socket event.
-    Waits,
-    /// There is more to do after the other connections have been served.
-    More,
-    /// The connection must be closed.
-    Over,
+    /// The last response has been sent, and input is discarded until the client closes (C-251).
+    Draining(Discard),
 }
 
 impl Socket for Connection {
@@ -95,8 +85,8 @@ impl Connection {
             }
             self.end_answer(now, is_last)?;
         }
-        match self.stage {
-            Stage::Draining => self.drain(),
+        match &mut self.stage {
+            Stage::Draining(discard) => Ok(discard.turn(&self.stream)),
             _ => Ok(Turn::More),
         }
     }
@@ -157,26 +147,13 @@ impl Connection {
         if is_last {
             self.stream.finish()?;
             self.input = Vec::new();
-            self.stage = Stage::Draining;
-            self.deadline = now + Span::millis(limits::ADMIN_DRAIN_MS);
+            self.stage = Stage::Draining(Discard::up_to(discarded_bytes_max(limits::ADMIN_HEAD_BYTES_MAX)));
+            self.deadline = now + Span::millis(DISCARD_MS);
         } else {
             self.stage = Stage::Open;
             let limit_ms = if self.input.is_empty() { limits::ADMIN_IDLE_MS } else { limits::ADMIN_HEAD_MS };
             self.deadline = now + timeout(limit_ms);
         }
         Ok(())
-    }
-
-    /// Discards a bounded amount of input. Nothing is decrypted, because TLS cannot send an alert after `close_notify`.
-    fn drain(&mut self) -> io::Result<Turn> {
-        let Some(socket) = self.stream.tcp() else { return Ok(Turn::Over) };
-        for _ in 0..limits::ADMIN_READS_PER_TURN {
-            match read_once(socket, &mut [0; 1024])? {
-                Received::More(_) | Received::All(_) => {}
-                Received::Nothing => return Ok(Turn::Waits),
-                Received::End => return Ok(Turn::Over),
-            }
-        }
-        Ok(Turn::More)
     }
 }

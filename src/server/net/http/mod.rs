@@ -9,7 +9,7 @@ use front::http::{BadHead, Framing, NamedHost, RequestHead};
 
 use crate::limits;
 
-pub use connection::{Connection, Turn};
+pub use connection::Connection;
 
 /// The result of parsing the start of a connection's input.
 #[derive(Clone, Debug, PartialEq, Eq)]

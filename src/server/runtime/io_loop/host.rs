@@ -1,6 +1,7 @@
 //! Gives the connection loop its sockets, its clock and the state of the process.
 
 use std::io::{self, Write as _};
+use std::os::fd::AsFd as _;
 use std::sync::atomic::Ordering;
 use std::sync::Arc;
 
@@ -20,6 +21,7 @@ use protocol::password::PasswordHash;
 use protocol::reply::{NodeStatus, Reason};
 use protocol::request::LogLevel;
 
+use super::discarding::Discarding;
 use crate::background::Task;
 use crate::net::accept::Listeners;
 use crate::net::keepalive::Keepalive;
@@ -50,6 +52,7 @@ pub(super) struct IoHost {
     pub(super) number: u16,
     pub(super) process: Arc<Process>,
     pub(super) sockets: Sockets<Stream>,
+    pub(super) discarding: Discarding,
     pub(super) recorder: Recorder,
     /// Passes downloads of snapshots to the bulk worker, which has the files.
     pub(super) backups: Sender<Vec<Download>>,
@@ -68,7 +71,7 @@ impl IoHost {
     ) -> io::Result<IoHost> {
         let (sockets, recorder) = (Sockets::new(place.wait.registry().try_clone()?, listeners)?, process.recorder());
         let (finished, parking) = (crossbeam_channel::unbounded(), place.parking.clone());
-        Ok(IoHost { number, process, sockets, recorder, backups, finished, parking })
+        Ok(IoHost { number, process, sockets, discarding: Discarding::default(), recorder, backups, finished, parking })
     }
 
     /// Adds a new client's socket to the poll, and hands it to the connection loop.
@@ -84,7 +87,9 @@ impl IoHost {
             .bound_buffers(self.process.published.clients.limit())
             .and_then(|()| self.sockets.insert(Some(Keepalive::CLIENT), stream).map_err(|(error, _)| error));
         let id = id.inspect_err(|_| self.count_closed())?;
-        if !connections.admit(now, Accepted { id, protocol, caller, needs_restricted_default }, transport_bytes) {
+        let accepted = Accepted { id, protocol, caller, needs_restricted_default };
+        connections.make_way_for(&accepted, transport_bytes, self);
+        if !connections.admit(now, accepted, transport_bytes) {
             self.recorder.count(Counter::ClientConnectionsRefused);
             let what = || "turned a connection away, because the memory for them is used up (client-bytes)".to_owned();
             self.process.gauges.refusals.refused(now, Port::Clients, Cause::Limit, 1, what);
@@ -137,8 +142,15 @@ impl Host for IoHost {
         Queued { input, output }
     }
 
+    fn unsent(&self, id: ConnectionId) -> usize {
+        system::unsent_bytes(self.sockets[id].as_fd()).unwrap_or(0)
+    }
+
     fn close(&mut self, id: ConnectionId, how: Closed<'_>) {
         let Some((mut stream, _)) = self.sockets.take(id) else { return };
+        if matches!(how, Closed::Early) {
+            return self.begin_discarding(stream);
+        }
         self.count_closed();
         let refusals = &self.process.gauges.refusals;
         match how {
@@ -151,7 +163,7 @@ impl Host for IoHost {
                     .push(Download::Connection(PeerConnection::taken_over(stream, received, unsent), caller));
             }
             Closed::Aborted => drop(stream.abort()),
-            Closed::Backup { .. } | Closed::Done => {}
+            Closed::Backup { .. } | Closed::Done | Closed::Early => {}
         }
     }
 

@@ -7,10 +7,9 @@ use base::mailbox::Receiver;
 use kv::Reader;
 use mio::Poll;
 
-use super::{IoHost, IoLoop, Source};
+use super::{IoHost, IoLoop, Newcomer, Source};
 use crate::net::accept::Listeners;
 use crate::net::port::Port;
-use crate::net::stream::Stream;
 use crate::runtime::bulk_worker::Download;
 use crate::runtime::errands::{errands, Errands};
 use crate::runtime::handshakes;
@@ -39,7 +38,7 @@ impl IoThreads {
     ) -> io::Result<IoThreads> {
         let places = readers.iter().map(|_| Place::in_poll()).collect::<io::Result<Vec<_>>>()?;
         let (others, handed_over): (Vec<_>, Vec<_>) =
-            places[1..].iter().map(|place| places[0].link_to::<Vec<Stream>, _>(place)).unzip();
+            places[1..].iter().map(|place| places[0].link_to::<Vec<Newcomer>, _>(place)).unzip();
         handshakes::spawn_for(&places[0], Port::Clients, &mut listeners, process)?;
         let first = (listeners, Source::Accepts(others));
         let given = handed_over.into_iter().map(|sockets| (Listeners::default(), Source::HandedOver(sockets)));

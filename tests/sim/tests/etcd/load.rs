@@ -158,7 +158,9 @@ fn a_burst_of_logins_shares_one_token_once_half_of_the_places_are_taken_c92() {
 fn only_a_connection_without_a_login_is_closed_and_it_is_told_why_c62() {
     let mut client = Player::new(Raftkv::new());
     let anonymous = client.server.connect();
-    client.server.exchange(anonymous, &Connection::new().take_output());
+    let mut connection = Connection::new();
+    connection.call("/etcdserverpb.KV/Range", &Message::default().with_bytes(1, "key"));
+    client.server.exchange(anonymous, &connection.take_output());
     client.play("user app read,write app/");
     client.play("restrict");
     client.play("Auth/Authenticate name=\"app\" password=\"app\"");

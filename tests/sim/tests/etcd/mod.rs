@@ -36,6 +36,7 @@ mod logins;
 mod long_calls;
 mod members;
 mod probes;
+mod proxies;
 mod script;
 mod servers;
 mod stale;
