@@ -113,7 +113,10 @@ impl Call {
             self.reserve_request(context, length, missing)?;
         }
         self.stalled_since.get_or_insert(now);
-        line.transport.open_window(self.stream, missing, line.out);
+        // The window has a byte to spare, because nginx holds back the empty frame that ends a request while it is 0.
+        if self.inbox.len() <= length {
+            line.transport.open_window(self.stream, missing + 1, line.out);
+        }
         Err(Halt::Wait)
     }
 

@@ -122,7 +122,9 @@ impl Connection {
             self.output.extend(sent.chunks(FRAME_BYTES_MAX).flat_map(|data| grpc::frame(DATA, 0, id, data)));
             self.window -= sent.len() as i64;
             stream.balance -= sent.len() as i64;
-            if stream.unsent.is_empty() && std::mem::take(&mut stream.is_closing) {
+            // Like nginx, this client sends not even an empty frame without a window.
+            let has_window = self.initial_window + stream.balance > 0;
+            if stream.unsent.is_empty() && has_window && std::mem::take(&mut stream.is_closing) {
                 self.output.extend(grpc::frame(DATA, ACK_OR_END, id, &[]));
             }
         }

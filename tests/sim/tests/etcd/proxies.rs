@@ -73,6 +73,24 @@ fn no_refusal_resets_a_stream_whose_request_is_still_arriving_c251() {
 }
 
 #[test]
+fn a_large_request_has_a_window_left_for_the_frame_that_ends_it_c90() {
+    let mut server = Raftkv::new();
+    // These end exactly with the server's first window, within the protocol's default one, and far beyond both.
+    for bytes in [32_756, 65_523, 200_000] {
+        let socket = server.connect();
+        let mut connection = Connection::new();
+        if bytes < 32_768 {
+            connection.exchange(&mut server, socket);
+        }
+        connection.call("/etcdserverpb.KV/Put", &Message::default().with_bytes(1, "k").with_bytes(2, vec![0; bytes]));
+        assert!(
+            matches!(connection.exchange(&mut server, socket).last(), Some((_, Received::Status(0, _)))),
+            "{bytes}"
+        );
+    }
+}
+
+#[test]
 fn a_frozen_waiter_loses_its_place_in_the_queue_of_a_lock_c252() {
     let keepalive = Keepalive { interval: Span::secs(2), timeout: Span::secs(2) };
     let cluster = MemoryCluster::with_access(1, Access { keepalive, ..Access::default() });
