@@ -74,6 +74,8 @@ pub const PEER_BODY_BY_REFERENCE_BYTES_MIN: usize = 512;
 /// Peer connections accepted per iteration of the event loop. Accepting them takes a few hundred microseconds, so a flood of connections
 /// cannot delay a heartbeat.
 pub const PEER_ACCEPTS_PER_TURN: usize = 16;
+/// Longest request for a page at the peer port, in bytes, with its body (C-253).
+pub const PEER_PAGE_REQUEST_BYTES_MAX: usize = 8 * 1024;
 /// Delay before a failed `accept` is retried, in milliseconds. File descriptors may have been freed, and no event reports that.
 pub const ACCEPT_RETRY_MS: u64 = 250;
 /// How long a name server is waited for before a peer's next address is tried, in milliseconds.

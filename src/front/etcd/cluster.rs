@@ -7,6 +7,7 @@ use protocol::configuration::Configuration;
 use protocol::member_calls::{CallError, MemberCall};
 use protocol::roster::{address, Description, Membership};
 use protocol::{ClusterId, Index, NodeId, Term};
+use serde_json::Value as Json;
 
 use super::call::context::{Context, Halt, Operation};
 use super::call::reply::Reply;
@@ -96,6 +97,27 @@ pub fn promote(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply
     Ok(())
 }
 
+/// The JSON of `/members` at the peer port (C-253). Scripts search it as text, so the fields have etcd's order, and the
+/// empty ones that etcd leaves out are left out.
+pub fn peer_members_page(membership: &Membership, settings: &Settings) -> String {
+    let entry = |id| {
+        let Description { name, peer_urls, client_urls } = description(membership, id, settings);
+        let mut fields = format!(r#""id":{},"peerURLs":{}"#, member_id(id), Json::from(peer_urls));
+        if engine::replica::is_listed_as_learner(membership, id) {
+            fields += r#","isLearner":true"#;
+        }
+        if !name.is_empty() {
+            fields += &format!(r#","name":{}"#, Json::from(name));
+        }
+        if !client_urls.is_empty() {
+            fields += &format!(r#","clientURLs":{}"#, Json::from(client_urls));
+        }
+        format!("{{{fields}}}")
+    };
+    let entries: Vec<String> = ids(membership).into_iter().map(entry).collect();
+    format!("[{}]\n", entries.join(","))
+}
+
 /// Whether the member list shows this node as a learner.
 #[inline]
 pub fn is_listed_as_learner(context: &Context<'_>) -> bool {
@@ -183,8 +205,12 @@ fn ids(membership: &Membership) -> Vec<NodeId> {
     ids
 }
 
-/// Describes a member. What a node with raftkv's own settings has not published is derived from its id and addresses.
 fn member(membership: &Membership, id: NodeId, settings: &Settings) -> Built<Member> {
+    describe(id, &description(membership, id, settings), engine::replica::is_listed_as_learner(membership, id))
+}
+
+/// Describes a member. What a node with raftkv's own settings has not published is derived from its id and addresses.
+fn description(membership: &Membership, id: NodeId, settings: &Settings) -> Description {
     let listing = membership.listing(id);
     let mut description = listing.map(|listing| listing.description.clone()).unwrap_or_default();
     let scheme = if settings.has_tls { "https" } else { "http" };
@@ -203,7 +229,7 @@ fn member(membership: &Membership, id: NodeId, settings: &Settings) -> Built<Mem
             }));
         }
     }
-    describe(id, &description, engine::replica::is_listed_as_learner(membership, id))
+    description
 }
 
 fn describe(id: NodeId, description: &Description, is_learner: bool) -> Built<Member> {

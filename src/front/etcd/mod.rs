@@ -53,9 +53,10 @@ use call::context::{Context, Halt, Scratch};
 use call::open::{wake, Calls, Intake};
 use call::pool::Pool;
 use call::{Call, Line};
-pub use cluster::member_id;
+pub use cluster::{member_id, peer_members_page};
 pub use maintenance::API_VERSION;
 pub use methods::{routes, Route};
+pub use pages::version_page;
 use status::{Code, Status};
 
 #[derive(Clone, Debug)]

@@ -40,11 +40,13 @@ fn serving_status(context: &Context<'_>, request: &[u8]) -> Result<ServingStatus
 }
 
 pub fn version(_: &mut Context<'_>, _: &[u8], _: &mut Work, reply: &mut Reply) -> Result<(), Halt> {
-    reply.bytes.raw(
-        format!(r#"{{"etcdserver":"{API_VERSION}","etcdcluster":"{API_VERSION}","storage":"{API_VERSION}"}}"#)
-            .as_bytes(),
-    );
+    reply.bytes.raw(version_page().as_bytes());
     Ok(())
+}
+
+/// The JSON of `/version`, which the peer port has too.
+pub fn version_page() -> String {
+    format!(r#"{{"etcdserver":"{API_VERSION}","etcdcluster":"{API_VERSION}","storage":"{API_VERSION}"}}"#)
 }
 
 /// Answers `/health`, `/livez` and `/readyz`. At this port, a node is ready only if a read would succeed too.

@@ -141,6 +141,18 @@ impl Stream {
         }
     }
 
+    /// Marks a TLS caller at the peer port as one that is no node, for this reason, and may only read pages (C-253).
+    pub fn restrict_to_pages(&mut self, why: String) {
+        if let Transport::Tls(session) = &mut self.transport {
+            session.why_no_node = Some(why.into());
+        }
+    }
+
+    /// The reason that was given to [`Stream::restrict_to_pages`].
+    pub fn why_no_node(&self) -> Option<&str> {
+        self.tls()?.why_no_node.as_deref()
+    }
+
     /// Returns the socket, for registration with a poll.
     pub fn source(&mut self) -> &mut dyn Source {
         match &mut self.transport {

@@ -105,23 +105,30 @@ impl Certificates {
         self.list_changes.load(Ordering::Relaxed)
     }
 
-    /// Starts connecting to another node with TLS.
-    pub(super) fn dial(&self, address: SocketAddr) -> io::Result<Stream> {
+    /// Starts connecting to another node with TLS. `listed` is its `host:port`, which resolves to `address`.
+    pub(super) fn dial(&self, listed: &str, address: SocketAddr) -> io::Result<Stream> {
         let credentials = self.credentials();
         let stream = match credentials.policy.restrictions.own_source {
             Some(source) if source.is_ipv4() == address.is_ipv4() => Stream::dial_from(source, address)?,
             _ => Stream::dial(address)?,
         };
-        credentials.dial(stream)
+        credentials.dial(stream, listed)
     }
 
     /// Refuses a caller at the peer port whose certificate is only a server's, unless it covers the host of a recorded
     /// member. Version 0.4.0 has admitted such members, so an upgrade would otherwise lose its majority (C-122).
-    pub(super) fn check_caller(&self, stream: &Stream, process: &Process) -> io::Result<()> {
-        let Err(error) = self.credentials().check_caller(stream) else { return Ok(()) };
+    /// A caller whose certificate is only a client's is restricted to the pages (C-253).
+    pub(super) fn check_caller(&self, stream: &mut Stream, process: &Process) -> io::Result<()> {
+        let credentials = self.credentials();
+        let Err(error) = credentials.check_caller(stream) else { return Ok(()) };
         let error = io::Error::other(error);
-        let Some(member) = self.recorded_member(stream, process) else { return Err(error) };
         let why = tls::explain(&error);
+        if credentials.may_read_pages(stream) {
+            stream.restrict_to_pages(why);
+            return Ok(());
+        }
+        let member = self.recorded_member(stream, process).filter(|_| credentials.has_server_certificate(stream));
+        let Some(member) = member else { return Err(error) };
         self.warn(format!(
             "node {member} is admitted only because it is a member already: {why}. Replace its certificate"
         ));
@@ -274,7 +281,7 @@ fn renew(credentials: &Credentials, files: &Files, hosts: &CertifiedHosts) -> Re
 
 /// Whether the node at `addresses` presents a certificate from a current CA.
 fn is_renewed(credentials: &Credentials, addresses: &[String]) -> bool {
-    let dial = |_: &str, address| credentials.dial(Stream::dial(address)?);
+    let dial = |listed: &str, address| credentials.dial(Stream::dial(address)?, listed);
     let connection = Blocking::connect(addresses, dial, Duration::from_millis(engine::limits::PEER_GREETING_MS));
     connection.is_ok_and(|mut connection| {
         connection.stream().tls().is_some_and(|session| credentials.is_current(session.chain()))

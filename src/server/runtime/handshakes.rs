@@ -35,8 +35,8 @@ use crate::{limits, system};
 /// The reason for refusing a caller whose certificate has other hosts than its own (C-127).
 const UNCOVERED: &str = "its certificate does not cover the address that it calls from";
 
-/// A node to connect to.
-type Call = (Target, SocketAddr);
+/// A node to connect to, with its listed `host:port` and the address to which that resolves.
+type Call = (Target, String, SocketAddr);
 /// The result of dialling a node.
 type Called = (Target, io::Result<Stream>);
 
@@ -255,8 +255,8 @@ impl HandshakeLoop {
     fn dial(&mut self, now: Time) {
         let deadline = now + Span::millis(engine::limits::PEER_GREETING_MS);
         let calls = self.calls.take().map(|mut batch| std::mem::take(&mut *batch));
-        for (target, address) in calls.unwrap_or_default() {
-            match self.certificates.dial(address) {
+        for (target, listed, address) in calls.unwrap_or_default() {
+            match self.certificates.dial(&listed, address) {
                 Ok(stream) => self.insert(self.new_pending(now, stream, Stage::Dialling(target), deadline)),
                 Err(error) => self.called.batch().push((target, Err(error))),
             }
@@ -313,7 +313,8 @@ impl HandshakeLoop {
         let port = stream.port();
         let is_accepted = !matches!(stage, Stage::Dialling(_));
         if let Some(source) = is_accepted.then(|| self.certificates.source(stream, &self.process)).flatten() {
-            let is_member = || self.certificates.recorded_member(stream, &self.process).is_some();
+            let is_member =
+                || stream.why_no_node().is_none() && self.certificates.recorded_member(stream, &self.process).is_some();
             if self.tolerates_sources && (port != Port::Peers || is_member()) {
                 self.tolerate(port, source);
             } else if let Some(is_covered) = self.sources.is_covered(system::now(), &source) {

@@ -2,6 +2,7 @@
 //! and writes the messages on admitted connections.
 
 mod greeting;
+mod pages;
 mod silence;
 mod watch;
 
@@ -352,7 +353,7 @@ impl Peers {
 
     fn connect(&mut self, now: Time, target: Target, listed: &str, address: SocketAddr) {
         if let Some(dialler) = self.dialler.as_mut().filter(|_| self.process.dials_with_tls(listed)) {
-            return dialler.calls.batch().push((target, address));
+            return dialler.calls.batch().push((target, listed.to_owned(), address));
         }
         let stream = Stream::dial(address);
         if let Err(error) = &stream {

@@ -18,6 +18,7 @@ mod large;
 mod leases;
 mod migration;
 mod move_commands;
+mod peer_port;
 mod peer_schemes;
 mod readiness;
 mod real_etcd;

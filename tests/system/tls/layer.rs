@@ -30,7 +30,7 @@ fn join(
 }
 
 fn nodes(one: &Credentials, other: &Credentials) -> io::Result<(Stream, Stream)> {
-    join(|stream| one.dial(stream), |stream| other.accept(stream))
+    join(|stream| one.dial(stream, "localhost:1"), |stream| other.accept(stream))
 }
 
 /// Dials a node of the CA `ca` with the certificate `visitor`, and returns the accepted end.
@@ -161,7 +161,10 @@ fn a_node_dials_only_nodes_c57() {
     let node = ca.node().credentials(&ca, Some(&ca.revoke(&bad::REVOKED)));
     let dial = |other: &Identity| {
         let config = server_config(other);
-        join(|stream| node.dial(stream), |stream| stream.secure(|socket| Session::accept(socket, config)))
+        join(
+            |stream| node.dial(stream, "localhost:1"),
+            |stream| stream.secure(|socket| Session::accept(socket, config)),
+        )
     };
     dial(&ca.node()).expect("a node");
     for (what, other) in bad::anywhere(&ca).into_iter().chain(bad::for_peers(&ca)) {

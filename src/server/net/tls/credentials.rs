@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::{fmt, io};
 
+use client::Address;
 use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::crypto::ring::kx_group;
 use rustls::crypto::CryptoProvider;
@@ -127,12 +128,16 @@ impl Credentials {
         })
     }
 
-    /// Upgrades an outgoing stream to another node to TLS.
-    pub fn dial(&self, stream: Stream) -> io::Result<Stream> {
+    /// Upgrades an outgoing stream to TLS. `listed` is the other node's `host:port` before its name was resolved.
+    pub fn dial(&self, stream: Stream, listed: &str) -> io::Result<Stream> {
         let (_, config) = self.for_peers.as_ref().ok_or(io::ErrorKind::Unsupported)?;
         let name = match (&self.policy.nodes, stream.remote()) {
             (NodeRule::ClusterName(name), _) => ServerName::DnsName(name.clone()),
-            (NodeRule::Host { .. }, Remote::At(address)) => ServerName::IpAddress(address.ip().into()),
+            // A gateway between members may route by this name (C-253). An IP address is not sent.
+            (NodeRule::Host { .. }, Remote::At(address)) => {
+                let host = Address::parse(listed).ok().and_then(|listed| ServerName::try_from(listed.host).ok());
+                host.map_or(ServerName::IpAddress(address.ip().into()), |host| host.to_owned())
+            }
             (NodeRule::Host { .. }, Remote::Local) => return Err(io::ErrorKind::Unsupported.into()),
         };
         stream.secure(|socket| Session::dial(socket, config.clone(), name))
@@ -154,11 +159,23 @@ impl Credentials {
     }
 
     /// Checks the caller of an accepted peer connection. The handshake also lets a caller pass that has only a server
-    /// certificate, for which this fails under etcd's flags (C-122).
+    /// or only a client certificate, for which this fails under etcd's flags (C-122).
     pub fn check_caller(&self, stream: &Stream) -> Result<(), rustls::Error> {
         let chain =
             stream.tls().filter(|_| self.policy.nodes.is_etcds()).and_then(|session| session.chain().split_first());
         chain.map_or(Ok(()), |(own, intermediates)| self.nodes.verify_caller(own, intermediates, UnixTime::now()))
+    }
+
+    /// Returns true if a caller's certificate would be that of a node if the node were dialled.
+    pub fn has_server_certificate(&self, stream: &Stream) -> bool {
+        let chain = stream.tls().and_then(|session| session.chain().split_first());
+        chain.is_some_and(|(own, intermediates)| self.nodes.verify(own, intermediates, UnixTime::now()).is_ok())
+    }
+
+    /// Returns true if etcd would admit a caller at its peer port (C-253).
+    pub fn may_read_pages(&self, stream: &Stream) -> bool {
+        let chain = stream.tls().and_then(|session| session.chain().split_first());
+        chain.is_some_and(|(own, intermediates)| self.nodes.may_read_pages(own, intermediates, UnixTime::now()))
     }
 
     fn lists(&self) -> impl Iterator<Item = &Arc<Revocations>> {

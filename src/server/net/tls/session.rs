@@ -43,6 +43,8 @@ pub struct Session {
     /// The trusted CAs that have name constraints. They are kept here because the other side need not send them in its chain.
     constrained: Arc<[CertificateDer<'static>]>,
     user_names: certificate::UserNames,
+    /// See [`Stream::restrict_to_pages`](crate::net::stream::Stream::restrict_to_pages).
+    pub(in crate::net) why_no_node: Option<Box<str>>,
     has_failed: bool,
 }
 
@@ -98,6 +100,7 @@ impl Session {
             names: None,
             constrained: Arc::default(),
             user_names: Default::default(),
+            why_no_node: None,
             has_failed: false,
         }
     }

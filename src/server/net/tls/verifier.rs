@@ -208,6 +208,19 @@ impl NodeVerifier {
         self.allowed.check(own)?;
         self.trust.refuse_revoked(own, intermediates)
     }
+
+    /// Whether etcd would admit a caller with this chain at its peer port, and so show it the pages there (C-253).
+    pub fn may_read_pages(
+        &self,
+        own: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> bool {
+        self.rule.is_etcds()
+            && verify_issued(&self.trust.ca_certs, Usage::Client, own, intermediates, now).is_ok()
+            && self.allowed.check(own).is_ok()
+            && self.trust.refuse_revoked(own, intermediates).is_ok()
+    }
 }
 
 impl ClientVerifier {
@@ -297,9 +310,14 @@ impl ClientCertVerifier for NodeVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        // A server certificate alone passes the handshake, because it is enough for a recorded member.
-        let as_server = |error| self.verify(own, intermediates, now).map_err(|_| error);
-        self.verify_caller(own, intermediates, now).or_else(as_server).map(|()| ClientCertVerified::assertion())
+        // A server certificate alone is enough for a recorded member, and a client certificate for the pages. Both pass
+        // the handshake, and `Credentials::check_caller` then tells them from a node's.
+        let has_other_use =
+            || self.verify(own, intermediates, now).is_ok() || self.may_read_pages(own, intermediates, now);
+        match self.verify_caller(own, intermediates, now) {
+            Err(error) if !has_other_use() => Err(error),
+            _ => Ok(ClientCertVerified::assertion()),
+        }
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {

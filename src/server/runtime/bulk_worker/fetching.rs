@@ -26,7 +26,8 @@ pub(crate) struct Fetch {
     pub(crate) wanted: Wanted,
     /// The peer address of the node that has the snapshot.
     pub(crate) address: SocketAddr,
-    pub(crate) uses_tls: bool,
+    /// The same address before its name was resolved, if the node is dialled with TLS.
+    pub(crate) tls_address: Option<String>,
 }
 
 /// Fetches snapshots over at most one connection at a time.
@@ -57,7 +58,7 @@ impl Fetching {
         self.close();
         self.attempts.log_at(now, Level::Info, format!("fetching {}", fetch.wanted));
         snapshots.fetcher.begin(now, fetch.wanted);
-        match self.connect(fetch.address, fetch.uses_tls) {
+        match self.connect(fetch.address, fetch.tls_address.as_deref()) {
             Ok(socket) => self.link = Some(SenderConnection { socket, is_connected: false, ready: false }),
             Err(error) => snapshots.fetcher.disconnected(&error.to_string(), &mut snapshots.shared),
         }
@@ -90,10 +91,10 @@ impl Fetching {
         next
     }
 
-    fn connect(&self, address: SocketAddr, uses_tls: bool) -> std::io::Result<PeerConnection> {
-        let mut socket = PeerConnection::new(match &self.certificates {
-            Some(certificates) if uses_tls => certificates.dial(address)?,
-            _ => Stream::dial(address)?,
+    fn connect(&self, address: SocketAddr, tls_address: Option<&str>) -> std::io::Result<PeerConnection> {
+        let mut socket = PeerConnection::new(match self.certificates.as_ref().zip(tls_address) {
+            Some((certificates, listed)) => certificates.dial(listed, address)?,
+            None => Stream::dial(address)?,
         });
         Keepalive::SNAPSHOT.apply(socket.stream())?;
         self.registry.register(socket.stream().source(), TOKEN, Interest::READABLE | Interest::WRITABLE)?;

@@ -149,7 +149,7 @@ impl Rig {
         let mut events = Events::with_capacity(8);
         let address = self.listener.local_addr().expect("bound");
         let wanted = Wanted::new(offer, hello(NodeId(1)));
-        self.fetching.begin(system::now(), Fetch { wanted, address, uses_tls: false }, &mut self.receiver);
+        self.fetching.begin(system::now(), Fetch { wanted, address, tls_address: None }, &mut self.receiver);
         let (stream, _) = self.listener.accept().expect("it connects");
         stream.set_nonblocking(true).expect("non-blocking");
         let mut same_socket = Some(stream.try_clone().expect("a second handle"));

@@ -178,7 +178,7 @@ fn connect(process: &Process, (node, addresses): &(NodeId, Vec<String>)) -> Resu
         return Err(NoAnswer::Silent("this node is too busy to ask it".to_owned()));
     };
     let dial = |listed: &str, address| match &process.certificates {
-        Some(certificates) if process.dials_with_tls(listed) => certificates.dial(address),
+        Some(certificates) if process.dials_with_tls(listed) => certificates.dial(listed, address),
         _ => Stream::dial(address),
     };
     let mut connection = Blocking::connect(addresses, dial, Duration::from_millis(PEER_TIMEOUT_MS))?;

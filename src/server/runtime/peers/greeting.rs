@@ -1,10 +1,12 @@
 //! Encodes and decodes the HELLO exchange between nodes. [`engine::node::links`] makes the decisions.
 
 use base::limits;
+use base::metrics::Counter;
 use base::time::Time;
 use client::Address;
 use engine::node::links::{Answered, Stage, Target};
 use engine::replica::Replica;
+use log::debug;
 use protocol::format::{Hello, HelloReply, Purpose, Refusal};
 use protocol::{frame, Frame};
 
@@ -25,6 +27,11 @@ impl Peers {
         replica: &mut Replica,
     ) -> Result<bool, PeerError> {
         let malformed = |error: &dyn std::fmt::Display| PeerError::Malformed(error.to_string());
+        if stage == Stage::Accepted
+            && (self.take_page_request(now, key, replica) || self.refuse_if_no_node(now, key, replica))
+        {
+            return Ok(false);
+        }
         let socket = &mut self.connections[key].socket;
         if stage == Stage::Doubted {
             let next = frame::split(socket.untaken(), limits::LARGE_PEER_FRAME_BYTES_MAX)
@@ -55,6 +62,18 @@ impl Peers {
         };
         self.answer(now, key, answered, replica);
         Ok(true)
+    }
+
+    /// Closes a connection whose certificate admits it only to the pages (C-253). Returns false for any other.
+    fn refuse_if_no_node(&mut self, now: Time, key: Key, replica: &mut Replica) -> bool {
+        let stream = &*self.connections[key].socket.stream();
+        let Some(why) = stream.why_no_node() else { return false };
+        let what = || format!("closed a connection from {} ({why})", stream.remote());
+        debug!("{}", what());
+        self.recorder.count(Counter::TlsHandshakesFailed);
+        self.process.gauges.refusals.refused(now, Port::Peers, Cause::Handshake, 1, what);
+        self.close(now, key, replica, "its certificate is not that of a node");
+        true
     }
 
     /// Queues the reply to a HELLO, if there is one, and applies the decision about the connection.

@@ -82,9 +82,9 @@ impl RaftLoop {
         let attempt = dial.start();
         match attempt.address.parse() {
             Ok(address) => {
-                let uses_tls = self.process.dials_with_tls(dial.address());
+                let tls_address = self.process.dials_with_tls(dial.address()).then(|| dial.address().to_owned());
                 let wanted = Wanted::new(&wanted, self.replica.hello());
-                self.links.jobs.batch().push(Job::Fetch(Box::new(Fetch { wanted, address, uses_tls })));
+                self.links.jobs.batch().push(Job::Fetch(Box::new(Fetch { wanted, address, tls_address })));
             }
             Err(_) => {
                 self.links.names.batch().push(LookUp { purpose: Purpose::Snapshot(wanted.from), attempt });

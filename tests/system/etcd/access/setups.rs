@@ -168,11 +168,13 @@ impl<'a> Trial<'a> {
         for (client, certificate) in certificates.clients.iter().take(if self.has("PEER") { usize::MAX } else { 0 }) {
             let caller =
                 Caller { address: &peer, ca: Some(&certificates.ca), certificate: certificate.as_ref(), ..of_clients };
+            let gets_page = caller.request("GET /members", "127.0.0.1", "");
             let is_admitted = match self.program {
-                Program::Etcd => caller.request("GET /members", "127.0.0.1", ""),
+                Program::Etcd => gets_page,
                 Program::Raftkv => caller.greet_as_node(if *client == "elsewhere" { ELSEWHERE } else { "127.0.0.1" }),
             };
             self.note(["peer", client, "peer"], is_admitted);
+            self.note(["peer", client, "members"], gets_page);
         }
     }
 
