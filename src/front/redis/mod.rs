@@ -32,6 +32,7 @@ mod table;
 mod timing;
 mod topology;
 mod transaction;
+mod wait;
 mod walk;
 
 use core::net::SocketAddr;
@@ -147,6 +148,8 @@ pub(crate) struct Client {
     has_lone_set: bool,
     /// One of this connection's writes may have enlarged a value since the last read permit, so value sizes read locally may be too small.
     has_large_write: bool,
+    /// A write has had an unknown outcome, and no later one has been executed.
+    has_unknown_write: bool,
     /// The command at the front of the read buffer has already waited for its expired keys to be removed.
     has_awaited_removal: bool,
     /// This node has caught up with the log, so it knows every user that was created before this connection opened.
@@ -515,8 +518,10 @@ impl Client {
             self.drains = false;
             self.writes.shrink_to(limits::WRITES_KEPT);
         }
-        if matches!(result, ForwardResult::NotExecuted(Reason::NoLeader)) {
-            self.refuse(Reason::NoLeader);
+        match result {
+            ForwardResult::NotExecuted(Reason::NoLeader) => self.refuse(Reason::NoLeader),
+            ForwardResult::NotExecuted(_) => {}
+            _ => self.has_unknown_write = matches!(result, ForwardResult::Unknown(_)),
         }
         if let Some(walk) = &mut self.walk {
             return walk.removed(result);

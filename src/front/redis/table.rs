@@ -10,8 +10,8 @@ use super::shape::Shape;
 use super::strings::read_property;
 use super::subscriptions::Kind::{Channel, Pattern};
 use super::{
-    access, client_list, command, connection, info, keys, scripts, strings, subscriptions, topology, transaction, walk,
-    Step,
+    access, client_list, command, connection, info, keys, scripts, strings, subscriptions, topology, transaction, wait,
+    walk, Step,
 };
 use crate::requests::RequestKind;
 use crate::resp::Arguments;
@@ -120,6 +120,8 @@ pub(super) static COMMANDS: &[Command] = &[
     row("discard", 1, NONE, Control(transaction::discard)),
     row("watch", -2, ALL, Control(transaction::watch)),
     row("unwatch", 1, NONE, Local(transaction::unwatch)),
+    row("wait", 3, NONE, Local(wait::wait)),
+    row("waitaof", 4, NONE, Local(wait::wait_for_sync)),
     row("scan", -2, NONE, Alone(walk::scan)).counted_as(RequestKind::Read),
     row("keys", 2, NONE, Alone(walk::keys)).counted_as(RequestKind::Read),
     row("dbsize", 1, NONE, Alone(walk::dbsize)).counted_as(RequestKind::Read),

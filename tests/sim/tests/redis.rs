@@ -1,10 +1,14 @@
 //! Tests of the Redis interface's contracts, in virtual time.
 
+use base::time::Span;
 use engine::service::SizeLimits;
+use front::redis::Mode;
+use front::Protocol;
 use protocol::forward::ForwardResult;
 use protocol::reply::Reason;
 use protocol::{Index, LogTime};
-use support::resp::{assert_replies, encode};
+use support::cluster::MemoryCluster;
+use support::resp::{assert_replies, encode, packet};
 use support::rig::{replies, Rig, WALL_CLOCK_MS};
 
 #[test]
@@ -89,6 +93,49 @@ fn each_write_gets_its_own_error_and_the_connection_stays_c67() {
         &format!("{}+PONG", "-ERR outcome unknown...; ".repeat(8)),
     );
     assert!(!rig.is_closed);
+}
+
+#[test]
+fn wait_follows_the_earlier_writes_and_counts_the_followers_of_a_majority_c254() {
+    for (size, followers) in [(1, 0), (2, 1), (3, 1), (4, 2), (5, 2)] {
+        let mut cluster = MemoryCluster::new(size);
+        let socket = cluster.connect(size as usize - 1, Protocol::Redis(Mode::Plain));
+        cluster.nodes.iter_mut().for_each(|node| node.is_disk_stalled = true);
+        cluster.send(socket, &packet(&["SET k v", "WAIT 0 1", "WAIT 9 0", "WAITAOF 0 9 0"]));
+        cluster.pass(Span::millis(50));
+        assert!(cluster.receive(socket).is_empty());
+        cluster.nodes.iter_mut().for_each(|node| node.is_disk_stalled = false);
+        cluster.pass(Span::millis(50));
+        let replies = String::from_utf8(cluster.receive(socket)).expect("text");
+        assert_eq!(replies, format!("+OK\r\n:{followers}\r\n:{followers}\r\n*2\r\n:1\r\n:{followers}\r\n"));
+    }
+}
+
+#[test]
+fn wait_confirms_no_write_whose_outcome_is_unknown_c254() {
+    let mut cluster = MemoryCluster::new(3);
+    let socket = cluster.connect(0, Protocol::Redis(Mode::Plain));
+    for (is_stalled, start, end) in
+        [(true, "-ERR outcome unknown", ":0\r\n*2\r\n:0\r\n:0\r\n"), (false, "+OK", ":1\r\n*2\r\n:1\r\n:1\r\n")]
+    {
+        cluster.nodes[1..].iter_mut().for_each(|node| node.is_disk_stalled = is_stalled);
+        cluster.pass(Span::secs(if is_stalled { 0 } else { 5 }));
+        cluster.send(socket, &packet(&["SET k v", "WAIT 1 0", "WAITAOF 1 1 0"]));
+        cluster.pass(Span::secs(10));
+        let replies = String::from_utf8(cluster.receive(socket)).expect("text");
+        assert!(replies.starts_with(start) && replies.ends_with(end), "{replies}");
+    }
+}
+
+#[test]
+fn wait_checks_its_arguments_and_can_be_in_a_transaction_c254() {
+    let mut rig = Rig::new();
+    rig.check(
+        "WAIT x 0; WAIT 1 x; WAIT 1 -1",
+        "-ERR value is not...; -ERR timeout is not...; -ERR timeout is negative",
+    );
+    rig.check("WAITAOF 2 0 0; WAITAOF 0 -1 0; WAITAOF 0 0 -1", "-ERR...0 and 1; -ERR...positive; -ERR...negative");
+    rig.check("MULTI; SET k v; WAIT 1 0; EXEC", "...+QUEUED; [+OK :0]");
 }
 
 #[test]
