@@ -101,15 +101,11 @@ pub fn read(disk: &Disk, path: &Path, args: ReadArgs) -> Result<Option<ForeignSt
 pub fn survey(disk: &Disk, path: &Path, args: ReadArgs) -> Result<Option<Survey>, RestoreError> {
     let Some(file) = open(disk, path) else { return placeholder::refuse(disk, path).map(|()| None) };
     let bytes = file.size().map_err(RestoreError::io("read", path))?;
-    survey_bytes(&mut |offset, buffer| file.read_at(offset, buffer), bytes, path, args).map(Some)
+    survey_at(&mut |offset, buffer| file.read_at(offset, buffer), bytes, path, args, None).map(Some)
 }
 
-/// Like [`survey`], for a file that has no path. Errors call it `name`.
-pub fn survey_bytes(read_at: ReadAt<'_>, bytes: u64, name: &Path, args: ReadArgs) -> Result<Survey, RestoreError> {
-    survey_at(read_at, bytes, name, args, None)
-}
-
-/// Like [`survey_bytes`], but [`Survey::keys`] is for the revision `at` instead of the file's last.
+/// Like [`survey`], for a file that has no path. Errors call it `name`. [`Survey::keys`] is for the revision `at`, or
+/// else for the file's last.
 pub fn survey_at(
     read_at: ReadAt<'_>,
     bytes: u64,

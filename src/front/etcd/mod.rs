@@ -90,9 +90,7 @@ impl Settings {
     fn allows_large(&self) -> bool {
         self.operations_max > limits::OPERATIONS_MAX || self.request_bytes_max > limits::WRITE_BYTES_MAX
     }
-}
 
-impl Settings {
     /// The most bytes that are discarded of a refused request (C-251).
     pub fn discarded_bytes_max(&self) -> usize {
         crate::limits::discarded_bytes_max(self.request_bytes_max)

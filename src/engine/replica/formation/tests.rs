@@ -712,7 +712,8 @@ fn an_empty_node_says_what_it_is_not_ready_for_c177() {
 
 #[test]
 fn founders_with_and_without_the_history_of_etcd_say_so_c215() {
-    let outline = storage::snapshot::ForeignOutline::new(protocol::Index(5), &Default::default(), Default::default());
+    let outline =
+        storage::snapshot::ForeignOutline::new(protocol::Index(5), &Default::default(), Default::default(), 0);
     let mark = outline.continuation(&members(1), 77).identity.members[0].incarnation;
     let newer = restored(0, mark.0, 500);
     let older = restored(2, 78, 501);
