@@ -73,7 +73,8 @@ impl OwnNode {
     fn has_data(&self) -> bool {
         let mut directories =
             self.data.iter().flat_map(|data| [Layout::Flat, Layout::Member].map(|it| it.node_dir(data)));
-        directories.any(|directory| paths::has_meta_files(&directory))
+        // A directory that this user must not search does not count, because it may be a real etcd's.
+        directories.any(|directory| paths::META_FILES.iter().any(|name| directory.join(name).exists()))
     }
 
     /// Whether the settings make a node listen at this port of 127.0.0.1.

@@ -45,16 +45,11 @@ pub(super) fn path(
     Ok(intended.path)
 }
 
+pub(super) const META_FILES: [&str; 2] = ["meta-a", "meta-b"];
+
 /// Returns true if the directory contains a node's meta files, or a member in etcd's layout.
 pub(super) fn holds_data(directory: &Path) -> bool {
-    has_meta_files(directory) || may_have(directory, "member")
-}
-
-pub(super) fn has_meta_files(directory: &Path) -> bool {
-    ["meta-a", "meta-b"].iter().any(|name| may_have(directory, name))
-}
-
-/// A directory that this user must not search may have any file.
-fn may_have(directory: &Path, name: &str) -> bool {
-    directory.join(name).try_exists().unwrap_or_else(|_| directory.is_dir())
+    // A directory that this user must not search may have them too.
+    let may_have = |name: &&str| directory.join(name).try_exists().unwrap_or_else(|_| directory.is_dir());
+    META_FILES.iter().chain(&["member"]).any(may_have)
 }
