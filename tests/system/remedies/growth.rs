@@ -89,6 +89,16 @@ fn a_sole_member_on_loopback_and_a_new_node_on_loopback_are_given_addresses_firs
     wait_until(LONG, "it is admitted", || db0.run("raftkv member add 1").0 == 0);
 }
 
+/// Behind NAT, the address that the operator has given the cluster is not the one in the settings.
+#[test]
+fn a_sole_member_whose_known_address_works_may_grow_whatever_its_settings_say_c240() {
+    let Some([mut db0, mut db1]) = machines() else { return };
+    db0.set(ON_LOOPBACK).set("listen-client = '0.0.0.0:7400'").set("listen-peer = '0.0.0.0:7401'").start();
+    db0.wait_until_well();
+    db0.succeed(&format!("raftkv member move 0 --client {} --peer {}", address(0, 7400), address(0, 7401)));
+    add(&mut db1, &db0);
+}
+
 #[test]
 fn a_member_that_was_admitted_around_an_outdated_address_corrects_it_c240() {
     let Some([mut db0, mut db1]) = machines() else { return };

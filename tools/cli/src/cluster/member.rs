@@ -342,17 +342,22 @@ fn check_reachable(members: &Members, id: u32, [client, peer]: [&str; 2]) -> Res
     check("advertise-peer", peer, |member| &member.peer_address)
 }
 
-/// Keeps a cluster from growing while its only member is known at an address at which the `new` node will not reach it.
-/// Nothing would correct that address afterwards (C-240).
+/// Keeps a cluster from growing while its only member is known at loopback, where the `new` node will not reach it.
+/// Nothing would correct that address afterwards (C-240). Any other address may work, whatever the settings say.
 fn check_sole_member(cluster: &Cluster, new: &Member) -> Result<(), Report> {
     let [MemberState { member: sole, .. }] = &cluster.members.members[..] else { return Ok(()) };
     let Member { id, client_address, peer_address, .. } = sole;
+    let is_cut_off = |known: &str, new: &str| is_loopback(known) && !is_loopback(new);
+    let is_peer_cut_off = is_cut_off(peer_address, &new.peer_address);
+    if !is_peer_cut_off && !is_cut_off(client_address, &new.client_address) {
+        return Ok(());
+    }
     let findings = health::judge(&cluster.rows);
     if let Some(finding) = findings.iter().find(|finding| finding.kind == Kind::AddressDiffers) {
         let what = format!("node {} would look for node {id} at an outdated address", new.id);
         return Err(Report::new("OUTDATED_ADDRESS", exit::CONFLICT, what, &format!("{finding}, and try again")));
     }
-    if is_loopback(peer_address) && !is_loopback(&new.peer_address) {
+    if is_peer_cut_off {
         let what = format!("node {id} is known at {client_address}/{peer_address}, which other machines cannot reach");
         let hint = format!(
             "give node {id} the addresses of its machine in `peers`, restart it, and run \
