@@ -4,7 +4,7 @@
 //! *silent* connection, which has begun no request. Instead it makes way, like one that owes a login, when the node has
 //! no memory or no file for a newcomer, or when the thread has too many connections without a login.
 
-use base::account::CONNECTION_BYTES;
+use base::account::{Share, CONNECTION_BYTES};
 use base::metrics::Counter;
 use base::time::Time;
 use engine::service::Service;
@@ -50,6 +50,18 @@ impl Connections {
                 return;
             }
             self.service.ledger.note_refusal();
+        }
+    }
+
+    /// Displaces connections while their memory is short. Watches, waiting locks and the newcomers of other threads
+    /// need it too. A connection first gets the time that it would have for a login.
+    pub(super) fn relieve_memory(&mut self, now: Time, host: &mut dyn Host) {
+        let grace = self.settings.login_timeout;
+        while self.service.ledger.is_short(Share::Connections)
+            && self.oldest_displaceable().is_some_and(|opened| now.since(opened) >= grace)
+        {
+            self.displace(host);
+            self.service.ledger.exchange();
         }
     }
 }

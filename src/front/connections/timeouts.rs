@@ -91,6 +91,7 @@ impl Connections {
             self.recorder.count(Counter::ClientConnectionsRefused);
             self.dismiss(id, why, host);
         }
+        self.relieve_memory(now, host);
         self.buffers.settle();
         self.service.settle();
         if self.service.has_charged_buffers() {

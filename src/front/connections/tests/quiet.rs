@@ -139,6 +139,21 @@ fn a_newcomer_without_memory_displaces_the_oldest_silent_connection_and_no_other
 }
 
 #[test]
+fn silent_connections_leave_memory_for_the_watches_of_other_clients_c250() {
+    let mut rig = Rig::with_timeouts();
+    rig.front.service().published().clients.set_limit(BYTES_MIN);
+    let is_short = |rig: &Rig| rig.front.service().ledger.is_short(base::account::Share::Connections);
+    let mut ids = Vec::new();
+    while !is_short(&rig) {
+        ids.push(rig.begin(REDIS, b""));
+    }
+    assert_eq!(rig.closed(&ids), [0_usize; 0]);
+    rig.pass(60);
+    assert!(!is_short(&rig));
+    assert_eq!(rig.closed(&ids), [0]);
+}
+
+#[test]
 fn a_quiet_client_gets_pings_and_is_closed_once_it_stops_answering_c252() {
     let (mut rig, id) = Rig::with_pings();
     let others = [rig.begin(REDIS, b""), rig.begin(Protocol::Etcd, b""), rig.client()];
