@@ -40,8 +40,22 @@ pub(super) struct MemberRow {
     pub(super) status: Option<MemberStatus>,
 }
 
+/// The advised memory and disk hold a large value, but may be too small for a request that writes it (C-262).
+fn large_value(bytes: usize) -> Option<Obstacle> {
+    (bytes > base::limits::STORED_VALUE_BYTES_MAX).then(|| {
+        let what = format!("etcd has a value of {}, which is above the default limit", terminal::size(bytes as u64));
+        let remedy =
+            "to go on writing such values, keep --max-request-bytes; for 10 MiB, give each member 1856 MiB of \
+                      memory and 1 GiB of disk";
+        Obstacle::new("large_value", what, remedy)
+    })
+}
+
 impl Report {
-    pub(super) fn of(Survey { mut summary, cluster, mut obstacles, moved, .. }: Survey, plan: Plan) -> Report {
+    pub(super) fn of(
+        Survey { mut summary, cluster, mut obstacles, moved, longest_value, .. }: Survey,
+        plan: Plan,
+    ) -> Report {
         obstacles.append(&mut summary.warnings);
         Report {
             summary,
@@ -52,7 +66,7 @@ impl Report {
             flags: Vec::new(),
             has_settings: false,
             obstacles,
-            warnings: Vec::new(),
+            warnings: Vec::from_iter(large_value(longest_value)),
         }
     }
 

@@ -26,6 +26,8 @@ pub struct Survey {
     /// The TTL of each lease in milliseconds, by its id.
     pub leases: BTreeMap<u64, u64>,
     pub moved: MovedHistory,
+    /// The length of the longest value, also in the moved history.
+    pub longest_value: usize,
     /// Frozen members with the same member list form a cluster exactly if this is equal (C-211).
     pub checksum: u64,
 }
@@ -56,13 +58,24 @@ impl Survey {
         let scope = Scope { digest_at: at, ..Scope::WHOLE };
         let contents = buckets::contents(&mut File::open(read_at, bytes, args.hash())?, scope)?;
         let checksum = contents.checksum();
+        let longest_value = contents.longest_value();
         let Contents { first, revision, keys, digest, recent, footprint, leases, users, obstacles } = contents;
         // Both readers visit the bucket `auth`, and an open file yields each page only once. A restore needs none of
         // the cluster's records, so their damage is no error.
         let cluster = cluster::read(&mut File::open(read_at, bytes, Hash::Ignored)?).unwrap_or_default();
         let summary = EtcdSummary::new(revision, keys.count(), &leases, &users, footprint, args).in_cluster(&cluster);
         let moved = recent.summary();
-        Ok(Survey { summary, history: [first, revision], cluster, obstacles, keys: digest, leases, moved, checksum })
+        Ok(Survey {
+            summary,
+            history: [first, revision],
+            cluster,
+            obstacles,
+            keys: digest,
+            leases,
+            moved,
+            longest_value,
+            checksum,
+        })
     }
 }
 
