@@ -145,6 +145,8 @@ fn all_obstacles_are_named_at_once() {
     for (key, bytes) in [("storable", 1_600_000), (&"k".repeat(5_000), 1)] {
         put(&etcd, key, bytes);
     }
+    let report = String::from_utf8(etcd.run_move(&["check"]).stdout).expect("text");
+    assert!(report.contains("warning: etcd has a value of 1.5 MiB"), "{report}");
     // etcdctl sends at most 2 MiB.
     for key in ["one", "two"] {
         http(
