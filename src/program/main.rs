@@ -511,7 +511,7 @@ mod tests {
         let lines: Vec<&str> = said.lines().collect();
         assert_eq!(lines[0], concat!("raftkv ", env!("CARGO_PKG_VERSION")));
         assert!(lines[1].starts_with("commit: ") && lines[1].len() > 8, "{said}");
-        assert_eq!(lines[2], "formats: protocol 1, log 1, meta 2, snapshot 6");
+        assert_eq!(lines[2], "formats: protocol 1, log 1, meta 2, snapshot 7");
         let short = typed("raftkv -V").err().expect("it is shown").to_string();
         assert_eq!(short.trim_end(), lines[0]);
     }

@@ -106,7 +106,7 @@ fn the_pages_report_a_healthy_cluster() {
     let page = metrics(&cluster, leader);
     assert_eq!(sample(&page, "raftkv_is_leader"), Some(1.0));
     let build = page.lines().find(|line| line.starts_with("raftkv_build_info{")).expect("it names its build");
-    for label in ["{version=\"", ",commit=\"", ",protocol=\"1\"", ",log=\"1\"", ",meta=\"2\"", ",snapshot=\"6\""] {
+    for label in ["{version=\"", ",commit=\"", ",protocol=\"1\"", ",log=\"1\"", ",meta=\"2\"", ",snapshot=\"7\""] {
         assert!(build.contains(label), "{build}");
     }
     assert_eq!(sample(&page, "raftkv_ready"), Some(1.0));
