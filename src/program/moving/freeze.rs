@@ -157,7 +157,11 @@ impl fmt::Display for Frozen {
         } else {
             SWAP
         };
-        write!(f, "{}\n{next}\nTo stay with etcd, run `raftkv move cancel`.", cli::paragraph(&result))
+        writeln!(f, "{}", cli::paragraph(&result))?;
+        if self.plan.flags_will_change && !self.plan.for_restore {
+            writeln!(f, "First change the flags that raftkv refuses, which `raftkv move check` names.")?;
+        }
+        write!(f, "{next}\nTo stay with etcd, run `raftkv move cancel`.")
     }
 }
 

@@ -306,7 +306,8 @@ fn admit(
         }
         let hint = format!(
             "start it with an empty data directory, and try again once `raftkv member list` shows it waiting. Unless it runs \
-             as etcd, use: raftkv serve --id {id} --data DIR --join {} --listen-client HOST:PORT --listen-peer HOST:PORT",
+             as etcd, use this, with the members' TLS flags or --insecure: \
+             raftkv serve --id {id} --data DIR --join {} --listen-client HOST:PORT --listen-peer HOST:PORT",
             peers.join(",")
         );
         return Err(Report::new("NO_SUCH_NODE", exit::NOT_FOUND, what, &hint));

@@ -276,7 +276,7 @@ fn hint(error: &Error) -> String {
         (_, Reason::ValueTooLarge) => {
             "a value has at most 1 MiB, or the server's value-bytes-max if lower: split it"
         }
-        (_, Reason::ResultsTooLarge) => "use fewer or smaller values in one transaction",
+        (_, Reason::ResultsTooLarge) => "ask for fewer or smaller values at once; `raftkv get` reads any single value",
         (Status::TooLarge, _) => "split the request into smaller ones",
         (_, Reason::EmptyKey) => "a key must have at least one byte",
         (_, Reason::HistoryOff) => "`raftkv history on` keeps the changes from then on",
