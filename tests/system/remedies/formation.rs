@@ -69,7 +69,8 @@ fn a_copy_that_runs_beside_its_original_becomes_a_drill_c77() {
     db1.stop().succeed("cp -r node-1 ../db2");
     db1.start();
     db1.wait_until_well();
-    db0.succeed("raftkv put kept yes && raftkv snapshot save b.snap");
+    // As the leader, node 0 would know that the copy lacks acknowledged entries, and refuse it for that.
+    db0.succeed("raftkv member lead 1 && raftkv put kept yes && raftkv snapshot save b.snap");
     // With the record of the latest start, the copy is as good as one of the running node.
     db2.succeed("cp ../db1/node-1/starts node-1");
     db2.set_to_join(0)

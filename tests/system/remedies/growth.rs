@@ -96,7 +96,8 @@ fn a_sole_member_whose_known_address_works_may_grow_whatever_its_settings_say_c2
     db0.set(ON_LOOPBACK).set("listen-client = '0.0.0.0:7400'").set("listen-peer = '0.0.0.0:7401'").start();
     db0.wait_until_well();
     db0.succeed(&format!("raftkv member move 0 --client {} --peer {}", address(0, 7400), address(0, 7401)));
-    add(&mut db1, &db0);
+    db1.set_to_join(0).set("listen-client = '10.77.0.11:7410'").set("listen-peer = '10.77.0.11:7411'").start();
+    db0.follow(&db0.finding("not a member of this cluster yet"), "raftkv member add");
 }
 
 #[test]

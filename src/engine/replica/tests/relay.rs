@@ -201,8 +201,8 @@ fn forwarded_writes_wait_until_their_results_fit_into_the_leader_c27() {
     let mut rig = Rig::led(3);
     rig.relay(0, Op::Set(b"value", 0));
     rig.settled();
-    // Each follower has a share of 4 MiB, which takes three of the largest results. The leader assumes those at first.
-    rig.replicas[0].published().clients.set_limit(16 << 20);
+    // Each follower has a share of 5 MiB, which takes three of the largest results. The leader assumes those at first.
+    rig.replicas[0].published().clients.set_limit(20 << 20);
     let before = rig.replicas[0].published().commit();
     let logged = |rig: &Rig| rig.replicas[0].raft().expect("a member").last().index.0 - before.0;
     rig.disk_held.extend([0, 1, 2]);
@@ -212,7 +212,7 @@ fn forwarded_writes_wait_until_their_results_fit_into_the_leader_c27() {
     rig.pass(Span::millis(5));
     assert_eq!(logged(&rig), 3);
 
-    rig.replicas[0].set_unsent_results(|_| 4 << 20);
+    rig.replicas[0].set_unsent_results(|_| 5 << 20);
     rig.disk_held.clear();
     rig.pass(Span::millis(5));
     assert_eq!(rig.settled().len(), 3);

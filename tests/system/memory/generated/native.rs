@@ -71,6 +71,7 @@ pub fn encode(name: &str, draw: &mut Draw<'_>, number: u64, session: SessionId) 
         "RevisionAt" => Request::RevisionAt { time: u64::from(u32::MAX) },
         "Revisions" => Request::Revisions(span),
         "Differences" => Request::Differences(span),
+        "NextDifference" => Request::NextDifference(span),
         "History" if draw.one_in(2) => Request::History,
         "ReadTransaction" => {
             fill_transaction(&mut transaction, draw, false);

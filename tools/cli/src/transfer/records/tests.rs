@@ -194,8 +194,9 @@ fn what_is_long_is_not_repeated_whole() {
     ] {
         assert!(wrong(&input).len() < 1000, "{}", wrong(&input).len());
     }
-    let endless = format!("{{\"key\":\"{}\"}}", "x".repeat(11 << 20));
-    assert!(wrong(&endless).contains("longer than any key"), "{}", wrong(&endless));
+    let endless = format!("{{\"key\":\"{}\"}}", "x".repeat(62 << 20));
+    let error = wrong(&endless);
+    assert!(error.contains("longer than any key"), "{error}");
 }
 
 #[test]
