@@ -22,7 +22,7 @@ use protocol::roster::Membership;
 use protocol::{Entry, EntryKind, Index, LogTime, Position};
 use raft::{Installed, Proposal, Raft};
 
-use self::phase::{Phase, Slot};
+use self::phase::{OwnPhase, Slot};
 use self::safety_copy::SafetyCopy;
 use self::schedule::{load_cost, Period, Replay, Schedule, Threshold};
 use self::size::SnapshotSize;
@@ -53,7 +53,7 @@ pub struct Snapshots {
     /// The largest load cost since then.
     peak_cost: u64,
     schedule: Schedule,
-    phase: Phase,
+    phase: OwnPhase,
     copy: SafetyCopy,
     space: SpaceLimits,
     taking: Option<ActiveSnapshot>,
@@ -100,7 +100,7 @@ impl Snapshots {
     /// Creates the state at startup. `applied` is where `newest` ends, if it exists. A restored state has no snapshot,
     /// and gets one at once.
     pub fn new(applied: Position, newest: Option<SnapshotFile>) -> Self {
-        let phase = Phase::new(applied.id.index, newest.is_none());
+        let phase = OwnPhase::new(applied.id.index, newest.is_none());
         Self { applied, newest, phase, is_forced: newest.is_none() && applied.id.index > Index(0), ..Self::default() }
     }
 
@@ -203,7 +203,7 @@ impl Snapshots {
         self.asked.push(Waiter { reply_to, deadline });
     }
 
-    /// Whether to [take](Snapshots::take) a snapshot now: the [`Schedule`] or the [`Phase`] says so, the disk needs
+    /// Whether to [take](Snapshots::take) a snapshot now: the [`Schedule`] or the [`OwnPhase`] says so, the disk needs
     /// one, or a client has requested one.
     pub fn is_due(
         &mut self,

@@ -49,7 +49,7 @@ impl Slot {
 }
 
 #[derive(Debug)]
-pub(super) struct Phase {
+pub(super) struct OwnPhase {
     clock: Clock,
     /// The entries that have not advanced the clock yet.
     uncounted: Replay,
@@ -98,16 +98,16 @@ impl Clock {
     }
 }
 
-impl Default for Phase {
-    fn default() -> Phase {
-        Phase::new(Index(0), true)
+impl Default for OwnPhase {
+    fn default() -> OwnPhase {
+        OwnPhase::new(Index(0), true)
     }
 }
 
-impl Phase {
+impl OwnPhase {
     /// `is_common` says whether the other nodes have begun with the state at `applied` too.
-    pub(super) fn new(applied: Index, is_common: bool) -> Phase {
-        Phase {
+    pub(super) fn new(applied: Index, is_common: bool) -> OwnPhase {
+        OwnPhase {
             clock: Clock { origin: applied, is_common, ..Clock::default() },
             uncounted: Replay::default(),
             next_anchor: None,

@@ -11,7 +11,7 @@ const ENTRY_BYTES: u64 = 100_000;
 
 struct Node {
     slot: Option<Slot>,
-    phase: Phase,
+    phase: OwnPhase,
     replay: Replay,
     /// The load cost at the last snapshot.
     load_cost: u64,
@@ -45,7 +45,7 @@ impl Cluster {
     fn new(count: u32, period: u64) -> Cluster {
         let node = |id| Node {
             slot: Slot::of(NodeId(id), &voters(count)),
-            phase: Phase::default(),
+            phase: OwnPhase::default(),
             replay: Replay::default(),
             load_cost: 0,
             writes_until: 0,
@@ -103,7 +103,7 @@ impl Cluster {
     fn restart(&mut self, node: usize) {
         let node = &mut self.nodes[node];
         let newest = *node.taken.last().expect("it has a snapshot");
-        node.phase = Phase::new(Index(newest), false);
+        node.phase = OwnPhase::new(Index(newest), false);
         node.phase.uncounted = node.replay;
     }
 
