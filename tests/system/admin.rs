@@ -131,7 +131,7 @@ fn the_pages_report_a_healthy_cluster() {
     assert_eq!(keys(&page), keys(&shown));
     assert_eq!(keys(&page["counters"]), keys(&shown["counters"]));
     assert_eq!(page["schema"], 1, "its number rises only when a field leaves or changes its meaning");
-    assert_eq!(page["formats"]["snapshot"], 6);
+    assert_eq!(page["formats"]["snapshot"], 7);
     for key in ["schema", "id", "role", "address", "cluster", "leader", "connected", "name", "version", "commit"] {
         assert_eq!(page[key], shown[key], "{key}");
     }

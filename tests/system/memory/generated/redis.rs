@@ -53,6 +53,8 @@ fn forms(name: &str) -> &'static str {
         "kv.cas" => "_ $key 0 $value",
         "kv.range" => "_ $range | _ $range LIMIT 100000",
         "kv.session" => "_ OPEN",
+        "wait" => "SET $key $value; _ 1 0",
+        "waitaof" => "SET $key $value; _ 1 1 0",
         "hello" => "_ 3",
         "auth" => "_ $name password",
         "echo" => "_ $value",
