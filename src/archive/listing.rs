@@ -10,7 +10,7 @@
 //!
 //! The objects of an idle cluster all have one revision. Its daily bases sort first, and then its idle marks by their
 //! times. Only the first and the last marks say anything, so a listing skips to the time of the newest of those bases.
-//! It never skips the first or the last chunk of a revision.
+//! A listing never skips the first or the last chunk of a revision.
 //!
 //! | command | what it lists |
 //! |---|---|

@@ -30,12 +30,13 @@ pub struct EtcdArgs {
 /// Says where and when the member runs whose flags are read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Place {
-    /// It is this process, or would be started like it.
+    /// The member is this process, or would be started like it.
     #[default]
     Here,
-    /// It will run on this host with etcd's data, perhaps in a container whose directories this process does not see.
+    /// The member will run on this host with etcd's data, perhaps in a container whose directories this process does
+    /// not see.
     ThisHost,
-    /// It will run with etcd's data, and nothing on this host says anything about it.
+    /// The member will run with etcd's data, and nothing on this host says anything about it.
     OtherHost,
 }
 

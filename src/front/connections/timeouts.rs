@@ -23,7 +23,7 @@ const ABANDONED_AFTER_MS: u64 = 25_000;
 /// The order in which connections are closed if too many have no login (C-250). Each has the connection's number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Surplus {
-    /// Those that may be displaced go first, from the oldest on.
+    /// Connections that may be displaced go first, from the oldest on.
     Displaced(u64),
     /// One that has a call does not make way for a newer one, so here the newest goes first.
     Refused(Reverse<u64>),

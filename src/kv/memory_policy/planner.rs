@@ -62,7 +62,7 @@ pub struct Readings {
     pub cannot_shed: bool,
 }
 
-/// What the committed entries may do. The first batch that applies any uses up the grant.
+/// The decision on the committed entries. The first batch that applies any uses up the grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Entries {
     /// Their steps may allocate this many bytes.

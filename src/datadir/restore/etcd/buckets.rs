@@ -40,7 +40,7 @@ pub(super) struct Contents {
     pub(super) obstacles: Vec<Obstacle>,
 }
 
-/// What a pass over a file is to find.
+/// The results that are wanted from a pass over a file.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Scope {
     /// Later changes to keys are left out.
@@ -55,7 +55,7 @@ pub(super) struct Scope {
 pub struct KeysDigest {
     pub revision: Index,
     pub count: u64,
-    /// It covers each key's name, value, revisions, version and lease.
+    /// The hash of each key's name, value, revisions, version and lease.
     pub hash: u64,
 }
 

@@ -64,7 +64,7 @@ pub struct Memory {
     next_hurry: Time,
 }
 
-/// What a plan takes from Raft.
+/// The part of Raft's state on which a plan depends.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Role {
     is_leader: bool,

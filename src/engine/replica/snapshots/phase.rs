@@ -28,7 +28,7 @@ const LAPS_PER_ANCHOR: f64 = 48.0;
 const TOLERANCE: f64 = 1.0 / 32.0;
 /// A slot stays open for this many laps, in case the previous snapshot is still being written.
 const SLOT_LAPS: f64 = 1.0 / 3.0;
-/// Of this many snapshots, one may be owed to shifts.
+/// Shifts may cause one of this many snapshots.
 const SNAPSHOTS_PER_SHIFT: u32 = 11;
 /// The credit suffices for an anchor right after a snapshot out of turn.
 const CREDIT_MAX: u32 = 2 * SNAPSHOTS_PER_SHIFT;

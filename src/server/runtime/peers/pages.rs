@@ -18,7 +18,7 @@ use crate::runtime::process::Process;
 
 const JSON: &str = "application/json";
 
-/// What the first bytes of a connection ask for.
+/// The request in the first bytes of a connection.
 #[derive(Debug, PartialEq, Eq)]
 enum Asked {
     NoPage,

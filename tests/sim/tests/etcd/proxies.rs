@@ -1,4 +1,4 @@
-//! What libraries and proxies need of the etcd port's connections.
+//! Tests that the etcd port's connections suit libraries and proxies.
 
 use base::time::Span;
 use front::etcd::{Access, Keepalive};
