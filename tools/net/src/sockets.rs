@@ -100,6 +100,12 @@ impl Sockets {
         nanos(instant.saturating_duration_since(self.epoch))
     }
 
+    /// Lets the clock count from `instant` if that is earlier, because [`Self::time_of`] has no negative times. Call
+    /// this before any time is read.
+    pub fn extend_clock_back_to(&mut self, instant: Instant) {
+        self.epoch = self.epoch.min(instant);
+    }
+
     pub fn restart_clock(&mut self) {
         self.epoch = Instant::now();
         self.alarm = 0;

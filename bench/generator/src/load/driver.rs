@@ -45,7 +45,10 @@ impl Load {
         let value_bytes = generator.value_bytes_max().min(target.protocol.value_bytes_max);
         let value = (0..value_bytes).map(|at| b'a' + (at % 26) as u8).collect();
         let measured = Measured::default();
-        let sockets = Sockets::new(count)?;
+        let mut sockets = Sockets::new(count)?;
+        // A thread that begins after `start` still owes the requests that have been due since then.
+        sockets.extend_clock_back_to(start);
+        let now = sockets.now();
         let requests = Requests {
             load: self,
             target,
@@ -53,12 +56,12 @@ impl Load {
             measured,
             key: Vec::new(),
             value,
-            now: 0,
+            now,
             start: sockets.time_of(start),
             end: end.map_or(u64::MAX, |end| sockets.time_of(end)),
             pending: 0,
             is_exhausted: false,
-            answered_at: 0,
+            answered_at: now,
         };
         let driver = Driver {
             sockets,

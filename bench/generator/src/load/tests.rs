@@ -94,7 +94,7 @@ fn run_closed(connections: u32, depth: u32, addresses: &[SocketAddr]) -> Measure
 }
 
 /// Runs an open loop against a server that reads nothing until `stall` after the start of the measurement. The warm-up
-/// absorbs the driver's startup delay, which would otherwise change the number of measured requests.
+/// absorbs the driver's startup delay, which would otherwise add to the latencies.
 fn run_open(rate: f64, duration: Duration, stall: Duration, serve: fn(TcpStream)) -> Measured {
     let start = Instant::now() + Duration::from_millis(500);
     let address = server(move |stream| {
@@ -132,6 +132,14 @@ fn an_open_loop_adds_a_stall_to_the_latency_of_all_due_requests() {
     // 40 % of the requests were due during the stall. On average, they waited for half of the stall.
     assert!(measured.latencies().us(90.0) > 200_000.0, "{}", measured.latencies().us(90.0));
     assert!(measured.latencies().us(75.0) > 80_000.0, "{}", measured.latencies().us(75.0));
+}
+
+#[test]
+fn an_open_loop_that_begins_late_accounts_for_all_due_requests() {
+    let load = Load { rate: Some(1000.0), duration: Duration::from_millis(300), ..Load::updates() };
+    let start = Instant::now().checked_sub(Duration::from_millis(200)).expect("the machine has run that long");
+    let measured = run(&load, &target(&[server(echo)], LONG), start);
+    assert_eq!(measured.completed() + measured.failures(), 300, "{measured:?}");
 }
 
 #[test]
