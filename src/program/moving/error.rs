@@ -75,8 +75,9 @@ impl Failure {
                  without TLS needs --allow-unencrypted-password"
             }
             Failure::Replaced(_) => {
-                "to go on, start raftkv wherever etcd still runs. To go back, start etcd there again, and run `raftkv move \
-                 cancel`. Once all members have run raftkv together, only `raftkv snapshot convert` leads back"
+                "if all members have run raftkv together, the move is complete, and only `raftkv snapshot convert` \
+                 leads back. Otherwise, start raftkv wherever etcd still runs; or, to go back, start etcd again \
+                 wherever raftkv runs, and run `raftkv move cancel`"
             }
         }
     }

@@ -128,6 +128,7 @@ fn a_freeze_and_a_cancel_need_every_member_as_etcd() {
     etcd.start_raftkv(2);
     wait_until(LONG, "raftkv answers", || etcd.run_move(&["cancel"]).status.code() != Some(5));
     assert_refused(&etcd.run_move(&["cancel"]), 4, &format!("{} already runs raftkv", etcd.client_url(2)));
+    assert_refused(&etcd.run_move(&["cancel"]), 4, "hint: if all members have run raftkv together");
     assert_refused(&etcd.etcdctl(0, &["del", "k"]), 1, "corrupt cluster");
 
     etcd.kill(2);
