@@ -1,9 +1,10 @@
 //! A generated load of all commands of all ports, against three nodes in memory cgroups (C-94).
 //!
 //! A seed chooses the memory, whether the followers have more of it, how full the store is, and whether clients use
-//! TLS and large requests. Several threads then send random [bursts](burst), while one follower is killed again and again. No node may
-//! exit or exceed its accounts, the [steady clients](steady) are served throughout, and the whole limit is usable once
-//! everything has been removed. Before that, an ordinary load on the empty store must see no refusal.
+//! TLS and large requests. Several threads then send random [bursts](burst), while one follower is killed again
+//! and again. No node may exit or exceed its accounts, the [steady clients](steady) are served throughout, and the
+//! whole limit is usable once everything has been removed. Before that, an ordinary load on the empty store must see no
+//! refusal.
 
 mod audit;
 mod burst;
