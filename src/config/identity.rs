@@ -9,6 +9,7 @@ use notation::{quoted, Notation as _, Peers};
 use protocol::format::Member;
 use protocol::NodeId;
 
+use super::own_node::PACKAGE_SETTINGS;
 use super::source::{MergedSettings, ServeArgs};
 use super::value::{reader, Addresses, Id, Listen};
 use super::{absent, machine, members, paths, ConfigError, Settings};
@@ -135,6 +136,12 @@ impl Identity {
             Some(file) => command.push_str(&format!(" --config {}", quoted(&file.display().to_string()))),
             None => command.push_str(&format!(" --peers {}", quoted(&Peers(members.clone()).show()))),
         }
+        if config == Some(Path::new(PACKAGE_SETTINGS)) {
+            // The service reads only the file, and a container may have the same file without the service.
+            command = format!(
+                "systemctl enable --now raftkv\nwithout systemd, or with another id or directory than in the file: {command}"
+            );
+        }
         let others: Vec<String> =
             members.iter().map(|member| member.id).filter(|other| other != id).map(|other| other.to_string()).collect();
         if others.is_empty() {
@@ -170,6 +177,14 @@ mod tests {
         let Peers(members) = Peers::read(peers).expect("a member");
         let identity = Identity { id: NodeId(0), data: "d".into(), node_dir: "d".into(), members };
         assert!(identity.next_step(None).contains(peers), "{}", identity.next_step(None));
+    }
+
+    #[test]
+    fn a_node_that_is_restored_with_the_settings_of_the_package_is_started_as_its_service() {
+        let identity = Identity { id: NodeId(0), data: "d".into(), node_dir: "d".into(), members: Vec::new() };
+        let step = |file: &str| identity.next_step(Some(Path::new(file)));
+        assert!(step(PACKAGE_SETTINGS).starts_with("start it: systemctl enable --now raftkv\n"));
+        assert_eq!(step("own.toml"), "start it: raftkv serve --id 0 --data d --config own.toml");
     }
 
     #[test]

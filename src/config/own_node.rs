@@ -12,7 +12,7 @@ use super::source::{MergedSettings, ServeArgs};
 use super::{members, paths, ConfigError, Settings};
 
 /// The settings file of the Debian package.
-const PACKAGE_SETTINGS: &str = "/etc/raftkv/raftkv.toml";
+pub(crate) const PACKAGE_SETTINGS: &str = "/etc/raftkv/raftkv.toml";
 /// The data directories that etcd gets from kubeadm and most other deployers, and from Debian's etcd.service.
 const ETCD_DATA: [&str; 2] = ["/var/lib/etcd", "/var/lib/etcd/default"];
 
