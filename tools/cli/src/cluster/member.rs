@@ -236,13 +236,18 @@ fn list(client: &mut Client, globals: &Globals, only_known: bool) -> Result<(), 
                 Some(why) => text::wrap(&format!("{why}; {HINT_ASK_MEMBER}"), 80),
                 None => tolerated_in_words(tolerated),
             };
-            let hint = members.waiting.first().map(|node| format!("\n{}", admission(&cluster, node)));
             let findings = health::judge(rows).into_iter().filter(|finding| finding.kind == Kind::Replacement);
             let countdowns: String =
                 findings.map(|finding| format!("\n{}", text::wrap(&text::printable(&finding.text), 80))).collect();
-            format!("{table}{words}{}{countdowns}", hint.unwrap_or_default())
+            format!("{table}{words}{}{countdowns}", admissions(&cluster))
         }
     })
+}
+
+/// Returns the hints for all waiting nodes, each after a line break.
+fn admissions(cluster: &Cluster) -> String {
+    let lines = Vec::from_iter(cluster.members.waiting.iter().map(|node| format!("\n{}", admission(cluster, node))));
+    lines.concat()
 }
 
 /// Returns a hint on how to admit a waiting node.
@@ -507,6 +512,16 @@ mod tests {
     #[test]
     fn only_voters_connected_to_the_leader_count() {
         assert_eq!([3, 2, 1].map(|heard| cluster("db", heard).tolerated()), [Some(1), Some(0), None]);
+    }
+
+    #[test]
+    fn every_waiting_node_gets_a_hint() {
+        let mut cluster = cluster("db", 3);
+        let known = cluster.members.members[0].member.clone();
+        let waiting = |id| WaitingNode { member: Member { id: NodeId(id), ..known.clone() }, has_data: false };
+        cluster.members.waiting = vec![waiting(3), waiting(4)];
+        let hints = admissions(&cluster);
+        assert!(hints.contains("raftkv member add 3\n") && hints.ends_with("raftkv member add 4"), "{hints}");
     }
 
     #[test]
