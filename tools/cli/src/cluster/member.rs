@@ -7,7 +7,7 @@ use client::{Address, Client};
 use health::{Kind, Voters};
 use protocol::format::Member;
 use protocol::members::{MemberAction, MemberChange, MemberState, Members, Vote, WaitingNode};
-use protocol::reply::{Effect, Role};
+use protocol::reply::{Effect, Reason, Role};
 use protocol::NodeId;
 use serde_json::{json, Value};
 use terminal::table;
@@ -323,7 +323,7 @@ fn admit(
     let (client_address, peer_address) = (&*member.client_address, &*member.peer_address);
     let action = MemberAction::Admit { is_to_vote, client_address, peer_address };
     let change = MemberChange { action, is_rehearsal, node: member.id, incarnation: member.incarnation };
-    client.change_members(change).map_err(|error| failed(&error, &format!("node {id}")))?;
+    client.change_members(change).map_err(|error| not_admitted(&cluster, &error, id))?;
     if is_rehearsal {
         return print_dry_run(globals, id, "can be admitted", &cluster, Some(is_to_vote));
     }
@@ -331,6 +331,17 @@ fn admit(
     let now = poll(client, false)?;
     let vote = now.state(id).map_or(Vote::Gets, |state| state.vote);
     said(globals, id, if vote == Vote::Has { "is a member with a vote" } else { "is a member without a vote" }, &now)
+}
+
+/// Reports a failed admission. Without a leader, the request may end at the waiting node, whose answer recommends the
+/// very command that has failed.
+fn not_admitted(cluster: &Cluster, error: &client::Error, id: u32) -> Report {
+    let mut report = failed(error, &format!("node {id}"));
+    if error.reason != Reason::Forming || error.effect != Effect::None || cluster.tolerated().is_some() {
+        return report;
+    }
+    report.what = format!("node {id} cannot be admitted, because no majority answers");
+    report.with_hint("start the other members; if a majority is lost for good, see `raftkv recover --help`")
 }
 
 /// Rejects a loopback address unless another member also uses loopback. On other machines, a loopback address would not reach this node.
@@ -528,7 +539,7 @@ mod tests {
     fn an_unknown_outcome_is_looked_up_in_the_member_list() {
         let error = client::Error {
             status: protocol::reply::Status::Unknown,
-            reason: protocol::reply::Reason::None,
+            reason: Reason::None,
             effect: Effect::Unknown,
             cause: client::Cause::Deadline,
             leader: None,
@@ -538,6 +549,24 @@ mod tests {
             more: client::More::Nothing,
         };
         assert!(failed(&error, "node 1").hint.starts_with("`raftkv member list`"));
+    }
+
+    #[test]
+    fn an_admission_without_a_majority_does_not_recommend_itself() {
+        let error = client::Error {
+            status: protocol::reply::Status::NotExecuted,
+            reason: Reason::Forming,
+            effect: Effect::None,
+            cause: client::Cause::Deadline,
+            leader: None,
+            endpoint: None,
+            message: "`raftkv member replace 1` admits the new one".to_owned(),
+            attempts: 1,
+            more: client::More::Nothing,
+        };
+        let report = not_admitted(&cluster("db", 1), &error, 1);
+        assert_eq!(report.what, "node 1 cannot be admitted, because no majority answers");
+        assert!(report.hint.contains("raftkv recover") && !report.hint.contains("replace"), "{}", report.hint);
     }
 
     #[test]
