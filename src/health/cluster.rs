@@ -68,7 +68,8 @@ impl Node {
     }
 }
 
-/// Returns all findings, most severe first. An empty list means that the cluster is healthy.
+/// Returns all findings, most severe first, unless one remedy needs another before it. An empty list means that the
+/// cluster is healthy.
 pub fn judge(nodes: &[Node]) -> Vec<Finding> {
     let statuses: Vec<&NodeStatus> = nodes.iter().filter_map(|node| node.status.as_ref()).collect();
     let mut findings: Vec<Finding> = leaderless(nodes, &statuses).into_iter().chain(lost_majority(&statuses)).collect();
@@ -102,7 +103,17 @@ pub fn judge(nodes: &[Node]) -> Vec<Finding> {
     findings.extend(settings(&statuses).into_iter().chain(flagged(&statuses)));
     findings.extend(archive_lags(nodes).into_iter().filter_map(|(name, lag)| stale_archive(name, lag)));
     findings.sort_by_key(|finding| finding.kind);
+    put_move_before_admission(&mut findings);
     findings
+}
+
+/// Lists an outdated address before the first advice to add a member, which is refused while a sole member has one
+/// (C-240).
+fn put_move_before_admission(findings: &mut [Finding]) {
+    let Some(add) = findings.iter().position(|finding| finding.text.contains("`raftkv member add")) else { return };
+    if let Some(distance) = findings[add..].iter().position(|finding| finding.kind == Kind::AddressDiffers) {
+        findings[add..=add + distance].rotate_right(1);
+    }
 }
 
 /// Returns the lag of each archive in seconds. An archiver reports to one node at a time, so the least is the newest.

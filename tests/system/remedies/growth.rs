@@ -33,6 +33,9 @@ fn a_tried_node_that_lists_three_machines_prints_the_steps_that_keep_its_data_c2
     }
     db0.finding("refused node 1");
     db0.finding("refused node 2");
+    let (_, status) = db0.run("raftkv status");
+    let before_add = status.split("raftkv member add").next().expect("a first part");
+    assert!(before_add.contains("raftkv member move"), "{status}");
     let refusal = db0.expect("raftkv member add 1", 4, "OUTDATED_ADDRESS");
     assert_eq!(quoted(&refusal, "raftkv"), quoted(&steps, "raftkv member move"));
 
