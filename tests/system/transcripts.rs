@@ -192,6 +192,22 @@ fn read(name: &str) -> (PathBuf, String) {
     (path, text)
 }
 
+/// Starts a single node whose syncs do not wait for a disk, if `/dev/shm` has the space. A client repeats a write that
+/// has no answer after a second. The repetition is not executed, but its log entry shifts all later revisions.
+fn node_in_memory(name: &str, setup: Setup) -> Cluster {
+    const FREE_BYTES_MIN: u64 = 1 << 30;
+    let mut cluster = Cluster::prepare(name, 1, setup);
+    let has_space = rustix::fs::statvfs("/dev/shm").is_ok_and(|fs| fs.f_bavail * fs.f_frsize >= FREE_BYTES_MIN);
+    let dir = Path::new("/dev/shm").join(cluster.dir.file_name().expect("a name"));
+    if has_space && std::fs::create_dir(&dir).is_ok() {
+        std::fs::remove_dir(&cluster.dir).expect("it is empty");
+        cluster.dir = dir;
+    }
+    cluster.start_all();
+    cluster.wait_for_leader();
+    cluster
+}
+
 #[test]
 fn errors_of_settings() {
     transcript("config.txt", None, &[]);
@@ -204,19 +220,19 @@ fn errors_of_usage_and_of_a_cluster_that_is_not_there() {
 
 #[test]
 fn errors_of_a_cluster() {
-    let cluster =
-        Cluster::start_with("transcripts", 1, Setup::with_flags(&["--key-bytes-max", "8", "--value-bytes-max", "16"]));
+    let setup = Setup::with_flags(&["--key-bytes-max", "8", "--value-bytes-max", "16"]);
+    let cluster = node_in_memory("transcripts", setup);
     transcript("errors.txt", Some(&cluster), &[0]);
 }
 
 #[test]
 fn history_and_ranges() {
-    transcript("history.txt", Some(&Cluster::start("transcripts-history", 1)), &[0]);
+    transcript("history.txt", Some(&node_in_memory("transcripts-history", Setup::default())), &[0]);
 }
 
 #[test]
 fn roles_and_their_users() {
-    transcript("roles.txt", Some(&Cluster::start("transcripts-roles", 1)), &[0]);
+    transcript("roles.txt", Some(&node_in_memory("transcripts-roles", Setup::default())), &[0]);
 }
 
 /// A follower's errors name the leader. Without a majority there is no leader.
