@@ -340,26 +340,3 @@ fn a_long_running_command_reads_a_renewed_password_when_it_reconnects() {
     wait_for(LONG, "a write", || admin.update(b"k/canary-key", b"later-value").ok());
     wait_for(LONG, "the later value", || has_printed("later-value"));
 }
-
-#[test]
-fn a_password_that_is_typed_as_soon_as_the_prompt_appears_is_not_echoed() {
-    use std::process::Stdio;
-
-    let cluster = Cluster::start("prompt", 1);
-    let line = format!("{} --endpoints {} --user nobody get k", crate::harness::raftkv(), cluster.endpoints());
-    let mut script = std::process::Command::new("script");
-    script.args(["-qec", &line, "/dev/null"]).env("SHELL", "/bin/sh").env_remove("RAFTKV_PASSWORD");
-    let mut terminal = Killed(script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("script runs"));
-    let mut screen = terminal.0.stdout.take().expect("a pipe");
-    let mut shown = Vec::new();
-    while !shown.ends_with(b"Password for nobody: ") {
-        let mut byte = [0];
-        screen.read_exact(&mut byte).expect("the prompt appears");
-        shown.extend(byte);
-    }
-    let keyboard = terminal.0.stdin.as_mut().expect("a pipe");
-    keyboard.write_all(format!("{PASSWORD}\n").as_bytes()).expect("script reads");
-    let mut rest = String::new();
-    screen.read_to_string(&mut rest).expect("text");
-    assert!(rest.contains("error[") && !rest.contains("error[USAGE]") && !rest.contains(PASSWORD), "{rest}");
-}

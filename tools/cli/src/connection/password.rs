@@ -1,13 +1,10 @@
 //! Reads passwords from files, variables and the terminal. Messages never include any part of a password.
 
-use std::fs::OpenOptions;
-use std::io::{self, IsTerminal as _, Read as _, Write as _};
+use std::io::{self, IsTerminal as _, Read as _};
 use std::path::Path;
 
 use notation::decode;
 use protocol::password::PASSWORD_BYTES_MAX;
-use rustix::process::{getpid, kill_process, Signal};
-use rustix::termios::{tcgetattr, tcsetattr, InputModes, LocalModes, OptionalActions, SpecialCodeIndex};
 
 use crate::output::report::Report;
 
@@ -28,36 +25,11 @@ pub(crate) fn from_input() -> Result<Vec<u8>, Report> {
 /// Prompts on the terminal, without echo. `otherwise` is the hint shown if there is no terminal.
 pub(crate) fn prompt(question: &str, otherwise: &str) -> Result<Vec<u8>, Report> {
     let has_terminal = io::stdin().is_terminal() || io::stderr().is_terminal();
-    let typed = if has_terminal { ask_without_echo(question) } else { Err(io::Error::other("there is no terminal")) };
+    let typed =
+        if has_terminal { rpassword::prompt_password(question) } else { Err(io::Error::other("there is no terminal")) };
     let typed = typed
         .map_err(|error| Report::usage(format!("cannot prompt for the password: {error}")).with_hint(otherwise))?;
-    from_line("the prompt", &typed)
-}
-
-/// Reads one line from the terminal. Echo is off before the question appears, so that a prompt answer is hidden too.
-fn ask_without_echo(question: &str) -> io::Result<Vec<u8>> {
-    let mut terminal = OpenOptions::new().read(true).write(true).open("/dev/tty")?;
-    let usual = tcgetattr(&terminal)?;
-    let interrupt = usual.special_codes[SpecialCodeIndex::VINTR];
-    let mut hidden = usual.clone();
-    // A signal would leave the terminal without echo. Ctrl-C therefore ends the line, and its signal is sent below.
-    hidden.local_modes.remove(LocalModes::ECHO | LocalModes::ECHONL | LocalModes::ISIG);
-    hidden.special_codes[SpecialCodeIndex::VEOL] = interrupt;
-    hidden.local_modes.insert(LocalModes::ICANON);
-    hidden.input_modes.insert(InputModes::ICRNL);
-    tcsetattr(&terminal, OptionalActions::Now, &hidden)?;
-
-    // One read returns one line, of which a terminal holds no more than this.
-    let mut line = vec![0; 4096];
-    let length = terminal.write_all(question.as_bytes()).and_then(|()| terminal.read(&mut line));
-    tcsetattr(&terminal, OptionalActions::Now, &usual)?;
-    terminal.write_all(b"\n")?;
-    line.truncate(length?);
-    if line.last() == Some(&interrupt) {
-        kill_process(getpid(), Signal::INT)?;
-        return Err(io::ErrorKind::Interrupted.into());
-    }
-    Ok(line)
+    from_line("the prompt", typed.as_bytes())
 }
 
 /// Validates a password and strips trailing line endings. Spaces and quotes are part of the password.
