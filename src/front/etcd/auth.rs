@@ -86,8 +86,8 @@ pub struct Login {
 }
 
 impl Recognised {
-    /// Returns the login of a call's token, and renews the token in the second half of its time. A token counts as
-    /// invalid only after a read permit, because another node may have just stored it.
+    /// Returns the login of a call's token, and renews the token if less than half of its TTL is left. A token counts
+    /// as invalid only after a read permit, because another node may have just stored it.
     #[inline]
     pub fn login(&mut self, context: &mut Context<'_>, text: &[u8], work: &mut Work) -> Result<Identity, Halt> {
         let users = context.pinned.users();
