@@ -1,8 +1,9 @@
 //! Decides when the chores of a batch are due (C-270).
 //!
 //! A *chore* derives something from state that most batches leave as it is: it measures the store, makes the memory
-//! plan, reviews the capacity for writes or the size of the history, or publishes the figures of the store. A write
-//! that arrives alone takes four batches at the leader, and only the one that applies it changes the store.
+//! plan, reviews the capacity for writes, the size of the history or the need for a snapshot, or publishes the figures
+//! of the store. A write that arrives alone takes four batches at the leader, and only the one that applies it changes
+//! the store.
 //!
 //! A chore is skipped only if it would repeat its last result. Every input therefore makes the chores due, except the
 //! few that [`is_routine`] lists, and so does every step of a batch that changes the store. A plan also has an end,

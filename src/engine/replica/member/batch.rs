@@ -197,9 +197,10 @@ impl Member {
     }
 
     fn take_snapshot_if_due(&mut self, now: Time, local: &mut Local) {
+        self.snapshots.answer_with_newest(&mut local.effects);
+        let is_due = self.review_snapshots_if_due(now, local);
         let effects = &mut local.effects;
-        self.snapshots.answer_with_newest(effects);
-        if self.snapshots.is_due(now, effects, &mut self.raft, &local.store, &local.capacity, &local.settings) {
+        if is_due {
             self.snapshots.take(now, effects, &self.raft, &mut local.store, &local.formation, &local.settings);
             local.chores.note_change();
         } else if self.snapshots.is_copy_due(now, effects, &self.raft, &local.store) {

@@ -1,5 +1,5 @@
-//! Makes the memory plan, and reviews the capacity for writes and the size of the history, in the batches in which that
-//! is due (C-270).
+//! Makes the memory plan, and reviews the capacity for writes, the size of the history and the need for a snapshot, in
+//! the batches in which that is due (C-270).
 
 use base::time::Time;
 
@@ -59,6 +59,24 @@ impl Member {
             let mut log = local.rules.appender(&mut self.raft, &local.store, &local.formation);
             local.trimming.trim_if_due(now, &mut local.effects, &mut log, &history_space!(self, local));
         }
+    }
+
+    /// Returns whether a snapshot must begin now.
+    #[inline]
+    pub(super) fn review_snapshots_if_due(&mut self, now: Time, local: &mut Local) -> bool {
+        if local.chores.has_changes() || self.snapshots.is_review_due(now) {
+            return self.review_snapshots(now, local);
+        }
+        if cfg!(debug_assertions) {
+            let timer = self.snapshots.next_deadline();
+            let is_same = !self.review_snapshots(now, local) && self.snapshots.next_deadline() == timer;
+            assert!(is_same, "C-270: a skipped review would have begun no snapshot and set no timer");
+        }
+        false
+    }
+
+    fn review_snapshots(&mut self, now: Time, local: &mut Local) -> bool {
+        self.snapshots.is_due(now, &mut local.effects, &mut self.raft, &local.store, &local.capacity, &local.settings)
     }
 
     /// Panics if the last batch that may skip the plan would have made another one. The capacity follows from the plan

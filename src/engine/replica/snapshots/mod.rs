@@ -71,6 +71,8 @@ pub struct Snapshots {
     retry_at: Option<Time>,
     /// A snapshot is due, regardless of how much was logged.
     is_forced: bool,
+    /// The last review found no snapshot due, and only a change or a timer can alter that (C-270).
+    is_at_rest: bool,
     /// The clients that wait for the next snapshot to start. The io loops' credits bound their number.
     asked: Vec<Waiter>,
 }
@@ -122,8 +124,19 @@ impl Snapshots {
     pub fn next_deadline(&self) -> Time {
         let askers = self.asked.iter().chain(self.taking.iter().flat_map(|taking| &taking.askers));
         let next = askers.map(|asker| asker.deadline).min().unwrap_or(Time::NEVER);
-        let next = next.min(self.copy.next_deadline());
-        self.not_before.into_iter().chain(self.retry_at).chain(self.schedule.next_deadline()).fold(next, Time::min)
+        next.min(self.copy.next_deadline()).min(self.next_review())
+    }
+
+    #[inline]
+    fn next_review(&self) -> Time {
+        let or_never = |timer: Option<Time>| timer.unwrap_or(Time::NEVER);
+        or_never(self.not_before).min(or_never(self.retry_at)).min(or_never(self.schedule.next_deadline()))
+    }
+
+    /// Whether [`Snapshots::is_due`] must be asked even if nothing has changed.
+    #[inline]
+    pub fn is_review_due(&self, now: Time) -> bool {
+        !self.is_at_rest || now >= self.next_review()
     }
 
     /// Retries a failed snapshot without waiting for its retry time, because disk space is available again.
@@ -214,6 +227,7 @@ impl Snapshots {
         capacity: &OwnCapacity,
         settings: &Settings,
     ) -> bool {
+        self.is_at_rest = false;
         // Deadlines that have passed are cleared even if no snapshot can start, or the thread would never sleep.
         self.not_before = self.not_before.filter(|not_before| now < *not_before);
         self.is_forced |= self.retry_at.take_if(|at| *at <= now).is_some();
@@ -245,6 +259,9 @@ impl Snapshots {
             let lacks_fallback = self.space.outdated == Some(newest) && self.space.retention.verified == newest;
             if lacks_fallback && newest > Index(0) {
                 self.append_for_second_snapshot(now, effects, raft, capacity);
+            } else {
+                // A follower can pause without a change on this node.
+                self.is_at_rest = !has_shrunk_from(self.peak_cost);
             }
             return false;
         }
@@ -401,6 +418,9 @@ impl Snapshots {
     }
 
     pub fn expire_askers(&mut self, now: Time, effects: &mut Effects) {
+        if self.askers() == 0 {
+            return;
+        }
         for asker in self.take_askers(|asker| asker.deadline <= now) {
             answer_asker(asker.reply_to, Err(Reason::Deadline), effects);
         }
