@@ -788,13 +788,13 @@ impl Effects {
         } = self;
         debug_assert!(forward_ends.is_empty(), "a batch answers the forwarded writes that have ended");
         take(stop, |stop| Effect::Stop(stop, enrolment.as_ref()), &mut handle);
-        notices.drain(..).map(Effect::Notice).for_each(&mut handle);
-        warnings.drain(..).map(Effect::Warning).for_each(&mut handle);
-        conditions.drain(..).map(Effect::Condition).for_each(&mut handle);
+        drain(notices, Effect::Notice, &mut handle);
+        drain(warnings, Effect::Warning, &mut handle);
+        drain(conditions, Effect::Condition, &mut handle);
         take(append, Effect::Append, &mut handle);
         handle(Effect::Messages(messages.drain(..)));
         handle(Effect::Completions(completions.drain(..)));
-        read_log.drain(..).map(Effect::ReadLog).for_each(&mut handle);
+        drain(read_log, Effect::ReadLog, &mut handle);
         take(take_snapshot, Effect::TakeSnapshot, &mut handle);
         take(retired, Effect::Retired, &mut handle);
         take(discarded, Effect::Discarded, &mut handle);
@@ -802,7 +802,7 @@ impl Effects {
         take(seen, Effect::Seen, &mut handle);
         take(enrolment, Effect::Enrolment, &mut handle);
         take(members, Effect::Members, &mut handle);
-        disconnect.drain(..).map(Effect::Disconnect).for_each(&mut handle);
+        drain(disconnect, Effect::Disconnect, &mut handle);
         std::mem::take(more)
     }
 
@@ -850,10 +850,20 @@ impl Effects {
     }
 }
 
-/// Passes the value of an optional field to `handle`, if there is one.
+/// Passes the value of an optional field to `handle`, if there is one. Most fields are empty after most batches, and are
+/// then neither moved nor written.
+#[inline]
 fn take<'a, T>(field: &mut Option<T>, effect: impl FnOnce(T) -> Effect<'a>, handle: &mut impl FnMut(Effect<'_>)) {
-    if let Some(value) = field.take() {
+    if let Some(value) = field.take_if(|_| true) {
         handle(effect(value));
+    }
+}
+
+/// Like [`take`], for a list.
+#[inline]
+fn drain<'a, T>(list: &mut Vec<T>, effect: impl FnMut(T) -> Effect<'a>, handle: &mut impl FnMut(Effect<'_>)) {
+    if !list.is_empty() {
+        list.drain(..).map(effect).for_each(handle);
     }
 }
 

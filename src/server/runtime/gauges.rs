@@ -97,16 +97,14 @@ impl Gauges {
 
     /// Publishes the peers' gauges. Peers beyond `MEMBERS_MAX` are ignored.
     pub(super) fn set_peers(&self, levels: impl Iterator<Item = PeerGauges>) {
-        let mut levels = levels.map(Some).chain(std::iter::repeat(None));
-        for cells in &self.peers {
-            let Some(Some(level)) = levels.next() else {
-                cells.node.store(NONE, Ordering::Relaxed);
-                continue;
-            };
+        let mut free = self.peers.iter();
+        for (level, cells) in levels.zip(&mut free) {
             cells.node.store(level.node.0.into(), Ordering::Relaxed);
             cells.queued.store(level.queued.unwrap_or(NONE), Ordering::Relaxed);
             cells.matched.store(level.matched.map_or(NONE, |index| index.0), Ordering::Relaxed);
         }
+        // The list ends at the first cell without a node.
+        free.next().inspect(|cells| cells.node.store(NONE, Ordering::Relaxed));
     }
 
     pub(super) fn peers(&self) -> Vec<PeerGauges> {
@@ -115,7 +113,7 @@ impl Gauges {
             let node = NodeId(u32::try_from(load(&cells.node)?).ok()?);
             Some(PeerGauges { node, queued: load(&cells.queued), matched: load(&cells.matched).map(Index) })
         };
-        self.peers.iter().filter_map(level).collect()
+        self.peers.iter().map_while(level).collect()
     }
 
     pub(super) fn set_credits(&self, io_loop: u16, free: u32) {
