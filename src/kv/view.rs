@@ -96,6 +96,8 @@ impl ViewTable {
 /// The writer's state of all views. `H` is a handle to a version that a view holds.
 pub(super) struct Views<H> {
     places: [Option<View<H>>; VIEWS],
+    /// False only if all `places` are empty, which they usually are. Then no write and no batch has to search them.
+    may_have_views: bool,
     opened: u64,
     abandoned: u64,
     /// The byte limit for one client view.
@@ -121,11 +123,22 @@ enum State {
 
 impl<H> Default for Views<H> {
     fn default() -> Self {
-        Self { places: std::array::from_fn(|_| None), opened: 0, abandoned: 0, bytes_max: limits::VIEW_BYTES_MAX }
+        let places = std::array::from_fn(|_| None);
+        Self { places, may_have_views: false, opened: 0, abandoned: 0, bytes_max: limits::VIEW_BYTES_MAX }
     }
 }
 
 impl<H> Views<H> {
+    /// Returns the slots that may hold a view, from the first one on.
+    #[inline]
+    fn used(&self) -> &[Option<View<H>>] {
+        if self.may_have_views {
+            &self.places
+        } else {
+            &[]
+        }
+    }
+
     /// Opens a view. `prepare` is called with its slot before other threads can find it.
     pub(super) fn open(
         &mut self,
@@ -140,6 +153,7 @@ impl<H> Views<H> {
             Purpose::Snapshot => CLIENT_VIEWS..VIEWS,
         };
         let place = places.find(|&place| self.places[place].is_none()).ok_or(ViewsFull)?;
+        self.may_have_views = true;
         self.opened += 1;
         let id = ViewId { boot, revision: Index(revision), serial: self.opened * VIEWS as u64 + place as u64 };
         self.places[place] = Some(View { id, purpose, state: State::Open, held: Fifo::default(), bytes: 0 });
@@ -178,7 +192,7 @@ impl<H> Views<H> {
     /// The slot of the newest view that needs a given old version. That version was current during the revisions `from..until`.
     pub(super) fn needing(&self, from: u64, until: u64) -> Option<usize> {
         let needs = |view: &View<H>| view.state != State::Draining && (from..until).contains(&view.id.revision.0);
-        let places = self.places.iter().enumerate();
+        let places = self.used().iter().enumerate();
         let views =
             places.filter_map(|(place, view)| view.as_ref().filter(|view| needs(view)).map(|view| (place, view)));
         views.max_by_key(|(_, view)| view.id.serial / VIEWS as u64).map(|(place, _)| place)
@@ -198,7 +212,7 @@ impl<H> Views<H> {
     /// Abandons the largest client views, until the open ones hold at most `bytes` in all.
     pub(super) fn limit_clients(&mut self, table: &ViewTable, bytes: u64, epoch: u64) {
         loop {
-            let open = self.places[..CLIENT_VIEWS].iter().flatten().filter(|view| view.state == State::Open);
+            let open = self.used().iter().take(CLIENT_VIEWS).flatten().filter(|view| view.state == State::Open);
             if open.clone().map(|view| view.bytes as u64).sum::<u64>() <= bytes {
                 return;
             }
@@ -224,6 +238,9 @@ impl<H> Views<H> {
 
     /// Starts draining the closed views that no reader can still be using. `oldest` is the lowest epoch of any pin, read after a fence.
     pub(super) fn settle(&mut self, oldest: u64) {
+        if !self.may_have_views {
+            return;
+        }
         for place in &mut self.places {
             let Some(view) = place else { continue };
             if matches!(view.state, State::Closing(closed) if oldest > closed) {
@@ -233,10 +250,14 @@ impl<H> Views<H> {
                 *place = None;
             }
         }
+        self.may_have_views = self.places.iter().any(Option::is_some);
     }
 
     /// Takes the next version held by a draining view.
     pub(super) fn drain(&mut self) -> Option<H> {
+        if !self.may_have_views {
+            return None;
+        }
         for place in &mut self.places {
             let Some(view) = place.as_mut().filter(|view| view.state == State::Draining) else { continue };
             if let Some(held) = view.held.pop() {
@@ -249,27 +270,27 @@ impl<H> Views<H> {
 
     #[cfg(all(test, not(loom)))]
     pub(super) fn held(&self) -> impl Iterator<Item = &H> {
-        self.places.iter().flatten().flat_map(|view| (0..).map_while(|position| view.held.get(position)))
+        self.used().iter().flatten().flat_map(|view| (0..).map_while(|position| view.held.get(position)))
     }
 
     /// Bytes of the lists of held versions.
     pub(super) fn list_bytes(&self) -> usize {
-        self.places.iter().flatten().map(|view| view.held.bytes()).sum()
+        self.used().iter().flatten().map(|view| view.held.bytes()).sum()
     }
 
     /// Whether any view is closing or draining.
     pub(super) fn any_closing(&self) -> bool {
-        self.places.iter().flatten().any(|view| view.state != State::Open)
+        self.used().iter().flatten().any(|view| view.state != State::Open)
     }
 
     /// Bytes held by open snapshot views.
     pub(super) fn snapshot_held_bytes(&self) -> usize {
-        let views = self.places.iter().flatten();
+        let views = self.used().iter().flatten();
         views.filter(|view| view.purpose != Purpose::Client && view.state == State::Open).map(|view| view.bytes).sum()
     }
 
     pub(super) fn counts(&self) -> ViewCounts {
-        let views = self.places.iter().flatten();
+        let views = self.used().iter().flatten();
         ViewCounts {
             open: views.clone().filter(|view| view.state == State::Open).count(),
             held_bytes: views.map(|view| view.bytes as u64).sum(),
