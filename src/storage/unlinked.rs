@@ -39,10 +39,20 @@ impl Unlinked {
     /// Removes the name of a file that nobody reads. Returns the file for [`Unlinked::free_later`], unless its blocks
     /// are freed at once or belong to another name too.
     pub(crate) fn remove(&self, disk: &Disk, path: &Path) -> io::Result<Option<File>> {
+        let file = self.keep_open(disk, path);
+        disk.unlink(path).map(|()| file)
+    }
+
+    /// Like [`Unlinked::remove`], for a file that loses its name to the file `from`.
+    pub(crate) fn replace(&self, disk: &Disk, from: &Path, path: &Path) -> io::Result<Option<File>> {
+        let file = self.keep_open(disk, path);
+        disk.rename(from, path).map(|()| file)
+    }
+
+    fn keep_open(&self, disk: &Disk, path: &Path) -> Option<File> {
         let is_wanted = self.state().takes_more();
         let file = is_wanted.then(|| disk.open(path).ok()).flatten();
-        let file = file.filter(|file| disk.is_only_name(path, file));
-        disk.unlink(path).map(|()| file)
+        file.filter(|file| disk.is_only_name(path, file))
     }
 
     /// Queues a file whose removal is durable. Until then, a power cut could bring the name of a truncated file back.
@@ -103,6 +113,19 @@ mod tests {
         assert!(remove(&unlinked, false).0.is_empty());
         unlinked.set_gradual(true);
         assert_eq!(remove(&unlinked, false), (vec![4_096, 4_096, 1_808], 0));
+    }
+
+    #[test]
+    fn a_replaced_file_is_freed_in_pieces_and_its_successor_stays_whole_c276() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let (disk, path, from) = (Disk::real(), directory.path().join("file"), directory.path().join("new"));
+        disk.create(&path).and_then(|file| file.write_at(0, &[7; 5_000])).expect("there is space");
+        disk.create(&from).and_then(|file| file.write_at(0, &[8; 100])).expect("there is space");
+        let unlinked = Unlinked::default();
+        unlinked.set_gradual(true);
+        unlinked.free_later(unlinked.replace(&disk, &from, &path).expect("it is there"));
+        assert_eq!(std::iter::from_fn(|| unlinked.free_piece(4_096)).collect::<Vec<_>>(), [4_096, 904]);
+        assert_eq!(disk.open(&path).and_then(|file| file.size()).expect("it has the name"), 100);
     }
 
     #[test]

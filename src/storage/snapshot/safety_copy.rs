@@ -73,8 +73,11 @@ impl Snapshots {
 
     /// Replaces the safety copy with a finished file.
     pub(super) fn adopt_copy(&mut self, unfinished: &Path, summary: Summary) -> Result<(), SnapshotError> {
-        self.disk.rename(unfinished, &self.dir.join(NAME)).map_err(SnapshotError::io("rename", unfinished))?;
+        let renamed = self.unlinked.replace(&self.disk, unfinished, &self.dir.join(NAME));
+        let replaced = renamed.map_err(SnapshotError::io("rename", unfinished))?;
         self.copy_bytes = summary.bytes;
-        self.sync_dir()
+        self.sync_dir()?;
+        self.unlinked.free_later(replaced);
+        Ok(())
     }
 }
