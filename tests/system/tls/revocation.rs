@@ -113,7 +113,9 @@ fn connect_everywhere(cluster: &Cluster, own: &Identity) -> Vec<(String, Box<dyn
             (ports.admin(node), ask_http),
         ];
         for (address, ask) in others {
-            let socket = Box::new(secure(&address, &ca, Some(own)));
+            let mut socket = Box::new(secure(&address, &ca, Some(own)));
+            // A node closes a connection that has made no TLS handshake after a few seconds.
+            ask(&mut socket);
             all.push((address, socket, ask));
         }
     }
