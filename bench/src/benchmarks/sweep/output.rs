@@ -17,7 +17,7 @@ const LATENESS_MEANS: &str = "late p99: the generator's own delay in sending, wh
 /// `versions` describes the stores after the first.
 pub(super) fn output(peak: &Report, curves: &[Curve], versions: &[String]) -> Output {
     let (own, others) = curves.split_first().expect("raftkv is always measured");
-    let heading = wrap("", &peak.load.to_string());
+    let heading = wrap("", &format!("raftkv: {}", peak.load));
     let mut text = format!("{heading}  peak {} /s\n{}", peak.series("").figure(PER_SECOND), own.text());
     let mut html = format!("<p>{} {}</p>", escaped(LATENCY_MEANS), escaped(LATENESS_MEANS));
     html += &(side_by_side(&charts(peak, curves)) + &own.html());
@@ -74,6 +74,9 @@ impl Curve {
     /// The conclusion, and the warnings that a reader needs to judge the figures.
     fn notes(&self) -> Vec<String> {
         let conclusion = match self.sustained_rate() {
+            Some(rate) if self.steps.iter().all(keeps_up) => {
+                format!("sustained every rate that was tried, up to {rate:.0} /s")
+            }
             Some(rate) => {
                 format!("sustained {rate:.0} /s: at least {:.0} % of the target rate was reached", KEEPS_UP * 100.0)
             }
@@ -140,6 +143,15 @@ mod tests {
         run.used.stolen_percent = Some(stolen_percent);
         let step = Report { load: Load { rate: Some(100.0), ..Load::updates() }, runs: vec![run] };
         Curve { peer: Peer::Raftkv, steps: vec![step] }
+    }
+
+    #[test]
+    fn the_highest_rate_that_was_tried_is_not_shown_as_the_limit() {
+        let mut curve = curve(77, 1.5);
+        assert!(curve.text().contains("sustained every rate that was tried, up to 100 /s"), "{}", curve.text());
+        let runs = vec![example_run(100, Duration::from_millis(2))];
+        curve.steps.push(Report { load: Load { rate: Some(1e9), ..Load::updates() }, runs });
+        assert!(curve.text().contains("sustained 100 /s: at least 95 %"), "{}", curve.text());
     }
 
     #[test]
