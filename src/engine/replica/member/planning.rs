@@ -69,8 +69,9 @@ impl Member {
         }
         if cfg!(debug_assertions) {
             let timer = self.snapshots.next_deadline();
-            let is_same = !self.review_snapshots(now, local) && self.snapshots.next_deadline() == timer;
-            assert!(is_same, "C-270: a skipped review would have begun no snapshot and set no timer");
+            // A fetch or a stop that begins in this batch may cancel a timer, which need not happen at once.
+            let is_needless = !self.review_snapshots(now, local) && self.snapshots.next_deadline() >= timer;
+            assert!(is_needless, "C-270: a skipped review would have begun no snapshot and set no timer");
         }
         false
     }
