@@ -183,7 +183,11 @@ impl<S: Server> Player<S> {
         let request =
             format!("{method} {path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n{body}", body.len());
         let socket = self.server.connect();
-        let response = String::from_utf8(self.server.exchange(socket, request.as_bytes())).expect("text");
+        let first = self.server.exchange(socket, request.as_bytes());
+        // Every request gets a response, so silence before it only means that the server is slow.
+        let later = std::iter::repeat_with(|| self.server.exchange(socket, &[])).take(50);
+        let response = std::iter::once(first).chain(later).find(|bytes| !bytes.is_empty()).expect("a response");
+        let response = String::from_utf8(response).expect("text");
         let (head, body) = response.split_once("\r\n\r\n").expect("a whole head");
         let status = head.split(' ').nth(1).expect("a status line");
         // The lines with the sizes of chunks have no JSON.
