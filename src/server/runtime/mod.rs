@@ -221,8 +221,13 @@ fn start(mut config: Config, hooks: &Hooks) -> Result<Server, StartError> {
         if let Some(listeners) = for_admin {
             admin::spawn(listeners, process.clone(), hooks.status_as_json)?;
         }
-        let threads =
-            vec![io_loop::spawn_all(io.loops)?, vec![raft.spawn()?], vec![wal.spawn(process.published.clone())?]];
+        let of_wal = process.clone();
+        let is_removed = move || of_wal.removal.get().is_some();
+        let threads = vec![
+            io_loop::spawn_all(io.loops)?,
+            vec![raft.spawn()?],
+            vec![wal.spawn(process.published.clone(), is_removed)?],
+        ];
         passwords::spawn(process.clone())?;
         bulk.spawn()?;
         certificates::spawn(process.clone())?;

@@ -131,12 +131,22 @@ impl WalLoop {
         WalLoop { takeover, ..self }
     }
 
-    pub(super) fn spawn(mut self, published: Arc<Published>) -> io::Result<Running> {
+    /// `is_removed` says whether the node has been removed from its cluster.
+    pub(super) fn spawn(
+        mut self,
+        published: Arc<Published>,
+        is_removed: impl FnOnce() -> bool + Send + 'static,
+    ) -> io::Result<Running> {
         spawn("wal", self.place.stop.clone(), move || {
             self.run();
             // The raft thread has ended, so the role and the term belong together.
             let led = (published.role() == Role::Leader).then(|| published.term());
-            self.writer.close(led).unwrap_or_else(|error| fail(&error));
+            match self.writer.close(led) {
+                Ok(()) => {}
+                // The deployer of a removed node deletes its data without waiting for it to exit.
+                Err(error) if is_removed() => info!("the log of this removed node was not closed: {error}"),
+                Err(error) => fail(&error),
+            }
         })
     }
 
@@ -505,7 +515,7 @@ mod tests {
         wal_loop.log_rate.limit(Some(1));
         let pause = wal_loop.log_rate.pause_after(1, Span::ZERO);
         assert!(pause > Span::ZERO);
-        let running = wal_loop.spawn(Arc::new(Published::new(Time(0)))).expect("a thread");
+        let running = wal_loop.spawn(Arc::new(Published::new(Time(0))), || false).expect("a thread");
 
         let start = system::now();
         let mut last = Position::origin(ClusterId(1));

@@ -112,6 +112,18 @@ impl Managed {
     }
 }
 
+/// kubeadm deletes the data of a removed member while that is still stopping.
+#[test]
+fn a_removed_member_exits_with_0_even_if_it_cannot_close_its_log() {
+    let mut managed = Managed::found("removed-without-data", KUBESPRAY);
+    managed.add_fourth();
+    managed.start_fourth();
+    managed.deployed.wait_until_ready(3);
+    let end_mark = managed.deployed.path("node-1/member/raftkv/log-end.mark");
+    fs::remove_file(&end_mark).and_then(|()| fs::create_dir(&end_mark)).expect("the member has an end mark");
+    managed.replace_second();
+}
+
 #[test]
 fn kubespray_starts_a_host_before_it_adds_the_member() {
     let mut managed = Managed::found("kubespray", KUBESPRAY);
