@@ -190,7 +190,7 @@ impl Member {
         applied < self.raft.commit_index()
             || has_sent
             || self.writes.may_await_applying()
-            || !local.memory.is_plan_reusable(&self.raft)
+            || self.plans_in_every_batch(local)
             || local.disks.awaits_applying()
             || local.digests.is_any_due(before, applied)
             || !self.ready.committed.iter().all(is_plain)

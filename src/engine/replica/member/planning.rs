@@ -29,12 +29,15 @@ impl Member {
         local.memory.update_admission(&self.raft, &local.store, &local.settings.budgets);
     }
 
-    /// A node that delays or restricts writes plans in every batch.
     #[inline]
     pub(super) fn is_plan_due(&self, now: Time, local: &Local) -> bool {
-        local.chores.is_plan_due(now)
-            || !local.memory.is_plan_reusable(&self.raft)
-            || !local.capacity.is_unrestricted(&self.raft)
+        local.chores.is_plan_due(now) || self.plans_in_every_batch(local)
+    }
+
+    /// A node does so while it delays or restricts writes.
+    #[inline]
+    pub(super) fn plans_in_every_batch(&self, local: &Local) -> bool {
+        !local.memory.is_plan_reusable(&self.raft) || !local.capacity.is_unrestricted(&self.raft)
     }
 
     fn plan(&mut self, now: Time, local: &mut Local) {

@@ -30,11 +30,16 @@ fn cluster(stores: &[u64]) -> Rig {
 
 /// The same, with something done before history is turned on, which raises the feature level.
 fn cluster_after(stores: &[u64], prepare: impl FnOnce(&mut Rig)) -> Rig {
+    tuned_cluster(stores, |_| {}, prepare)
+}
+
+fn tuned_cluster(stores: &[u64], tune: impl Fn(&mut Tuning), prepare: impl FnOnce(&mut Rig)) -> Rig {
     let mut rig = Rig::unformed_with(stores.len() as u32, |settings| {
         let store = stores[settings.id.0 as usize];
         settings.budgets =
             Budgets { memory: store + store / 8, store, margin: store / 8, state: store / 4 * 3, ..Budgets::UNLIMITED };
         (settings.tuning.tail_bytes_max, settings.tuning.uncommitted_bytes_max) = (64 << 20, 1 << 20);
+        tune(&mut settings.tuning);
     });
     rig.replicas.iter_mut().zip(stores).for_each(|(replica, store)| replica.set_state_bytes_max(store / 4 * 3));
     rig.lead();
@@ -210,6 +215,18 @@ fn writes_wait_for_a_snapshot_while_removals_and_renewals_go_on_c21() {
         .map(|(_, result)| matches!(result, WriteResult::Done(Outcome::Updated | Outcome::Removed, _)));
     assert_eq!(outcomes.collect::<Vec<_>>(), [true, true]);
     assert!(rig.replicas[0].local.store.get(b"forwarded").is_some() && rig.peaks[&0] <= MIB + MIB / 32);
+}
+
+/// The leader makes its report before it applies entries, so only a further batch can tell the followers.
+#[test]
+fn followers_learn_at_once_that_a_removal_has_ended_a_shortage_c271() {
+    // A commit notice that is sent at once would cause that batch by itself.
+    let mut rig = tuned_cluster(&[64 * MIB, MIB, 64 * MIB], |tuning| tuning.commit_notice = MILLISECOND, |_| {});
+    let keys = rig.fill(5_000);
+    let reported = |rig: &Rig| rig.replicas[2].local.disks.condition().leader_capacity;
+    assert_eq!(reported(&rig), Capacity::NoGrowth);
+    assert!(is_done(rig.remove_range(0, keys / 4)));
+    assert_eq!(reported(&rig), Capacity::Enough);
 }
 
 #[test]
