@@ -24,12 +24,13 @@ const SMALL_FILES_BYTES: u64 = 48 * 1024;
 #[derive(Default)]
 pub struct DiskUse {
     checks_above_bound: u32,
-    /// The end of the log when the files last exceeded their bound with an excuse, or because the state had shrunk.
+    /// The end of the log when the files last exceeded their bound with an excuse, or because the bound had dropped.
+    /// It does so when the state shrinks, and when the node comes to rest.
     excused_through: Option<Index>,
     /// The bytes that the log had written at the last check.
     written: u64,
-    /// The size of the state at the last check.
-    state: u64,
+    /// The bound at the last check.
+    bound: u64,
     checks_at_rest: u32,
     /// The snapshot that is being read back.
     reading_back: Option<Index>,
@@ -128,10 +129,10 @@ impl World {
         let outrun = seen.outrun(&files, growth, state);
         seen.checks_at_rest = if growth == 0 { seen.checks_at_rest + 1 } else { 0 };
         let is_at_rest = seen.checks_at_rest > 0;
-        let bound = |state| fixed_allowance(&self.profile) + if is_at_rest { 3 * state } else { 4 * state + outrun };
-        let is_above = used > bound(state);
-        let fits_former_state = used <= bound(std::mem::replace(&mut seen.state, state));
-        if is_above && (is_excused || fits_former_state) {
+        let bound = fixed_allowance(&self.profile) + if is_at_rest { 3 * state } else { 4 * state + outrun };
+        let is_above = used > bound;
+        let fits_former_bound = used <= std::mem::replace(&mut seen.bound, bound);
+        if is_above && (is_excused || fits_former_bound) {
             seen.excused_through = last;
         }
         if !is_above || is_excused {
