@@ -11,6 +11,7 @@ NOT_RUN = {
     "they start or prepare a node": "dev|serve|config (check|show|etcd)|snapshot restore|recover",
     "they start servers, or need programs that the images lack": "bench (?!put|update|get|mix)|flamegraph",
     "they would change the cluster for the next container": "member (?!list|check)|history (off|compact)",
+    "it needs an editor, which the images lack": "edit",
     "it needs a write that was interrupted": "outcome",
     "they need an archiver's pod": "archive",
     "they need a cluster of etcd": "move",
@@ -21,6 +22,7 @@ put manual/a 1
 update manual/a 2
 get manual/a
 scan manual/
+ls manual/
 ttl manual/a
 export manual/
 import < {"key":"manual/b","value":"1"}
@@ -49,6 +51,7 @@ role revoke manual manual/
 role remove manual
 certificate new-authority --dir pki
 certificate new manual --dir pki
+certificate revoke pki/manual.crt --dir pki
 history status
 history show manual/a
 history log manual/
