@@ -41,8 +41,10 @@ class Life(Scenario):
         cp1, cp2 = self.cp1, self.cp2
         cp2.complete("kube-node stop_kubelet")
         kubeadm = cp2.start("kube-node join")
-        eventually(cp2.etcd.manifest.stat, 300)
-        # kubeadm would promote the learner as soon as it can.
+        # kubeadm would promote the learner as soon as it can, so it is stopped. It repeats a promotion that has timed
+        # out meanwhile, but not the connection attempt before the first one.
+        output = cp2.path("/var/log/commands")
+        eventually(lambda: expect(b"Promoting the learner" in output.read_bytes(), True, "a refused promotion"), 300)
         pid = cp2.path("/run/kubeadm.pid").read_text().strip()
         cp2.run(["kill", "-STOP", pid])
         added = cp1.member(cp2)
