@@ -25,7 +25,7 @@ const SMALL_FILES_BYTES: u64 = 48 * 1024;
 pub struct DiskUse {
     checks_above_bound: u32,
     /// The end of the log when the files last exceeded their bound with an excuse, or because the bound had dropped.
-    /// It does so when the state shrinks, and when the node comes to rest.
+    /// The bound drops when the state shrinks, and when the node comes to rest.
     excused_through: Option<Index>,
     /// The bytes that the log had written at the last check.
     written: u64,
