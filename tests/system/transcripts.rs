@@ -15,6 +15,7 @@ use std::fmt::Write as _;
 use std::fs::OpenOptions;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
 
 use rustix::thread::{sched_getaffinity, sched_setaffinity, CpuSet};
 use testkit::wait_for;
@@ -145,9 +146,11 @@ fn mask_memory_default(mut line: String) -> String {
     }
 }
 
-/// Replays a transcript's files and commands, and returns the transcript with the current output.
-fn replay(text: &str, stage: &Stage<'_>) -> String {
+/// Replays a transcript's files and commands. Returns the transcript with the current output, and the time of the
+/// slowest command.
+fn replay(text: &str, stage: &Stage<'_>) -> (String, Duration) {
     let mut now = String::new();
+    let mut slowest = Duration::ZERO;
     let mut file = None;
     for line in text.lines() {
         if let Some(name) = line.strip_prefix("> ") {
@@ -158,14 +161,16 @@ fn replay(text: &str, stage: &Stage<'_>) -> String {
             std::fs::write(path, format!("{before}{content}\n")).expect("a file");
         } else if let Some(command) = line.strip_prefix("$ ") {
             let _ = writeln!(now, "{line}");
+            let began = Instant::now();
             now.push_str(&stage.run(command));
+            slowest = slowest.max(began.elapsed());
             continue;
         } else if line.starts_with([':', '!', '?']) {
             continue; // the previously recorded output
         }
         let _ = writeln!(now, "{line}");
     }
-    now
+    (now, slowest)
 }
 
 /// Compares the output with the stored transcript, or stores it if `RAFTKV_BLESS` is set.
@@ -182,7 +187,8 @@ fn compare_or_bless(path: &Path, now: &str) {
 fn transcript(name: &str, cluster: Option<&Cluster>, order: &[usize]) {
     let (path, text) = read(name);
     let dir = tempfile::tempdir().expect("a directory");
-    compare_or_bless(&path, &replay(&text, &Stage { dir: dir.path(), cluster, order }));
+    let (now, _) = replay(&text, &Stage { dir: dir.path(), cluster, order });
+    compare_or_bless(&path, &now);
 }
 
 fn read(name: &str) -> (PathBuf, String) {
@@ -192,20 +198,22 @@ fn read(name: &str) -> (PathBuf, String) {
     (path, text)
 }
 
-/// Starts a single node whose syncs do not wait for a disk, if `/dev/shm` has the space. A client repeats a write that
-/// has no answer after a second. The repetition is not executed, but its log entry shifts all later revisions.
-fn node_in_memory(name: &str, setup: Setup) -> Cluster {
-    const FREE_BYTES_MIN: u64 = 1 << 30;
-    let mut cluster = Cluster::prepare(name, 1, setup);
-    let has_space = rustix::fs::statvfs("/dev/shm").is_ok_and(|fs| fs.f_bavail * fs.f_frsize >= FREE_BYTES_MIN);
-    let dir = Path::new("/dev/shm").join(cluster.dir.file_name().expect("a name"));
-    if has_space && std::fs::create_dir(&dir).is_ok() {
-        std::fs::remove_dir(&cluster.dir).expect("it is empty");
-        cluster.dir = dir;
+/// Checks a transcript that shows revisions, on a fresh single node. A client repeats a request that has no answer after
+/// a second, and the further log entry shifts all later revisions. So a replay that differs is done again if a command
+/// has taken that long.
+fn transcript_with_revisions(name: &str, flags: &[&str]) {
+    const REPEATED_AFTER: Duration = Duration::from_secs(1);
+    const REPLAYS_MAX: usize = 5;
+    let (path, text) = read(name);
+    for number in 1..=REPLAYS_MAX {
+        let cluster = Cluster::start_with(&format!("transcripts-{name}-{number}"), 1, Setup::with_flags(flags));
+        let dir = tempfile::tempdir().expect("a directory");
+        let (now, slowest) = replay(&text, &Stage { dir: dir.path(), cluster: Some(&cluster), order: &[0] });
+        let may_be_shifted = now != text && slowest >= REPEATED_AFTER;
+        if !may_be_shifted || number == REPLAYS_MAX {
+            return compare_or_bless(&path, &now);
+        }
     }
-    cluster.start_all();
-    cluster.wait_for_leader();
-    cluster
 }
 
 #[test]
@@ -220,19 +228,17 @@ fn errors_of_usage_and_of_a_cluster_that_is_not_there() {
 
 #[test]
 fn errors_of_a_cluster() {
-    let setup = Setup::with_flags(&["--key-bytes-max", "8", "--value-bytes-max", "16"]);
-    let cluster = node_in_memory("transcripts", setup);
-    transcript("errors.txt", Some(&cluster), &[0]);
+    transcript_with_revisions("errors.txt", &["--key-bytes-max", "8", "--value-bytes-max", "16"]);
 }
 
 #[test]
 fn history_and_ranges() {
-    transcript("history.txt", Some(&node_in_memory("transcripts-history", Setup::default())), &[0]);
+    transcript_with_revisions("history.txt", &[]);
 }
 
 #[test]
 fn roles_and_their_users() {
-    transcript("roles.txt", Some(&node_in_memory("transcripts-roles", Setup::default())), &[0]);
+    transcript_with_revisions("roles.txt", &[]);
 }
 
 /// A follower's errors name the leader. Without a majority there is no leader.
@@ -246,7 +252,7 @@ fn errors_of_a_node_that_does_not_lead() {
     transcript("follower.txt", Some(&cluster), &order);
     cluster.kill(leader);
     cluster.kill(others[1]);
-    wait_until(std::time::Duration::from_secs(20), "no leader is known", || {
+    wait_until(Duration::from_secs(20), "no leader is known", || {
         cluster.status().iter().all(|node| node["leader"].is_null())
     });
     transcript("no-majority.txt", Some(&cluster), &order);
@@ -256,7 +262,7 @@ fn errors_of_a_node_that_does_not_lead() {
 fn errors_of_a_cluster_that_waits_for_its_nodes() {
     let mut cluster = Cluster::prepare("transcripts-forming", 3, Setup::default());
     cluster.start_node(0);
-    wait_for(std::time::Duration::from_secs(20), "it serves", || cluster.status().first().map(|_| ()));
+    wait_for(Duration::from_secs(20), "it serves", || cluster.status().first().map(|_| ()));
     transcript("forming.txt", Some(&cluster), &[0]);
 }
 
