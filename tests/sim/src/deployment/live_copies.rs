@@ -62,6 +62,8 @@ impl World {
             _ => Step::Settle,
         };
         base::mark!("deployment: a sole voter came back");
+        // The copy does not know that its cluster has grown.
+        self.stop_strangers_with_own_token();
         self.note_held_writes(host);
         for member in self.deployer.wanted.clone().into_keys() {
             if member == host || self.random.chance(700) {

@@ -89,6 +89,16 @@ impl World {
         }
     }
 
+    /// Stops the strangers that are entitled to stop a sole founder (C-135), because one is about to come back.
+    pub(super) fn stop_strangers_with_own_token(&mut self) {
+        let own_token = self.deployer.strangers.token;
+        for (host, (_, token)) in self.deployer.strangers.hosts.clone() {
+            if token == own_token {
+                self.uninstall(host);
+            }
+        }
+    }
+
     pub(super) fn install_if_due(&mut self) {
         let now = self.queue.now();
         if let Some(due) = self.deployer.strangers.installations.first_entry().filter(|first| *first.key() <= now) {
