@@ -10,19 +10,21 @@ const PERIOD_BYTES: u64 = 200_000;
 /// The entries that may be applied while a snapshot that is due waits for the node's own log.
 const DELAY_BYTES: u64 = 12_000;
 
+/// Only the timing follows the seed. Other drawn settings could make a snapshot take more than a quarter of the period.
 fn steady_writes(seed: u64, nodes: u32) -> Profile {
     Profile {
+        seed,
         slow_nodes: 0,
         turmoil: Span::secs(600),
         clients: 4,
         keys: 64,
-        think: Span::millis(1),
+        think: Span::micros(1_250),
         value_bytes: 1_000,
         increments: false,
         snapshot_log_bytes: PERIOD_BYTES,
         segment_bytes: 64 * 1024,
         uncommitted_bytes: 30_000,
-        ..Profile::before_slowness(seed, nodes)
+        ..Profile::before_slowness(0, nodes)
     }
 }
 
