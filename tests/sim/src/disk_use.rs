@@ -121,7 +121,7 @@ impl World {
         let process = node.process.as_mut().expect("it runs");
         // A node that lags behind must have space for the cluster's state, however small its own still is.
         let applied = process.replica.store().applied();
-        let offers = files.iter().filter_map(|(path, _)| offer_of(path));
+        let offers = files.iter().filter_map(|(path, _)| offer_of(path)).chain(process.bulk.fetched_offer());
         let newer_states = offers.filter(|(last, _)| *last > applied).map(|(_, bytes)| bytes);
         let state = newer_states.fold(process.replica.published().state().snapshot_bytes, u64::max);
         let seen = &mut process.disk_use;

@@ -36,6 +36,8 @@ pub struct Bulk {
     pub keeper: SpaceKeeper,
     /// The connection over which this node fetches a snapshot, and the frames received on it.
     fetching: Option<(ConnectionNumber, VecDeque<Vec<u8>>)>,
+    /// The last index and the size of the snapshot whose fetch began last.
+    offer: Option<(Index, u64)>,
     /// The connections over which other nodes fetch snapshots from this node.
     serving: BTreeMap<ConnectionNumber, Serving>,
     /// The time of the worker's next iteration. Events for any other time are stale.
@@ -64,12 +66,18 @@ impl Bulk {
         self.fetching.is_some()
     }
 
+    /// The last index and the size of the snapshot that is being fetched. It has no file until its server answers.
+    pub fn fetched_offer(&self) -> Option<(Index, u64)> {
+        self.offer.filter(|_| self.is_fetching())
+    }
+
     pub fn new(snapshots: Snapshots, reader: Reader, taker: Taker, keeper: SpaceKeeper) -> Self {
         let options = SnapshotOptions { taker, bytes_per_second: Some(BYTES_PER_SECOND), chunk_bytes: CHUNK_BYTES };
         Self {
             worker: SnapshotWorker::new(snapshots, reader, options, Metrics::default().recorder()),
             keeper,
             fetching: None,
+            offer: None,
             serving: BTreeMap::new(),
             next_turn: Time::NEVER,
             unstored: None,
@@ -160,6 +168,7 @@ impl World {
     pub fn fetch_snapshot(&mut self, id: u32, now: Time, wanted: &FetchSnapshot) {
         let connection = self.dial(id, &wanted.address, Thread::Bulk);
         let process = self.process(id);
+        process.bulk.offer = Some((wanted.last.index, wanted.bytes));
         process.bulk.worker.fetcher.begin(now, Wanted::new(wanted, process.replica.hello()));
         if let Some((abandoned, _)) = process.bulk.fetching.replace((connection, VecDeque::new())) {
             self.network.close(&mut self.queue, abandoned, false);
