@@ -14,7 +14,8 @@ use crate::backup::restore_with;
 use crate::harness::{assert_refused, raftkv, succeeded, wait_until, Cluster, Killed, Setup, LONG};
 
 const MIB: usize = 1 << 20;
-/// A node lowers these limits if it has under 2 GiB of memory.
+/// A node lowers these limits if it has under 2 GiB of memory. The timeout of etcd's calls grows with the election
+/// timeout, and a debug build on a busy machine needs that time.
 const RAISED: [&str; 3] = ["--etcd-request-bytes-max=10MiB", "--etcd-operations-max=16384", "--election-timeout=10s"];
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -117,10 +118,10 @@ fn a_transaction_has_16384_operations_in_each_list_c260() {
 /// Only node 0 has the raised limits. The others have segments that are smaller than the entries.
 #[test]
 fn members_take_large_entries_and_snapshots_whatever_their_settings_c261() {
-    let mut cluster = Cluster::prepare("large-members", 3, Setup::with_flags(&["--election-timeout=5s"]));
+    let mut cluster = Cluster::prepare("large-members", 3, Setup::with_flags(&[RAISED[2]]));
     let etcd = format!("--listen-etcd={}", cluster.ports.etcd(0));
     cluster.start_node_with(0, &[&etcd, RAISED[0]]);
-    cluster.set_flags(&["--election-timeout=5s", "--segment-bytes=2MiB"]);
+    cluster.set_flags(&[RAISED[2], "--segment-bytes=2MiB"]);
     (1..3).for_each(|node| start_node(&mut cluster, node));
     wait_until_ready(&cluster, 0);
     cluster.wait_caught_up();
