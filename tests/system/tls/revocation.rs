@@ -149,6 +149,9 @@ fn the_printed_steps_end_a_users_connections_at_every_port_and_no_others_c220() 
     assert_answered(&mut of_leaked, true);
     assert_answered(&mut of_renewed, true);
 
+    // Nodes that start together dial each other, and a slow handshake then replaces a connection.
+    let lost_peers = || [0, 1, 2].map(|node| cluster.log(node).matches("lost the connection with node").count());
+    let lost_at_start = lost_peers();
     let revocation = run(&cluster.dir, printed(&renewal, "raftkv certificate revoke"));
     assert!(revocation.contains("the user app1"), "{revocation}");
     (0..3).for_each(|node| install_list(&cluster, node, &revocation));
@@ -162,7 +165,7 @@ fn the_printed_steps_end_a_users_connections_at_every_port_and_no_others_c220() 
     assert_eq!(backups.each_mut().map(|fetch| fetch.describe(Index(0)).is_ok()), [false, true]);
     assert_answered(&mut connect_everywhere(&cluster, &leaked), false);
     assert_answered(&mut connect_everywhere(&cluster, &renewed), true);
-    assert!((0..3).all(|node| !cluster.log(node).contains("lost the connection with node")));
+    assert_eq!(lost_peers(), lost_at_start);
 
     // The list is missing for a moment whenever `install` replaces it.
     fs::remove_file(cluster.dir.join("etc-0/revoked.crl")).expect("it was installed");
