@@ -221,6 +221,7 @@ fn a_small_write_passes_the_floods_that_wait_for_their_turn_c26() {
 }
 
 #[test]
+#[cfg_attr(feature = "global-memory", ignore = "needs the limit of the pool")]
 fn without_a_buffer_the_socket_is_not_read() {
     let mut rig = Rig::with(unlimited(1), 0);
     let id = rig.client();

@@ -190,6 +190,7 @@ fn the_timeout_of_a_ping_runs_only_once_it_has_left_the_node_c252() {
 }
 
 #[test]
+#[cfg_attr(feature = "global-memory", ignore = "needs the limit of the pool")]
 fn the_timeout_of_a_ping_runs_only_while_the_node_reads_c252() {
     let (mut rig, id) = Rig::with_pings();
     rig.pass(11);
