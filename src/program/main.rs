@@ -36,6 +36,15 @@ struct Line {
     command: Command,
 }
 
+/// A [`Line`] with only the client's commands. Its help and its errors are never printed.
+#[derive(Parser)]
+struct ClientLine {
+    #[command(flatten)]
+    globals: cli::Globals,
+    #[command(subcommand)]
+    command: cli::ClientCommand,
+}
+
 #[derive(Subcommand)]
 enum Command {
     /// Run one node of a cluster
@@ -239,7 +248,7 @@ fn parse(words: &[OsString]) -> Result<(Line, ArgMatches), clap::Error> {
     let parse = |words: &[OsString]| {
         // Fitting the help of all commands takes most of the start, and matters only if help or an error is printed.
         let with_fitted_help = |_| cli::abridge(cli::fit(Line::command())).try_get_matches_from(words);
-        let matches = Line::command().try_get_matches_from(words).or_else(with_fitted_help)?;
+        let matches = commands_for(words).try_get_matches_from(words).or_else(with_fitted_help)?;
         Ok((Line::from_arg_matches(&matches)?, matches))
     };
     let takes_text = |line: &Line| matches!(&line.command, Command::Client(command) if command.takes_text());
@@ -249,6 +258,17 @@ fn parse(words: &[OsString]) -> Result<(Line, ArgMatches), clap::Error> {
         let again = cli::as_text(words).filter(|_| may_be_text);
         again.and_then(|words| parse(&words).ok()).filter(|(line, _)| takes_text(line)).ok_or(error)
     })
+}
+
+/// Returns the commands that the words can name. The flags of nodes and benchmarks take a third of a start to define,
+/// and scripts run the client's commands in loops.
+fn commands_for(words: &[OsString]) -> clap::Command {
+    let is_other = |word: &str| Command::has_subcommand(word) && !cli::ClientCommand::has_subcommand(word);
+    if words.iter().filter_map(|word| word.to_str()).any(is_other) {
+        Line::command()
+    } else {
+        ClientLine::command()
+    }
 }
 
 /// Returns the matches of the innermost subcommand.
@@ -352,6 +372,23 @@ mod tests {
 
     fn typed(line: &str) -> Result<(Line, ArgMatches), clap::Error> {
         parse(&line.split(' ').map(OsString::from).collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn a_command_of_the_client_is_read_alike_without_the_other_commands() {
+        for (line, needs_all) in [
+            ("raftkv --timeout 5s put k v --ttl 1m -o json", false),
+            ("raftkv member list --endpoints a:1,b:2", false),
+            ("raftkv put serve bench", true),
+            ("raftkv -o json snapshot take", true),
+        ] {
+            let words = Vec::from_iter(line.split(' ').map(OsString::from));
+            let commands = commands_for(&words);
+            assert_eq!(commands.find_subcommand("serve").is_some(), needs_all, "{line}");
+            let matches = commands.try_get_matches_from(&words).expect(line);
+            let of_all = Line::command().try_get_matches_from(&words).expect(line);
+            assert_eq!(matches.subcommand(), of_all.subcommand(), "{line}");
+        }
     }
 
     #[test]
