@@ -25,6 +25,7 @@ fn a_tried_node_that_lists_three_machines_prints_the_steps_that_keep_its_data_c2
     assert_eq!(quoted(&of_running, "raftkv"), quoted(&steps, "raftkv"));
 
     db0.start();
+    db0.wait_until_serving();
     db0.finding("is still alone");
     let status = db0.expect("raftkv status", 0, "is still alone");
     assert_eq!(quoted(&status, "raftkv"), quoted(&steps, "raftkv"), "no command is broken into lines");
