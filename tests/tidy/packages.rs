@@ -68,9 +68,11 @@ fn commands_that_install_take_the_tested_versions_and_flags() {
 /// crate and all its dependents.
 #[test]
 fn the_tests_enable_the_same_features_as_the_program() {
-    let tree = ["tree", "--offline", "--prefix=none", "--no-dedupe", "--format={p} {f}"];
-    let of_program = cargo(&[&tree[..], &["--edges=normal,build"]].concat());
-    let of_workspace = cargo(&[&tree[..], &["--edges=normal,build,dev", "--workspace"]].concat());
+    let tree = ["tree", "--offline", "--prefix=none", "--format={p} {f}"];
+    // An asterisk marks a package whose dependencies are listed further up.
+    let packages = |selection: &[&str]| cargo(&[&tree[..], selection].concat()).replace(" (*)", "");
+    let of_program = packages(&["--edges=normal,build"]);
+    let of_workspace = packages(&["--edges=normal,build,dev", "--workspace"]);
     let of_workspace: BTreeSet<&str> = of_workspace.lines().collect();
     let rebuilt: BTreeSet<&str> = of_program.lines().filter(|line| !of_workspace.contains(line)).collect();
     assert!(of_program.lines().count() > 100 && rebuilt.is_empty(), "{rebuilt:#?}");

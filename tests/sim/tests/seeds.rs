@@ -250,7 +250,7 @@ mod sabotage {
     fn a_fallback_that_yields_unread_is_found_c41() {
         // Large writes outrun a slow worker, so most snapshots are read back, and rot has time to hit them first.
         // The search begins at a seed that is known to find the bug.
-        let seeds = (6..66).map(|seed| {
+        let seeds = (16..76).map(|seed| {
             let mut profile =
                 Profile { seed, nodes: 3, founders: 3, rot: true, early_harm: true, ..Profile::calm(172) };
             (profile.partitions, profile.resets, profile.clock_jumps) = (false, false, false);

@@ -56,7 +56,9 @@ pub fn call(stream: u32, path: &str, request: &Message) -> Vec<u8> {
 pub fn take_message(data: &mut Vec<u8>) -> Option<Message> {
     let [_, length @ ..] = *data.first_chunk::<5>()?;
     let end = 5 + u32::from_be_bytes(length) as usize;
-    (data.len() >= end).then(|| Message(data.drain(..end).skip(5).collect()))
+    let message = Message(data.get(5..end)?.to_vec());
+    data.drain(..end);
+    Some(message)
 }
 
 impl Frame {

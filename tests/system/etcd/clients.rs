@@ -63,7 +63,10 @@ impl Gateway {
     /// Returns the revision of the write.
     #[track_caller]
     pub(super) fn put(&mut self, key: &str, value: &str) -> i64 {
-        revision(&self.call("kv/put", json!({ "key": b64(key), "value": b64(value) })))
+        // base64 needs no escapes, and an unoptimised search for them takes a second in a large value.
+        let request = format!(r#"{{"key":"{}","value":"{}"}}"#, b64(key), b64(value));
+        self.send_raw("POST /v3/kv/put", &self.headers.clone(), &request);
+        revision(&self.receive().expect("the put succeeds"))
     }
 
     /// Opens a stream and sends these requests on it.

@@ -153,7 +153,7 @@ fn all_obstacles_are_named_at_once() {
         http(
             &etcd,
             "POST /v3/kv/put",
-            &json!({ "key": super::b64(key), "value": "dnZ2".repeat(3_500_000) }).to_string(),
+            &format!(r#"{{"key":"{}","value":"{}"}}"#, super::b64(key), "dnZ2".repeat(3_500_000)),
         );
     }
     let learner = ["member", "add", "late", "--learner", "--peer-urls", &etcd.peer_url(1)];

@@ -46,6 +46,11 @@ pub fn node_params() -> CertificateParams {
     params
 }
 
+/// A key like those of `raftkv certificate`. rcgen's default is P-384, whose handshakes take several times as long.
+fn new_key() -> KeyPair {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key")
+}
+
 impl Identity {
     /// Creates a CA. All test CAs have the same name, as successive CAs often do.
     pub fn ca() -> Identity {
@@ -53,13 +58,13 @@ impl Identity {
     }
 
     pub fn self_signed(params: CertificateParams) -> Identity {
-        let key = KeyPair::generate().expect("a key");
+        let key = new_key();
         Identity { pem: params.self_signed(&key).expect("signed").pem(), key: key.serialize_pem(), is_root: true }
     }
 
     pub fn issue(&self, mut params: CertificateParams, change: impl FnOnce(&mut CertificateParams)) -> Identity {
         change(&mut params);
-        let key = KeyPair::generate().expect("a key");
+        let key = new_key();
         self.above(params.signed_by(&key, &self.issuer()).expect("signed").pem(), key.serialize_pem())
     }
 

@@ -101,6 +101,15 @@ fn certificates_shaped_like_mkcert_s_work() {
     assert_works("tls-mkcert", &node, "", &root.pem, &leaf(&root, "-newkey ed25519 -subj /O=mkcert", "clientAuth"));
 }
 
+/// `raftkv certificate` made P-384 keys up to version 0.7.0.
+#[test]
+fn certificates_with_keys_on_p384_work() {
+    let key = "-newkey ec -pkeyopt ec_paramgen_curve:P-384 -sha384";
+    let root = ca(None, key, "/CN=Root");
+    let node = leaf(&root, &format!("{key} -subj /CN=db1"), "serverAuth,clientAuth");
+    assert_works("tls-p384", &node, "", &root.pem, &node);
+}
+
 /// A chain that includes the root and has no final newline. The issuing intermediate is the trusted CA.
 #[test]
 fn certificates_shaped_like_vault_s_work() {

@@ -101,12 +101,12 @@ impl Server for Raftkv {
     fn add_user(&mut self, name: &str, rights: &str, prefix: &str) {
         let named = Rights::NAMED.into_iter().filter(|(_, right)| rights.contains(right));
         let rights = named.fold(Rights::NONE, |all, (right, _)| all.with(right));
-        self.change_user(name, UserAction::Add(Some(PasswordHash::new(name.as_bytes(), [0; 16]).as_bytes())));
+        self.change_user(name, UserAction::Add(Some(cheap_hash(name).as_bytes())));
         self.change_user(name, UserAction::Grant(rights, prefix.as_bytes()));
     }
 
     fn change_password(&mut self, name: &str) {
-        self.change_user(name, UserAction::SetPassword(Some(PasswordHash::new(b"changed", [0; 16]).as_bytes())));
+        self.change_user(name, UserAction::SetPassword(Some(cheap_hash("changed").as_bytes())));
     }
 
     fn restrict(&mut self) {
@@ -211,4 +211,9 @@ impl Drop for Etcd {
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
+}
+
+/// These tests log in hundreds of times, and Argon2 would take most of their time.
+fn cheap_hash(password: &str) -> PasswordHash {
+    PasswordHash::with_bcrypt(password.as_bytes(), 4, [0; 16]).expect("the cost is valid")
 }
