@@ -21,5 +21,7 @@ targets! {
     etcd_json: 1_000,
     etcd_calls: 1_000,
     etcd_frames: 2_000,
+    etcd_http: 100,
     hpack: 20_000,
+    values: 1_000,
 }

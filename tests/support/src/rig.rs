@@ -34,6 +34,8 @@ pub struct Rig {
     pub refusal: Option<Reason>,
     /// If set, the server sees more unread input after each packet.
     pub has_unread: bool,
+    /// If set, a request that needs more than a store gets no answer. Otherwise it fails the test.
+    pub may_leave_unanswered: bool,
     /// The last packet made the server close its connection.
     pub is_closed: bool,
     /// The largest number of requests that were in flight at a time.
@@ -96,6 +98,7 @@ impl Rig {
             result: None,
             refusal: None,
             has_unread: false,
+            may_leave_unanswered: false,
             is_closed: false,
             most_in_flight: 0,
             credits,
@@ -130,7 +133,9 @@ impl Rig {
                 front.write(now, &mut self.host);
             }
             if self.requests.is_empty() {
-                assert_eq!(front.service().credits(), self.credits);
+                if !self.may_leave_unanswered {
+                    assert_eq!(front.service().credits(), self.credits);
+                }
                 self.is_closed = self.host.sockets[who].is_closed;
                 return &self.host.sockets[who].output;
             }
@@ -167,6 +172,7 @@ impl Rig {
                         });
                     Completion::Relayed { reply_to, result }
                 }
+                _ if self.may_leave_unanswered => continue,
                 other => panic!("{other:?}"),
             };
             self.loops[who].complete(completion);

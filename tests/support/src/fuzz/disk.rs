@@ -1,10 +1,9 @@
-//! Fuzz targets for corrupted files.
+//! Fuzz targets for corrupted files of the log.
 
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use base::disk::{Disk, VirtualDisk};
-use kv::snapshot::Decoder;
 use protocol::format::{ClusterIdentity, HardState, Member};
 use protocol::{Chain, ClusterId, Entry, EntryId, EntryKind, Incarnation, Index, LogTime, NodeId, Position, Term};
 use storage::wal::{Options, Wal};
@@ -24,23 +23,6 @@ pub fn log_recovery(data: &[u8]) {
 /// Like [`log_recovery`], but corrupts the two meta files.
 pub fn meta(data: &[u8]) {
     open_patched(data, |name| name.starts_with("meta-"));
-}
-
-/// Decodes the input as a snapshot file.
-pub fn snapshot(data: &[u8]) {
-    let mut decoder = Decoder::new();
-    let mut rest = data;
-    while decoder.wants() > 0 {
-        let Some((next, after)) = rest.split_at_checked(decoder.wants()) else {
-            let _ = decoder.footer_ahead(rest);
-            let _ = decoder.truncated();
-            return;
-        };
-        if decoder.take(next).is_err() {
-            return;
-        }
-        rest = after;
-    }
 }
 
 fn open_patched(data: &[u8], chosen: impl Fn(&str) -> bool) {

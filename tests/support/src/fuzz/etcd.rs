@@ -1,4 +1,4 @@
-//! Fuzz targets for the etcd port: HTTP/2 frames with their header blocks, and whole calls as protobuf and as JSON.
+//! Fuzz targets for the etcd port: HTTP/1, HTTP/2 frames with their header blocks, and calls as protobuf and as JSON.
 
 use front::Protocol;
 
@@ -66,6 +66,21 @@ pub fn etcd_json(data: &[u8]) {
         let is_whole =
             response.split_once("\r\n\r\n").is_some_and(|(_, body)| body.starts_with(start) && body.ends_with("}\n"));
         assert!(is_whole && !rig.is_closed, "{body}: {response}");
+    }
+}
+
+/// Sends the input as it is, which reaches HTTP/1 and the calls of every service. A zero byte separates packets. The
+/// first `#` of a packet stands for the length of its body, which a mutation would otherwise make wrong.
+pub fn etcd_http(data: &[u8]) {
+    let mut rig = Rig::with_history(Protocol::Etcd);
+    rig.may_leave_unanswered = true;
+    for packet in data.split(|byte| *byte == 0) {
+        let body_bytes = packet.windows(4).position(|end| end == b"\r\n\r\n").map_or(0, |head| packet.len() - head - 4);
+        let parts = Vec::from_iter(packet.splitn(2, |byte| *byte == b'#'));
+        rig.send(0, &parts.join(body_bytes.to_string().as_bytes()));
+        if rig.is_closed {
+            break;
+        }
     }
 }
 

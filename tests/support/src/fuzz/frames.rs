@@ -1,12 +1,17 @@
 //! Fuzz targets for frames from clients and peers.
 
 use bytes::Bytes;
+use engine::replica::Control;
+use protocol::command::Command;
 use protocol::format::{Hello, HelloReply};
 use protocol::kind::Kind;
+use protocol::log_fetch::{LogFetch, LogPage};
 use protocol::message::Envelope;
 use protocol::reply::Reply;
 use protocol::request::Request;
+use protocol::roster::Membership;
 use protocol::snapshot::Transfer;
+use protocol::watch::Events;
 use protocol::{split, Frame};
 
 use super::Input;
@@ -20,12 +25,18 @@ pub fn client_frame(data: &[u8]) {
     each_frame(data, |frame| {
         let _ = Reply::decode(frame);
         let _ = Request::decode(frame);
+        let _ = Events::decode(frame);
+        let _ = LogFetch::decode(frame);
+        let _ = LogPage::decode(frame);
     });
 }
 
-/// Decodes the input as frames between nodes.
+/// Decodes the input as frames between nodes, and as the bodies of the entries that they carry.
 pub fn peer_frame(data: &[u8]) {
+    let _ = Command::decode(data);
+    let _ = Membership::decode(data);
     each_frame(data, |frame| {
+        let _ = Control::decode(frame);
         let _ = Hello::decode(frame);
         let _ = HelloReply::decode(frame);
         let _ = Transfer::decode(frame);

@@ -10,9 +10,11 @@ mod hpack;
 mod raft;
 mod redis;
 mod replay;
+mod snapshot;
+mod values;
 
-pub use disk::{log_recovery, meta, snapshot};
-pub use etcd::{etcd_calls, etcd_frames, etcd_json};
+pub use disk::{log_recovery, meta};
+pub use etcd::{etcd_calls, etcd_frames, etcd_http, etcd_json};
 pub use etcd_snapshot::etcd_snapshot;
 pub use frames::{client_frame, peer_frame};
 pub use go_chain::go_chain;
@@ -20,6 +22,8 @@ pub use hpack::hpack;
 pub use raft::raft_step;
 pub use redis::{redis_commands, resp_parser};
 pub use replay::replay;
+pub use snapshot::snapshot;
+pub use values::values;
 
 /// A cursor over the fuzzer's input. Reading a byte past the end yields zero.
 struct Input<'a>(&'a [u8]);
