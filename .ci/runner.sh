@@ -74,6 +74,8 @@ run_part() {
     ) 2>&1 | tee "$records/$1.log"
     [ "${PIPESTATUS[*]}" != "0 0" ] || result=passed
     set -e
+    # `without_skips` prints this line only if the part's commands have succeeded.
+    if [ "$result" = failed ] && grep -aq '^NOT ALLOWED: SKIPPED ' "$records/$1.log"; then result=SKIPPED; fi
     echo "$result $((SECONDS - began)) $tested" >"$records/$1.result"
 }
 

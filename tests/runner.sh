@@ -14,7 +14,7 @@ records=$WORK/records
 part() {
     echo "$1" >>"$WORK/ran"
     case $1 in
-    flaky) test -e "$WORK/fixed"; echo "went on" ;;
+    flaky) test -e "$WORK/fixed" || skipped another "a failure counts more"; test -e "$WORK/fixed"; echo "went on" ;;
     skips) test -e "$WORK/fixed" || skipped something "it is missing" ;;
     esac
 }
@@ -32,10 +32,10 @@ expect() {
 }
 
 expect 0 "" "not not not not" --table
-expect 1 "flaky skips sound" "FAILED FAILED passed not"
+expect 1 "flaky skips sound" "FAILED SKIPPED passed not"
 if grep "went on" "$work/records/flaky.log"; then exit 1; fi
 grep -q "NOT ALLOWED: SKIPPED something" "$work/records/skips.log"
-expect 0 "huge" "FAILED FAILED passed passed" huge
+expect 0 "huge" "FAILED SKIPPED passed passed" huge
 touch "$work/fixed"
 expect 0 "flaky skips" "passed passed passed passed" --resume
 expect 0 "" "passed passed passed passed" --resume
