@@ -103,9 +103,10 @@ mod tests {
 
     fn through(message: &str) -> String {
         let mut bytes = Vec::new();
-        let args = format_args!("{message}");
-        let record = Record::builder().args(args).level(Level::Warn).target("t::u").line(Some(70_000)).build();
-        encode(&mut bytes, &record, 17, "raft").expect("a vector takes everything");
+        let mut record = Record::builder();
+        record.level(Level::Warn).target("t::u").line(Some(70_000));
+        encode(&mut bytes, &record.args(format_args!("{message}")).build(), 17, "raft")
+            .expect("a vector takes everything");
         let line = Line::decode(&bytes).expect("just encoded");
         assert_eq!(
             (line.at, line.level, line.thread, line.logger, line.line),
