@@ -41,6 +41,14 @@ impl Holder {
         self.rig.replicas.last().expect("a node").local.store.sessions().lease_times(self.lease).is_some()
     }
 
+    /// The log time until a lease's committed expiry, while node 0 leads.
+    fn time_left(&self, lease: SessionId) -> Span {
+        let leader = &self.rig.replicas[0];
+        let expiry = leader.local.store.sessions().lease_times(lease).expect("the lease exists").expiry;
+        let log_time = leader.raft().and_then(|raft| raft.log_time(self.rig.now)).expect("it leads");
+        Span::millis(expiry.0.saturating_sub(log_time.0))
+    }
+
     fn pass(&mut self, span: Span) {
         let until = self.rig.now + span;
         while self.rig.now < until {
@@ -153,14 +161,35 @@ fn a_pause_leaves_a_native_lease_nearly_half_of_its_ttl_c179() {
         holder.rig.command(0, 2, &Command::KeepLeases(Leases::one(&index.0.to_le_bytes())));
         holder.pass(Span::secs(4));
 
-        let leader = &holder.rig.replicas[0];
-        let expiry = leader.local.store.sessions().lease_times(holder.lease).expect("the lease exists").expiry;
-        let log_time = leader.raft().and_then(|raft| raft.log_time(holder.rig.now)).expect("it leads");
-        let left = Span::millis(expiry.0.saturating_sub(log_time.0));
+        let left = holder.time_left(holder.lease);
         assert!(left >= Span::millis(ttl_ms * 2 / 5), "{left:?} of {ttl:?} are left on {nodes} nodes");
         holder.promised = holder.rig.now + left;
         holder.rig.disk_held.clear();
         holder.abandon();
+    }
+}
+
+/// One hold covers all renewals that are pending when the first becomes late, in whichever entry they are.
+#[test]
+fn a_pause_spares_the_shortest_of_several_native_leases_c179() {
+    for ttls in [[2_000, 60_000], [60_000, 2_000]] {
+        let mut holder = Holder::new(1, Span::secs(60));
+        let leases = ttls.map(|ttl_ms| {
+            let done = holder.rig.command(0, 1, &Command::OpenLease { ttl_ms });
+            let [Completion::Write { result: WriteResult::Done(_, index), .. }] = done[..] else { panic!("{done:?}") };
+            SessionId(index.0)
+        });
+        holder.pass(Span::millis(500));
+        holder.pause_disks();
+        for lease in leases {
+            holder.rig.command(0, 2, &Command::KeepLeases(Leases::one(&lease.0.to_le_bytes())));
+            holder.pass(STEP.times(2));
+        }
+        holder.pass(Span::secs(4));
+        for lease in leases {
+            let left = holder.time_left(lease);
+            assert!(left >= Span::millis(800), "{left:?} are left with TTLs of {ttls:?}");
+        }
     }
 }
 

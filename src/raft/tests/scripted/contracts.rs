@@ -3,9 +3,9 @@
 use base::time::Span;
 use protocol::message::{AppendReply, Envelope, Message};
 use protocol::{Chain, Index, LogTime, NodeId, Term};
-use raftkv_raft::{Input, Proposal, ProposeError};
+use raftkv_raft::{Input, Proposal, ProposeError, Ready};
 
-use super::net::Net;
+use super::net::{message_input, Net};
 use super::node::{heartbeat, id, reply, Image, ET, HB};
 
 fn grants(mail: &[Envelope], term: u64) -> usize {
@@ -422,4 +422,46 @@ fn log_time_advances_when_a_round_trip_takes_longer_than_a_heartbeat_c51() {
     // Without a wall clock, log time runs a tenth slower.
     let passed = log_time(&net) - before;
     assert!(passed * 10 >= ET.times(20).as_millis() * 8, "{passed} ms");
+}
+
+/// Nobody can renew a lease without a majority, so that time must not count against it.
+#[test]
+fn heartbeats_that_no_majority_answers_do_not_keep_log_time_running_c51() {
+    let mut net = Net::led(3);
+    net.run(ET);
+    let log_time_after = |net: &Net, span| net.raft(0).log_time(net.clock(0) + span).expect("it leads");
+    net.silence(0);
+    net.run(HB.times(2));
+    let limit = log_time_after(&net, ET.times(10));
+    net.run(HB.times(5));
+    assert_eq!(log_time_after(&net, ET.times(10)), limit);
+}
+
+#[test]
+fn committed_entries_that_were_postponed_are_handed_out_again() {
+    let log = Image::of_terms(&[1, 1, 1]);
+    let mut net = Net::lone(3, log.clone());
+    let now = net.clock(0);
+    let raft = net.raft_mut(0);
+    raft.step(now, message_input(1, 0, 1, log.append(4, 3, 1, 3)));
+    let mut first = Ready::default();
+    raft.ready(now, &mut first);
+    assert_eq!(first.committed, log.entries);
+
+    raft.applied(Index(1));
+    raft.postpone(&first.committed[1..]);
+    let mut second = Ready::default();
+    raft.ready(now, &mut second);
+    assert_eq!(second.committed, log.entries[1..]);
+}
+
+/// The replica turns clients away from a follower whose disk keeps it behind, because its state is stale.
+#[test]
+fn a_follower_knows_of_the_committed_entries_that_it_lacks() {
+    let log = Image::of_terms(&[1, 1, 1]);
+    let mut net = Net::lone_follower();
+    net.deliver(1, 0, 1, log.append(1, 1, 2, 3));
+    assert_eq!(net.raft(0).lacking_commit(), Some(Index(3)));
+    net.deliver(1, 0, 1, log.append(2, 3, 3, 3));
+    assert_eq!(net.raft(0).lacking_commit(), None);
 }

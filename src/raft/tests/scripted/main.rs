@@ -17,6 +17,7 @@ mod node;
 mod persistence;
 mod reads;
 mod replication;
+mod rollbacks;
 mod short_copies;
 mod slowness;
 mod snapshots;

@@ -88,6 +88,19 @@ fn a_log_is_not_replaced_by_an_earlier_snapshot_or_after_a_followers_stop_c200()
     }
 }
 
+#[test]
+fn a_segment_of_another_node_is_not_replaced_like_a_damaged_one_c200() {
+    let mut rig = stopped();
+    let path = Rig::segment_path(2);
+    let mut header = record::SegmentHeader::decode(&rig.disk.contents(&path).unwrap()).unwrap();
+    header.owner.node = NodeId(0);
+    rig.disk.overwrite(&path, 0, &header.encode());
+    let before = rig.disk.contents(&path);
+    let error = rig.open().unwrap_err();
+    assert!(!error.is_loss(), "{error}");
+    assert_eq!(rig.disk.contents(&path), before);
+}
+
 /// An earlier release leaves the mark as it is, and so does a crash before the mark is written.
 #[test]
 fn a_mark_that_outlasts_a_later_append_proves_no_end_c200() {
@@ -154,7 +167,9 @@ fn the_entries_after_damage_are_salvaged_if_they_continue_the_snapshot_c202() {
     for (snapshot, last, text) in [(2, 7, "revisions 8 to 10 are missing"), (8, ENTRIES, "no write is missing")] {
         let log = directory.log(Some(rig.position(snapshot)), None).unwrap().unwrap();
         assert_eq!(log.entries_after(log.base).unwrap(), rig.entries[snapshot..last]);
-        assert_eq!(log.damage.unwrap().missing.to_string(), text);
+        let missing = log.damage.unwrap().missing;
+        assert_eq!(missing.to_string(), text);
+        assert_eq!(missing.is_nothing(), last == ENTRIES);
     }
 }
 
@@ -204,4 +219,38 @@ fn entries_that_a_base_has_replaced_are_not_salvaged_c202() {
     let damage = salvage_without(&mut rig, &[9]).damage.unwrap();
     assert_eq!(damage.missing, Missing { after: Index(3), through: Index(12), is_exact: false });
     assert!(!damage.is_cut_short);
+}
+
+/// A recovery warns of lost writes only if it knows that the log does not continue the snapshot.
+#[test]
+fn a_log_without_its_first_segment_is_not_merely_cut_short_c202() {
+    let rig = stopped();
+    rig.files().unlink(&Rig::segment_path(1)).unwrap();
+    let directory = OfflineDirectory::open(&rig.files(), Path::new(DIR)).unwrap().unwrap();
+    let log = directory.log(Some(rig.position(2)), None).unwrap().unwrap();
+    assert!(!log.damage.unwrap().is_cut_short);
+}
+
+/// The torn write was to replace entries 4 to 60. It never took effect, so they may have been committed since.
+#[test]
+fn the_remains_of_a_torn_write_replace_no_salvaged_entry_c202() {
+    let mut rig = Rig::new();
+    // A start would rewrite a segment with fewer entries, and leave the remains out.
+    rig.write_group(0..60, 1);
+    let kept = rig.entries.clone();
+    let torn = rig.end();
+    rig.write_group(3..5, 2);
+    rig.wal = None;
+    rig.disk.flip_bits(&Rig::segment_path(1), torn.offset, 1);
+    rig.entries = kept;
+    rig.reopen();
+    rig.write_group(60..61, 3);
+    assert_eq!(rig.end().segment, 2);
+    rig.wal = None;
+
+    rig.disk.flip_bits(&Rig::segment_path(1), record::RECORDS_AT, 1);
+    let directory = OfflineDirectory::open(&rig.files(), Path::new(DIR)).unwrap().unwrap();
+    let log = directory.log(None, None).unwrap().unwrap();
+    assert!(log.damage.is_some());
+    assert_eq!(log.entries_after(log.base).unwrap(), rig.entries);
 }

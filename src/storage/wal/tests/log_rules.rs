@@ -751,3 +751,16 @@ fn a_record_is_valid_only_at_its_own_offset_and_salt() {
     assert!(record::read(&bytes, salt, offset + 8).is_err(), "the same bytes, eight further");
     assert!(record::read(&bytes, salt, u64::MAX - 3).is_err());
 }
+
+/// An archiver continues only from an entry whose position the log confirms.
+#[test]
+fn a_reader_finds_the_position_of_each_durable_entry() {
+    let mut rig = Rig::new();
+    rig.write_group(0..5, 1);
+    rig.write_group(2..4, 2);
+    let reader = rig.wal().reader();
+    for index in 1..=4 {
+        assert_eq!(reader.position(Index(index as u64)).unwrap(), Some(rig.position(index)));
+    }
+    assert_eq!(reader.position(Index(5)).unwrap(), None, "it was replaced");
+}

@@ -47,6 +47,17 @@ fn either_file_may_rot_at_any_byte() {
 }
 
 #[test]
+fn either_file_may_be_cut_short() {
+    let rig = rig_that_voted();
+    for name in [A, B] {
+        let mut twin = rig.copy();
+        twin.files().open(&Rig::file(name)).unwrap().truncate(10).unwrap();
+        assert_eq!(twin.open().unwrap().meta.hard_state, voted(5, Some(1)));
+        assert_eq!(twin.disk.contents(&Rig::file(A)), twin.disk.contents(&Rig::file(B)));
+    }
+}
+
+#[test]
 fn both_files_bad_is_refused_and_never_term_0() {
     let rig = rig_that_voted();
     for at in (0..used_bytes(&rig, A)).step_by(7) {

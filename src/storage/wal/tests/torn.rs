@@ -213,3 +213,24 @@ fn a_write_that_has_lost_its_first_page_is_a_torn_tail_c3() {
     let recovered = torn.recover(&bytes);
     assert_eq!((recovered.tail.len(), recovered.is_torn), (4, true));
 }
+
+/// A discarded write may also be damage to acknowledged entries, so it must be reported.
+#[test]
+fn a_torn_write_is_noticed_by_any_record_after_its_lost_pages_c03() {
+    for ends_with_base in [false, true] {
+        let mut rig = Rig::with_segments_of(4 * SEGMENT);
+        rig.append(1, b"synced");
+        let synced = rig.position(1);
+        let start = rig.end();
+        rig.push(1, 1, &[7; 10_000]);
+        let last = rig.next(2, 1, b"last");
+        match ends_with_base {
+            true => rig.wal().push_base(last.header.position()).unwrap(),
+            false => rig.wal().push(None, None, &[last]).unwrap(),
+        }
+        rig.commit();
+        rig.disk.overwrite(&Rig::segment_path(start.segment), start.offset, &[0; 10_000]);
+        let recovered = rig.open().unwrap();
+        assert_eq!((recovered.last, recovered.is_torn), (synced, true));
+    }
+}
