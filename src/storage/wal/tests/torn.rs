@@ -216,7 +216,7 @@ fn a_write_that_has_lost_its_first_page_is_a_torn_tail_c3() {
 
 /// A discarded write may also be damage to acknowledged entries, so it must be reported.
 #[test]
-fn a_torn_write_is_noticed_by_any_record_after_its_lost_pages_c03() {
+fn a_torn_write_is_noticed_by_any_record_after_its_lost_pages_c3() {
     for ends_with_base in [false, true] {
         let mut rig = Rig::with_segments_of(4 * SEGMENT);
         rig.append(1, b"synced");
