@@ -1,9 +1,11 @@
 //! Certificates, flags and environment variables on the command line.
 
 use std::os::unix::fs::PermissionsExt as _;
+use std::time::Duration;
 
 use super::scripted::{encrypted, Script};
 use super::{Shell, SECRET};
+use crate::harness::{succeeded, Cluster, Proxy};
 
 #[test]
 fn keys_are_private_and_nothing_is_replaced_unasked() {
@@ -100,4 +102,11 @@ fn an_error_about_a_setting_names_where_the_value_came_from() {
         shell.variables = vec![(variable, value.to_owned())];
         shell.run(line, exit, words);
     }
+}
+
+#[test]
+fn a_long_timeout_allows_a_slow_handshake() {
+    let cluster = Cluster::start("slow-handshake", 1);
+    let proxy = Proxy::hiding(&cluster.endpoints(), |_, _| true).with_handshake_delay(Duration::from_millis(1_200));
+    succeeded(&cluster.cli_at(&proxy.address, &["put", "key", "value", "--timeout=60s"]));
 }

@@ -3,7 +3,8 @@
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
 
 use protocol::request::{Incoming, Request};
 
@@ -21,6 +22,7 @@ struct Shared {
     passes: Box<Filter>,
     clients: Mutex<Vec<TcpStream>>,
     reply_bytes: AtomicUsize,
+    handshake_delay: OnceLock<Duration>,
 }
 
 impl Proxy {
@@ -33,6 +35,7 @@ impl Proxy {
             passes: Box::new(passes),
             clients: Mutex::default(),
             reply_bytes: AtomicUsize::new(0),
+            handshake_delay: OnceLock::new(),
         });
         let weak = Arc::downgrade(&shared);
         std::thread::spawn(move || {
@@ -48,6 +51,12 @@ impl Proxy {
     /// Like [`Proxy::start`], but no status passes, so that a client does not learn the node's own address.
     pub fn hiding(node: &str, passes: impl Fn(&Incoming<'_>, &mut TcpStream) -> bool + Send + Sync + 'static) -> Proxy {
         Proxy::start(node, move |incoming, client| incoming.request != Request::Status && passes(incoming, client))
+    }
+
+    /// Delays the handshake of each connection, as a distant or busy node does.
+    pub fn with_handshake_delay(self, delay: Duration) -> Proxy {
+        self.shared.handshake_delay.set(delay).expect("it is set once");
+        self
     }
 
     /// Closes the connections that are open.
@@ -71,6 +80,7 @@ impl Drop for Proxy {
 
 impl Shared {
     fn serve(&self, mut client: TcpStream) -> std::io::Result<()> {
+        std::thread::sleep(self.handshake_delay.get().copied().unwrap_or_default());
         let mut node = TcpStream::connect(&self.node).inspect_err(|_| drop(client.shutdown(Shutdown::Both)))?;
         node.set_nodelay(true)?;
         client.set_nodelay(true)?;

@@ -62,6 +62,10 @@ const LOCAL_NODES: u16 = 9;
 const LOCAL_BASE_PORT: u16 = 7400;
 /// The timeout for asking a local node which cluster it belongs to.
 const LOCAL_TIMEOUT: Duration = Duration::from_millis(500);
+/// The bounds of the time for one connection with its handshake, which gets a fifth of `--timeout`. The upper one
+/// limits the wait of a command that asks every node, if one of them hangs.
+const CONNECT_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(5);
 /// How long all endpoints must be unreachable before a command fails.
 const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -343,6 +347,7 @@ fn client_with(globals: &Globals, settings: Settings) -> Result<Client, Report> 
 fn settings_of(globals: &Globals, endpoints: Vec<String>) -> Settings {
     Settings {
         timeout: globals.timeout(),
+        connect_timeout: (globals.timeout() / 5).clamp(CONNECT_TIMEOUT_MIN, CONNECT_TIMEOUT_MAX),
         follow_redirects: !globals.no_redirect,
         unreachable_patience: Some(UNREACHABLE_TIMEOUT.min(globals.timeout())),
         seed: u64::from(std::process::id()),
