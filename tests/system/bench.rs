@@ -41,9 +41,8 @@ fn every_load_is_answered_and_measured() {
         "mix --ycsb f -c 2",
     ];
     for load in loads {
-        // At the small amount, only the loads with a depth, which excludes a rate, run at full speed.
-        let rate = if load.contains(" -d ") { "" } else { testkit::amount(" --rate 100", "") };
-        let report = report(&cluster, &format!("{load}{rate} --duration 1"));
+        // These are closed loops. At a fixed rate, a stall would pile up more scans than a node allows.
+        let report = report(&cluster, &format!("{load} --duration 1"));
         assert!(report["completed"].as_u64() > Some(0), "{load}: {report}");
         assert_eq!((&report["ok"], &report["failed"]), (&true.into(), &0.into()), "{load}: {report}");
         let latency = |name: &str| report["latency_us"][name].as_f64().expect("a latency");
