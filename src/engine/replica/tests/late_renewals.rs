@@ -22,7 +22,10 @@ struct Holder {
 
 impl Holder {
     fn new(nodes: u32, ttl: Span) -> Holder {
-        let mut rig = Rig::unformed_with(nodes, |settings| settings.tuning.inflight_messages_max = 2);
+        Holder::in_cluster(Rig::unformed_with(nodes, |settings| settings.tuning.inflight_messages_max = 2), ttl)
+    }
+
+    fn in_cluster(mut rig: Rig, ttl: Span) -> Holder {
         rig.lead();
         let now = rig.now;
         rig.appender(0).raise_level(now, RECORDED_LEVEL).expect("all nodes know the level");
@@ -173,7 +176,9 @@ fn a_pause_leaves_a_native_lease_nearly_half_of_its_ttl_c179() {
 #[test]
 fn a_pause_spares_the_shortest_of_several_native_leases_c179() {
     for ttls in [[2_000, 60_000], [60_000, 2_000]] {
-        let mut holder = Holder::new(1, Span::secs(60));
+        // With the rig's short election timeout, log time would stop by itself early enough.
+        let rig = Rig::unformed_with(1, |settings| settings.tuning.election_timeout_min = Span::secs(1));
+        let mut holder = Holder::in_cluster(rig, Span::secs(60));
         let leases = ttls.map(|ttl_ms| {
             let done = holder.rig.command(0, 1, &Command::OpenLease { ttl_ms });
             let [Completion::Write { result: WriteResult::Done(_, index), .. }] = done[..] else { panic!("{done:?}") };
