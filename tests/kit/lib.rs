@@ -1,15 +1,17 @@
 //! Amounts, seeds, ports and waiting, for the tests of every crate.
 //!
 //! This crate depends on no crate of the product, so a crate's tests need not build the crates above it.
-#![allow(clippy::disallowed_types, reason = "tests have sockets, files and deadlines")]
+#![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "tests have sockets, files and deadlines")]
 
 mod ports;
+mod turns;
 
 use std::io::Write as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 pub use ports::Ports;
+pub use turns::await_turn;
 
 /// Polls `ready` until it returns a value, and panics after `limit`. The pause grows with the time waited, and with the
 /// time that a poll takes, because a poll may start a process.

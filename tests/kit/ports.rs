@@ -22,7 +22,9 @@ fn is_free(port: u16) -> bool {
 }
 
 impl Ports {
+    /// Also waits for the test's [turn](crate::await_turn).
     pub fn take() -> Ports {
+        crate::await_turn();
         for slot in 0..120 {
             let path = std::env::temp_dir().join(format!("raftkv-test-ports-{slot}"));
             let file = OpenOptions::new().create(true).truncate(false).write(true).open(&path).expect("a lock file");

@@ -18,6 +18,7 @@ pub fn role() -> Option<String> {
 
 /// The command that runs the current test again, with this [`role`].
 pub fn again(role: &str) -> Command {
+    testkit::await_turn();
     let mut command = Command::new(std::env::current_exe().expect("the test binary"));
     // The test harness names each thread after its test.
     let test = std::thread::current().name().expect("the thread of a test").to_owned();
