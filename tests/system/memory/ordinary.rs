@@ -2,13 +2,16 @@
 
 use std::io::{BufReader, Read as _, Write as _};
 use std::net::TcpStream;
+use std::time::{Duration, Instant};
 
 use client::Reason;
+use front::limits::CLIENT_SILENCE_MS;
+use protocol::request::Request;
 use rustix::process::{getrlimit, setrlimit, Resource, Rlimit};
 use support::grpc::{self, Frame, Message};
 
 use super::{start_with_flags_within, LONG};
-use crate::harness::raw::{connect, greeted};
+use crate::harness::raw::{connect, encoded, greeted};
 use crate::harness::{raftkv, wait_until, Cluster, Setup};
 
 /// The watches that one stream creates at once. Their requests fit into its first window.
@@ -103,9 +106,19 @@ fn the_keys_take_their_memory_back_from_the_newest_connections_c99() {
     let cluster = node_of(128, "recall");
     let mut client = cluster.client(LONG);
     client.put(b"first", b"").expect("it is written");
+    let mut used = Instant::now();
     let mut connections = open_connections(&cluster.ports.client(0), 2_000);
     let value = vec![7; 128 << 10];
-    let failure = (0_u32..).find_map(|number| Some((number, client.put(&number.to_be_bytes(), &value).err()?)));
+    let failure = (0_u32..).find_map(|number| {
+        // Long idle connections would be closed before the newest, and a busy machine takes that long.
+        if used.elapsed() >= Duration::from_millis(CLIENT_SILENCE_MS / 3) {
+            used = Instant::now();
+            let request = encoded(1, &Request::History);
+            // The node may have closed some of them already.
+            connections[..1_999].iter_mut().for_each(|older| drop(older.write_all(&request)));
+        }
+        Some((number, client.put(&number.to_be_bytes(), &value).err()?))
+    });
     let (written, error) = failure.expect("the store fills up");
     assert!(error.reason == Reason::NoSpace && written / 8 >= 56, "after {written} values: {error}");
     let mut goodbye = Vec::new();
