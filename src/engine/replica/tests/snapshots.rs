@@ -96,7 +96,8 @@ fn a_snapshot_is_due_by_bytes_and_captures_what_belongs_to_its_revision_c22() {
 fn changes_of_large_users_make_a_snapshot_due_long_before_their_bytes_do_c22() {
     let mut rig = led_with(1, 100_000);
     for number in 1..=30 {
-        let action = UserAction::Grant(Rights::READ, &[number; 1_000]);
+        let prefix = [number; 1_000];
+        let action = UserAction::Grant(Rights::READ, &prefix);
         rig.propose(0, number.into(), &Command::ChangeUsers(UserChange { name: "default", action }), TIMEOUT);
         rig.settle();
         assert!(number > 10 || rig.takes.is_empty(), "{number}");
