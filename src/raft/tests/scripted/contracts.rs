@@ -424,7 +424,7 @@ fn log_time_advances_when_a_round_trip_takes_longer_than_a_heartbeat_c51() {
     assert!(passed * 10 >= ET.times(20).as_millis() * 8, "{passed} ms");
 }
 
-/// Nobody can renew a lease without a majority, so that time must not count against it.
+/// A lease cannot be renewed without a majority, so that time must not count against it.
 #[test]
 fn heartbeats_that_no_majority_answers_do_not_keep_log_time_running_c51() {
     let mut net = Net::led(3);
