@@ -86,24 +86,8 @@ impl Stage<'_> {
         let address = |text: String, (number, node): (usize, &usize)| {
             text.replace(&cluster.ports.client(*node), &format!("127.0.0.1:{}", 7400 + 10 * number))
         };
-        mask_attempt_at_deadline(self.order.iter().enumerate().fold(text, address))
+        self.order.iter().enumerate().fold(text, address)
     }
-}
-
-/// A refused request is repeated until its deadline. If that passes during an attempt instead of a pause, the client
-/// reports the previous refusal in short. Replaces those words with the usual ones.
-fn mask_attempt_at_deadline(text: String) -> String {
-    let refusals = [
-        ("the cluster is not formed yet", "not all of its nodes have connected"),
-        ("no leader is known", "an election is in progress, or no majority is reachable"),
-    ];
-    refusals.into_iter().fold(text, |text, (reason, details)| {
-        let refusal = format!("at 127.0.0.1:7400: {reason}");
-        text.replace(
-            &format!("the deadline passed; the last answer {refusal}"),
-            &format!("not executed {refusal}: {details}"),
-        )
-    })
 }
 
 /// Limits this thread and its children to two cores, because the default of `io-threads` follows the CPU affinity.

@@ -1,7 +1,7 @@
 //! The costs of many workers at one queue, and of many waiters at one lock.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use client::{AsyncClient, Error, Index, Lease, Queue, Settings};
 
@@ -56,14 +56,11 @@ fn idle_blocking_workers_do_not_race_for_one_job_c303() {
             finished.fetch_add(1, Ordering::Relaxed);
         }
     };
-    let mut writing = Duration::ZERO;
     let entries = std::thread::scope(|scope| {
         leases.iter().for_each(|lease| drop(scope.spawn(|| work(lease))));
         let entries = entries_per_job(&kv, JOBS, || {
             for pushed in 1..=JOBS {
-                let began = Instant::now();
                 wait(kv.queue("work").push("job")).expect("an answer");
-                writing += began.elapsed();
                 wait_until(LONG, "the job is finished", || finished.load(Ordering::Relaxed) == pushed);
             }
         });
@@ -71,12 +68,7 @@ fn idle_blocking_workers_do_not_race_for_one_job_c303() {
         wait(kv.queue("work").push("stop")).expect("an answer");
         entries
     });
-    // Workers spread their attempts over at most 250 ms, and all that begin during the winner's attempt lose. An attempt
-    // has two requests. On a machine that is slow enough, these losses exceed the usual margin over a job's 3 entries.
-    let attempt = 2 * writing / JOBS as u32;
-    let unavoidable = WORKERS as f64 * attempt.div_duration_f64(Duration::from_millis(250));
-    println!("an attempt takes {attempt:?}");
-    assert!(entries <= f64::max(8.0, 4.0 + unavoidable));
+    assert!(entries <= 8.0);
 }
 
 #[test]
