@@ -1,5 +1,7 @@
 """The scenarios for upgrade.md, between the former release's package and the current one."""
 
+import os
+
 from hosts import SETTINGS, Host, on_each
 from membership import try_single_node
 from pages import MANUAL
@@ -80,7 +82,7 @@ def upgrade(host: Host) -> None:
 
 
 def downgrade(host: Host) -> None:
-    change_package(host, "former", lambda: host.follow(DOWNGRADE[2]))
+    change_package(host, "former", lambda: host.follow(DOWNGRADE[2], swap={"0.7.0": os.environ["FORMER"]}))
 
 
 def change_package(host: Host, which: str, install) -> None:

@@ -1,4 +1,4 @@
-"""Replaces pods under writes, while DNS caches their names for 30 s. The cluster begins as version 0.6.0."""
+"""Replaces pods under writes, while DNS caches their names for 30 s. The cluster begins as a former release."""
 
 import json
 import socket
@@ -15,9 +15,10 @@ def versions(release):
 def test(work):
     release = Release(CACHED)
     client = release.client
+    former = (STATE / "former-version").read_text().strip()
     release.install("insecure=true", "image.tag=release", chart=STATE / "release/packaging/helm/raftkv")
     release.await_healthy(3)
-    same(versions(release), {"0.6.0"})
+    same(versions(release), {former})
     stale = set()
 
     def is_replaced(old):
@@ -32,7 +33,7 @@ def test(work):
                 stale.add(pod)
         return old.is_gone and any(pod.name == old.name and pod.is_ready for pod in pods.values())
 
-    with check("a rollout from the chart and the image of 0.6.0, and `helm test` at once"), client.writing():
+    with check(f"a rollout from the chart and the image of {former}, and `helm test` at once"), client.writing():
         # This pod is replaced last, so its successor as the leader has a new address.
         client.run("member", "lead", "0")
         leader = release.pods()[0]
