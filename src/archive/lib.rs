@@ -23,6 +23,8 @@ mod chunk;
 mod cluster;
 mod error;
 mod follower;
+#[cfg(any(test, feature = "fuzz"))]
+pub mod fuzz;
 mod holders;
 mod keeper;
 mod line;

@@ -6,6 +6,8 @@
 mod commands;
 mod effective;
 mod etcd;
+#[cfg(any(test, feature = "fuzz"))]
+pub mod fuzz;
 mod identity;
 mod large_requests;
 pub mod limits;

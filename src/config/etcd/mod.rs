@@ -17,7 +17,7 @@ mod table;
 mod tests;
 mod tls;
 mod working_directory;
-mod yaml;
+pub(crate) mod yaml;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -39,7 +39,7 @@ struct Entry {
 
 /// The contents of etcd's file.
 #[derive(Default)]
-pub(super) struct File {
+pub(crate) struct File {
     pub(super) keys: Vec<Key>,
     /// The sources of the values that a later line with the same key replaces.
     pub(super) replaced: Vec<String>,
@@ -63,7 +63,12 @@ struct Reader<'a> {
 pub(super) fn read(path: &Path) -> Result<File, String> {
     let bytes = std::fs::File::open(path).and_then(|file| read_at_most(file, FILE_MIB_MAX));
     let bytes = bytes.map_err(|error| format!("cannot read configuration file {}: {error}", path.display()))?;
-    let file = decode(&bytes).and_then(|text| {
+    of_contents(&bytes, path)
+}
+
+/// Parses the contents of the file at `path`.
+pub(crate) fn of_contents(bytes: &[u8], path: &Path) -> Result<File, String> {
+    let file = decode(bytes).and_then(|text| {
         let hinted = |(line, why): Failure| (line, why + &hint(text.lines().nth(line - 1).unwrap_or_default()));
         let indented = with_indented_continuations(&text);
         parse(indented.as_deref().unwrap_or(&text), path).map_err(hinted)

@@ -15,6 +15,8 @@ mod connection;
 mod coordination;
 mod dev;
 mod diagnosis;
+#[cfg(any(test, feature = "fuzz"))]
+pub mod fuzz;
 mod history;
 mod keys;
 mod long_values;

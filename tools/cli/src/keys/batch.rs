@@ -18,7 +18,7 @@ use crate::transfer::records::{self, Fields, Form, Input};
 use crate::{output, text};
 
 /// A parsed input line that owns its key and value.
-struct Line {
+pub(crate) struct Line {
     /// The line number, starting at 1.
     number: u64,
     what: LineOperation,
@@ -75,7 +75,7 @@ fn refused(error: &client::Error, lines: &[Line]) -> Report {
     report
 }
 
-fn parse(input: impl Read) -> Result<Vec<Line>, String> {
+pub(crate) fn parse(input: impl Read) -> Result<Vec<Line>, String> {
     let mut lines = Vec::new();
     let mut bytes = 0;
     let mut take = |fields: Fields| {

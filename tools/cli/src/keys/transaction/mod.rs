@@ -1,6 +1,6 @@
 //! `raftkv transaction`: runs the conditions and steps given in one JSON object.
 
-mod parse;
+pub(crate) mod parse;
 
 use std::path::Path;
 use std::process::ExitCode;

@@ -55,13 +55,13 @@ enum ParsedTarget {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct ParsedTransaction {
+pub(crate) struct ParsedTransaction {
     pub(super) conditions: Vec<ParsedCondition>,
     pub(super) then: Vec<ParsedStep>,
     pub(super) otherwise: Vec<ParsedStep>,
 }
 
-pub(super) fn parse(input: impl Read) -> Result<ParsedTransaction, String> {
+pub(crate) fn parse(input: impl Read) -> Result<ParsedTransaction, String> {
     let value = records::one_value(input)?;
     let object =
         value.as_object().ok_or("the input is not a JSON object, {\"if\":[..],\"then\":[..],\"else\":[..]}")?;
@@ -137,7 +137,7 @@ fn flag(object: &Map<String, Value>, name: &str) -> Result<bool, String> {
 
 impl ParsedTransaction {
     /// Returns `None` if the transaction exceeds a limit.
-    pub(super) fn build(&self) -> Option<TransactionBuilder> {
+    pub(crate) fn build(&self) -> Option<TransactionBuilder> {
         let mut builder = TransactionBuilder::default();
         self.conditions.iter().all(|condition| builder.condition(condition.borrow())).then_some(())?;
         for (position, step) in self.then.iter().chain(&self.otherwise).enumerate() {
