@@ -147,6 +147,9 @@ def replace_ca(laptop: Host, nodes: list[Host], writer: Writer) -> None:
     rolling_restart(laptop, nodes)
     for node in nodes:
         node.sh(f"rm /etc/raftkv/{steps[5].code('revoked')}")
+        install_and_await_reload(node, lambda node: node.follow(steps[5], "systemctl reload"))
+    eventually(lambda: laptop.sh("raftkv status | grep -F 'nodes 0, 1, 2: the new revocation lists lack 1'"))
+    for node in nodes:
         node.follow(steps[5], "systemctl reload")
     laptop.follow(ENABLE)
     assert "error[CLIENT_CERTIFICATE]" in laptop.attempt("raftkv --tls-cert pki/admin.crt get hello")[1]
