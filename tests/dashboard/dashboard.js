@@ -33,6 +33,8 @@ withCluster("a stalled node is the headline and an event", 3, async (cluster, op
   const stalled = (leader + 1) % 3;
   const page = await open(leader);
   await page.sees("#health", "All is well.");
+  // Without writes, the page would have the disk tested only once a minute (C-175).
+  cluster.background("raftkv", "bench", "update", "-c", 1, "--keys", 10, "--rate", 10, "--duration", 240);
   const tracer = stall(cluster, stalled, "5s");
   await page.sees("#health.bad", new RegExp(`^Node ${stalled} is stalled. .* tolerates no failure.*check its disk`));
   await page.sees("#events", `Node ${stalled} is stalled`);
