@@ -29,7 +29,7 @@ def commands_of(page: str) -> list[str]:
 
 
 # The blocks before these are for other deployers.
-PREPARE, FREEZE, SWAP, REMOVE_UID, CONVERT = commands_of("move-from-etcd.md")[-5:]
+PREPARE, FREEZE, SWAP, REMOVE_UID, MOVE_BACK = commands_of("move-from-etcd.md")[-5:]
 STOP_API_SERVER, STOP_MEMBER, CHOOSE_RAFTKV, RESTORE = commands_of("in-place-of-etcd.md")
 # The operator's shell keeps the variables of the first step.
 CREDENTIALS = PREPARE.partition("cd ")[0]
@@ -104,8 +104,8 @@ class Move(Scenario):
 
     def move_back(self) -> None:
         with self._keeping_objects("3.4."):
+            self._shell(self.cp1, f"echo y | {MOVE_BACK}")
             self._stop_everywhere(STOP_API_SERVER, [host.api_server for host in self.hosts])
-            self._shell(self.cp1, CONVERT)
             self._restore("ETCDUTL=etcdctl", ETCD_TAG)
 
     def _remove_uid(self, host: Host) -> None:
