@@ -229,6 +229,7 @@ impl Replica {
     /// dry run.
     pub fn change_members(&mut self, now: Time, change: &Change) -> Result<Option<EntryId>, NotChanged> {
         let Phase::Member(member) = &mut self.phase else { return Err(NotChanged::Forming) };
+        self.local.chores.note_change();
         member.change_members(now, change, &mut self.local)
     }
 }

@@ -232,6 +232,7 @@ impl Member {
             local.names_changed = true;
         }
         self.members.answer_changes(&self.raft, effects);
+        let last = self.raft.last();
         let mut log = local.rules.appender(&mut self.raft, &local.store, &local.formation);
         effects.more |= calls.advance(now, &mut log, &mut self.members, &mut local.disks, settings, effects);
         self.members.change_if_due(now, effects, &mut log, settings);
@@ -239,6 +240,10 @@ impl Member {
             self.members.follow_priorities(now, &mut log, &mut local.disks, settings, effects);
         }
         stale_disks::check_starts(effects, &self.raft, &mut local.formation, settings);
+        // A change of members takes effect when it is appended, and a routine input may have led to it.
+        if self.raft.last() != last {
+            local.chores.note_change();
+        }
     }
 
     /// Proposes the entries that no client has asked for.

@@ -393,6 +393,31 @@ fn a_learner_that_is_short_of_space_gets_no_vote_and_holds_up_no_other_c175() {
     assert_eq!(votes_later(&mut rig), [true, true]);
 }
 
+/// The leader decides on the promotion after a tick or a reply, which makes no chore due by itself.
+#[test]
+fn the_history_yields_to_the_disk_of_a_new_voter_in_the_batch_that_promotes_it_c270() {
+    let mut rig = Rig::led(1);
+    rig.waiting(1, 101);
+    assert_eq!(rig.change(0, MemberChange::Admit { member: member(1, 101), is_to_vote: true }), done(Ok(())));
+    rig.connect(0, 1).expect("it is a member");
+    rig.propose(0, 0, &Command::History(protocol::history::HistoryAction::On), TIMEOUT);
+    for _ in 0..100 {
+        rig.write(0, 1, TIMEOUT);
+        rig.settle();
+    }
+    let snapshot_bytes = |rig: &Rig| rig.replicas[0].published().state().snapshot_bytes;
+    let half = snapshot_bytes(&rig) / 2;
+    let limits = SpaceLimits { snapshot_bytes_max_now: Some(half), ..SpaceLimits::default() };
+    rig.replicas[1].step(rig.now, Input::SpaceLimits(limits));
+    rig.settle();
+    assert!(snapshot_bytes(&rig) > half, "no write needs a learner's disk");
+    while rig.voters(0).len() == 1 {
+        assert!(rig.now < Time(0) + Span::secs(60), "the learner is promoted");
+        rig.pass(Span::millis(1));
+    }
+    assert!(snapshot_bytes(&rig) <= half, "{} bytes", snapshot_bytes(&rig));
+}
+
 #[test]
 fn a_restarted_member_publishes_its_cluster_before_its_first_batch_c177() {
     let identity = ClusterIdentity { cluster: ClusterId(7), members: vec![member(0, 100), member(1, 101)] };
