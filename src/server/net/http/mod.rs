@@ -1,6 +1,8 @@
 //! A minimal HTTP server: accepts GET and HEAD requests and encodes responses.
 
 mod connection;
+#[cfg(any(test, feature = "fuzz"))]
+pub mod fuzz;
 
 use std::fmt;
 
