@@ -15,7 +15,7 @@ const CLUSTER: ClusterId = ClusterId(77);
 /// The maximum number of byte ranges that one input overwrites.
 const PATCHES_MAX: usize = 16;
 
-/// Overwrites parts of a log as the input directs, and opens it. The result must be an error or a writable log.
+/// Overwrites parts of a log as the input directs, and opens it. The result must be an error, or a writable log whose entries are intact.
 pub fn log_recovery(data: &[u8]) {
     open_patched(data, |name| name.starts_with("log-"));
 }
@@ -29,23 +29,24 @@ fn open_patched(data: &[u8], chosen: impl Fn(&str) -> bool) {
     let disk = written().duplicate();
     let mut files: Vec<PathBuf> = Disk::virtual_(disk.clone()).list(Path::new(DIR)).expect("a virtual disk lists");
     files.retain(|path| path.file_name().and_then(|name| name.to_str()).is_some_and(&chosen));
+    assert!(!files.is_empty(), "there is no file to corrupt");
     files.sort();
     let mut input = Input(data);
     for _ in 0..PATCHES_MAX {
-        if input.is_empty() || files.is_empty() {
+        if input.is_empty() {
             break;
         }
-        let path = &files[input.byte() as usize % files.len()];
-        let size = disk.contents(path).map_or(0, |contents| contents.len());
+        let path = &Path::new(DIR).join(&files[input.byte() as usize % files.len()]);
+        let size = disk.contents(path).expect("it was listed").len();
         let offset = usize::from(input.byte()) << 8 | usize::from(input.byte());
         let count = usize::from(input.byte());
         let bytes = input.take(count);
-        let offset = offset.min(size.saturating_sub(bytes.len()));
-        if !bytes.is_empty() && bytes.len() <= size {
-            disk.overwrite(path, offset as u64, bytes);
-        }
+        disk.overwrite(path, (offset % size).min(size - bytes.len()) as u64, bytes);
     }
     let Ok((mut wal, found)) = Wal::open(&Disk::virtual_(disk.clone()), Path::new(DIR), options(2)) else { return };
+    for entry in &found.tail {
+        assert_eq!(entry.body[..], body(entry.header.id.index), "a damaged entry was accepted");
+    }
     // A log that was accepted must be writable, and must recover the new entry.
     if found.meta.identity.is_none() {
         return;
@@ -58,7 +59,7 @@ fn open_patched(data: &[u8], chosen: impl Fn(&str) -> bool) {
     assert_eq!(again.last, next.header.position());
 }
 
-/// The disk of a node that has written three segments' worth of entries of two terms.
+/// The disk of a node that has written several segments' worth of entries of three terms.
 fn written() -> &'static VirtualDisk {
     static WRITTEN: OnceLock<VirtualDisk> = OnceLock::new();
     WRITTEN.get_or_init(|| {
@@ -69,7 +70,7 @@ fn written() -> &'static VirtualDisk {
         let mut chain = Chain::origin(CLUSTER);
         for index in 1..=40 {
             let term = Term(1 + index / 20);
-            let entry = entry(Index(index), term, chain, &[index as u8; 300]);
+            let entry = entry(Index(index), term, chain, &body(Index(index)));
             chain = entry.header.chain;
             let hard_state = HardState { term, ..HardState::default() };
             wal.push((index % 20 == 0).then_some(hard_state), None, &[entry]).expect("there is room");
@@ -81,6 +82,10 @@ fn written() -> &'static VirtualDisk {
         drop(wal);
         disk
     })
+}
+
+fn body(index: Index) -> [u8; 300] {
+    [index.0 as u8; 300]
 }
 
 fn options(random: u64) -> Options {
