@@ -11,9 +11,7 @@ pub fn input_files(data: &[u8]) {
     for (key, value) in imported(data).unwrap_or_default() {
         let printed = [json::record(&key, &value, (None, None)), records::show_row(&key, &value)];
         for line in printed {
-            // A file is recognised by its first bytes, so a row that begins like bzip2 or a snapshot is refused in the first line.
-            let before = if line.starts_with("BZh") || line.starts_with("RKVSNAP") { "\n" } else { "" };
-            let again = imported(format!("{before}{line}\n").as_bytes());
+            let again = imported(format!("{line}\n").as_bytes());
             assert_eq!(again, Ok(vec![(key.clone(), value.clone())]), "{line:?}");
         }
     }
