@@ -63,6 +63,7 @@ later_releases! {
     release_0_5_0: "0.5.0",
     release_0_6_0: "0.6.0",
     release_0_7_0: "0.7.0",
+    release_0_8_0: "0.8.0",
 }
 
 #[test]
