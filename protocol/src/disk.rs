@@ -5,6 +5,7 @@
 use crate::error::DecodeError;
 use crate::frame::{self, Frame, Out};
 use crate::message::Capacity;
+use crate::suitability::Suitability;
 use crate::{Incarnation, NodeId};
 
 /// The feature level that a node needs to receive a [`DiskReport`].
@@ -27,13 +28,12 @@ const PROBINGS: [Probing; 5] = [Probing::ByTimer, Probing::OnRequest, Probing::P
 /// [`Candidacy`] takes two bytes of the flags, from this bit on.
 const CANDIDACY_SHIFT: u32 = 16;
 
-/// The fitness of a [`DiskReport`]'s sender to lead, from its frame. Version 0.7.0 sends the default, and ignores
-/// this part.
+/// The part of a [`Suitability`] that version 0.8.0 knows. Version 0.7.0 sends the default, and ignores this part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Candidacy {
     /// The sender's setting `leader-priority`. It is encoded as its exclusive or with the default.
     pub priority: u8,
-    /// The number of voters that the sender is not connected to. It is 0 while it knows only default priorities.
+    /// The number of voters that the sender is not connected to. It is 255 if the sender should not lead.
     pub unreached: u8,
 }
 
@@ -114,7 +114,7 @@ impl Candidacy {
         Ok(Self { priority: priority ^ Self::DEFAULT_PRIORITY, unreached })
     }
 
-    fn flags(self) -> u64 {
+    pub(crate) fn flags(self) -> u64 {
         u64::from(u16::from_le_bytes([self.priority ^ Self::DEFAULT_PRIORITY, self.unreached])) << CANDIDACY_SHIFT
     }
 }
@@ -149,6 +149,15 @@ impl DiskReport {
 
     /// Like [`DiskReport::encode_with`], for a sender that has a leader priority.
     pub fn encode_with_candidacy(&self, probing: Probing, candidacy: Candidacy, out: &mut impl Out) {
+        self.encode_with_flags(probing, candidacy.flags(), out);
+    }
+
+    /// Like [`DiskReport::encode_with`], for a sender that reports its ability to lead.
+    pub fn encode_with_suitability(&self, probing: Probing, suitability: Suitability, out: &mut impl Out) {
+        self.encode_with_flags(probing, suitability.flags(), out);
+    }
+
+    fn encode_with_flags(&self, probing: Probing, other_flags: u64, out: &mut impl Out) {
         let stalled = if self.is_stalled { STALLED } else { 0 };
         let short_of_space = if self.is_short_of_space { SHORT_OF_SPACE } else { 0 };
         let fails_reads = if self.fails_reads { FAILS_READS } else { 0 };
@@ -159,7 +168,7 @@ impl DiskReport {
         let of_leader = cannot_commit | (self.leader_capacity as u64) << CAPACITY_SHIFT;
         let of_sender = stalled | short_of_space | fails_reads | hung | stopping | awaits_memory;
         frame::write_numbered(Self::NUMBER, PAYLOAD_BYTES, PAYLOAD_BYTES, out, |out| {
-            out.put_u64_le(of_sender | of_leader | (probing as u64) << PROBING_SHIFT | candidacy.flags());
+            out.put_u64_le(of_sender | of_leader | (probing as u64) << PROBING_SHIFT | other_flags);
             out.put_u64_le(self.snapshot_max_now.unwrap_or(u64::MAX));
             out.put_u64_le(self.snapshot_max.unwrap_or(u64::MAX));
             let volume = self.volume.unwrap_or_default();

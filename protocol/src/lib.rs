@@ -57,6 +57,7 @@ pub mod roles;
 pub mod roster;
 pub mod snapshot;
 pub mod starts;
+pub mod suitability;
 mod text;
 pub mod timeline;
 pub mod transaction;
