@@ -77,7 +77,10 @@ mod switch {
         OneCopyMeta, "one-copy-meta", "only one of the two meta files is written (C-7)";
         VoteForShorterLog, "vote-for-shorter-log", "a vote is granted without comparing logs (paper 5.4.1)";
         NoStepDown, "no-step-down", "a leader that cannot reach a quorum does not step down (CheckQuorum)";
-        PriorityWaitStays, "priority-wait-stays", "the wait for a preferred leader does not grow after a setback (C-313)";
+        YieldWaitStays, "yield-wait-stays", "a leader's wait before it yields does not grow after a hand-over in vain (C-313)";
+        SlownessIgnored, "slowness-ignored", "a preferred node that is slow is told to lead (C-313)";
+        SilenceIsCutLink, "silence-is-cut-link", "a leader yields for a silent voter that no other node hears either (C-313)";
+        ThawedMinorityLeads, "thawed-minority-leads", "a frozen leader yields to a single thawed voter (C-314)";
         PriorityIgnoresReach, "priority-ignores-reach", "a preferred node that reaches only the leader is told to lead (C-313)";
         NoBackoff, "no-backoff", "an election that has run out of time is repeated with the same timeout (C-16)";
         NoPacing, "no-pacing", "a leader fills its whole window, however narrow the link is (C-12)";

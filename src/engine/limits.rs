@@ -253,7 +253,7 @@ pub const ADMISSION_MS: u64 = 60_000;
 
 /// A sync of the log is overdue after this many milliseconds (C-175). etcd warns of a sync after the same time.
 pub const SYNC_OVERDUE_MS: u64 = 1_000;
-/// An idle node whose last sync was overdue probes its disk after this many milliseconds, to see it recover (C-175).
+/// An idle node whose last sync was slow probes its disk after this many milliseconds, to see it recover (C-175).
 pub const SLOW_DISK_PROBE_MS: u64 = 5_000;
 /// The same for a sound disk, while the health of any member is polled.
 pub const POLLED_DISK_PROBE_MS: u64 = 60_000;

@@ -104,6 +104,8 @@ kinds! {
     HistoryShort = "history_short";
     /// A node listens beyond loopback, and lets clients write without a login or a certificate.
     OpenToEveryone = "open_to_everyone";
+    /// A voter has a higher priority than the leader, and has not got the role yet.
+    PreferredWaits = "preferred_waits";
     /// A rate limit is delaying requests.
     RateLimited = "rate_limited";
     /// A node has less memory than another, which limits the keys and the history of the whole cluster.
@@ -134,6 +136,7 @@ impl Kind {
                 | ClockJumped
                 | HistoryShort
                 | OpenToEveryone
+                | PreferredWaits
                 | RateLimited
                 | LessMemory
                 | DiskShort

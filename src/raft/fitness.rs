@@ -13,8 +13,7 @@
 //! The count of tolerated failures relies on no impaired member. A sidelined member is not made the leader, is not
 //! promoted, and does not count in a change of members, so no such step makes writes slower or refuses more of them.
 //! Disks are compared, because avoiding them all would turn a slow or a full cluster into one that cannot be repaired.
-
-use std::cmp::Reverse;
+//! `succession` builds on this judgement to rank the voters that could lead.
 
 use base::time::{Span, Time};
 use protocol::disk::DiskReport;
@@ -29,17 +28,19 @@ use crate::limits;
 
 /// A write that needed a follower with this lag would outlast its client's timeout.
 const LAG_MAX: Span = Span::millis(limits::SYNC_HUNG_MS);
+/// The election timeouts within which two pauses are frequent. A pause of a whole timeout already sidelines a member.
+const PAUSES_WITHIN_TIMEOUTS: u64 = 5;
 
 /// The ability of a member that is present to carry writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Fitness {
-    disk: Disk,
+pub(super) struct Fitness {
+    pub(super) disk: Disk,
     keeps_up: bool,
 }
 
 /// The state of a disk, ordered by the harm to writes that need it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Disk {
+pub(super) enum Disk {
     Sound,
     Slow,
     /// The disk stores entries, but they wait for memory before they are applied (C-95).
@@ -71,6 +72,34 @@ impl Lag {
             self.current_as_of = Some(if matched >= commit { now } else { set_at });
             self.goal = (commit, now);
         }
+    }
+}
+
+/// Notices a follower that answers only now and then. It counts heartbeats instead of reading the clock, so that
+/// neither a long round trip nor a pause of the leader itself counts against the follower.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Pauses {
+    /// The follower's last contact, as of the previous heartbeat.
+    contacted: Time,
+    /// The sum of the heartbeat intervals that have passed without contact since then.
+    silence: Span,
+    /// The ends of the last two pauses, the earlier one first.
+    ended: [Option<Time>; 2],
+}
+
+impl Pauses {
+    /// Call this with each heartbeat.
+    pub(super) fn update(&mut self, now: Time, contacted: Time, heartbeat: Span) {
+        if std::mem::replace(&mut self.contacted, contacted) == contacted {
+            self.silence = self.silence + heartbeat;
+        } else if std::mem::take(&mut self.silence) >= Span::millis(limits::SLOW_MS) {
+            self.ended = [self.ended[1], Some(now)];
+        }
+    }
+
+    /// Whether there were two pauses lately. Any machine has a single one now and then.
+    pub(super) fn are_frequent(&self, now: Time, election_timeout: Span) -> bool {
+        self.ended[0].is_some_and(|ended| now.since(ended) < election_timeout.times(PAUSES_WITHIN_TIMEOUTS))
     }
 }
 
@@ -129,22 +158,6 @@ impl Raft {
         counted.count() >= quorum::majority(next.voters.len())
     }
 
-    /// Leader: the voters that could take over, best first. A successor also needs at least this node's capacity.
-    pub fn successors(&self, now: Time) -> impl Iterator<Item = NodeId> + '_ {
-        let mut fit: Vec<&Progress> = match &self.role {
-            Role::Leader(leader) => leader.voters().collect(),
-            _ => Vec::new(),
-        };
-        fit.retain(|peer| !self.is_sidelined(now, peer.id) && peer.has_capacity_of(self.capacities.own));
-        // A leader answers no request before it has applied the entries of earlier terms.
-        fit.retain(|peer| !self.report_of(peer.id).is_some_and(|report| report.awaits_memory));
-        fit.sort_by_key(|peer| {
-            let disk = self.fitness(now, peer.id).map(|fitness| fitness.disk);
-            (disk, Reverse(peer.matched), peer.id)
-        });
-        fit.into_iter().map(|peer| peer.id)
-    }
-
     /// Leader: whether it will soon know more about a voter, because its term has only just begun.
     pub fn awaits_first_replies(&self, now: Time) -> bool {
         matches!(&self.role, Role::Leader(leader) if leader.voters().any(|peer| self.is_awaited(now, peer)))
@@ -172,13 +185,10 @@ impl Raft {
     }
 
     /// Returns `None` for a member that is absent.
-    fn fitness(&self, now: Time, member: NodeId) -> Option<Fitness> {
+    pub(super) fn fitness(&self, now: Time, member: NodeId) -> Option<Fitness> {
         let report = self.report_of(member);
         let (is_present, follows, capacity) = match self.progress_of(member) {
-            Some(peer) => {
-                let answers = now.since(peer.contacted) < self.settings.tuning.election_timeout_min;
-                (answers && self.links.contains(&member), self.follows(now, peer), self.capacity_alone(peer))
-            }
+            Some(peer) => (self.is_in_contact(now, member), self.follows(now, peer), self.capacity_alone(peer)),
             None if member == self.settings.id => (true, true, self.capacities.own_alone),
             None => (report.is_some(), true, Capacity::Enough),
         };
@@ -194,8 +204,18 @@ impl Raft {
         (is_present && !report.is_stopping).then_some(Fitness { disk, keeps_up: follows && !report.fails_reads })
     }
 
+    /// Leader: whether the member is connected, and has answered within an election timeout.
+    pub(super) fn is_in_contact(&self, now: Time, member: NodeId) -> bool {
+        let answers = |peer: &Progress| now.since(peer.contacted) < self.settings.tuning.election_timeout_min;
+        self.progress_of(member).is_some_and(answers) && self.links.contains(&member)
+    }
+
     fn follows(&self, now: Time, peer: &Progress) -> bool {
-        let is_recent = peer.lag.current_as_of.is_some_and(|time| now.since(time) < LAG_MAX);
-        peer.follows_closely() && (peer.matched >= self.commit || is_recent)
+        peer.follows_closely() && self.is_current_within(now, peer, LAG_MAX)
+    }
+
+    /// Leader: whether the follower has all that was committed `lag` ago.
+    pub(super) fn is_current_within(&self, now: Time, peer: &Progress, lag: Span) -> bool {
+        peer.matched >= self.commit || peer.lag.current_as_of.is_some_and(|time| now.since(time) < lag)
     }
 }

@@ -126,6 +126,7 @@
 //! | `digests` | ours | Comparing the nodes' states. |
 //! | `backoff`, `contact`, `pacing` | ours | Timers and windows for slow disks and narrow links. |
 //! | `capacity`, `fitness`, `slow_leader`, `stalls` | ours | Members whose disks are full, slow or hung. |
+//! | `succession` | ours | The voter that should lead next. |
 //! | `limits`, `memory_usage`, `random`, `planted_bugs` | ours | Constants, and aids for tests. |
 #![forbid(unsafe_code)]
 
@@ -154,6 +155,7 @@ mod short_copy;
 mod slow_leader;
 mod snapshot;
 mod stalls;
+mod succession;
 mod transfer;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -176,6 +178,7 @@ use rounds::{Forwarded, LogClock, Reads};
 use short_copy::ShortCopy;
 use snapshot::Snapshots;
 use stalls::Stalls;
+use succession::Succession;
 use transfer::Transfer;
 
 pub use capacity::lacks_space;
@@ -190,6 +193,7 @@ pub use rollbacks::{can_follow, may_lack_removals, REFUTED};
 pub use short_copy::{worst_electable, WithheldVote};
 pub use slow_leader::log_pause_max;
 pub use snapshot::{HeldFor, Retention};
+pub use succession::{Claim, LeaderFault, Obstacle, Slowness};
 
 /// A message that would raise the term by more than this is dropped, so that no peer can exhaust the term numbers.
 const TERM_JUMP_MAX: u64 = 1 << 32;
@@ -231,6 +235,7 @@ pub struct Raft {
     capacities: Capacities,
     digests: Digests,
     stalls: Stalls,
+    succession: Succession,
     /// The id of the latest ReadIndex request. Such an id is called a *context* (T-69).
     context: u64,
     /// Queue time and sync time of the last append that stored anything, in microseconds.
@@ -437,6 +442,7 @@ impl Raft {
             capacities: Capacities::ENOUGH,
             digests: Digests::default(),
             stalls: Stalls::default(),
+            succession: Succession::default(),
             context,
             disk_us: (0, 0),
             campaigns: 0,
@@ -718,6 +724,9 @@ impl Raft {
         }
         if let Message::PreVote { last } | Message::RequestVote { last, .. } = message {
             self.note_last_entry(from, incarnation, last);
+        }
+        if matches!(message, Message::PreVote { .. }) && self.counts(from, incarnation) {
+            self.note_caller(now, from);
         }
         match message {
             // These two messages carry a prospective term, so they must not raise this node's term.

@@ -76,3 +76,6 @@ pub const LOG_PAUSES_PER_ELECTION_TIMEOUT: u64 = 5;
 pub const COMMIT_NOTICE_US: u64 = 2_000;
 /// A sync hangs after this many milliseconds. A write that needs it has then outlasted the timeout of `etcdctl`.
 pub const SYNC_HUNG_MS: u64 = 5_000;
+/// A sync, or the pause of a follower, is slow from this many milliseconds on (C-313). That is well above the syncs of
+/// a rotating disk, and above one retransmission by TCP.
+pub const SLOW_MS: u64 = 250;

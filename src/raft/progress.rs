@@ -6,7 +6,7 @@ use base::time::{Span, Time};
 use protocol::message::Capacity;
 use protocol::{Chain, Entry, EntryId, Incarnation, Index, NodeId, Round};
 
-use super::fitness::Lag;
+use super::fitness::{Lag, Pauses};
 use super::pacing::Pacing;
 
 /// The replication progress of one follower. Invariant: `matched < next`.
@@ -44,6 +44,7 @@ pub(super) struct Progress {
     /// When the follower last made progress, by acknowledging a new entry or fetching part of a snapshot.
     pub(super) advanced: Time,
     pub(super) lag: Lag,
+    pub(super) pauses: Pauses,
     /// The id and chain value of the last entry sent, or of the entry known to precede `next`. The next AppendEntries needs this chain value.
     pub(super) sent: Option<(EntryId, Chain)>,
     /// Old entries read back from the log for this follower.
@@ -143,6 +144,7 @@ impl Progress {
             sync_time: Span::ZERO,
             advanced: now,
             lag: Lag::new(now, last),
+            pauses: Pauses::default(),
             sent: None,
             fetched: VecDeque::new(),
             fetching: false,
@@ -200,6 +202,8 @@ impl Progress {
 
     /// Restarts replication after the last acknowledged entry, because messages in flight on the old connection may have been lost.
     pub(super) fn link_changed(&mut self) {
+        // The time without a connection, such as that of a restart, is no pause.
+        self.pauses = Pauses::default();
         if let State::Snapshot { offered, .. } = &mut self.state {
             *offered = None;
             return;

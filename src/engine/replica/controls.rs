@@ -63,7 +63,12 @@ impl Replica {
 
     /// Applies the setting `leader-priority`.
     pub fn set_leader_priority(&mut self, priority: u8) {
-        self.local.disks.candidacies_mut().set_priority(priority);
+        self.local.disks.suitabilities_mut().set_priority(priority);
+    }
+
+    /// Sets whether this node listens at its client address. One that does not should not lead (C-313).
+    pub fn set_reachable(&mut self, is_reachable: bool) {
+        self.local.disks.suitabilities_mut().set_reachable(is_reachable);
     }
 
     /// Makes this node raise the feature level to the automatic one without a request that needs it.

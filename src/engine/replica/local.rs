@@ -135,8 +135,8 @@ impl Local {
         match message {
             Control::Start(report) => stale_disks::start_reported(from, report, raft, formation, published, effects),
             Control::Memory(report) => self.memory.reported(from, report, formation),
-            Control::Disk(report, probing, candidacy) => {
-                self.disks.candidacies_mut().reported(from, candidacy);
+            Control::Disk(report, probing, suitability) => {
+                self.disks.suitabilities_mut().reported(from, suitability);
                 self.disks.reported(now, from, report, probing, effects);
             }
             Control::Member(message) if message.cluster != formation.cluster() => published.count_refused_message(),

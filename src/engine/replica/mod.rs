@@ -449,6 +449,7 @@ impl Replica {
             awaits_deployer: formation.awaits_deployer(),
             condition: disks.condition().clone(),
             withheld_vote: self.raft().and_then(Raft::withheld_vote),
+            preferred: self.member().map_or_else(Vec::new, |member| member.members().preferred_voters().to_vec()),
         };
         published.set_names(cluster, names)
     }

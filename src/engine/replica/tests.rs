@@ -36,6 +36,7 @@ mod sizing;
 mod snapshots;
 mod stale_disks;
 mod stalls;
+mod succession;
 mod transfer;
 
 struct Rig {
@@ -43,6 +44,10 @@ struct Rig {
     replicas: Vec<Replica>,
     /// Nodes that are cut off: nothing reaches or leaves them.
     cut: BTreeSet<usize>,
+    /// Pairs of nodes between which no message passes.
+    cut_links: Vec<[usize; 2]>,
+    /// The time that a node's disk reports for each sync, although it completes at once.
+    sync_times: BTreeMap<usize, Span>,
     /// Nodes whose disk is stalled, so that their appends are held instead of written.
     disk_held: BTreeSet<usize>,
     unwritten: Vec<(usize, raft::Append)>,
@@ -114,6 +119,8 @@ impl Rig {
             now: Time(0),
             replicas,
             cut,
+            cut_links: Vec::new(),
+            sync_times: BTreeMap::new(),
             disk_held: BTreeSet::new(),
             unwritten: Vec::new(),
             probes: 0,
@@ -231,7 +238,8 @@ impl Rig {
             return;
         }
         for (_, append) in Vec::from_iter(self.unwritten.extract_if(.., |(owner, _)| *owner == node)) {
-            let persisted = Input::Persisted { sequence: append.sequence, queue_us: 0, sync_us: 0 };
+            let sync_us = self.sync_times.get(&node).map_or(0, |time| time.as_micros() as u32);
+            let persisted = Input::Persisted { sequence: append.sequence, queue_us: 0, sync_us };
             self.replicas[node].step(self.now, persisted);
             self.probes += usize::from(append.is_probe());
             self.handed.extend(append.entries);
@@ -242,7 +250,8 @@ impl Rig {
     fn transmit(&mut self, from: usize, message: PeerMessage) {
         let (to, input) = message.into_input(NodeId(from as u32));
         let to = to.0 as usize;
-        if !self.cut.contains(&from) && !self.cut.contains(&to) {
+        let is_link_cut = self.cut_links.iter().any(|link| link.contains(&from) && link.contains(&to));
+        if !self.cut.contains(&from) && !self.cut.contains(&to) && !is_link_cut {
             self.replicas[to].step(self.now, input);
         }
     }
@@ -327,8 +336,9 @@ fn a_new_connection_carries_the_memory_report_before_any_envelope_c98() {
     rig.replicas[1].step(rig.now, Input::Peer(forward));
     let mut effects = Effects::default();
     rig.replicas[1].effects(rig.now, &mut effects);
-    // The other peer gets the report too.
+    // The other peer gets the report too, and every connection gets a disk report.
     effects.messages.retain(|message| !matches!(message, PeerMessage::Control { to: NodeId(2), .. }));
+    effects.messages.retain(|message| !matches!(message, PeerMessage::Control { message: Control::Disk(..), .. }));
     let [PeerMessage::Control { to, message: Control::Memory(_) }, PeerMessage::Envelope(_), ..] =
         &effects.messages[..]
     else {

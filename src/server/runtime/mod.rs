@@ -53,7 +53,6 @@ mod revoked;
 mod running;
 mod settings;
 mod signals;
-mod slow_disk;
 mod socket_buffers;
 mod sources;
 mod start;

@@ -28,7 +28,6 @@ use super::passwords::Passwords;
 use super::past_losses::PastLosses;
 use super::pinning::Cores;
 use super::settings::Config;
-use super::slow_disk::SlowDisk;
 use super::takeover::EtcdCopy;
 use crate::background::{Background, Task};
 use crate::net::hosts::Hosts;
@@ -57,7 +56,6 @@ pub(super) struct Process {
     pub(super) events: Events,
     pub(super) diagnostics: Diagnostics,
     pub(super) background: Background,
-    pub(super) slow_disk: Arc<SlowDisk>,
     pub(super) log_rate: Arc<LogRate>,
     /// The exit code and the message, once the node has learnt that it was removed from its cluster.
     pub(super) removal: OnceLock<Stop>,
@@ -115,7 +113,6 @@ impl Process {
             diagnostics: Diagnostics::default(),
             started_ms: crate::system::wall_clock_ms(),
             background: logging::background(),
-            slow_disk: Arc::default(),
             log_rate: Arc::new(LogRate::new(config.election_timeout_min)),
             removal: OnceLock::new(),
             pool: Pool::new(config.pool_bytes),
@@ -202,9 +199,6 @@ impl Process {
         let as_kind = |kind| move |text: String| Finding::new(kind, text);
         let mut findings = self.published.findings(now);
         findings.extend(self.stopping().into_iter().chain(self.freeze.finding()));
-        if !self.published.disk().is_stalled {
-            findings.extend(self.slow_disk.note(now).map(as_kind(Kind::SlowDisk)));
-        }
         findings.extend(Task::ALL.into_iter().filter_map(|task| self.failure(task)).map(as_kind(Kind::TaskFailed)));
         findings.extend(
             self.certificates.iter().flat_map(|certificates| certificates.notes()).map(as_kind(Kind::Certificate)),

@@ -22,7 +22,6 @@ use storage::wal::{Preparer, Wal, WalError, WriteStats, Writes};
 
 use super::log_rate::LogRate;
 use super::process::Process;
-use super::slow_disk::SlowDisk;
 use super::threads::{spawn, Place, Running};
 use crate::background::{Background, Task};
 use crate::logging::throttle::EventThrottle;
@@ -68,7 +67,6 @@ pub(super) struct WalLoop {
     bulk_worker: Arc<Parking>,
     recorder: Recorder,
     background: Background,
-    slow_disk: Arc<SlowDisk>,
     log_rate: Arc<LogRate>,
     /// Throttles the warning about the pauses that `log_rate` causes.
     pauses: EventThrottle,
@@ -109,7 +107,6 @@ impl WalLoop {
         process: &Process,
     ) -> WalLoop {
         let (recorder, background) = (process.recorder(), process.background.clone());
-        let slow_disk = process.slow_disk.clone();
         WalLoop {
             writer: LogWriter::new(wal),
             group_bytes_max: process.config.budgets.uncommitted,
@@ -119,7 +116,6 @@ impl WalLoop {
             bulk_worker,
             recorder,
             background,
-            slow_disk,
             log_rate: process.log_rate.clone(),
             pauses: EventThrottle::default(),
             last_sync: Span::ZERO,
@@ -263,7 +259,6 @@ impl WalLoop {
         };
         let end = system::now();
         self.background.succeeded(Task::WriteLog);
-        self.slow_disk.synced(start, end);
         self.last_sync = end - start;
         let sync_us = micros(self.last_sync);
         self.recorder.add(Counter::Syncs, u64::from(synced.syncs));
@@ -421,7 +416,6 @@ mod tests {
         metrics: &Metrics,
     ) -> WalLoop {
         WalLoop {
-            slow_disk: Arc::default(),
             log_rate: Arc::new(LogRate::new(Span::millis(base::limits::ELECTION_TIMEOUT_MIN_MS))),
             pauses: EventThrottle::default(),
             last_sync: Span::ZERO,

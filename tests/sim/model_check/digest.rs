@@ -47,6 +47,9 @@ const LEFT_OUT: &[&str] = &[
     "near_since",
     // The model's entries are too small to be paced.
     "pacing",
+    // The choice of a successor. In the model, any voter may be told to lead.
+    "succession",
+    "pauses",
     // Reads are never requested.
     "requested",
     // Read leases are never requested. They depend on durations, which the model does not represent.

@@ -184,7 +184,6 @@ impl Node {
         let bulk = Bulk::new(snapshots, store.reader(), taker, SpaceKeeper::new(space, disk_use::sizes(profile), &wal));
         let log_reader = wal.reader();
         let mut replica = Replica::new(self.local(now), settings, recovered, store);
-        replica.set_leader_priority(profile.priority_of(self.id));
         if profile.deploys {
             replica.serve_etcd();
         }

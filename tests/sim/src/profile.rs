@@ -49,8 +49,7 @@ pub struct Profile {
     pub spares_leader: bool,
     /// The leader crashes once during the slowness.
     pub leader_dies: bool,
-    /// The number of the [`Trouble`](crate::priorities::Trouble) of a node with a higher leader priority, or 0 if no node
-    /// has one.
+    /// The number of the [`Trouble`](crate::succession::Trouble) of the run, or 0 if it has none.
     pub preferred: u32,
     /// Mean time between two injected faults.
     pub fault_every: Span,

@@ -18,7 +18,6 @@ use crate::node::{self, moved, Node, Process};
 use crate::oracle::Oracle;
 use crate::peers::Arrived;
 use crate::phases::{Phase, COVERAGE_POLL_INTERVAL};
-use crate::priorities::Priorities;
 use crate::profile::Profile;
 use crate::promises::Watch;
 use crate::queue::Queue;
@@ -27,6 +26,7 @@ use crate::runs::Summary;
 use crate::schedule::{MemberOperation, ScheduledFault};
 use crate::slowness::{self, Slowness};
 use crate::stale_disks::StaleDisks;
+use crate::succession::Troubled;
 use crate::trace::Trace;
 use crate::wires::{ClientEvent, ClientWire};
 
@@ -64,8 +64,8 @@ pub enum Event {
     HealQuorum,
     Client(u32, ClientEvent),
     Check,
-    /// Troubles the node with the higher priority, and counts the elections.
-    Priorities,
+    /// Keeps a lasting trouble up, and counts the elections.
+    Trouble,
 }
 
 #[derive(Debug, Hash)]
@@ -91,7 +91,7 @@ pub struct World {
     pub drills: Drills,
     pub oracle: Oracle,
     pub slowness: Slowness,
-    pub priorities: Priorities,
+    pub troubled: Option<Troubled>,
     pub stale_disks: StaleDisks,
     nemesis: Option<Nemesis>,
     pub random: Random,
@@ -141,7 +141,7 @@ impl World {
             queue.after(slowness::BEGINS, Event::Slowness);
         }
         if profile.preferred > 0 {
-            queue.after(slowness::BEGINS, Event::Priorities);
+            queue.after(slowness::BEGINS, Event::Trouble);
         }
         if profile.deploys {
             queue.after(Span::ZERO, Event::Check);
@@ -158,7 +158,7 @@ impl World {
             drills: Drills::default(),
             oracle: Oracle::default(),
             slowness: Slowness::default(),
-            priorities: Priorities::default(),
+            troubled: None,
             stale_disks: StaleDisks::default(),
             nemesis: Some(match schedule {
                 None => Nemesis::new(&profile),
@@ -204,7 +204,7 @@ impl World {
             Event::Fault => self.fault(),
             Event::StrikeElected { node } => self.strike_elected(node),
             Event::Slowness => self.poll_slowness(),
-            Event::Priorities => self.poll_priorities(),
+            Event::Trouble => self.poll_trouble(),
             Event::HealQuorum if self.has_enough_coverage() => self.heal_quorum(),
             Event::HealQuorum => self.queue.after(COVERAGE_POLL_INTERVAL, event),
             Event::Client(client, event) => self.handle_for_client(client, event),

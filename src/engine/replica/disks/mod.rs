@@ -7,22 +7,24 @@
 //!
 //! Invariant: a request is held only while a check of the disks is wanted or running.
 
-mod candidacies;
 mod probes;
+mod slow_syncs;
+mod suitabilities;
 mod volumes;
 
 use std::collections::{BTreeMap, VecDeque};
 
 use base::sabotage;
 use base::time::{Span, Time};
-use protocol::disk::{Candidacy, DiskReport, MemberVolume, Probing, DISK_REPORT_LEVEL};
+use protocol::disk::{DiskReport, MemberVolume, Probing, DISK_REPORT_LEVEL};
 use protocol::format::Member;
 use protocol::message::Capacity;
 use protocol::{Index, NodeId};
 use raft::{lacks_space, Append, AppendSequence, Raft};
 
-pub use self::candidacies::Candidacies;
 use self::probes::DiskProbes;
+use self::slow_syncs::SlowSyncs;
+pub use self::suitabilities::Suitabilities;
 use self::volumes::{Present, Volumes};
 use super::formation::Formation;
 use super::memory::OwnCapacity;
@@ -32,7 +34,7 @@ use crate::limits;
 
 pub const OVERDUE: Span = Span::millis(limits::SYNC_OVERDUE_MS);
 const HUNG: Span = Span::millis(raft::limits::SYNC_HUNG_MS);
-const PROBE_AFTER_OVERDUE: Span = Span::millis(limits::SLOW_DISK_PROBE_MS);
+const PROBE_AFTER_SLOW: Span = Span::millis(limits::SLOW_DISK_PROBE_MS);
 /// Not zero, because appends that complete at the same time are taken to have shared a sync.
 const PROBE_AFTER_HANG: Span = Span::millis(1);
 /// How often a busy node looks for silent or lagging members while none is impaired.
@@ -56,6 +58,7 @@ pub struct Disks {
     overdue_in_a_row: u32,
     /// The latest completed sync hung, so the next one is expected to hang too.
     has_hung: bool,
+    slow_syncs: SlowSyncs,
     /// The appends in flight that only carry messages or a compaction, and therefore need no sync.
     without_sync: VecDeque<AppendSequence>,
     /// Since when entries have waited for memory, and the commit index at their latest wait. Applying that index ends
@@ -65,6 +68,8 @@ pub struct Disks {
     disk_wait: Option<(Time, Index)>,
     /// The reports of the connected nodes.
     received: BTreeMap<NodeId, DiskReport>,
+    /// When each node has last reported that it stops. This outlasts the node's connection.
+    stops: BTreeMap<NodeId, Time>,
     /// As of the last review. The vector is reused, because each batch is reviewed while a member is impaired.
     present: Vec<Present>,
     /// [`DiskReport::volume`], as of the last review.
@@ -73,7 +78,7 @@ pub struct Disks {
     condition: Condition,
     probes: DiskProbes,
     volumes: Volumes,
-    candidacies: Candidacies,
+    suitabilities: Suitabilities,
 }
 
 impl Disks {
@@ -84,17 +89,19 @@ impl Disks {
             completed: now,
             overdue_in_a_row: 0,
             has_hung: false,
+            slow_syncs: SlowSyncs::default(),
             without_sync,
             memory_wait: None,
             disk_wait: None,
             received,
+            stops: BTreeMap::new(),
             present: Vec::new(),
             passed_on: None,
             next_review: now,
             condition: Condition::default(),
             probes: DiskProbes::new(now),
             volumes: Volumes::default(),
-            candidacies: Candidacies::default(),
+            suitabilities: Suitabilities::new(),
         }
     }
 
@@ -109,7 +116,7 @@ impl Disks {
     }
 
     /// Notes that an append has completed. Call this before `raft` learns of it.
-    pub fn persisted(&mut self, now: Time, sequence: AppendSequence, raft: &Raft) {
+    pub fn persisted(&mut self, now: Time, sequence: AppendSequence, sync_time: Span, raft: &Raft) {
         let mut has_synced = true;
         while self.without_sync.front().is_some_and(|first| *first <= sequence) {
             has_synced = self.without_sync.pop_front() != Some(sequence);
@@ -123,13 +130,14 @@ impl Disks {
             self.overdue_in_a_row = if is_overdue(now, raft) { self.overdue_in_a_row.saturating_add(1) } else { 0 };
             self.has_hung = hangs(now, raft);
             self.completed = now;
+            self.slow_syncs.synced(sync_time);
         }
     }
 
     pub fn disconnected(&mut self, node: NodeId) {
         self.received.remove(&node);
         self.probes.disconnected(node);
-        self.candidacies.reported(node, Candidacy::default());
+        self.suitabilities.disconnected(node);
         self.next_review = Time(0);
     }
 
@@ -176,10 +184,10 @@ impl Disks {
     /// between probes, because they delay its votes and keep it from campaigning.
     fn next_probe(&self) -> Time {
         match self.overdue_in_a_row {
-            0 => self.probes.due(self.completed),
+            0 if !self.slow_syncs.was_latest_slow() => self.probes.due(self.completed),
             1 if self.has_hung => self.completed + PROBE_AFTER_HANG,
-            1 => self.probes.due(self.completed).min(self.completed + PROBE_AFTER_OVERDUE),
-            _ => self.completed + PROBE_AFTER_OVERDUE,
+            0 | 1 => self.probes.due(self.completed).min(self.completed + PROBE_AFTER_SLOW),
+            _ => self.completed + PROBE_AFTER_SLOW,
         }
     }
 
@@ -240,34 +248,47 @@ impl Disks {
         formation: &Formation,
         effects: &mut Effects,
     ) -> bool {
-        let Disks { condition, next_review, candidacies, .. } = self;
-        let has_changed = candidacies.update(raft, formation) | (own != condition.own);
+        let Disks { condition, next_review, suitabilities, slow_syncs, .. } = self;
+        let has_changed = suitabilities.update(now, slow_syncs.was_latest_slow(), raft) | (own != condition.own);
         let is_review_due = has_changed || now >= *next_review || !condition.impaired.is_empty();
+        // A stall has its own lines in the server log.
+        if !own.is_stalled {
+            slow_syncs.warn_if_due(now, effects);
+        }
         if has_changed {
             log_change(formation.id(), condition.own, own, effects);
             for node in formation.connected_ids() {
                 if formation.supports_level(node, DISK_REPORT_LEVEL) {
-                    effects.send_control(node, Control::Disk(own, Probing::OnRequest, candidacies.own()));
+                    effects.send_control(node, Control::Disk(own, Probing::OnRequest, suitabilities.own()));
                 }
             }
         }
         is_review_due
     }
 
-    /// Sends this node's report over a new connection, unless it is the default.
+    /// Sends this node's report over a new connection. A node without a cluster has none.
     pub fn connected(&mut self, node: NodeId, formation: &Formation, effects: &mut Effects) {
-        let (own, candidacy) = (self.condition.own, self.candidacies.own());
-        if (own, candidacy) != Default::default() && formation.supports_level(node, DISK_REPORT_LEVEL) {
-            effects.send_control(node, Control::Disk(own, Probing::OnRequest, candidacy));
+        let own = self.condition.own;
+        let suitability = self.suitabilities.own();
+        if (own, suitability) != Default::default() && formation.supports_level(node, DISK_REPORT_LEVEL) {
+            effects.send_control(node, Control::Disk(own, Probing::OnRequest, suitability));
         }
     }
 
     pub fn reported(&mut self, now: Time, from: NodeId, report: DiskReport, probing: Probing, effects: &mut Effects) {
         self.probes.received(now, from, probing);
         let before = self.received.insert(from, report).unwrap_or_default();
+        if report.is_stopping {
+            self.stops.insert(from, now);
+        }
         // The stalled node's own server log may be on the disk that hangs.
         log_change(from, before, report, effects);
         self.next_review = Time(0);
+    }
+
+    /// Whether the node has begun an orderly stop since this time.
+    pub fn has_announced_stop(&self, node: NodeId, since: Time) -> bool {
+        self.stops.get(&node).is_some_and(|announced| *announced >= since)
     }
 
     /// Passes the reports to Raft, and records its conclusions. Returns whether they have changed.
@@ -295,6 +316,7 @@ impl Disks {
         self.passed_on = volumes.correction(present).or(smallest);
         let smallest = smallest.map(|volume| volume.node);
         raft.set_reports(now, present.iter().map(|member| (member.node, member.report)));
+        raft.set_suitabilities(self.suitabilities.all(settings.id));
         let is_impaired = |member: &&Present| {
             raft.is_impaired(now, member.node) && !(member.report.is_stalled && sabotage!(StallUnnoticed, false, true))
         };
@@ -308,6 +330,7 @@ impl Disks {
         };
         let condition = Condition {
             own,
+            slow_sync: self.slow_syncs.reported(),
             is_unready: (own.is_stalled || own.awaits_memory) && raft.is_sidelined(now, settings.id),
             cannot_commit: raft.cannot_commit(now) || of_leader.leader_cannot_commit,
             leader_capacity: of_leader.leader_capacity,
@@ -327,12 +350,8 @@ impl Disks {
         &self.condition
     }
 
-    pub fn candidacies(&self) -> &Candidacies {
-        &self.candidacies
-    }
-
-    pub fn candidacies_mut(&mut self) -> &mut Candidacies {
-        &mut self.candidacies
+    pub fn suitabilities_mut(&mut self) -> &mut Suitabilities {
+        &mut self.suitabilities
     }
 
     pub fn remember_volumes(&mut self, volumes: Vec<MemberVolume>) {

@@ -141,7 +141,7 @@ impl Disks {
         formation: &Formation,
         published: &Published,
     ) {
-        let (report, candidacy) = (self.condition.own, self.candidacies.own());
+        let report = |probing| Control::Disk(self.condition.own, probing, self.suitabilities.own());
         let DiskProbes { check, askers, by_timer, polled, next_poll_passed_on, .. } = &mut self.probes;
         let takes_requests = |node: &NodeId| {
             formation.has_member(*node)
@@ -154,13 +154,13 @@ impl Disks {
             if now >= *next_poll_passed_on {
                 *next_poll_passed_on = now + POLL_PASSED_ON_AFTER;
                 for node in peers() {
-                    effects.send_control(node, Control::Disk(report, Probing::Poll, candidacy));
+                    effects.send_control(node, report(Probing::Poll));
                 }
             }
         }
         if matches!(check, Check::Wanted) {
             for node in peers() {
-                effects.send_control(node, Control::Disk(report, Probing::Request, candidacy));
+                effects.send_control(node, report(Probing::Request));
             }
             askers.insert(formation.id());
             // Nothing relies on a sidelined member anyway, and a silent one would delay every check.
@@ -179,7 +179,7 @@ impl Disks {
                 } else {
                     effects.send_control(
                         asker,
-                        Control::Disk(self.condition.own, Probing::Answer, self.candidacies.own()),
+                        Control::Disk(self.condition.own, Probing::Answer, self.suitabilities.own()),
                     );
                 }
             }

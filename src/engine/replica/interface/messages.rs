@@ -1,10 +1,11 @@
 //! The messages that replicas send to each other over an admitted connection.
 
-use protocol::disk::{Candidacy, DiskReport, Probing};
+use protocol::disk::{DiskReport, Probing};
 use protocol::member_calls::MemberMessage;
 use protocol::memory::MemoryReport;
 use protocol::message::Envelope;
 use protocol::starts::StartReport;
+use protocol::suitability::Suitability;
 use protocol::{DecodeError, Frame, NodeId, Out};
 
 use super::Input;
@@ -26,8 +27,8 @@ pub enum Control {
     /// What the sender can hold in memory (C-98).
     Memory(MemoryReport),
     /// Whether the sender's disk makes progress, and whether the receiver is to probe its own (C-175). The
-    /// sender's leader priority travels with that, because earlier versions refuse any new frame (C-313).
-    Disk(DiskReport, Probing, Candidacy),
+    /// sender's ability to lead travels with that, because earlier versions refuse any new frame (C-313).
+    Disk(DiskReport, Probing, Suitability),
     /// A member call or its reply (C-132).
     Member(MemberMessage),
 }
@@ -53,7 +54,7 @@ impl Control {
         match self {
             Control::Start(report) => report.encode(out),
             Control::Memory(report) => report.encode(out),
-            Control::Disk(report, probing, candidacy) => report.encode_with_candidacy(*probing, *candidacy, out),
+            Control::Disk(report, probing, suitability) => report.encode_with_suitability(*probing, *suitability, out),
             Control::Member(message) => message.encode(out),
         }
     }
@@ -66,7 +67,7 @@ impl Control {
             MemoryReport::NUMBER => Some(MemoryReport::decode(frame).map(Control::Memory)),
             DiskReport::NUMBER => Some(
                 DiskReport::decode(frame)
-                    .and_then(|report| Ok(Control::Disk(report, Probing::decode(frame)?, Candidacy::decode(frame)?))),
+                    .and_then(|report| Ok(Control::Disk(report, Probing::decode(frame)?, Suitability::decode(frame)?))),
             ),
             MemberMessage::NUMBER => Some(MemberMessage::decode(frame).map(Control::Member)),
             _ => None,

@@ -236,9 +236,7 @@ impl Member {
         let mut log = local.rules.appender(&mut self.raft, &local.store, &local.formation);
         effects.more |= calls.advance(now, &mut log, &mut self.members, &mut local.disks, settings, effects);
         self.members.change_if_due(now, effects, &mut log, settings);
-        if !local.is_stopping {
-            self.members.follow_priorities(now, &mut log, &mut local.disks, settings, effects);
-        }
+        local.names_changed |= self.members.yield_if_outranked(now, &mut log, &mut local.disks, settings, effects);
         stale_disks::check_starts(effects, &self.raft, &mut local.formation, settings);
         // A change of members takes effect when it is appended, and a routine input may have led to it.
         if self.raft.last() != last {

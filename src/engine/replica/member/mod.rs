@@ -18,7 +18,7 @@ mod batch;
 mod planning;
 mod publishing;
 
-use base::time::Time;
+use base::time::{Span, Time};
 use kv::Restored;
 use protocol::format::{ClusterIdentity, Hello};
 use protocol::message::{Envelope, Message};
@@ -243,7 +243,7 @@ impl Member {
         local: &mut Local,
     ) {
         self.vote_replies.persisted(sequence);
-        local.disks.persisted(now, sequence, &self.raft);
+        local.disks.persisted(now, sequence, Span::micros(sync_us.into()), &self.raft);
         self.raft.step(now, raft::Input::Persisted { sequence, queue_us, sync_us });
     }
 

@@ -7,9 +7,9 @@
 mod automatic;
 mod calls;
 mod changes;
-mod priority;
 pub mod roster;
 mod transfer;
+mod yielding;
 
 use base::time::{Span, Time};
 use protocol::{EntryId, NodeId};
@@ -17,8 +17,8 @@ use raft::Raft;
 
 use self::automatic::{change_due, describe};
 use self::changes::{fate_of_change, lack_of_quorum};
-use self::priority::Preference;
 use self::transfer::Transfer;
+use self::yielding::Yielding;
 use super::appender::Appender;
 use super::formation::Formation;
 use super::published::countdown;
@@ -46,7 +46,7 @@ pub struct Members {
     /// The server log already has a warning that `cluster-level = hold` blocks a change.
     has_warned_of_hold: bool,
     transfer: Option<Transfer>,
-    preference: Preference,
+    yielding: Yielding,
 }
 
 impl Members {

@@ -1,9 +1,10 @@
-//! Leadership transfer, on an operator's request, for priority, or before this node stops (C-39).
+//! Leadership transfer, on an operator's request, for a voter's claim, or before this node stops (C-39).
 
 use base::time::Time;
 use protocol::NodeId;
 use raft::Raft;
 
+use super::yielding::Ground;
 use super::Members;
 use crate::replica::appender::Appender;
 use crate::replica::reads::LeasePolicy;
@@ -40,9 +41,15 @@ impl Members {
     }
 
     /// Returns whether the transfer has begun.
-    pub(super) fn hand_over_for_priority(&mut self, now: Time, to: NodeId, log: &mut Appender<'_>) -> bool {
+    pub(super) fn hand_over_for_claim(
+        &mut self,
+        now: Time,
+        to: NodeId,
+        ground: Ground,
+        log: &mut Appender<'_>,
+    ) -> bool {
         let Ok(Some(transfer)) = self.begin_transfer(now, Some(to), log) else { return false };
-        self.transfer = Some(Transfer { is_for_priority: true, ..transfer });
+        self.transfer = Some(Transfer { is_for_priority: ground == Ground::Priority, ..transfer });
         true
     }
 
@@ -85,7 +92,10 @@ impl Members {
         if !log.raft.followers().any(|(id, _)| member.is_none_or(|member| member == id)) {
             return Err(NotLed::NoMember);
         }
-        let fit: Vec<_> = log.raft.successors(now).filter(|id| member.is_none_or(|member| member == *id)).collect();
+        let fit = match member {
+            Some(member) => Vec::from_iter(log.raft.can_succeed(now, member).then_some(member)),
+            None => Vec::from_iter(log.raft.successors(now)),
+        };
         let Some(&to) = fit.iter().find(|id| log.formation.supports_level(**id, TRANSFER_LEVEL)) else {
             return Err(match fit.is_empty() {
                 true if log.raft.awaits_first_replies(now) => NotLed::TooEarly,
@@ -118,7 +128,7 @@ impl Members {
         }
         self.transfer = None;
         if transfer.is_for_priority && result.is_err() {
-            self.preference.add_setback(transfer.to);
+            self.yielding.add_setback(transfer.to);
         }
         if let Some(asker) = transfer.asker {
             answer_lead(asker, result, effects);

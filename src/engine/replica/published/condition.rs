@@ -1,5 +1,6 @@
 //! What a node has concluded about its own disk and those of the members (C-175).
 
+use base::time::Span;
 use protocol::disk::{DiskReport, MemberVolume};
 use protocol::message::Capacity;
 use protocol::NodeId;
@@ -9,6 +10,8 @@ use protocol::NodeId;
 pub(crate) struct Condition {
     /// The report that the peers have.
     pub(crate) own: DiskReport,
+    /// The duration of the latest sync, if it has ended a run of slow ones.
+    pub(crate) slow_sync: Option<Span>,
     /// This node is stalled or waits for memory, and is sidelined. One that is only short of space still serves reads
     /// and forwards writes, until it is paused.
     pub(crate) is_unready: bool,
@@ -27,4 +30,12 @@ pub(crate) struct Condition {
     pub(crate) limits_history: Option<NodeId>,
     /// See [`Published::volumes`](super::Published::volumes).
     pub(crate) volumes: Option<Vec<MemberVolume>>,
+}
+
+/// The note for `status` and the server log about a disk whose syncs take this long.
+pub(crate) fn slow_disk_note(sync: Span) -> String {
+    let ms = sync.as_millis();
+    format!(
+        "the disk is slow: a sync takes {ms} ms, and writes may wait for it; `raftkv bench storage` measures a disk"
+    )
 }

@@ -7,6 +7,7 @@ mod condition;
 mod digests;
 mod history;
 mod memory;
+mod preferred;
 mod read_lease;
 pub mod readiness;
 mod short_copy;
@@ -39,9 +40,10 @@ use self::users::PublishedUsers;
 use crate::limits;
 
 pub(super) use atomic::Atomic;
-pub(super) use condition::Condition;
+pub(super) use condition::{slow_disk_note, Condition};
 pub use digests::PublishedDigests;
 pub use memory::{MemoryCounts, PublishedMemory};
+pub(super) use preferred::{Awaited, PreferredVoter};
 pub use read_lease::ReadLease;
 pub use users::KnownUsers;
 pub(super) use waiting::countdown;
@@ -110,6 +112,7 @@ pub(crate) struct Names {
     pub(crate) awaits_deployer: bool,
     pub(crate) condition: Condition,
     pub(crate) withheld_vote: Option<raft::WithheldVote>,
+    pub(crate) preferred: Vec<PreferredVoter>,
 }
 
 /// Declares each value once: as a field of a plain struct, as an atomic, and as the method of [`Published`] that reads
@@ -619,6 +622,11 @@ impl Published {
         }
         if names.condition.own.is_stalled {
             find(Kind::Stalled, health::STALLED);
+        } else if let Some(sync) = names.condition.slow_sync {
+            find(Kind::SlowDisk, &slow_disk_note(sync));
+        }
+        for voter in &names.preferred {
+            find(Kind::PreferredWaits, &voter.explain(now));
         }
         if names.condition.own.awaits_memory {
             find(Kind::CatchingUp, readiness::AWAITS_MEMORY);

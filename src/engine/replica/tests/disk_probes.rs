@@ -1,7 +1,8 @@
 //! An idle disk is probed only if an answer depends on it (C-175).
 
-use protocol::disk::{Candidacy, DiskReport, Probing};
+use protocol::disk::{DiskReport, Probing};
 use protocol::member_calls::{CallError, MemberCall};
+use protocol::suitability::{Reach, Suitability};
 
 use super::*;
 use crate::limits::{DISK_CHECK_MS, POLLED_DISK_PROBE_MS, SLOW_DISK_PROBE_MS, SYNC_OVERDUE_MS};
@@ -62,7 +63,7 @@ fn a_check_gives_up_on_a_silent_member_and_does_not_wait_for_an_older_one_c175()
     rig.pass_ms(DISK_CHECK_MS);
     assert_eq!(rig.replicas[2].checked_disks(), Some(Vec::new()));
 
-    let message = Control::Disk(DiskReport::default(), Probing::ByTimer, Candidacy::default());
+    let message = Control::Disk(DiskReport::default(), Probing::ByTimer, Suitability::default());
     rig.replicas[2].step(rig.now, Input::Control { from: NodeId(1), message });
     assert_eq!(rig.check_disks(2), Some(Vec::new()));
 }
@@ -101,10 +102,10 @@ fn a_request_for_a_probe_leaves_the_report_as_it_is_c175() {
     };
     let mut bytes = Vec::new();
     report.encode(&mut bytes);
-    assert_eq!(decode(&bytes), Control::Disk(report, Probing::ByTimer, Candidacy::default()));
+    assert_eq!(decode(&bytes), Control::Disk(report, Probing::ByTimer, Suitability::default()));
     for probing in [Probing::OnRequest, Probing::Poll, Probing::Request, Probing::Answer] {
         bytes.clear();
-        Control::Disk(report, probing, Candidacy { priority: 0, unreached: 3 }).encode(&mut bytes);
-        assert_eq!(decode(&bytes), Control::Disk(report, probing, Candidacy { priority: 0, unreached: 3 }));
+        Control::Disk(report, probing, Suitability::new(0, Reach::Counted(3))).encode(&mut bytes);
+        assert_eq!(decode(&bytes), Control::Disk(report, probing, Suitability::new(0, Reach::Counted(3))));
     }
 }

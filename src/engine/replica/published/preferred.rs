@@ -1,0 +1,50 @@
+//! The leader's finding about a voter of higher priority that does not lead (C-313).
+
+use base::time::Time;
+use protocol::NodeId;
+use raft::{Obstacle, Slowness};
+
+/// A connected voter whose priority is higher than the leader's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct PreferredVoter {
+    pub(crate) node: NodeId,
+    pub(crate) awaits: Awaited,
+}
+
+/// The event for which a hand-over waits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Awaited {
+    /// The voter's claim will have lasted at this time. The wait is doubled if the voter has had setbacks.
+    Time {
+        due: Time,
+        is_doubled: bool,
+    },
+    ChangeOfMembers,
+    EndOf(Obstacle),
+}
+
+impl PreferredVoter {
+    pub(super) fn explain(&self, now: Time) -> String {
+        let subject = format!("node {} has a higher leader-priority", self.node);
+        let obstacle = match self.awaits {
+            Awaited::Time { due, is_doubled } => {
+                let seconds = due.since(now).as_millis().div_ceil(1_000);
+                let why = if is_doubled { ", because it has lately failed to take the role or to keep it" } else { "" };
+                return format!("{subject}, and gets the role in {seconds} s{why}");
+            }
+            Awaited::ChangeOfMembers => "a change of the members is in progress",
+            Awaited::EndOf(Obstacle::LeaderFrozen) => "the leader is frozen",
+            Awaited::EndOf(Obstacle::Frozen) => "it is frozen",
+            Awaited::EndOf(Obstacle::Impaired) => "it is silent, behind, stalled, or short of disk space or memory",
+            Awaited::EndOf(Obstacle::Unreachable) => "it does not listen at its client address",
+            Awaited::EndOf(Obstacle::Slow(Slowness::Disk)) => "its disk is slow",
+            Awaited::EndOf(Obstacle::Slow(Slowness::Pauses)) => {
+                "it often answers late, so its machine is overloaded or its link loses packets"
+            }
+            Awaited::EndOf(Obstacle::Slow(Slowness::Lags)) => "it does not keep up with the writes",
+            Awaited::EndOf(Obstacle::CutLink(Some(voter))) => &format!("it does not reach node {voter}"),
+            Awaited::EndOf(Obstacle::CutLink(None)) => "it reaches fewer voters than the leader",
+        };
+        format!("{subject}, but {obstacle}; it gets the role when that has ended")
+    }
+}

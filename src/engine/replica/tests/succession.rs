@@ -1,0 +1,282 @@
+//! The choice of the next leader, and the faults that move the role (C-313). The simulator shows that none flaps.
+
+use protocol::disk::{Candidacy, DiskReport, Probing};
+
+use super::priority::timeouts_until_it_leads;
+use super::*;
+
+const SLOW_SYNC: Span = Span::millis(400);
+
+impl Rig {
+    fn with_priorities(priorities: &[u8]) -> Rig {
+        let mut rig = Rig::led(priorities.len() as u32);
+        // The PreVotes of the first election are forgotten after this time.
+        rig.pass_ms(2_000);
+        for (replica, priority) in rig.replicas.iter_mut().zip(priorities) {
+            replica.set_leader_priority(*priority);
+        }
+        rig.pass_ms(200);
+        rig
+    }
+
+    /// Begins the orderly stop of node 0, and returns the node that it has handed over to.
+    fn successor_at_stop(&mut self) -> Option<usize> {
+        self.pass_ms(200);
+        self.replicas[0].about_to_stop(self.now);
+        self.pass_ms(200);
+        (1..self.replicas.len()).find(|node| self.leads(*node))
+    }
+
+    fn disconnect(&mut self, link: [usize; 2]) {
+        self.cut_links.push(link);
+        self.replicas[link[0]].step(self.now, Input::Disconnected(NodeId(link[1] as u32)));
+        self.replicas[link[1]].step(self.now, Input::Disconnected(NodeId(link[0] as u32)));
+    }
+
+    fn stays_with(&mut self, leader: usize) -> bool {
+        let term = self.replicas[leader].raft().map(Raft::term);
+        (0..600).for_each(|_| self.pass(Span::millis(100)));
+        self.leads(leader) && self.replicas[leader].raft().map(Raft::term) == term
+    }
+
+    /// Replaces the report that node 0 has of `node` by one of version 0.8.0.
+    fn report_as_former_version(&mut self, node: u32, candidacy: Candidacy) {
+        let mut bytes = Vec::new();
+        DiskReport::default().encode_with_candidacy(Probing::ByTimer, candidacy, &mut bytes);
+        let (frame, _) = protocol::frame::split(&bytes, bytes.len()).expect("it is valid").expect("it is whole");
+        let message = Control::decode(&frame).expect("a control message").expect("it is valid");
+        self.replicas[0].step(self.now, Input::Control { from: NodeId(node), message });
+    }
+
+    /// What version 0.8.0 reads from the report that `node` sends on a new connection.
+    fn candidacy_for_former_version(&mut self, node: usize) -> Candidacy {
+        let hello = self.replicas[0].hello();
+        self.replicas[node].step(self.now, Input::Connected(hello));
+        let mut effects = Effects::default();
+        self.replicas[node].effects(self.now, &mut effects);
+        let mut bytes = Vec::new();
+        for message in &effects.messages {
+            if let PeerMessage::Control { to: NodeId(0), message: report @ Control::Disk(..) } = message {
+                bytes.clear();
+                report.encode(&mut bytes);
+            }
+        }
+        let frame = protocol::frame::split(&bytes, 1_000).expect("it is valid");
+        frame.map_or_else(Candidacy::default, |(frame, _)| Candidacy::decode(&frame).expect("it is valid"))
+    }
+
+    fn leaders_notes(&self) -> String {
+        self.replicas[0].local.published.notes(self.now).join("\n")
+    }
+}
+
+#[test]
+fn a_stop_and_a_request_choose_by_priority_at_once_c313() {
+    assert_eq!(Rig::with_priorities(&[90, 0, 90]).successor_at_stop(), Some(2));
+
+    let mut rig = Rig::with_priorities(&[90, 0, 10]);
+    rig.ask(0, Request::Lead { reply_to: reply_to(1), member: None });
+    rig.pass_ms(100);
+    assert!(rig.leads(2));
+}
+
+#[test]
+fn a_leader_with_a_hung_disk_chooses_by_priority_c313() {
+    let mut rig = Rig::with_priorities(&[90, 0, 10]);
+    rig.disk_held.insert(0);
+    rig.write(0, 1, TIMEOUT);
+    rig.pass_ms(1_400);
+    assert!(rig.leads(2));
+}
+
+#[test]
+fn service_comes_before_priority_at_a_stop_c313() {
+    let faults: [fn(&mut Rig); 4] = [
+        |rig| rig.replicas[1].set_frozen(true),
+        |rig| rig.replicas[1].set_reachable(false),
+        |rig| _ = rig.sync_times.insert(1, SLOW_SYNC),
+        |rig| rig.disconnect([1, 4]),
+    ];
+    for (number, fault) in faults.into_iter().enumerate() {
+        let mut rig = Rig::with_priorities(&[90, 90, 10, 0, 0]);
+        fault(&mut rig);
+        rig.write(0, 1, TIMEOUT);
+        assert_eq!(rig.successor_at_stop(), Some(2), "fault {number}");
+    }
+}
+
+#[test]
+fn a_slow_successor_is_better_than_an_election_c313() {
+    let mut rig = Rig::led(3);
+    rig.sync_times.extend([(1, SLOW_SYNC), (2, SLOW_SYNC)]);
+    rig.write(0, 1, TIMEOUT);
+    assert_eq!(rig.successor_at_stop(), Some(1));
+}
+
+#[test]
+fn a_preferred_node_waits_while_its_disk_is_slow_even_in_an_idle_cluster_c313() {
+    let mut rig = Rig::with_priorities(&[50, 90, 50]);
+    rig.sync_times.insert(1, SLOW_SYNC);
+    assert!(rig.stays_with(0));
+    assert!(rig.leaders_notes().contains("node 1 has a higher leader-priority, but its disk is slow"));
+    let notes = rig.replicas[1].local.published.notes(rig.now).join("\n");
+    assert!(notes.contains("the disk is slow: a sync takes 400 ms"), "{notes}");
+
+    rig.sync_times.clear();
+    assert!(
+        timeouts_until_it_leads(&mut rig, 1).is_some_and(|timeouts| (10..=27).contains(&timeouts)),
+        "a probe and a wait"
+    );
+    assert_eq!([0, 1].map(|node| rig.replicas[node].local.published.notes(rig.now).len()), [0, 0]);
+}
+
+#[test]
+fn a_slow_disk_does_not_unseat_a_leader_c313() {
+    let mut rig = Rig::led(3);
+    rig.sync_times.insert(0, SLOW_SYNC);
+    rig.write(0, 1, TIMEOUT);
+    assert!(rig.stays_with(0));
+}
+
+#[test]
+fn a_preferred_node_that_runs_a_fifth_of_the_time_waits_c313() {
+    let mut rig = Rig::with_priorities(&[50, 90, 50]);
+    for _ in 0..60 {
+        rig.cut.insert(1);
+        rig.pass_ms(400);
+        rig.cut.clear();
+        rig.pass_ms(100);
+        assert!(rig.leads(0));
+    }
+    assert!(rig.leaders_notes().contains("answers late"), "{}", rig.leaders_notes());
+    assert!(timeouts_until_it_leads(&mut rig, 1).is_some());
+}
+
+#[test]
+fn a_node_that_clients_cannot_reach_neither_gets_nor_keeps_the_role_c313() {
+    let mut rig = Rig::with_priorities(&[50, 90, 50]);
+    rig.replicas[1].set_reachable(false);
+    assert!(rig.stays_with(0));
+    assert!(rig.leaders_notes().contains("does not listen at its client address"), "{}", rig.leaders_notes());
+
+    rig.replicas[0].set_reachable(false);
+    assert_eq!(timeouts_until_it_leads(&mut rig, 2), Some(10));
+    rig.replicas[1].set_leader_priority(50);
+    rig.replicas[2].set_reachable(false);
+    assert!(rig.stays_with(2), "no other node is better");
+}
+
+#[test]
+fn a_cut_link_moves_the_role_to_the_node_that_reaches_both_ends_c313() {
+    let mut rig = Rig::with_priorities(&[90, 50, 0]);
+    rig.disconnect([0, 1]);
+    assert!(timeouts_until_it_leads(&mut rig, 2).is_some_and(|timeouts| (10..=12).contains(&timeouts)));
+    assert!(rig.stays_with(2));
+    let notes = rig.replicas[2].local.published.notes(rig.now).join("\n");
+    assert!(notes.contains("node 0 has a higher leader-priority, but it does not reach node 1"), "{notes}");
+}
+
+#[test]
+fn a_hung_or_dead_follower_moves_nothing_c313() {
+    let mut rig = Rig::led(3);
+    rig.cut.insert(1);
+    assert!(rig.stays_with(0), "its connections are open");
+    rig.disconnect([0, 1]);
+    assert!(rig.stays_with(0), "only the leader has noticed that it is gone");
+}
+
+#[test]
+fn a_node_that_would_cut_off_another_voter_does_not_get_the_role_c313() {
+    let mut rig = Rig::led(5);
+    [[0, 1], [2, 3], [4, 3], [4, 2]].into_iter().for_each(|link| rig.disconnect(link));
+    assert!(rig.stays_with(0));
+}
+
+#[test]
+fn a_frozen_leader_yields_only_to_a_thawed_majority_c314() {
+    let mut rig = Rig::with_priorities(&[50, 90, 50]);
+    [0, 2].into_iter().for_each(|node| rig.replicas[node].set_frozen(true));
+    assert!(rig.stays_with(0), "node 1 may be a copy from before the freeze");
+
+    rig.replicas[2].set_frozen(false);
+    rig.pass_ms(200);
+    rig.report_as_former_version(2, Candidacy::default());
+    assert!(rig.stays_with(0), "silence is no report");
+
+    let hello = rig.replicas[0].hello();
+    rig.replicas[2].step(rig.now, Input::Connected(hello));
+    assert_eq!(timeouts_until_it_leads(&mut rig, 1), Some(10));
+}
+
+#[test]
+fn a_stop_keeps_the_role_on_its_side_of_a_freeze_c314() {
+    let successor = |frozen: &[usize]| {
+        let mut rig = Rig::with_priorities(&[90, 90, 0]);
+        frozen.iter().for_each(|node| rig.replicas[*node].set_frozen(true));
+        rig.successor_at_stop()
+    };
+    assert_eq!(successor(&[0, 2]), Some(2), "node 1 may be a copy from before the freeze");
+    assert_eq!(successor(&[0, 1]), Some(1));
+    assert_eq!(successor(&[0]), Some(1));
+    assert_eq!(successor(&[1]), Some(2));
+    assert_eq!(successor(&[1, 2]), None);
+}
+
+#[test]
+fn the_silence_of_the_former_version_is_not_better_than_a_fault_c313() {
+    let mut rig = Rig::with_priorities(&[50, 50, 50]);
+    [1, 2].into_iter().for_each(|node| rig.report_as_former_version(node, Candidacy::default()));
+    rig.replicas[0].set_reachable(false);
+    assert!(rig.stays_with(0));
+
+    rig.report_as_former_version(1, Candidacy { priority: 90, unreached: u8::MAX });
+    rig.report_as_former_version(2, Candidacy { priority: 90, unreached: 1 });
+    assert!(rig.stays_with(0), "one is frozen, and the other reaches fewer voters");
+    rig.report_as_former_version(2, Candidacy { priority: 90, unreached: 0 });
+    assert_eq!(timeouts_until_it_leads(&mut rig, 2), Some(10));
+}
+
+#[test]
+fn a_node_that_should_not_lead_looks_frozen_to_the_former_version_c313() {
+    let faults: [fn(&mut Rig); 3] = [
+        |rig| rig.replicas[1].set_frozen(true),
+        |rig| rig.replicas[1].set_reachable(false),
+        |rig| _ = rig.sync_times.insert(1, SLOW_SYNC),
+    ];
+    for (number, fault) in faults.into_iter().enumerate() {
+        let mut rig = Rig::with_priorities(&[50, 90, 50]);
+        fault(&mut rig);
+        rig.write(0, 1, TIMEOUT);
+        rig.pass_ms(200);
+        let expected = Candidacy { priority: 90, unreached: u8::MAX };
+        assert_eq!(rig.candidacy_for_former_version(1), expected, "fault {number}");
+    }
+}
+
+#[test]
+fn the_wait_doubles_for_a_fault_that_follows_the_leader_and_is_reset_by_a_quiet_time_c313() {
+    let mut rig = Rig::with_priorities(&[50, 50, 50]);
+    let wait_of = |rig: &mut Rig, leader: usize| {
+        rig.replicas[leader].set_reachable(false);
+        let wait = timeouts_until_it_leads(rig, 1 - leader);
+        rig.replicas[leader].set_reachable(true);
+        rig.pass(Span::millis(1));
+        wait
+    };
+    assert_eq!([0, 1, 0, 1, 0, 1].map(|leader| wait_of(&mut rig, leader)), [10, 10, 20, 20, 40, 40].map(Some));
+    (0..10).for_each(|_| assert!(rig.stays_with(0)));
+    assert_eq!(wait_of(&mut rig, 0), Some(10));
+}
+
+#[test]
+fn an_orderly_restart_doubles_no_wait_c313() {
+    let mut rig = Rig::with_priorities(&[90, 50, 50]);
+    for _ in 0..3 {
+        assert_eq!(rig.successor_at_stop(), Some(1));
+        rig.replicas[0].local.is_stopping = false;
+        rig.pass_ms(200);
+        let notes = rig.replicas[1].local.published.notes(rig.now).join("\n");
+        assert!(notes.contains("node 0 has a higher leader-priority, and gets the role in"), "{notes}");
+        assert_eq!(timeouts_until_it_leads(&mut rig, 0), Some(10));
+    }
+}

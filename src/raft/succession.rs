@@ -1,0 +1,296 @@
+//! The one judgement of who should lead (C-313). Elections know nothing of it, so safety depends on none of this.
+//!
+//! A leader gives each voter a *rank*. Every hand-over without a named target goes to the best one, whether the leader
+//! stops, is asked to, or leaves for its disk. A rank compares these points, and the first difference decides:
+//!
+//! 1. The side of a freeze (C-314).
+//! 2. Whether clients reach the node.
+//! 3. Its disk (see `fitness`), and then any slowness.
+//! 4. The number of running voters that it would cut off.
+//! 5. Its priority.
+//! 6. Its log.
+//!
+//! The leader also ranks itself, and a voter that outranks it has a [`Claim`]. The replica hands over when a claim has
+//! lasted. The leader's own rank leaves out point 3, because slowness often follows the load, and so the role. Slowness
+//! therefore bars a claim, but never causes one: only `slow_leader` unseats a leader for that.
+//!
+//! For example, node 0 leads, and its link with node 1 is cut. Node 1 keeps asking node 2 for a PreVote, and node 2
+//! reports that. The leader now knows of a running voter that it cuts off and node 2 would not, so node 2 has a claim.
+//! If node 1 were dead or hung, nobody would hear from it, and the ranks would be equal.
+
+use std::cmp::Reverse;
+
+use base::sabotage;
+use base::time::{Span, Time};
+use protocol::suitability::{Reach, Suitability, VoterSet};
+use protocol::NodeId;
+
+use super::fitness::{Disk, Fitness};
+use super::progress::Progress;
+use super::{Raft, Role};
+use crate::limits;
+
+const _: () = assert!(base::limits::MEMBERS_MAX <= VoterSet::CAPACITY);
+
+/// A voter without a leader repeats its PreVote within three election timeouts. One more allows for delays.
+const CALLING_TIMEOUTS: u64 = 4;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Succession {
+    /// The reports of this node and of the connected members.
+    reports: Vec<(NodeId, Suitability)>,
+    /// When each voter last asked this node for a PreVote.
+    callers: Vec<(NodeId, Time)>,
+}
+
+/// The reasons why a voter should lead instead of the present leader. At least one of them is given.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Claim {
+    pub node: NodeId,
+    /// The leader's fault that the voter does not have.
+    pub relieves: Option<LeaderFault>,
+    pub has_higher_priority: bool,
+}
+
+/// A fault for which a leader gives up its role, if another voter does not have it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeaderFault {
+    /// The leader is frozen, and a majority is thawed.
+    Frozen,
+    Unreachable,
+    CutLink,
+}
+
+/// The reason why a voter of higher priority has no claim.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Obstacle {
+    /// The leader is frozen, and no majority is thawed.
+    LeaderFrozen,
+    Frozen,
+    /// The voter is absent or behind, or has a problem with its disk or its memory (C-175).
+    Impaired,
+    Unreachable,
+    Slow(Slowness),
+    /// The voter would cut off a running one, which is named unless the voter's version only counts them.
+    CutLink(Option<NodeId>),
+}
+
+/// The ways in which a voter that carries writes would still be a slow leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Slowness {
+    Disk,
+    /// The voter leaves heartbeats unanswered again and again, because it seldom runs or its link loses packets.
+    Pauses,
+    /// The voter is so far behind that a transfer would time out.
+    Lags,
+}
+
+/// How well a voter would serve as the leader. Less is better, and the fields are in the order of their weight.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Service {
+    /// The node may be on the other side of a freeze than the role should be.
+    is_across_freeze: bool,
+    is_unreachable: bool,
+    disk: Disk,
+    slowness: Option<Slowness>,
+    cut_off: usize,
+}
+
+/// Less is better.
+type Rank = (Service, Reverse<u8>);
+
+impl Raft {
+    /// Sets the reports of this node and of the members that are connected to it.
+    pub fn set_suitabilities(&mut self, reports: impl IntoIterator<Item = (NodeId, Suitability)>) {
+        self.succession.reports.clear();
+        self.succession.reports.extend(reports);
+    }
+
+    /// The report of this node or of a connected member.
+    pub fn suitability_of(&self, member: NodeId) -> Suitability {
+        let found = self.succession.reports.iter().find(|(id, _)| *id == member);
+        found.map(|(_, report)| *report).unwrap_or_default()
+    }
+
+    /// This node's links with the other voters, for its report.
+    pub fn reach(&self, now: Time) -> Reach {
+        let window = self.settings.tuning.election_timeout_min.times(CALLING_TIMEOUTS);
+        let has_called = |id| self.succession.callers.iter().any(|(it, at)| *it == id && now.since(*at) < window);
+        Reach::Listed {
+            unconnected: self.voters_where(|id| id != self.settings.id && !self.links.contains(&id)),
+            calling: self.voters_where(|id| self.links.contains(&id) && has_called(id)),
+        }
+    }
+
+    /// Records a member's PreVote, which shows that it runs and has no leader.
+    pub(super) fn note_caller(&mut self, now: Time, from: NodeId) {
+        let mut callers = std::mem::take(&mut self.succession.callers);
+        callers.retain(|(id, _)| *id != from && self.configuration().is_voter(*id));
+        callers.push((from, now));
+        self.succession.callers = callers;
+    }
+
+    /// Leader: whether a voter can take over at all. An operator may name any such voter, whatever its rank.
+    pub fn can_succeed(&self, now: Time, voter: NodeId) -> bool {
+        let Some(peer) = self.progress_of(voter).filter(|peer| peer.votes) else { return false };
+        // A leader answers no request before it has applied the entries of earlier terms.
+        let awaits_memory = self.report_of(voter).is_some_and(|report| report.awaits_memory);
+        !self.is_sidelined(now, voter) && peer.has_capacity_of(self.capacities.own) && !awaits_memory
+    }
+
+    /// Leader: the voters to which it may hand over by itself, best first.
+    pub fn successors(&self, now: Time) -> impl Iterator<Item = NodeId> {
+        self.ranked(now, |_| true).into_iter().map(|(_, id)| id)
+    }
+
+    /// Leader: the claims of the voters that outrank it, best first. It allocates only if there are any.
+    pub fn claims(&self, now: Time) -> impl Iterator<Item = Claim> {
+        let own @ (service, priority) = self.own_rank(now);
+        // The seal of a freeze needs a leader that stays.
+        let may_move = !self.stays_frozen(now);
+        self.ranked(now, |rank| may_move && *rank < own).into_iter().map(move |((other, other_priority), node)| {
+            let relieves = match () {
+                _ if other >= service => None,
+                _ if other.is_across_freeze != service.is_across_freeze => Some(LeaderFault::Frozen),
+                _ if other.is_unreachable != service.is_unreachable => Some(LeaderFault::Unreachable),
+                _ => Some(LeaderFault::CutLink),
+            };
+            Claim { node, relieves, has_higher_priority: other_priority < priority }
+        })
+    }
+
+    /// Leader: the connected voters of higher priority that have no claim, each with the reason.
+    pub fn obstacles(&self, now: Time) -> impl Iterator<Item = (NodeId, Obstacle)> + '_ {
+        let priority = self.suitability_of(self.settings.id).priority;
+        let preferred = self.voting_peers().filter(move |peer| self.suitability_of(peer.id).priority > priority);
+        preferred.filter_map(move |peer| Some((peer.id, self.obstacle(now, peer)?)))
+    }
+
+    fn obstacle(&self, now: Time, peer: &Progress) -> Option<Obstacle> {
+        if self.stays_frozen(now) {
+            return Some(Obstacle::LeaderFrozen);
+        }
+        if self.suitability_of(peer.id).is_frozen {
+            return Some(Obstacle::Frozen);
+        }
+        let Some((service, _)) = self.rank(now, peer) else { return Some(Obstacle::Impaired) };
+        let (own, _) = self.own_rank(now);
+        Some(match service {
+            _ if service <= own => return None,
+            _ if service.is_unreachable && !own.is_unreachable => Obstacle::Unreachable,
+            _ if service.disk != Disk::Sound => Obstacle::Impaired,
+            Service { slowness: Some(slowness), .. } => Obstacle::Slow(slowness),
+            _ => Obstacle::CutLink(self.cut_off_by(now, peer.id).next()),
+        })
+    }
+
+    /// The successors with a wanted rank, best first. The longer log decides between equal ranks.
+    fn ranked(&self, now: Time, is_wanted: impl Fn(&Rank) -> bool) -> Vec<(Rank, NodeId)> {
+        let with_rank = |peer: &Progress| Some((self.rank(now, peer).filter(&is_wanted)?, peer.id));
+        let mut ranked = Vec::from_iter(self.voting_peers().filter_map(with_rank));
+        ranked.sort_by_key(|(rank, id)| (*rank, Reverse(self.progress_of(*id).map(|peer| peer.matched)), *id));
+        ranked
+    }
+
+    /// Returns `None` for a voter to which this leader never hands over by itself.
+    fn rank(&self, now: Time, peer: &Progress) -> Option<Rank> {
+        let report = self.suitability_of(peer.id);
+        let is_across_freeze = if self.stays_frozen(now) { self.is_thawed(peer.id) } else { report.is_frozen };
+        if is_across_freeze || !self.can_succeed(now, peer.id) {
+            return None;
+        }
+        let Fitness { disk, .. } = self.fitness(now, peer.id)?;
+        let slowness = sabotage!(SlownessIgnored, self.slowness(now, peer, &report), None);
+        let service = match report.reach {
+            Reach::Listed { .. } => Service {
+                is_across_freeze,
+                is_unreachable: report.is_unreachable,
+                disk,
+                slowness,
+                cut_off: self.cut_off_by(now, peer.id).count(),
+            },
+            // An earlier version is silent about these faults, so it is taken to share those of the leader.
+            Reach::Counted(unconnected) => {
+                let (own, _) = self.own_rank(now);
+                let fewer_links = unconnected.saturating_sub(self.reach(now).unconnected_count());
+                Service {
+                    is_across_freeze: self.is_frozen && !report.is_frozen,
+                    disk,
+                    slowness,
+                    cut_off: own.cut_off + usize::from(fewer_links),
+                    ..own
+                }
+            }
+        };
+        Some((service, Reverse(report.priority)))
+    }
+
+    fn own_rank(&self, now: Time) -> Rank {
+        let report = self.suitability_of(self.settings.id);
+        let service = Service {
+            is_across_freeze: self.is_frozen && !self.stays_frozen(now),
+            is_unreachable: report.is_unreachable,
+            disk: Disk::Sound,
+            slowness: None,
+            cut_off: self.cut_off_by(now, self.settings.id).count(),
+        };
+        (service, Reverse(report.priority))
+    }
+
+    fn slowness(&self, now: Time, peer: &Progress, report: &Suitability) -> Option<Slowness> {
+        let timeout = self.settings.tuning.election_timeout_min;
+        // The time in a reply may be old, so it counts only for a version that does not judge its own disk.
+        let had_slow_sync = !report.is_explicit() && peer.sync_time >= Span::millis(limits::SLOW_MS);
+        if report.has_slow_disk || had_slow_sync {
+            Some(Slowness::Disk)
+        } else if peer.pauses.are_frequent(now, timeout) {
+            Some(Slowness::Pauses)
+        } else {
+            (!self.is_current_within(now, peer, timeout)).then_some(Slowness::Lags)
+        }
+    }
+
+    /// The voters that are known to run, and that `candidate` would not reach as the leader. An open connection
+    /// proves little, because a hung node keeps it. A voter that this leader does not hear must therefore be calling.
+    fn cut_off_by(&self, now: Time, candidate: NodeId) -> impl Iterator<Item = NodeId> + '_ {
+        let lists_of = |member| match self.suitability_of(member).reach {
+            Reach::Listed { unconnected, calling } if member != self.settings.id => (unconnected, calling),
+            _ => Default::default(),
+        };
+        let (unconnected, calling) = lists_of(candidate);
+        let is_cut_off = move |position, voter| {
+            if voter == self.settings.id || self.is_in_contact(now, voter) {
+                return sabotage!(PriorityIgnoresReach, unconnected.contains(position), false);
+            }
+            let is_running = self.voting_peers().any(|peer| lists_of(peer.id).1.contains(position));
+            sabotage!(SilenceIsCutLink, is_running && !calling.contains(position), candidate == self.settings.id)
+        };
+        let voters = self.configuration().voters.iter().map(|voter| voter.id).enumerate();
+        voters.filter(move |(position, id)| *id != candidate && is_cut_off(*position, *id)).map(|(_, id)| id)
+    }
+
+    /// Whether the role must stay with a frozen node. A thawed minority may run on copies from before the freeze, and
+    /// would accept writes that the snapshot for etcd lacks (C-314).
+    fn stays_frozen(&self, now: Time) -> bool {
+        let thawed = self.voting_peers().filter(|peer| self.is_thawed(peer.id) && self.is_in_contact(now, peer.id));
+        self.is_frozen && thawed.count() < sabotage!(ThawedMinorityLeads, self.majority(), 1)
+    }
+
+    fn is_thawed(&self, member: NodeId) -> bool {
+        let report = self.suitability_of(member);
+        report.is_explicit() && !report.is_frozen
+    }
+
+    fn voters_where(&self, is_in: impl Fn(NodeId) -> bool) -> VoterSet {
+        let voters = self.configuration().voters.iter().enumerate();
+        voters.filter(|(_, voter)| is_in(voter.id)).map(|(position, _)| position).collect()
+    }
+
+    fn voting_peers(&self) -> impl Iterator<Item = &Progress> {
+        let peers = match &self.role {
+            Role::Leader(leader) => leader.peers.as_slice(),
+            _ => &[],
+        };
+        peers.iter().filter(|peer| peer.votes)
+    }
+}

@@ -1,0 +1,231 @@
+//! One node has a higher leader priority, and the cluster has a lasting trouble (C-313, C-314). The leadership must
+//! not flap, and must end up with a node that can serve.
+
+use std::collections::BTreeSet;
+
+use base::time::{Span, Time};
+use protocol::disk::Candidacy;
+
+use crate::oracle::violated;
+use crate::profile::Profile;
+use crate::random::Random;
+use crate::slowness::BEGINS;
+use crate::world::{Event, World};
+
+/// The length of a trouble that follows the role, in election timeouts. Waits of 10, 20, 40 and 80 fit into it.
+const RECURRING_TIMEOUTS: u64 = 300;
+const HAND_OVERS_MAX: u64 = 4;
+/// The length of any other trouble, in which several first waits would end.
+const STANDING_TIMEOUTS: u64 = 50;
+const POLL_INTERVAL: Span = Span::millis(50);
+const SLOW_SYNC: Span = Span::millis(400);
+/// A node that seldom runs does so for a fifth of this time.
+const RUN_PERIOD: Span = Span::millis(500);
+
+/// A lasting fault. The *first leader* leads when it begins, and the *subject* is one of its followers. The subject is
+/// the preferred node, unless the trouble says otherwise.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Trouble {
+    Nothing = 1,
+    /// The subject crashes whenever it has led for a moment, and is soon back.
+    Flaps,
+    SlowWhileLeading,
+    /// The subject is cut off from all others but the first leader.
+    ReachesOnlyLeader,
+    SlowDisk,
+    SeldomRuns,
+    /// The subject does not listen at its client address.
+    Unreachable,
+    /// Whoever leads does not listen at its client address.
+    LeaderUnreachable,
+    /// The link between the subject and the first leader is cut. The first leader is preferred.
+    CutLink,
+    /// The subject's link with whoever leads is cut. No node is preferred.
+    CutFollowsLeader,
+    Dead,
+    Hung,
+    /// Only the first leader is frozen, and it is preferred.
+    LeftFrozen,
+    /// All nodes but the subject are frozen.
+    ThawedCopy,
+}
+
+/// The state of a trouble that has begun.
+#[derive(Clone, Copy, Debug)]
+pub struct Troubled {
+    since: Time,
+    first_term: u64,
+    first_leader: u32,
+    subject: u32,
+    /// Since when the subject has led.
+    leads_since: Option<Time>,
+}
+
+impl Trouble {
+    pub const ALL: [Trouble; 14] = {
+        use Trouble::*;
+        [
+            Nothing,
+            Flaps,
+            SlowWhileLeading,
+            ReachesOnlyLeader,
+            SlowDisk,
+            SeldomRuns,
+            Unreachable,
+            LeaderUnreachable,
+            CutLink,
+            CutFollowsLeader,
+            Dead,
+            Hung,
+            LeftFrozen,
+            ThawedCopy,
+        ]
+    };
+
+    fn follows_the_role(self) -> bool {
+        use Trouble::*;
+        matches!(self, Flaps | SlowWhileLeading | LeaderUnreachable | CutFollowsLeader)
+    }
+
+    fn lasts_timeouts(self) -> u64 {
+        if self.follows_the_role() {
+            RECURRING_TIMEOUTS
+        } else {
+            STANDING_TIMEOUTS
+        }
+    }
+
+    /// The number of terms that may begin. After a crash, votes may split.
+    fn terms_max(self) -> u64 {
+        match self {
+            _ if self.follows_the_role() => 3 * (HAND_OVERS_MAX + 1),
+            Trouble::Nothing | Trouble::CutLink | Trouble::LeftFrozen => 1,
+            _ => 0,
+        }
+    }
+
+    fn preferred(self, troubled: &Troubled) -> Option<u32> {
+        match self {
+            Trouble::CutLink | Trouble::LeftFrozen => Some(troubled.first_leader),
+            Trouble::CutFollowsLeader => None,
+            _ => Some(troubled.subject),
+        }
+    }
+
+    /// Whether this node may lead when the trouble ends.
+    fn may_end_with(self, leader: u32, troubled: &Troubled) -> bool {
+        match self {
+            Trouble::Nothing => leader == troubled.subject,
+            Trouble::CutLink => leader != troubled.subject && leader != troubled.first_leader,
+            Trouble::LeftFrozen => leader != troubled.first_leader,
+            _ => true,
+        }
+    }
+}
+
+impl Profile {
+    /// A profile whose only fault is a [`Trouble`].
+    pub fn priorities(seed: u64) -> Self {
+        let nodes = Random::of(seed, "priorities").pick(&[3, 3, 5]);
+        let trouble = Trouble::ALL[seed as usize % Trouble::ALL.len()];
+        let base =
+            Self { preferred: trouble as u32, slow_nodes: 0, value_bytes: 10, ..Self::before_slowness(seed, nodes) };
+        Self { turmoil: BEGINS + base.election_timeout().times(trouble.lasts_timeouts() + 20), ..base }
+    }
+}
+
+impl World {
+    /// Keeps the trouble up, and counts the terms.
+    pub fn poll_trouble(&mut self) {
+        let now = self.queue.now();
+        let trouble = Trouble::ALL[self.profile.preferred as usize - 1];
+        let leader = self.nodes.iter().find(|node| node.leads()).map(|node| node.id);
+        let begin = |first_leader| Troubled {
+            since: now,
+            first_term: self.newest_term(),
+            first_leader,
+            subject: (first_leader + 1) % self.profile.nodes,
+            leads_since: None,
+        };
+        let Some(mut troubled) = self.troubled.or(leader.map(begin)) else {
+            return self.queue.after(POLL_INTERVAL, Event::Trouble);
+        };
+        troubled.leads_since = (leader == Some(troubled.subject)).then(|| troubled.leads_since.unwrap_or(now));
+        self.troubled = Some(troubled);
+
+        let terms = self.newest_term().saturating_sub(troubled.first_term);
+        if terms > trouble.terms_max() {
+            violated(
+                "C-313: the leadership does not flap",
+                troubled.subject,
+                format!("{terms} terms with {trouble:?}"),
+            );
+        }
+        if now.since(troubled.since) < self.profile.election_timeout().times(trouble.lasts_timeouts()) {
+            self.inflict(trouble, &troubled, leader);
+            return self.queue.after(POLL_INTERVAL, Event::Trouble);
+        }
+        if !trouble.follows_the_role() && !leader.is_some_and(|leader| trouble.may_end_with(leader, &troubled)) {
+            violated("C-313: the best voter leads", troubled.subject, format!("{leader:?} leads with {trouble:?}"));
+        }
+        self.inflict(Trouble::Nothing, &troubled, leader);
+    }
+
+    /// Brings the nodes and the network into the state of this trouble, and out of that of any other.
+    fn inflict(&mut self, trouble: Trouble, troubled: &Troubled, leader: Option<u32>) {
+        let now = self.queue.now();
+        let timeout = self.profile.election_timeout();
+        let Troubled { since, first_leader, subject, leads_since, .. } = *troubled;
+        for id in 0..self.profile.nodes {
+            let Some(process) = &mut self.nodes[id as usize].process else { continue };
+            let replica = &mut process.replica;
+            replica
+                .set_leader_priority(Candidacy::DEFAULT_PRIORITY + u8::from(trouble.preferred(troubled) == Some(id)));
+            replica.set_reachable(match trouble {
+                Trouble::Unreachable => id != subject,
+                Trouble::LeaderUnreachable => Some(id) != leader,
+                _ => true,
+            });
+            let is_frozen = match trouble {
+                Trouble::LeftFrozen => id == first_leader,
+                Trouble::ThawedCopy => id != subject,
+                _ => false,
+            };
+            if replica.raft().is_some_and(|raft| raft.is_frozen() != is_frozen) {
+                replica.set_frozen(is_frozen);
+                self.wake(id, now);
+            }
+        }
+
+        let node = &mut self.nodes[subject as usize];
+        node.slow_disk = match trouble {
+            Trouble::SlowDisk => SLOW_SYNC,
+            Trouble::SlowWhileLeading if leads_since.is_some() => timeout.times(40),
+            _ => Span::ZERO,
+        };
+        let is_resting = now.since(since).0 % RUN_PERIOD.0 >= RUN_PERIOD.0 / 5;
+        if trouble == Trouble::Hung || trouble == Trouble::SeldomRuns && is_resting {
+            node.paused_until = now + POLL_INTERVAL + Span(1);
+        }
+        let is_running = node.process.is_some();
+        match trouble {
+            Trouble::Flaps if leads_since.is_some_and(|since| now.since(since) >= timeout.times(2)) => {
+                self.crash(subject, false, timeout);
+            }
+            Trouble::Dead if is_running => self.crash(subject, true, timeout.times(STANDING_TIMEOUTS)),
+            _ => {}
+        }
+
+        let is_cut_from = |other: &u32| match trouble {
+            Trouble::ReachesOnlyLeader => *other != first_leader,
+            Trouble::CutLink => *other == first_leader,
+            Trouble::CutFollowsLeader => Some(*other) == leader,
+            _ => false,
+        };
+        let others = (0..self.profile.nodes).filter(|other| *other != subject).filter(is_cut_from);
+        let cut = BTreeSet::from_iter(others.flat_map(|other| [(subject, other), (other, subject)]));
+        if cut != *self.network.blocked() {
+            self.network.partition(&mut self.queue, cut);
+        }
+    }
+}

@@ -1,0 +1,32 @@
+//! Runs the simulator with a preferred leader and a lasting trouble.
+
+use raftkv_sim::profile::Profile;
+use raftkv_sim::runs::{run_all, Plan};
+use raftkv_sim::succession::Trouble;
+use testkit::amount;
+
+#[test]
+fn no_trouble_makes_the_leadership_flap_or_leaves_it_with_the_wrong_node_c313() {
+    let seeds = Some(Trouble::ALL.len() as u64 * amount(1, 20));
+    let totals = run_all(Plan { first: 0, seeds, end: None, increments: None, jobs: 2, profile: Profile::priorities });
+    assert!(totals.failures.is_empty(), "the first: {}", totals.failures[0]);
+}
+
+#[test]
+#[cfg(debug_assertions)]
+fn without_its_guards_the_leadership_moves_too_often_c313() {
+    use base::sabotage::Bug;
+
+    for (bug, trouble) in [
+        (Bug::YieldWaitStays, Trouble::Flaps),
+        (Bug::YieldWaitStays, Trouble::LeaderUnreachable),
+        (Bug::YieldWaitStays, Trouble::CutFollowsLeader),
+        (Bug::PriorityIgnoresReach, Trouble::ReachesOnlyLeader),
+        (Bug::SlownessIgnored, Trouble::SlowDisk),
+        (Bug::SilenceIsCutLink, Trouble::Hung),
+        (Bug::ThawedMinorityLeads, Trouble::ThawedCopy),
+    ] {
+        let profiles = (0..70).map(Profile::priorities).filter(|profile| profile.preferred == trouble as u32);
+        raftkv_sim::hunt::find(bug, "C-313", profiles).unwrap_or_else(|line| panic!("{trouble:?}: {line}"));
+    }
+}
