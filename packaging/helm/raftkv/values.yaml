@@ -86,6 +86,9 @@ listenHost: 0.0.0.0
 service:
   # ClusterIP, NodePort or LoadBalancer. Only etcd clients and plain Redis clients can work from outside.
   type: ClusterIP
+  # ClientIP or None. Empty means ClientIP if `redis.enabled` is set, because a SCAN cursor belongs to one node, and otherwise None.
+  # A LoadBalancer on AWS needs None, because AWS's controller refuses one with affinity.
+  sessionAffinity: ""
   annotations: {}
 
 networkPolicy:

@@ -49,6 +49,7 @@ INVALID = [
     (PLAIN | {"settings": {"election-timout": "2s"}}, "settings.election-timout is not a setting"),
     (PLAIN | {"extraEnv": [{"name": "RAFTKV_PEERS", "value": ""}]}, "extraEnv has RAFTKV_PEERS"),
     (PLAIN | {"etcd": {"port": 7400}}, "etcd.port"),
+    (PLAIN | {"service": {"sessionAffinity": "none"}}, "sessionAffinity"),
     (PLAIN | {"userId": 0}, "userId"),
     (PLAIN | {"image": {"repository": "raftkv", "digest": "latest"}}, "digest"),
     (PLAIN | {"backup": ON | {"upload": {"args": ["copy"]}}}, "set backup.upload.image"),
@@ -85,7 +86,7 @@ def test(work):
 
     with check("the values that an earlier chart lacks may be missing, as after --reuse-values"):
         later = dict.fromkeys(["enabled", "extraEnv", "userId", "affinity", "dnsCacheSeconds"]) | {
-            "image": IMAGE["image"] | {"digest": None}, "etcd": ON | {"port": None}, "service": {"type": None},
+            "image": IMAGE["image"] | {"digest": None}, "etcd": ON | {"port": None}, "service": {"type": None, "sessionAffinity": None},
             "backup": BACKUP["backup"] | {"upload": None, "volumes": None}, "restore": {"file": "a", "options": None}}
         same(render(PLAIN | later), render(PLAIN | BACKUP | {"etcd": ON, "restore": {"file": "a"}}))
 
@@ -102,6 +103,21 @@ def test(work):
     with check("the nodes expect the chart's archive beside those of the settings"):
         for others, expected in [({}, "/archive"), ({"archives": "a,b"}, "/archive,a,b")]:
             same(re.findall(r'RAFTKV_ARCHIVES, value: "(.*)"', render(VALID["archive"] | {"settings": others})), [expected])
+
+    with check("the service has affinity for Redis clients unless the value says otherwise, and the notes then name AWS"):
+        # `helm template` leaves out the notes, so a copy of the chart renders them as an object.
+        chart = shutil.copytree(CHART, work / "with-notes")
+        notes = (CHART / "templates/NOTES.txt").read_text()
+        (chart / "templates/notes.yaml").write_text('{{- define "notes" }}' + notes + '{{ end }}\nnotes: {{ include "notes" . | toJson }}')
+        for redis, service, expected, has_note in [
+                (False, {"type": "LoadBalancer"}, [], False),
+                (True, {}, ["ClientIP"], False),
+                (True, {"type": "LoadBalancer"}, ["ClientIP"], True),
+                (True, {"type": "LoadBalancer", "sessionAffinity": None}, ["ClientIP"], True),
+                (True, {"type": "LoadBalancer", "sessionAffinity": "None"}, ["None"], False),
+                (False, {"type": "LoadBalancer", "sessionAffinity": "ClientIP"}, ["ClientIP"], True)]:
+            text = render(PLAIN | {"redis": {"enabled": redis}, "service": service}, chart=chart)
+            same((re.findall(r"sessionAffinity: (.*)", text), "service.sessionAffinity=None" in text), (expected, has_note))
 
     with check("`extraEnv` may name another directory for temporary files"):
         same(render(PLAIN | {"extraEnv": [{"name": "TMPDIR", "value": "/dev/shm"}]}).count("TMPDIR"), 1)

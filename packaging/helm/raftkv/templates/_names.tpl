@@ -61,3 +61,8 @@ app.kubernetes.io/component: node
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- end }}
+
+{{/* The affinity of the clients' service. A SCAN cursor belongs to one node, and a Redis client's pool has several connections. */}}
+{{- define "raftkv.sessionAffinity" -}}
+{{- if .Values.service.sessionAffinity }}{{ .Values.service.sessionAffinity }}{{ else if .Values.redis.enabled }}ClientIP{{ end }}
+{{- end }}

@@ -28,9 +28,8 @@ metadata:
   {{- end }}
 spec:
   type: {{ .Values.service.type | default "ClusterIP" }}
-  {{- if .Values.redis.enabled }}
-  # A SCAN cursor belongs to one node, and a client's pool has several connections.
-  sessionAffinity: ClientIP
+  {{- with include "raftkv.sessionAffinity" . }}
+  sessionAffinity: {{ . }}
   {{- end }}
   selector: {{- include "raftkv.nodeLabels" . | nindent 4 }}
   ports:
