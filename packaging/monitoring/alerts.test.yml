@@ -180,3 +180,34 @@ tests:
       - expr: count by (archive) (ALERTS{alertname="RaftkvArchiveStale", alertstate="firing"})
         eval_time: 10m
         exp_samples: [{labels: '{archive="expected"}', value: 1}, {labels: '{archive="forgotten"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'raftkv_problem{job="raftkv-healthy",kind="frozen"}', values: 0+0x10}
+      - {series: 'raftkv_problem{job="raftkv-faulty",kind="frozen"}', values: 1+0x10}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftkvFrozen", alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{job="raftkv-faulty"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'raftkv_problem{job="raftkv-healthy",kind="not_connected"}', values: 0+0x10}
+      - {series: 'raftkv_problem{job="raftkv-faulty",kind="not_connected"}', values: 1+0x10}
+      - {series: 'raftkv_problem{job="raftkv-down",instance="a",kind="not_connected"}', values: 1+0x10}
+      - {series: 'up{job="raftkv-down",instance="b"}', values: 0+0x10}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftkvNodesNotConnected", alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{job="raftkv-faulty"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'raftkv_problem{job="raftkv-healthy",kind="certificate"}', values: 0+0x10}
+      - {series: 'raftkv_problem{job="raftkv-healthy",kind="paused"}', values: 0 1 1 0 0 1 1 0 1 1 1}
+      - {series: 'raftkv_problem{job="raftkv-healthy",kind="clients_refused"}', values: 1+0x10}
+      - {series: 'raftkv_problem{job="raftkv-faulty",kind="certificate"}', values: 1+0x10}
+      - {series: 'raftkv_ready{job="raftkv-faulty"}', values: 1+0x10}
+      - {series: 'raftkv_problem{job="raftkv-unready",kind="catching_up"}', values: 1+0x10}
+      - {series: 'raftkv_ready{job="raftkv-unready"}', values: 0+0x10}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftkvProblem", alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{job="raftkv-faulty"}', value: 1}]

@@ -25,6 +25,14 @@ groups:
         annotations:
           summary: "The leader of {{ $labels.job }} has no connection with node {{ $labels.peer }}."
           description: "Run `raftkv status`. Start the node, or check the network between the nodes."
+      - alert: RaftkvNodesNotConnected
+        # This covers a link between two followers. A missing node has its own alert.
+        expr: raftkv_problem{kind="not_connected"} == 1 unless on (job) ALERTS{alertname=~"RaftkvNodeDown|RaftkvMemberMissing"}
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not reach every member of {{ $labels.job }}."
+          description: "`raftkv status` names the members. Check the network and the peer addresses."
       - alert: RaftkvNoFailureTolerated
         expr: raftkv_failures_tolerated == 0 and raftkv_is_leader == 1 and raftkv_voters >= 3
         for: 5m
@@ -82,6 +90,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses writes, because disk space or memory is nearly used up."
           description: "`raftkv status` says which of them it is."
+      - alert: RaftkvFrozen
+        # A frozen node serves reads, and passes its probes.
+        expr: raftkv_problem{kind="frozen"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} is frozen for a move back to etcd, and refuses all writes while it leads."
+          description: "Finish `raftkv move back`, or end the freeze with `raftkv move cancel`."
       - alert: RaftkvStatesDiffer
         expr: increase(raftkv_state_comparisons_undecided_total[1h]) > 0
         labels: {severity: critical}
@@ -108,6 +124,14 @@ groups:
         annotations:
           summary: "The members of {{ $labels.job }} do not refuse the same certificates."
           description: "`raftkv status` names the nodes. Install one revoked.crl with all revocations on every node."
+      - alert: RaftkvProblem
+        # This covers the problems of `raftkv status` that no other rule sees in every case. An unready node has its own alert.
+        expr: raftkv_problem{kind=~"refused|replacement|catching_up|paused|state_full|certificate|unsafe_settings"} == 1 unless on (job, instance) raftkv_ready == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} reports the problem {{ $labels.kind }}."
+          description: "`raftkv status` describes it, and gives the remedy."
       - alert: RaftkvPastLoss
         expr: raftkv_problem{kind="past_loss"} == 1
         labels: {severity: warning}

@@ -2,6 +2,7 @@
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "real processes take real time")]
 
 mod admin;
+mod alerts;
 mod allocation;
 mod archive;
 mod async_client;
