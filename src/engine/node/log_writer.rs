@@ -131,6 +131,11 @@ impl LogWriter {
         Ok(())
     }
 
+    /// See [`Wal::begin_run`].
+    pub fn begin_run(&mut self) -> Result<(), WalError> {
+        self.wal.begin_run()
+    }
+
     /// See [`Wal::close`].
     pub fn close(self, led: Option<Term>) -> Result<(), WalError> {
         self.wal.close(led)

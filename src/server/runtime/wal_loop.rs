@@ -134,6 +134,7 @@ impl WalLoop {
         is_removed: impl FnOnce() -> bool + Send + 'static,
     ) -> io::Result<Running> {
         spawn("wal", self.place.stop.clone(), move || {
+            self.writer.begin_run().unwrap_or_else(|error| fail(&error));
             self.run();
             // The raft thread has ended, so the role and the term belong together.
             let led = (published.role() == Role::Leader).then(|| published.term());

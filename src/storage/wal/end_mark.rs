@@ -7,7 +7,8 @@
 //! A mark is true of the directory in which it was written. A tool that copies a running node's files reads them at
 //! different moments, so its copy of the mark can be ahead of its copy of the log. A running node therefore adds the id
 //! of the mark's own file, and a mark that has another id refuses no start (C-225). It only restricts the node's vote
-//! (`live_copy.rs`). The mark of a clean stop has no id, because no file changes after it.
+//! (`live_copy.rs`). The mark of a clean stop has no id, because no file changes after it. A node replaces that mark as
+//! soon as it runs again.
 //!
 //! | offset | size | field |
 //! |---|---|---|

@@ -183,6 +183,8 @@ pub struct Wal {
     beginning: Option<Position>,
     /// The position in the last end mark that this process has written.
     marked: Option<FilePosition>,
+    /// The start has found the end mark of a running node, which identifies a copy (C-225).
+    has_running_mark: bool,
     /// The last entry in the mark that a short copy keeps, until the log reaches it (C-280).
     kept_mark: Option<EntryId>,
     poisoned: bool,
@@ -288,6 +290,7 @@ impl Wal {
             next_meta: None,
             beginning: options.snapshot,
             marked: None,
+            has_running_mark: false,
             kept_mark: None,
             poisoned: false,
             view: Arc::default(),
@@ -371,6 +374,17 @@ impl Wal {
             }
             _ => Ok(false),
         }
+    }
+
+    /// Replaces the end mark of a clean stop, or a missing one, with which a copy would pass for the original (C-225).
+    /// Call this once the node is sure to run, because a start that fails should keep the proof of the stop (C-200).
+    pub fn begin_run(&mut self) -> Result<(), WalError> {
+        if !self.has_running_mark {
+            self.mark_end()?;
+            // The first entries are marked as after any start, because they usually have a new term (C-280).
+            self.marked = None;
+        }
+        Ok(())
     }
 
     /// Whether this process has appended to the log since it wrote the end mark.
@@ -476,6 +490,7 @@ impl Wal {
             return Ok(Recovered::empty(meta, options.snapshot.unwrap_or_default()));
         };
         let found = Reach::read(&self.disk, &self.dir, owner, options.copied)?;
+        self.has_running_mark = found.mark.is_some_and(|mark| mark.occasion == Occasion::Running);
         let reach = found.for_start();
         let replayed = segments.and_then(|mut segments| {
             let replayed = segments.replay(&self.view, owner, reach, options.snapshot, options.tail_bytes)?;

@@ -54,6 +54,47 @@ fn the_mark_of_a_clean_stop_counts_in_any_copy_c225() {
     }
 }
 
+fn is_live_copy(rig: &Rig) -> bool {
+    OfflineDirectory::open(&rig.files(), Path::new(DIR)).unwrap().unwrap().is_live_copy().unwrap()
+}
+
+#[test]
+fn a_copy_is_recognised_once_a_stopped_node_runs_again_c225() {
+    for is_mark_lost in [false, true] {
+        let (mut original, _) = moved_on(4);
+        original.wal.take().unwrap().close(None).unwrap();
+        let stopped = mark_of(&original);
+        original.reopen();
+        assert_eq!(mark_of(&original), stopped, "a start may still fail");
+        if is_mark_lost {
+            original.files().unlink(&Rig::file(end_mark::NAME)).unwrap();
+            original.reopen();
+        }
+        original.wal().begin_run().unwrap();
+        let copy = original.copy();
+        assert!(!is_live_copy(&copy));
+        put_mark(&copy, &mark_of(&original));
+        assert!(is_live_copy(&copy));
+    }
+}
+
+/// Each start replaces the nearly empty segment that the mark names (C-4).
+#[test]
+fn the_mark_of_a_start_stays_true_wherever_the_power_fails_c225() {
+    let (mut stopped, _) = moved_on(4);
+    stopped.wal.take().unwrap().close(Some(Term(1))).unwrap();
+    for operation in 1.. {
+        let mut twin = stopped.copy();
+        twin.disk.crash_at(twin.disk.operations() + operation);
+        let has_run = (0..2).all(|_| twin.open().is_ok() && twin.wal().begin_run().is_ok());
+        twin.disk.power_cut(operation);
+        assert_eq!(twin.reopen().last, stopped.position(4), "operation {operation}");
+        if has_run {
+            break;
+        }
+    }
+}
+
 /// A follower's stop has the same fields, and nothing after them.
 #[test]
 fn the_mark_of_the_last_release_keeps_its_bytes_and_counts_in_any_copy_c225() {
@@ -91,7 +132,7 @@ fn a_live_copy_gets_a_mark_of_its_own_wherever_the_power_fails_c225() {
         twin.reopen();
         let end = twin.end();
         twin.wal = None;
-        assert!(!OfflineDirectory::open(&twin.files(), Path::new(DIR)).unwrap().unwrap().is_live_copy().unwrap());
+        assert!(!is_live_copy(&twin));
         if has_started {
             let lost = vec![0; (end.offset - record::RECORDS_AT) as usize];
             twin.disk.overwrite(&Rig::segment_path(end.segment), record::RECORDS_AT, &lost);
