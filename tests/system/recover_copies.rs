@@ -2,6 +2,9 @@
 //! plan says, and counts the acknowledged writes.
 
 use std::collections::BTreeMap;
+use std::fs;
+use std::ops::RangeInclusive;
+use std::path::Path;
 use std::time::Duration;
 
 use base::disk::Disk;
@@ -9,7 +12,7 @@ use base::random::SplitMix64;
 use kv::Store;
 use serde_json::Value;
 
-use crate::harness::{Cluster, LONG};
+use crate::harness::{succeeded, wait_until, Cluster, LONG};
 use crate::live_copies::{is_segment, put_back, read, Files};
 use crate::snapshots::{cluster, BY_HAND};
 
@@ -26,6 +29,8 @@ enum Step {
     CopyIdle(usize),
     /// Copies a running node's segments before some writes, and its other files after them.
     CopyBusy(usize),
+    /// Takes a snapshot of a running node's volume, in which the files keep their inode numbers.
+    CopyVolume(usize),
     Write,
     /// Kills a node, which misses all further steps. A history has at most one such step.
     Kill(usize),
@@ -39,6 +44,9 @@ struct History {
     /// These nodes then run without the third, and write if they can.
     then_running: Option<[usize; 2]>,
 }
+
+/// The files of a copy, and the function that puts them back.
+type Image = (Files, fn(&Cluster, usize, &Files));
 
 /// The revisions of acknowledged writes, by key.
 type Writes = BTreeMap<String, u64>;
@@ -76,7 +84,7 @@ impl Play {
     }
 
     /// Returns the copy, if the step has made one.
-    fn take(&mut self, step: Step) -> Option<(usize, Files)> {
+    fn take(&mut self, step: Step) -> Option<(usize, Image)> {
         self.settle();
         match step {
             Step::CopyStopped(node) | Step::Snapshot(node) if self.killed == Some(node) => {}
@@ -84,16 +92,17 @@ impl Play {
                 self.cluster.stop(node, LONG);
                 let files = read(&self.cluster, node, |_| true);
                 self.cluster.start_node(node);
-                return Some((node, files));
+                return Some((node, (files, put_back)));
             }
-            Step::CopyIdle(node) => return Some((node, read(&self.cluster, node, |_| true))),
+            Step::CopyIdle(node) => return Some((node, (read(&self.cluster, node, |_| true), put_back))),
+            Step::CopyVolume(node) => return Some((node, (read(&self.cluster, node, |_| true), revert_volume))),
             Step::CopyBusy(node) => {
                 let is_early = |name: &str| is_segment(name) || name.starts_with("snapshot-");
                 let mut files = read(&self.cluster, node, is_early);
                 self.must_write(WRITES_PER_STEP);
                 self.settle();
                 files.extend(read(&self.cluster, node, |name| !is_early(name)));
-                return Some((node, files));
+                return Some((node, (files, put_back)));
             }
             Step::Write => self.must_write(WRITES_PER_STEP),
             Step::Kill(node) => {
@@ -108,11 +117,16 @@ impl Play {
     /// The acknowledged writes that `recover save` finds in a directory. It refuses some directories.
     fn saved(&self, dir: &str) -> Writes {
         let file = self.cluster.dir.join("saved.snap");
-        let _ = std::fs::remove_file(&file);
+        let _ = fs::remove_file(&file);
         if !self.cluster.cli(&["recover", "save", dir, &file.display().to_string()]).status.success() {
             return Writes::new();
         }
-        let store = Store::restore(storage::snapshot::load(&Disk::real(), &file).expect("it is whole"));
+        self.writes_in(&file)
+    }
+
+    /// The acknowledged writes in a snapshot file.
+    fn writes_in(&self, file: &Path) -> Writes {
+        let store = Store::restore(storage::snapshot::load(&Disk::real(), file).expect("it is whole"));
         let kept = self.acknowledged.iter().filter(|(key, _)| store.get(key.as_bytes()).is_some());
         kept.map(|(key, revision)| (key.clone(), *revision)).collect()
     }
@@ -132,6 +146,27 @@ impl Play {
         self.must_write(1);
         nodes("later").into_iter().for_each(|node| self.cluster.start_node(node));
     }
+
+    /// Runs the commands with which the plan saves what it discards, and returns the writes in their files.
+    fn save_as_planned(&self, text: &str) -> Writes {
+        let commands = text.lines().filter_map(|line| line.strip_prefix("  raftkv "));
+        let mut saved = Writes::new();
+        for command in commands.filter(|command| command.contains(" discarded-")) {
+            let words = Vec::from_iter(command.split(' '));
+            succeeded(&self.cluster.client_command(&words).current_dir(&self.cluster.dir).output().expect("it runs"));
+            saved.extend(self.writes_in(&self.cluster.dir.join(words[3])));
+        }
+        saved
+    }
+}
+
+/// Gives a node's files their former contents, so that they stay the same files.
+fn revert_volume(cluster: &Cluster, node: usize, files: &Files) {
+    let data = cluster.data(node);
+    for name in read(cluster, node, |name| !files.contains_key(name)).keys() {
+        fs::remove_file(data.join(name)).expect("it is there");
+    }
+    files.iter().for_each(|(name, bytes)| fs::write(data.join(name), bytes).expect("there is space"));
 }
 
 fn list(value: &Value) -> impl Iterator<Item = &Value> {
@@ -142,6 +177,10 @@ fn number(value: &Value) -> u64 {
     value.as_u64().expect("a number")
 }
 
+fn revisions(branch: &Value) -> RangeInclusive<u64> {
+    branch["first_index"].as_u64().unwrap_or(0)..=number(&branch["last_index"])
+}
+
 /// Plays a history, and checks that the plan keeps what it promises. Returns the plan in JSON and as text.
 fn follow_plan(name: &str, history: &History) -> (Value, String) {
     println!("{history:?}");
@@ -149,7 +188,7 @@ fn follow_plan(name: &str, history: &History) -> (Value, String) {
     play.must_write(2);
     let copies = BTreeMap::from_iter(history.steps.iter().filter_map(|step| play.take(*step)));
     play.cluster.kill_all();
-    copies.iter().for_each(|(node, files)| put_back(&play.cluster, *node, files));
+    copies.iter().for_each(|(node, (files, restore))| restore(&play.cluster, *node, files));
     if let Some(nodes) = history.then_running {
         nodes.into_iter().for_each(|node| play.cluster.start_node(node));
         play.write(3, ATTEMPT * 2);
@@ -160,18 +199,26 @@ fn follow_plan(name: &str, history: &History) -> (Value, String) {
     let command = [&["recover", "plan"], &dirs.each_ref().map(String::as_str)[..]].concat();
     let (plan, text) = (play.cluster.json(&command), play.cluster.ok(&command));
     println!("{text}");
-    let is_promised = |dir: &&String| list(&plan["uncompared"]).all(|excepted| excepted != *dir);
-    let surviving = Writes::from_iter(dirs.iter().filter(is_promised).flat_map(|dir| play.saved(dir)));
+    let mut surviving = Writes::from_iter(dirs.iter().flat_map(|dir| play.saved(dir)));
+    let rescued = play.save_as_planned(&text);
+    // Only copies that have gone on can make the plan give up a write, and it must then have saved and announced that.
+    if history.then_running.is_some() {
+        let best = play.saved(plan["use"].as_str().expect("a path"));
+        let is_announced = |revision: &u64| {
+            let is_listed = list(&plan["discarded"]).any(|branch| revisions(branch).contains(revision));
+            is_listed || list(&plan["uncompared"]).count() > 0
+        };
+        surviving
+            .retain(|key, revision| best.contains_key(key) || !(rescued.contains_key(key) && is_announced(revision)));
+    }
     let lost_with = |dir: &Value| {
         let kept = play.saved(dir.as_str().expect("a path"));
         Vec::from_iter(surviving.iter().filter(|(key, _)| !kept.contains_key(*key)).map(|(_, revision)| *revision))
     };
     let forks = Vec::from_iter(list(&plan["forks"]));
     for choice in &forks {
-        let is_announced = |revision: &u64| {
-            let range = |fork: &Value| fork["first_index"].as_u64().unwrap_or(0)..=number(&fork["last_index"]);
-            forks.iter().any(|other| other != choice && range(other).contains(revision))
-        };
+        let is_announced =
+            |revision: &u64| forks.iter().any(|other| other != choice && revisions(other).contains(revision));
         assert!(lost_with(&choice["directory"]).iter().all(is_announced), "{choice}");
     }
     if plan["start"].is_object() {
@@ -202,6 +249,51 @@ fn two_old_copies_are_not_started_without_the_intact_member_c283() {
 }
 
 #[test]
+fn two_volume_snapshots_are_not_started_without_the_intact_member_c283() {
+    let steps = vec![Step::CopyVolume(0), Step::CopyVolume(1), Step::Write];
+    let (plan, text) = follow_plan("plan-volumes", &History { steps, then_running: None });
+    assert!(list(&plan["directories"]).all(|row| row["is_copy"] == false && row["is_outdated"] == false));
+    assert!(plan["is_majority"] == false && text.contains("An earlier start may lose writes"));
+}
+
+#[test]
+fn the_writes_that_volume_snapshots_have_outrun_are_saved_before_the_start_c283() {
+    let steps = vec![Step::CopyVolume(0), Step::CopyVolume(1), Step::Write];
+    let (plan, text) = follow_plan("plan-volumes-on", &History { steps, then_running: Some([0, 1]) });
+    // An election on a busy machine can give both histories the same term, which makes them a fork.
+    let mut listed = list(&plan["discarded"]).chain(list(&plan["forks"]));
+    assert!(listed.any(|branch| branch["directory"] == plan["directories"][2]["directory"]));
+    assert!(plan["is_majority"] == false && !text.contains("Nothing is lost"));
+}
+
+#[test]
+fn a_log_that_is_too_old_to_be_compared_is_saved_before_the_start_c283() {
+    let compaction = [Step::Write, Step::Snapshot(0), Step::Snapshot(1)];
+    let steps = [&[Step::Kill(2)][..], &compaction, &compaction].concat();
+    let (plan, text) = follow_plan("plan-uncompared", &History { steps, then_running: None });
+    let lagging = &plan["directories"][2]["directory"];
+    assert!(list(&plan["uncompared"]).eq([lagging]) && plan["start"].is_object());
+    assert!(text.contains(&format!("recover save {} discarded-1.snap", lagging.as_str().expect("a path"))));
+}
+
+#[test]
+fn the_copy_of_a_restarted_follower_is_recognised_although_nothing_was_written_c225() {
+    let mut cluster = cluster("plan-idle-follower", 3, &BY_HAND);
+    cluster.succeed("put key value");
+    cluster.wait_caught_up();
+    let follower = (cluster.wait_for_leader() + 1) % 3;
+    let mark = |cluster: &Cluster| read(cluster, follower, |name| name == "log-end.mark");
+    cluster.stop(follower, LONG);
+    let stopped = mark(&cluster);
+    cluster.start_node(follower);
+    wait_until(LONG, "the mark of the stop is replaced", || mark(&cluster) != stopped);
+    cluster.kill_all();
+    put_back(&cluster, follower, &read(&cluster, follower, |_| true));
+    let plan = cluster.json(&["recover", "plan", &cluster.data(follower).display().to_string()]);
+    assert_eq!(plan["directories"][0]["is_copy"], true, "{plan}");
+}
+
+#[test]
 fn a_copy_that_has_helped_to_elect_a_leader_has_forked_the_history_c283() {
     let steps = vec![Step::Kill(1), Step::CopyStopped(0), Step::Write];
     let (plan, text) = follow_plan("plan-fork", &History { steps, then_running: Some([0, 1]) });
@@ -221,8 +313,13 @@ fn the_plan_keeps_its_promises_in_generated_histories_c283() {
     let mut random = SplitMix64::new(testkit::seed());
     let mut below = |bound: u64| (random.draw() % bound) as usize;
     for _ in 0..testkit::amount(2, 40) {
-        let kinds = [Step::CopyStopped, Step::CopyIdle, Step::CopyBusy, Step::Snapshot, |_| Step::Write];
-        let mut steps = Vec::from_iter((0..2 + below(4)).map(|_| kinds[below(5)](below(3))));
+        // Any other copy is evidence for the plan, so half of the histories have only volume snapshots.
+        let copies = match below(2) {
+            0 => [Step::CopyVolume as fn(usize) -> Step; 4],
+            _ => [Step::CopyStopped, Step::CopyIdle, Step::CopyBusy, Step::CopyVolume],
+        };
+        let kinds = [&copies[..], &[Step::Snapshot, |_| Step::Write]].concat();
+        let mut steps = Vec::from_iter((0..2 + below(4)).map(|_| kinds[below(6)](below(3))));
         if below(3) > 0 {
             steps.insert(below(steps.len() as u64), Step::Kill(below(3)));
         }

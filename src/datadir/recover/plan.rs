@@ -1,9 +1,9 @@
 //! Chooses the most up-to-date surviving directory, and says how to go on from the directories (C-283).
 //!
-//! The chosen log is the one whose last entry has the highest term, and then the highest index. Unless the histories
-//! have [forked](super::forks), this log contains every committed entry that any survivor has. If the survivor's last
-//! term is lower, the leader that wrote the chosen log's last entry had all those entries. If the last terms are equal,
-//! the survivor's log is a prefix of the chosen log.
+//! The chosen log is the one whose last entry has the highest term, and then the highest index. Unless an older copy
+//! has [helped to elect a leader](super::forks), this log contains every committed entry that any survivor has. If the
+//! survivor's last term is lower, the leader that wrote the chosen log's last entry had all those entries. If the last
+//! terms are equal, the survivor's log is a prefix of the chosen log.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -19,6 +19,9 @@ use super::restart::{sorted_ids, Restart, Voter};
 use super::survivor::Survivor;
 use super::uncertain::Uncertain;
 use super::RecoverError;
+
+/// The condition of every claim that nothing is lost. The files cannot prove it.
+const CONDITION: &str = "no directory is an older copy";
 
 /// A report on the surviving directories, with the recommended next step.
 #[derive(Debug)]
@@ -132,7 +135,19 @@ impl Plan {
     /// Returns true if the cluster resumes when the nodes that are present are started in any order, and then has every
     /// acknowledged write that any of the directories has.
     pub fn is_majority(&self) -> bool {
-        self.restart.as_ref().is_some_and(|restart| restart.first == self.present)
+        let is_any_order = self.restart.as_ref().is_some_and(|restart| restart.first == self.present);
+        is_any_order && self.comparison.discarded.is_empty()
+    }
+
+    /// Whether the files show that some directories are copies.
+    fn has_copies(&self, restart: &Restart) -> bool {
+        let mut found = self.rows.iter().flat_map(|row| &row.found);
+        restart.proves_copies || found.any(|found| found.is_copy || found.refused_by.is_some())
+    }
+
+    /// Whether nothing speaks against the [`CONDITION`], under which the start keeps every acknowledged write.
+    fn is_lossless(&self, restart: &Restart) -> bool {
+        !self.has_copies(restart) && self.comparison.discarded.is_empty()
     }
 
     pub fn json(&self) -> Value {
@@ -145,7 +160,13 @@ impl Plan {
             Err(error) => json!({ "directory": row.dir, "problem": error.to_string() }),
         };
         let branch = |Branch { dir, first, uncertain }: &Branch| json!({ "directory": dir, "first_index": first.map(|first| first.0), "last_index": uncertain.last.0 });
-        let restart = |Restart { first, later, is_lossless }: &Restart| json!({ "first": ids(first), "later": ids(later), "is_lossless": is_lossless });
+        let restart = |restart: &Restart| {
+            let is_lossless = self.is_lossless(restart);
+            json!({
+                "first": ids(&restart.first), "later": ids(&restart.later), "is_lossless": is_lossless,
+                "condition": is_lossless.then_some(CONDITION),
+            })
+        };
         let Uncertain { certain, last, writes, newest } = &self.uncertain;
         let newest = newest.iter().map(|(index, what)| json!({ "index": index.0, "write": what }));
         json!({
@@ -156,6 +177,7 @@ impl Plan {
             "is_majority": self.is_majority(),
             "start": self.restart.as_ref().map(restart),
             "forks": self.comparison.branches.iter().map(branch).collect::<Vec<_>>(),
+            "discarded": self.comparison.discarded.iter().map(branch).collect::<Vec<_>>(),
             "uncompared": self.comparison.uncompared,
             "directories": self.rows.iter().map(row).collect::<Vec<_>>(),
             "use": self.choice,
@@ -190,21 +212,44 @@ impl Plan {
                 Err(error) => writeln!(f, "   -           -        -           -  {}\n      {error}", dir.display())?,
             }
         }
-        for dir in &self.comparison.uncompared {
-            writeln!(f, "\nThe log of {} is too old to be compared with the most recent one.", word(dir))?;
-            writeln!(f, "If it has served clients since it was put back, those writes are not kept.")?;
-        }
         Ok(())
     }
 
-    fn restart(&self, Restart { first, later, is_lossless }: &Restart, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if *is_lossless && self.comparison.uncompared.is_empty() {
-            writeln!(f, "\nNothing is lost: these directories hold a majority of the voters.")?;
-            if self.present.len() < self.voters.len() {
-                writeln!(f, "That does not hold if they are old copies, which only another voter's directory shows.")?;
-            }
-        } else {
-            writeln!(f, "\nThese directories can elect a leader that has all their acknowledged writes.")?;
+    /// Lists what the next step may discard, and says how to save it.
+    fn discards(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Comparison { discarded, uncompared, .. } = &self.comparison;
+        if discarded.is_empty() && uncompared.is_empty() {
+            return Ok(());
+        }
+        let step = if self.restart.is_some() { "The start" } else { "A new cluster" };
+        writeln!(f, "\nThe most recent log is in {}.", word(&self.choice))?;
+        for branch in discarded {
+            writeln!(f, "{step} discards {} of {}, which that log lacks.", branch.revisions(), word(&branch.dir))?;
+            branch.list(f)?;
+        }
+        for dir in uncompared {
+            writeln!(f, "The log of {} is too old to be compared with it.", word(dir))?;
+            writeln!(f, "{step} discards any writes that only this directory has.")?;
+        }
+        writeln!(f, "Such writes may have been acknowledged if an older copy, such as a volume")?;
+        writeln!(f, "snapshot, has helped to elect a leader. Save them first:")?;
+        for (dir, number) in discarded.iter().map(|branch| &branch.dir).chain(uncompared).zip(1..) {
+            writeln!(f, "  raftkv recover save {} discarded-{number}.snap", word(dir))?;
+        }
+        writeln!(f, "To keep such a file's history instead, start no node, and restore that file.")?;
+        writeln!(f, "That loses the writes that only the other directories have.")
+    }
+
+    fn restart(&self, restart: &Restart, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Restart { first, later, .. } = restart;
+        match self.comparison.is_one_history() {
+            true => writeln!(f, "\nThese directories can elect a leader that has the writes of them all.")?,
+            false => writeln!(f, "\nThese directories can elect a leader that has the most recent log.")?,
+        }
+        if self.is_lossless(restart) {
+            writeln!(f, "Nothing is lost, provided that {CONDITION}.")?;
+            writeln!(f, "A volume snapshot is a copy that this command cannot recognise.")?;
+        } else if self.has_copies(restart) {
             writeln!(f, "Some are copies, so writes that only their originals had are lost.")?;
         }
         writeln!(f, "Voters: {}. Found here: {}.", list(&self.voters), list(&self.present))?;
@@ -235,10 +280,9 @@ impl Plan {
         for kept in branches {
             writeln!(f, "\nTo keep the history of {}:", word(&kept.dir))?;
             writeln!(f, "  raftkv recover save {} recovered.snap", word(&kept.dir))?;
-            for Branch { dir, first, uncertain } in branches.iter().filter(|other| other.dir != kept.dir) {
-                let from = first.map_or_else(|| "from the fork".to_owned(), |first| first.to_string());
-                writeln!(f, "That loses the revisions {from} to {} of {}.", uncertain.last, word(dir))?;
-                uncertain.list(first.unwrap_or_default(), f)?;
+            for lost in branches.iter().filter(|other| other.dir != kept.dir) {
+                writeln!(f, "That loses {} of {}.", lost.revisions(), word(&lost.dir))?;
+                lost.list(f)?;
             }
         }
         writeln!(f, "\nThen create a new cluster. The `data` setting must name a new directory:")?;
@@ -248,7 +292,7 @@ impl Plan {
 
     fn new_cluster(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "\nUse {}.", word(&self.choice))?;
-        if self.rows.len() > 1 && self.comparison.uncompared.is_empty() {
+        if self.rows.len() > 1 && self.comparison.is_one_history() {
             writeln!(f, "This directory has every committed write that the other directories have.")?;
         }
         self.uncertain(f)?;
@@ -299,6 +343,7 @@ impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "cluster {:016x}, of nodes {}\n", self.cluster.0, list(&self.voters))?;
         self.rows(f)?;
+        self.discards(f)?;
         match &self.restart {
             Some(restart) => self.restart(restart, f),
             None if self.comparison.branches.is_empty() => self.new_cluster(f),

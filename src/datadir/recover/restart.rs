@@ -1,7 +1,8 @@
-//! Decides whether starting the surviving nodes restores the cluster without losing a write that one of them has (C-283).
+//! Finds an order in which the surviving nodes can be started, so that only a best log can win the election (C-283).
 //!
-//! The operator may start nodes in any order, so every node that they *could* elect must be a safe leader. With the
-//! original directories, Raft ensures that. A copy may vote for a log that lacks what its original has acknowledged.
+//! Raft would let a worse log win if a majority lacks the later entries, because those cannot have been committed. An
+//! older copy has forgotten what its original acknowledged, so it breaks that reasoning. A volume snapshot is a copy
+//! that nothing reveals, so no directory is trusted to be an original.
 
 use protocol::format::Member;
 use protocol::{EntryId, NodeId};
@@ -15,8 +16,8 @@ pub(super) struct Restart {
     pub(super) first: Vec<NodeId>,
     /// The nodes that may be started once those have a leader.
     pub(super) later: Vec<NodeId>,
-    /// A majority of the directories are originals, as far as they show, so no acknowledged write is lost.
-    pub(super) is_lossless: bool,
+    /// So many voters lack a committed entry that some of them must be older copies.
+    pub(super) proves_copies: bool,
 }
 
 /// A voter that would start, and that no other directory's node would refuse.
@@ -34,10 +35,6 @@ impl<'a> Voter<'a> {
 
     pub(super) fn id(&self) -> NodeId {
         self.files.meta().node
-    }
-
-    fn is_original(&self) -> bool {
-        self.files.copy.is_none() && !self.files.has_run_as_copy()
     }
 
     /// The running nodes that are voters in this node's configuration.
@@ -61,18 +58,10 @@ impl Restart {
     /// Returns `None` if no start is both safe and able to elect a leader. `best` has the most recent log of all
     /// directories, and `present` are its voters.
     pub(super) fn find(best: &Survivor, mut present: Vec<Voter<'_>>) -> Option<Restart> {
-        let voters = best.voters().len();
-        let committed = best.certain().id;
-        // An entry was never acknowledged if so many originals lack it that the other voters are no majority.
-        let originals = Vec::from_iter(present.iter().filter(|voter| voter.is_original()).map(|voter| voter.last));
-        let are_enough = |count: usize| voters - count <= voters / 2;
-        let is_safe_leader = |leader: &Voter<'_>| {
-            let lacking = originals.iter().filter(|last| **last <= leader.last).count();
-            leader.last >= best.log.last.id || leader.last >= committed && are_enough(lacking)
-        };
+        // The operator may start these nodes in any order, so every node that they could elect counts.
         let is_safe = |running: &[Voter<'_>]| {
             let mut leaders = running.iter().filter(|voter| voter.can_win(running)).peekable();
-            leaders.peek().is_some() && leaders.all(is_safe_leader)
+            leaders.peek().is_some() && leaders.all(|leader| leader.last >= best.log.last.id)
         };
         // The fewer nodes run, the more an election needs the votes of the best logs.
         present.sort_by_key(|voter| std::cmp::Reverse(voter.last));
@@ -80,9 +69,10 @@ impl Restart {
         let (first, later) = present.split_at(count);
         // Nodes with an old configuration may form a majority of their own.
         let later = if later.iter().any(|voter| voter.can_win(later)) { &[] } else { later };
-        let were_rolled_back = are_enough(originals.iter().filter(|last| **last < committed).count());
-        let is_lossless = originals.len() > voters / 2 && !were_rolled_back;
-        Some(Restart { first: sorted_ids(first), later: sorted_ids(later), is_lossless })
+        let voters = best.voters().len();
+        let lacking_committed = present.iter().filter(|voter| voter.last < best.certain().id).count();
+        let proves_copies = voters - lacking_committed <= voters / 2;
+        Some(Restart { first: sorted_ids(first), later: sorted_ids(later), proves_copies })
     }
 }
 

@@ -7,6 +7,7 @@ use kv::Store;
 use protocol::command::Command;
 use protocol::format::{ClusterIdentity, HardState, Member};
 use protocol::{ClusterId, Entry, EntryKind, Incarnation, Index, NodeId, Position, Term};
+use serde_json::json;
 use storage::snapshot;
 use storage::wal::{Options, Wal};
 
@@ -53,6 +54,20 @@ fn node_in(mut identity: ClusterIdentity, disk: &Disk, id: u32, terms: &[u64]) -
     dir
 }
 
+/// Returns the plan for a cluster of three whose logs have these terms. No directory shows that it is a copy.
+fn plan_for(logs: [&[u64]; 3]) -> Plan {
+    // A node's disk id is the same on every virtual disk.
+    let scratch = disk();
+    let mut identity = identity();
+    for member in &mut identity.members {
+        let dir = node(&scratch, member.id.0, &[1]);
+        member.incarnation = Survivor::open(&scratch, &dir).expect("it can be read").meta().incarnation;
+    }
+    let disk = disk();
+    let dirs = Vec::from_iter(logs.iter().zip(0..).map(|(terms, id)| node_in(identity.clone(), &disk, id, terms)));
+    plan_on(&disk, &dirs).expect("all can be read")
+}
+
 fn disk() -> Disk {
     Disk::virtual_(VirtualDisk::new())
 }
@@ -75,13 +90,63 @@ fn the_last_term_counts_before_the_length() {
     assert!(!plan.is_majority() && plan.to_string().contains("recover save /node-2"), "{plan}");
 }
 
+#[test]
+fn only_a_best_log_can_win_although_the_others_look_like_originals_c283() {
+    let cases: [([&[u64]; 3], _); 4] = [
+        ([&[1], &[1], &[1, 1]], json!([[0, 2], [1]])),
+        ([&[1], &[1, 1], &[1, 1, 2]], json!([[1, 2], [0]])),
+        ([&[1], &[1, 1], &[1, 1]], json!([[0, 1, 2], []])),
+        ([&[1], &[1], &[1]], json!([[0, 1, 2], []])),
+    ];
+    for (logs, order) in cases {
+        let plan = plan_for(logs);
+        let start = &plan.json()["start"];
+        assert_eq!(json!([start["first"], start["later"]]), order, "{plan}");
+        assert_eq!(plan.is_majority(), start["later"] == json!([]), "{plan}");
+        assert!(start["is_lossless"] == true && start["condition"] == "no directory is an older copy", "{start}");
+        assert!(plan.to_string().contains("Nothing is lost, provided that no directory is an older copy."), "{plan}");
+    }
+}
+
+#[test]
+fn entries_that_the_best_log_lacks_are_listed_and_saved_before_the_start_c283() {
+    let plan = plan_for([&[1, 2], &[1, 2], &[1, 1, 1]]);
+    let json = plan.json();
+    assert_eq!(json["discarded"], json!([{ "directory": "/node-2", "first_index": 2, "last_index": 3 }]), "{plan}");
+    assert!(json["start"]["is_lossless"] == false && !plan.is_majority(), "{json}");
+    let text = plan.to_string();
+    let parts = ["discards the revisions 2 to 3 of /node-2", "3  update k", "recover save /node-2", "Start the nodes"];
+    let places = parts.map(|part| text.find(part));
+    assert!(places[0].is_some() && places.is_sorted() && !text.contains("Nothing is lost"), "{text}");
+}
+
+#[test]
+fn a_new_cluster_is_not_said_to_have_entries_that_its_log_lacks_c283() {
+    let disk = disk();
+    let dirs = [node(&disk, 0, &[1, 1, 1]), node(&disk, 1, &[1, 2])];
+    let text = plan_on(&disk, &dirs).expect("both can be read").to_string();
+    assert!(text.contains("A new cluster discards the revisions 2 to 3 of /node-0"), "{text}");
+    assert!(!text.contains("every committed write"), "{text}");
+}
+
+/// Copies repeat the terms that their originals have had. Both logs may then even end with the same term and index.
+#[test]
+fn a_term_with_two_leaders_is_a_fork_c283() {
+    for intact in [&[1, 1, 2][..], &[1, 1, 2, 2], &[1, 1, 2, 3]] {
+        let plan = plan_for([&[1, 2, 2], &[1, 2, 2], intact]);
+        assert!(plan.json()["start"].is_null() && plan.to_string().contains("The histories have forked"), "{plan}");
+    }
+    let plan = plan_for([&[1, 2, 3], &[1, 2, 3], &[1, 2, 2]]);
+    assert_eq!(plan.json()["forks"], json!([]), "they have parted within the term: {plan}");
+}
+
 /// Each directory's member list has a wrong disk id for the other node, so only the chosen directory counts as a surviving voter.
 #[test]
 fn a_node_with_another_disk_id_does_not_count_towards_the_majority() {
     let disk = disk();
     let dirs = [node(&disk, 0, &[1, 1]), node(&disk, 1, &[1, 1, 1])];
     let plan = plan_on(&disk, &dirs[..]).expect("both can be read");
-    assert_eq!(plan.json()["present"], serde_json::json!([1]), "{plan}");
+    assert_eq!(plan.json()["present"], json!([1]), "{plan}");
 }
 
 /// The log of a node that was rolled back has no damage, but starting the node does not bring its vote back.
