@@ -7,7 +7,7 @@ use kv::Pinned;
 
 use super::charges::Charges;
 use super::eviction::Activity;
-use super::keepalive::Ping;
+use super::keepalive::Liveness;
 use super::life::{Life, Pause, Queue, Queues, Readiness};
 use super::timers::Timers;
 use crate::buffers::{Input, Output};
@@ -25,7 +25,7 @@ pub(super) struct Client {
     pub(super) pause: Option<Pause>,
     pub(super) queues: Queues,
     pub(super) timers: Timers,
-    pub(super) ping: Option<Ping>,
+    pub(super) liveness: Liveness,
     pub(super) opened: Time,
     pub(super) needs_restricted_default: bool,
     pub(super) charges: Charges,
@@ -52,7 +52,7 @@ impl Client {
             pause: None,
             queues: Queues::default(),
             timers: Timers::STOPPED,
-            ping: None,
+            liveness: Liveness::default(),
             opened: now,
             needs_restricted_default,
             charges: Charges::default(),

@@ -174,34 +174,54 @@ fn a_quiet_client_gets_pings_and_is_closed_once_it_stops_answering_c252() {
 
 #[test]
 fn a_client_that_acknowledges_nothing_is_closed_although_its_ping_has_not_left_c252() {
-    for output_max in [0, usize::MAX] {
+    // A lost host has bytes in flight. A host without a route and a frozen client with a full socket have none.
+    for (output_max, in_flight) in [(0, 1), (usize::MAX, 1), (0, 0), (usize::MAX, 0)] {
         let (mut rig, id) = Rig::with_pings();
         rig.host.socket(id).output_max = output_max;
-        rig.host.socket(id).queued.output = PING.len();
-        rig.host.socket(id).in_flight = 1;
-        rig.pass(12);
+        rig.host.socket(id).in_flight = in_flight;
+        rig.pass(10);
+        rig.host.socket(id).queued.output = rig.host.socket(id).output.len();
+        rig.pass(2);
         assert!(!rig.is_closed(id));
         rig.pass(3);
-        assert!(rig.is_closed(id));
+        assert!(rig.is_closed(id), "{output_max}, {in_flight}");
     }
 }
 
-#[test]
-fn the_timeout_of_a_ping_behind_a_slow_reader_runs_only_once_it_has_left_c252() {
+/// Returns a rig whose client has acknowledged one more byte at the last sweep, and whose ping is still in the node.
+fn with_slow_reader() -> (Rig, ConnectionId) {
     let (mut rig, id) = Rig::with_pings();
     rig.pass(10);
     assert_eq!(rig.host.socket(id).output, PING);
-    rig.host.socket(id).in_flight = 1;
     for left in (1..PING.len() - 1).rev() {
         rig.host.socket(id).queued.output = left;
-        rig.pass(2);
+        // The reader opens its window only now and then.
+        rig.pass(if left > 1 { 13 } else { 1 });
+        assert!(!rig.is_closed(id));
     }
-    // The reader opens its window only when it has emptied much of its buffer.
-    rig.host.socket(id).in_flight = 0;
-    rig.pass(60);
-    rig.host.socket(id).queued.output = 0;
-    rig.pass(3);
+    (rig, id)
+}
+
+#[test]
+fn a_slow_reader_is_closed_after_the_interval_and_the_timeout_without_progress_c252() {
+    let (mut rig, id) = with_slow_reader();
+    rig.pass(12);
     assert!(!rig.is_closed(id));
+    rig.pass(1);
+    assert!(rig.is_closed(id));
+}
+
+#[test]
+fn only_input_answers_a_ping_that_has_left_c252() {
+    let (mut rig, id) = with_slow_reader();
+    rig.pass(11);
+    rig.host.socket(id).queued.output = 0;
+    for in_flight in [3, 2, 1] {
+        rig.host.socket(id).in_flight = in_flight;
+        rig.pass(1);
+    }
+    assert!(!rig.is_closed(id));
+    rig.host.socket(id).in_flight = 0;
     rig.pass(1);
     assert!(rig.is_closed(id));
 }
