@@ -1,20 +1,21 @@
 //! Determines the addresses that a node listens on and advertises, for clients, peers and the admin port.
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
 
 use base::time::Span;
 use client::Address;
 use notation::{items, plain, Millis};
 use protocol::format::Member;
 use protocol::{Incarnation, NodeId};
-use raftkv::net::listen::{joined, Endpoint, ListenAt};
+use raftkv::net::listen::{joined, Endpoint, ListenAt, Resolution, Resolver};
 use raftkv::net::port::Port;
 use raftkv::runtime::{AdminListen, RedisConfig};
 
 use super::machine::{find_routes, is_local, look_up, Route};
 use super::source::MergedSettings;
 use super::{bounded, refuse, tls, ConfigError, Listen, Settings};
-use crate::limits;
+use crate::{limits, open_access};
 
 pub(super) struct ListenAddresses {
     pub(super) client: ListenAt,
@@ -82,34 +83,72 @@ fn resolve(
     let mut endpoints: Vec<Endpoint> = Vec::new();
     for entry in entries {
         let (address, is_plain) = tls::scheme(typed, kind, key, entry)?;
-        let (mut addresses, exposed) = find(typed, key, address, others, warnings)?;
-        if typed.is_etcds(key) {
-            // In Go, `0.0.0.0` stands for all addresses of both families.
-            let wildcards = addresses.iter_mut().flatten().filter(|address| address.ip().is_unspecified());
-            wildcards.for_each(|address| address.set_ip(Ipv6Addr::UNSPECIFIED.into()));
-        }
-        let is_exposed = addresses.as_ref().is_ok_and(|addresses| are_exposed(addresses));
-        match tls::why_unguarded(&typed.settings, kind, is_plain).filter(|_| is_exposed) {
-            Some(_) if typed.settings.insecure == Some(true) => {}
-            // A deployer that writes `http://` has decided that the network is trusted.
-            Some(_) if typed.is_etcds(key) => warnings.push(format!("{exposed} {}", crate::open_access::WITHOUT_TLS)),
-            Some(why) => {
-                return refuse(format!(
-                    "{exposed} is reachable from other machines, and {why}; \
-                     if that network is trusted, add --insecure, or `insecure = true` to the file"
-                ));
-            }
-            None => {}
-        }
+        let addresses = find_allowed(typed, (kind, is_plain), key, address, others, warnings)?;
+        let can_change = Address::parse(address).is_ok_and(|address| is_name(&address));
+        let resolver = can_change.then(|| resolver(typed, (kind, is_plain), key, address, others));
         // `localhost` and 127.0.0.1 are often both listed.
         let is_listed = |address: &SocketAddr| {
             let mut same_kind = endpoints.iter().filter(|earlier| earlier.is_plain == is_plain);
             address.port() != 0 && same_kind.any(|earlier| earlier.addresses.iter().flatten().any(|own| own == address))
         };
         let addresses = addresses.map(|all| all.into_iter().filter(|address| !is_listed(address)).collect::<Vec<_>>());
-        endpoints.push(Endpoint { name: entry.to_owned(), addresses, is_plain, port: kind });
+        endpoints.push(Endpoint { name: entry.to_owned(), addresses, is_plain, port: kind, resolver });
     }
     Ok(ListenAt(endpoints))
+}
+
+/// Finds the addresses of one `host:port`, or the reason why there are none yet. Refuses them if they would expose a
+/// port that nothing protects.
+fn find_allowed(
+    typed: &MergedSettings,
+    (kind, is_plain): (Port, bool),
+    key: &str,
+    address: &str,
+    others: &[&str],
+    warnings: &mut Vec<String>,
+) -> Result<Result<Vec<SocketAddr>, String>, ConfigError> {
+    let (mut addresses, exposed) = find(typed, key, address, others, warnings)?;
+    if typed.is_etcds(key) {
+        // In Go, `0.0.0.0` stands for all addresses of both families.
+        let wildcards = addresses.iter_mut().flatten().filter(|address| address.ip().is_unspecified());
+        wildcards.for_each(|address| address.set_ip(Ipv6Addr::UNSPECIFIED.into()));
+    }
+    let is_exposed = addresses.as_ref().is_ok_and(|addresses| are_exposed(addresses));
+    match tls::why_unguarded(&typed.settings, kind, is_plain).filter(|_| is_exposed) {
+        Some(_) if typed.settings.insecure == Some(true) => {}
+        // A deployer that writes `http://` has decided that the network is trusted.
+        Some(_) if typed.is_etcds(key) => warnings.push(format!("{exposed} {}", open_access::WITHOUT_TLS)),
+        Some(why) => {
+            return refuse(format!(
+                "{exposed} is reachable from other machines, and {why}; \
+                 if that network is trusted, add --insecure, or `insecure = true` to the file"
+            ));
+        }
+        None => {}
+    }
+    Ok(addresses)
+}
+
+/// Returns the function by which a running node repeats [`find_allowed`], with the settings of its start (C-330).
+fn resolver(typed: &MergedSettings, port: (Port, bool), key: &str, address: &str, others: &[&str]) -> Resolver {
+    let typed = typed.clone();
+    let key = key.to_owned();
+    let address = address.to_owned();
+    let others = Vec::from_iter(others.iter().map(|other| (*other).to_owned()));
+    Resolver(Arc::new(move || {
+        let others = Vec::from_iter(others.iter().map(String::as_str));
+        let mut warnings = Vec::new();
+        match find_allowed(&typed, port, &key, &address, &others, &mut warnings) {
+            Ok(Ok(addresses)) => Resolution::Allowed { addresses, open_access: open_access::among(&warnings) },
+            Ok(Err(_)) => Resolution::Unknown,
+            Err(error) => Resolution::Refused(error.to_string()),
+        }
+    }))
+}
+
+/// Whether the host is a name that can have any address.
+fn is_name(address: &Address<'_>) -> bool {
+    address.ip().is_none() && !address.host.eq_ignore_ascii_case("localhost")
 }
 
 /// The addresses of a name or the reason why there are none yet, and the subject of a message that says that they are exposed.
@@ -130,10 +169,9 @@ fn find(
     let mut exposed = format!("{setting} {text}");
     let mut warning = None;
     let hidden = addresses.as_ref().ok().filter(|addresses| !are_exposed(addresses)).map(|addresses| addresses[0].ip());
-    let is_name = address.ip().is_none() && !host.eq_ignore_ascii_case("localhost");
     match hidden {
         // Debian maps the machine's own name to a loopback address in /etc/hosts, which other machines cannot reach.
-        Some(hidden) if is_name => {
+        Some(hidden) if is_name(&address) => {
             let hidden = format!("{host} is {hidden} on this machine, which other members cannot reach");
             match reachable(find_routes(others.iter().map(|other| &**other))) {
                 Reachable::Enough => {}

@@ -220,7 +220,7 @@ fn the_admin_port_is_the_client_port_plus_two_unless_taken() {
     assert!(refused(three(&["--listen-admin", "0.0.0.0:9"])).contains("--insecure"));
     let dense = "0=127.0.0.1:1000/127.0.0.1:1001,1=127.0.0.1:1002/127.0.0.1:1003";
     let config = typed(&["--id", "0", "--data", "d", "--peers", dense]).expect("valid");
-    assert_eq!(config.listen_admin, None, "1002 is node 1's");
+    assert!(config.listen_admin.is_none(), "1002 is node 1's");
 }
 
 #[test]

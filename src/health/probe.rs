@@ -43,6 +43,8 @@ pub struct Vitals {
     pub cannot_commit: bool,
     /// The node is a learner, or has no cluster.
     pub is_learner: bool,
+    /// The machine has lost an address that the node listens on, and the node could not follow (C-330).
+    pub lost_address: Option<Finding>,
     /// Whether the replica knows a leader, has caught up, and has its vote. [`Kind::Refused`] means that the node has
     /// stopped as a second cluster, and serves no clients (C-40).
     pub replica: Result<(), Finding>,
@@ -119,7 +121,8 @@ impl Vitals {
         match probe {
             Probe::Live => Ok(()),
             Probe::Ready if self.is_stopping => Err(Finding::new(Kind::Stopping, "stopping")),
-            Probe::Ready => self.replica,
+            // A lost address comes first, because it may be the cause of the replica's problem.
+            Probe::Ready => self.lost_address.map_or(self.replica, Err),
         }
     }
 }
@@ -137,11 +140,14 @@ mod tests {
             is_full: false,
             cannot_commit: false,
             is_learner: false,
+            lost_address: None,
             replica: Ok(()),
         };
         assert_eq!(passes(well.clone()), [true, true]);
         assert_eq!(passes(Vitals { hung_for: Some(30), ..well.clone() }), [false, false]);
         assert_eq!(passes(Vitals { is_stopping: true, ..well.clone() }), [true, false]);
+        let lost_address = Some(Finding::new(Kind::TaskFailed, ""));
+        assert_eq!(passes(Vitals { lost_address, ..well.clone() }), [true, false]);
         assert_eq!(passes(Vitals { replica: Err(Finding::new(Kind::NoLeader, "")), ..well }), [true, false]);
     }
 
@@ -153,6 +159,7 @@ mod tests {
             is_full: false,
             cannot_commit: false,
             is_learner: false,
+            lost_address: None,
             replica: Ok(()),
         };
         let full = Vitals { is_full: true, ..well.clone() };

@@ -82,6 +82,11 @@ pub const ACCEPT_RETRY_MS: u64 = 250;
 pub const PEER_LOOKUP_MS: u64 = 1_000;
 /// How long an answer that came later than that is kept for the next attempt, in milliseconds.
 pub const PEER_LATE_ANSWER_MS: u64 = 30_000;
+/// How often a node checks that its machine still has the addresses that it listens on, in milliseconds. While
+/// something is wrong with them, it resolves its own names as often.
+pub const ADDRESS_CHECK_MS: u64 = 1_000;
+/// How often a node resolves its own names otherwise, in milliseconds.
+pub const OWN_LOOKUP_MS: u64 = 5_000;
 /// A peer connection is closed if the peer's kernel acknowledges nothing for this many milliseconds (`TCP_USER_TIMEOUT`).
 pub const PEER_SILENCE_MS: u64 = 5_000;
 /// Idle time before a peer connection is probed, in seconds (`TCP_KEEPIDLE`). A connection between two followers is idle until the next

@@ -1,7 +1,9 @@
-//! Host name resolution. Each test runs in its own network namespace, with its own `/etc/hosts` and no name server.
+//! Host names and the machine's addresses. Each test runs in its own network namespace, with its own `/etc/hosts` and
+//! no name server.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::Write as _;
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -29,6 +31,122 @@ fn run(folder: &Path, line: &str) -> Output {
 fn learn(folder: &Path, names: &str) {
     let mut hosts = OpenOptions::new().append(true).open(folder.join("hosts")).expect("the file");
     hosts.write_all(names.as_bytes()).expect("written");
+}
+
+/// Replaces `/etc/hosts`, in place because of the mount.
+fn rename(folder: &Path, names: &str) {
+    fs::write(folder.join("hosts"), format!("127.0.0.1 localhost\n{names}\n")).expect("written");
+}
+
+/// Adds or deletes an address of this machine.
+fn change_address(verb: &str, ip: &str) {
+    let status = Command::new("ip").args(["addr", verb, &format!("{ip}/24"), "dev", "own"]).status();
+    assert!(status.expect("ip runs").success());
+}
+
+/// A sole node with the name kv-0, which checks its addresses often.
+struct Named {
+    folder: PathBuf,
+    _process: Killed,
+}
+
+impl Named {
+    fn start(folder: &Path, flags: &str) -> Named {
+        let line = format!("serve --id 0 --data d --peers 0=kv-0:7400/kv-0:7401 {flags}");
+        let mut command = Command::new(raftkv());
+        command.args(line.split_whitespace()).current_dir(folder).env("TEST_TIMEOUT_DIVISOR", "20");
+        command.stderr(File::create(folder.join("log")).expect("a file"));
+        let node = Named { folder: folder.to_owned(), _process: Killed(command.spawn().expect("the server starts")) };
+        node.await_readiness("ok");
+        node
+    }
+
+    fn log(&self) -> String {
+        fs::read_to_string(self.folder.join("log")).expect("the log")
+    }
+
+    /// The body of `/readyz`.
+    fn readiness(&self) -> Option<String> {
+        let mut stream = TcpStream::connect("127.0.0.1:7402").ok()?;
+        stream.write_all(b"GET /readyz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").ok()?;
+        let mut response = String::new();
+        stream.read_to_string(&mut response).ok()?;
+        Some(response.split_once("\r\n\r\n")?.1.trim().to_owned())
+    }
+
+    fn await_readiness(&self, begin: &str) {
+        wait_until(LONG, begin, || self.readiness().is_some_and(|body| body.starts_with(begin)));
+    }
+
+    fn status(&self) -> String {
+        let output = run(&self.folder, "--endpoints unix:d status -o json");
+        text(&output.stdout) + &text(&output.stderr)
+    }
+}
+
+#[test]
+fn a_node_follows_its_name_and_is_unready_only_while_it_cannot_c330() {
+    let Some(folder) = inside() else { return };
+    rename(&folder, "10.99.0.1 kv-0");
+    let node = Named::start(&folder, "--insecure --listen-redis kv-0:6379");
+
+    // The name has no address meanwhile, which keeps nobody from noticing the loss.
+    rename(&folder, "");
+    change_address("del", "10.99.0.1");
+    node.await_readiness("this machine has lost the address 10.99.0.1");
+    assert!(node.status().contains("has lost the address 10.99.0.1"), "{}", node.status());
+    change_address("add", "10.99.0.1");
+    node.await_readiness("ok");
+
+    // The last round returns to an address whose sockets were closed.
+    for (old, new) in [("10.99.0.1", "10.98.0.1"), ("10.98.0.1", "10.99.0.1")] {
+        change_address("del", old);
+        change_address("add", new);
+        rename(&folder, &format!("{new} kv-0"));
+        wait_until(LONG, "all ports", || {
+            [7400, 7401, 6379].iter().all(|port| TcpStream::connect((new, *port)).is_ok())
+        });
+        let written = run(&folder, "--endpoints kv-0:7400 update k v");
+        assert!(written.status.success(), "{}", text(&written.stderr));
+        node.await_readiness("ok");
+    }
+    assert!(node.log().contains("this node listens for clients on 10.98.0.1:7400, too"), "{}", node.log());
+}
+
+#[test]
+fn a_node_follows_its_name_with_tls_c330() {
+    let Some(folder) = inside() else { return };
+    rename(&folder, "127.0.0.1 kv-0");
+    for line in ["certificate new-authority --dir tls", "certificate new kv-0 --node --dir tls"] {
+        let made = run(&folder, line);
+        assert!(made.status.success(), "{}", text(&made.stderr));
+    }
+    let files = "--tls-ca tls/ca.crt --tls-cert tls/kv-0.crt --tls-key tls/kv-0.key";
+    let _node = Named::start(&folder, files);
+    rename(&folder, "10.99.0.1 kv-0");
+    wait_until(LONG, "the new socket", || TcpStream::connect("10.99.0.1:7400").is_ok());
+    let written = run(&folder, &format!("--endpoints kv-0:7400 {files} update k v"));
+    assert!(written.status.success(), "{}", text(&written.stderr));
+}
+
+#[test]
+fn a_node_leaves_loopback_only_if_a_start_would_c330() {
+    let Some(folder) = inside() else { return };
+    rename(&folder, "127.0.0.1 kv-0");
+    let node = Named::start(&folder, "");
+    rename(&folder, "10.99.0.1 kv-0");
+    wait_until(LONG, "the reason", || node.status().contains("add --insecure"));
+    assert!(node.status().contains("clients cannot reach this node at kv-0:7400"), "{}", node.status());
+    assert!(TcpStream::connect("10.99.0.1:7400").is_err() && TcpStream::connect("10.99.0.1:7401").is_err());
+    assert_eq!(node.readiness().as_deref(), Some("ok"), "it has lost no address");
+    drop(node);
+
+    rename(&folder, "127.0.0.1 kv-0");
+    let node = Named::start(&folder, "--insecure");
+    assert!(!node.status().contains("open_to_everyone"));
+    rename(&folder, "10.99.0.1 kv-0");
+    wait_until(LONG, "the warning", || node.status().contains("open_to_everyone"));
+    TcpStream::connect("10.99.0.1:7400").expect("it listens");
 }
 
 #[test]

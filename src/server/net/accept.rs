@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use base::mailbox::Receiver;
 use base::time::{Span, Time};
-use mio::net::TcpListener;
 use mio::{Interest, Registry, Token};
 
+use super::bound::Bound;
 use super::local::LocalListener;
 use super::port::Port;
 use super::stream::Stream;
@@ -29,7 +29,7 @@ const PER_CONNECTION_ERRORS: [i32; 9] = [
     libc::ENETUNREACH,
 ];
 
-/// The listening sockets of one thread: one for each address of each of its ports.
+/// The listening sockets of one thread: those of each endpoint of each of its ports.
 pub struct Listeners {
     sockets: Vec<Listener>,
     /// When to accept next: immediately after a readiness event, or later to retry after an error.
@@ -52,12 +52,7 @@ pub struct TransitGuard {
 
 #[derive(Debug)]
 enum Listener {
-    Tcp {
-        port: Port,
-        socket: TcpListener,
-        /// Whether the socket never has TLS, and so needs no handshake thread.
-        is_plain: bool,
-    },
+    Tcp(Arc<Bound>),
     Local(LocalListener),
 }
 
@@ -69,14 +64,9 @@ impl Default for Listeners {
 }
 
 impl Listeners {
-    /// Wraps sockets that are already listening.
-    pub fn new(port: Port, sockets: Vec<TcpListener>) -> Listeners {
-        Listeners::of(sockets.into_iter().map(|socket| Listener::Tcp { port, socket, is_plain: false }).collect())
-    }
-
-    /// Like [`Listeners::new`], for sockets that never have TLS.
-    pub fn plain(port: Port, sockets: Vec<TcpListener>) -> Listeners {
-        Listeners::of(sockets.into_iter().map(|socket| Listener::Tcp { port, socket, is_plain: true }).collect())
+    /// Wraps the sockets of one endpoint.
+    pub(super) fn tcp(bound: Bound) -> Listeners {
+        Listeners::of(vec![Listener::Tcp(Arc::new(bound))])
     }
 
     /// Wraps the Unix socket in the data directory.
@@ -99,7 +89,8 @@ impl Listeners {
     /// `link`, and `self` returns them like its own connections. Call this before [`Listeners::register`].
     pub fn divert(&mut self, link: Receiver<Vec<(Stream, TransitGuard)>>) -> Listeners {
         self.link = Some(link);
-        let may_have_tls = |listener: &mut Listener| matches!(listener, Listener::Tcp { is_plain: false, .. });
+        let may_have_tls =
+            |listener: &mut Listener| matches!(listener, Listener::Tcp(bound) if !bound.endpoint.is_plain);
         Listeners::of(self.sockets.extract_if(.., may_have_tls).collect())
     }
 
@@ -109,9 +100,9 @@ impl Listeners {
     }
 
     /// Registers all sockets for read readiness under one token.
-    pub fn register(&mut self, registry: &Registry, token: Token) -> io::Result<()> {
+    pub fn register(&mut self, registry: &Arc<Registry>, token: Token) -> io::Result<()> {
         self.sockets.iter_mut().try_for_each(|listener| match listener {
-            Listener::Tcp { socket, .. } => registry.register(socket, token, Interest::READABLE),
+            Listener::Tcp(bound) => bound.register(registry, token),
             Listener::Local(local) => registry.register(&mut local.socket, token, Interest::READABLE),
         })
     }
@@ -176,13 +167,17 @@ impl Listeners {
         Ok(None)
     }
 
+    /// Returns the TCP sockets, by endpoint.
+    pub fn bound(&self) -> impl Iterator<Item = &Arc<Bound>> {
+        self.sockets.iter().filter_map(|listener| match listener {
+            Listener::Tcp(bound) => Some(bound),
+            Listener::Local(_) => None,
+        })
+    }
+
     /// Returns the bound TCP addresses of a port.
-    pub fn addresses(&self, port: Port) -> io::Result<Vec<SocketAddr>> {
-        let address = |listener: &Listener| match listener {
-            Listener::Tcp { port: of, socket, .. } if *of == port => Some(socket.local_addr()),
-            _ => None,
-        };
-        self.sockets.iter().filter_map(address).collect()
+    pub fn addresses(&self, port: Port) -> Vec<SocketAddr> {
+        self.bound().filter(|bound| bound.endpoint.port == port).flat_map(|bound| bound.addresses()).collect()
     }
 }
 
@@ -207,9 +202,7 @@ impl InTransit {
 impl Listener {
     fn accept(&self) -> io::Result<Stream> {
         match self {
-            Listener::Tcp { port, socket, .. } => {
-                socket.accept().map(|(socket, from)| Stream::plain(socket, *port, from))
-            }
+            Listener::Tcp(bound) => bound.accept(),
             Listener::Local(local) => local.socket.accept().map(|(socket, _)| Stream::local(socket)),
         }
     }
@@ -244,6 +237,7 @@ mod tests {
     use std::net::TcpStream as StdStream;
 
     use super::*;
+    use crate::net::listen::{listen, ListenAt};
 
     #[test]
     fn per_connection_errors_are_distinguished_from_resource_errors() {
@@ -260,9 +254,8 @@ mod tests {
 
     #[test]
     fn connections_beyond_the_batch_limit_wait_for_the_next_call() {
-        let listener = TcpListener::bind("127.0.0.1:0".parse().expect("an address")).expect("a free port");
-        let address = listener.local_addr().expect("bound");
-        let mut listeners = Listeners::new(Port::Clients, vec![listener]);
+        let mut listeners = listen(&ListenAt::of_test(&["127.0.0.1:0"])).expect("a free port");
+        let address = listeners.addresses(Port::Clients)[0];
         let waiting: Vec<StdStream> = (0..7).map(|_| StdStream::connect(address).expect("there is room")).collect();
         let mut taken = Vec::new();
         listeners.accept(Time(5), 4, |stream| taken.push(stream)).expect("there are files");

@@ -1,6 +1,7 @@
 //! Binds listening sockets, one for each configured address of a port.
 
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::sync::Arc;
 use std::{fmt, io};
 
 use base::exit::{self, StartError};
@@ -9,15 +10,16 @@ use mio::net::TcpListener;
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::accept::Listeners;
+use super::bound::Bound;
 use super::port::Port;
 use crate::limits;
 
 /// The configured listen addresses of one port.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub struct ListenAt(pub Vec<Endpoint>);
 
 /// One entry of a list of listen addresses.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct Endpoint {
     /// The entry as it was given in the settings.
     pub name: String,
@@ -27,6 +29,35 @@ pub struct Endpoint {
     pub is_plain: bool,
     /// The port that the endpoint serves. The endpoints of the etcd port may differ in this.
     pub port: Port,
+    /// `None` if the addresses cannot change, because the host is an IP address or `localhost`.
+    pub resolver: Option<Resolver>,
+}
+
+/// Resolves an endpoint's name again, with all checks of a start. It blocks while a name server does not respond.
+#[derive(Clone)]
+pub struct Resolver(pub Arc<dyn Fn() -> Resolution + Send + Sync>);
+
+/// What a start would make of an endpoint's name now.
+#[derive(Clone, Debug)]
+pub enum Resolution {
+    /// It would listen on those of the `addresses` that the machine has, with these warnings about open access.
+    Allowed { addresses: Vec<SocketAddr>, open_access: Vec<String> },
+    /// It would be refused, with this message.
+    Refused(String),
+    /// The lookup has failed, or there is no name to look up.
+    Unknown,
+}
+
+impl Endpoint {
+    pub fn resolve_again(&self) -> Resolution {
+        self.resolver.as_ref().map_or(Resolution::Unknown, |Resolver(resolve)| resolve())
+    }
+}
+
+impl fmt::Debug for Resolver {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Resolver")
+    }
 }
 
 impl ListenAt {
@@ -77,29 +108,19 @@ pub fn listen(at: &ListenAt) -> Result<Listeners, StartError> {
 
 /// Listens on every address of `at` that belongs to this machine. Fails if there is none.
 fn listen_at(at: &Endpoint) -> Result<Listeners, StartError> {
-    let kind = at.port;
-    let audience = kind.audience();
+    let audience = at.port.audience();
     let refused = |exit_code, text| Err(StartError { exit_code, text });
     let addresses = match &at.addresses {
         Ok(addresses) => addresses,
         Err(why) => return refused(exit::TRY_AGAIN, format!("cannot listen for {audience}: {why}")),
     };
-    let mut listeners = Vec::new();
+    let bound = Bound::new(at.clone());
     let mut absent = None;
-    let mut port = None;
     for address in addresses {
         // If the system chose the port for the first address, use the same port for the others.
         let mut address = *address;
-        address.set_port(port.unwrap_or(address.port()));
-        let bound = bind(address).and_then(|listener| Ok((listener.local_addr()?.port(), listener)));
-        let error = match bound {
-            Ok((bound, listener)) => {
-                port = Some(bound);
-                listeners.push(listener);
-                continue;
-            }
-            Err(error) => error,
-        };
+        address.set_port(bound.addresses().first().map_or(address.port(), SocketAddr::port));
+        let Err(error) = listen_too(&bound, address) else { continue };
         let text = format!("cannot listen for {audience} on {address}: {error}");
         match error.raw_os_error() {
             Some(libc::EADDRINUSE) => {
@@ -112,15 +133,30 @@ fn listen_at(at: &Endpoint) -> Result<Listeners, StartError> {
             _ => return refused(exit::IO, text),
         }
     }
-    match (listeners.is_empty(), absent) {
+    match (bound.addresses().is_empty(), absent) {
         (true, Some(text)) => refused(
             exit::TRY_AGAIN,
             format!("{text}: this machine does not have that address now; --listen-client and --listen-peer can name others"),
         ),
         (_, absent) => {
             absent.into_iter().for_each(|text| info!("{text}"));
-            Ok(if at.is_plain { Listeners::plain(kind, listeners) } else { Listeners::new(kind, listeners) })
+            Ok(Listeners::tcp(bound))
         }
+    }
+}
+
+/// Adds a listening socket to those of an endpoint.
+pub fn listen_too(bound: &Bound, address: SocketAddr) -> io::Result<()> {
+    bound.add(bind(address)?)
+}
+
+/// Whether the machine has the IP address of `address`, which is tested by binding to it. Returns `None` if the test
+/// has failed for another reason, such as a lack of files.
+pub fn has_address(mut address: SocketAddr) -> Option<bool> {
+    address.set_port(0);
+    match UdpSocket::bind(address) {
+        Ok(_) => Some(true),
+        Err(error) => (error.raw_os_error() == Some(libc::EADDRNOTAVAIL)).then_some(false),
     }
 }
 
@@ -144,6 +180,16 @@ fn bind(address: SocketAddr) -> io::Result<TcpListener> {
 }
 
 #[cfg(test)]
+impl ListenAt {
+    /// Returns one endpoint for clients, whose name has these addresses.
+    pub(super) fn of_test(addresses: &[&str]) -> ListenAt {
+        let addresses = Ok(addresses.iter().map(|address| address.parse().expect("an address")).collect());
+        let name = "localhost:0".to_owned();
+        ListenAt(vec![Endpoint { name, addresses, is_plain: true, port: Port::Clients, resolver: None }])
+    }
+}
+
+#[cfg(test)]
 mod tests {
     use std::net::TcpStream;
 
@@ -151,21 +197,11 @@ mod tests {
 
     use super::*;
 
-    fn at(addresses: &[&str]) -> ListenAt {
-        let addresses = addresses.iter().map(|address| address.parse().expect("an address")).collect();
-        ListenAt(vec![Endpoint {
-            name: "localhost:0".to_owned(),
-            addresses: Ok(addresses),
-            is_plain: true,
-            port: Port::Clients,
-        }])
-    }
-
     #[test]
     fn every_address_of_a_name_is_listened_on_with_one_port() {
         // No other test holds ports of 127.0.0.3.
-        let mut listeners = listen(&at(&["127.0.0.1:0", "127.0.0.3:0"])).expect("loopback addresses");
-        let addresses = listeners.addresses(Port::Clients).expect("bound");
+        let mut listeners = listen(&ListenAt::of_test(&["127.0.0.1:0", "127.0.0.3:0"])).expect("loopback addresses");
+        let addresses = listeners.addresses(Port::Clients);
         assert_eq!(addresses.len(), 2);
         assert_eq!(addresses[0].port(), addresses[1].port());
         let _clients =
@@ -181,9 +217,9 @@ mod tests {
     #[test]
     fn an_address_that_the_machine_lacks_is_left_out_if_there_is_another() {
         // No machine has an address in 192.0.2.0/24.
-        let listeners = listen(&at(&["192.0.2.1:0", "127.0.0.1:0"])).expect("one is here");
-        assert_eq!(listeners.addresses(Port::Clients).expect("bound").len(), 1);
-        let error = listen(&at(&["192.0.2.1:0"])).expect_err("none is here");
+        let listeners = listen(&ListenAt::of_test(&["192.0.2.1:0", "127.0.0.1:0"])).expect("one is here");
+        assert_eq!(listeners.addresses(Port::Clients).len(), 1);
+        let error = listen(&ListenAt::of_test(&["192.0.2.1:0"])).expect_err("none is here");
         assert_eq!(error.exit_code, exit::TRY_AGAIN, "{}", error.text);
     }
 
@@ -191,16 +227,16 @@ mod tests {
     fn a_port_in_use_on_any_address_is_an_error() {
         let taken = std::net::TcpListener::bind("127.0.0.2:0").expect("a port");
         let port = taken.local_addr().expect("bound").port();
-        let error = listen(&at(&[&format!("127.0.0.1:{port}"), &format!("127.0.0.2:{port}")]));
+        let error = listen(&ListenAt::of_test(&[&format!("127.0.0.1:{port}"), &format!("127.0.0.2:{port}")]));
         assert_eq!(error.expect_err("taken").exit_code, exit::BUSY);
     }
 
     #[test]
     fn the_unspecified_ipv6_address_takes_ipv4_connections() {
         // On a machine without IPv6, only the error can be tested.
-        match listen(&at(&["[::]:0"])) {
+        match listen(&ListenAt::of_test(&["[::]:0"])) {
             Ok(listeners) => {
-                let port = listeners.addresses(Port::Clients).expect("bound")[0].port();
+                let port = listeners.addresses(Port::Clients)[0].port();
                 TcpStream::connect(("127.0.0.1", port)).expect("both kinds are taken");
             }
             Err(error) => assert_eq!(error.exit_code, exit::TRY_AGAIN, "{}", error.text),

@@ -3,6 +3,7 @@
 
 pub mod accept;
 pub mod blocking;
+pub mod bound;
 pub mod discard;
 pub mod hosts;
 pub mod http;

@@ -3,6 +3,7 @@
 
 use std::io;
 use std::ops::{Index, IndexMut};
+use std::sync::Arc;
 
 pub use engine::replica::ConnectionId as Key;
 use mio::event::Event;
@@ -40,7 +41,7 @@ pub struct Ready {
 /// The listeners and connections of one poll.
 #[derive(Debug)]
 pub struct Sockets<C> {
-    registry: Registry,
+    registry: Arc<Registry>,
     pub listeners: Listeners,
     slots: Slab<(u32, C)>,
     /// The generation of the newest connection. The counter wraps after four billion connections; by then, no old key is still in use.
@@ -50,6 +51,7 @@ pub struct Sockets<C> {
 impl<C: Socket> Sockets<C> {
     /// Creates a set without connections, and registers `listeners` with `registry`.
     pub fn new(registry: Registry, mut listeners: Listeners) -> io::Result<Self> {
+        let registry = Arc::new(registry);
         listeners.register(&registry, LISTENERS)?;
         Ok(Self { registry, listeners, slots: Slab::new(), generation: 0 })
     }

@@ -44,7 +44,7 @@ pub(super) fn spawn(
     process: Arc<Process>,
     status_as_json: fn(&NodeStatus) -> String,
 ) -> io::Result<()> {
-    let (addresses, probes) = (listeners.addresses(Port::Admin)?, listeners.addresses(Port::Probes)?);
+    let (addresses, probes) = (listeners.addresses(Port::Admin), listeners.addresses(Port::Probes));
     let scheme = if process.config.admin_policy().is_some() { "https" } else { "http" };
     let (place, recorder) = (Place::in_poll()?, process.recorder());
     handshakes::spawn_for(&place, Port::Admin, &mut listeners, &process)?;

@@ -6,6 +6,8 @@
 //! wal              wal_loop      the log's files                   the only one that syncs the log
 //! bulk             bulk_worker   old entries, new segments         blocks on the disk
 //! names            names         host name resolution              blocks on name servers
+//! addresses        addresses     the machine's own addresses       adds listening sockets
+//! own-names        addresses     the node's own names              blocks on name servers
 //! passwords        passwords     logins                            computes slow hashes
 //! memory           memory        memory for the state's growth     takes the page faults, measures the process
 //! log              (logging)     the server log
@@ -25,6 +27,7 @@
     reason = "this is where threads, clocks and sockets are"
 )]
 
+mod addresses;
 mod admin;
 mod build;
 mod bulk_worker;
@@ -184,8 +187,8 @@ fn start(mut config: Config, hooks: &Hooks) -> Result<Server, StartError> {
         chunk_bytes: limits::SNAPSHOT_CHUNK_BYTES_MAX,
     };
     let snapshots = SnapshotWorker::new(snapshots, snapshot_reader, snapshot_options, process.recorder());
-    let client_port = if process.config.listen_client.0.is_empty() { Port::Etcd } else { Port::Clients };
-    let addresses = [for_clients.addresses(client_port), for_peers.addresses(Port::Peers)];
+    let listening = [for_clients.addresses(process.config.native_port()), for_peers.addresses(Port::Peers)];
+    let bound = [&for_clients, &for_peers].into_iter().chain(&for_admin).flat_map(Listeners::bound).cloned().collect();
 
     let (handover_done, handed_over) = std::sync::mpsc::channel();
 
@@ -234,8 +237,9 @@ fn start(mut config: Config, hooks: &Hooks) -> Result<Server, StartError> {
         bulk.spawn()?;
         certificates::spawn(process.clone())?;
         Names { place: lookups, wanted: wanted_in, found }.spawn()?;
-        let [for_clients, for_peers] = addresses.map(|all| all.map(|all| joined(&all)));
-        info!("node {} listens for clients on {}, for peers on {}", process.config.id, for_clients?, for_peers?);
+        addresses::spawn(process.clone(), bound)?;
+        let [for_clients, for_peers] = listening.map(|all| joined(&all));
+        info!("node {} listens for clients on {for_clients}, for peers on {for_peers}", process.config.id);
         Ok(threads)
     };
     let threads = spawn().map_err(cannot_start)?;

@@ -15,6 +15,7 @@ use health::{Finding, Kind, Probe, Vitals};
 use protocol::members::Members;
 use protocol::reply::{Build, NodeStatus};
 
+use super::addresses::Addresses;
 use super::certificates::Certificates;
 use super::client_limits::{Limit, ReachedLimits};
 use super::diagnostics::Diagnostics;
@@ -77,6 +78,7 @@ pub(super) struct Process {
     etcd_copy: EtcdCopy,
     past_losses: PastLosses,
     pub(super) freeze: StoredFreeze,
+    pub(super) addresses: Addresses,
 }
 
 impl Process {
@@ -122,6 +124,7 @@ impl Process {
             etcd_copy: EtcdCopy::new(&config),
             past_losses: PastLosses::read(&disk, &config.data),
             freeze: StoredFreeze::read(&disk, &config.data),
+            addresses: Addresses::default(),
             files_max: files,
             cores: if config.pins_threads { Cores::choose(config.io_threads) } else { Cores::default() },
             reached_limits: ReachedLimits::default(),
@@ -175,7 +178,8 @@ impl Process {
             .extend(published.digests.own().map(|(index, digest)| (format!("state_digest_at_{}", index.0), digest)));
         counters.extend(published.memory.parts().map(|(part, bytes)| (format!("memory_{part}_bytes"), bytes)));
         counters.extend(self.live.counters(&self.config));
-        let is_open = self.config.admits_any_host() && !published.users.known().users.is_restricted();
+        let admits_any_host = self.config.admits_any_host() || self.addresses.admits_any_host();
+        let is_open = admits_any_host && !published.users.known().users.is_restricted();
         counters.extend(is_open.then(|| (health::OPEN_COUNTER.to_owned(), 1)));
         counters.extend(self.live.rates.has_delayed_recently(now).then(|| (health::LIMITED_COUNTER.to_owned(), 1)));
         let lags = published.archive.lags(now).into_iter();
@@ -198,7 +202,7 @@ impl Process {
     pub(super) fn findings(&self, now: Time) -> Vec<Finding> {
         let as_kind = |kind| move |text: String| Finding::new(kind, text);
         let mut findings = self.published.findings(now);
-        findings.extend(self.stopping().into_iter().chain(self.freeze.finding()));
+        findings.extend(self.stopping().into_iter().chain(self.freeze.finding()).chain(self.addresses.finding()));
         findings.extend(Task::ALL.into_iter().filter_map(|task| self.failure(task)).map(as_kind(Kind::TaskFailed)));
         findings.extend(
             self.certificates.iter().flat_map(|certificates| certificates.notes()).map(as_kind(Kind::Certificate)),
@@ -219,7 +223,9 @@ impl Process {
     fn weakened(&self) -> Vec<String> {
         let dismissible = |text| format!("{text}. A reload of the settings (SIGHUP) dismisses this warning");
         let mut texts = Vec::from_iter(base::cautions::texts().into_iter().map(dismissible));
-        texts.extend_from_slice(&self.live.loaded().open_access);
+        let open_access = &self.live.loaded().open_access;
+        texts.extend_from_slice(open_access);
+        texts.extend(self.addresses.open_access().into_iter().filter(|text| !open_access.contains(text)));
         if let Some(certificates) = &self.certificates {
             let describe = |FileError { path, why, .. }: &FileError| format!("{}: {why}", path.display());
             texts.extend(certificates.credentials().material.warnings.iter().map(describe));
@@ -253,6 +259,7 @@ impl Process {
             is_full: self.published.capacity() != protocol::message::Capacity::Enough,
             cannot_commit: self.published.cannot_commit(),
             is_learner: self.published.lacks_vote(),
+            lost_address: self.addresses.loss(),
             replica: self.published.ready(),
         }
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use raft::Tuning;
 
 use super::EtcdMember;
 use crate::net::listen::{Endpoint, ListenAt};
+use crate::net::port::Port;
 use crate::net::tls::{Credentials, Files, Mode, Policy};
 use crate::{limits, logging, system};
 
@@ -161,16 +163,28 @@ impl Config {
 
     /// Whether clients on other machines can connect without a certificate, and then act as the user `default` (C-60).
     pub fn admits_any_host(&self) -> bool {
-        let places =
-            [&self.listen_client].into_iter().chain(&self.listen_etcd).chain(self.redis.listen.iter().flatten());
+        let endpoints = self.listeners().into_iter().flat_map(|(_, at)| at).flat_map(|at| &at.0);
+        let mut all = endpoints.flat_map(|endpoint| endpoint.addresses.iter().flatten().map(move |at| (endpoint, *at)));
+        all.any(|(endpoint, address)| self.admits_any_host_at(endpoint, address))
+    }
+
+    /// Like [`Config::admits_any_host`], for one address of an endpoint.
+    pub(super) fn admits_any_host_at(&self, endpoint: &Endpoint, address: SocketAddr) -> bool {
         let policy = self.tls.as_ref().map(|tls| &tls.credentials.policy);
         let needs_certificate =
             policy.is_some_and(|policy| policy.mode == Mode::Require && policy.requires_client_certs);
-        let is_open = |endpoint: &Endpoint| {
-            let is_exposed = endpoint.addresses.iter().flatten().any(|at| !at.ip().to_canonical().is_loopback());
-            is_exposed && (endpoint.is_plain || !needs_certificate)
-        };
-        (self.is_insecure || self.etcd.is_some()) && places.flat_map(|at| &at.0).any(is_open)
+        let serves_data = endpoint.port.protocol().is_some() && endpoint.port != Port::Metrics;
+        let is_exposed = serves_data && !address.ip().to_canonical().is_loopback();
+        (self.is_insecure || self.etcd.is_some()) && is_exposed && (endpoint.is_plain || !needs_certificate)
+    }
+
+    /// The port that serves native clients.
+    pub(super) fn native_port(&self) -> Port {
+        if self.listen_client.0.is_empty() {
+            Port::Etcd
+        } else {
+            Port::Clients
+        }
     }
 
     /// The TLS policy of the admin port, unless that port has no TLS.
@@ -362,7 +376,7 @@ impl RedisConfig {
 }
 
 /// The listen address of the admin endpoints.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct AdminListen {
     pub at: ListenAt,
     /// Whether the address was set explicitly. If so, failure to bind is fatal; otherwise the server runs without the admin port.

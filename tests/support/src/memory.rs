@@ -178,6 +178,7 @@ impl Host for MemoryHost {
             is_full: false,
             cannot_commit,
             is_learner: false,
+            lost_address: None,
             replica,
         }
     }

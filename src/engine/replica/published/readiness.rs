@@ -1,8 +1,9 @@
 //! The one definition of a ready node (C-177): it has a cluster, has caught up, and votes if it is meant to. A script
 //! may then stop the next member.
 //!
-//! [`judge`] answers the probes of all ports and the metric. [`Outset::signal`] derives from that answer what a service
-//! manager hears from a node under etcd's flags:
+//! [`judge`] answers the probes of all ports and the metric, unless the process has hung, is stopping or has lost its
+//! address ([`health::Vitals`]). [`Outset::signal`] derives from that answer what a service manager hears from a node
+//! under etcd's flags:
 //!
 //! | the node | signal |
 //! |---|---|

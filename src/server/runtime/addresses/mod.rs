@@ -1,0 +1,227 @@
+//! Follows the machine's addresses while the node runs (C-330).
+//!
+//! The thread `addresses` checks each second whether the machine still has the addresses that the node listens on. It
+//! listens on the new addresses of the node's names, and publishes what is still wrong ([`reach`]). A lookup is likely
+//! to hang just when an address is lost, so the thread `own-names` does the lookups. A node that listens only on
+//! wildcards and on loopback has neither thread.
+
+mod reach;
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use client::Address;
+use health::{Finding, Kind};
+use log::{info, warn};
+
+use super::process::Process;
+use super::settings::Config;
+use crate::limits;
+use crate::logging::lock;
+use crate::net::bound::Bound;
+use crate::net::listen::{has_address, listen_too, Endpoint, Resolution};
+use crate::net::timeout::timeout;
+use crate::net::tls::is_loopback;
+use reach::{Advertised, Listening, Reach};
+
+/// What the other threads know about the node's addresses.
+#[derive(Default)]
+pub(super) struct Addresses {
+    /// A copy of [`Reach::is_unreachable`], which the raft thread reads without a lock. It publishes no other data.
+    is_unreachable: AtomicBool,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    reach: Reach,
+    /// The warnings about open access that a start with the new addresses would have (C-281).
+    open_access: BTreeSet<String>,
+    /// [`Config::admits_any_host`] holds for one of the new addresses.
+    admits_any_host: bool,
+}
+
+/// The results of one round of lookups.
+struct Lookups {
+    /// The addresses of the advertised client address; `None` if its lookup has failed.
+    advertised: Option<Vec<SocketAddr>>,
+    /// One result for each endpoint.
+    endpoints: Vec<Resolution>,
+}
+
+struct AddressLoop {
+    process: Arc<Process>,
+    /// The threads that accept own the sockets, so that a stop closes them.
+    endpoints: Vec<Weak<Bound>>,
+    /// The last successful lookup of each endpoint's name.
+    resolved: Vec<Resolution>,
+    advertised: Advertised,
+}
+
+impl Addresses {
+    /// Returns false while the node knows that native clients cannot reach it at its advertised address.
+    #[inline]
+    pub(super) fn is_reachable(&self) -> bool {
+        !self.is_unreachable.load(Ordering::Relaxed)
+    }
+
+    /// The reason for which the node is not ready, if it has lost an address.
+    pub(super) fn loss(&self) -> Option<Finding> {
+        lock(&self.state).reach.loss.clone().map(|text| Finding::new(Kind::TaskFailed, text))
+    }
+
+    pub(super) fn finding(&self) -> Option<Finding> {
+        lock(&self.state).reach.problem().map(|text| Finding::new(Kind::TaskFailed, text))
+    }
+
+    pub(super) fn open_access(&self) -> BTreeSet<String> {
+        lock(&self.state).open_access.clone()
+    }
+
+    pub(super) fn admits_any_host(&self) -> bool {
+        lock(&self.state).admits_any_host
+    }
+}
+
+/// Starts the threads, if an address of `bound` can change. They have no work to finish, and are never joined.
+pub(super) fn spawn(process: Arc<Process>, bound: Vec<Arc<Bound>>) -> io::Result<()> {
+    let can_change = |bound: &Arc<Bound>| {
+        let can_be_lost = |address: &SocketAddr| !address.ip().is_unspecified() && reach::is_outside(address);
+        bound.endpoint.resolver.is_some() || bound.addresses().iter().any(can_be_lost)
+    };
+    if !bound.iter().any(can_change) {
+        return Ok(());
+    }
+    let name = advertised_address(&process.config);
+    let endpoints = Vec::from_iter(bound.iter().map(|bound| bound.endpoint.clone()));
+    let address_loop = AddressLoop {
+        advertised: Advertised::new(name.clone(), process.config.native_port()),
+        resolved: vec![Resolution::Unknown; bound.len()],
+        endpoints: bound.iter().map(Arc::downgrade).collect(),
+        process: process.clone(),
+    };
+    let (sender, lookups) = mpsc::sync_channel(1);
+    let look_up_again = move || {
+        while sender.send(look_up(&name, &endpoints)).is_ok() {
+            let is_well = process.addresses.is_reachable() && process.addresses.loss().is_none();
+            std::thread::sleep(timeout(if is_well { limits::OWN_LOOKUP_MS } else { limits::ADDRESS_CHECK_MS }).into());
+        }
+    };
+    std::thread::Builder::new().name("own-names".to_owned()).spawn(look_up_again)?;
+    std::thread::Builder::new().name("addresses".to_owned()).spawn(move || address_loop.run(&lookups)).map(drop)
+}
+
+/// The `host:port` to which native clients are sent for this node.
+fn advertised_address(config: &Config) -> String {
+    let of_etcd = config.etcd.iter().flat_map(|member| &member.client_urls).map(|url| &url.address);
+    let own = config.members.iter().filter(|member| member.id == config.id && config.etcd.is_none());
+    let all = of_etcd.chain(own.map(|member| &member.client_address));
+    // As in the member list, the first address that is not on loopback is preferred.
+    let is_on_loopback = |address: &&String| Address::parse(address).is_ok_and(|address| is_loopback(address.host));
+    all.min_by_key(is_on_loopback).cloned().unwrap_or_default()
+}
+
+/// The advertised name comes first. Otherwise a change between the two lookups would show a new address that the node
+/// has had no chance to listen on.
+fn look_up(advertised: &str, endpoints: &[Endpoint]) -> Lookups {
+    let advertised = advertised.to_socket_addrs().ok().map(Vec::from_iter);
+    Lookups { advertised, endpoints: endpoints.iter().map(Endpoint::resolve_again).collect() }
+}
+
+impl AddressLoop {
+    /// Runs until a thread that accepts has ended.
+    fn run(mut self, lookups: &mpsc::Receiver<Lookups>) {
+        let interval = Duration::from(timeout(limits::ADDRESS_CHECK_MS));
+        loop {
+            match lookups.recv_timeout(interval) {
+                Ok(lookups) => self.take(lookups),
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => return,
+            }
+            let Some(endpoints) = self.endpoints.iter().map(Weak::upgrade).collect::<Option<Vec<_>>>() else { return };
+            self.check(&endpoints);
+        }
+    }
+
+    fn take(&mut self, lookups: Lookups) {
+        if let Some(addresses) = lookups.advertised {
+            self.advertised.resolved(addresses);
+        }
+        for (known, new) in self.resolved.iter_mut().zip(lookups.endpoints) {
+            if !matches!(new, Resolution::Unknown) {
+                *known = new;
+            }
+        }
+    }
+
+    fn check(&mut self, endpoints: &[Arc<Bound>]) {
+        let mut listening = Vec::new();
+        for (bound, resolution) in endpoints.iter().zip(&self.resolved) {
+            let obstacle = self.follow(bound, resolution, endpoints).err();
+            listening.extend(bound.addresses().into_iter().map(|address| Listening {
+                port: bound.endpoint.port,
+                address,
+                is_lost: has_address(address) == Some(false),
+                obstacle: obstacle.clone(),
+            }));
+        }
+        // Accepting rotates the sockets, which must not change the text of a problem.
+        listening.sort_by_key(|listening| listening.address);
+        let reach = self.advertised.judge(&listening, |address| has_address(address) == Some(true));
+        let addresses = &self.process.addresses;
+        addresses.is_unreachable.store(reach.is_unreachable, Ordering::Relaxed);
+        let before = std::mem::replace(&mut lock(&addresses.state).reach, reach.clone());
+        match reach.problem() {
+            problem if problem == before.problem() => {}
+            Some(problem) => warn!("{problem}"),
+            None => info!("this node can be reached at its addresses again"),
+        }
+    }
+
+    /// Listens on the machine's addresses that the endpoint's name has gained. An error says what prevents that.
+    fn follow(&self, bound: &Bound, resolution: &Resolution, all: &[Arc<Bound>]) -> Result<(), String> {
+        let (addresses, open_access) = match resolution {
+            Resolution::Allowed { addresses, open_access } => (addresses, open_access),
+            Resolution::Refused(why) => return Err(why.clone()),
+            Resolution::Unknown => return Ok(()),
+        };
+        let port = bound.endpoint.port;
+        let before = bound.addresses();
+        let mut local = Vec::from_iter(addresses.iter().copied().filter(|address| has_address(*address) == Some(true)));
+        for address in &mut local {
+            // The settings may have left the number of the port to the system.
+            address.set_port(before.first().map_or(address.port(), SocketAddr::port));
+        }
+        // `localhost` and 127.0.0.1 are often both listed.
+        let is_bound = |address| all.iter().any(|it| it.endpoint.port == port && it.addresses().contains(address));
+        let mut result = Ok(());
+        for &address in local.iter().filter(|address| !is_bound(*address)) {
+            match listen_too(bound, address) {
+                Ok(()) => self.announce(&bound.endpoint, address, open_access),
+                Err(error) => result = Err(format!("cannot listen on {address}: {error}")),
+            }
+        }
+        // The sockets that the name has left behind are no loss, and would use up the files of a machine that gets a
+        // new address every day.
+        if local.iter().any(is_bound) {
+            let is_named = |old: &SocketAddr| addresses.iter().any(|named| named.ip() == old.ip());
+            let replaced = before.into_iter().filter(|old| !is_named(old) && has_address(*old) == Some(false));
+            replaced.for_each(|old| bound.close(old));
+        }
+        result
+    }
+
+    /// Reports a new socket, with the warnings that a start would have had for it.
+    fn announce(&self, endpoint: &Endpoint, address: SocketAddr, open_access: &[String]) {
+        let Endpoint { name, port, .. } = endpoint;
+        info!("{name} has a new address: this node listens for {} on {address}, too", port.audience());
+        let mut state = lock(&self.process.addresses.state);
+        state.open_access.extend(open_access.iter().cloned());
+        state.admits_any_host |= self.process.config.admits_any_host_at(endpoint, address);
+    }
+}
