@@ -82,9 +82,7 @@ pub(super) fn of_this_node(typed: &MergedSettings) -> Result<(NodeId, MergedSett
         (Some(Id::Number(id)), _) => id,
         (Some(Id::OfHostName), _) => {
             let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
-            let refused =
-                || format!("{} is `hostname`, but the host name `{name}` does not end with a number", typed.name("id"));
-            ordinal(&name).ok_or_else(|| ConfigError::Refused(refused()))?
+            id_of_host(&name, &typed.name("id"))?
         }
         (None, Some(Peers(members))) => machine::own_id(members, &typed.name("peers"))?,
         (None, None) => return Err(absent(typed, "id", "this node's id, from 0")),
@@ -119,6 +117,20 @@ pub(super) fn of_this_node(typed: &MergedSettings) -> Result<(NodeId, MergedSett
         settings.join = Some(Addresses(members.into_iter().map(|member| member.peer_address).collect()));
     }
     Ok((NodeId(id), own))
+}
+
+/// Returns the id that the `setting` takes from the host name.
+fn id_of_host(name: &str, setting: &str) -> Result<u32, ConfigError> {
+    ordinal(name).ok_or_else(|| {
+        let text = format!("{setting} is `hostname`, but the host name `{name}` does not end with a number");
+        // A machine has one of these names until DHCP gives it its own.
+        let is_unnamed = matches!(name.split('.').next(), Some("" | "(none)" | "localhost"));
+        if is_unnamed {
+            ConfigError::Refused(text).while_booting()
+        } else {
+            ConfigError::Refused(text)
+        }
+    })
 }
 
 /// Returns the number that ends the first label of a host name.
@@ -185,6 +197,15 @@ mod tests {
         let step = |file: &str| identity.next_step(Some(Path::new(file)));
         assert!(step(PACKAGE_SETTINGS).starts_with("start it: systemctl enable --now raftkv\n"));
         assert_eq!(step("own.toml"), "start it: raftkv serve --id 0 --data d --config own.toml");
+    }
+
+    #[test]
+    fn a_machine_without_a_name_may_still_get_one_c330() {
+        for (host, may_pass) in [("localhost", true), ("localhost.localdomain", true), ("(none)", true), ("db", false)]
+        {
+            let error = id_of_host(host, "--id").expect_err(host);
+            assert_eq!((matches!(error, ConfigError::WhileBooting(_)), error.exit_code()), (may_pass, 78), "{host}");
+        }
     }
 
     #[test]

@@ -69,6 +69,9 @@ pub enum ConfigError {
     NotYet(String),
     /// Two listeners have one port. Exit code 73, as for any port that is taken.
     PortTaken(String),
+    /// The machine lacks an address, a host name or a TLS file, which it may get later in its boot. A server exits with
+    /// 75, so that its supervisor starts it again. Any other command has the exit code of the inner error.
+    WhileBooting(Box<ConfigError>),
 }
 
 impl ConfigError {
@@ -78,14 +81,23 @@ impl ConfigError {
             ConfigError::Refused(_) | ConfigError::TlsFiles(_) => exit::REFUSED,
             ConfigError::NotYet(_) => exit::TRY_AGAIN,
             ConfigError::PortTaken(_) => exit::BUSY,
+            ConfigError::WhileBooting(error) => error.exit_code(),
         }
+    }
+
+    fn while_booting(self) -> ConfigError {
+        ConfigError::WhileBooting(Box::new(self))
     }
 
     /// Appends a sentence to the message.
     fn followed_by(mut self, sentence: &str) -> ConfigError {
         use ConfigError::*;
-        let (Usage(text) | Refused(text) | TlsFiles(text) | NotYet(text) | PortTaken(text)) = &mut self;
-        text.extend([". ", sentence]);
+        match &mut self {
+            Usage(text) | Refused(text) | TlsFiles(text) | NotYet(text) | PortTaken(text) => {
+                text.extend([". ", sentence]);
+            }
+            WhileBooting(error) => **error = error.clone().followed_by(sentence),
+        }
         self
     }
 }
@@ -120,7 +132,14 @@ fn when_names_are_known(
         let why = match load() {
             Err(ConfigError::NotYet(why)) => why,
             // A waiting node reads the files again and again, so it sees each step of their replacement.
-            Err(ConfigError::TlsFiles(why)) if !reported.is_empty() => why,
+            Err(error @ (ConfigError::TlsFiles(_) | ConfigError::WhileBooting(_))) if !reported.is_empty() => {
+                error.to_string()
+            }
+            // To begin waiting would hide a typing error, and the unit's `ProtectHostname` hides a new host name.
+            Err(ConfigError::WhileBooting(error)) => {
+                let remedy = "If the machine is still booting, start the node again";
+                return Err(ConfigError::NotYet(error.to_string()).followed_by(remedy));
+            }
             Err(error) => return Err(error),
             Ok(mut config) => match config.unknown_name() {
                 Some(why) => why.to_owned(),

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::sync::mpsc;
 use std::time::Duration;
 
 use client::Address;
 use protocol::format::Member;
+use raftkv::net::listen::has_address;
 use raftkv::system::Signals;
 
 use super::{missing, ConfigError};
@@ -124,7 +125,10 @@ pub(super) fn own_id(members: &[Member], peers: &str) -> Result<u32, ConfigError
             "cannot determine this node's id yet: none of {peers} has an address of this machine, and {why}; \
              set --id or RAFTKV_ID"
         ))),
-        ([], None) => Err(missing("id", &format!("this node's id; none of {peers} has an address of this machine"))),
+        ([], None) => {
+            Err(missing("id", &format!("this node's id; none of {peers} has an address of this machine"))
+                .while_booting())
+        }
         (several, _) => {
             let named: Vec<String> = several.iter().map(u32::to_string).collect();
             let what = format!("this node's id; nodes {} of {peers} have addresses of this machine", named.join(", "));
@@ -142,10 +146,9 @@ fn is_here(address: &str, own_name: Option<&str>) -> Result<bool, String> {
     Ok(look_up(address)?.into_iter().any(is_local))
 }
 
-/// Returns true if the address belongs to this machine, which is tested by binding to it.
-pub(super) fn is_local(mut address: SocketAddr) -> bool {
-    address.set_port(0);
-    !address.ip().is_unspecified() && TcpListener::bind(address).is_ok()
+/// Returns true if the address belongs to this machine.
+pub(super) fn is_local(address: SocketAddr) -> bool {
+    !address.ip().is_unspecified() && has_address(address) == Some(true)
 }
 
 fn host_name() -> Option<String> {

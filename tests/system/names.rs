@@ -85,6 +85,25 @@ impl Named {
 }
 
 #[test]
+fn a_server_that_starts_too_early_exits_with_a_code_that_restarts_it_c330() {
+    let Some(folder) = inside() else { return };
+    let settings = "--data d --insecure --peers 0=10.98.0.1:7400/10.98.0.1:7401";
+    let early = run(&folder, &format!("serve {settings}"));
+    assert_eq!(early.status.code(), Some(75), "{}", text(&early.stderr));
+    assert!(text(&early.stderr).contains("--id is missing"));
+    assert_eq!(run(&folder, &format!("config check {settings}")).status.code(), Some(2));
+
+    let settings = "--id 0 --data d --tls-ca late.crt --tls-cert late.crt --tls-key late.key";
+    let codes = ["serve", "config check"].map(|command| run(&folder, &format!("{command} {settings}")).status.code());
+    assert_eq!(codes, [Some(75), Some(78)]);
+
+    std::os::unix::fs::symlink(raftkv(), folder.join("etcd")).expect("a link");
+    let flags = ["--name=a", "--listen-peer-urls=http://0.0.0.0:2380", "--initial-cluster=a=http://10.98.0.1:2380"];
+    let founder = Command::new(folder.join("etcd")).args(flags).output().expect("the binary runs");
+    assert_eq!(founder.status.code(), Some(75), "{}", text(&founder.stderr));
+}
+
+#[test]
 fn a_node_follows_its_name_and_is_unready_only_while_it_cannot_c330() {
     let Some(folder) = inside() else { return };
     rename(&folder, "10.99.0.1 kv-0");

@@ -18,7 +18,7 @@ use super::given::{EtcdArgs, Given, Place, Value};
 use super::go;
 use crate::machine::{is_local, look_up};
 use crate::value::Id;
-use crate::{refuse, ConfigError, Identity, Settings};
+use crate::{paths, refuse, ConfigError, Identity, Settings};
 
 const NAME: &str = "default";
 pub(super) const CLIENT_URL: &str = "http://localhost:2379";
@@ -202,7 +202,17 @@ fn listed_for_wildcard(given: &Given, member: &EtcdMember) -> Result<Option<Vec<
     let listed = look_up(&Url::first(&entry.peer_urls).address);
     let listed = listed.map_err(|why| ConfigError::NotYet(format!("--initial-cluster: {why}")))?;
     let port = Address::parse(&listener.address).map(|address| address.port);
-    let is_served = listed.into_iter().any(|address| port == Ok(address.port()) && is_local(address));
+    let at_port = Vec::from_iter(listed.into_iter().filter(|address| port == Ok(address.port())));
+    let is_served = at_port.iter().copied().any(is_local);
+    // Such a founder would be refused for good, because it does not list the default URL.
+    let is_founding = !member.is_existing && !paths::holds_data(&member.data_dir);
+    if let Some(address) = at_port.first().filter(|_| is_founding && !is_served) {
+        let text = format!(
+            "--initial-cluster lists this member at {address}, which is no address of this machine; if that leads here, \
+             set --initial-advertise-peer-urls"
+        );
+        return Err(ConfigError::Refused(text).while_booting());
+    }
     Ok(is_served.then(|| entry.peer_urls.clone()))
 }
 

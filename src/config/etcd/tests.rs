@@ -96,7 +96,7 @@ fn a_wildcard_listener_replaces_a_default_advertised_url_c120() {
         ("http://127.0.0.2:7", "http://127.0.0.2:7"),
         ("http://127.0.0.2:7 --initial-cluster-state=existing", "http://127.0.0.2:7"),
         ("http://127.0.0.2:8", member::PEER_URL),
-        ("http://192.0.2.1:7", member::PEER_URL),
+        ("http://192.0.2.1:7 --initial-cluster-state=existing", member::PEER_URL),
         ("http://127.0.0.2:7 --listen-peer-urls=http://127.0.0.1:7", member::PEER_URL),
         ("http://127.0.0.2:7 --initial-advertise-peer-urls=http://127.0.0.4:8", "http://127.0.0.4:8"),
     ] {
