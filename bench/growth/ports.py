@@ -18,8 +18,9 @@ class Refused(Exception):
     pass
 
 
-def connect(port: int) -> tuple[socket.socket, BufferedReader]:
-    connection = socket.create_connection(("127.0.0.1", port), timeout=120)
+def connect(port: int | socket.socket) -> tuple[socket.socket, BufferedReader]:
+    """Takes a port on loopback, or a socket that is already connected to one."""
+    connection = socket.create_connection(("127.0.0.1", port), timeout=120) if isinstance(port, int) else port
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     return connection, connection.makefile("rb")
 
@@ -66,7 +67,7 @@ def fields(message: bytes, wanted: int) -> Iterator[bytes]:
 class Etcd:
     """A gRPC connection with one call or stream at a time."""
 
-    def __init__(self, port: int) -> None:
+    def __init__(self, port: int | socket.socket) -> None:
         self.socket, self.input = connect(port)
         self.streams = itertools.count(1, 2)
         self.stream = 0
@@ -206,7 +207,7 @@ class Native:
 
 
 class Redis:
-    def __init__(self, port: int) -> None:
+    def __init__(self, port: int | socket.socket) -> None:
         self.socket, self.input = connect(port)
 
     def _reply(self) -> None:
