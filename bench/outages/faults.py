@@ -1,0 +1,174 @@
+"""The faults. Each is a context: it stands once the context is entered, and its cause is gone after the exit.
+
+An error ends the trial together with its namespaces, so no fault has to be undone then.
+"""
+import contextlib
+import enum
+import functools
+import os
+import signal
+import subprocess
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager
+from dataclasses import dataclass
+
+from cluster import Cluster, Failure, Raftkv
+from hosts import ROOT, switch_port, volume
+from record import Target
+
+Inject = Callable[[Cluster, Target], AbstractContextManager[None]]
+
+
+@contextlib.contextmanager
+def ended_by(number: signal.Signals, cluster: Cluster, target: Target) -> Iterator[None]:
+    member = cluster.members[target.victim]
+    member.send_signal(number)
+    yield
+    member.wait(30)
+    cluster.start(target.victim)
+
+
+@contextlib.contextmanager
+def hung(cluster: Cluster, target: Target) -> Iterator[None]:
+    member = cluster.members[target.victim]
+    member.send_signal(signal.SIGSTOP)
+    yield
+    member.send_signal(signal.SIGCONT)
+
+
+@contextlib.contextmanager
+def in_turns(inject: Inject, on_s: float, off_s: float, cluster: Cluster, target: Target) -> Iterator[None]:
+    is_over = threading.Event()
+
+    def alternate() -> None:
+        while not is_over.is_set():
+            with inject(cluster, target):
+                is_over.wait(on_s)
+            is_over.wait(off_s)
+
+    thread = threading.Thread(target=alternate, daemon=True)
+    thread.start()
+    yield
+    if not thread.is_alive():
+        raise Failure("the fault has ended early")
+    is_over.set()
+    thread.join()
+
+
+def dropping(*matches: str) -> Inject:
+    """In these expressions of nft, {victim} and {neighbour} stand for those members' ports at the switch."""
+
+    def inject(cluster: Cluster, target: Target) -> AbstractContextManager[None]:
+        names = {"victim": switch_port(target.victim), "neighbour": switch_port(target.neighbour)}
+        return cluster.network.dropping(*(match.format(**names) for match in matches))
+
+    return inject
+
+
+@contextlib.contextmanager
+def delayed_syncs(seconds: float, cluster: Cluster, target: Target) -> Iterator[None]:
+    calls = "fsync,fdatasync"
+    options = f"-f -o /dev/null -e trace={calls} -e inject={calls}:delay_enter={int(seconds * 1e6)}"
+    command = ["strace", *options.split(), "-p", str(cluster.members[target.victim].pid)]
+    tracer = subprocess.Popen(command, stderr=subprocess.PIPE)
+    assert tracer.stderr
+    if b"attached" not in tracer.stderr.readline():
+        raise Failure("strace cannot attach")
+    yield
+    tracer.kill()
+    tracer.wait()
+
+
+@contextlib.contextmanager
+def full_disk(cluster: Cluster, target: Target) -> Iterator[None]:
+    """Another program takes all free space, and soon also whatever the member frees."""
+    filler = volume(target.victim) / "filler"
+
+    @contextlib.contextmanager
+    def fill(_cluster: Cluster, _target: Target) -> Iterator[None]:
+        space = os.statvfs(filler.parent)
+        # The call fails if nothing is free, or if the member has just taken some of it.
+        with filler.open("ab") as file, contextlib.suppress(OSError):
+            os.posix_fallocate(file.fileno(), file.tell(), space.f_bavail * space.f_frsize)
+        yield
+
+    with in_turns(fill, 0, 0.2, cluster, target):
+        yield
+    filler.unlink()
+
+
+@contextlib.contextmanager
+def new_address(cluster: Cluster, target: Target) -> Iterator[None]:
+    cluster.network.renumber(target.victim)
+    yield
+
+
+@contextlib.contextmanager
+def left_frozen(cluster: Cluster, target: Target) -> Iterator[None]:
+    """`move back` freezes the cluster, and the neighbour cannot pass `move cancel` on to the victim."""
+    assert isinstance(cluster, Raftkv)
+    flags = cluster.etcdctl_flags(target.neighbour)
+    cluster.administer("move", "back", f"{ROOT}/restore-{time.monotonic_ns()}.db", "--yes", *flags)
+    with cluster.network.refusing(target.victim, target.neighbour):
+        cluster.administer("move", "cancel", *flags, may_fail=True)
+    if not (volume(target.victim) / "data/FROZEN").exists():
+        raise Failure("`move cancel` has reached the victim")
+    yield
+    cluster.administer("move", "cancel", *flags)
+
+
+class Layer(enum.Enum):
+    PROCESS = enum.auto()
+    NETWORK = enum.auto()
+    DISK = enum.auto()
+    FREEZE = enum.auto()
+
+
+@dataclass(frozen=True)
+class Fault:
+    description: str
+    layer: Layer
+    inject: Inject
+    # The victim still exchanges messages with the leader, so its priority could get it the role.
+    is_partial: bool = False
+    applies_to_etcd: bool = True
+
+    def admits(self, second: "Fault") -> bool:
+        """Whether the same member can get a second fault. That needs a running process, which has only one tracer."""
+        return self.layer != Layer.PROCESS and not self.layer == second.layer == Layer.DISK
+
+
+INCOMING = "oifname {victim}"
+OUTGOING = "iifname {victim}"
+AT_RANDOM = "numgen random mod 100 < 30"
+isolated = dropping(INCOMING, OUTGOING)
+cut_link = dropping(f"{OUTGOING} oifname {{neighbour}}", f"{INCOMING} iifname {{neighbour}}")
+lossy = dropping(f"{INCOMING} {AT_RANDOM}", f"{OUTGOING} {AT_RANDOM}")
+flapping = functools.partial(in_turns, isolated, 2, 2)
+starved = functools.partial(in_turns, hung, 0.4, 0.1)
+
+FAULTS = {
+    "killed": Fault("SIGKILL", Layer.PROCESS, functools.partial(ended_by, signal.SIGKILL)),
+    "stopped": Fault("SIGTERM", Layer.PROCESS, functools.partial(ended_by, signal.SIGTERM)),
+    "hung": Fault("SIGSTOP", Layer.PROCESS, hung),
+    "isolated": Fault("all its packets are dropped", Layer.NETWORK, isolated),
+    "no-incoming": Fault("the packets to it are dropped", Layer.NETWORK, dropping(INCOMING)),
+    "no-outgoing": Fault("the packets from it are dropped", Layer.NETWORK, dropping(OUTGOING)),
+    "cut-link": Fault("the packets between it and one follower are dropped", Layer.NETWORK, cut_link, is_partial=True),
+    "flapping": Fault("its link is down for 2 s and up for 2 s", Layer.NETWORK, flapping, is_partial=True),
+    "lossy": Fault("30 % of its packets are dropped, in each direction", Layer.NETWORK, lossy, is_partial=True),
+    "slow-syncs": Fault("each sync takes 0.5 s", Layer.DISK, functools.partial(delayed_syncs, 0.5), is_partial=True),
+    "hung-disk": Fault("no sync returns", Layer.DISK, functools.partial(delayed_syncs, 1000), is_partial=True),
+    "full-disk": Fault("its volume has no free space", Layer.DISK, full_disk, is_partial=True),
+    "starved": Fault("it runs for 0.1 s in every 0.5 s", Layer.PROCESS, starved, is_partial=True),
+    "new-address": Fault(
+        "its host gets another address, and its name follows",
+        Layer.NETWORK,
+        new_address,
+        is_partial=True,
+        applies_to_etcd=False,
+    ),
+    "frozen": Fault("it has missed `move cancel`", Layer.FREEZE, left_frozen, is_partial=True, applies_to_etcd=False),
+}
