@@ -242,6 +242,7 @@ impl RaftLoop {
             // This comes first, because a new memory limit changes the default of `state-bytes-max`.
             super::memory::inform(now, &mut self.replica, &self.process);
             self.process.live.inform(now, &mut settings, &mut self.replica);
+            self.replica.set_reachable(self.process.addresses.is_reachable());
             self.replica.set_wall_clock(now, LogTime(system::wall_clock_ms()));
             events.iter().filter(|event| event.token() != WAKER).for_each(|event| self.peers.ready(event));
             self.peers.read(now, &mut self.replica);
