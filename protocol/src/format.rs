@@ -107,9 +107,8 @@ pub struct Hello {
     pub node: NodeId,
     /// The sender's disk id. Only peers set this field.
     pub incarnation: Incarnation,
-    /// A list of members, sent only by peers. An uninitialised node sends its initial member list. A member that accepts a connection sends
-    /// only itself. A member that opens a connection sends, in order: itself, the member that it wants to reach, all other members, and the
-    /// leader (again, and only if known).
+    /// A list of members, sent only by peers. [`member_list`](crate::member_list) has its layout, and the methods that
+    /// read and write it.
     pub initial_members: Vec<Member>,
     /// The history of the sender's data directory. Only peers set this field.
     pub life: Life,

@@ -44,6 +44,7 @@ pub mod kind;
 pub mod locks;
 pub mod log_fetch;
 pub mod member_calls;
+pub mod member_list;
 pub mod members;
 pub mod memory;
 pub mod message;

@@ -150,6 +150,7 @@ pub struct AppendReply {
     /// The index that `digest` refers to, or 0 if there is no digest.
     pub digest_index: Index,
     /// The follower's digest of its state at `digest_index`. If that index is 0, this field holds the follower's [`Capacity`] instead.
+    /// [`AppendReply::attachment`] tells the two apart.
     pub digest: u64,
     /// How long the last synced append waited in the write-ahead log's queue, in microseconds.
     pub queue_us: u32,
@@ -187,7 +188,40 @@ impl Capacity {
     }
 }
 
+/// The one further fact that an [`AppendReply`] has space for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Attachment {
+    /// The writes that the follower has space for.
+    Capacity(Capacity),
+    /// The digest that the leader has asked for.
+    Digest {
+        /// The index of the state, which is never 0.
+        index: Index,
+        /// The digest, with the version of its definition.
+        digest: u64,
+    },
+}
+
 impl AppendReply {
+    /// Decodes `digest_index` and `digest`.
+    #[inline]
+    pub fn attachment(&self) -> Attachment {
+        match self.digest_index {
+            Index(0) => Attachment::Capacity(self.capacity()),
+            index => Attachment::Digest { index, digest: self.digest },
+        }
+    }
+
+    /// Encodes the attachment in `digest_index` and `digest`.
+    #[inline]
+    #[must_use]
+    pub fn with_attachment(self, attachment: Attachment) -> Self {
+        match attachment {
+            Attachment::Capacity(capacity) => Self { digest_index: Index(0), digest: capacity as u64, ..self },
+            Attachment::Digest { index, digest } => Self { digest_index: index, digest, ..self },
+        }
+    }
+
     /// Returns the follower's capacity. An unknown level counts as [`Capacity::None`].
     pub fn capacity(&self) -> Capacity {
         match (self.digest_index, self.digest) {

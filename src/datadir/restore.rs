@@ -20,6 +20,7 @@ use engine::replica;
 use log::warn;
 use notation::Point;
 use protocol::format::{ClusterIdentity, Member};
+use protocol::member_list::BackupMark;
 use protocol::NodeId;
 use storage::snapshot::{read_stream, Backup, ForeignState, Jump, RestorePoint, Taker};
 use storage::wal::{self, Directory};
@@ -328,8 +329,7 @@ pub fn formation(dir: &Path, members: &[Member], beginning: &ClusterIdentity) ->
             names(members)
         ));
     }
-    let mark = restored[0].incarnation;
-    let typed: Vec<Member> = members.iter().map(|member| Member { incarnation: mark, ..member.clone() }).collect();
+    let typed = BackupMark::apply(BackupMark::of(restored), members);
     if typed == *restored {
         return Ok(beginning.clone());
     }

@@ -6,14 +6,14 @@
 //!
 //! ```text
 //!  leader    AppendEntries  index, request    to voters that have not answered, until a majority agrees
-//!  follower  AppendReply    index, digest     in every second reply; the others report capacity in the same field
+//!  follower  AppendReply    index, digest     in every second reply; the others report the capacity
 //!  leader    AppendEntries  index, result     to all, until the next comparison
 //! ```
 
 use std::collections::VecDeque;
 
 use base::time::{Span, Time};
-use protocol::message::{AppendEntries, AppendReply};
+use protocol::message::{AppendEntries, AppendReply, Attachment};
 use protocol::{Index, NodeId};
 
 use super::{quorum, Raft, Role, Stop};
@@ -188,16 +188,15 @@ impl Raft {
             return;
         }
         let Role::Leader(leader) = &mut self.role else { return };
-        let Some(comparison) = leader.comparison.as_mut().filter(|asked| asked.index == reply.digest_index) else {
-            return;
-        };
-        let Some(digest) = Digest::of_field(reply.digest).filter(|_| !comparison.has_answered(from)) else { return };
+        let Attachment::Digest { index, digest } = reply.attachment() else { return };
+        let Some(comparison) = leader.comparison.as_mut().filter(|asked| asked.index == index) else { return };
+        let Some(digest) = Digest::of_field(digest).filter(|_| !comparison.has_answered(from)) else { return };
         comparison.answers.push((from, digest));
         if let (None, Some(agreed)) = (comparison.agreed, comparison.majority(voters)) {
             comparison.agreed = Some(agreed);
             // Two heartbeats are enough to deliver the result to every connected peer.
             comparison.deadline = now + heartbeat.times(2);
-            self.digests.agreed = Some((reply.digest_index, agreed));
+            self.digests.agreed = Some((index, agreed));
             self.compare_with_majority();
         } else if comparison.agreed.is_none() && comparison.answers.len() == voters {
             let undecided = comparison.clone();
@@ -220,11 +219,11 @@ impl Raft {
     }
 
     /// Follower: the digest that the leader requested. Returns `None` if this node lacks that digest, or if the previous reply carried a digest.
-    pub(super) fn digest_to_report(&mut self) -> Option<(Index, u64)> {
+    pub(super) fn digest_to_report(&mut self) -> Option<Attachment> {
         let Role::Follower(follower) = &mut self.role else { return None };
         let own = self.digests.own_at(follower.asked).filter(|_| !follower.reported_digest);
         follower.reported_digest = own.is_some();
-        own.map(|own| (follower.asked, own.field()))
+        own.map(|own| Attachment::Digest { index: follower.asked, digest: own.field() })
     }
 
     /// Stops this node if its digest differs from the majority's. A minority cannot stop a node, so a healthy cluster keeps running.

@@ -146,6 +146,7 @@ impl Raft {
         if std::mem::take(&mut self.timers.awaits_result) {
             self.timers.backoff.double();
         }
+        // The votes of the election that has timed out are kept, because the missing ones may only be slow (C-16).
         let votes = match &mut self.role {
             Role::Candidate(campaign) => std::mem::take(&mut campaign.answers),
             Role::PreCandidate(campaign) => std::mem::take(&mut campaign.votes),
@@ -217,6 +218,9 @@ impl Raft {
         }
     }
 
+    /// The election restriction (paper section 5.4.1): a vote goes only to a log that is at least as new as this node's,
+    /// by its last term and then by its length. Every majority has a node with each committed entry, so the winner has
+    /// them all. A short copy compares with the end that its log once had (C-280).
     fn up_to_date(&self, last: EntryId) -> bool {
         sabotage!(VoteForShorterLog, last >= self.worst_electable(), true)
     }
@@ -226,6 +230,8 @@ impl Raft {
         self.up_to_date(self.log.last())
     }
 
+    /// Says whether this node would vote for `from` in `term` (thesis 9.6). The answer promises nothing, so it changes
+    /// neither the term nor the vote, and needs no sync.
     pub(super) fn asked_for_pre_vote(&mut self, now: Time, from: NodeId, term: Term, last: EntryId) {
         let granted = !self.has_leader(now) && term > self.hard_state.term && self.up_to_date(last);
         if !granted {
@@ -240,6 +246,7 @@ impl Raft {
             return;
         }
         self.send_in_term(from, term, Message::PreVoteReply { granted });
+        // A campaign of this node would now split the vote with the one that it has just encouraged.
         self.timers.election = self.timers.election.max(now + GRANT_POSTPONES);
         if let Some(early) = &mut self.timers.early {
             early.at = early.at.max(now + GRANT_POSTPONES);
@@ -258,6 +265,7 @@ impl Raft {
 
     /// Handles a vote request of the current term. The caller has already refused older terms and adopted newer ones.
     pub(super) fn asked_for_vote(&mut self, now: Time, from: NodeId, last: EntryId, is_transfer: bool) {
+        // A term that has a leader needs no vote, and a candidate has given its own to itself.
         let leaderless = match &self.role {
             Role::Follower(follower) => follower.leader.is_none(),
             Role::PreCandidate(_) => true,
@@ -268,17 +276,22 @@ impl Raft {
         if again && self.is_storing_vote() {
             return;
         }
+        // Paper section 5.2: one vote per term, to whoever asks first, so that two candidates cannot both have a
+        // majority. The same candidate gets it again, because the first reply may have been lost.
         let free = self.hard_state.vote.is_none() && leaderless && (is_transfer || !self.has_promised(now));
         let granted = (again || free) && self.up_to_date(last);
         if granted && !again {
             self.hard_state.vote = Some(from);
             self.role = Role::Follower(Follower::of(None, now));
+            // Only a granted vote restarts the timer. Otherwise a candidate that cannot win could hold off one that can.
             self.timers.early = None;
             self.draw_election_timeout(now);
         }
+        // A node that crashed between the reply and the sync could vote again in this term (C-7).
         self.send_when_durable(from, Message::RequestVoteReply { granted });
     }
 
+    /// Counts a vote of the current term.
     pub(super) fn vote_answered(&mut self, now: Time, from: NodeId, granted: bool) {
         // No request is sent before this node's own vote is durable, so an earlier reply cannot be valid.
         if self.durable_hard_state != self.hard_state {
@@ -289,6 +302,7 @@ impl Raft {
                 campaign.answer(from, granted);
                 self.conclude(now);
             }
+            // The election has timed out, but a PreVote leaves the term as it is, so a late vote can still win it.
             Role::PreCandidate(campaign) if !campaign.votes.is_empty() => {
                 let mut election = Campaign::new(std::mem::take(&mut campaign.votes));
                 election.answer(from, granted);
@@ -331,6 +345,7 @@ impl Raft {
         }
     }
 
+    /// Becomes the leader of the current term, in which a majority has voted for this node.
     pub(super) fn lead(&mut self, now: Time) {
         assert_eq!(self.durable_hard_state, self.hard_state, "a leader's term and vote are durable");
         self.timers.early = None;
@@ -349,6 +364,7 @@ impl Raft {
     pub(super) fn follow(&mut self, now: Time, term: Term, leader: Option<NodeId>) {
         assert!(term >= self.hard_state.term, "terms do not fall");
         self.refuse_all_reads();
+        // A vote belongs to its term. It must stay while the term does, or this node could vote twice in it.
         if term > self.hard_state.term {
             self.hard_state = HardState { term, vote: None, ..self.hard_state };
         }

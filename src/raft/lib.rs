@@ -107,6 +107,12 @@
 //! The followers learn of the commit with the leader's next message. A read needs no entry: [`Input::Read`] yields the
 //! index that the node must have applied before it answers. A follower gets that index from the leader.
 //!
+//! # Planted bugs
+//!
+//! Read `sabotage!(Name, correct, broken)` as `correct`, and skip `sabotage!(Name: { .. })`. A test can switch the
+//! broken variant on, to show that the simulator notices when that rule is violated. A release build has only the
+//! correct code. [`base::sabotage`](mod@base::sabotage) lists the bugs.
+//!
 //! # Modules
 //!
 //! This file has the state, and dispatches the inputs. Read `ready`, `election` and `replication` next. The rules that
@@ -185,8 +191,9 @@ pub use capacity::lacks_space;
 pub use digests::Digest;
 pub use memory_usage::MemoryUsage;
 pub use ready::{
-    Append, AppendSequence, ChangeRefused, FetchSnapshot, Input, Installed, LogRead, LogReadResult, Proposal,
-    ProposeError, ReadLog, ReadPurpose, ReadRefused, ReadState, Ready, Recovered, Settings, Stop, TermRun, Tuning,
+    Append, AppendSequence, ChangeRefused, FetchSnapshot, Input, Installed, LogReadRequest, LogReadResponse,
+    LogReadResult, Proposal, ProposeError, ReadPurpose, ReadRefused, ReadState, Ready, Recovered, Settings, Stop,
+    TermRun, Tuning,
 };
 pub use replication::AFTER_TRANSFER;
 pub use rollbacks::{can_follow, may_lack_removals, REFUTED};
@@ -203,6 +210,7 @@ const WAITING_APPENDS_MAX: u64 = 64;
 #[derive(Clone, Debug)]
 pub struct Raft {
     settings: Settings,
+    /// The members. A change counts as soon as it is in the log, also before it is committed (thesis 4.1).
     membership: Configurations,
     /// Peers with an open connection.
     links: BTreeSet<NodeId>,
@@ -213,21 +221,34 @@ pub struct Raft {
     /// Log time stands still whenever this node leads (C-314).
     is_frozen: bool,
 
+    /// The current term and vote. It passes through the next two fields on its way to the disk.
+    ///
+    /// Invariant: the term never falls, and a term has one vote (paper section 5.2). That must hold across crashes, so
+    /// no message that depends on either leaves before `durable_hard_state` has it (C-7).
     hard_state: HardState,
     /// The hard state most recently passed to the log writer in an append.
     handed_hard_state: HardState,
+    /// The hard state that this node would find after a crash.
     durable_hard_state: HardState,
+    /// The appends that carry a hard state and have not completed, oldest first.
     hard_states_in_flight: VecDeque<(AppendSequence, HardState)>,
+    /// The number of the newest append. Appends complete in the order of their numbers.
     sequence: AppendSequence,
     log: Log,
+    /// The highest index that is known to be durable on a majority. It is not stored, so it begins at the snapshot.
+    ///
+    /// Invariant: `applied <= delivered <= commit <= log.last()`, and no entry up to `commit` is ever replaced.
+    /// `commit` may pass this node's durable index, because the other voters alone can be a majority.
     commit: Index,
     /// The highest commit index that any leader has sent. Unlike `commit`, it can be beyond this node's entries.
     heard_commit: Index,
+    /// The last index that the driver has reported as applied.
     applied: Index,
     /// The last index that `ready` has returned for applying.
     delivered: Index,
     /// Entries to apply that were no longer in memory and have been read back from the log.
     fetched: VecDeque<Entry>,
+    /// A read for `fetched` is in flight.
     fetching: bool,
     snapshots: Snapshots,
     /// The most bytes that a leader lets wait for its log, while that is slowed down (C-41).
@@ -246,12 +267,15 @@ pub struct Raft {
     /// `None` unless this node lacks entries that it may have acknowledged (C-280).
     short_copy: Option<ShortCopy>,
 
+    /// The messages that may leave with the next `ready`.
     outbox: Vec<Envelope>,
+    /// The messages that may leave only once the hard state is durable. They travel inside the next append.
     waiting: Vec<Envelope>,
     /// Empty vectors, kept for reuse in later appends and messages.
     spare: Vec<Vec<Entry>>,
     reads_done: Vec<ReadState>,
-    log_reads: Vec<ReadLog>,
+    log_reads: Vec<LogReadRequest>,
+    /// The violated invariant, if there was one. The node then sends and stores nothing more.
     stop: Option<Stop>,
 }
 
@@ -519,7 +543,7 @@ impl Raft {
     /// entries were held back.
     #[must_use = "committed entries may wait for another call"]
     pub fn ready_append_first(&mut self, now: Time, ready: &mut Ready) -> bool {
-        if self.is_leader() || !self.log.has_entries_to_hand_over() || self.commit > self.log.durable() {
+        if self.is_leader() || !self.log.has_entries_for_disk() || self.commit > self.log.durable() {
             self.ready(now, ready);
             return false;
         }
@@ -539,8 +563,10 @@ impl Raft {
         if self.stop.is_none() {
             let compacted = self.compact(now);
             self.replicate(now);
-            self.hand_over();
+            // TIMEOUT_NOW follows this batch's AppendEntries, because a later one would cancel it (C-39).
+            self.send_timeout_now_if_due();
             self.forward_reads(now);
+            // The append takes the messages that wait for the disk, so the steps that can add one come before it.
             ready.append = self.append(now, compacted);
             self.reply_to_leader(now);
             deliver(self, &mut ready.committed);
@@ -738,6 +764,8 @@ impl Raft {
             }
             _ => {}
         }
+        // Paper section 5.1: a higher term makes any node a follower. A message of a lower term is refused, and the
+        // answer carries this node's term, so that a deposed leader or a late candidate steps down.
         if term > own {
             let leader = matches!(message, Message::AppendEntries(_) | Message::InstallSnapshot(_)).then_some(from);
             self.follow(now, term, leader);
@@ -796,7 +824,7 @@ impl Raft {
             // The disk hangs or is full, which may last for ever. Requests are repeated, so their loss does no harm.
             self.waiting.clear();
         }
-        let entries = self.log.has_entries_to_hand_over();
+        let entries = self.log.has_entries_for_disk();
         let wants_probe = std::mem::take(&mut self.stalls.wants_probe);
         if !changed && !entries && self.waiting.is_empty() && compacted.is_none() && !wants_probe {
             return None;
@@ -809,7 +837,7 @@ impl Raft {
         }
         let base = self.log.take_restart();
         let mut entries = self.spare();
-        self.log.hand_over(sequence, now, &mut entries);
+        self.log.pass_to_disk(sequence, now, &mut entries);
         let append = Append {
             hard_state: changed.then_some(sabotage!(
                 VoteNotPersisted,

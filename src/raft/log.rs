@@ -218,7 +218,7 @@ impl Log {
 
     /// Adds the entries that are not in any append yet to `entries`, and records append `sequence` as in flight. If [`Log::restart`] has set a
     /// new base, this append also makes that base durable.
-    pub(super) fn hand_over(&mut self, sequence: AppendSequence, now: Time, entries: &mut Vec<Entry>) {
+    pub(super) fn pass_to_disk(&mut self, sequence: AppendSequence, now: Time, entries: &mut Vec<Entry>) {
         let first = self.handed.next();
         let skip = usize::try_from(first.0.saturating_sub(self.tail_first().0)).expect("a tail fits memory");
         entries.extend(self.tail.iter().skip(skip).cloned());
@@ -227,7 +227,7 @@ impl Log {
         self.in_flight.push_back(InFlight { sequence, first, last: self.handed, bytes, since: now });
     }
 
-    pub(super) fn has_entries_to_hand_over(&self) -> bool {
+    pub(super) fn has_entries_for_disk(&self) -> bool {
         self.handed < self.last.id.index
     }
 

@@ -143,8 +143,8 @@ pub enum Input {
         /// How long the sync took, in microseconds.
         sync_us: u32,
     },
-    /// The answer to a [`ReadLog`].
-    LogRead(LogRead),
+    /// The answer to a [`LogReadRequest`].
+    LogRead(LogReadResponse),
     /// A request for a read index (C-18). The answer appears in [`Ready::reads`].
     Read {
         /// Identifies the request, and is returned with the answer.
@@ -215,7 +215,7 @@ pub struct Ready {
     /// Answers to [`Input::Read`].
     pub reads: Vec<ReadState>,
     /// Requests to read old entries from the log (C-9).
-    pub read_log: Vec<ReadLog>,
+    pub read_log: Vec<LogReadRequest>,
     /// A snapshot that this node needs: fetch it, and then call [`Raft::install`](super::Raft::install) or
     /// [`Raft::fetch_failed`](super::Raft::fetch_failed). At most one fetch is in flight.
     pub fetch_snapshot: Option<FetchSnapshot>,
@@ -314,7 +314,7 @@ pub enum ReadPurpose {
 
 /// A request to read old, durable entries from the log (C-9).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct ReadLog {
+pub struct LogReadRequest {
     /// The purpose of the read, which is returned with the result.
     pub purpose: ReadPurpose,
     /// The node's current term, which is returned with the result.
@@ -329,9 +329,9 @@ pub struct ReadLog {
     pub previous_chain: Option<Chain>,
 }
 
-/// The answer to a [`ReadLog`].
+/// The answer to a [`LogReadRequest`].
 #[derive(Clone, Debug)]
-pub struct LogRead {
+pub struct LogReadResponse {
     /// The purpose given in the request.
     pub purpose: ReadPurpose,
     /// The term given in the request.

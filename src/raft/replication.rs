@@ -2,13 +2,13 @@
 
 use base::sabotage;
 use base::time::{Span, Time};
-use protocol::message::{AppendEntries, AppendReply, Message, RejectHint};
+use protocol::message::{AppendEntries, AppendReply, Attachment, Message, RejectHint};
 use protocol::{
     Chain, Entry, EntryHeader, EntryId, EntryKind, Incarnation, Index, NodeId, Position, Round, Sequence, Term,
 };
 
 use super::progress::{Progress, State};
-use super::ready::{LogRead, LogReadResult, Proposal, ProposeError, ReadLog, ReadPurpose};
+use super::ready::{LogReadRequest, LogReadResponse, LogReadResult, Proposal, ProposeError, ReadPurpose};
 use super::{membership, quorum, Follower, Raft, Role};
 
 /// The size of an entry excluding its body, in bytes.
@@ -90,9 +90,12 @@ impl Raft {
         }
     }
 
+    /// Leader: sends the follower the one message that its state calls for, if any. Nothing is queued for a follower:
+    /// the message is derived from `progress.next`, so all entries of a batch travel together.
     fn replicate_to(&mut self, now: Time, progress: &mut Progress) {
         let Role::Leader(leader) = &self.role else { return };
         let (round, heartbeat_round) = (leader.round, leader.heartbeat_round);
+        // The consistency check needs the entry before `next`. Once that is compacted, only a snapshot helps (paper 7).
         if progress.next.previous() < self.base_for(progress) && !matches!(progress.state, State::Snapshot { .. }) {
             self.need_snapshot(now, progress);
         }
@@ -101,6 +104,9 @@ impl Raft {
         let is_paused = self.is_paused(progress) || self.withholds_entries();
         let notice_due = progress.commit_notice_due(now, self.commit, self.settings.tuning.commit_notice);
         let message = match &progress.state {
+            // The logs may differ before `next`, and a stream of entries would then be rejected whole. One probe at a
+            // time finds the last common entry (paper section 5.3). A repeated probe has no entries, because the first
+            // may still be on its way.
             State::Probe { outstanding, .. } => {
                 let first = outstanding.is_none();
                 let repeat = outstanding.is_some_and(|sent| sent < heartbeat_round);
@@ -112,6 +118,8 @@ impl Raft {
                 self.offer_snapshot(progress);
                 round_due.then(|| self.heartbeat(progress))
             }
+            // The logs match, so entries are sent without waiting for replies (thesis 10.2.2), as far as the window
+            // allows.
             State::Replicate(window) => {
                 let full = window.is_full(self.settings.tuning.inflight_messages_max, self.window_bytes(progress));
                 let may_send = !full && !is_paused && !progress.pacing.is_backlogged();
@@ -163,6 +171,8 @@ impl Raft {
         }
     }
 
+    /// A heartbeat has no consistency check. Its commit index therefore stops at what the follower is known to share,
+    /// or the follower would commit entries of an old leader.
     fn heartbeat(&self, progress: &Progress) -> AppendEntries {
         AppendEntries { heartbeat: true, commit: self.commit.min(progress.matched), ..self.empty_append() }
     }
@@ -258,15 +268,15 @@ impl Raft {
         bytes_max: usize,
         previous_chain: Option<Chain>,
     ) {
-        let previous = self.log.id_at(from.previous()).expect("old entries begin behind the base");
+        let previous = self.log.id_at(from.previous()).expect("old entries begin after the base");
         let previous_chain = previous_chain.or_else(|| self.log.chain_at(previous.index));
         let term = self.hard_state.term;
-        self.log_reads.push(ReadLog { purpose, term, from, bytes_max, previous, previous_chain });
+        self.log_reads.push(LogReadRequest { purpose, term, from, bytes_max, previous, previous_chain });
     }
 
     /// Handles the result of reading old entries from the log (C-9).
-    pub(super) fn log_read(&mut self, read: LogRead) {
-        let LogRead { purpose, term, from, result } = read;
+    pub(super) fn log_read(&mut self, read: LogReadResponse) {
+        let LogReadResponse { purpose, term, from, result } = read;
         let current = term == self.hard_state.term;
         let entries = match result {
             LogReadResult::Entries(entries) => entries,
@@ -306,11 +316,13 @@ impl Raft {
             }
             return;
         }
+        // Even a rejection shows that the follower accepts this leader, so it counts for CheckQuorum (thesis 6.2).
         progress.contacted = now;
         progress.sync_time = Span::micros(reply.sync_us.into());
-        if reply.digest_index == Index(0) {
-            progress.capacity = Some(reply.capacity());
+        if let Attachment::Capacity(capacity) = reply.attachment() {
+            progress.capacity = Some(capacity);
         }
+        // Replies may be repeated or overtaken, so a follower's marks only ever rise.
         progress.echoed = progress.echoed.max(reply.round);
         progress.promised_until = progress.promised_until.max(promised_until);
         progress.is_rolled_back |= progress.is_rollback(&reply);
@@ -321,12 +333,15 @@ impl Raft {
             progress.matched_in = round;
         }
         if let Some(RejectHint { rejected, hint }) = reply.reject {
+            // Each message in flight after a gap is rejected too. Only a rejection of the present attempt moves `next`,
+            // or a late one would undo the progress that has been made since.
             let current = match &progress.state {
                 State::Probe { outstanding, .. } => outstanding.is_some() && rejected == progress.next.previous(),
                 State::Replicate(_) => rejected > progress.matched,
                 State::Snapshot { .. } => false,
             };
             if current {
+                // The hint skips a whole term of conflicting entries, instead of one per round trip (paper 5.3).
                 let common = log.last_at_most(hint.index, hint.term);
                 progress.probe(common.index.next().min(rejected.max(Index(1))));
             }
@@ -340,16 +355,19 @@ impl Raft {
 
     /// Leader: commits up to the highest index that is durable on a majority, if that entry is of the current term (paper section 5.4.2).
     pub(super) fn commit_by_quorum(&mut self) {
+        // The leader counts like any voter, with what it has synced. It sends entries before that (thesis 10.2.1).
         let durable = sabotage!(LeaderCountsUnsynced, self.log.durable(), self.log.last().index);
         let Role::Leader(leader) = &mut self.role else { return };
         let on_majority = quorum::committed_with(durable, leader.voters().map(|peer| peer.matched));
+        // An entry of an earlier term can be replaced although a majority has it, because a node with a later last
+        // term may still win (paper figure 8). An entry of this term rules that out, and commits all before it.
         let own_term_from = sabotage!(OldTermByCounting, leader.term_start, Index(0));
         if on_majority < own_term_from || on_majority <= self.commit {
             return;
         }
         assert!(
             on_majority < leader.term_start || self.log.term_at(on_majority) == Some(self.hard_state.term),
-            "behind the term's start, entries are of the term"
+            "after the term's start, entries are of the term"
         );
         self.commit_up_to(on_majority);
     }
@@ -435,7 +453,7 @@ impl Raft {
             follower.round = append.round;
             follower.asked_span_us = follower.asked_span_us.max(append.lease_span_us);
         }
-        // Never beyond what was verified against this leader (C-11, T-37).
+        // Entries after the verified ones may be an old leader's, so the commit index stops there (C-11, T-37).
         let verified = sabotage!(CommitUnclamped, follower.matched, self.log.last().index);
         self.commit = self.commit.max(append.commit.min(verified));
         self.heard_commit = self.heard_commit.max(append.commit);
@@ -454,19 +472,24 @@ impl Raft {
     /// Checks the previous entry, verifies the chain of all entries, and appends those that the log lacks. All checks run before the log is
     /// changed.
     fn accept(&mut self, now: Time, append: &AppendEntries) -> Accepted {
+        // Log Matching (paper section 5.3): if two logs have an entry with the same index and term, they are equal up to
+        // it. One comparison therefore vouches for the whole log before the new entries.
         let previous = append.previous;
         match self.log.term_at(previous.index) {
             Some(term) if term == previous.term => {}
             // Entries before the base are committed, as are all entries up to the commit index, so the leader's log matches that far.
             None if previous.index < self.log.base().id.index => return Accepted::Matched(self.commit),
+            // Leader Completeness (paper section 5.4): every leader has all committed entries.
             _ if previous.index <= self.commit => {
                 return Accepted::Impossible(format!("the leader's entry {previous:?} differs from a committed one"));
             }
+            // This log is shorter, or has another leader's entry there. The hint is the last entry that may match.
             _ => {
                 let hint = self.log.last_at_most(previous.index, previous.term);
                 return Accepted::Rejected(RejectHint { rejected: previous.index, hint });
             }
         }
+        // Equal ids with different hashes cannot come from Raft, only from a damaged or replaced disk (C-8).
         if self.log.chain_at(previous.index).is_some_and(|chain| chain != append.previous_chain) {
             return Accepted::Impossible(format!("chains differ at {previous:?}: one of the logs is damaged"));
         }
@@ -477,6 +500,7 @@ impl Raft {
             Err(what) => Accepted::Impossible(what),
             Ok(news) => {
                 self.take(now, append, news);
+                // The log may go on after these entries, but this message says nothing about the rest (C-11).
                 Accepted::Matched(Index(previous.index.0 + append.entries.len() as u64))
             }
         }
@@ -523,6 +547,7 @@ impl Raft {
         let (queue_us, sync_us) = self.disk_us;
         let Role::Follower(follower) = &mut self.role else { return };
         let Some(leader) = follower.leader else { return };
+        // The leader counts this index towards a majority, so it must survive a crash, and be the leader's own entry.
         let matched = sabotage!(MatchAboveMatched, durable.min(follower.matched), durable);
         let has_news = (follower.round, matched) != (follower.reported_round, follower.reported_matched);
         if !std::mem::take(&mut follower.repeats_reply) && !has_news && follower.reject.is_none() {
@@ -532,9 +557,9 @@ impl Raft {
         let (round, reject) = (follower.round, follower.reject.take());
         let asked_span_us = std::mem::take(&mut follower.asked_span_us);
         let lease_span_us = self.promise(now, asked_span_us);
-        let (digest_index, digest) = self.digest_to_report().unwrap_or((Index(0), self.capacities.own as u64));
-        let reply = AppendReply { round, lease_span_us, matched, reject, digest_index, digest, queue_us, sync_us };
-        self.send(leader, Message::AppendReply(reply));
+        let attachment = self.digest_to_report().unwrap_or(Attachment::Capacity(self.capacities.own));
+        let reply = AppendReply { round, lease_span_us, matched, reject, queue_us, sync_us, ..AppendReply::default() };
+        self.send(leader, Message::AppendReply(reply.with_attachment(attachment)));
     }
 
     /// Sends an empty reply, from which the leader of an older term learns the current term (T-06, T-21).

@@ -61,7 +61,7 @@ impl Raft {
     }
 
     /// Leader: sends TIMEOUT_NOW to the transfer target once it has the whole log, and repeats it with each heartbeat.
-    pub(super) fn hand_over(&mut self) {
+    pub(super) fn send_timeout_now_if_due(&mut self) {
         let (last, commit) = (self.log.last().index, self.commit);
         let Role::Leader(leader) = &mut self.role else { return };
         let (round, peers) = (leader.heartbeat_round, &leader.peers);

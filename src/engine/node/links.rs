@@ -25,7 +25,7 @@ use protocol::NodeId;
 use super::dial::{Attempt, Dial};
 use super::greeting::{check_answer, greet_node, refused_as, take_cluster, with_cluster};
 use crate::limits;
-use crate::replica::{self, advertised, is_known_by_url, Input, Replica};
+use crate::replica::{self, is_known_by_url, Input, Replica};
 use address_check::AddressCheck;
 use copy_check::{CopyCheck, Pass, Probed};
 
@@ -425,7 +425,7 @@ impl<K: Copy + Ord> Links<K> {
             Some(hello) => {
                 // The node may have come back with yet another address since the probe was scheduled.
                 let is_reached =
-                    advertised(&hello).is_some_and(|said| self.dials(Target::Check(node), &said.peer_address));
+                    hello.advertised().is_some_and(|said| self.dials(Target::Check(node), &said.peer_address));
                 self.routes.retain(|route| route.target != Target::Check(node));
                 match is_reached {
                     true => replica.step(now, Input::Reached(hello)),
@@ -567,7 +567,7 @@ impl<K: Copy + Ord> Links<K> {
         let (node, target) = (hello.node, Target::Node(hello.node));
         if self.route(target).is_none() {
             // The peer belongs to the cluster, and this node's configuration is behind (C-30). Use the address that the peer advertises.
-            let address = advertised(&hello).map(|member| member.peer_address.clone()).unwrap_or_default();
+            let address = hello.advertised().map(|member| member.peer_address.clone()).unwrap_or_default();
             self.add_route(target, &address, now);
         }
         let route = self.route(target).expect("it was added");
@@ -593,7 +593,7 @@ impl<K: Copy + Ord> Links<K> {
     /// Schedules a probe of the peer's advertised address if its addresses differ from those in the configuration.
     fn check_address(&mut self, now: Time, hello: &Hello) {
         let known = self.members.iter().find(|member| member.id == hello.node);
-        let (Some(said), Some(known)) = (advertised(hello), known) else { return };
+        let (Some(said), Some(known)) = (hello.advertised(), known) else { return };
         let has_other_client_address = said.client_address != known.client_address && !is_known_by_url(hello);
         let has_moved = said.peer_address != known.peer_address || has_other_client_address;
         if has_moved && self.route(Target::Check(hello.node)).is_none() {

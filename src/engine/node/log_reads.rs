@@ -3,7 +3,7 @@
 
 use base::time::Time;
 use protocol::log_fetch::{LogFetch, LogPage};
-use raft::{LogRead, LogReadResult, ReadLog};
+use raft::{LogReadRequest, LogReadResponse, LogReadResult};
 use storage::wal::{LogReader, ReadResult, WalError};
 
 use crate::limits;
@@ -11,14 +11,14 @@ use crate::replica::Published;
 
 /// Reads the entries that Raft has requested. If the preceding entry is not the expected one, Raft decides whether that is an error,
 /// because the term may have changed since the request.
-pub fn read(reader: &LogReader, wanted: ReadLog) -> Result<LogRead, WalError> {
-    let ReadLog { purpose, term, from, bytes_max, previous, previous_chain } = wanted;
+pub fn read(reader: &LogReader, wanted: LogReadRequest) -> Result<LogReadResponse, WalError> {
+    let LogReadRequest { purpose, term, from, bytes_max, previous, previous_chain } = wanted;
     let result = match reader.read(from, bytes_max, previous, previous_chain)? {
         ReadResult::Entries(entries) => LogReadResult::Entries(entries),
         ReadResult::Compacted => LogReadResult::Compacted,
         ReadResult::Mismatch => LogReadResult::Mismatch,
     };
-    Ok(LogRead { purpose, term, from, result })
+    Ok(LogReadResponse { purpose, term, from, result })
 }
 
 /// Reads the entries that an archiver has asked for. The reader expects only values from this node's own log, so no

@@ -47,17 +47,17 @@ impl Replica {
     pub fn frozen_leader(&mut self, now: Time, seals: bool) -> Option<FrozenLeader> {
         let Phase::Member(member) = &mut self.phase else { return None };
         let Local { rules, store, formation, chores, .. } = &mut self.local;
-        let mut log = rules.appender(member.raft_mut(), store, formation);
-        if !log.raft.is_frozen() || !log.raft.is_leader() {
+        let mut appender = rules.appender(member.raft_mut(), store, formation);
+        if !appender.raft.is_frozen() || !appender.raft.is_leader() {
             return None;
         }
         chores.note_change();
         Some(FrozenLeader {
-            term: log.raft.term(),
-            seal: seals.then(|| log.seal(now)).flatten().map(|id| id.index),
+            term: appender.raft.term(),
+            seal: seals.then(|| appender.seal(now)).flatten().map(|id| id.index),
             applied: store.applied(),
-            has_overdue: log.has_overdue(now),
-            members: log.raft.configuration().members().map(|member| (member.id, member.incarnation)).collect(),
+            has_overdue: appender.has_overdue(now),
+            members: appender.raft.configuration().members().map(|member| (member.id, member.incarnation)).collect(),
         })
     }
 

@@ -8,7 +8,7 @@
 //!  io loops --Request--> +---------------------------------------------+ --Completion--> io loops
 //!  peers ---Envelope---> |  formation: until the identity is durable   | --Envelope----> peers
 //!  wal ----Persisted---> |  raft + kv::Store + writes, reads, members, | --Append------> wal
-//!  bulk -----LogRead---> |  snapshots and the other parts              | --ReadLog-----> bulk worker
+//!  bulk -----LogReadResponse---> |  snapshots and the other parts              | --LogReadRequest-----> bulk worker
 //!                        +---------------------------------------------+ published: any thread
 //! ```
 //!
@@ -59,7 +59,7 @@ pub use appender::as_of;
 pub use apply::replay;
 pub use formation::stale_disks::REMOVED_FOR_DEPLOYERS;
 pub use formation::Refusal;
-pub(crate) use formation::{advertised, is_known_by_url, lacks_start};
+pub(crate) use formation::{is_known_by_url, lacks_start};
 pub use history::Retention;
 pub use interface::{
     awaits_promotion, is_listed_as_learner, peer_addresses, Called, Change, Completion, ConditionChange, ConnectionId,
@@ -300,7 +300,7 @@ impl Replica {
         self.local.published.clone()
     }
 
-    /// The Raft instance, or `None` while the cluster is forming. For tests and the simulator's oracle.
+    /// The Raft instance, or `None` while the cluster is forming. The server reads it, and so do the tests.
     pub fn raft(&self) -> Option<&Raft> {
         self.phase.raft()
     }

@@ -144,12 +144,15 @@ fn start(mut config: Config, hooks: &Hooks) -> Result<Server, StartError> {
     let files = system::raise_file_limit();
     #[cfg(debug_assertions)]
     arm_sabotage();
+    // The memory thread also sets up the allocator's limits, which must hold while the snapshot is loaded.
     memory::spawn(config.budgets).map_err(cannot_start)?;
     let supervisor = Arc::new(Supervisor::from_environment());
+    // A takeover converts etcd's files into the data directory, so it comes before that is opened.
     let takeover = supervisor.while_loading(work_done, || takeover::begin(&config))?;
     let start::Opened { disk, storage, space, formation, former, place } =
         supervisor.while_loading(work_done, || start::open(&mut config))?;
     let Storage { wal, snapshots, store, recovered, incarnation, mut starts, is_torn, .. } = storage;
+    // The ports open only now, so that clients try another node while this one loads its data.
     let for_clients = listen_clients(&config)?;
     let for_peers = listen(&config.listen_peer)?;
     let for_admin = listen_http(&config)?;
@@ -167,6 +170,7 @@ fn start(mut config: Config, hooks: &Hooks) -> Result<Server, StartError> {
         recovered.log.last.id.term,
         config.data.display()
     );
+    // Each reading thread needs its reader now, because the store is about to move into the replica.
     let readers = (0..config.io_threads).map(|_| store.reader()).collect();
     let snapshot_reader = store.reader();
     let diagnostics_readers = [store.reader(), store.reader()];
@@ -179,6 +183,7 @@ fn start(mut config: Config, hooks: &Hooks) -> Result<Server, StartError> {
         replica.serve_etcd();
     }
     let process = Arc::new(Process::new(config, disk, build(hooks.commit), now, replica.published(), files));
+    // A stored freeze must be in force before the first batch, in which this node could already lead (C-314).
     replica.set_frozen(process.freeze.id().is_some());
     process.events.add(::diagnostics::EventKind::Other, format!("node {} started", process.config.id));
     let snapshot_options = SnapshotOptions {
@@ -193,6 +198,7 @@ fn start(mut config: Config, hooks: &Hooks) -> Result<Server, StartError> {
     let (handover_done, handed_over) = std::sync::mpsc::channel();
 
     let spawn = || -> io::Result<_> {
+        // A link names the places of both its threads, so all places and links exist before any of them runs.
         let (raft, bulk) = (Place::in_poll()?, Place::in_poll()?);
         memory::attach(&process, raft.parking.clone());
         let (log, lookups) = (Place::in_park(), Place::in_park());
@@ -228,6 +234,7 @@ fn start(mut config: Config, hooks: &Hooks) -> Result<Server, StartError> {
         }
         let of_wal = process.clone();
         let is_removed = move || of_wal.removal.get().is_some();
+        // A stop ends these in this order: no request arrives after the io threads, and no append after the raft thread.
         let threads = vec![
             io_loop::spawn_all(io.loops)?,
             vec![raft.spawn()?],

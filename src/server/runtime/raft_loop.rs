@@ -217,7 +217,8 @@ impl RaftLoop {
         spawn("raft", self.place.stop.clone(), move || self.run())
     }
 
-    /// Runs until the thread is asked to stop.
+    /// Runs until the thread is asked to stop. Each turn takes all input, runs the replica once, and then sends all
+    /// output, so that load makes the batches larger instead of more frequent.
     fn run(mut self) {
         self.process.cores.pin_raft_thread();
         let mut events = Events::with_capacity(256);
@@ -244,6 +245,8 @@ impl RaftLoop {
             self.process.live.inform(now, &mut settings, &mut self.replica);
             self.replica.set_reachable(self.process.addresses.is_reachable());
             self.replica.set_wall_clock(now, LogTime(system::wall_clock_ms()));
+            // Peers and the disk come before clients. Their acknowledgements commit the group in flight, so that new
+            // writes need not wait for it.
             events.iter().filter(|event| event.token() != WAKER).for_each(|event| self.peers.ready(event));
             self.peers.read(now, &mut self.replica);
             self.hand_over_fetchers();
@@ -251,6 +254,8 @@ impl RaftLoop {
             self.take_requests(now);
             self.take_done(now);
             self.take_found(now);
+            // Timers come after all input. If this thread has not run for a while, the heartbeat that proves the leader
+            // alive may already be in a socket (C-15).
             self.peers.timers(now, &mut self.replica, self.links.names.batch());
             self.replica.step(now, Input::Tick);
             // Read the clock again. A follower's promise not to vote, on which read leases rely, must run from after the message arrived (C-14).
@@ -261,6 +266,7 @@ impl RaftLoop {
             }
             self.release_explained();
             seen.observe(now, &mut self.recorder, &self.process);
+            // Each peer gets one write for the whole turn. The append has left already, so the disk works meanwhile.
             self.peers.flush(now, &mut self.replica);
             busy |= self.replica.set_unsent_results(|node| self.peers.unsent_results(node));
             self.flush_links();
@@ -268,6 +274,7 @@ impl RaftLoop {
                 self.links.io.iter().for_each(|io| io.completions.wake_consumer());
             }
             self.publish_peers();
+            // Other threads look at the replica between turns, when its state is that which it has published.
             self.links.errands.take().into_iter().for_each(|errand| errand(&mut self.replica));
         }
         // The process is about to exit, and freeing the state machine key by key would only delay that.

@@ -8,8 +8,8 @@ use datadir::{layout, restore};
 use engine::node::enrolment;
 use engine::node::startup::{self, Storage, StorageError};
 use engine::replica::{Enrolment, Stop};
-use protocol::format::{ClusterIdentity, Member};
-use protocol::Incarnation;
+use protocol::format::ClusterIdentity;
+use protocol::member_list::BackupMark;
 use storage::space::{self, Space};
 use storage::wal;
 
@@ -109,8 +109,7 @@ pub(super) fn open(config: &mut Config) -> Result<Opened, StartError> {
     }
     // The restore has named the founders, so the flags need not.
     if let Some(beginning) = beginning.filter(|beginning| place.is_some() && beginning.members.len() > 1) {
-        let unmarked = |member: &Member| Member { incarnation: Incarnation(0), ..member.clone() };
-        config.members = beginning.members.iter().map(unmarked).collect();
+        config.members = BackupMark::apply(None, &beginning.members);
     }
     let formation = beginning.map(|beginning| restore::formation(dir, &config.members, beginning));
     Ok(Opened { formation: formation.transpose().map_err(refused)?, disk, storage, space, former, place })

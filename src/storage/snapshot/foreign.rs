@@ -14,6 +14,7 @@ use kv::{Bounds, Features, Found, Item, KeyChange, Store, Users, Versioned};
 use protocol::command::Command;
 use protocol::format::{ClusterIdentity, Member};
 use protocol::history::HISTORY_LEVEL;
+use protocol::member_list::BackupMark;
 use protocol::roles::ROLES_LEVEL;
 use protocol::transaction::{Expiry, LARGE_LEVEL};
 use protocol::watch::Happened;
@@ -230,8 +231,8 @@ impl ForeignWriter<'_> {
 
 /// Whether this mark of a founder is from [`ForeignOutline::continuation`]. One in 65,536 other marks passes too, so
 /// the result may only choose the words of a message.
-pub fn is_continuation(mark: Incarnation) -> bool {
-    mark.0 >> CHECKSUM_BITS == CONTINUED_TAG
+pub fn is_continuation(mark: BackupMark) -> bool {
+    mark.hash() >> CHECKSUM_BITS == CONTINUED_TAG
 }
 
 /// The lowest feature level that holds a state.

@@ -11,6 +11,7 @@ use base::disk::Disk;
 use kv::snapshot::{fold, Damaged, Header, Piece, Reason};
 use kv::{provisional, Restored, Store};
 use protocol::format::{ClusterIdentity, Member};
+use protocol::member_list::BackupMark;
 use protocol::roster::Membership;
 use protocol::{Chain, ClusterId, Entry, EntryId, Incarnation, Index, Position, Term};
 
@@ -44,7 +45,7 @@ pub enum Jump {
 /// The starting point of a restored cluster. It is identical on all nodes that are restored from the same file with the same members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RestorePoint {
-    /// The identity of the new cluster. The members' disk ids are not known yet, so the hash of the source file is used as a placeholder.
+    /// The identity of the new cluster. The members' disk ids are not known yet, so they have the [`BackupMark`].
     pub identity: ClusterIdentity,
     /// The position after which the new log begins.
     pub position: Position,
@@ -56,9 +57,7 @@ impl RestorePoint {
     /// The starting point of a new cluster of `members` that begins with the state at position `source`. Only nodes with
     /// the same `hash` form a cluster.
     pub fn after(source: Position, members: &[Member], hash: u64, jump: Jump) -> RestorePoint {
-        let mark = Incarnation(hash.max(1));
-        let mut members: Vec<Member> =
-            members.iter().map(|member| Member { incarnation: mark, ..member.clone() }).collect();
+        let mut members = BackupMark::apply(Some(BackupMark::new(hash)), members);
         members.sort();
         let (cluster, skipped) = match jump {
             Jump::Growing => (cluster_of(&members), limits::RESTORE_REVISIONS_SKIPPED),

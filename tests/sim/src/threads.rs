@@ -222,7 +222,7 @@ impl World {
         self.start_sync(id);
     }
 
-    pub fn log_read(&mut self, id: u32, wanted: raft::ReadLog) {
+    pub fn log_read(&mut self, id: u32, wanted: raft::LogReadRequest) {
         let node = &self.nodes[id as usize];
         match log_reads::read(&node.running().log_reader, wanted) {
             Ok(read) => self.input(id, Input::LogRead(read)),

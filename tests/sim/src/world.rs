@@ -73,7 +73,7 @@ pub enum ProcessEvent {
     /// Runs one iteration of the raft thread.
     Run,
     Synced,
-    LogRead(raft::ReadLog),
+    LogRead(raft::LogReadRequest),
     /// Runs one iteration of the bulk worker.
     Bulk,
     Packet(Thread, ConnectionNumber, Packet),

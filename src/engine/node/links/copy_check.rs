@@ -99,7 +99,7 @@ impl<K: Copy + Ord> Links<K> {
                 "another process with this disk id is connected: the new process is admitted once the other has exited"
             }
             None => {
-                let said = replica::advertised(hello)?;
+                let said = hello.advertised()?;
                 let is_fresh = |at| now.since(at) < Span::millis(limits::WAITING_KEPT_MS);
                 let is_upheld = matches!(self.state_of(hello), Some(State::Upheld(at)) if is_fresh(at));
                 let has_moved = said.peer_address != recorded;

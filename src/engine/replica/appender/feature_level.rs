@@ -45,7 +45,7 @@ impl Appender<'_> {
             // A restored cluster begins at level 0, whatever its state needs.
             self.store.level()
         };
-        let is_recorded = |log: &Raft| log.configuration().level >= level;
+        let is_recorded = |appender: &Raft| appender.configuration().level >= level;
         !is_recorded(self.raft) && self.raise_level(now, level).is_ok() && is_recorded(self.raft)
     }
 

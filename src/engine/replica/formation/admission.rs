@@ -18,10 +18,11 @@ use base::sabotage;
 use health::{peers_difference, Peer};
 use protocol::configuration::MEMBERS_LEVEL;
 use protocol::format::{Hello, Member};
+use protocol::member_list::BackupMark;
 use protocol::starts::START_REPORT_LEVEL;
 use protocol::ClusterId;
 
-use super::hello::{is_known_by_url, mark, Caller};
+use super::hello::{is_known_by_url, Caller};
 use super::{Formation, NEW};
 use crate::replica::Refusal;
 
@@ -114,8 +115,8 @@ impl Formation {
             return Ok(());
         }
         let node = hello.node;
-        let theirs = mark(&members);
-        let ours = mark(&self.initial_members);
+        let theirs = BackupMark::of(&members);
+        let ours = BackupMark::of(&self.initial_members);
         if theirs != ours {
             return Err(Refusal::OtherBackup { node, theirs, own: self.id, ours });
         }

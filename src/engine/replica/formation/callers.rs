@@ -6,11 +6,12 @@ use std::collections::BTreeMap;
 use base::sabotage;
 use base::time::{Span, Time};
 use protocol::format::{Hello, Member};
+use protocol::member_list::BackupMark;
 use protocol::ClusterId;
 
 use super::claims::{self, Decision, Own, Stage, Why};
-use super::hello::{mark, Caller};
-use super::{names, Formation, NEW};
+use super::hello::Caller;
+use super::{names, Formation};
 use crate::limits;
 use crate::replica::{Effects, Intent, Mark, Refusal, Stop};
 
@@ -131,7 +132,7 @@ impl Formation {
         let own = self.own().filter(|_| self.enrolled.is_some() || !self.joins)?;
         let founders = self.identity().map_or(&self.initial_members, |identity| &identity.members);
         let record = self.enrolled.as_ref().map(|enrolled| &enrolled.record);
-        let has_restored_founders = mark(&self.initial_members) != NEW && founders.len() > 1;
+        let has_restored_founders = BackupMark::of(&self.initial_members).is_some() && founders.len() > 1;
         let is_restored = record.map_or(has_restored_founders, |record| record.intent == Intent::Restored);
         let is_damaged = self.is_damaged();
         let stage = match self.identity() {

@@ -1,28 +1,17 @@
-//! The member list in a peer's HELLO. Released versions fix its layout, which has meaning by position:
-//!
-//! | the sender | lists |
-//! |---|---|
-//! | has no cluster | its founders, or only itself if it joins. Each `incarnation` is the [`mark`] of its backup |
-//! | is a member that answers | itself |
-//! | is a member that dials | itself, the dialled node, the other members and reservations, and its leader again |
+//! This node's HELLO, and what a peer's HELLO says about its sender. [`protocol::member_list`] has the layout.
 //!
 //! A reservation is listed without a disk id, and so is a member that has not answered at its updated address.
-//! Earlier versions ignore the `incarnation` of a member's first entry, so it carries a [`Token`] and two flags.
 
 use protocol::format::{Hello, Member, Purpose};
+use protocol::member_list::SenderFlags;
 use protocol::{ClusterId, Incarnation, NodeId};
 
 use super::{Formation, NEW};
 use crate::replica::Token;
 
-/// The feature level from which the flags are sent. Before it, a restored member has its mark in their place.
-const FLAGS_LEVEL: u32 = 8;
-const HAS_TOKEN: u64 = 1 << 32;
-const KEEPS_ADDRESS: u64 = 1 << 33;
-
 impl Formation {
     pub(in crate::replica) fn hello(&self) -> Hello {
-        Hello {
+        let mut hello = Hello {
             version_min: protocol::VERSION_MIN,
             version_max: protocol::VERSION_MAX,
             feature_level: protocol::FEATURE_LEVEL,
@@ -30,26 +19,28 @@ impl Formation {
             cluster: self.cluster(),
             node: self.id,
             incarnation: self.incarnation,
-            initial_members: match self.identity() {
-                Some(_) => Vec::from_iter(self.own_entry()),
-                None => self.initial_members.clone(),
-            },
+            initial_members: Vec::new(),
             life: self.start_records.own.clone(),
+        };
+        if self.identity().is_none() {
+            hello.initial_members.clone_from(&self.initial_members);
+        } else if let Some((own, flags)) = self.own_entry() {
+            hello.list_sender(own, flags);
         }
+        hello
     }
 
     /// A member's first entry, which advertises its addresses. Older versions ignore them.
-    fn own_entry(&self) -> Option<Member> {
+    fn own_entry(&self) -> Option<(Member, SenderFlags)> {
         let mut entry = self.own()?.clone();
-        let token = self.enrolled.as_ref().and_then(|enrolled| enrolled.record.token);
-        let mut flags = token.map_or(0, |Token(token)| HAS_TOKEN | u64::from(token));
+        let token = self.enrolled.as_ref().and_then(|enrolled| enrolled.record.token).map(|Token(token)| token);
         // A MemberUpdate counts without a restart, because the flags of the next member that is added have the updated
         // address (C-138).
-        if let Some(recorded) = self.kept_address() {
+        let kept = self.kept_address();
+        if let Some(recorded) = kept {
             recorded.clone_into(&mut entry.peer_address);
-            flags |= KEEPS_ADDRESS;
         }
-        Some(Member { incarnation: Incarnation(flags), ..entry })
+        Some((entry, SenderFlags { token, keeps_address: kept.is_some() }))
     }
 
     /// Completes the HELLO with which a member dials `to`.
@@ -59,10 +50,9 @@ impl Formation {
         for place in places.iter_mut().filter(|place| self.former_address(place).is_some()) {
             place.incarnation = NEW;
         }
-        let place = |id| places.iter().find(move |member| member.id == id);
-        let Some(dialled) = place(to).filter(|_| self.identity().is_some()) else { return };
-        let others = places.iter().filter(|member| ![self.id, to].contains(&member.id));
-        hello.initial_members.extend([dialled].into_iter().chain(others).chain(leader.and_then(place)).cloned());
+        if self.identity().is_some() {
+            hello.list_members(&places, to, leader);
+        }
     }
 }
 
@@ -85,21 +75,16 @@ pub(super) struct Caller {
 
 impl Caller {
     pub(super) fn of(hello: &Hello) -> Option<Caller> {
-        let own = advertised(hello)?;
-        let is_member = hello.cluster != ClusterId(0);
-        let flags = if is_member && hello.feature_level >= FLAGS_LEVEL { own.incarnation.0 } else { 0 };
-        let (last, earlier) = hello.initial_members.split_last()?;
-        let names_leader = is_member && earlier.iter().any(|member| member.id == last.id);
-        let listed = if names_leader { earlier } else { &hello.initial_members };
+        let SenderFlags { token, keeps_address } = hello.sender_flags();
         Some(Caller {
             cluster: hello.cluster,
             node: hello.node,
-            address: own.peer_address.clone(),
-            others: listed.iter().filter(|member| member.id != hello.node).cloned().collect(),
-            is_leader: names_leader && last.id == hello.node,
-            is_restored: !is_member && mark(listed) != NEW,
-            token: (flags & HAS_TOKEN != 0).then_some(Token(flags as u32)),
-            keeps_address: flags & KEEPS_ADDRESS != 0,
+            address: hello.advertised()?.peer_address.clone(),
+            others: hello.others().cloned().collect(),
+            is_leader: hello.leader() == Some(hello.node),
+            is_restored: hello.backup_mark().is_some(),
+            token: token.map(Token),
+            keeps_address,
         })
     }
 
@@ -118,18 +103,8 @@ impl Caller {
     }
 }
 
-/// The entry of a HELLO's sender in its own member list.
-pub(crate) fn advertised(hello: &Hello) -> Option<&Member> {
-    hello.initial_members.iter().find(|member| member.id == hello.node)
-}
-
 /// Whether the sender runs under etcd's flags. Such a node advertises no client address in HELLO, because it publishes
 /// its client URLs through the log.
 pub(crate) fn is_known_by_url(hello: &Hello) -> bool {
-    advertised(hello).is_some_and(|said| said.client_address.is_empty())
-}
-
-/// The mark that identifies the backup from which these founders were restored, or [`NEW`].
-pub(super) fn mark(founders: &[Member]) -> Incarnation {
-    founders.first().map_or(NEW, |member| member.incarnation)
+    hello.advertised().is_some_and(|said| said.client_address.is_empty())
 }

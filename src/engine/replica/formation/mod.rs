@@ -34,6 +34,7 @@ use base::time::{Span, Time};
 use kv::provisional;
 use protocol::configuration::MEMBERS_LEVEL;
 use protocol::format::{ClusterIdentity, Hello, Member};
+use protocol::member_list::BackupMark;
 use protocol::message::{Envelope, Message};
 use protocol::roster::{Listing, Membership};
 use protocol::{ClusterId, Incarnation, NodeId, Term};
@@ -44,9 +45,9 @@ use super::Settings;
 use crate::limits::IDENTITY_RESEND_MS;
 use callers::Callers;
 use enrolled::Enrolled;
-use hello::{mark, Caller};
+use hello::Caller;
 
-pub(crate) use hello::{advertised, is_known_by_url};
+pub(crate) use hello::is_known_by_url;
 pub(super) use refusal::ReceivedRefusal;
 pub use refusal::Refusal;
 pub(crate) use start_records::lacks_start;
@@ -235,7 +236,7 @@ impl Formation {
 
     /// The sender of a HELLO, with the addresses that it advertises.
     fn sender_of(&self, hello: &Hello) -> Option<Member> {
-        advertised(hello).map(|said| self.completed(said, hello.incarnation))
+        hello.advertised().map(|said| self.completed(said, hello.incarnation))
     }
 
     /// Adds the disk id to advertised addresses. A node that advertises no client address keeps the recorded one.
@@ -261,7 +262,7 @@ impl Formation {
 
     /// Whether this node was restored from a backup, and has not formed its cluster yet.
     pub(super) fn is_restored_founder(&self) -> bool {
-        self.identity().is_none() && mark(&self.initial_members) != NEW
+        self.identity().is_none() && BackupMark::of(&self.initial_members).is_some()
     }
 
     /// Whether this node has set its data aside, and waits for a new copy from the same cluster (C-34).
@@ -337,7 +338,7 @@ impl Formation {
 
     /// The member that the sender is, or whose place it would take. Under etcd's flags, its id may be only a rank.
     fn member_for(&self, hello: &Hello) -> Option<&Member> {
-        self.members.iter().find(|member| match advertised(hello).filter(|_| is_known_by_url(hello)) {
+        self.members.iter().find(|member| match hello.advertised().filter(|_| is_known_by_url(hello)) {
             Some(said) => said.peer_address == member.peer_address || hello.incarnation == member.incarnation,
             None => hello.node == member.id,
         })
@@ -606,7 +607,7 @@ impl Formation {
     }
 }
 
-/// The incarnation in the initial member list of nodes that were not restored from a backup.
+/// Stands for a disk id that is not known, such as that of a reservation.
 pub(super) const NEW: Incarnation = Incarnation(0);
 
 /// Whether both members have the same disk id but different addresses.

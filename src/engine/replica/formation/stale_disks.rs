@@ -12,7 +12,7 @@ use protocol::starts::StartReport;
 use protocol::NodeId;
 use raft::Raft;
 
-use super::{advertised, is_known_by_url, Formation, ReceivedRefusal};
+use super::{is_known_by_url, Formation, ReceivedRefusal};
 use crate::replica::{Effects, Mark, Published, Refusal, Seen, Settings, Stop};
 
 /// The lowest feature level at which nodes exit on [`Refusal::ShortLog`].
@@ -44,7 +44,7 @@ fn renewal(hello: &Hello, raft: &Raft, formation: &Formation) -> Option<Refusal>
         return None;
     }
     let member = raft.configuration().member(hello.node)?;
-    if advertised(hello)?.peer_address != member.peer_address {
+    if hello.advertised()?.peer_address != member.peer_address {
         return None;
     }
     let is_connected = formation.is_disk_connected(member);

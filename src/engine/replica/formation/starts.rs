@@ -7,9 +7,9 @@ use protocol::format::Hello;
 use protocol::starts::{StartReport, START_REPORT_LEVEL};
 use protocol::{ClusterId, NodeId};
 
-use super::hello::{is_known_by_url, mark};
+use super::hello::is_known_by_url;
 use super::start_records::lacks_start;
-use super::{Formation, NEW};
+use super::Formation;
 use crate::replica::{Control, Effects, Seen};
 
 impl Formation {
@@ -30,7 +30,7 @@ impl Formation {
         let voters = &self.configuration.voters;
         let voter =
             self.member_for(hello).filter(|member| voters.contains(member) && !self.is_disk_connected(member))?;
-        let is_empty = hello.cluster == ClusterId(0) && mark(&hello.initial_members) == NEW;
+        let is_empty = hello.cluster == ClusterId(0) && hello.backup_mark().is_none();
         // With raftkv's own settings, the refusal of a new disk names the way out itself.
         let is_lost = is_empty && is_known_by_url(hello) && hello.incarnation != voter.incarnation;
         if !is_lost && self.start_records.missing_start(hello).is_none() && hello.life.former != voter.incarnation {

@@ -9,7 +9,7 @@ use protocol::format::Hello;
 use protocol::roster::ROSTER_LEVEL;
 use protocol::{ClusterId, NodeId};
 
-use super::hello::{advertised, is_known_by_url, Caller};
+use super::hello::{is_known_by_url, Caller};
 use super::{Formation, NEW};
 use crate::limits::ADDRESS_BYTES_MAX;
 use crate::replica::published::Waiting;
@@ -28,7 +28,7 @@ impl Formation {
     /// Lists a node that has answered at the address that is recorded for its id, if only that can get it admitted.
     /// Returns whether it was listed.
     pub(in crate::replica) fn answered(&mut self, now: Time, hello: &Hello) -> bool {
-        let has_place = advertised(hello).is_some_and(|said| self.has_place(said.id, &said.peer_address));
+        let has_place = hello.advertised().is_some_and(|said| self.has_place(said.id, &said.peer_address));
         let can_be_bound = has_place && hello.feature_level >= ROSTER_LEVEL;
         can_be_bound && self.must_answer(hello) && self.list_as_waiting(now, hello, true)
     }

@@ -147,50 +147,57 @@ impl Trimming {
     }
 
     /// Proposes a compaction if the history is too large, or exceeds its retention.
-    pub fn trim_if_due(&mut self, now: Time, effects: &mut Effects, log: &mut Appender<'_>, space: &HistorySpace<'_>) {
+    pub fn trim_if_due(
+        &mut self,
+        now: Time,
+        effects: &mut Effects,
+        appender: &mut Appender<'_>,
+        space: &HistorySpace<'_>,
+    ) {
         self.next = Time::NEVER;
-        if self.awaits_history(log.store) {
-            return self.ask_for_history(now, effects, log);
+        if self.awaits_history(appender.store) {
+            return self.ask_for_history(now, effects, appender);
         }
-        self.note_peak(log.store, space);
-        let Some(bounds) = log.store.history_bounds() else { return };
-        let is_leader = log.raft.is_leader();
-        let is_behind = log.store.applied() < log.raft.commit_index();
+        self.note_peak(appender.store, space);
+        let Some(bounds) = appender.store.history_bounds() else { return };
+        let is_leader = appender.raft.is_leader();
+        let is_behind = appender.store.applied() < appender.raft.commit_index();
         // A leader's entry that is not applied yet holds the needed compaction.
-        let is_in_log = self.last.is_some_and(|id| id.term == log.raft.term() && id.index > log.store.applied());
-        if is_leader && is_in_log || log.store.is_unfinished() {
+        let is_in_log =
+            self.last.is_some_and(|id| id.term == appender.raft.term() && id.index > appender.store.applied());
+        if is_leader && is_in_log || appender.store.is_unfinished() {
             return;
         }
-        let shed = if log.store.has_shed_history() { bounds.compacted } else { Index(0) };
+        let shed = if appender.store.has_shed_history() { bounds.compacted } else { Index(0) };
         let for_size = if is_leader {
-            sabotage!(HistoryNotTrimmed, self.compaction_for_size(now, log, space), Index(0))
+            sabotage!(HistoryNotTrimmed, self.compaction_for_size(now, appender, space), Index(0))
         } else {
             Index(0)
         };
-        let revision = compaction_for_memory(is_leader, log.store, space)
-            .max(compaction_for_disk(log.raft, log.store, space))
+        let revision = compaction_for_memory(is_leader, appender.store, space)
+            .max(compaction_for_disk(appender.raft, appender.store, space))
             .max(for_size)
             .max(shed);
         if revision == Index(0) {
-            return self.auto_compact(now, effects, log);
+            return self.auto_compact(now, effects, appender);
         }
         if now >= self.not_before {
             let pause = if is_behind && !is_leader { limits::HISTORY_TRIM_BEHIND_MS } else { limits::HISTORY_TRIM_MS };
             self.not_before = now + Span::millis(pause);
-            self.propose_history(now, HistoryAction::Trim(revision), effects, log);
+            self.propose_history(now, HistoryAction::Trim(revision), effects, appender);
         }
         self.next = self.not_before;
     }
 
     /// Leader only: proposes the compaction that the retention asks for. It is no trim, because no size limit has cut
     /// the history short.
-    fn auto_compact(&mut self, now: Time, effects: &mut Effects, log: &mut Appender<'_>) {
+    fn auto_compact(&mut self, now: Time, effects: &mut Effects, appender: &mut Appender<'_>) {
         let Some(schedule) = &mut self.auto_compaction else { return };
-        let Some(log_time) = log.raft.log_time(now) else { return };
-        let revision = schedule.poll(now, log_time, log.store);
+        let Some(log_time) = appender.raft.log_time(now) else { return };
+        let revision = schedule.poll(now, log_time, appender.store);
         self.next = self.next.min(schedule.next);
         if let Some(revision) = revision {
-            self.propose_history(now, HistoryAction::Compact(revision), effects, log);
+            self.propose_history(now, HistoryAction::Compact(revision), effects, appender);
         }
     }
 
@@ -204,15 +211,16 @@ impl Trimming {
     }
 
     /// The compaction that keeps the history within `history-bytes-max`, apart from its young changes, or 0.
-    fn compaction_for_size(&mut self, now: Time, log: &Appender<'_>, space: &HistorySpace<'_>) -> Index {
-        let bytes = log.store.history_size().bytes;
+    fn compaction_for_size(&mut self, now: Time, appender: &Appender<'_>, space: &HistorySpace<'_>) -> Index {
+        let bytes = appender.store.history_size().bytes;
         if bytes <= self.bytes_max {
             return Index(0);
         }
-        let to_keep = |limit| log.store.compaction_to_keep(limit);
+        let to_keep = |limit| appender.store.compaction_to_keep(limit);
         let for_limit = || to_keep(HistoryLimit::Bytes(with_slack(self.bytes_max)));
-        let is_memory_free = space.memory.knows_all_memory(now, log.formation) && !space.memory.binding().is_disk_short;
-        let log_time = log.raft.log_time(now);
+        let is_memory_free =
+            space.memory.knows_all_memory(now, appender.formation) && !space.memory.binding().is_disk_short;
+        let log_time = appender.raft.log_time(now);
         let Some(log_time) = log_time.filter(|_| self.min_age_ms > 0 && is_memory_free) else {
             return for_limit();
         };
@@ -235,38 +243,45 @@ impl Trimming {
 
     /// Proposes to turn history on. The node first applies the committed entries, because one of them may have done so
     /// already.
-    fn ask_for_history(&mut self, now: Time, effects: &mut Effects, log: &mut Appender<'_>) {
-        if log.raft.leader().is_none() {
+    fn ask_for_history(&mut self, now: Time, effects: &mut Effects, appender: &mut Appender<'_>) {
+        if appender.raft.leader().is_none() {
             return;
         }
-        let is_in_log = self.last.is_some_and(|id| id.term == log.raft.term() && id.index > log.store.applied());
-        if now >= self.not_before && !is_in_log && log.store.applied() >= log.raft.commit_index() {
+        let is_in_log =
+            self.last.is_some_and(|id| id.term == appender.raft.term() && id.index > appender.store.applied());
+        if now >= self.not_before && !is_in_log && appender.store.applied() >= appender.raft.commit_index() {
             self.not_before = now + Span::millis(limits::HISTORY_WANTED_MS);
-            self.propose_history(now, HistoryAction::On, effects, log);
+            self.propose_history(now, HistoryAction::On, effects, appender);
         }
         self.next = if self.not_before > now { self.not_before } else { Time::NEVER };
     }
 
-    fn propose_history(&mut self, now: Time, action: HistoryAction, effects: &mut Effects, log: &mut Appender<'_>) {
+    fn propose_history(
+        &mut self,
+        now: Time,
+        action: HistoryAction,
+        effects: &mut Effects,
+        appender: &mut Appender<'_>,
+    ) {
         let mut body = Vec::new();
         Command::History(action).encode(&mut body);
-        let Some(leader) = log.raft.leader() else { return };
-        let term = log.raft.term();
-        if leader != log.formation.id() {
-            if log.formation.has_member(leader) && log.formation.supports_level(leader, HISTORY_LEVEL) {
+        let Some(leader) = appender.raft.leader() else { return };
+        let term = appender.raft.term();
+        if leader != appender.formation.id() {
+            if appender.formation.has_member(leader) && appender.formation.supports_level(leader, HISTORY_LEVEL) {
                 base::mark!("replica: follower asked for a compaction");
                 let write = Write { user: UserId::LOCAL, body: body.into(), ..Write::default() };
-                let envelope = log.formation.envelope(leader, Message::Forward { number: UNANSWERED, write });
+                let envelope = appender.formation.envelope(leader, Message::Forward { number: UNANSWERED, write });
                 effects.messages.push(Envelope { term, ..envelope }.into());
             }
             return;
         }
-        let is_raised = matches!(log.raise_level(now, HISTORY_LEVEL), Ok(Raised::Recorded));
-        let is_ready = is_raised && (action != HistoryAction::On || log.log_time_if_wrong(now));
+        let is_raised = matches!(appender.raise_level(now, HISTORY_LEVEL), Ok(Raised::Recorded));
+        let is_ready = is_raised && (action != HistoryAction::On || appender.log_time_if_wrong(now));
         if is_ready {
             base::mark!("replica: history trimmed");
             let proposal = Proposal { user: UserId::LOCAL, ..Proposal::own(EntryKind::Command, body) };
-            self.last = log.raft.append_as_leader(now, proposal).ok();
+            self.last = appender.raft.append_as_leader(now, proposal).ok();
         }
         effects.more = true;
     }

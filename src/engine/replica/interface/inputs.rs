@@ -219,7 +219,7 @@ pub enum Input {
         sync_us: u32,
     },
     /// The bulk worker's answer to one of [`Effects::read_log`].
-    LogRead(raft::LogRead),
+    LogRead(raft::LogReadResponse),
     /// Reports which kinds of writes the free disk space now allows (C-41).
     Capacity(Capacity),
     /// Reports what the replica must do to keep its files within the disk (C-41).

@@ -56,7 +56,7 @@ pub struct Effects {
     /// Replies, each with its io loop. The state that they refer to is already published.
     pub completions: Vec<(u16, Completion)>,
     /// Log reads for the bulk worker.
-    pub read_log: Vec<raft::ReadLog>,
+    pub read_log: Vec<raft::LogReadRequest>,
     /// A snapshot to take, while no other is taken or fetched. The worker answers with [`Input::SnapshotTaken`].
     pub take_snapshot: Option<TakeSnapshot>,
     /// A snapshot to fetch, while no other is taken or fetched. The worker answers with [`Input::SnapshotFetched`].
@@ -107,7 +107,7 @@ pub enum Effect<'a> {
     Append(raft::Append),
     Messages(Drain<'a, PeerMessage>),
     Completions(Drain<'a, (u16, Completion)>),
-    ReadLog(raft::ReadLog),
+    ReadLog(raft::LogReadRequest),
     TakeSnapshot(TakeSnapshot),
     Retired(Retired),
     Discarded(Box<Restored>),

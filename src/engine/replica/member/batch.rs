@@ -21,19 +21,42 @@ use crate::replica::relay::{Relay, Route};
 use crate::replica::{Completion, Effects, Mark, PeerMessage, Stop};
 
 impl Member {
-    /// Runs one batch.
+    /// Runs one batch. Each stage needs the results of the one before, so none of them can be swapped.
     pub fn run_batch(&mut self, now: Time, local: &mut Local) {
+        // Requests enter Raft first, so that all new entries share one append, and all reads one round.
+        self.propose(now, local);
+        // A request that has waited for a check of the disks may append an entry, and a probe is an append too. Both
+        // must reach Raft before its work is taken, and a leader's report of its stop must leave before TIMEOUT_NOW.
+        let has_reviewed_members = self.watch_disks(now, local);
+        // Raft now derives the append, the messages and the committed entries from all that it was given.
+        self.take_ready(now, local);
+        let has_committed = self.apply(now, has_reviewed_members, local);
+        // Snapshots, changes of members and expiry depend on the applied state. What they append leaves with the next
+        // batch, which they ask for.
+        self.maintain(now, has_reviewed_members, local);
+        // A read waits until its index is applied, and a forwarded write may have been abandoned by the last stage.
+        self.answer(now, local);
+        self.end_batch(now, has_committed, local);
+    }
+
+    /// Passes the waiting renewals, writes and reads to Raft.
+    fn propose(&mut self, now: Time, local: &mut Local) {
         let mut checks = checks!(self, local);
-        self.writes.renewals().propose(now, &mut checks.log, &mut self.reads, &mut local.effects);
+        self.writes.renewals().propose(now, &mut checks.appender, &mut self.reads, &mut local.effects);
         self.writes.admit_forwarded(now, &mut checks, &local.published, &mut local.effects);
+        // On a leader, the relay's writes join the queue here, and so share the group that follows.
         self.send_relayed(now, local);
+        // A write is admitted by the memory plan, which must know of the inputs of this batch (C-95).
         self.plan_if_due(now, local);
         self.propose_writes(now, local);
         self.ask_reads(now, local);
-        let has_reviewed_members = self.watch_disks(now, local);
-        self.take_ready(now, local);
+    }
+
+    /// Applies the committed entries, which gives their writes a result. Returns whether there were any.
+    fn apply(&mut self, now: Time, has_reviewed_members: bool, local: &mut Local) -> bool {
         let has_committed = !self.ready.committed.is_empty();
         let before = local.store.applied();
+        // A long entry is applied in slices, so the store may have work although nothing new is committed (C-85).
         if has_committed || local.store.is_unfinished() {
             self.apply_committed(local);
         }
@@ -45,20 +68,35 @@ impl Member {
             self.ready.committed.clear();
             self.measure_after_applying(now, local);
         }
+        has_committed
+    }
+
+    /// Does the work that no client has asked for.
+    fn maintain(&mut self, now: Time, has_reviewed_members: bool, local: &mut Local) {
         self.take_snapshot_if_due(now, local);
+        // The end of a transfer must be known first, because a change of members may have waited for it.
         self.settle_leadership(now, local);
         self.maintain_members(now, local);
         self.append_own_entries(now, local);
         self.trim_if_due(now, has_reviewed_members, local);
+    }
+
+    /// Answers the reads, and the writes that other nodes or the relay wait for.
+    fn answer(&mut self, now: Time, local: &mut Local) {
         self.answer_reads(now, local);
         local.watches.announce(&mut local.effects, &local.formation);
         self.writes.answer_forwarded(now, &mut local.effects, &mut self.raft, &local.formation, &mut local.relay);
         local.relay.complete(now, || Route::current(&self.raft, &local.formation), &mut local.effects);
+    }
+
+    /// Does what depends on everything else that the batch has done.
+    fn end_batch(&mut self, now: Time, has_committed: bool, local: &mut Local) {
         local.finish_batch(now);
         local.effects.more |= has_committed && self.is_plan_due(now, local);
         self.writes.return_credits(&mut local.effects);
-        let log = local.rules.appender(&mut self.raft, &local.store, &local.formation);
-        local.lease.publish(&local.effects, &log, &local.published);
+        // The io threads must learn of the end of a read lease before this batch's messages leave (C-14).
+        let appender = local.rules.appender(&mut self.raft, &local.store, &local.formation);
+        local.lease.publish(&local.effects, &appender, &local.published);
     }
 
     pub fn propose_waiting(&mut self, now: Time, local: &mut Local) -> bool {
@@ -76,7 +114,7 @@ impl Member {
             let current = || Route::current(&self.raft, &local.formation);
             let Some(route) = local.relay.route_queue(now, queue, current) else { continue };
             let mut checks = checks!(self, local);
-            while let Some(write) = local.relay.send(now, queue, route, &checks.log, &mut local.effects) {
+            while let Some(write) = local.relay.send(now, queue, route, &checks.appender, &mut local.effects) {
                 self.writes.submit_forwarded(now, write, &mut checks, &mut local.effects);
             }
         }
@@ -90,8 +128,8 @@ impl Member {
 
     fn ask_reads(&mut self, now: Time, local: &mut Local) {
         self.reads.ask(now, &mut self.raft);
-        let mut log = local.rules.appender(&mut self.raft, &local.store, &local.formation);
-        local.lease.renew(&mut log, &local.published);
+        let mut appender = local.rules.appender(&mut self.raft, &local.store, &local.formation);
+        local.lease.renew(&mut appender, &local.published);
     }
 
     /// Returns whether it has reviewed the members' reports.
@@ -220,7 +258,7 @@ impl Member {
         effects.more |= self.reads.note_leader(now, self.raft.leader());
         let mut checks = checks!(self, local);
         effects.more |= self.writes.propose_blocked(now, &mut checks, effects);
-        self.members.settle_transfer(now, effects, &local.lease, &checks.log);
+        self.members.settle_transfer(now, effects, &local.lease, &checks.appender);
         let before = std::mem::replace(&mut self.withheld_vote, self.raft.withheld_vote());
         local.names_changed |= before != self.withheld_vote;
     }
@@ -233,10 +271,10 @@ impl Member {
         }
         self.members.answer_changes(&self.raft, effects);
         let last = self.raft.last();
-        let mut log = local.rules.appender(&mut self.raft, &local.store, &local.formation);
-        effects.more |= calls.advance(now, &mut log, &mut self.members, &mut local.disks, settings, effects);
-        self.members.change_if_due(now, effects, &mut log, settings);
-        local.names_changed |= self.members.yield_if_outranked(now, &mut log, &mut local.disks, settings, effects);
+        let mut appender = local.rules.appender(&mut self.raft, &local.store, &local.formation);
+        effects.more |= calls.advance(now, &mut appender, &mut self.members, &mut local.disks, settings, effects);
+        self.members.change_if_due(now, effects, &mut appender, settings);
+        local.names_changed |= self.members.yield_if_outranked(now, &mut appender, &mut local.disks, settings, effects);
         stale_disks::check_starts(effects, &self.raft, &mut local.formation, settings);
         // A change of members takes effect when it is appended, and a routine input may have led to it.
         if self.raft.last() != last {
@@ -251,10 +289,10 @@ impl Member {
             return;
         }
         let effects = &mut local.effects;
-        let mut log = local.rules.appender(&mut self.raft, &local.store, &local.formation);
-        effects.more |= log.remove_expired_if_due(now);
-        effects.more |= log.raise_level_if_due(now, &local.published);
-        effects.more |= log.date_history_if_due(now);
+        let mut appender = local.rules.appender(&mut self.raft, &local.store, &local.formation);
+        effects.more |= appender.remove_expired_if_due(now);
+        effects.more |= appender.raise_level_if_due(now, &local.published);
+        effects.more |= appender.date_history_if_due(now);
     }
 
     fn answer_reads(&mut self, now: Time, local: &mut Local) {

@@ -5,7 +5,7 @@
 macro_rules! checks {
     ($member:ident, $local:ident) => {
         $crate::replica::writes::Checks {
-            log: $local.rules.appender(&mut $member.raft, &$local.store, &$local.formation),
+            appender: $local.rules.appender(&mut $member.raft, &$local.store, &$local.formation),
             memory: &mut $local.memory,
             capacity: &mut $local.capacity,
             users: &$local.users,
@@ -98,8 +98,8 @@ impl Member {
 
     /// Takes over the connections of a node that has just stored its cluster identity.
     pub fn meet_peers(&mut self, now: Time, identity: &ClusterIdentity, local: &mut Local) {
-        let mut log = local.rules.appender(&mut self.raft, &local.store, &local.formation);
-        local.lease.enable_founder_leases(identity, &mut log, &local.settings);
+        let mut appender = local.rules.appender(&mut self.raft, &local.store, &local.formation);
+        local.lease.enable_founder_leases(identity, &mut appender, &local.settings);
         for id in local.formation.connected_ids().filter(|id| local.formation.has_member(*id)) {
             self.raft.step(now, raft::Input::Connected(id));
         }
@@ -163,12 +163,12 @@ impl Member {
                 local.disks.hold(request)
             }
             Request::Lead { reply_to, member } => {
-                let mut log = local.rules.appender(&mut self.raft, &local.store, &local.formation);
-                self.members.request_transfer(now, reply_to, member, &mut log, &mut local.effects);
+                let mut appender = local.rules.appender(&mut self.raft, &local.store, &local.formation);
+                self.members.request_transfer(now, reply_to, member, &mut appender, &mut local.effects);
             }
             Request::Change { reply_to, change } => {
-                let mut log = local.rules.appender(&mut self.raft, &local.store, &local.formation);
-                self.members.request_change(now, reply_to, &change, &mut log, &local.settings, &mut local.effects);
+                let mut appender = local.rules.appender(&mut self.raft, &local.store, &local.formation);
+                self.members.request_change(now, reply_to, &change, &mut appender, &local.settings, &mut local.effects);
             }
             _ => local.request(now, request),
         }
@@ -309,13 +309,13 @@ impl Member {
     }
 
     pub fn about_to_stop(&mut self, now: Time, local: &mut Local) {
-        let mut log = local.rules.appender(&mut self.raft, &local.store, &local.formation);
-        self.members.about_to_stop(now, &mut log);
+        let mut appender = local.rules.appender(&mut self.raft, &local.store, &local.formation);
+        self.members.about_to_stop(now, &mut appender);
     }
 
     pub fn hand_over(&mut self, now: Time, local: &mut Local) {
-        let mut log = local.rules.appender(&mut self.raft, &local.store, &local.formation);
-        self.members.hand_over(now, &mut log);
+        let mut appender = local.rules.appender(&mut self.raft, &local.store, &local.formation);
+        self.members.hand_over(now, &mut appender);
     }
 
     pub fn change_members(
@@ -324,8 +324,8 @@ impl Member {
         change: &Change,
         local: &mut Local,
     ) -> Result<Option<EntryId>, NotChanged> {
-        let mut log = local.rules.appender(&mut self.raft, &local.store, &local.formation);
-        change_members(now, change, &mut log, &local.settings)
+        let mut appender = local.rules.appender(&mut self.raft, &local.store, &local.formation);
+        change_members(now, change, &mut appender, &local.settings)
     }
 
     pub fn next_deadline(&self, local: &Local) -> Time {

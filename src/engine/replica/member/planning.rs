@@ -59,8 +59,8 @@ impl Member {
         let is_due = local.chores.has_changes() || has_reviewed_members || local.trimming.is_due(now, &local.store);
         // The log must end where the last safety copy does.
         if is_due && !self.snapshots.is_finishing() {
-            let mut log = local.rules.appender(&mut self.raft, &local.store, &local.formation);
-            local.trimming.trim_if_due(now, &mut local.effects, &mut log, &history_space!(self, local));
+            let mut appender = local.rules.appender(&mut self.raft, &local.store, &local.formation);
+            local.trimming.trim_if_due(now, &mut local.effects, &mut appender, &history_space!(self, local));
         }
     }
 

@@ -154,28 +154,28 @@ impl MemberCalls {
     pub fn advance(
         &mut self,
         now: Time,
-        log: &mut Appender<'_>,
+        appender: &mut Appender<'_>,
         members: &mut Members,
         disks: &mut Disks,
         settings: &Settings,
         effects: &mut Effects,
     ) -> bool {
         if now >= self.publish_due {
-            self.publish_self(now, log.raft, log.formation, settings);
+            self.publish_self(now, appender.raft, appender.formation, settings);
         }
         if self.made.is_empty() && self.received.is_empty() {
             return false;
         }
-        self.send_calls(now, log.raft, log.formation, effects);
-        let before = (log.raft.last(), members.is_handing_over());
-        self.serve_calls(now, log.formation, effects, |first| match first.entry {
-            Some((entry, node)) => fate_of_change(entry, log.raft).map(|is_committed| {
+        self.send_calls(now, appender.raft, appender.formation, effects);
+        let before = (appender.raft.last(), members.is_handing_over());
+        self.serve_calls(now, appender.formation, effects, |first| match first.entry {
+            Some((entry, node)) => fate_of_change(entry, appender.raft).map(|is_committed| {
                 is_committed.then_some(Done { node, index: entry.index }).ok_or(CallError::Unknown)
             }),
-            None => serve_call(now, first, log, members, disks, settings).transpose(),
+            None => serve_call(now, first, appender, members, disks, settings).transpose(),
         });
-        let has_acted = (log.raft.last(), members.is_handing_over()) != before;
-        self.finish_calls(now, Some(log.raft), log.formation, effects);
+        let has_acted = (appender.raft.last(), members.is_handing_over()) != before;
+        self.finish_calls(now, Some(appender.raft), appender.formation, effects);
         has_acted || disks.is_check_wanted()
     }
 
@@ -317,30 +317,30 @@ fn call_error(why: NotChanged) -> CallError {
 fn serve_call(
     now: Time,
     received: &mut Received,
-    log: &mut Appender<'_>,
+    appender: &mut Appender<'_>,
     members: &mut Members,
     disks: &mut Disks,
     settings: &Settings,
 ) -> Result<Option<Done>, CallError> {
-    if !log.raft.is_leader() {
+    if !appender.raft.is_leader() {
         return Err(CallError::NoLeader);
     }
-    if !log.raft.is_configuration_committed() || members.is_handing_over() {
+    if !appender.raft.is_configuration_committed() || members.is_handing_over() {
         return Ok(None);
     }
-    let index = log.raft.commit_index();
+    let index = appender.raft.commit_index();
     let learners_max = settings.learners_max;
-    let (node, step) = roster::decide(log.raft.configuration(), received.from, &received.call, learners_max)?;
+    let (node, step) = roster::decide(appender.raft.configuration(), received.from, &received.call, learners_max)?;
     let appended = match step {
         Step::Nothing => Ok(None),
         Step::Append(next) => {
-            check_membership(&next, log).and_then(|()| append_membership(now, next, log.raft)).map(Some)
+            check_membership(&next, appender).and_then(|()| append_membership(now, next, appender.raft)).map(Some)
         }
-        Step::Change(_) if disks.must_await_check(now, log.raft) => Err(NotChanged::Busy),
-        Step::Change(MemberChange::Remove { node, .. }) if node == log.formation.id() => {
-            Err(step_aside(now, log, members))
+        Step::Change(_) if disks.must_await_check(now, appender.raft) => Err(NotChanged::Busy),
+        Step::Change(MemberChange::Remove { node, .. }) if node == appender.formation.id() => {
+            Err(step_aside(now, appender, members))
         }
-        Step::Change(change) => change_members(now, &Change { change, is_rehearsal: false }, log, settings),
+        Step::Change(change) => change_members(now, &Change { change, is_rehearsal: false }, appender, settings),
     };
     match appended {
         Ok(None) => return Ok(Some(Done { node, index })),
@@ -353,13 +353,13 @@ fn serve_call(
 
 /// Hands the leadership over, because the successor must remove this node (C-35). Returns why it is not removed
 /// now.
-fn step_aside(now: Time, log: &mut Appender<'_>, members: &mut Members) -> NotChanged {
-    if would_leave_quorum(now, log) {
-        members.hand_over(now, log);
+fn step_aside(now: Time, appender: &mut Appender<'_>, members: &mut Members) -> NotChanged {
+    if would_leave_quorum(now, appender) {
+        members.hand_over(now, appender);
     }
-    if log.raft.configuration().voters.len() == 1 {
+    if appender.raft.configuration().voters.len() == 1 {
         NotChanged::LeadsAlone
-    } else if members.is_handing_over() || log.raft.awaits_first_replies(now) {
+    } else if members.is_handing_over() || appender.raft.awaits_first_replies(now) {
         NotChanged::Busy
     } else {
         NotChanged::NoQuorum

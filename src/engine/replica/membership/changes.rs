@@ -16,19 +16,19 @@ use crate::replica::{Change, MemberChange, NotChanged, Settings};
 pub fn change_members(
     now: Time,
     change: &Change,
-    log: &mut Appender<'_>,
+    appender: &mut Appender<'_>,
     settings: &Settings,
 ) -> Result<Option<EntryId>, NotChanged> {
-    if !log.raft.is_leader() {
-        return Err(NotChanged::NotLeader(log.raft.leader()));
+    if !appender.raft.is_leader() {
+        return Err(NotChanged::NotLeader(appender.raft.leader()));
     }
-    let current = log.raft.configuration();
+    let current = appender.raft.configuration();
     let Some(next) = changed(current, &change.change)? else { return Ok(None) };
     if let MemberChange::Admit { member, .. } = &change.change {
-        if log.raft.is_frozen() {
+        if appender.raft.is_frozen() {
             return Err(NotChanged::Frozen);
         }
-        if current.member(member.id).is_some_and(|known| log.formation.is_disk_connected(known)) {
+        if current.member(member.id).is_some_and(|known| appender.formation.is_disk_connected(known)) {
             return Err(NotChanged::IsHere);
         }
     }
@@ -38,35 +38,35 @@ pub fn change_members(
         }
     }
     if let MemberChange::Promote { node, .. } = change.change {
-        if !log.raft.is_in_sync(now, node) {
+        if !appender.raft.is_in_sync(now, node) {
             return Err(NotChanged::Behind);
         }
     }
-    let stays = next.is_voter(log.formation.id()) && next.names(log.formation.id(), settings.incarnation);
+    let stays = next.is_voter(appender.formation.id()) && next.names(appender.formation.id(), settings.incarnation);
     if !stays {
         return Err(NotChanged::LeadsAlone);
     }
-    check_membership(&next, log)?;
-    if !log.raft.would_have_quorum(now, &next) {
-        return Err(lack_of_quorum(now, log.raft));
+    check_membership(&next, appender)?;
+    if !appender.raft.would_have_quorum(now, &next) {
+        return Err(lack_of_quorum(now, appender.raft));
     }
     if change.is_rehearsal {
         return Ok(None);
     }
-    append_membership(now, next, log.raft).map(Some)
+    append_membership(now, next, appender.raft).map(Some)
 }
 
 /// Checks that all members can store `next`.
-pub fn check_membership(next: &Membership, log: &Appender<'_>) -> Result<(), NotChanged> {
-    let Some(identity) = log.formation.identity() else {
+pub fn check_membership(next: &Membership, appender: &Appender<'_>) -> Result<(), NotChanged> {
+    let Some(identity) = appender.formation.identity() else {
         return Err(NotChanged::Forming);
     };
     if identity.encoded_len() + next.encoded_len() > kv::limits::SNAPSHOT_IDENTITY_BYTES_MAX {
         return Err(NotChanged::TooLarge);
     }
-    let current = log.raft.configuration();
+    let current = appender.raft.configuration();
     if current.level < next.level {
-        log.check_versions(current, next)?;
+        appender.check_versions(current, next)?;
     }
     Ok(())
 }
@@ -89,10 +89,10 @@ pub fn fate_of_change(id: EntryId, raft: &Raft) -> Option<bool> {
 
 /// Leader: whether the other voters would have a quorum after its removal. Its successor would otherwise refuse the
 /// removal, so the transfer would be in vain.
-pub fn would_leave_quorum(now: Time, log: &Appender<'_>) -> bool {
-    let mut next = Membership::clone(log.raft.configuration());
-    remove_member(&mut next, log.formation.id(), true);
-    log.raft.would_have_quorum(now, &next)
+pub fn would_leave_quorum(now: Time, appender: &Appender<'_>) -> bool {
+    let mut next = Membership::clone(appender.raft.configuration());
+    remove_member(&mut next, appender.formation.id(), true);
+    appender.raft.would_have_quorum(now, &next)
 }
 
 /// Why a change without a quorum is refused. A new leader may merely not have heard from all voters yet.

@@ -56,24 +56,24 @@ impl Members {
         now: Time,
         reply_to: ReplyTo,
         change: &Change,
-        log: &mut Appender<'_>,
+        appender: &mut Appender<'_>,
         settings: &Settings,
         effects: &mut Effects,
     ) {
         let result = match change.change {
             MemberChange::Remove { node, incarnation }
-                if (node, incarnation) == (settings.id, settings.incarnation) && log.raft.is_leader() =>
+                if (node, incarnation) == (settings.id, settings.incarnation) && appender.raft.is_leader() =>
             {
-                let can_go = log.raft.successors(now).next().is_some();
+                let can_go = appender.raft.successors(now).next().is_some();
                 match change.is_rehearsal {
-                    _ if can_go && !would_leave_quorum(now, log) => Err(lack_of_quorum(now, log.raft)),
-                    _ if !can_go && log.raft.awaits_first_replies(now) => Err(NotChanged::Busy),
+                    _ if can_go && !would_leave_quorum(now, appender) => Err(lack_of_quorum(now, appender.raft)),
+                    _ if !can_go && appender.raft.awaits_first_replies(now) => Err(NotChanged::Busy),
                     true if can_go => Ok(None),
                     true => Err(NotChanged::LeadsAlone),
-                    false => return self.leave(now, reply_to, log, effects),
+                    false => return self.leave(now, reply_to, appender, effects),
                 }
             }
-            _ => change_members(now, change, log, settings),
+            _ => change_members(now, change, appender, settings),
         };
         match result {
             Ok(None) => answer_change(reply_to, Ok(()), effects),
@@ -84,11 +84,20 @@ impl Members {
     }
 
     /// Leader only: makes the automatic changes that are due.
-    pub fn change_if_due(&mut self, now: Time, effects: &mut Effects, log: &mut Appender<'_>, settings: &Settings) {
-        if log.raft.is_leader() && log.raft.is_configuration_committed() && log.raft.transferring().is_none() {
-            if let Some(change) = change_due(now, log.raft, log.formation, settings) {
-                let notice = describe(&change, log.raft.configuration());
-                let was_made = change_members(now, &Change { change, is_rehearsal: false }, log, settings);
+    pub fn change_if_due(
+        &mut self,
+        now: Time,
+        effects: &mut Effects,
+        appender: &mut Appender<'_>,
+        settings: &Settings,
+    ) {
+        if appender.raft.is_leader()
+            && appender.raft.is_configuration_committed()
+            && appender.raft.transferring().is_none()
+        {
+            if let Some(change) = change_due(now, appender.raft, appender.formation, settings) {
+                let notice = describe(&change, appender.raft.configuration());
+                let was_made = change_members(now, &Change { change, is_rehearsal: false }, appender, settings);
                 effects.notices.extend(matches!(was_made, Ok(Some(_))).then_some(notice));
                 effects.more |= was_made.is_ok();
                 let is_held = was_made == Err(NotChanged::LevelHeld);
@@ -98,7 +107,7 @@ impl Members {
                     effects.warnings.push(text.to_owned());
                 }
             } else {
-                effects.more |= self.hand_over_if_moved(now, log, settings);
+                effects.more |= self.hand_over_if_moved(now, appender, settings);
             }
         }
     }
@@ -106,16 +115,16 @@ impl Members {
     /// Transfers leadership if this node's addresses have changed, because only another leader can verify and record
     /// them (C-37). The number of attempts is limited, in case the addresses are wrong. Returns whether a transfer has
     /// begun.
-    fn hand_over_if_moved(&mut self, now: Time, log: &mut Appender<'_>, settings: &Settings) -> bool {
+    fn hand_over_if_moved(&mut self, now: Time, appender: &mut Appender<'_>, settings: &Settings) -> bool {
         let Members { move_attempts, next_move_attempt, .. } = *self;
-        if move_attempts == 0 || now < next_move_attempt || log.rules.is_level_held() || self.is_handing_over() {
+        if move_attempts == 0 || now < next_move_attempt || appender.rules.is_level_held() || self.is_handing_over() {
             return false;
         }
-        if !log.formation.has_moved() {
+        if !appender.formation.has_moved() {
             self.move_attempts = 0;
             return false;
         }
-        self.hand_over(now, log);
+        self.hand_over(now, appender);
         let has_begun = self.is_handing_over();
         let tuning = &settings.tuning;
         self.move_attempts -= u32::from(has_begun);
@@ -144,8 +153,8 @@ impl Members {
 
     /// Starts the removal of this node, the leader, by transferring leadership. The new leader removes it when the
     /// client retries.
-    fn leave(&mut self, now: Time, reply_to: ReplyTo, log: &mut Appender<'_>, effects: &mut Effects) {
-        let is_alone = log.formation.configuration().voters.len() == 1;
+    fn leave(&mut self, now: Time, reply_to: ReplyTo, appender: &mut Appender<'_>, effects: &mut Effects) {
+        let is_alone = appender.formation.configuration().voters.len() == 1;
         if is_alone || self.leaves.is_some() {
             return answer_change(
                 reply_to,
@@ -153,7 +162,7 @@ impl Members {
                 effects,
             );
         }
-        self.hand_over(now, log);
+        self.hand_over(now, appender);
         self.leaves = Some(reply_to);
     }
 

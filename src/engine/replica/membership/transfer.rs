@@ -25,17 +25,17 @@ pub struct Transfer {
 
 impl Members {
     /// Prepares for shutdown: transfers leadership to the most suitable member.
-    pub fn about_to_stop(&mut self, now: Time, log: &mut Appender<'_>) {
-        self.hand_over(now, log);
+    pub fn about_to_stop(&mut self, now: Time, appender: &mut Appender<'_>) {
+        self.hand_over(now, appender);
         // Log the time even without a successor, because the next leader resumes log time from the last entry (C-51).
-        if !self.is_handing_over() && log.raft.is_leader() && log.store.next_expiry().is_some() {
-            log.append_time_entry(now);
+        if !self.is_handing_over() && appender.raft.is_leader() && appender.store.next_expiry().is_some() {
+            appender.append_time_entry(now);
         }
     }
 
     /// Starts a transfer to the most suitable member. Poll [`Members::is_handing_over`] for its completion.
-    pub fn hand_over(&mut self, now: Time, log: &mut Appender<'_>) {
-        if let Ok(Some(transfer)) = self.begin_transfer(now, None, log) {
+    pub fn hand_over(&mut self, now: Time, appender: &mut Appender<'_>) {
+        if let Ok(Some(transfer)) = self.begin_transfer(now, None, appender) {
             self.transfer = Some(transfer);
         }
     }
@@ -46,9 +46,9 @@ impl Members {
         now: Time,
         to: NodeId,
         ground: Ground,
-        log: &mut Appender<'_>,
+        appender: &mut Appender<'_>,
     ) -> bool {
-        let Ok(Some(transfer)) = self.begin_transfer(now, Some(to), log) else { return false };
+        let Ok(Some(transfer)) = self.begin_transfer(now, Some(to), appender) else { return false };
         self.transfer = Some(Transfer { is_for_priority: ground == Ground::Priority, ..transfer });
         true
     }
@@ -63,12 +63,12 @@ impl Members {
         now: Time,
         reply_to: ReplyTo,
         member: Option<NodeId>,
-        log: &mut Appender<'_>,
+        appender: &mut Appender<'_>,
         effects: &mut Effects,
     ) {
-        match self.begin_transfer(now, member, log) {
+        match self.begin_transfer(now, member, appender) {
             Ok(Some(transfer)) => self.transfer = Some(Transfer { asker: Some(reply_to), ..transfer }),
-            Ok(None) => answer_lead(reply_to, Ok(log.formation.id()), effects),
+            Ok(None) => answer_lead(reply_to, Ok(appender.formation.id()), effects),
             Err(why) => answer_lead(reply_to, Err(why), effects),
         }
     }
@@ -78,48 +78,49 @@ impl Members {
         &mut self,
         now: Time,
         member: Option<NodeId>,
-        log: &mut Appender<'_>,
+        appender: &mut Appender<'_>,
     ) -> Result<Option<Transfer>, NotLed> {
-        if !log.raft.is_leader() {
-            return Err(NotLed::NotLeader(log.raft.leader()));
+        if !appender.raft.is_leader() {
+            return Err(NotLed::NotLeader(appender.raft.leader()));
         }
-        if member == Some(log.formation.id()) {
+        if member == Some(appender.formation.id()) {
             return Ok(None);
         }
         if self.transfer.is_some() {
             return Err(NotLed::Busy);
         }
-        if !log.raft.followers().any(|(id, _)| member.is_none_or(|member| member == id)) {
+        if !appender.raft.followers().any(|(id, _)| member.is_none_or(|member| member == id)) {
             return Err(NotLed::NoMember);
         }
         let fit = match member {
-            Some(member) => Vec::from_iter(log.raft.can_succeed(now, member).then_some(member)),
-            None => Vec::from_iter(log.raft.successors(now)),
+            Some(member) => Vec::from_iter(appender.raft.can_succeed(now, member).then_some(member)),
+            None => Vec::from_iter(appender.raft.successors(now)),
         };
-        let Some(&to) = fit.iter().find(|id| log.formation.supports_level(**id, TRANSFER_LEVEL)) else {
+        let Some(&to) = fit.iter().find(|id| appender.formation.supports_level(**id, TRANSFER_LEVEL)) else {
             return Err(match fit.is_empty() {
-                true if log.raft.awaits_first_replies(now) => NotLed::TooEarly,
+                true if appender.raft.awaits_first_replies(now) => NotLed::TooEarly,
                 true => NotLed::Unfit,
                 false => NotLed::OldVersion,
             });
         };
-        if log.store.next_expiry().is_some() {
-            log.append_time_entry(now); // the next leader's clock starts from the last entry (C-51)
+        if appender.store.next_expiry().is_some() {
+            appender.append_time_entry(now); // the next leader's clock starts from the last entry (C-51)
         }
-        if !log.raft.transfer(now, to) {
+        if !appender.raft.transfer(now, to) {
             return Err(NotLed::Busy);
         }
-        Ok(Some(Transfer::new(now, log.raft, to)))
+        Ok(Some(Transfer::new(now, appender.raft, to)))
     }
 
     /// Checks whether the transfer in progress has finished, and reports its result.
-    pub fn settle_transfer(&mut self, now: Time, effects: &mut Effects, lease: &LeasePolicy, log: &Appender<'_>) {
+    pub fn settle_transfer(&mut self, now: Time, effects: &mut Effects, lease: &LeasePolicy, appender: &Appender<'_>) {
         // Raft begins a transfer by itself if this node's disk is too slow (C-13).
-        self.transfer = self.transfer.or_else(|| Some(Transfer::new(now, log.raft, log.raft.transferring()?)));
+        self.transfer =
+            self.transfer.or_else(|| Some(Transfer::new(now, appender.raft, appender.raft.transferring()?)));
         let Some(transfer) = self.transfer else { return };
-        let is_there = log.formation.has_member(transfer.to);
-        let Some(result) = transfer.outcome(now, log.raft, is_there) else { return };
-        if log.raft.has_renounced_lease() && lease.uses_leases(log) {
+        let is_there = appender.formation.has_member(transfer.to);
+        let Some(result) = transfer.outcome(now, appender.raft, is_there) else { return };
+        if appender.raft.has_renounced_lease() && lease.uses_leases(appender) {
             effects.warnings.push(format!(
                 "node {} did not take over leadership: reads take a round trip until the leader changes; run `raftkv \
                  member lead` again",

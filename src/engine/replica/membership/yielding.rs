@@ -142,25 +142,25 @@ impl Members {
     pub fn yield_if_outranked(
         &mut self,
         now: Time,
-        log: &mut Appender<'_>,
+        appender: &mut Appender<'_>,
         disks: &mut Disks,
         settings: &Settings,
         effects: &mut Effects,
     ) -> bool {
         let timeout = settings.tuning.election_timeout_min;
-        self.yielding.observe(now, log.raft, disks, timeout);
-        if !log.raft.is_leader() || disks.condition().own.is_stopping {
+        self.yielding.observe(now, appender.raft, disks, timeout);
+        if !appender.raft.is_leader() || disks.condition().own.is_stopping {
             return !std::mem::take(&mut self.yielding.preferred).is_empty();
         }
         if now < self.yielding.next_review || self.is_handing_over() {
             return false;
         }
         self.yielding.next_review = now + REVIEW_INTERVAL;
-        let steady = self.yielding.review(now, log.raft, timeout);
-        let preferred = self.yielding.list_preferred(now, log.raft, timeout);
+        let steady = self.yielding.review(now, appender.raft, timeout);
+        let preferred = self.yielding.list_preferred(now, appender.raft, timeout);
         // An idle disk shows that it is slow or stalled only when it is probed.
-        if let Some((claim, ground)) = steady.filter(|_| !disks.must_await_check(now, log.raft)) {
-            self.yield_to(now, claim, ground, log, effects);
+        if let Some((claim, ground)) = steady.filter(|_| !disks.must_await_check(now, appender.raft)) {
+            self.yield_to(now, claim, ground, appender, effects);
         }
         let has_changed = preferred != self.yielding.preferred;
         self.yielding.preferred = preferred;
@@ -171,9 +171,16 @@ impl Members {
         &self.yielding.preferred
     }
 
-    fn yield_to(&mut self, now: Time, claim: Claim, ground: Ground, log: &mut Appender<'_>, effects: &mut Effects) {
+    fn yield_to(
+        &mut self,
+        now: Time,
+        claim: Claim,
+        ground: Ground,
+        appender: &mut Appender<'_>,
+        effects: &mut Effects,
+    ) {
         let Claim { node, relieves, .. } = claim;
-        if !self.hand_over_for_claim(now, node, ground, log) {
+        if !self.hand_over_for_claim(now, node, ground, appender) {
             return;
         }
         // If the transfer fails, another voter's claim is then the older one.

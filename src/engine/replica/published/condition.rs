@@ -26,7 +26,8 @@ pub(crate) struct Condition {
     pub(crate) short_of_space: Vec<NodeId>,
     /// The members whose disks keep them from serving reads, among the same nodes.
     pub(crate) failing_reads: Vec<NodeId>,
-    /// The member whose volume limits the history, unless that of a connected one does, which reports it itself.
+    /// A member that is not connected, and whose small volume limits the history. A connected member reports such a
+    /// limit itself, so this is `None` if one does.
     pub(crate) limits_history: Option<NodeId>,
     /// See [`Published::volumes`](super::Published::volumes).
     pub(crate) volumes: Option<Vec<MemberVolume>>,

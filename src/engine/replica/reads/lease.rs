@@ -57,22 +57,28 @@ impl LeasePolicy {
 
     /// Starts enabling read leases if this node is an initial member. Called when the cluster identity has just been
     /// stored.
-    pub fn enable_founder_leases(&mut self, identity: &ClusterIdentity, log: &mut Appender<'_>, settings: &Settings) {
-        if formation::names(identity, log.formation.id(), settings.incarnation) && self.may_promise(log.raft, log.rules)
+    pub fn enable_founder_leases(
+        &mut self,
+        identity: &ClusterIdentity,
+        appender: &mut Appender<'_>,
+        settings: &Settings,
+    ) {
+        if formation::names(identity, appender.formation.id(), settings.incarnation)
+            && self.may_promise(appender.raft, appender.rules)
         {
             self.founded = Founded::Unsure;
-            self.meet_founders(log);
+            self.meet_founders(appender);
         }
     }
 
     /// Stores the lease span, which enables read leases, once all other initial members are connected. Gives up if a
     /// peer runs an older version.
-    fn meet_founders(&mut self, log: &mut Appender<'_>) {
-        if has_older_peer(log.formation) || !self.may_promise(log.raft, log.rules) {
+    fn meet_founders(&mut self, appender: &mut Appender<'_>) {
+        if has_older_peer(appender.formation) || !self.may_promise(appender.raft, appender.rules) {
             self.founded = Founded::No;
             return;
         }
-        let Appender { raft, formation, .. } = log;
+        let Appender { raft, formation, .. } = appender;
         if raft
             .configuration()
             .members()
@@ -96,40 +102,40 @@ impl LeasePolicy {
     }
 
     /// Passes the io threads' request for a read lease on to Raft.
-    pub fn renew(&mut self, log: &mut Appender<'_>, published: &Published) {
+    pub fn renew(&mut self, appender: &mut Appender<'_>, published: &Published) {
         if self.founded == Founded::Unsure {
-            self.meet_founders(log);
+            self.meet_founders(appender);
         }
-        if !self.uses_leases(log) {
+        if !self.uses_leases(appender) {
             return;
         }
-        let has_span = has_lease_span(log.raft);
+        let has_span = has_lease_span(appender.raft);
         if published.read_lease.take_wanted() {
-            log.raft.want_lease();
+            appender.raft.want_lease();
         }
         // A leader gives no promises, but like its followers it must record on disk that the cluster uses read leases,
         // for `auto`.
-        if !has_span && log.raft.lease_until().is_some() {
-            log.raft.store_lease_span();
+        if !has_span && appender.raft.lease_until().is_some() {
+            appender.raft.store_lease_span();
         }
     }
 
     /// Publishes the read lease to the io threads. Call this before sending `effects`, because they can invalidate the
     /// read lease: they may hold a vote, TIMEOUT_NOW, a new configuration, or a commit index that a follower could
     /// apply before this node does.
-    pub fn publish(&self, effects: &Effects, log: &Appender<'_>, published: &Published) {
-        let serves = self.uses_leases(log) && effects.stop.is_none() && log.formation.serves_clients();
-        let is_applied = log.store.applied() >= log.raft.commit_index();
-        let until = if serves && is_applied { log.raft.lease_until() } else { None };
+    pub fn publish(&self, effects: &Effects, appender: &Appender<'_>, published: &Published) {
+        let serves = self.uses_leases(appender) && effects.stop.is_none() && appender.formation.serves_clients();
+        let is_applied = appender.store.applied() >= appender.raft.commit_index();
+        let until = if serves && is_applied { appender.raft.lease_until() } else { None };
         published.read_lease.set(until);
     }
 
     /// Whether this node uses read leases. A leader does not start using them while a node with an older version is
     /// connected, because their first use makes the data directory unreadable for older versions (C-36).
-    pub fn uses_leases(&self, log: &Appender<'_>) -> bool {
+    pub fn uses_leases(&self, appender: &Appender<'_>) -> bool {
         let is_requested = self.reads_by == ReadsBy::Lease || self.founded == Founded::WithLeases;
-        self.may_promise(log.raft, log.rules)
-            && (has_lease_span(log.raft) || is_requested && !has_older_peer(log.formation))
+        self.may_promise(appender.raft, appender.rules)
+            && (has_lease_span(appender.raft) || is_requested && !has_older_peer(appender.formation))
     }
 
     /// Whether this node may take part in a read lease by withholding its vote. Doing so for the first time makes the

@@ -122,26 +122,26 @@ impl Relay {
         now: Time,
         queue: usize,
         route: Route,
-        log: &Appender<'_>,
+        appender: &Appender<'_>,
         effects: &mut Effects,
     ) -> Option<QueuedWrite> {
         let Route { leader, term } = route;
         // An older leader would not keep a write within its term.
-        let may_tag = queue == 0 && log.store.level() >= HISTORY_LEVEL;
+        let may_tag = queue == 0 && appender.store.level() >= HISTORY_LEVEL;
 
         while let Some((number, mut write, body_checksum)) = self.queues[queue].send(may_tag) {
             let number = number + self.queues[queue].term_offset();
-            if leader == log.formation.id() {
+            if leader == appender.formation.id() {
                 let credential = Credential::take(&mut write.body);
                 return Some(relayed_write(now, (leader, term), number, write, credential, body_checksum));
-            } else if log.formation.supports_level(leader, level_to_forward(&write)) {
-                if !log.formation.supports_level(leader, CREDENTIAL_LEVEL) {
+            } else if appender.formation.supports_level(leader, level_to_forward(&write)) {
+                if !appender.formation.supports_level(leader, CREDENTIAL_LEVEL) {
                     Credential::take(&mut write.body);
                 }
-                if Command::is_dated(&write.body) && !log.formation.supports_level(leader, DATED_LEVEL) {
-                    write.body = as_of(&write.body, log.rules.clock().wall(now).0);
+                if Command::is_dated(&write.body) && !appender.formation.supports_level(leader, DATED_LEVEL) {
+                    write.body = as_of(&write.body, appender.rules.clock().wall(now).0);
                 }
-                let envelope = log.formation.envelope(leader, Message::Forward { number, write });
+                let envelope = appender.formation.envelope(leader, Message::Forward { number, write });
                 effects.messages.push(Envelope { term, ..envelope }.into());
             } else {
                 self.record_result(now, leader, number, ForwardResult::NotExecuted(Reason::Version));

@@ -106,15 +106,15 @@ impl LeaseRenewals {
     }
 
     /// Handles a client's request to renew leases.
-    pub fn request(&mut self, now: Time, write: &QueuedWrite, log: &Appender<'_>, effects: &mut Effects) {
+    pub fn request(&mut self, now: Time, write: &QueuedWrite, appender: &Appender<'_>, effects: &mut Effects) {
         let QueuedWrite { reply_to, deadline, ref proposal, .. } = *write;
         let Ok(Command::KeepLeases(leases)) = Command::decode(&proposal.body) else { return };
         // This precedes the permission check, because a follower's io threads may have resolved the user with an
         // outdated table.
-        if let Some(result) = refusal(log.raft) {
+        if let Some(result) = refusal(appender.raft) {
             return effects.answer_write(reply_to, result);
         }
-        if !may_renew_leases(proposal.user, leases, log.store) {
+        if !may_renew_leases(proposal.user, leases, appender.store) {
             return effects.answer_write(reply_to, WriteResult::Done(Outcome::Denied, Index(0)));
         }
         let before = self.leases.len();
@@ -133,31 +133,31 @@ impl LeaseRenewals {
     }
 
     /// Proposes the collected renewals if they are due, or refuses them if this node cannot renew leases.
-    pub fn propose(&mut self, now: Time, log: &mut Appender<'_>, reads: &mut Reads, effects: &mut Effects) {
-        while self.propose_entry(now, log, effects) {}
-        self.confirm_late(now, log.raft, log.store, reads);
-        self.release_log_time(now, log.raft);
+    pub fn propose(&mut self, now: Time, appender: &mut Appender<'_>, reads: &mut Reads, effects: &mut Effects) {
+        while self.propose_entry(now, appender, effects) {}
+        self.confirm_late(now, appender.raft, appender.store, reads);
+        self.release_log_time(now, appender.raft);
     }
 
     /// Proposes the collected renewals without waiting for their next attempt, because the log has free space again.
-    pub fn propose_postponed(&mut self, now: Time, log: &mut Appender<'_>, effects: &mut Effects) {
+    pub fn propose_postponed(&mut self, now: Time, appender: &mut Appender<'_>, effects: &mut Effects) {
         if !self.gathered.is_empty() {
             self.due = self.not_before;
-            while self.propose_entry(now, log, effects) {}
+            while self.propose_entry(now, appender, effects) {}
         }
     }
 
     /// Proposes one entry of renewals. Returns false if there is nothing more to do now.
-    fn propose_entry(&mut self, now: Time, log: &mut Appender<'_>, effects: &mut Effects) -> bool {
-        let waits = log.raft.is_leader() && now < self.due && !self.is_full();
+    fn propose_entry(&mut self, now: Time, appender: &mut Appender<'_>, effects: &mut Effects) -> bool {
+        let waits = appender.raft.is_leader() && now < self.due && !self.is_full();
         if self.gathered.is_empty() || waits {
             return false;
         }
-        if let Some(result) = refusal(log.raft) {
+        if let Some(result) = refusal(appender.raft) {
             self.refuse_all(result, effects);
             return false;
         }
-        match log.raise_level(now, protocol::command::KEEP_LEASES_LEVEL) {
+        match appender.raise_level(now, protocol::command::KEEP_LEASES_LEVEL) {
             Ok(Raised::Recorded) => {}
             Ok(Raised::NotYet) => {
                 self.postpone(now, effects);
@@ -171,11 +171,11 @@ impl LeaseRenewals {
         let (askers, leases) = self.next_entry();
         let mut encoded = Vec::new();
         Command::encode_keep_leases(&self.leases[..leases], &mut encoded);
-        let Ok(id) = log.raft.propose(now, Proposal::own(EntryKind::Command, encoded)) else {
+        let Ok(id) = appender.raft.propose(now, Proposal::own(EntryKind::Command, encoded)) else {
             self.postpone(now, effects);
             return false;
         };
-        let log_time = log.raft.last_log_time();
+        let log_time = appender.raft.last_log_time();
         let requests = self.gathered.drain(..askers).collect();
         let leases = self.leases.drain(..leases).collect();
         self.due = if self.gathered.is_empty() { Time::NEVER } else { now };

@@ -18,7 +18,7 @@ use crate::replica::{Credential, KnownUsers, Requester, WriteResult};
 
 /// The parts that have a say in whether a write enters the log.
 pub struct Checks<'a> {
-    pub log: Appender<'a>,
+    pub appender: Appender<'a>,
     pub memory: &'a mut Memory,
     pub capacity: &'a mut OwnCapacity,
     pub users: &'a KnownUsers,
@@ -54,12 +54,12 @@ impl Checks<'_> {
         let proposal = &write.proposal;
         self.check_forwarded_term(write.reply_to)?;
         self.check_freeze(proposal)?;
-        divert_if(access::must_wait_for_permissions(proposal, self.users, &self.log), Diversion::Block)?;
+        divert_if(access::must_wait_for_permissions(proposal, self.users, &self.appender), Diversion::Block)?;
         divert_if(Command::keeps_leases(&proposal.body), Diversion::Renew)?;
-        divert_if(self.memory.must_delay(write, self.log.raft), Diversion::Delay)?;
+        divert_if(self.memory.must_delay(write, self.appender.raft), Diversion::Delay)?;
         divert_if(Command::is_dated(&proposal.body), Diversion::ConvertTimes)?;
         self.check_permissions(proposal)?;
-        divert_if(self.log.raft.awaits_successor(), Diversion::Block)?;
+        divert_if(self.appender.raft.awaits_successor(), Diversion::Block)?;
         self.check_capacity(now, proposal)?;
         self.check_login(write, password_change)?;
         let of_command = level_of(&proposal.body);
@@ -70,7 +70,7 @@ impl Checks<'_> {
         }
         let charge = self.check_memory(write, of_command)?;
         self.check_level(now, proposal, level)?;
-        divert_if(!self.log.log_time_if_wrong(now), Diversion::Block)?;
+        divert_if(!self.appender.log_time_if_wrong(now), Diversion::Block)?;
         let id = self.pass_to_raft(now, proposal)?;
         self.memory.charge(charge);
         Ok(id)
@@ -79,21 +79,21 @@ impl Checks<'_> {
     /// A forwarded write is valid only in the term for which it was accepted, and may have waited long since.
     #[inline]
     fn check_forwarded_term(&self, reply_to: Requester) -> Result<(), Diversion> {
-        divert_if(reply_to.is_outdated(self.log.raft.term()), refusal(Reason::NotLeader))
+        divert_if(reply_to.is_outdated(self.appender.raft.term()), refusal(Reason::NotLeader))
     }
 
     #[inline]
     fn check_freeze(&self, proposal: &Proposal) -> Result<(), Diversion> {
-        if !self.log.raft.is_frozen() || !self.log.raft.is_leader() {
+        if !self.appender.raft.is_frozen() || !self.appender.raft.is_leader() {
             return Ok(());
         }
-        divert_if(self.log.is_new_leader(), Diversion::Block)?;
-        divert_if(!self.log.passes_freeze(proposal), refusal(Reason::Frozen))
+        divert_if(self.appender.is_new_leader(), Diversion::Block)?;
+        divert_if(!self.appender.passes_freeze(proposal), refusal(Reason::Frozen))
     }
 
     #[inline]
     fn check_permissions(&self, proposal: &Proposal) -> Result<(), Diversion> {
-        match access::screen(proposal, &self.log) {
+        match access::screen(proposal, &self.appender) {
             Some(result) => Err(Diversion::Answer(result)),
             None => Ok(()),
         }
@@ -101,28 +101,28 @@ impl Checks<'_> {
 
     #[inline]
     fn check_capacity(&mut self, now: Time, proposal: &Proposal) -> Result<(), Diversion> {
-        if self.capacity.has_capacity_for(proposal, self.log.raft, self.log.store, self.memory) {
+        if self.capacity.has_capacity_for(proposal, self.appender.raft, self.appender.store, self.memory) {
             return Ok(());
         }
-        divert_if(self.capacity.awaits_yield(now, self.log.raft, self.log.store), Diversion::Block)?;
+        divert_if(self.capacity.awaits_yield(now, self.appender.raft, self.appender.store), Diversion::Block)?;
         self.capacity.count_refused_write();
         Err(refusal(Reason::NoSpace))
     }
 
     #[inline]
     fn check_login(&self, write: &QueuedWrite, password_change: Option<EntryId>) -> Result<(), Diversion> {
-        if write.credential == Credential::NONE || !self.log.raft.is_leader() {
+        if write.credential == Credential::NONE || !self.appender.raft.is_leader() {
             return Ok(());
         }
-        divert_if(!access::knows_passwords(password_change, &self.log), Diversion::Block)?;
-        let is_valid = write.credential.is_valid(write.proposal.user, self.log.store.users());
+        divert_if(!access::knows_passwords(password_change, &self.appender), Diversion::Block)?;
+        let is_valid = write.credential.is_valid(write.proposal.user, self.appender.store.users());
         divert_if(!is_valid, refusal(Reason::LoginFailed))
     }
 
     #[inline]
     fn check_session_offer(&mut self, now: Time, proposal: &Proposal, level: u32) -> Result<(), Diversion> {
         if level > 0 && Command::asks_for_offer(&proposal.body) {
-            return Err(session_offers::choose(now, &mut self.log));
+            return Err(session_offers::choose(now, &mut self.appender));
         }
         Ok(())
     }
@@ -130,16 +130,16 @@ impl Checks<'_> {
     /// Refuses a large transaction that would lock a member out (C-260), or that a member cannot carry (C-262).
     #[cold]
     fn check_large(&self, proposal: &Proposal) -> Result<(), Diversion> {
-        let Appender { raft, formation, .. } = &self.log;
+        let Appender { raft, formation, .. } = &self.appender;
         if !raft.is_leader() {
             return Ok(());
         }
         let may_raise = || {
-            self.log.all_support(LARGE_LEVEL)
+            self.appender.all_support(LARGE_LEVEL)
                 && self.memory.has_all_reports(formation)
-                && !self.log.rules.is_level_held()
+                && !self.appender.rules.is_level_held()
         };
-        let has_level = raft.configuration().level.max(self.log.store.level()) >= LARGE_LEVEL;
+        let has_level = raft.configuration().level.max(self.appender.store.level()) >= LARGE_LEVEL;
         divert_if(!has_level && !may_raise(), refusal(Reason::Version))?;
         let of_memory = large_command_bytes(request_bytes_within(self.memory.smallest_member(formation).memory));
         let of_volumes = raft.large_command_bytes_max().max(large_command_bytes(STORED_VALUE_BYTES_MAX) as u64);
@@ -149,7 +149,7 @@ impl Checks<'_> {
     /// Returns the bytes to charge for the write, whose command has this feature level.
     #[inline]
     fn check_memory(&mut self, write: &QueuedWrite, level: u32) -> Result<u64, Diversion> {
-        self.memory.write_fit(write, level, self.log.raft, self.log.store).map_err(|fit| match fit {
+        self.memory.write_fit(write, level, self.appender.raft, self.appender.store).map_err(|fit| match fit {
             Fit::Refused => refusal(Reason::RemovalTooLarge),
             _ => Diversion::Delay,
         })
@@ -161,14 +161,17 @@ impl Checks<'_> {
         if level == 0 {
             return Ok(());
         }
-        divert_if(level == TOKEN_TTL_LEVEL && self.log.is_premature_login(&proposal.body), refusal(Reason::Version))?;
-        let raised = self.log.raise_level(now, level).map_err(refusal)?;
+        divert_if(
+            level == TOKEN_TTL_LEVEL && self.appender.is_premature_login(&proposal.body),
+            refusal(Reason::Version),
+        )?;
+        let raised = self.appender.raise_level(now, level).map_err(refusal)?;
         divert_if(raised == Raised::NotYet, Diversion::Block)
     }
 
     #[inline]
     fn pass_to_raft(&mut self, now: Time, proposal: &Proposal) -> Result<EntryId, Diversion> {
-        self.log.raft.propose(now, proposal.clone()).map_err(|error| match error {
+        self.appender.raft.propose(now, proposal.clone()).map_err(|error| match error {
             ProposeError::Full => Diversion::Block,
             // A leadership transfer is in progress, so the new leader will be known shortly.
             ProposeError::NotLeader { leader: None } if self.is_handing_over => Diversion::Block,

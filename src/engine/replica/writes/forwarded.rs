@@ -42,12 +42,12 @@ impl Writes {
         let Forward { from, term, number, mut write } = forward;
         let credential = Credential::take(&mut write.body);
         let reason = match Command::decode(&write.body) {
-            _ if Route::current(checks.log.raft, checks.log.formation)
-                != Some(Route { leader: checks.log.formation.id(), term }) =>
+            _ if Route::current(checks.appender.raft, checks.appender.formation)
+                != Some(Route { leader: checks.appender.formation.id(), term }) =>
             {
                 Reason::NotLeader
             }
-            _ if self.is_crowded(checks.log.formation, checks.memory, budgets)
+            _ if self.is_crowded(checks.appender.formation, checks.memory, budgets)
                 && !Command::keeps_leases(&write.body) =>
             {
                 Reason::Overload
@@ -69,7 +69,7 @@ impl Writes {
             _ => Reason::UnknownKind,
         };
         let reply = Message::ForwardReply { number, verdict: ForwardResult::NotExecuted(reason) };
-        effects.messages.push(checks.log.formation.envelope(from, reply).into());
+        effects.messages.push(checks.appender.formation.envelope(from, reply).into());
     }
 
     /// Proposes the forwarded writes whose results fit into the memory now.
@@ -83,14 +83,14 @@ impl Writes {
     ) {
         while self.result_shares.bytes() > 0 {
             // Half of the clients' account is left to this node's own clients.
-            let peers = checks.log.formation.members().len().saturating_sub(1).max(1);
+            let peers = checks.appender.formation.members().len().saturating_sub(1).max(1);
             let share = (published.clients.limit() as usize / 2 / peers).min(FORWARD_RESULT_BYTES_MAX);
-            let term = checks.log.raft.term();
+            let term = checks.appender.raft.term();
             let will_be_refused = |write: &QueuedWrite| write.deadline <= now || write.reply_to.is_outdated(term);
-            if checks.log.is_new_leader() {
+            if checks.appender.is_new_leader() {
                 self.result_shares.note_unknown_writes();
             }
-            let Some(write) = self.result_shares.pop(share, checks.log.store, will_be_refused) else { return };
+            let Some(write) = self.result_shares.pop(share, checks.appender.store, will_be_refused) else { return };
             self.submit_forwarded(now, write, checks, effects);
         }
     }
@@ -98,7 +98,7 @@ impl Writes {
     pub fn submit_forwarded(&mut self, now: Time, write: QueuedWrite, checks: &mut Checks<'_>, effects: &mut Effects) {
         // Only the etcd port waits for its writes to be applied, and the leader itself may not have that port.
         if write.reply_to.waits_for_apply() {
-            checks.log.rules.want_newest_level();
+            checks.appender.rules.want_newest_level();
         }
         self.submit(now, write, checks, effects);
     }

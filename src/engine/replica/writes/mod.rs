@@ -81,17 +81,17 @@ impl Writes {
 
     /// Takes a write of a client or of another node.
     pub fn submit(&mut self, now: Time, write: QueuedWrite, checks: &mut Checks<'_>, effects: &mut Effects) {
-        if Command::keeps_leases(&write.proposal.body) && !checks.log.is_new_leader() {
-            return self.renewals.request(now, &write, &checks.log, effects);
+        if Command::keeps_leases(&write.proposal.body) && !checks.appender.is_new_leader() {
+            return self.renewals.request(now, &write, &checks.appender, effects);
         }
         if write.deadline <= now {
             return effects.not_executed(write.reply_to, Reason::Deadline, None);
         }
-        if !checks.log.formation.serves_clients() {
+        if !checks.appender.formation.serves_clients() {
             return effects.not_executed(write.reply_to, Reason::Forming, None);
         }
-        self.result_shares.note_write(&write.proposal.body, checks.log.store);
-        if !self.waiting.is_empty() || self.hold(now, checks.log.raft).is_some() {
+        self.result_shares.note_write(&write.proposal.body, checks.appender.store);
+        if !self.waiting.is_empty() || self.hold(now, checks.appender.raft).is_some() {
             return self.waiting.push(write);
         }
         if let Proposed::Blocked(write) = self.propose(now, write, checks, effects) {
@@ -101,7 +101,7 @@ impl Writes {
 
     /// Proposes the queued writes, unless group commit is holding them. Returns whether the queue is empty.
     pub fn propose_waiting(&mut self, now: Time, checks: &mut Checks<'_>, effects: &mut Effects) -> bool {
-        let commit = checks.log.raft.is_leader().then(|| checks.log.raft.commit_index());
+        let commit = checks.appender.raft.is_leader().then(|| checks.appender.raft.commit_index());
         self.waiting.note_commit(now, commit);
         if self.waiting.is_blocked() || self.waiting.hold(now).is_none() {
             self.propose_all(now, checks, effects);
@@ -114,9 +114,9 @@ impl Writes {
     pub fn propose_all(&mut self, now: Time, checks: &mut Checks<'_>, effects: &mut Effects) {
         self.expire_waiting(now, effects);
         // A backlog of writes would take all the space that a commit frees, so that no lease is renewed or removed.
-        if self.waiting.is_blocked() && checks.log.raft.takes_entries() {
-            self.renewals.propose_postponed(now, &mut checks.log, effects);
-            checks.log.remove_expired_if_due(now);
+        if self.waiting.is_blocked() && checks.appender.raft.takes_entries() {
+            self.renewals.propose_postponed(now, &mut checks.appender, effects);
+            checks.appender.remove_expired_if_due(now);
         }
         while let Some(write) = self.waiting.pop() {
             if let Proposed::Blocked(write) = self.propose(now, write, checks, effects) {
@@ -131,9 +131,9 @@ impl Writes {
         if !self.waiting.is_blocked() {
             return false;
         }
-        let last = checks.log.raft.last();
+        let last = checks.appender.raft.last();
         self.propose_all(now, checks, effects);
-        checks.log.raft.last() != last
+        checks.appender.raft.last() != last
     }
 
     /// Proposes the delayed writes, as far as memory allows.
@@ -173,9 +173,9 @@ impl Writes {
             Err(Diversion::Answer(result)) => effects.answer_write(write.reply_to, result),
             Err(Diversion::Block) => return Proposed::Blocked(write),
             Err(Diversion::Delay) => checks.memory.delay(write),
-            Err(Diversion::Renew) => self.renewals.request(now, &write, &checks.log, effects),
+            Err(Diversion::Renew) => self.renewals.request(now, &write, &checks.appender, effects),
             Err(Diversion::ConvertTimes) => {
-                let proposal = checks.log.with_relative_times(now, &write.proposal);
+                let proposal = checks.appender.with_relative_times(now, &write.proposal);
                 if let Proposed::Blocked(_) = self.propose(now, QueuedWrite { proposal, ..write }, checks, effects) {
                     // The next attempt converts the times anew.
                     return Proposed::Blocked(write);

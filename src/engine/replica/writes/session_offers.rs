@@ -14,22 +14,25 @@ use crate::replica::WriteResult;
 
 /// The leader's choice in reply to [`Command::OfferSession`]. The request is blocked until the leader has applied its
 /// term's first entry, or the entry that raises the feature level.
-pub(super) fn choose(now: Time, log: &mut Appender<'_>) -> Diversion {
-    match log.raft.leads_from() {
+pub(super) fn choose(now: Time, appender: &mut Appender<'_>) -> Diversion {
+    match appender.raft.leads_from() {
         None => return Diversion::OpenSession, // the client is then redirected
-        Some(first) if log.store.applied() < first => return Diversion::Block,
+        Some(first) if appender.store.applied() < first => return Diversion::Block,
         Some(_) => {}
     }
     // Without a majority, a single write's outcome would be unknown. If a session fails to open, the write is certainly
     // not applied.
-    if log.raft.capacity() != Capacity::Enough || !log.raft.would_have_quorum(now, log.raft.configuration()) {
+    if appender.raft.capacity() != Capacity::Enough
+        || !appender.raft.would_have_quorum(now, appender.raft.configuration())
+    {
         return Diversion::OpenSession;
     }
-    if log.store.sessions().has_capacity_for_single() {
-        return Diversion::Answer(WriteResult::Done(Outcome::SessionOffered, log.store.applied()));
+    if appender.store.sessions().has_capacity_for_single() {
+        return Diversion::Answer(WriteResult::Done(Outcome::SessionOffered, appender.store.applied()));
     }
-    let may_rise = log.raft.applied_configuration().level < SINGLE_WRITE_LEVEL && log.all_support(SINGLE_WRITE_LEVEL);
-    if may_rise && log.raise_level(now, SINGLE_WRITE_LEVEL).is_ok() {
+    let may_rise =
+        appender.raft.applied_configuration().level < SINGLE_WRITE_LEVEL && appender.all_support(SINGLE_WRITE_LEVEL);
+    if may_rise && appender.raise_level(now, SINGLE_WRITE_LEVEL).is_ok() {
         Diversion::Block
     } else {
         Diversion::OpenSession

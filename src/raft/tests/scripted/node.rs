@@ -12,7 +12,8 @@ use protocol::{
     Chain, ClusterId, Entry, EntryId, EntryKind, Incarnation, Index, LogTime, NodeId, Position, Round, Term,
 };
 use raftkv_raft::{
-    Append, FetchSnapshot, LogRead, LogReadResult, Raft, ReadLog, ReadState, Recovered, Settings, TermRun, Tuning,
+    Append, FetchSnapshot, LogReadRequest, LogReadResponse, LogReadResult, Raft, ReadState, Recovered, Settings,
+    TermRun, Tuning,
 };
 
 pub const CLUSTER: ClusterId = ClusterId(7);
@@ -178,13 +179,13 @@ impl Image {
     }
 
     /// Answers a request to read old entries (C-9).
-    pub fn read(&self, log_read: &ReadLog) -> LogRead {
+    pub fn read(&self, log_read: &LogReadRequest) -> LogReadResponse {
         let result =
             if log_read.from <= self.base.id.index { LogReadResult::Compacted } else { self.entries_from(log_read) };
-        LogRead { purpose: log_read.purpose, term: log_read.term, from: log_read.from, result }
+        LogReadResponse { purpose: log_read.purpose, term: log_read.term, from: log_read.from, result }
     }
 
-    fn entries_from(&self, log_read: &ReadLog) -> LogReadResult {
+    fn entries_from(&self, log_read: &LogReadRequest) -> LogReadResult {
         let Some((previous, chain)) = self.position(log_read.from.previous()) else { return LogReadResult::Mismatch };
         let differs =
             previous != log_read.previous || log_read.previous_chain.is_some_and(|expected| expected != chain);
@@ -245,7 +246,7 @@ pub struct Node {
     pub disk_held: bool,
     /// How many of the newest entries are in memory after the node starts.
     pub tail: usize,
-    pub log_reads: VecDeque<ReadLog>,
+    pub log_reads: VecDeque<LogReadRequest>,
     pub log_reads_held: bool,
     /// The state machine: all entries that were applied or restored from a snapshot.
     pub applied: Vec<Entry>,

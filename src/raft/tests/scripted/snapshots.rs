@@ -3,7 +3,7 @@
 use base::time::Span;
 use protocol::message::{Envelope, Message};
 use protocol::{Index, NodeId, Term};
-use raftkv_raft::{limits, HeldFor, Input, Installed, LogRead, LogReadResult, ReadPurpose, Retention};
+use raftkv_raft::{limits, HeldFor, Input, Installed, LogReadResponse, LogReadResult, ReadPurpose, Retention};
 
 use super::net::Net;
 use super::node::{heartbeat, id, members, rejection, reply, settings, Image, Snapshot, ET, HB};
@@ -290,12 +290,12 @@ fn a_compacted_read_directly_after_the_base_is_repeated_c09() {
     let term = net.raft(0).term();
     let compacted = |purpose| {
         let result = LogReadResult::Compacted;
-        Input::LogRead(LogRead { purpose, term, from: Index(first), result })
+        Input::LogRead(LogReadResponse { purpose, term, from: Index(first), result })
     };
     net.inputs(0, vec![compacted(ReadPurpose::Apply), compacted(ReadPurpose::Peer(NodeId(1)))]);
     assert_eq!(net.node(0).stop, None);
     let behind =
-        LogRead { purpose: ReadPurpose::Apply, term, from: Index(first + 1), result: LogReadResult::Compacted };
+        LogReadResponse { purpose: ReadPurpose::Apply, term, from: Index(first + 1), result: LogReadResult::Compacted };
     net.input(0, Input::LogRead(behind));
     assert!(net.node(0).stop.is_some(), "further behind it is a hole");
 }

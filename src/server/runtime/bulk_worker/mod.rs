@@ -23,7 +23,7 @@ use engine::service::Caller;
 use kv::{Restored, Retired};
 use log::warn;
 use mio::{Events, Poll};
-use raft::ReadLog;
+use raft::LogReadRequest;
 use storage::space::Space;
 use storage::wal::{LogReader, Preparer, Wal};
 
@@ -46,7 +46,7 @@ use serving::{Requester, Serving};
 /// A job that the raft thread sends to the bulk worker.
 pub(super) enum Job {
     /// Read old entries (C-9).
-    ReadLog(ReadLog),
+    ReadLog(LogReadRequest),
     /// Write a snapshot from a point-in-time view of the state.
     Take(Box<TakeSnapshot>),
     /// Fetch another node's snapshot.

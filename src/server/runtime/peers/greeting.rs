@@ -118,7 +118,7 @@ fn check_host(
         Stage::HelloSent(Target::Recorded(node)) => {
             (replica.raft().and_then(|raft| raft.configuration().member(node)), Vec::new())
         }
-        _ => (hello.initial_members.iter().find(|member| member.id == hello.node), replica.known_addresses(hello)),
+        _ => (hello.advertised(), replica.known_addresses(hello)),
     };
     let host = member.and_then(|member| Address::parse(&member.peer_address).ok()).map_or("", |address| address.host);
     // A node that only fetches a snapshot or a report need not name its address.

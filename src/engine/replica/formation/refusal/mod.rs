@@ -3,6 +3,7 @@
 mod received;
 mod texts;
 
+use protocol::member_list::BackupMark;
 use protocol::reply::Reason;
 use protocol::{ClusterId, Incarnation, NodeId};
 
@@ -88,11 +89,11 @@ pub enum Refusal {
     /// Neither node has a cluster identity, and they were not restored from the same backup (C-42).
     OtherBackup {
         node: NodeId,
-        /// The mark of the peer's backup, or 0 if the peer is a new node.
-        theirs: Incarnation,
+        /// The mark of the peer's backup, unless the peer is a new node.
+        theirs: Option<BackupMark>,
         own: NodeId,
         /// The mark of this node's backup, or 0 if this node is new.
-        ours: Incarnation,
+        ours: Option<BackupMark>,
     },
 }
 

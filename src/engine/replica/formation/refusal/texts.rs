@@ -7,7 +7,7 @@ use storage::snapshot::is_continuation;
 
 use super::received::{NOT_ADDED, OF_CLUSTER, PERMANENT_REFUSAL};
 use super::Refusal;
-use crate::replica::formation::{is_known_by_url, NEW};
+use crate::replica::formation::is_known_by_url;
 
 /// A node cannot tell from a HELLO whether its peer was restored, or has taken over from etcd.
 const IN_A_MOVE: &str =
@@ -178,17 +178,19 @@ impl fmt::Display for Refusal {
                 f,
                 "refused node {node}: its --peers differ: {difference}; all nodes of a new cluster need the same list"
             ),
-            Refusal::OtherBackup { node, theirs: NEW, own, .. } => write!(
+            Refusal::OtherBackup { node, theirs: None, own, .. } => write!(
                 f,
                 "refused node {node}: it is a new node, and node {own} was restored from a backup; restore node \
                  {node} from the same file. {LOST_IN_A_MOVE}"
             ),
-            Refusal::OtherBackup { node, ours: NEW, own, .. } => write!(
+            Refusal::OtherBackup { node, ours: None, own, .. } => write!(
                 f,
                 "refused node {node}: it was restored from a backup, and node {own} is a new node; restore node \
                  {own} from the same file. {LOST_IN_A_MOVE}"
             ),
-            Refusal::OtherBackup { node, theirs, own, ours } if is_continuation(*theirs) != is_continuation(*ours) => {
+            Refusal::OtherBackup { node, theirs: Some(theirs), own, ours: Some(ours) }
+                if is_continuation(*theirs) != is_continuation(*ours) =>
+            {
                 let (with, without) = if is_continuation(*ours) { (own, node) } else { (node, own) };
                 write!(
                     f,
