@@ -13,6 +13,7 @@ mod mirror;
 mod modify;
 mod queue;
 mod scan;
+mod settling;
 mod transaction;
 mod watch;
 
@@ -81,6 +82,8 @@ pub struct AsyncClient {
     /// The only cluster that this clone's calls may reach, or 0 for any. A lease's own clone has its cluster, because a
     /// new cluster at the same addresses may have given the lease's id to another client.
     cluster: ClusterId,
+    /// Whether this clone's calls go on after their timeout: see [`Self::until_settled`].
+    persists: bool,
 }
 
 /// The state that all clones share. The thread's own futures hold clones too, so it runs until they have cleaned up.
@@ -152,12 +155,12 @@ impl AsyncClient {
         }
         let background = Background::start(&settings, access).map_err(|error| Error::cannot_start(&error))?;
         let shared = Arc::new(Shared { background, settings, leases: leases::Leases::default() });
-        Ok(Self { shared, cluster: ClusterId(0) })
+        Ok(Self { shared, cluster: ClusterId(0), persists: false })
     }
 
     /// Returns a clone whose calls reach only this cluster.
     fn bound_to(&self, cluster: ClusterId) -> Self {
-        Self { shared: Arc::clone(&self.shared), cluster }
+        Self { cluster, ..self.clone() }
     }
 
     fn background(&self) -> &Background {
@@ -179,6 +182,11 @@ impl AsyncClient {
         call: Call,
         read: Read<T>,
     ) -> Result<(T, EndpointId), Error> {
+        // A request for one node, such as a scan's next page, cannot outlast that node.
+        if self.persists && call.only.is_none() {
+            // The box keeps the futures of all other calls small.
+            return Box::pin(self.persist(request, call, read)).await;
+        }
         let background = self.background();
         let turn = background.turn(&request).await?;
         let (value, origin) = background.submit(turn, self.cluster, request, call, read).await?;

@@ -45,6 +45,8 @@ pub(crate) struct Call {
     pub(crate) only: Option<EndpointId>,
     pub(crate) timeout: Option<Duration>,
     pub(crate) explain: bool,
+    /// The number under which this write has failed with an unknown outcome before. Only the async client sets it.
+    pub(crate) resumes: Option<Number>,
 }
 
 impl Call {
@@ -59,7 +61,7 @@ impl Call {
     }
 
     pub(crate) fn submission(self, token: Token, request: Request<'_>) -> Submission<'_> {
-        let Self { read_mode, repeatable, only, timeout, explain } = self;
+        let Self { read_mode, repeatable, only, timeout, explain, resumes: _ } = self;
         Submission { token, request, read_mode, repeatable, only, timeout, explain }
     }
 }

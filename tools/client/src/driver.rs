@@ -18,7 +18,7 @@ use protocol::command::Command;
 use protocol::frame;
 use protocol::reply::{Effect, NodeStatus, Reason, Reply, ReplyBody};
 use protocol::request::{ReadMode, Request, RequestHeader};
-use protocol::{ClusterId, RequestId};
+use protocol::{ClusterId, RequestId, SessionId};
 
 use crate::access::{Access, LOGIN_EXTRA_TIME};
 use crate::address::{check_address, host_of, socket_path};
@@ -27,8 +27,8 @@ use crate::error::{Cause, Error, More};
 use crate::limits::FRAME_BYTES_MAX;
 use crate::link::{Arrived, CloseReason, Link, Route};
 use crate::machine::{
-    self, Action, ConnectionId, EndpointId, Failure, Input, Kind, Machine, Number, OperationResult, Own, Span, Time,
-    Token,
+    self, Action, ConnectionId, EndpointId, Failure, Input, Kind, Machine, Number, OperationResult, Own, Pace, Span,
+    Time, Token,
 };
 use crate::names::Names;
 use crate::pipeline::{Completion, Settings, Submission};
@@ -84,7 +84,9 @@ pub(crate) struct Driver {
 pub(crate) struct Encoded {
     operation: Operation,
     kind: Kind,
-    is_urgent: bool,
+    pace: Pace,
+    /// The number under which this write has failed with an unknown outcome before.
+    resumes: Option<Number>,
     pub(crate) only: Option<EndpointId>,
     timeout: Option<Duration>,
 }
@@ -158,12 +160,22 @@ impl Encoded {
             | Request::Status => Kind::Read,
             _ => Kind::Repeatable,
         };
-        let is_about_lease = matches!(
-            request,
+        let pace = match request {
             Request::Write(Command::OpenLease { .. } | Command::KeepLeases(_) | Command::CloseLease { .. })
-        );
+                if repeatable =>
+            {
+                Pace::Urgent
+            }
+            Request::Write(Command::QueryOutcome { .. }) => Pace::Timed,
+            _ => Pace::Usual,
+        };
         let operation = Operation { frame, read_mode, explain, cluster: ClusterId(0) };
-        Self { operation, kind, is_urgent: is_about_lease && repeatable, only, timeout }
+        Self { operation, kind, pace, resumes: None, only, timeout }
+    }
+
+    /// Makes a write go on under the number of its earlier attempts, if it has one.
+    pub(crate) fn resuming(self, resumes: Option<Number>) -> Self {
+        Self { resumes, ..self }
     }
 
     /// Keeps the operation from being sent to any other cluster. The id 0 allows all.
@@ -218,14 +230,15 @@ impl Driver {
 
     /// Queues an operation for the next [`Self::flush`]. Panics if an operation with the same token is in flight.
     pub(crate) fn submit(&mut self, token: Token, encoded: Encoded, registry: &Registry) {
-        let Encoded { operation, kind, is_urgent, only, timeout } = encoded;
+        let Encoded { operation, kind, pace, resumes, only, timeout } = encoded;
         assert!(self.operations.insert(token, operation).is_none(), "tokens are unique");
         let now = self.now();
         let deadline = Time(now.0.saturating_add(span(timeout.unwrap_or(self.settings.timeout)).0));
-        if is_urgent {
-            self.machine.submit_urgent(now, token, deadline, only);
-        } else {
-            self.machine.step(now, Input::Submit { token, kind, deadline, only });
+        match (resumes, pace) {
+            (Some(number), _) => self.machine.resume(now, token, deadline, number),
+            (None, Pace::Usual) => self.machine.step(now, Input::Submit { token, kind, deadline, only }),
+            (None, Pace::Timed) => self.machine.submit_paced(now, token, deadline, only, pace),
+            (None, Pace::Urgent) => self.machine.submit_urgent(now, token, deadline, only),
         }
         self.act(registry);
     }
@@ -276,6 +289,9 @@ impl Driver {
     /// a final reply, and returns their number.
     pub(crate) fn flush(&mut self, registry: &Registry, done: Done<'_>) -> usize {
         let mut count = 0;
+        if let Some(closing) = self.machine.close_spent_session() {
+            self.send_closing(closing);
+        }
         // Closing a connection may queue retries on another one.
         let outdated = |connection| (connection, CloseReason::Lost);
         while let Some((connection, reason)) = self.outdated.pop().map(outdated).or_else(|| self.flush_until_broken()) {
@@ -337,10 +353,7 @@ impl Driver {
     /// Closes the session, unless a write is in flight or has an unknown outcome that may still be queried. Does not wait
     /// for the reply: if the request is lost, the session expires anyway.
     pub(crate) fn close_session(&mut self) {
-        let Some((connection, request, session)) = self.machine.close_session() else { return };
-        if let Some(link) = self.links.get_mut(&connection.endpoint) {
-            let header = RequestHeader { request, session, ..RequestHeader::default() };
-            link.push(request, |out| Request::Write(Command::CloseSession).encode(&header, out));
+        if let Some(link) = self.machine.close_session().and_then(|closing| self.send_closing(closing)) {
             let _ = link.flush();
         }
     }
@@ -483,6 +496,17 @@ impl Driver {
             }
             CloseReason::Denied(_) | CloseReason::Lost | CloseReason::Failed(_) | CloseReason::Incompatible => {}
         }
+    }
+
+    /// Queues the closing of a session, and returns the connection that it is queued on.
+    fn send_closing(
+        &mut self,
+        (connection, request, session): (ConnectionId, RequestId, SessionId),
+    ) -> Option<&mut Link> {
+        let link = self.links.get_mut(&connection.endpoint)?;
+        let header = RequestHeader { request, session, ..RequestHeader::default() };
+        link.push(request, |out| Request::Write(Command::CloseSession).encode(&header, out));
+        Some(link)
     }
 
     fn send_own(&mut self, connection: ConnectionId, request: RequestId, own: Own, deadline_ms: u32) {

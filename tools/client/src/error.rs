@@ -93,6 +93,8 @@ impl Error {
     ///
     /// This is `false` for a write whose [`effect`](Self::effect) is not `None`, because it could be executed twice. It
     /// is also `false` for a lost lease, which must be replaced, and for a refusal that would only be repeated.
+    ///
+    /// Such an error can come back at once, as from a frozen cluster, so pause before the next call.
     pub fn is_retryable(&self) -> bool {
         let is_lease_lost = matches!(self.reason, Reason::SessionExpired | Reason::WrongCluster);
         let is_beyond_history = matches!(self.reason, Reason::Compacted | Reason::HistoryOff | Reason::FutureRevision);

@@ -9,6 +9,9 @@ pub(crate) const CREDENTIAL_BYTES_MAX: usize = 1024 * 1024;
 pub(crate) const RETURNED_JOBS_MAX: usize = 65_536;
 /// The number of free jobs among which a worker chooses. Their keys fit into one page of a scan.
 pub(crate) const SPREAD_JOBS_MAX: u32 = 512;
+/// The number of sessions that one client has in the cluster, of which all but the newest only keep unknown outcomes.
+/// A thousand clients at this bound fill the cluster's table.
+pub(crate) const SESSIONS_MAX: usize = 16;
 
 // The async client.
 

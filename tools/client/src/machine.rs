@@ -9,6 +9,7 @@ mod denials;
 mod endpoints;
 mod numbering;
 mod operation;
+mod silence;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -25,7 +26,8 @@ pub use contract::{
 };
 use endpoints::{Endpoints, Link};
 pub use numbering::Number;
-use numbering::Numbering;
+use numbering::{Numbering, Spent, Trace};
+pub(crate) use operation::Pace;
 use operation::{doubled, Operation, Origin};
 
 /// The state machine that tracks all operations, endpoints and connections of one client.
@@ -39,10 +41,9 @@ pub struct Machine {
     waiting: VecDeque<Operation>,
     unnumbered: VecDeque<Operation>,
     numbering: Numbering,
+    spent: Spent,
     /// If set, the next session is requested as a single-write session, and its write gets this sequence number.
     single: Option<Sequence>,
-    /// Whether a numbered write has failed with "outcome unknown". The session must then stay open so that the outcome can be queried.
-    has_unknown_outcome: bool,
     /// Whether the last answer says nothing about an earlier attempt, which may have been executed.
     pub(crate) is_answer_uncertain: bool,
     sent: BTreeMap<RequestId, Operation>,
@@ -85,8 +86,8 @@ impl Machine {
             waiting: VecDeque::new(),
             unnumbered: VecDeque::new(),
             numbering: if settings.sessions && settings.follow_redirects { Numbering::Closed } else { Numbering::Off },
+            spent: Spent::default(),
             single: None,
-            has_unknown_outcome: false,
             is_answer_uncertain: false,
             sent: BTreeMap::new(),
             last_request: RequestId(0),
@@ -105,7 +106,9 @@ impl Machine {
             // Timeouts fire only on a tick. With other inputs, the sockets may still hold unread replies.
             Input::Tick if now >= self.alarm => self.expire(now),
             Input::Tick => {}
-            Input::Submit { token, kind, deadline, only } => self.submit(now, token, kind, deadline, only),
+            Input::Submit { token, kind, deadline, only } => {
+                self.submit(Operation::new(now, Origin::Caller(token), kind, deadline, only));
+            }
             Input::Connected(connection) => self.connected(connection),
             Input::Closed { connection, sent, incompatible } => self.closed(now, connection, sent, incompatible),
             Input::Reply { connection, request, status, reason, effect: _, leader, session } => {
@@ -119,8 +122,26 @@ impl Machine {
     /// Submits a repeatable operation on a lease. Each attempt has a timeout, after which another node is tried, so that one hung node
     /// cannot make the lease expire.
     pub fn submit_urgent(&mut self, now: Time, token: Token, deadline: Time, only: Option<EndpointId>) {
-        self.submit(now, token, Kind::Repeatable, deadline, only);
-        self.waiting.back_mut().expect("it was just queued").is_urgent = !keep_alive_waits();
+        self.submit_paced(now, token, deadline, only, if keep_alive_waits() { Pace::Usual } else { Pace::Urgent });
+    }
+
+    /// Submits a repeatable operation with its own pace of attempts.
+    pub(crate) fn submit_paced(
+        &mut self,
+        now: Time,
+        token: Token,
+        deadline: Time,
+        only: Option<EndpointId>,
+        pace: Pace,
+    ) {
+        self.submit(Operation { pace, ..Operation::new(now, Origin::Caller(token), Kind::Repeatable, deadline, only) });
+        self.advance(now);
+    }
+
+    /// Submits a write again that has failed with an unknown outcome under `number`. It never gets another number.
+    pub(crate) fn resume(&mut self, now: Time, token: Token, deadline: Time, number: Number) {
+        let write = Operation::new(now, Origin::Caller(token), Kind::Write, deadline, None);
+        self.submit(Operation { number: Some(number), uncertain: true, ..write });
         self.advance(now);
     }
 
@@ -223,32 +244,49 @@ impl Machine {
     /// Gives up the session if it is no longer needed. Returns the connection, request id and session id for a `CloseSession` command.
     /// The command needs no retry, because an unused session expires anyway.
     pub fn close_session(&mut self) -> Option<(ConnectionId, RequestId, SessionId)> {
-        let id = self.numbering.id().filter(|_| self.numbering.is_at_rest() && !self.has_unknown_outcome)?;
+        let id = self.numbering.id().filter(|_| self.numbering.is_settled())?;
+        let closing = self.closing_of(id)?;
+        self.numbering.lose(id);
+        Some(closing)
+    }
+
+    /// Like [`Self::close_session`], for a session that has been replaced. Its successor shows that a leader is known.
+    pub(crate) fn close_spent_session(&mut self) -> Option<(ConnectionId, RequestId, SessionId)> {
+        let id = self.spent.to_close.filter(|_| self.numbering.id().is_some())?;
+        let closing = self.closing_of(id)?;
+        self.spent.to_close = None;
+        Some(closing)
+    }
+
+    fn closing_of(&mut self, session: SessionId) -> Option<(ConnectionId, RequestId, SessionId)> {
         let endpoint = self.endpoints.preferred();
         if self.endpoints.link(endpoint) != Link::Open {
             return None;
         }
-        self.numbering.lose(id);
         self.last_request.0 += 1;
-        Some((self.endpoints.connection(endpoint), self.last_request, id))
+        Some((self.endpoints.connection(endpoint), self.last_request, session))
     }
 
-    fn submit(&mut self, now: Time, token: Token, kind: Kind, deadline: Time, only: Option<EndpointId>) {
+    fn submit(&mut self, operation: Operation) {
         if self.pending() == 0 {
             // An outage during an idle period does not count against this operation.
             self.unreachable_since = None;
         }
-        self.alarm = self.alarm.min(deadline);
-        let operation = Operation::new(now, Origin::Caller(token), kind, deadline, only);
-        if kind == Kind::Write && !matches!(self.numbering, Numbering::Off) {
+        self.alarm = self.alarm.min(operation.deadline);
+        if operation.kind == Kind::Write && operation.number.is_none() && !matches!(self.numbering, Numbering::Off) {
             self.unnumbered.push_back(operation);
         } else {
             self.waiting.push_back(operation);
         }
     }
 
-    /// Assigns numbers to waiting writes while the window has free slots. Requests a session first if none is open.
+    /// Assigns numbers to waiting writes while the window has free slots. Requests a session if none is open.
     fn number_writes(&mut self, now: Time) {
+        while !self.unnumbered.is_empty() {
+            let Some(number) = self.numbering.assign(now, &mut self.spent) else { break };
+            let operation = self.unnumbered.pop_front().expect("it is not empty");
+            self.waiting.push_back(Operation { number: Some(number), ..operation });
+        }
         let Some(last) = self.unnumbered.back() else { return };
         if matches!(self.numbering, Numbering::Closed) {
             let deadline = last.deadline;
@@ -260,11 +298,6 @@ impl Machine {
                 deadline,
                 None,
             ));
-        }
-        while !self.unnumbered.is_empty() {
-            let Some(number) = self.numbering.assign(now) else { return };
-            let operation = self.unnumbered.pop_front().expect("it is not empty");
-            self.waiting.push_back(Operation { number: Some(number), ..operation });
         }
     }
 
@@ -346,6 +379,11 @@ impl Machine {
     }
 
     fn replied(&mut self, now: Time, connection: ConnectionId, request: RequestId, answer: &Answer<'_>) {
+        // A node that is cut off from the others says so only at a read's deadline, which may be too late to be acted
+        // on.
+        if let Some(silence) = self.endpoints.silence(connection).filter(|_| answer.reason != Reason::NoLeader) {
+            silence.replied(now);
+        }
         let mine = self.sent.get(&request).is_some_and(|operation| operation.is_on(connection));
         if !mine {
             // A late or unsolicited reply: the operation has completed or was retried elsewhere.
@@ -483,7 +521,7 @@ impl Machine {
 
     fn answered(&mut self, now: Time, operation: Operation, endpoint: EndpointId, answer: &Answer<'_>) {
         if let Some(number) = operation.number {
-            self.numbering.ended(number);
+            self.numbering.ended(number, Trace::of(answer.status), &mut self.spent);
         }
         // Only a session recognizes a repetition. Without one, the earlier attempt may be what the later one ran into.
         self.is_answer_uncertain = operation.uncertain && operation.number.is_none() && answer.reason != Reason::Never;
@@ -531,8 +569,8 @@ impl Machine {
             (operation.cause, operation.endpoint) = (Cause::Denied, Some(denier));
         }
         if let Some(number) = operation.number {
-            self.numbering.ended(number);
-            self.has_unknown_outcome |= operation.uncertain;
+            let trace = if operation.uncertain { Trace::Unknown } else { Trace::Refused };
+            self.numbering.ended(number, trace, &mut self.spent);
         }
         let token = match operation.origin {
             Origin::Caller(token) => token,
@@ -598,21 +636,26 @@ impl Machine {
         let late: Vec<RequestId> =
             self.sent.iter().filter(|sent| due(*sent) <= now).map(|(request, _)| *request).collect();
         for request in late {
-            // An earlier timeout may have closed this attempt's connection.
-            let Some(mut operation) = self.sent.remove(&request) else { continue };
-            let connection = operation.attempt.take().map(|(connection, _)| connection);
-            operation.cause = Cause::Deadline;
-            operation.uncertain |= operation.kind != Kind::Read;
-            if operation.deadline <= now {
-                self.fail(operation);
-            } else {
-                if let Some(connection) = connection {
-                    self.abandon_silent_endpoint(now, connection, operation.is_urgent);
-                }
-                self.requeue(Operation { timeouts: operation.timeouts + 1, ..operation }, now);
-            }
+            self.time_out(now, request);
         }
+        self.leave_silent_nodes(now);
         self.alarm = self.sent.iter().map(due).min().map_or(self.alarm, |next| self.alarm.min(next));
+    }
+
+    /// Gives up an attempt. Its operation is retried on another node, or fails if its deadline has passed.
+    fn time_out(&mut self, now: Time, request: RequestId) {
+        // An earlier timeout may have closed this attempt's connection.
+        let Some(mut operation) = self.sent.remove(&request) else { return };
+        let (connection, sent) = operation.attempt.take().expect("a sent operation has an attempt");
+        operation.cause = Cause::Deadline;
+        operation.uncertain |= operation.kind != Kind::Read;
+        if operation.deadline <= now {
+            self.record_unanswered(&operation, connection, sent);
+            self.fail(operation);
+        } else {
+            self.abandon_silent_endpoint(now, connection, operation.pace == Pace::Urgent);
+            self.requeue(Operation { timeouts: operation.timeouts + 1, ..operation }, now);
+        }
     }
 
     /// Switches away from an endpoint after an attempt timed out. For an urgent attempt, also closes the connection if only urgent attempts use it.
@@ -620,7 +663,7 @@ impl Machine {
     /// Closing helps because followers keep redirecting to a hung leader for a while. The client then probes that leader with a new
     /// connection, which shows sooner than a request whether the leader has recovered.
     fn abandon_silent_endpoint(&mut self, now: Time, connection: ConnectionId, is_urgent: bool) {
-        let is_used = self.sent.values().any(|other| other.is_on(connection) && !other.is_urgent);
+        let is_used = self.sent.values().any(|other| other.is_on(connection) && other.pace != Pace::Urgent);
         if is_urgent && !is_used {
             self.actions.push_back(Action::Disconnect(connection));
             self.mark_down(now, connection.endpoint);

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use protocol::command::{Command, Operation};
 use protocol::keys::prefix_end;
-use protocol::reply::{Detail, Effect, Fate, KeyExpiry};
+use protocol::reply::KeyExpiry;
 use protocol::request::Request;
 use protocol::transaction::{Action, Step, StepResult, Ttl};
 use protocol::{ClusterId, Index};
@@ -17,9 +17,7 @@ use super::{AsyncClient, AsyncLease};
 use crate::background::BoxFuture;
 use crate::caller;
 use crate::client::{sum, written, Entry, Written};
-use crate::coordination::POLL_INTERVAL;
-use crate::error::{Error, More};
-use crate::machine::Number;
+use crate::error::Error;
 use crate::transaction::{self, millis};
 
 /// The future of a write of one key. Give the key an expiry with [`Self::ttl`] or [`Self::lease`] before you await it.
@@ -124,47 +122,6 @@ impl AsyncClient {
         transaction::expiry_of(&mut self.clone(), key.as_ref()).await
     }
 
-    /// Queries the outcome of an earlier write. After the answer [`Fate::Never`], the write can no longer be executed.
-    pub async fn outcome(&self, number: Number) -> Result<Fate, Error> {
-        caller::outcome(&mut self.clone(), number).await
-    }
-
-    /// Finds out whether the write that has failed with `error` has taken effect. After `false`, the same call may be made
-    /// again. A transaction counts only if its conditions held, so one that writes otherwise too needs [`Self::outcome`].
-    ///
-    /// An unknown outcome is queried until the cluster answers, however long that takes. This returns `error` itself if
-    /// another attempt would fail again, or if the outcome can no longer be found out.
-    ///
-    /// ```no_run
-    /// # async fn example(kv: &raftkv_client::AsyncClient) -> Result<(), raftkv_client::Error> {
-    /// // The counter grows by exactly one, whatever fails meanwhile.
-    /// while let Err(error) = kv.increment("visits", 1).await {
-    ///     if kv.settle(error).await? {
-    ///         break;
-    ///     }
-    /// }
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub async fn settle(&self, error: Error) -> Result<bool, Error> {
-        let number = match (error.effect, &error.more) {
-            (Effect::Applied, _) => return Ok(true),
-            (Effect::Unknown, More::Number(number)) => *number,
-            _ if error.is_retryable() => return Ok(false),
-            _ => return Err(error),
-        };
-        loop {
-            match self.outcome(number).await {
-                Ok(Fate::Executed(answer)) => {
-                    return Ok(answer.effect == Effect::Applied && answer.detail != Detail::Held(false))
-                }
-                Ok(Fate::Never) => return Ok(false),
-                Err(failure) if failure.is_transient() => self.sleep(POLL_INTERVAL).await,
-                Ok(Fate::Forgotten | Fate::SessionExpired) | Err(_) => return Err(error),
-            }
-        }
-    }
-
     async fn write(
         &self,
         kind: Kind,
@@ -241,6 +198,6 @@ impl<K, V> fmt::Debug for KeyWrite<'_, K, V> {
 }
 
 /// Returns the TTL of a key that expires after `ttl`. The cluster counts in milliseconds, and the shortest TTL is one.
-fn after(ttl: Duration) -> Ttl {
+pub(super) fn after(ttl: Duration) -> Ttl {
     Ttl::For(millis(ttl).max(1))
 }

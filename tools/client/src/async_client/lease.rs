@@ -33,11 +33,9 @@ use crate::transaction::{close_lease, keep_lease, millis, terms};
 /// use std::time::Duration;
 ///
 /// async fn example(kv: &AsyncClient) -> Result<(), Error> {
-///     loop {
-///         let lease = kv.lease(Duration::from_secs(15)).await?;
-///         kv.update("web/10.0.0.7", "up").lease(&lease).await?;
-///         lease.lost().await;
-///     }
+///     let lease = kv.lease(Duration::from_secs(15)).await?;
+///     kv.update("uploads/cat.png", "running").lease(&lease).await?;
+///     lease.close().await
 /// }
 /// ```
 #[derive(Clone)]
@@ -79,7 +77,8 @@ impl AsyncClient {
         let mut sent = uptime();
         let (terms, origin) = self.background().submit(turn, self.cluster, request, Call::repeatable(), terms).await?;
         let id = terms?.id;
-        let mut client = self.bound_to(origin.cluster);
+        // Renewals and clean-up have their own retries, which must end with the lease.
+        let mut client = Self { persists: false, ..self.bound_to(origin.cluster) };
         // An opening that has waited through an election may have used up the safe time, and a loss is final.
         if uptime() >= SafeTime::new(ttl, sent).late_from() {
             sent = uptime();

@@ -112,8 +112,8 @@ impl Background {
         read: Read<T>,
     ) -> Pending<T> {
         let (pending, responder) = self.slot(read, Some(turn));
-        let encoded =
-            Encoded::new(&call.submission(Token(0), request), Vec::with_capacity(turn.bytes)).bound_to(cluster);
+        let encoded = Encoded::new(&call.submission(Token(0), request), Vec::with_capacity(turn.bytes));
+        let encoded = encoded.bound_to(cluster).resuming(call.resumes);
         self.inbox.send(Message::Call(Submitted { encoded, node: None, responder }));
         pending
     }

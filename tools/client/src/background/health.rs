@@ -29,7 +29,8 @@ pub enum ConnectionState {
     /// No connection is open, and no call has failed because of that yet.
     #[default]
     Connecting,
-    /// A connection is open, and the cluster has served the last call or check.
+    /// A connection is open, and the cluster has served the last call or check. It may still refuse writes, because it
+    /// is full or frozen.
     Connected,
     /// The last call or check has failed with this error, for example for lack of a majority. The client keeps trying.
     Unavailable(Error),
@@ -86,7 +87,8 @@ impl Health {
 
 /// Returns whether an error shows that the cluster does not serve this client, and not that it has refused one request.
 fn is_outage(error: &Error) -> bool {
-    let is_of_request =
-        error.status == Status::ViewExpired || matches!(error.reason, Reason::SessionExpired | Reason::WrongCluster);
+    // A frozen cluster answers the checks, so a client that writes would otherwise differ from one that does not.
+    let is_of_request = error.status == Status::ViewExpired
+        || matches!(error.reason, Reason::SessionExpired | Reason::WrongCluster | Reason::Frozen);
     matches!(error.cause, Cause::Denied | Cause::Incompatible) || error.is_transient() && !is_of_request
 }

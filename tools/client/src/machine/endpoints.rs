@@ -2,6 +2,7 @@
 
 use super::contract::{ConnectionId, EndpointId, Span, Time};
 use super::operation::doubled;
+use super::silence::Silence;
 
 /// The maximum number of endpoints. Redirects to further addresses are not followed.
 const ENDPOINTS_MAX: usize = 64;
@@ -43,6 +44,8 @@ struct Endpoint {
     /// The last time that the endpoint denied access or redirected to another node. For an endpoint that has never connected, a failed
     /// connection attempt also counts.
     useless: Option<Time>,
+    /// The silence on the newest connection. It means something only while that is open.
+    silence: Silence,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,6 +81,7 @@ impl Endpoint {
             was_open: false,
             denied: None,
             useless: None,
+            silence: Silence::default(),
         }
     }
 
@@ -144,6 +148,18 @@ impl Endpoints {
         (0..self.all.len()).map(id).filter_map(since).collect()
     }
 
+    /// Returns the record of a connection's silence, or `None` if the connection has been replaced.
+    pub(super) fn silence(&mut self, connection: ConnectionId) -> Option<&mut Silence> {
+        let endpoint = self.all.get_mut(connection.endpoint.0 as usize)?;
+        (endpoint.life == connection.life).then_some(&mut endpoint.silence)
+    }
+
+    /// Returns the open connections that are silent, each with the time since when.
+    pub(super) fn silent(&self) -> Vec<(ConnectionId, Time)> {
+        let open = (0..self.all.len()).map(id).filter(|endpoint| self.link(*endpoint) == Link::Open);
+        open.filter_map(|endpoint| Some((self.connection(endpoint), self.of(endpoint).silence.since()?))).collect()
+    }
+
     /// Returns the next time at which an endpoint may be redialled or [`HEAD_START`] elapses. Connect timeouts are not included.
     pub(super) fn next_deadline(&self, now: Time) -> Option<Time> {
         let redial = self.all.iter().filter_map(|endpoint| match endpoint.link {
@@ -158,6 +174,7 @@ impl Endpoints {
         let at = self.of_mut(endpoint);
         at.life += 1;
         at.link = Link::Connecting(now);
+        at.silence = Silence::default();
         if endpoint == self.preferred && self.all.len() > 1 {
             self.followed.get_or_insert(Followed { by: endpoint, until: now.plus(HEAD_START) });
         }

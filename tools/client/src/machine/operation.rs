@@ -18,6 +18,16 @@ pub(super) enum Origin {
     Own(Own),
 }
 
+/// How an operation's attempts differ from those that its [`Kind`] implies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Pace {
+    Usual,
+    /// Each attempt of this repeatable operation has a timeout, because a node answers it without waiting for anything.
+    Timed,
+    /// Like `Timed`, for an operation that opens, renews or closes a lease. A timeout may also close the connection.
+    Urgent,
+}
+
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Operation {
     pub(super) origin: Origin,
@@ -32,8 +42,7 @@ pub(super) struct Operation {
     pub(super) timeouts: u32,
     /// The number of attempts that were redirected.
     pub(super) redirects: u32,
-    /// Whether the operation opens, renews or closes a lease. Such an operation must try another node before its deadline if one node is silent.
-    pub(super) is_urgent: bool,
+    pub(super) pace: Pace,
     /// The number of redirects and refusals so far, which determines the backoff.
     pub(super) refusals: u32,
     /// Whether an attempt may have been executed.
@@ -64,7 +73,7 @@ impl Operation {
             attempts: 0,
             timeouts: 0,
             redirects: 0,
-            is_urgent: false,
+            pace: if matches!(origin, Origin::Own(_)) { Pace::Timed } else { Pace::Usual },
             refusals: 0,
             uncertain: false,
             is_cancelled: false,
@@ -95,6 +104,11 @@ impl Operation {
         self.kind != Kind::Write || self.number.is_some()
     }
 
+    /// Returns whether an unanswered attempt is retried before the operation's deadline.
+    pub(super) fn has_attempt_timeout(&self) -> bool {
+        self.kind == Kind::Read || self.number.is_some() || self.pace != Pace::Usual
+    }
+
     /// Returns the time at which an unanswered attempt is retried on another node. The timeout doubles,
     /// because a cluster that is merely slow would otherwise never answer in time, and retries would add to its load.
     pub(super) fn attempt_deadline(&self, since: Time, timeout: Span) -> Time {
@@ -102,12 +116,9 @@ impl Operation {
             (Kind::Read, _) => {
                 since.plus(Span(doubled(timeout, self.timeouts.saturating_sub(QUICK_READ_RETRIES), ATTEMPT_MAX)))
             }
-            (Kind::Repeatable, None) if matches!(self.origin, Origin::Own(_)) => {
-                since.plus(Span(doubled(timeout, self.timeouts, ATTEMPT_MAX)))
-            }
-            (Kind::Repeatable | Kind::Write, None) if !self.is_urgent => Time(u64::MAX),
-            // Count only timeouts here, so that repeated redirects to a hung leader do not lengthen an urgent operation's timeout.
-            _ if self.is_urgent => since.plus(Span(doubled(timeout, self.timeouts, ATTEMPT_MAX))),
+            _ if !self.has_attempt_timeout() => Time(u64::MAX),
+            // Only timeouts count here, so that repeated redirects to a hung leader do not lengthen the timeout.
+            (_, None) => since.plus(Span(doubled(timeout, self.timeouts, ATTEMPT_MAX))),
             // Each retry of a write joins the leader's queue. Timeouts therefore double without a limit, or the retries
             // would keep that queue longer than any attempt. A redirect joins no queue, and may lead back to a hung leader.
             _ => {

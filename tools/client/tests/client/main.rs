@@ -7,3 +7,4 @@ mod machine;
 mod pipeline;
 mod rig;
 mod sessions;
+mod silence;

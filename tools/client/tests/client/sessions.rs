@@ -347,8 +347,69 @@ fn a_cancelled_write_follows_no_redirect_and_starts_in_no_new_session_c300() {
 fn a_write_that_is_cancelled_between_attempts_frees_its_place_in_the_window_c300() {
     let (mut rig, first) = Rig::open();
     assert_eq!(rig.reply(first, Status::Unknown, Reason::LeaderChanged), []);
-    (2..=u64::from(WINDOW) + 1).for_each(|token| drop(rig.submit(token, Kind::Write)));
+    let others = Vec::from_iter((2..=u64::from(WINDOW) + 1).flat_map(|token| sends(&rig.submit(token, Kind::Write))));
     let actions = cancel(&mut rig, 1);
     assert_eq!(failure(&actions).effect, Effect::Unknown);
-    assert_eq!(send(&actions[1..]).number, number(40, u64::from(WINDOW) + 1));
+    // The fifth number would displace the first.
+    let last = others.into_iter().map(|sent| rig.reply(sent, Status::Ok, Reason::None)).last().expect("three");
+    let asked = own(&last[1..], Own::OpenSession);
+    assert_eq!(one(&rig.opened(asked, 50)).number, number(50, 1));
+}
+
+/// Submits a write, and returns its attempt. If the write needs a new session, that gets this id.
+fn write(rig: &mut Rig, session: u64) -> Sent {
+    let actions = rig.submit(1, Kind::Write);
+    match actions[..] {
+        [Action::SendOwn { .. }] => one(&rig.opened(own(&actions, Own::OpenSession), session)),
+        _ => one(&actions),
+    }
+}
+
+/// Ends a write with an unknown outcome.
+fn leave_unknown(rig: &mut Rig, sent: Sent) {
+    assert_eq!(rig.reply(sent, Status::Unknown, Reason::LeaderChanged), []);
+    let again = one(&rig.wait());
+    assert_eq!(failure(&rig.reply(again, Status::NotExecuted, Reason::Deadline)).effect, Effect::Unknown);
+}
+
+#[test]
+fn no_later_write_displaces_an_unknown_outcome_c361() {
+    let (mut rig, first) = Rig::open();
+    assert!(answered(&rig.reply(first, Status::Ok, Reason::None)));
+    let second = write(&mut rig, 50);
+    leave_unknown(&mut rig, second);
+    for expected in [number(40, 3), number(40, 4), number(40, 5), number(50, 1)] {
+        let sent = write(&mut rig, 50);
+        assert_eq!(sent.number, expected);
+        assert!(answered(&rig.reply(sent, Status::Ok, Reason::None)));
+    }
+    assert_eq!(rig.machine.close_session().map(|(.., session)| session), Some(SessionId(50)));
+    assert_eq!(rig.machine.close_session(), None, "the first session expires");
+}
+
+#[test]
+fn refused_writes_put_no_number_beyond_the_reach_of_a_query_c361() {
+    let (mut rig, first) = Rig::open();
+    assert!(answered(&rig.reply(first, Status::Ok, Reason::None)));
+    for expected in (2..=5).map(|sequence| number(40, sequence)).chain([number(50, 1)]) {
+        let sent = write(&mut rig, 50);
+        assert_eq!(sent.number, expected);
+        assert!(answered(&rig.reply(sent, Status::NotExecuted, Reason::Frozen)));
+    }
+}
+
+#[test]
+fn at_the_bound_on_sessions_writes_go_on_in_the_newest_until_an_older_one_expires_c361() {
+    let mut rig = Rig::connected();
+    let mut session = 0;
+    for _ in 0..20 * WINDOW {
+        let sent = write(&mut rig, session + 1);
+        session = sent.number.expect("it has a session").session.0;
+        leave_unknown(&mut rig, sent);
+    }
+    assert_eq!(session, 16);
+    rig.now.0 += 300_000 * MS;
+    let kept = own(&rig.step(Input::Tick), Own::KeepAlive(SessionId(16)));
+    assert_eq!(rig.reply(kept, Status::Ok, Reason::None), []);
+    assert_eq!(write(&mut rig, 17).number, number(17, 1));
 }
