@@ -12,6 +12,7 @@ mod mirrors;
 mod settling;
 mod short_scans;
 mod silence;
+mod turns;
 mod values;
 mod watches;
 

@@ -126,6 +126,41 @@ fn a_closure_keeps_expiries_reads_only_its_keys_and_writes_nothing_if_it_fails_c
 }
 
 #[test]
+fn a_closure_sets_ttls_and_commits_only_while_its_lock_is_held_c306() -> Result<(), Error> {
+    let cluster = Cluster::start("async-modify-fenced", 1);
+    let kv = connect(&cluster);
+    let lock = wait(kv.lock("job", HOUR))?;
+    wait(kv.put("old", "1"))?;
+    wait(kv.put("brief", "1").ttl(HOUR))?;
+    let mut rival = cluster.client(LONG);
+    let mut runs = 0;
+    wait(kv.modify(["old", "new"], |keys| {
+        runs += 1;
+        if runs == 1 {
+            rival.update(b"old", b"2")?;
+        }
+        keys.if_held(&lock);
+        ["old", "new", "missing"].into_iter().for_each(|key| keys.set_ttl(key, HOUR));
+        keys.set_ttl("brief", None);
+        add(keys, "new", 1)
+    }))?;
+    let expires = |key| wait(kv.expiry_of(key)).expect("an answer").map(|expiry| expiry.ends != Expiry::Never);
+    assert_eq!(["old", "new", "brief", "missing"].map(expires), [Some(true), Some(true), Some(false), None]);
+    assert_eq!((runs, wait(kv.get_json("old"))?), (2, Some(2)));
+
+    wait(kv.remove(lock.key()))?;
+    let fenced = wait(kv.modify(["new"], |keys| {
+        runs += 1;
+        keys.if_held(&lock);
+        add(keys, "new", 1)
+    }));
+    let error = fenced.expect_err("the lock is lost");
+    assert!(error.effect == Effect::None && !error.is_retryable() && error.to_string().contains("lock"), "{error:?}");
+    assert_eq!((runs, wait(kv.get_json("new"))?), (3, Some(1)));
+    Ok(())
+}
+
+#[test]
 fn a_commit_with_an_unknown_outcome_is_returned_with_its_number_c306() -> Result<(), Error> {
     let cluster = Cluster::start("async-modify-unknown", 1);
     let proxy = Proxy::hiding(&cluster.endpoints(), |incoming, _| {

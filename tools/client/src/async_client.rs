@@ -15,6 +15,7 @@ mod queue;
 mod scan;
 mod settling;
 mod transaction;
+mod turns;
 mod watch;
 
 use std::fmt;
@@ -91,6 +92,7 @@ struct Shared {
     background: Arc<Background>,
     settings: Settings,
     leases: leases::Leases,
+    turns: turns::Turns,
 }
 
 impl AsyncClient {
@@ -154,7 +156,12 @@ impl AsyncClient {
             settings.seed = random();
         }
         let background = Background::start(&settings, access).map_err(|error| Error::cannot_start(&error))?;
-        let shared = Arc::new(Shared { background, settings, leases: leases::Leases::default() });
+        let shared = Arc::new(Shared {
+            background,
+            settings,
+            leases: leases::Leases::default(),
+            turns: turns::Turns::default(),
+        });
         Ok(Self { shared, cluster: ClusterId(0), persists: false })
     }
 

@@ -5,9 +5,16 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use protocol::command::Operation;
+use protocol::transaction::{Action, Step, Ttl};
+use protocol::Index;
+
 use super::entries::shared_keys;
-use super::{AsyncClient, AsyncTransaction, Entries};
+use super::keys::after;
+use super::{AsyncClient, AsyncLock, AsyncTransaction, Entries};
 use crate::clock::uptime;
+use crate::coordination::keys::is_held;
+use crate::coordination::safe_time::lost;
 use crate::driver::random;
 use crate::error::Error;
 use crate::text::Text;
@@ -35,8 +42,17 @@ pub struct Draft {
     /// The keys that were read, in bytewise order. Those that exist are in `read`.
     named: Arc<[Arc<[u8]>]>,
     read: Entries,
-    /// The last write of each key, where `None` is a removal.
-    writes: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
+    writes: BTreeMap<Vec<u8>, Write>,
+    /// The keys and the tokens of the locks that must be held at the commit.
+    locks: Vec<(Vec<u8>, Index)>,
+}
+
+/// The sum of a closure's writes of one key.
+enum Write {
+    Update(Vec<u8>, Ttl),
+    /// Only the expiry changes.
+    Keep(Ttl),
+    Remove,
 }
 
 impl AsyncClient {
@@ -47,29 +63,42 @@ impl AsyncClient {
     /// After a conflict, the keys are read again and `change` runs again, after a random pause. Once the client's timeout
     /// has passed, the call fails instead. No other error runs `change` again, and one with an unknown outcome has the
     /// [number](crate::More::Number) of the commit, for [`Self::settle`].
+    ///
+    /// Calls of this client that conflict on a key take turns at it. The wait for a turn does not count towards the
+    /// timeout.
     pub async fn modify<T, E: From<Error>>(
         &self,
         keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
         mut change: impl FnMut(&mut Draft) -> Result<T, E>,
     ) -> Result<T, E> {
         let named: Arc<[Arc<[u8]>]> = shared_keys(keys).into();
-        let end = uptime().saturating_add(self.shared.settings.timeout);
+        let mut left = if self.persists { Duration::MAX } else { self.shared.settings.timeout };
         let mut pause_max = Duration::ZERO;
+        let mut contended = Vec::new();
         loop {
+            let mut turn = self.shared.turns.join(&named, &contended);
+            turn.wait(self.background()).await;
             let began = uptime();
-            let mut draft =
-                Draft { read: self.read_keys(&named).await?, named: Arc::clone(&named), writes: BTreeMap::new() };
+            let mut draft = Draft::new(&named, self.read_keys(&named).await?);
             let result = change(&mut draft)?;
+            turn.record_writes(|key| draft.writes.contains_key(key));
             // A closure that writes nothing has seen one revision, which needs no confirmation.
             if draft.writes.is_empty() || draft.commit(self.transaction()).await?.held {
                 return Ok(result);
             }
-            let now = uptime();
-            pause_max = (2 * pause_max).max(now - began).min(PAUSE_MAX);
+            drop(turn);
+            // A lock never returns to its holder, so a later read shows whether another round is of any use.
+            if !draft.locks.is_empty() && !draft.fence(self.transaction()).await?.held {
+                return Err(lock_lost().into());
+            }
+            let round = uptime() - began;
+            pause_max = (2 * pause_max).max(round).min(PAUSE_MAX);
             let pause = pause_max.mul_f64(f64::from(random() as u32) / f64::from(u32::MAX));
-            if now + pause >= end {
+            left = left.saturating_sub(round + pause);
+            if left.is_zero() {
                 return Err(draft.outrun().into());
             }
+            contended = named.iter().filter(|key| draft.writes.contains_key(&key[..])).cloned().collect();
             self.sleep(pause).await;
         }
     }
@@ -80,8 +109,10 @@ impl Draft {
     /// written by the closure.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<&[u8]>, Error> {
         let key = key.as_ref();
-        if let Some(written) = self.writes.get(key) {
-            return Ok(written.as_deref());
+        match self.writes.get(key) {
+            Some(Write::Update(value, _)) => return Ok(Some(value)),
+            Some(Write::Remove) => return Ok(None),
+            Some(Write::Keep(_)) | None => {}
         }
         if self.named.binary_search_by(|named| (**named).cmp(key)).is_err() {
             return Err(Error::invalid(format!("the key {} was not read; name it in the call of `modify`", Text(key))));
@@ -91,22 +122,52 @@ impl Draft {
 
     /// Creates or replaces any key. An existing key keeps its TTL or lease.
     pub fn update(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
-        self.writes.insert(key.as_ref().to_vec(), Some(value.as_ref().to_vec()));
+        let ttl = match self.writes.get(key.as_ref()) {
+            Some(Write::Update(_, ttl) | Write::Keep(ttl)) => *ttl,
+            Some(Write::Remove) | None => Ttl::AsBefore,
+        };
+        self.writes.insert(key.as_ref().to_vec(), Write::Update(value.as_ref().to_vec(), ttl));
+    }
+
+    /// Makes any key expire `ttl` after the commit, or never for `None`. A key that does not exist then stays missing.
+    pub fn set_ttl(&mut self, key: impl AsRef<[u8]>, ttl: impl Into<Option<Duration>>) {
+        let new = ttl.into().map_or(Ttl::Forever, after);
+        match self.writes.entry(key.as_ref().to_vec()).or_insert(Write::Keep(new)) {
+            Write::Update(_, ttl) | Write::Keep(ttl) => *ttl = new,
+            Write::Remove => {}
+        }
     }
 
     /// Removes any key, if it exists.
     pub fn remove(&mut self, key: impl AsRef<[u8]>) {
-        self.writes.insert(key.as_ref().to_vec(), None);
+        self.writes.insert(key.as_ref().to_vec(), Write::Remove);
+    }
+
+    /// Commits the writes only if the lock or the leadership has not passed to another holder. Otherwise `modify` fails
+    /// with [`Reason::SessionExpired`](crate::Reason::SessionExpired), and nothing is written.
+    pub fn if_held(&mut self, lock: &AsyncLock) {
+        self.locks.push((lock.key().to_vec(), lock.token()));
+    }
+
+    fn new(named: &Arc<[Arc<[u8]>]>, read: Entries) -> Self {
+        Self { named: Arc::clone(named), read, writes: BTreeMap::new(), locks: Vec::new() }
+    }
+
+    fn fence(&self, transaction: AsyncTransaction) -> AsyncTransaction {
+        self.locks.iter().fold(transaction, |transaction, (key, token)| transaction.condition(is_held(key, *token)))
     }
 
     fn commit(&self, transaction: AsyncTransaction) -> AsyncTransaction {
-        let guarded = self.named.iter().fold(transaction, |transaction, key| match self.read.get(key) {
+        let guarded = self.named.iter().fold(self.fence(transaction), |transaction, key| match self.read.get(key) {
             Some(entry) => transaction.if_unchanged(key, entry.revision),
             None => transaction.if_missing(key),
         });
-        self.writes.iter().fold(guarded, |transaction, (key, value)| match value {
-            Some(value) => transaction.update(key, value),
-            None => transaction.remove_if_exists(key),
+        self.writes.iter().fold(guarded, |transaction, (key, write)| match write {
+            Write::Update(value, ttl) => {
+                transaction.step(Step::change(Operation::Update { key, value }).with_ttl(*ttl))
+            }
+            Write::Keep(ttl) => transaction.step(Step::new(Action::Keep { key }).with_ttl(*ttl).or_not()),
+            Write::Remove => transaction.remove_if_exists(key),
         })
     }
 
@@ -122,7 +183,22 @@ impl Draft {
 
 impl fmt::Debug for Draft {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let writes = Vec::from_iter(self.writes.iter().map(|(key, value)| (Text(key), value.as_deref().map(Text))));
+        let writes = Vec::from_iter(self.writes.iter().map(|(key, write)| (Text(key), write)));
         f.debug_struct("Draft").field("read", &self.read).field("writes", &writes).finish_non_exhaustive()
     }
+}
+
+impl fmt::Debug for Write {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Update(value, ttl) => f.debug_tuple("Update").field(&Text(value)).field(ttl).finish(),
+            Self::Keep(ttl) => f.debug_tuple("Keep").field(ttl).finish(),
+            Self::Remove => f.write_str("Remove"),
+        }
+    }
+}
+
+/// Returns the error for a commit whose lock is no longer held.
+fn lock_lost() -> Error {
+    Error { message: "the lock was lost, so nothing was written; acquire it again first".to_owned(), ..lost() }
 }
