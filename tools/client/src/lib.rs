@@ -24,8 +24,8 @@
 //! ```
 //!
 //! * [`AsyncClient`] is one handle that async tasks share, on any runtime. It has keys, scans, transactions, history,
-//!   watches, mirrors, leases, locks, elections and queues. With the feature `json`, its values can be of any serde type.
-//!   The other types below are for programs without a runtime.
+//!   watches, mirrors, leases, registrations, locks, elections and queues. With the feature `json`, its values can be
+//!   of any serde type. The other types below are for programs without a runtime.
 //! * [`Client`] is the simple, blocking interface: one request at a time, on one thread.
 //! * [`Watch`] reports every change to a range of keys.
 //! * [`Lease`] is a lease that is renewed in the background. Its keys are removed when it expires or is dropped. [`Lock`],
@@ -94,7 +94,7 @@ pub use access::Access;
 pub use address::{check_address, check_endpoint, socket_path, Address};
 pub use async_client::{
     AsyncClient, AsyncElection, AsyncJob, AsyncLease, AsyncLock, AsyncQueue, AsyncScan, AsyncTransaction, AsyncWatch,
-    Draft, Entries, Items, KeyWrite, Leader, Mirror,
+    Draft, Entries, Items, KeyWrite, Leader, Mirror, Registration,
 };
 pub use background::ConnectionState;
 pub use client::{Client, Entry, Explained, NodeReport, Written};

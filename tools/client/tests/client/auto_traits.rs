@@ -18,5 +18,5 @@ fn public_types_keep_their_auto_traits() {
     check!(has_all: ScanOptions, ScanItem, Election, Queue, WatchOptions, Event, Decision);
     check!(is_thread_safe: Lease, Lock<'static>, Watch, Job<'static>, Scan<'static>);
     check!(has_all: AsyncClient, AsyncLease, AsyncLock, AsyncElection, AsyncQueue, AsyncJob, AsyncWatch);
-    check!(has_all: AsyncScan, AsyncTransaction, Leader, ConnectionState, Entries, Draft, Mirror);
+    check!(has_all: AsyncScan, AsyncTransaction, Leader, ConnectionState, Entries, Draft, Mirror, Registration);
 }
