@@ -84,14 +84,14 @@ def transfers_with_rivals(stage):
     assert "the value of `accounts/ann`" in stage.start().exits(1)
 
 
-@example(RUST, "kv.settle(")
+@example(RUST, "until_settled()")
 def one_job_is_pushed_through_an_outage(stage):
     stage.start_cluster(1)
     stage.raftkv("dev", "kill", 0)
     producer = stage.start()
+    producer.goes_on_for(7)  # An ordinary call fails after five seconds.
     stage.raftkv("dev", "start")
-    producer.exits()
-    assert stage.raftkv("scan", "reports/jobs/").count("daily") == 1
+    assert stage.raftkv("scan", "reports/jobs/") == producer.exits().split()[-1] + "\tdaily"
 
 
 @example(RUST, "json_values()")
@@ -233,22 +233,27 @@ def blocking_election_loses_its_key(stage):
     replace_leader(stage)[0].exits()
 
 
-@example(RECIPES, "fn register(")
+@example(RECIPES, "kv.register(")
 def registry_outlasts_an_outage(stage):
     stage.start_cluster(1)
     instance = stage.start()
-    until("it registers", lambda: stage.keys("web/"))
+    instance.prints("registered")
 
     def created():
         return json.loads(stage.raftkv("get", "web/10.0.0.7", "-o", "json"))["create_revision"]
 
     before = created()
     stage.raftkv("dev", "kill", 0)
-    instance.prints("cannot register")
+    instance.goes_on_for(15)  # This is the TTL.
     stage.raftkv("dev", "start")
     until("it registers again", lambda: stage.keys("web/") and created() > before)
+    successor = stage.start()
     instance.kill()
-    until("the key of the dead instance expires", lambda: not stage.keys("web/"))
+    assert not successor.output(), "the key of the dead instance has yet to expire"
+    successor.prints("registered")
+    successor.process.send_signal(signal.SIGINT)
+    successor.exits()
+    assert not stage.keys("web/")
 
 
 @example(RECIPES, "settings.read()")

@@ -1,5 +1,6 @@
 """One scenario's directory, cluster and running examples."""
 
+import contextlib
 import json
 import os
 import subprocess
@@ -39,6 +40,11 @@ class Example:
             return is_there
 
         until(f"it prints {words!r}", has_printed)
+
+    def goes_on_for(self, seconds):
+        """Checks that the example does not exit during a fault of this length."""
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            raise AssertionError(f"it has exited with {self.process.wait(seconds)}")
 
     def exits(self, code=0):
         """Waits for the exit with this code, and returns the output."""
