@@ -15,7 +15,8 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 PAGES = Path(__file__).resolve().parents[2] / "docs/clients"
@@ -198,6 +199,56 @@ def a_lock_outlasts_the_first_node(page: Page) -> None:
     raftkv("dev", "start", "-o", "json")
 
 
+@contextmanager
+def hanging(node: int) -> Iterator[None]:
+    """Pauses a node, whose port goes on accepting connections."""
+    processes = json.loads(Path("raftkv-dev/cluster.json").read_text())["processes"]
+    pid = next(process["pid"] for process in processes if process["id"] == node)
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        os.kill(pid, signal.SIGCONT)
+
+
+def the_examples_start_while_the_first_node_hangs(page: Page) -> None:
+    raftkv("member", "lead", 0)
+    with hanging(0):
+        raftkv("update", "app/port", "while-it-hangs")
+        follower = page.start("follow")
+        writer = page.start("join", "ann", "bob")
+        page.start("nightly", "while-it-hangs").exits(0)
+        writer.exits(0)
+        follower.prints("app/port.*while-it-hangs")
+        raftkv("update", "app/port", "changed")
+        follower.prints("app/port.*changed")
+        follower.send(signal.SIGKILL)
+        assert value("report") == "while-it-hangs" and json.loads(value("members")) == ["ann", "bob"]
+    raftkv("remove", "members")
+
+
+def the_examples_go_on_when_their_node_hangs(page: Page) -> None:
+    # Each node hangs, because a client may be using only one of them.
+    for node in NODES:
+        raftkv("member", "lead", node)
+        raftkv("update", "app/port", f"before-{node}")
+        follower = page.start("follow")
+        follower.prints(f"app/port.*before-{node}")
+        holder = page.start("nightly", f"without-{node}")
+        holder.prints("locked")
+        names = [f"name{number}" for number in range(100)]
+        writer = page.start("join", *names)
+        wait_until("it writes", lambda: value("members"))
+        with hanging(node):
+            raftkv("update", "app/port", f"without-{node}")
+            holder.exits(0)
+            writer.exits(0)
+            follower.prints(f"app/port.*without-{node}")
+            follower.send(signal.SIGKILL)
+            assert value("report") == f"without-{node}" and json.loads(value("members")) == names
+        raftkv("remove", "members")
+
+
 def the_lock_is_that_of_raftkv_lock(page: Page) -> None:
     shell = Program("raftkv", "lock", "nightly", "--", "sh", "-c", "echo locked; exec sleep 1000")
     shell.prints("locked")
@@ -263,6 +314,8 @@ def main(program: str, language: str, directory: str) -> None:
             "node": the_election_is_that_of_raftkv_elect,
             "go": the_lock_is_that_of_raftkv_lock,
         }[language],
+        the_examples_start_while_the_first_node_hangs,
+        the_examples_go_on_when_their_node_hangs,
         the_fixture_starts_and_removes_a_node,
     ]
     page = Page(language)
