@@ -102,6 +102,8 @@ statuses! {
     KEY_TOO_LONG = InvalidArgument, "raftkv: a key is longer than 4 KiB or key-bytes-max; the request was not executed";
     TOO_DEEP = InvalidArgument, "raftkv: a transaction may have 15 levels and 4,096 operations, or 49,152 if etcd-operations-max is raised; the request was not executed";
     NO_HISTORY = Unavailable, "raftkv: history is not on yet, so the request was not executed; it needs a leader, all members upgraded, and cluster-level = auto";
+    // Clients take `Unavailable` for a dead host. Some then stop reading from it, and others repeat the call at once.
+    FROZEN = FailedPrecondition, "raftkv: the cluster is frozen for a move back to etcd, so nothing was changed; try again after the move";
     NO_ROLES_YET = FailedPrecondition, "raftkv: roles and etcd's passwords need feature level 7, so nothing was changed; upgrade all members, and set cluster-level = auto";
     NO_LARGE_REQUESTS_YET = FailedPrecondition, "raftkv: the first request above 1.5 MiB or 4,096 operations raises the feature level to 9, so it was not executed; that needs all members upgraded and connected, and cluster-level = auto";
     MEMBER_TOO_SMALL = ResourceExhausted, "raftkv: a member has too little memory or disk space for so large a request, which was not executed: send less, remove keys, or give all members more";
@@ -157,6 +159,7 @@ impl Status {
             }
             Code::DeadlineExceeded if request == RequestKind::Write => ErrorKind::UnknownOutcome,
             _ if *self == Status::NO_SPACE => ErrorKind::NoSpace,
+            _ if *self == Status::FROZEN => ErrorKind::Unavailable,
             _ if [Status::USER_EMPTY, Status::AUTH_FAILED].contains(self) => ErrorKind::Denied,
             Code::PermissionDenied | Code::Unauthenticated => ErrorKind::Denied,
             Code::Unavailable | Code::ResourceExhausted | Code::DeadlineExceeded => ErrorKind::Unavailable,
@@ -175,10 +178,7 @@ impl Status {
                 Code::ResourceExhausted,
                 "raftkv: not enough memory or time for so many keys at once; nothing was changed, delete the range in parts or split the transaction",
             ),
-            Reason::Frozen => Status::new(
-                Code::Unavailable,
-                "raftkv: the cluster is frozen for a move back to etcd, so nothing was changed; try again after the move",
-            ),
+            Reason::Frozen => Status::FROZEN,
             Reason::Stopping => Status::STOPPED,
             Reason::Denied => Status::PERMISSION_DENIED,
             Reason::LoginFailed => Status::AUTH_FAILED,

@@ -103,7 +103,7 @@ fn every_port_names_the_freeze_and_a_cancel_names_the_members_that_it_misses_c31
     Resp::connect(cluster.ports.redis(follower))
         .check("SET key 2; GET key", &format!("-ERR the cluster is {FROZEN}...; 1"));
     let (status, body) = Gateway::connect(&cluster, follower).raw("POST /v3/kv/put", "", r#"{"key":"YQ=="}"#);
-    assert!(status == 503 && body.contains(FROZEN), "{body}");
+    assert!(status == 400 && body.contains(FROZEN), "{body}");
 
     // The variable names another cluster, which is not there.
     let mut elsewhere = Command::new(raftkv());
