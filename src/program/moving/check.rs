@@ -53,6 +53,11 @@ pub(super) fn running(cluster: &mut Cluster, plan: Plan) -> Result<Report, MoveE
     if has_unprotected_users && !plan.accept_unprotected_users && !is_frozen {
         report.obstacles.push(rules::unprotected_users());
     }
+    // A later version answers only if it takes the client's certificate for a login, as raftkv does.
+    let is_open = |voter: &Voter| voter.status.is_before(6) && voter.connection.shows_status_to_anyone();
+    if report.stored.auth_revision.is_some() && cluster.voters.iter().any(is_open) {
+        report.warnings.push(rules::open_status());
+    }
     for listed in &cluster.listed {
         let voter = cluster.voters.iter().find(|voter| voter.status.id == listed.record.id);
         report.members.push(MemberRow { listed: listed.clone(), status: voter.map(|voter| voter.status.clone()) });

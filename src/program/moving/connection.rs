@@ -121,6 +121,12 @@ impl Connection {
         })
     }
 
+    /// Whether the member answers Status on a connection without a login.
+    pub(super) fn shows_status_to_anyone(&self) -> bool {
+        let caller = Caller::dial(&self.endpoints.clone().for_grpc(), 0);
+        caller.and_then(|mut caller| caller.call(path::STATUS, &mut |_| {}, |_| Ok(()))).is_ok()
+    }
+
     /// Lists the alarms. The request passes through etcd's log, so the member has then applied all earlier entries.
     pub(super) fn alarms(&mut self) -> Result<Vec<Alarm>, Failure> {
         self.ask(path::ALARM, |reply| {

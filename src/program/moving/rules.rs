@@ -78,6 +78,13 @@ pub(super) fn unprotected_users() -> Obstacle {
     Obstacle::new("unprotected_users", what, remedy)
 }
 
+pub(super) fn open_status() -> Obstacle {
+    let what = "etcd answers the call Status without a login although authentication is on, and raftkv will refuse it";
+    let remedy = "give a login to every client and probe that calls Status, such as `etcdctl endpoint status`; \
+                  RabbitMQ's peer discovery relies on calling it without one";
+    Obstacle::new("open_status", what, remedy)
+}
+
 pub(super) fn differing_users(one: &str, other: &str) -> Obstacle {
     let what = format!("members {one} and {other} have different revisions of their users");
     Obstacle::new(

@@ -74,7 +74,8 @@ fn a_freeze_and_its_end_are_in_the_file_of_every_member() {
 
     let (code, words) = said(etcd.run_move(&["freeze", "--yes", ACCEPT]));
     assert!(code == 0 && words.contains("is frozen at revision 3, on m0, m1, m2"), "{words}");
-    assert!(words.contains("shortest TTL is 900 s") && words.matches("warning").count() == 1, "{words}");
+    assert!(words.contains("shortest TTL is 900 s") && words.matches("warning").count() == 2, "{words}");
+    assert!(words.contains("etcd answers the call Status without a login"), "{words}");
     assert!(words.contains("the ETCD_* variables of m0, m1, m2 were not checked"), "{words}");
     assert!(words.lines().all(|line| line.len() <= 80), "{words}");
     let freeze = Freeze::new(Some(stored(&etcd, 0).auth_revision.expect("authentication is on")));
