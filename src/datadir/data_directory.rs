@@ -31,6 +31,9 @@ const META_FILES: &str = "meta-";
 pub(crate) const LOG_FILES: &str = "log-";
 pub(crate) const SNAPSHOT_FILES: &str = "snapshot-";
 
+/// The file of a member that is frozen for a move back to etcd (C-314). It is no [`State`], because the node runs.
+pub const FREEZE_FILE: &str = "FROZEN";
+
 const DIVERGED_REMEDY: &str =
     "Take a good state from the other nodes with `raftkv snapshot save good.snap`, put it in \
     place of this one with `raftkv snapshot restore good.snap` and this node's settings, and start the node. \

@@ -25,7 +25,7 @@ use protocol::NodeId;
 use storage::snapshot::{read_stream, Backup, ForeignState, Jump, RestorePoint, Taker};
 use storage::wal::{self, Directory};
 
-use crate::data_directory::{begins_with, is_node_file, DataDirectory, State, LOG_FILES, SNAPSHOT_FILES};
+use crate::data_directory::{begins_with, is_node_file, DataDirectory, State, FREEZE_FILE, LOG_FILES, SNAPSHOT_FILES};
 
 pub use error::RestoreError;
 pub(crate) use loaded::LoadedState;
@@ -281,6 +281,7 @@ fn make(
     directory.remove(CONVERTED)?;
     directory.remove(REWOUND)?;
     directory.remove(State::Rejoins.marker())?; // the node now belongs to another cluster
+    directory.remove(FREEZE_FILE)?;
     set_owner(dir).map_err(RestoreError::io("change the owner of the files in", dir))?;
     directory.sync()?;
     directory.leave(State::Restoring)?;

@@ -253,6 +253,27 @@ fn a_repeated_restore_leaves_an_operators_backup_in_the_directory_alone() {
     assert_eq!(names(&disk), ["RESTORING", "snapshot-backup.snap"]);
 }
 
+#[test]
+fn a_freeze_ends_with_the_data_of_its_cluster_and_not_before_c314() {
+    let frozen = || {
+        let disk = VirtualDisk::new();
+        let (_, file) = backup(&disk, 1);
+        Disk::virtual_(disk.clone()).create(&directory(&disk).join(FREEZE_FILE)).expect("a file");
+        (disk, file)
+    };
+    let is_frozen = |disk: &VirtualDisk| names(disk).iter().any(|name| name == FREEZE_FILE);
+    let (disk, file) = frozen();
+    run(&disk, Source::Stream(Box::new(Cursor::new(b"no backup"))), &node(0)).expect_err("it is damaged");
+    assert!(is_frozen(&disk));
+    run(&disk, Source::File(file), &node(0)).expect("restored");
+    assert!(!is_frozen(&disk));
+
+    let (disk, file) = frozen();
+    diverged(&disk, OLD_CLUSTER, 300);
+    run(&disk, Source::File(file), &node(1)).expect("the state is replaced");
+    assert!(is_frozen(&disk), "the node is still a member of the frozen cluster");
+}
+
 /// Creates a diverged node of `cluster` with a log and a snapshot up to `index`.
 fn diverged(disk: &VirtualDisk, cluster: ClusterId, index: u64) {
     let disk = Disk::virtual_(disk.clone());

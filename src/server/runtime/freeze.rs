@@ -1,4 +1,5 @@
-//! This member's part of a freeze, which it keeps in its data directory (C-314).
+//! This member's part of a freeze, which it keeps in its data directory (C-314). The file has a line with the id
+//! of the freeze.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -6,13 +7,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
 use base::disk::{Disk, Failed};
+use datadir::data_directory::FREEZE_FILE;
 use engine::node::text_file;
 use health::{Finding, Kind};
 
 use crate::logging::lock;
 
-/// The file has a line with the id of the freeze.
-const FILE: &str = "FROZEN";
 /// The id of a freeze whose file cannot be read. Such a file still counts.
 const UNKNOWN_ID: u64 = 1;
 
@@ -25,7 +25,7 @@ pub(super) struct StoredFreeze {
 
 impl StoredFreeze {
     pub(super) fn read(disk: &Disk, dir: &Path) -> StoredFreeze {
-        let id = match text_file::read(disk, &dir.join(FILE)) {
+        let id = match text_file::read(disk, &dir.join(FREEZE_FILE)) {
             Err(error) if error.kind() == ErrorKind::NotFound => 0,
             text => text.ok().flatten().and_then(|text| text.trim().parse().ok()).unwrap_or(UNKNOWN_ID),
         };
@@ -42,9 +42,9 @@ impl StoredFreeze {
 
     /// Durably begins the freeze `id`, or ends the present one. The caller has the turn.
     pub(super) fn store(&self, disk: &Disk, dir: &Path, id: Option<u64>) -> Result<(), Failed> {
-        let path = dir.join(FILE);
+        let path = dir.join(FREEZE_FILE);
         match id {
-            Some(id) => text_file::write(disk, dir, FILE, format!("{id}\n"))?,
+            Some(id) => text_file::write(disk, dir, FREEZE_FILE, format!("{id}\n"))?,
             None => {
                 let removed = disk
                     .unlink(&path)
