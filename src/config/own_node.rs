@@ -26,6 +26,8 @@ pub struct OwnNode {
     pub has_given_addresses: bool,
     /// The data directory, or that of each member if the settings do not identify the node.
     pub data: Vec<PathBuf>,
+    /// The data directory of another node that has run on this machine, and that no variable has ruled out.
+    pub rival: Option<PathBuf>,
     /// The addresses of `listen-client`.
     listeners: Vec<String>,
 }
@@ -53,8 +55,9 @@ impl OwnNode {
         let of_package = args.config.is_some().then(|| OwnNode::read(args)).transpose()?;
         let mut candidates = Vec::from_iter(of_package.into_iter().chain(OwnNode::as_etcd()));
         // The sort is stable, so the package's node comes first among equals.
-        candidates.sort_by_key(|node| !node.has_data());
-        Ok(candidates.into_iter().next())
+        candidates.sort_by_key(|node| node.used_directory().is_none());
+        let rival = candidates.get(1).and_then(OwnNode::used_directory).map(Path::to_owned);
+        Ok(candidates.into_iter().next().map(|node| OwnNode { rival, ..node }))
     }
 
     /// Only its deployer knows the flags of a node that runs as etcd, but its socket is enough.
@@ -69,12 +72,12 @@ impl OwnNode {
         })
     }
 
-    /// Whether raftkv has run in the data directory. The files of a real etcd do not count.
-    fn has_data(&self) -> bool {
-        let mut directories =
-            self.data.iter().flat_map(|data| [Layout::Flat, Layout::Member].map(|it| it.node_dir(data)));
+    /// Returns the data directory, if raftkv has run in it. The files of a real etcd do not count.
+    pub fn used_directory(&self) -> Option<&Path> {
         // A directory that this user must not search does not count, because it may be a real etcd's.
-        directories.any(|directory| paths::META_FILES.iter().any(|name| directory.join(name).exists()))
+        let has_files = |directory: PathBuf| paths::META_FILES.iter().any(|name| directory.join(name).exists());
+        let is_used = |data: &&Path| [Layout::Flat, Layout::Member].iter().any(|it| has_files(it.node_dir(data)));
+        self.data.iter().map(PathBuf::as_path).find(is_used)
     }
 
     /// Whether the settings make a node listen at this port of 127.0.0.1.
@@ -109,6 +112,7 @@ impl OwnNode {
         Ok(OwnNode {
             origin,
             has_given_addresses,
+            rival: None,
             data: ids.filter_map(data_of).collect(),
             addresses: members.into_iter().map(|member| member.client_address).collect(),
             listeners: items(&listeners).into_iter().map(str::to_owned).collect(),

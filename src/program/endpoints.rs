@@ -3,7 +3,9 @@
 
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
+use std::process::ExitCode;
 
+use base::exit_code;
 use cli::Globals;
 use config::{ConfigError, OwnNode};
 
@@ -21,29 +23,57 @@ pub(crate) fn choose(globals: &mut Globals, named: Option<&Path>) -> Result<(), 
     Ok(())
 }
 
-/// Does the same without a settings file.
-pub(crate) fn choose_unnamed(globals: &mut Globals) {
-    // Scripts name a profile, even `none`, so that they cannot reach another cluster.
-    if globals.endpoints.is_empty() && globals.profile.is_none() {
-        find_own_node(globals);
+/// Chooses for a command that must not guess between two nodes (C-241). On failure, prints the error and returns the
+/// exit code.
+pub(crate) fn choose_only_one(globals: &mut Globals) -> Result<(), ExitCode> {
+    let Some(found) = own_node(globals) else { return Ok(()) };
+    if let Some([one, other]) = found.as_ref().ok().and_then(sockets_of_rivals) {
+        let what = "this machine has the data of two nodes, which may belong to different clusters".to_owned();
+        let hint = format!("name one with `--endpoints {one}` or `--endpoints {other}`");
+        return Err(cli::refuse("USAGE", exit_code::USAGE, what, hint, globals));
+    }
+    use_own_node(globals, found);
+    Ok(())
+}
+
+fn choose_unnamed(globals: &mut Globals) {
+    let Some(found) = own_node(globals) else { return };
+    let rivals = found.as_ref().ok().and_then(sockets_of_rivals);
+    if let (true, Some([one, other])) = (use_own_node(globals, found), rivals) {
+        let note = format!(
+            "this machine has the data of two nodes, and this command uses the cluster of the first; choose with \
+             `--endpoints {one}` or `--endpoints {other}`"
+        );
+        cli::note(globals, &note);
     }
 }
 
-fn find_own_node(globals: &mut Globals) {
-    let Some(found) = OwnNode::of_machine().transpose() else { return };
+/// Looks for this machine's node, unless the options have chosen a cluster.
+fn own_node(globals: &Globals) -> Option<Result<OwnNode, ConfigError>> {
+    // Scripts name a profile, even `none`, so that they cannot reach another cluster.
+    (globals.endpoints.is_empty() && globals.profile.is_none()).then(OwnNode::of_machine)?.transpose()
+}
+
+fn sockets_of_rivals(node: &OwnNode) -> Option<[String; 2]> {
+    Some([node.used_directory()?, node.rival.as_deref()?].map(|data| format!("unix:{}", data.display())))
+}
+
+/// Returns whether the command goes to that node's cluster.
+fn use_own_node(globals: &mut Globals, found: Result<OwnNode, ConfigError>) -> bool {
     let defaults = cli::endpoints(globals).into_iter().filter_map(|address| address.parse::<SocketAddr>().ok());
     let open = Vec::from_iter(defaults.filter(|address| TcpStream::connect(address).is_ok()));
     let node = match found {
         Ok(node) => node,
         Err(error) if open.is_empty() => {
             globals.has_unreadable_node = true;
-            return cli::note(globals, &format!("this machine's node is not asked: {error}"));
+            cli::note(globals, &format!("this machine's node is not asked: {error}"));
+            return false;
         }
-        Err(_) => return,
+        Err(_) => return false,
     };
     let is_dev_running = open.iter().any(|address| !node.has_loopback_port(address.port()));
     if is_dev_running {
-        return;
+        return false;
     }
     // If the default endpoints reach the node they stay, because its advertised address may not work from here.
     if open.is_empty() && !node.addresses.is_empty() {
@@ -56,6 +86,7 @@ fn find_own_node(globals: &mut Globals) {
     if !globals.endpoints.is_empty() && globals.output == cli::Output::Text {
         cli::note(globals, &format!("using the cluster of this machine's node, found by {}", node.origin));
     }
+    true
 }
 
 fn fall_back_to_socket(globals: &mut Globals, node: &OwnNode, address: Option<String>) {

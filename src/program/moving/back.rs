@@ -24,7 +24,7 @@ pub(super) fn options(
     if let Some(target) = etcd {
         target.apply_to(&mut globals, found == InPlaceOfEtcd::Raftkv);
     }
-    crate::endpoints::choose_unnamed(&mut globals);
+    crate::endpoints::choose_only_one(&mut globals)?;
     Ok(globals)
 }
 
