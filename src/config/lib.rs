@@ -244,6 +244,7 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
         listen_etcd,
         etcd_allowed_hosts: settings.etcd_allowed_hosts.clone().map_or_else(Vec::new, |names| names.0),
         listen_metrics: listen::metrics(typed, &mut warnings)?,
+        etcd_quota_bytes: typed.etcd.as_ref().and_then(|etcd| etcd.quota_bytes),
         etcd_access: typed.etcd.as_ref().map(|etcd| etcd.access).unwrap_or_default(),
         etcd_operations_max: means.operations_max(typed, operations, &mut warnings),
         etcd_request_bytes_max: means.request_bytes_max(typed, request, &mut warnings),

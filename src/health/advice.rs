@@ -4,6 +4,7 @@
 /// Part of a finding of a node whose cluster can elect no leader, because too many voters have outdated data.
 pub const NO_CURRENT_MAJORITY: &str = "Too many voters have outdated data for an election";
 const REPLACE_COMMAND: &str = "member replace";
+const ADD_COMMAND: &str = "member add";
 
 /// The way out that a finding names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,6 +23,13 @@ impl Advice {
         } else {
             text.contains(REPLACE_COMMAND).then_some(Advice::ReplaceMember)
         }
+    }
+
+    /// Returns the offset of the clause from which a text advises admitting a member or a data directory.
+    pub(crate) fn start_of_admission(text: &str) -> Option<usize> {
+        let command = [ADD_COMMAND, REPLACE_COMMAND].iter().filter_map(|command| text.find(command)).min()?;
+        let start = [". ", "; "].iter().filter_map(|end| text[..command].rfind(end)).max();
+        start.filter(|_| Advice::decode(text) != Some(Advice::Recover))
     }
 }
 

@@ -28,6 +28,8 @@ pub const LEADER_COMMIT_COUNTER: &str = "leader_commit_index";
 pub const CANNOT_COMMIT_COUNTER: &str = "cannot_commit";
 /// The status counter with a node's leader priority, unless that is the default.
 pub const PRIORITY_COUNTER: &str = "leader_priority";
+/// The status counter with a node's `--quota-backend-bytes`, unless that is etcd's default. It is 0 for no quota.
+pub const QUOTA_COUNTER: &str = "etcd_quota_backend_bytes";
 
 /// Begins the status counters with the lags of archives in seconds. The archive's name follows.
 pub const ARCHIVE_LAG_PREFIX: &str = "archive_lag_seconds:";
@@ -111,8 +113,9 @@ pub fn judge(nodes: &[Node]) -> Vec<Finding> {
     }
     findings.extend(settings(&statuses).into_iter().chain(flagged(&statuses)));
     findings.extend(crate::revocations::differences(&statuses));
-    findings.extend(archive_lags(nodes).into_iter().filter_map(|(name, lag)| stale_archive(name, lag)));
+    findings.extend(stale_archives(nodes, &statuses));
     findings.sort_by_key(|finding| finding.kind);
+    crate::freeze::adapt(&mut findings, &statuses);
     put_move_before_admission(&mut findings);
     findings
 }
@@ -134,6 +137,15 @@ pub fn archive_lags(nodes: &[Node]) -> BTreeMap<&str, u64> {
         lags.entry(name).and_modify(|least| *least = (*least).min(*lag)).or_insert(*lag);
     }
     lags
+}
+
+fn stale_archives(nodes: &[Node], statuses: &[&NodeStatus]) -> Vec<Finding> {
+    let is_frozen = |status: &NodeStatus| Finding::reported(status).iter().any(|own| own.kind == Kind::Frozen);
+    let has_frozen_leader = statuses.iter().any(|status| status.role == Role::Leader && is_frozen(status));
+    // A frozen leader's log time stands still, so the archiver finds no times for renewals, which change no key.
+    let is_telling = |lag: u64| !has_frozen_leader || lag < u64::from(LogFetch::NOT_RESTORABLE);
+    let lags = archive_lags(nodes).into_iter().filter(|(_, lag)| is_telling(*lag));
+    lags.filter_map(|(name, lag)| stale_archive(name, lag)).collect()
 }
 
 /// Returns the warning for an archive with this lag, if it needs one.

@@ -197,6 +197,15 @@ impl Kind {
         })
     }
 
+    /// The remedy during a freeze, for kinds whose usual one changes keys or users.
+    pub(crate) fn remedy_in_freeze(self) -> Option<&'static str> {
+        match self {
+            Kind::StateFull => Some("raise the limit: state-bytes-max if it is set, else the memory of all nodes"),
+            Kind::OpenToEveryone => Some("unless the whole network is trusted, require TLS"),
+            _ => None,
+        }
+    }
+
     /// Returns the name of the status counter for this kind. Bit `i` of the counter is set if note `i` of the status has this kind.
     fn counter(self) -> String {
         format!("{COUNTER_PREFIX}{}", self.name())

@@ -5,6 +5,7 @@
 mod advice;
 mod cluster;
 mod finding;
+mod freeze;
 mod peers;
 mod probe;
 mod revocations;
@@ -14,7 +15,8 @@ mod voters;
 pub use advice::NO_CURRENT_MAJORITY;
 pub use cluster::{
     archive_lags, behind, judge, stale_archive, Node, ARCHIVE_LAG_MS_MAX, ARCHIVE_LAG_PREFIX, CANNOT_COMMIT_COUNTER,
-    LAST_TERM_COUNTER, LEADER_COMMIT_COUNTER, LIMITED_COUNTER, OPEN_COUNTER, PRIORITY_COUNTER, RESTORED_COUNTER,
+    LAST_TERM_COUNTER, LEADER_COMMIT_COUNTER, LIMITED_COUNTER, OPEN_COUNTER, PRIORITY_COUNTER, QUOTA_COUNTER,
+    RESTORED_COUNTER,
 };
 pub use finding::{named, Finding, Kind, STALLED};
 pub use peers::{peer, peers_difference, unheeded_settings, Peer};

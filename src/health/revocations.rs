@@ -40,7 +40,7 @@ impl Revoked {
     }
 
     /// Decodes a node's lists. Returns `None` if its version does not report them.
-    fn reported(status: &NodeStatus) -> Option<Vec<Revoked>> {
+    pub fn reported(status: &NodeStatus) -> Option<Vec<Revoked>> {
         let list = |(name, digest): &(String, u64)| {
             let (count, ca) = name.strip_prefix(PREFIX)?.split_once(':')?;
             Some(Revoked { ca: ca.to_owned(), count: count.parse().ok()?, digest: *digest })

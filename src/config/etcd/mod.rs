@@ -101,6 +101,8 @@ pub(super) struct EtcdOnly {
     pub(super) http_urls: Option<String>,
     pub(super) access: Access,
     pub(super) retention: Option<Retention>,
+    /// `--quota-backend-bytes` as it was written, with 0 for a negative one. `None` stands for etcd's default.
+    pub(super) quota_bytes: Option<u64>,
     /// The flags and settings that SIGHUP does not reload.
     pub(super) fixed: BTreeMap<String, Written>,
 }
@@ -194,6 +196,7 @@ fn translate(given: &Given) -> Result<Translation<'_>, Vec<ConfigError>> {
         http_urls: None,
         access: Access::default(),
         retention: None,
+        quota_bytes: None,
         fixed: fixed.map(|(flag, value)| (flag.clone(), written(value))).collect(),
     };
     let warnings = [&given.misplaced[..], &given.warnings[..]].concat();
@@ -254,6 +257,8 @@ impl Translation<'_> {
         // In etcd, a negative quota means none.
         let quota = |text: &str| go::integer(text).map(|bytes| u64::try_from(bytes).unwrap_or(0));
         self.settings.state_bytes_max = self.bounded("state-bytes-max", "quota-backend-bytes", quota)?.map(Size);
+        let written = given.parsed("quota-backend-bytes", go::integer)?.filter(|bytes| *bytes != 0);
+        self.own.quota_bytes = written.map(|bytes| u64::try_from(bytes).unwrap_or(0));
         let operations = self.bounded("etcd-operations-max", "max-txn-ops", go::unsigned)?;
         self.settings.etcd_operations_max = operations.and_then(|count| u32::try_from(count).ok());
         let bytes = self.bounded("etcd-request-bytes-max", "max-request-bytes", go::unsigned)?;

@@ -176,7 +176,8 @@ pub(crate) fn run_snapshot(verb: &SnapshotVerb, globals: &cli::Globals) -> ExitC
             restore(file, node, *etcd, at.as_ref(), archive, globals)
         }
         SnapshotVerb::Convert { arguments, point } => with_file(&arguments.file, point, globals, |file| {
-            match etcd::convert::convert(&etcd::convert::ConvertArgs { file: file.to_owned(), ..arguments.clone() }) {
+            let arguments = etcd::convert::ConvertArgs { file: file.to_owned(), ..arguments.clone() };
+            match etcd::convert::convert(&arguments, etcd::convert::Keep::Nothing) {
                 Ok(converted) if as_json => cli::print(&converted.json().to_string()),
                 Ok(converted) => cli::print(&converted.to_string()),
                 Err(error) => cli::refuse(error.code().0, error.code().1, error.to_string(), error.hint(), globals),

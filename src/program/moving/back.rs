@@ -5,8 +5,8 @@ use std::process::ExitCode;
 
 use backup_reader::BackupError;
 use clap::ArgMatches;
-use cli::{BackupFormats, Converted, EtcdTarget, Globals, InPlaceOfEtcd};
-use datadir::restore::etcd::convert::{self, ConvertArgs, Format};
+use cli::{BackupFormats, Converted, EtcdTarget, Globals, HistoryLimit, InPlaceOfEtcd, KeptHistory};
+use datadir::restore::etcd::convert::{self, ConvertArgs, Format, Keep};
 
 pub(super) fn run(file: &Path, is_confirmed: bool, globals: &Globals) -> ExitCode {
     cli::move_back(file, is_confirmed, BackupFormats { check: crate::backups::check_snapshot, convert }, globals)
@@ -28,13 +28,20 @@ pub(super) fn options(
     Ok(globals)
 }
 
-fn convert(backup: &Path, new_file: &Path) -> Result<Converted, BackupError> {
+fn convert(backup: &Path, new_file: &Path, limit: HistoryLimit) -> Result<Converted, BackupError> {
     let args = ConvertArgs { file: backup.into(), new_file: new_file.into(), to: Format::Etcd, bump_revision: None };
-    match convert::convert(&args) {
-        Ok(converted) => Ok(Converted { contents: converted.contents(), json: converted.json() }),
-        Err(error) => {
-            let (name, exit) = error.code();
-            Err(BackupError { name, exit, what: error.to_string(), hint: error.hint() })
-        }
-    }
+    let keep = match limit {
+        HistoryLimit::FileBelow(bytes) => Keep::FileBelow(bytes),
+        HistoryLimit::Budget(bytes) => Keep::Budget(bytes),
+    };
+    let converted = convert::convert(&args, keep).map_err(|error| {
+        let (name, exit) = error.code();
+        BackupError { name, exit, what: error.to_string(), hint: error.hint() }
+    })?;
+    let history = converted.history.map(|kept| KeptHistory {
+        first: kept.first,
+        budget: kept.budget,
+        is_shortened: kept.is_shortened,
+    });
+    Ok(Converted { contents: converted.contents(), json: converted.json(), bytes: converted.bytes, history })
 }

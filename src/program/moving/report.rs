@@ -51,22 +51,30 @@ fn large_value(bytes: usize) -> Option<Obstacle> {
     })
 }
 
+/// A takeover keeps no history that ends with a jump of the revisions (C-215).
+fn unwritten(moved: MovedHistory) -> Option<Obstacle> {
+    let what = "etcd has had no write since its restore, so watches and waiters will end at the swap";
+    let remedy = "write any key before the freeze, such as with `etcdctl put raftkv-move 1`";
+    moved.awaits_write.then(|| Obstacle::new("no_write_since_restore", what, remedy))
+}
+
 impl Report {
     pub(super) fn of(
         Survey { mut summary, cluster, mut obstacles, moved, longest_value, .. }: Survey,
         plan: Plan,
     ) -> Report {
         obstacles.append(&mut summary.warnings);
+        let history = (!plan.for_restore).then_some(moved);
         Report {
             summary,
-            history: (!plan.for_restore).then_some(moved),
+            history,
             stored: cluster,
             substitutes: Substitutes::default(),
             members: Vec::new(),
             flags: Vec::new(),
             has_settings: false,
             obstacles,
-            warnings: Vec::from_iter(large_value(longest_value)),
+            warnings: large_value(longest_value).into_iter().chain(history.and_then(unwritten)).collect(),
         }
     }
 

@@ -97,7 +97,7 @@ impl Live {
     }
 
     /// Returns counters for `status`: the settings that affect clients, so that nodes can be compared, a leader priority
-    /// that is not the default, and the changed settings that await a restart.
+    /// and a quota of etcd that are not the default, and the changed settings that await a restart.
     pub(super) fn counters(&self, started: &Config) -> Vec<(String, u64)> {
         let state = self.state();
         let client_certs = started.tls.as_ref().map(|tls| tls.credentials.policy.requires_client_certs.into());
@@ -111,6 +111,8 @@ impl Live {
         let settings = settings.into_iter().filter_map(|(key, value)| Some((format!("setting_{key}"), value?)));
         let priority = Some(state.loaded.leader_priority).filter(|priority| *priority != Candidacy::DEFAULT_PRIORITY);
         let settings = settings.chain(priority.map(|priority| (health::PRIORITY_COUNTER.to_owned(), priority.into())));
+        let settings =
+            settings.chain(state.loaded.etcd_quota_bytes.map(|bytes| (health::QUOTA_COUNTER.to_owned(), bytes)));
         let awaiting = state.awaiting_restart.iter();
         settings.chain(awaiting.map(|key| (format!("restart_for_{}", key.replace(['-', ' '], "_")), 1))).collect()
     }

@@ -69,6 +69,8 @@ pub struct Config {
     pub listen_etcd: Option<ListenAt>,
     /// The listen address for the metrics and health pages of the etcd port; `None` disables it.
     pub listen_metrics: Option<ListenAt>,
+    /// The quota that etcd would have under the same flags, unless that is its default. It is 0 for none.
+    pub etcd_quota_bytes: Option<u64>,
     pub etcd_access: etcd::Access,
     pub etcd_operations_max: usize,
     pub etcd_request_bytes_max: usize,

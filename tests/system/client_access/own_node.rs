@@ -97,5 +97,13 @@ fn the_data_directories_decide_between_the_package_and_a_node_that_runs_as_etcd_
 
     // Once the package's node has data, it stays the machine's node while it is down.
     drop(serve(&shell, "--config /etc/raftkv/raftkv.toml", "/var/lib/raftkv/node-0"));
-    shell.run("status --timeout 100ms", 5, "the endpoints come from the settings in /etc/raftkv/raftkv.toml");
+    let said =
+        shell.run("status --timeout 100ms", 5, "the endpoints come from the settings in /etc/raftkv/raftkv.toml");
+    let both = "`--endpoints unix:/var/lib/raftkv/node-0` or `--endpoints unix:/var/lib/etcd/default`";
+    assert!(said.contains(both));
+    for line in ["move back restore.db --yes", "move cancel"] {
+        shell.run(line, 2, both);
+    }
+    shell.run("move back restore.db --yes --endpoints unix:/var/lib/etcd/default", 0, "127.0.0.1:2380");
+    shell.run("move cancel --endpoints unix:/var/lib/etcd/default", 0, "the freeze has ended");
 }

@@ -2,22 +2,37 @@
 
 use std::fs;
 use std::io::{Read as _, Write as _};
-use std::process::{Command, Stdio};
+use std::process::{ChildStderr, Command, Stdio};
 
 use client::Rights;
+use rustix::process::{kill_process, Pid, Signal};
+use serde_json::Value;
 use support::resp::Resp;
 
 use super::clients::Gateway;
 use super::real_etcd::RealEtcd;
 use crate::harness::load::Load;
 use crate::harness::raw::http_get;
-use crate::harness::{assert_refused, raftkv, said, succeeded, text, wait_until, Cluster, Killed, Setup, LONG};
+use crate::harness::{
+    assert_refused, interruptible, raftkv, said, succeeded, text, wait_until, Cluster, Killed, Setup, LONG,
+};
 use crate::stalls::{have_strace, pause_log};
 
 const FROZEN: &str = "frozen for a move back to etcd";
+const QUESTION: &str = "[y/N] ";
 
 fn file_in(cluster: &Cluster) -> String {
     cluster.dir.join("restore.db").display().to_string()
+}
+
+fn read_up_to(stderr: &mut ChildStderr, end: &str) -> String {
+    let mut words = Vec::new();
+    while !words.ends_with(end.as_bytes()) {
+        let mut byte = [0];
+        stderr.read_exact(&mut byte).unwrap_or_else(|_| panic!("{}", String::from_utf8_lossy(&words)));
+        words.extend(byte);
+    }
+    text(&words)
 }
 
 #[test]
@@ -30,12 +45,8 @@ fn etcd_has_every_acknowledged_write_whatever_fails_during_the_freeze_c314() {
     let mut command = cluster.client_command(&["move", "back", &file]);
     let mut moving =
         Killed(command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("it starts"));
-    let (mut stderr, mut words) = (moving.0.stderr.take().expect("a pipe"), Vec::new());
-    while !words.ends_with(b"[y/N] ") {
-        let mut byte = [0];
-        stderr.read_exact(&mut byte).unwrap_or_else(|_| panic!("{}", String::from_utf8_lossy(&words)));
-        words.extend(byte);
-    }
+    let mut stderr = moving.0.stderr.take().expect("a pipe");
+    let mut words = read_up_to(&mut stderr, QUESTION).into_bytes();
     load.wait_for_more(100, LONG);
 
     // The writes in the leader's log cannot commit before the freeze, and the leader then fails.
@@ -83,7 +94,9 @@ fn every_port_names_the_freeze_and_a_cancel_names_the_members_that_it_misses_c31
     (0..3).for_each(|node| start(&mut cluster, node));
     (0..3).for_each(|node| super::wait_until_ready(&cluster, node));
     let (follower, file) = ((cluster.wait_for_leader() + 1) % 3, file_in(&cluster));
-    assert_refused(&cluster.cli(&["move", "back", &file]), 1, "The cluster is not frozen");
+    let (code, words) = said(cluster.cli(&["move", "back", &file]));
+    assert!(code == 1 && words.contains("The cluster is not frozen"), "{words}");
+    assert!(words.contains(&cluster.ports.peer(2)) && words.contains("keys: 0"), "{words}");
     assert!(http_get(&cluster.ports.admin(0), "/api/freeze?do=begin", "").contains("the admin port changes nothing"));
     cluster.succeed("put key 1");
     cluster.kill(follower);
@@ -103,7 +116,7 @@ fn every_port_names_the_freeze_and_a_cancel_names_the_members_that_it_misses_c31
     Resp::connect(cluster.ports.redis(follower))
         .check("SET key 2; GET key", &format!("-ERR the cluster is {FROZEN}...; 1"));
     let (status, body) = Gateway::connect(&cluster, follower).raw("POST /v3/kv/put", "", r#"{"key":"YQ=="}"#);
-    assert!(status == 400 && body.contains(FROZEN), "{body}");
+    assert!(status == 400 && body.contains(r#""code":9"#) && body.contains(FROZEN), "{body}");
 
     // The variable names another cluster, which is not there.
     let mut elsewhere = Command::new(raftkv());
@@ -117,6 +130,8 @@ fn every_port_names_the_freeze_and_a_cancel_names_the_members_that_it_misses_c31
     cluster.succeed("update key 3");
     start(&mut cluster, missed);
     cluster.wait_caught_up();
+    let advice = &serde_json::from_slice::<Value>(&cluster.cli(&["status", "-o", "json"]).stdout).expect("JSON");
+    assert!(advice.to_string().contains("first run `raftkv move cancel`"), "{advice}");
     let url = format!("http://{}", cluster.ports.etcd(follower));
     assert!(succeeded(&cluster.cli_at(&url, &["move", "cancel"])).contains("is now outdated"));
     for endpoints in [format!("unix:{}", cluster.data(0).display()), cluster.endpoints()] {
@@ -176,4 +191,55 @@ fn endpoints_of_two_clusters_freeze_neither_c314() {
     let moved = clusters[0].cli_at(&both, &["move", "back", &file_in(&clusters[0]), "--yes"]);
     assert_refused(&moved, 2, "belong to different clusters");
     assert_refused(&clusters[0].cli_at(&both, &["move", "cancel"]), 2, "belong to different clusters");
+}
+
+#[test]
+fn the_rehearsal_names_what_etcd_will_refuse_or_forget_c341() {
+    let Some(mut etcd) = RealEtcd::prepare("move-back-quota", 1) else { return };
+    // The flag counts as it is written, although raftkv's own limit cannot be so small.
+    etcd.more_flags.push("--quota-backend-bytes=40000".to_owned());
+    etcd.start_raftkv(0);
+    etcd.wait_until_serving(0);
+    succeeded(&etcd.etcdctl(0, &["put", "k", &"v".repeat(30_000)]));
+    let moved = etcd.run_move(&["back", "restore.db", "--yes"]);
+    let notes = text(&moved.stderr);
+    let (before_freeze, _) = notes.split_once("the cluster is frozen").unwrap_or_else(|| panic!("{notes}"));
+    for words in ["--quota-backend-bytes=262144", "patronictl pause", "keys: 1"] {
+        assert!(before_freeze.contains(words), "{words}: {notes}");
+    }
+    assert!(succeeded(&moved).contains("4. Give every member --quota-backend-bytes=262144."), "{moved:?}");
+
+    let cluster = Cluster::start("move-back-no-history", 1);
+    cluster.succeed("put key 1");
+    assert_refused(&cluster.cli(&["move", "back", &file_in(&cluster)]), 1, "the cluster keeps no history");
+}
+
+#[test]
+fn a_stopped_command_says_who_is_frozen_and_leaves_no_file_c314() {
+    let cluster = Cluster::start("move-back-stopped", 3);
+    let leader = cluster.wait_for_leader();
+    let hung = (leader + 1) % 3;
+    let folder = cluster.dir.join("files");
+    fs::create_dir(&folder).expect("a folder");
+    let mut command = interruptible();
+    command.args(["move", "back", "restore.db", "--endpoints", &cluster.ports.client(leader)]).current_dir(&folder);
+    let mut moving = Killed(command.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts"));
+    let mut stderr = moving.0.stderr.take().expect("a pipe");
+    read_up_to(&mut stderr, QUESTION);
+    cluster.signal(hung, libc::SIGSTOP);
+    moving.0.stdin.take().expect("a pipe").write_all(b"y\n").expect("it reads");
+
+    let frozen = Vec::from_iter((0..3).filter(|node| *node != hung));
+    let state = format!("raftkv is frozen on nodes {}, {}, and perhaps on node {hung}", frozen[0], frozen[1]);
+    let waiting = read_up_to(&mut stderr, "`raftkv move cancel`");
+    assert!(waiting.contains(&state), "{waiting}");
+    // These stand for the files of a later phase, which passes too quickly for a signal.
+    for name in ["restore.db.unconverted", "restore.db.unconfirmed.partial"] {
+        fs::write(folder.join(name), "").expect("a file");
+    }
+    kill_process(Pid::from_child(&moving.0), Signal::INT).expect("a signal");
+    let stopped = read_up_to(&mut stderr, "`raftkv move cancel`");
+    assert!(stopped.contains("No file was written") && stopped.contains(&state), "{stopped}");
+    assert!(!moving.0.wait().expect("it ends").success());
+    assert_eq!(fs::read_dir(&folder).expect("a folder").count(), 0);
 }

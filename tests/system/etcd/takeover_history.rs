@@ -44,6 +44,37 @@ impl Client {
 }
 
 #[test]
+fn a_watch_and_the_waiter_for_a_lock_live_through_the_way_back_c340() {
+    let Some(mut etcd) = RealEtcd::prepare("move-back-history", 1) else { return };
+    etcd.start_raftkv(0);
+    etcd.wait_until_serving(0);
+    run(&etcd, "put k before");
+    let watch = Client::start(&etcd, "watch", "watch k --rev=1 --prev-kv");
+    watch.wait_for("before");
+    let holder = Client::start(&etcd, "holder", "lock --ttl=600 door");
+    let held = holder.wait_for("\n");
+    let waiter = Client::start(&etcd, "waiter", "lock --ttl=600 door");
+    wait_until(LONG, "the waiter queues", || run(&etcd, "get --prefix door --keys-only").matches("door").count() == 2);
+    run(&etcd, "put other 1");
+
+    succeeded(&etcd.run_move(&["back", "restore.db", "--yes"]));
+    etcd.kill(0);
+    fs::remove_dir_all(etcd.data(0)).expect("removed");
+    let url = etcd.peer_url(0);
+    let member = format!("--name=m0 --initial-cluster=m0={url} --initial-advertise-peer-urls={url}");
+    run(&etcd, &format!("snapshot restore restore.db --data-dir=data-0 {member}"));
+    etcd.start(0);
+    etcd.wait_until_serving(0);
+    let is_warned = || succeeded(&etcd.run_move(&["check"])).contains("no write since its restore");
+    assert!(is_warned());
+    run(&etcd, "put k after");
+    assert!(!is_warned());
+    assert_eq!(watch.wait_for("after\n"), "PUT\nk\nbefore\nPUT\nk\nbefore\nk\nafter\n");
+    run(&etcd, &format!("del {}", held.trim()));
+    waiter.wait_for("door/");
+}
+
+#[test]
 fn a_watch_and_the_waiter_for_a_lock_go_on_c215() {
     let Some(mut etcd) = RealEtcd::prepare("takeover-history", 1).map(RealEtcd::started) else { return };
     run(&etcd, "put k old");

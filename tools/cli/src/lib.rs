@@ -42,7 +42,7 @@ use backup::snapshot;
 pub use backup::snapshot::{SaveArgs, SnapshotCheck, TakeArgs, WholeSnapshot};
 pub use backup::{ArchiveArgs, ReadBackup, ReaderRequest, S3Args};
 pub use cluster::freeze::InPlaceOfEtcd;
-pub use cluster::move_back::{BackupFormats, Converted};
+pub use cluster::move_back::{BackupFormats, Converted, HistoryLimit, KeptHistory};
 use cluster::{freeze, log_level, member, move_back, status, verify};
 pub use connection::etcdctl::{EtcdTarget, EtcdctlArgs};
 pub use connection::socket::socket_if_needed;

@@ -241,10 +241,7 @@ impl Replay {
         }
         // A compaction may have dropped the last change, if that was a removal.
         self.last = self.last.max(first);
-        // The last change gives the store its revision (C-81), which must not be below etcd's.
-        if self.recent.changes().last().map_or(Index(1), |newest| newest.revision) < self.last {
-            self.recent.drop_up_to(self.last);
-        }
+        self.recent.end_at(self.last);
         let wanted = self.scope.digest_at.unwrap_or(self.last);
         let digest = self.digest.unwrap_or_else(|| self.digest_as(wanted));
         Replay { digest: (first..=self.last).contains(&wanted).then_some(digest), ..self }

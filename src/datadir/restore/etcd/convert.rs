@@ -1,36 +1,43 @@
 //! `snapshot convert --to etcd`: writes a backup of raftkv as a snapshot that etcd's own tools restore (C-114).
 //!
-//! The file has the buckets of etcd 3.4, which later versions upgrade. It has each key's current version, and a
-//! compaction at a revision above all of them, from which etcd continues.
+//! The file has the buckets of etcd 3.4, which later versions upgrade. etcd continues from a revision far above the
+//! backup's. Only `move back` keeps history below that revision (C-340).
 
 mod auth;
 mod error;
+mod keys;
 mod leases;
+mod progress;
 #[cfg(test)]
 mod tests;
 
 use std::fmt;
-use std::io::{self, IsTerminal as _, Write as _};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use base::disk::{Disk, File};
 use engine::replica;
-use front::etcd::messages::KeyValue;
-use kv::{Found, Pinned};
-use protocol::Index;
+use kv::Store;
+use protocol::{Index, LogTime};
 use serde_json::{json, Value};
 use storage::snapshot::Backup;
 
-use super::bolt::{Bucket, Writer};
+use super::bolt::Writer;
 use super::JUMP_MAX;
-use crate::limits::RESTORE_ETCD_REVISIONS_SKIPPED;
+use crate::limits::{MOVED_HISTORY_BYTES_MAX, RESTORE_ETCD_REVISIONS_SKIPPED};
 use crate::restore::RestoreError;
 use auth::Auth;
 pub use error::ConvertError;
+pub use keys::KeptHistory;
+use keys::{position, Keys};
 use leases::Leases;
+use progress::Progress;
 
 /// The number of keys that one pass over the state sorts by revision. The pass holds 48 bytes for each at most.
 const KEYS_PER_PASS: usize = 2 << 20;
+/// The most that a byte of history adds to the file by its own records. A removal stores its key twice, and a page may
+/// be half empty.
+const FILE_BYTES_PER_HISTORY_BYTE: u64 = 4;
 /// The buckets that etcd's restore fills, or leaves empty.
 const EMPTY_BUCKETS: [&str; 4] = ["alarm", "cluster", "members", "members_removed"];
 
@@ -54,11 +61,23 @@ pub enum Format {
     Etcd,
 }
 
+/// The history that a conversion keeps. Only a backup that has every acknowledged write may keep any, because a watch
+/// would otherwise resume after changes that etcd lacks.
+#[derive(Clone, Copy, Debug)]
+pub enum Keep {
+    Nothing,
+    /// As much as a takeover keeps, or as leaves the file below this size.
+    FileBelow(u64),
+    /// The [`KeptHistory::budget`] of an earlier conversion.
+    Budget(u64),
+}
+
 /// The contents of the new file, for people.
 #[derive(Debug)]
 pub struct Converted {
     file: PathBuf,
-    bytes: u64,
+    pub bytes: u64,
+    pub history: Option<KeptHistory>,
     /// The revision at which etcd begins.
     revision: Index,
     keys: u64,
@@ -70,32 +89,29 @@ pub struct Converted {
 
 /// A backup's state, as etcd will have it.
 struct State<'a> {
-    pinned: &'a Pinned<'a>,
-    revision: Index,
-    keys: u64,
+    store: &'a Store,
+    /// The keys without history.
+    keys: Keys<'a>,
+    log_time: LogTime,
     auth: &'a Auth,
-    leases: Leases,
 }
 
-/// Shows on a terminal how far one phase is.
-struct Progress {
-    phase: &'static str,
-    done: u64,
-    all: u64,
-    shown: Option<u64>,
+struct Written {
+    bytes: u64,
+    leases: usize,
 }
 
 /// Converts a backup. The new file appears only when it is complete and durable.
-pub fn convert(args: &ConvertArgs) -> Result<Converted, ConvertError> {
+pub fn convert(args: &ConvertArgs, keep: Keep) -> Result<Converted, ConvertError> {
     let is_stream =
         |path: &Path| path == Path::new("-") || path.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir());
     if is_stream(&args.file) || is_stream(&args.new_file) {
         return Err(ConvertError::Stream);
     }
-    convert_on(&Disk::real(), args, KEYS_PER_PASS)
+    convert_on(&Disk::real(), args, keep, KEYS_PER_PASS)
 }
 
-fn convert_on(disk: &Disk, args: &ConvertArgs, keys_per_pass: usize) -> Result<Converted, ConvertError> {
+fn convert_on(disk: &Disk, args: &ConvertArgs, keep: Keep, per_pass: usize) -> Result<Converted, ConvertError> {
     let ConvertArgs { file, new_file, to: Format::Etcd, bump_revision } = args;
     match disk.open_to_read(new_file) {
         Ok(_) => return Err(ConvertError::Exists(new_file.clone())),
@@ -119,124 +135,74 @@ fn convert_on(disk: &Disk, args: &ConvertArgs, keys_per_pass: usize) -> Result<C
     let mut reader = store.reader();
     let pinned = reader.pin();
     let revision = Index(header.position.id.index.0 + jump);
-    let leases = Leases::of(&store, header.position.log_time);
-    let mut state = State { pinned: &pinned, revision, keys: store.keys(), auth: &auth, leases };
-    let bytes = write_whole(disk, new_file, |file| state.write(file, keys_per_pass))?;
+    let keys = Keys { pinned: &pinned, count: store.keys(), per_pass, compacted: revision, last: revision };
+    let state = State { store: &store, keys, log_time: header.position.log_time, auth: &auth };
+    let history = match keep {
+        Keep::Nothing => None,
+        Keep::FileBelow(bytes) => state.fit_history(bytes),
+        Keep::Budget(bytes) => KeptHistory::within(&store, bytes),
+    };
+    let write = |file: &File| state.write(Writer::new(file), history, "writing the snapshot of etcd");
+    let Written { bytes, leases } = write_whole(disk, new_file, write)?;
     Ok(Converted {
         file: new_file.clone(),
         bytes,
+        history,
         revision,
-        keys: state.keys,
-        leases: state.leases.len(),
+        keys: keys.count,
+        leases,
         auth: auth.summary(),
         is_uncertain: backup.log().is_some(),
     })
 }
 
 /// Has `write` fill a temporary file, and gives that file its name afterwards.
-fn write_whole(disk: &Disk, path: &Path, write: impl FnOnce(&File) -> io::Result<u64>) -> Result<u64, RestoreError> {
+fn write_whole<T>(disk: &Disk, path: &Path, write: impl FnOnce(&File) -> io::Result<T>) -> Result<T, RestoreError> {
     let folder = path.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."));
     let mut partial = path.as_os_str().to_owned();
     partial.push(".partial");
     let partial = Path::new(&partial);
     let _ = disk.unlink(partial); // left by an interrupted conversion
     let file = disk.create(partial).map_err(RestoreError::io("create", partial))?;
-    let written = write(&file).and_then(|bytes| disk.rename(partial, path).map(|()| bytes));
-    let bytes = written.inspect_err(|_| drop(disk.unlink(partial))).map_err(RestoreError::io("write", path))?;
+    let written = write(&file).and_then(|result| disk.rename(partial, path).map(|()| result));
+    let result = written.inspect_err(|_| drop(disk.unlink(partial))).map_err(RestoreError::io("write", path))?;
     disk.sync_dir(folder).map_err(RestoreError::io("sync", folder))?;
-    Ok(bytes)
+    Ok(result)
 }
 
 impl State<'_> {
-    fn write(&mut self, file: &File, keys_per_pass: usize) -> io::Result<u64> {
-        let mut writer = Writer::new(file);
-        writer.bucket("key", |bucket| self.write_keys(bucket, keys_per_pass))?;
-        writer.bucket("lease", |bucket| self.leases.write(bucket))?;
+    /// Returns the history for a file that must stay below `bytes_max`, even if later writes fill the budget.
+    fn fit_history(&self, bytes_max: u64) -> Option<KeptHistory> {
+        let measure = |budget| {
+            let history = KeptHistory::within(self.store, budget)?;
+            let written = self.write(Writer::measuring(), Some(history), "measuring the snapshot of etcd");
+            Some(written.expect("a measurement uses no disk").bytes)
+        };
+        let free = bytes_max.saturating_sub(measure(0)?);
+        let mut budget = (free / FILE_BYTES_PER_HISTORY_BYTE).min(MOVED_HISTORY_BYTES_MAX);
+        // A small record between two large ones can keep them from sharing a page.
+        while budget > 0 && measure(budget)? >= bytes_max {
+            budget /= 2;
+        }
+        KeptHistory::within(self.store, budget)
+    }
+
+    fn write(&self, mut writer: Writer<'_>, history: Option<KeptHistory>, phase: &'static str) -> io::Result<Written> {
+        let keys = Keys { compacted: history.map_or(self.keys.compacted, |history| history.first), ..self.keys };
+        let mut leases = Leases::of(self.store, self.log_time);
+        writer.bucket("key", |bucket| keys.write(bucket, &mut leases, phase))?;
+        writer.bucket("lease", |bucket| leases.write(bucket))?;
         writer.bucket("meta", |bucket| {
             bucket.put(b"consistent_index", &0_u64.to_be_bytes())?;
-            bucket.put(b"finishedCompactRev", &position(self.revision, 0))?;
-            bucket.put(b"scheduledCompactRev", &position(self.revision, 0))
+            if keys.compacted > Index(0) {
+                bucket.put(b"finishedCompactRev", &position(keys.compacted, 0))?;
+                bucket.put(b"scheduledCompactRev", &position(keys.compacted, 0))?;
+            }
+            Ok(())
         })?;
         self.auth.write(&mut writer)?;
         EMPTY_BUCKETS.into_iter().try_for_each(|name| writer.bucket(name, |_| Ok(())))?;
-        writer.finish()
-    }
-
-    fn write_keys(&mut self, bucket: &mut Bucket<'_, '_>, keys_per_pass: usize) -> io::Result<()> {
-        let mut progress = Progress::new("writing the snapshot of etcd", self.keys);
-        let mut last = (Index(0), &[][..]);
-        let mut sequence = 0;
-        let mut record = Vec::new();
-        while progress.done < progress.all {
-            let next = keys_after(self.pinned, last, keys_per_pass);
-            assert!(!next.is_empty(), "the store has as many keys as it counts");
-            for (revision, key) in next {
-                let Found { versioned, ends } = self.pinned.found(key).expect("the pass has seen it");
-                sequence = if revision == last.0 { sequence + 1 } else { 0 };
-                last = (revision, key);
-                record.clear();
-                KeyValue::write(&mut record)
-                    .key(key)
-                    .create_revision(versioned.create_revision)
-                    .mod_revision(revision)
-                    .version(versioned.version)
-                    .value(versioned.value)
-                    .lease(self.leases.id_for(ends));
-                bucket.put(&position(revision, sequence), &record)?;
-                progress.add(1);
-            }
-        }
-        // etcd's tools take the last record for the revision of the file. Their own jump leaves an empty one too.
-        bucket.put(&position(self.revision, 0), &[])
-    }
-}
-
-/// Returns up to `count` keys that follow `last` in etcd's order, which is by revision.
-fn keys_after<'a>(pinned: &'a Pinned<'_>, last: (Index, &[u8]), count: usize) -> Vec<(Index, &'a [u8])> {
-    let mut first: Vec<(Index, &[u8])> = Vec::new();
-    let mut too_late = None;
-    for item in pinned.range(&[], None) {
-        let place = (item.versioned.revision, item.key);
-        if place > last && too_late.is_none_or(|too_late| place < too_late) {
-            first.push(place);
-        }
-        if first.len() == 2 * count {
-            too_late = Some(*first.select_nth_unstable(count).1);
-            first.truncate(count);
-        }
-    }
-    first.sort_unstable();
-    first.truncate(count);
-    first
-}
-
-/// The key under which etcd stores a change: its revision, and its number within that revision.
-fn position(revision: Index, sequence: u64) -> [u8; 17] {
-    let mut position = [b'_'; 17];
-    position[..8].copy_from_slice(&revision.0.to_be_bytes());
-    position[9..].copy_from_slice(&sequence.to_be_bytes());
-    position
-}
-
-impl Progress {
-    fn new(phase: &'static str, all: u64) -> Progress {
-        Progress { phase, done: 0, all, shown: None }
-    }
-
-    fn add(&mut self, done: u64) {
-        self.done += done;
-        let percent = 100 * self.done / self.all.max(1);
-        if self.shown.replace(percent) != Some(percent) && io::stderr().is_terminal() {
-            let _ = write!(io::stderr(), "{}: {percent} %\r", self.phase);
-        }
-    }
-}
-
-impl Drop for Progress {
-    fn drop(&mut self) {
-        if self.shown.is_some() && io::stderr().is_terminal() {
-            let _ = write!(io::stderr(), "{:1$}\r", "", self.phase.len() + ": 100 %".len());
-        }
+        Ok(Written { bytes: writer.finish()?, leases: leases.len() })
     }
 }
 

@@ -27,6 +27,8 @@ pub struct MovedHistory {
     pub changes: u64,
     /// The size as `history-bytes-max` counts it.
     pub bytes: u64,
+    /// The history stays behind only because etcd has had no write since its revisions jumped.
+    pub awaits_write: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -52,6 +54,7 @@ pub(super) struct RecentChanges {
     start: usize,
     bytes: u64,
     bytes_max: u64,
+    awaits_write: bool,
 }
 
 /// The writes of the revision at which etcd was compacted. The waiter for a lock watches from its own key's revision,
@@ -76,7 +79,7 @@ impl CompactedWrites {
 
 impl RecentChanges {
     pub(super) fn after(compacted: Index, bytes_max: u64) -> RecentChanges {
-        RecentChanges { floor: compacted, changes: Vec::new(), start: 0, bytes: 0, bytes_max }
+        RecentChanges { floor: compacted, changes: Vec::new(), start: 0, bytes: 0, bytes_max, awaits_write: false }
     }
 
     /// Begins the history one revision earlier, if the compacted revision has left keys. Call this before any other
@@ -121,12 +124,22 @@ impl RecentChanges {
         }
     }
 
+    /// Ends the history of a file whose revision is `last`. The last change gives the store its revision (C-81), which
+    /// must not be below etcd's.
+    pub(super) fn end_at(&mut self, last: Index) {
+        if self.changes().last().map_or(Index(1), |newest| newest.revision) < last {
+            self.awaits_write = self.wants(last);
+            self.drop_up_to(last);
+        }
+    }
+
     pub(super) fn changes(&self) -> &[Change] {
         &self.changes[self.start..]
     }
 
     pub(super) fn summary(&self) -> MovedHistory {
-        MovedHistory { first: self.floor.next(), changes: self.changes().len() as u64, bytes: self.bytes }
+        let changes = self.changes().len() as u64;
+        MovedHistory { first: self.floor.next(), changes, bytes: self.bytes, awaits_write: self.awaits_write }
     }
 
     pub(super) fn hash(&self) -> u64 {

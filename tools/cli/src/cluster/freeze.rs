@@ -1,14 +1,16 @@
 //! Freezes all members for `move back`, and ends that for `move cancel` (C-314). One node passes the steps on.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::process::ExitCode;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use base::exit_code;
 use client::Client;
-use diagnostics::{Freeze, FreezeStep, FrozenLeader, Missing, Query};
+use diagnostics::{Freeze, FreezeStep, FromJson, FrozenLeader, Missing, Query, Statuses};
 use health::named;
-use protocol::reply::Effect;
+use protocol::reply::{Effect, NodeStatus};
 use protocol::Index;
 use serde_json::json;
 
@@ -19,17 +21,32 @@ use crate::{output, text};
 
 /// How long slow disks and elections may delay a step, unless `--timeout` is longer.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// A wait of this length is explained.
+const NOTICED_WAIT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The disk id and the id of the freeze of each member.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct FrozenMembers(BTreeMap<u32, (u64, Option<u64>)>);
 
+/// Whether each member is frozen, as far as its answers have shown. A stop signal's thread reads this too.
+#[derive(Clone, Default)]
+pub(super) struct KnownFreeze(Arc<Mutex<BTreeMap<u32, MemberState>>>);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum MemberState {
+    Thawed,
+    /// The member has not answered the order to freeze.
+    Unknown,
+    Frozen,
+}
+
 pub(super) struct Freezer<'c> {
     client: &'c mut Client,
     globals: &'c Globals,
     /// The node that passes the steps on, until it fails.
     address: Option<String>,
+    known: KnownFreeze,
 }
 
 impl FrozenMembers {
@@ -48,23 +65,80 @@ impl FrozenMembers {
     }
 }
 
+impl KnownFreeze {
+    pub(super) fn is_thawed(&self) -> bool {
+        self.members().values().all(|state| *state == MemberState::Thawed)
+    }
+
+    fn members(&self) -> MutexGuard<'_, BTreeMap<u32, MemberState>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn note_order(&self) {
+        for state in self.members().values_mut().filter(|state| **state == MemberState::Thawed) {
+            *state = MemberState::Unknown;
+        }
+    }
+
+    fn note_answers(&self, freeze: &Freeze) {
+        let state = |id: Option<u64>| if id.is_some() { MemberState::Frozen } else { MemberState::Thawed };
+        self.members().extend(freeze.nodes.iter().map(|(node, answer)| (*node, state(answer.id))));
+    }
+}
+
+impl fmt::Display for KnownFreeze {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let members = self.members();
+        let [frozen, unknown] = [MemberState::Frozen, MemberState::Unknown]
+            .map(|wanted| Vec::from_iter(members.iter().filter(|(_, state)| **state == wanted).map(|(node, _)| *node)));
+        match (&frozen[..], &unknown[..]) {
+            ([], []) => write!(f, "no member is frozen"),
+            ([], _) => write!(f, "raftkv may be frozen on {}", named(&unknown)),
+            (_, []) => write!(f, "raftkv is frozen on {}", named(&frozen)),
+            _ => write!(f, "raftkv is frozen on {}, and perhaps on {}", named(&frozen), named(&unknown)),
+        }
+    }
+}
+
 impl<'c> Freezer<'c> {
     pub(super) fn new(client: &'c mut Client, globals: &'c Globals) -> Freezer<'c> {
-        Freezer { client, globals, address: None }
+        Freezer { client, globals, address: None, known: KnownFreeze::default() }
     }
 
     pub(super) fn client(&mut self) -> &mut Client {
         self.client
     }
 
+    pub(super) fn known(&self) -> KnownFreeze {
+        self.known.clone()
+    }
+
     pub(super) fn step(&mut self, step: FreezeStep) -> Result<Freeze, Report> {
+        if step == FreezeStep::Begin {
+            self.known.note_order();
+        }
+        self.ask(&Query::Freeze(step)).inspect(|freeze| self.known.note_answers(freeze))
+    }
+
+    /// Returns the status of every member that has answered a step.
+    pub(super) fn statuses(&mut self) -> Result<Vec<NodeStatus>, Report> {
+        let Statuses { replies } = self.ask(&Query::Statuses)?;
+        let statuses = Vec::from_iter(replies.iter().filter_map(super::status::relay::decode));
+        let mut silent = Vec::from_iter(self.known.members().keys().copied());
+        silent.retain(|node| statuses.iter().all(|status| status.id.0 != *node));
+        let missing =
+            Vec::from_iter(silent.into_iter().map(|node| Missing { node, why: "it has sent no status".into() }));
+        missing.is_empty().then_some(statuses).ok_or_else(|| lacking(&missing))
+    }
+
+    fn ask<T: FromJson>(&mut self, query: &Query) -> Result<T, Report> {
         let mut source = match self.address.take() {
             Some(address) => Source { client: self.client, address },
             None => Source::choose(self.client, self.globals)?,
         };
-        let freeze = source.ask(&Query::Freeze(step))?;
+        let answer = source.ask(query)?;
         self.address = Some(source.address);
-        Ok(freeze)
+        Ok(answer)
     }
 
     /// Repeats `attempt` until it has a result, or for `patience`. It then fails with the last reason for waiting.
@@ -73,12 +147,27 @@ impl<'c> Freezer<'c> {
         patience: Duration,
         mut attempt: impl FnMut(&mut Self) -> Result<T, Report>,
     ) -> Result<T, Report> {
-        let end = Instant::now() + patience.max(self.globals.timeout());
+        let begun = Instant::now();
+        let limit = patience.max(self.globals.timeout());
+        // Only the steps of a freeze are patient, and writes are refused while they wait.
+        let mut owes_note = patience > NOTICED_WAIT;
         loop {
-            match attempt(self) {
-                Err(report) if may_pass(&report) && Instant::now() < end => std::thread::sleep(POLL_INTERVAL),
+            let report = match attempt(self) {
+                Err(report) if may_pass(&report) && begun.elapsed() < limit => report,
                 result => return result,
+            };
+            if owes_note && begun.elapsed() >= NOTICED_WAIT {
+                owes_note = false;
+                let note = format!(
+                    "{}. This command waits up to {} s, and {}; to let writes go on, stop it, and run \
+                     `raftkv move cancel`",
+                    report.what,
+                    limit.as_secs(),
+                    self.known
+                );
+                output::note(self.globals, &note);
             }
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 

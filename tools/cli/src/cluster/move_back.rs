@@ -1,32 +1,49 @@
 //! `raftkv move back`: freezes the cluster, and writes a snapshot for etcd with every acknowledged write (C-314).
 
-use std::path::{Path, PathBuf};
+mod files;
+mod needs;
+
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use base::exit_code;
 use client::Client;
 use diagnostics::FreezeStep;
-use protocol::reply::Effect;
+use protocol::reply::{Effect, MemberStatus, NodeStatus};
 use protocol::Index;
 use serde_json::{json, Value};
 
-use super::freeze::Freezer;
+use super::freeze::{Freezer, FrozenMembers, KnownFreeze};
 use crate::args::{Globals, Output};
 use crate::backup::snapshot::{save_quietly, SnapshotCheck};
+use crate::output;
 use crate::output::report::Report;
-use crate::{output, text};
+use crate::process::signals;
+use files::WorkFiles;
+use needs::EtcdNeeds;
 
 const CONSEQUENCES: &str = "\
 The cluster will refuse writes until etcd has taken its place, or until
-`raftkv move cancel`. Reads, watches and leases go on.";
+`raftkv move cancel`. Reads, watches and leases go on meanwhile. If Patroni uses
+the cluster, run `patronictl pause --wait` first, because pausing is a write.";
+const WAYS_ON: &str = "repeat this command, or run `raftkv move cancel`";
 
 /// The parts of the program that know the formats of backups.
 #[derive(Clone, Copy)]
 pub struct BackupFormats {
     pub check: fn() -> SnapshotCheck,
     /// Converts a backup to a new file for etcd.
-    pub convert: fn(&Path, &Path) -> Result<Converted, backup_reader::BackupError>,
+    pub convert: fn(&Path, &Path, HistoryLimit) -> Result<Converted, backup_reader::BackupError>,
+}
+
+/// The limit of the history in a snapshot of etcd.
+#[derive(Clone, Copy)]
+pub enum HistoryLimit {
+    /// The conversion chooses a budget that leaves the file below this size.
+    FileBelow(u64),
+    /// The [`KeptHistory::budget`] of an earlier conversion.
+    Budget(u64),
 }
 
 /// The description of a snapshot of etcd.
@@ -34,24 +51,27 @@ pub struct Converted {
     /// The lines about its contents, and the warnings.
     pub contents: String,
     pub json: Value,
+    pub bytes: u64,
+    /// `None` if the cluster keeps no history.
+    pub history: Option<KeptHistory>,
 }
 
-/// A file beside the result, which is removed when this is dropped.
-struct Temporary(PathBuf);
-
-impl Temporary {
-    fn beside(file: &Path, suffix: &str) -> Temporary {
-        let mut path = file.as_os_str().to_owned();
-        path.push(suffix);
-        let _ = std::fs::remove_file(&path); // left by an interrupted attempt
-        Temporary(path.into())
-    }
+#[derive(Clone, Copy)]
+pub struct KeptHistory {
+    /// The oldest revision from which a watch can resume, or 0 for any.
+    pub first: Index,
+    pub budget: u64,
+    /// The budget is below the usual one, and has left changes out.
+    pub is_shortened: bool,
 }
 
-impl Drop for Temporary {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_file(&self.0);
-    }
+/// One run of the command.
+struct Move<'a> {
+    freezer: Freezer<'a>,
+    globals: &'a Globals,
+    files: &'a WorkFiles,
+    formats: BackupFormats,
+    needs: EtcdNeeds,
 }
 
 pub(crate) fn run(
@@ -67,41 +87,149 @@ pub(crate) fn run(
     }
     check_one_cluster(client)?;
     let mut freezer = Freezer::new(client, globals);
-    let before = freezer.step_of_all(FreezeStep::Look, Duration::ZERO)?;
-    let in_state = |report: Report, state: &str, effect| Report {
-        what: format!("{}. {state}", report.what),
-        hint: format!("{}. Then repeat this command, or run `raftkv move cancel`", report.hint),
-        effect,
-        ..report
+    let known = freezer.known();
+    let files = WorkFiles::beside(file);
+    let with_state = |report: Report| {
+        let hint = if known.is_thawed() { report.hint } else { format!("{}. Then {WAYS_ON}", report.hint) };
+        Report { what: format!("{}. {}", report.what, state(&files, &known)), hint, ..report }
     };
-    let was_frozen = before.nodes.values().any(|node| node.id.is_some());
-    rehearse(freezer.client(), globals, file, is_confirmed, formats).map_err(|report| match was_frozen {
-        true => in_state(report, "The cluster is still frozen from an earlier attempt", Effect::None),
-        false => Report { what: format!("{}. The cluster is not frozen", report.what), effect: Effect::None, ..report },
-    })?;
+    let members = freezer.step_of_all(FreezeStep::Look, Duration::ZERO).and_then(|_| freezer.statuses());
+    // Until every member has answered, an earlier attempt may have frozen one that is not known.
+    let members = members.map_err(|report| if known.is_thawed() { report } else { with_state(report) })?;
+    clean_up_on_signals(&files, &known, globals);
+    let mut moving = Move { freezer, globals, files: &files, formats, needs: EtcdNeeds::of(&members) };
+    let moved = moving.rehearse_and_freeze(&members, is_confirmed);
+    files.remove();
+    let (converted, frozen) = moved.map_err(with_state)?;
+    moving.print_result(&converted, &frozen)
+}
 
-    let partly = "Members may be frozen, so writes may be refused";
-    let members = freezer.begin().map_err(|report| Report {
-        name: "PARTLY_FROZEN".to_owned(),
-        exit: exit_code::UNKNOWN,
-        ..in_state(report, partly, Effect::Unknown)
-    })?;
-    output::note(globals, "the cluster is frozen; if this command is stopped, `raftkv move cancel` ends that");
-    let mut finish = || {
-        let sealed = freezer.seal(&members)?;
-        let converted = save_and_convert(freezer.client(), globals, file, file, sealed, formats)?;
-        freezer.confirm(&members).inspect_err(|_| drop(std::fs::remove_file(file)))?;
+/// Has Ctrl-C remove the files, and say what it leaves behind.
+fn clean_up_on_signals(files: &WorkFiles, known: &KnownFreeze, globals: &Globals) {
+    let files = files.clone();
+    let known = known.clone();
+    let globals = globals.clone();
+    signals::before_stop(move || {
+        files.remove();
+        let way_on = if known.is_thawed() { String::new() } else { format!("; {WAYS_ON}") };
+        output::note(&globals, &format!("the command was stopped. {}{way_on}", state(&files, &known)));
+    });
+}
+
+/// Describes what an unfinished command leaves behind.
+fn state(files: &WorkFiles, known: &KnownFreeze) -> String {
+    match (known.is_thawed(), files.result.exists()) {
+        (true, _) => "The cluster is not frozen".to_owned(),
+        (false, false) => format!("No file was written, and {known}"),
+        (false, true) => format!("The file {} exists, and {known}", files.result.display()),
+    }
+}
+
+impl Move<'_> {
+    fn rehearse_and_freeze(
+        &mut self,
+        members: &[NodeStatus],
+        is_confirmed: bool,
+    ) -> Result<(Converted, FrozenMembers), Report> {
+        let budget =
+            self.rehearse(members, is_confirmed).map_err(|report| Report { effect: Effect::None, ..report })?;
+        let frozen = self.freezer.begin().map_err(|report| Report {
+            name: "PARTLY_FROZEN".to_owned(),
+            exit: exit_code::UNKNOWN,
+            effect: Effect::Unknown,
+            ..report
+        })?;
+        output::note(self.globals, "the cluster is frozen; if this command is stopped, `raftkv move cancel` ends that");
+        let converted = self.finish(&frozen, budget).map_err(|report| Report { effect: Effect::Applied, ..report })?;
+        Ok((converted, frozen))
+    }
+
+    /// Saves and converts once while writes go on, shows the result, and asks whether to freeze. Returns the budget of
+    /// the history, so that the time of the freeze is not spent on choosing it.
+    fn rehearse(&mut self, members: &[NodeStatus], is_confirmed: bool) -> Result<u64, Report> {
+        let begun = Instant::now();
+        let converted = self.save_and_convert(Index(0), HistoryLimit::FileBelow(self.needs.mark_bytes()))?;
+        let took = super::status::span(begun.elapsed().as_millis() as u64);
+        self.files.remove();
+        let findings = format!(
+            "a rehearsal has saved and converted a backup in {took}\n{}\n{}\n\n{CONSEQUENCES}",
+            crate::paragraph(&list(members)),
+            self.describe(&converted)
+        );
+        match self.globals.output {
+            Output::Text => eprintln!("{findings}\n"),
+            Output::Json => output::note(self.globals, &findings),
+        }
+        if !is_confirmed && !output::is_confirmed(self.globals) {
+            let hint = "answer `y`, or add --yes to freeze without being asked";
+            return Err(Report::new("NOT_CONFIRMED", exit_code::OTHER, "the move was not confirmed", hint));
+        }
+        Ok(converted.history.map_or(0, |history| history.budget))
+    }
+
+    /// Writes the result. It gets its name last, because an operator takes a file of that name for complete.
+    fn finish(&mut self, frozen: &FrozenMembers, budget: u64) -> Result<Converted, Report> {
+        let sealed = self.freezer.seal(frozen)?;
+        let converted = self.save_and_convert(sealed, HistoryLimit::Budget(budget))?;
+        self.freezer.confirm(frozen)?;
+        self.files.publish().map_err(|error| {
+            Report::local(format!("{} cannot be written: {error}", self.files.result.display()), Effect::None)
+        })?;
         Ok(converted)
-    };
-    let unfinished = format!("{} was not written, and members are still frozen", file.display());
-    let Converted { contents, json: mut object } =
-        finish().map_err(|report| in_state(report, &unfinished, Effect::Applied))?;
-    (object["frozen"], object["members"]) = (true.into(), json!(members.ids()));
-    let (nodes, shown) = (health::named(&members.ids()), file.display().to_string());
-    let steps = next_steps(&notation::quoted(&shown));
-    let result =
-        text::wrap(&text::printable(&format!("{shown} has every acknowledged write; raftkv is frozen on {nodes}")), 80);
-    output::done(globals, &format!("{result}\n{contents}\n{steps}"), &object)
+    }
+
+    /// Converts a new backup that reaches the index `least`.
+    fn save_and_convert(&mut self, least: Index, limit: HistoryLimit) -> Result<Converted, Report> {
+        let WorkFiles { backup, converted, .. } = self.files;
+        self.files.remove(); // a killed attempt may have left some
+        let index = save_quietly(self.freezer.client(), self.globals, backup, self.formats.check)?;
+        if index < least {
+            let what = format!("the backup ends at revision {index}, before the freeze at {least}");
+            return Err(Report::new(
+                "NOT_SAVED",
+                exit_code::OTHER,
+                what,
+                "give --endpoints the members of one cluster",
+            ));
+        }
+        (self.formats.convert)(backup, converted, limit)
+            .map_err(|error| Report::new(error.name, error.exit, error.what, &error.hint))
+    }
+
+    fn describe(&self, converted: &Converted) -> String {
+        let history = first_revision(converted).map(|first| format!("watches can resume from revision {first}"));
+        let warnings = self.needs.warnings(converted);
+        let warnings = warnings.iter().map(|warning| crate::paragraph(&format!("warning: {warning}")));
+        Vec::from_iter([converted.contents.clone()].into_iter().chain(history).chain(warnings)).join("\n")
+    }
+
+    fn print_result(&self, converted: &Converted, frozen: &FrozenMembers) -> Result<ExitCode, Report> {
+        let name = self.files.result.display().to_string();
+        let mut object = converted.json.clone();
+        object["file"] = json!(name);
+        object["frozen"] = true.into();
+        object["members"] = json!(frozen.ids());
+        object["history"] = json!(first_revision(converted).map(|first| json!({ "first_revision": first })));
+        object["needed_quota_bytes"] = json!(self.needs.larger_quota(converted));
+        if let Some(warnings) = object["warnings"].as_array_mut() {
+            warnings.extend(self.needs.warnings(converted).into_iter().map(Value::from));
+        }
+        let nodes = health::named(&frozen.ids());
+        let result = crate::paragraph(&format!("{name} has every acknowledged write; raftkv is frozen on {nodes}"));
+        let steps = self.needs.steps(converted, &notation::quoted(&name));
+        output::done(self.globals, &format!("{result}\n{}\n{steps}", self.describe(converted)), &object)
+    }
+}
+
+fn first_revision(converted: &Converted) -> Option<u64> {
+    converted.history.map(|history| history.first.0.max(1))
+}
+
+/// Names the members, so that the operator notices a wrong cluster.
+fn list(statuses: &[NodeStatus]) -> String {
+    let members = statuses.first().map_or(&[][..], |status| &status.members);
+    let name = |member: &MemberStatus| format!("node {} at {}", member.id, member.peer_address);
+    format!("members: {}", Vec::from_iter(members.iter().map(name)).join(", "))
 }
 
 /// Otherwise one cluster could be frozen, and another one saved.
@@ -113,59 +241,4 @@ pub(super) fn check_one_cluster(client: &mut Client) -> Result<(), Report> {
     let Some((other, _)) = formed.find(|(_, own)| *own != cluster) else { return Ok(()) };
     let what = format!("{first} and {other} belong to different clusters, so nothing was changed");
     Err(Report::usage(what).with_hint("give --endpoints the members of one cluster"))
-}
-
-/// Saves and converts once while writes go on, and asks whether to freeze.
-fn rehearse(
-    client: &mut Client,
-    globals: &Globals,
-    file: &Path,
-    is_confirmed: bool,
-    formats: BackupFormats,
-) -> Result<(), Report> {
-    let (begun, result) = (Instant::now(), Temporary::beside(file, ".rehearsal"));
-    let Converted { contents, .. } = save_and_convert(client, globals, file, &result.0, Index(0), formats)?;
-    let took = super::status::span(begun.elapsed().as_millis() as u64);
-    drop(result);
-    if globals.output == Output::Text {
-        eprintln!("a rehearsal has saved and converted a backup in {took}");
-        if !is_confirmed {
-            eprintln!("{contents}\n\n{CONSEQUENCES}\n");
-        }
-    }
-    let hint = "answer `y`, or add --yes to freeze without being asked";
-    let refused = || Report::new("NOT_CONFIRMED", exit_code::OTHER, "the move was not confirmed", hint);
-    (is_confirmed || output::is_confirmed(globals)).then_some(()).ok_or_else(refused)
-}
-
-/// Writes `result` from a temporary backup beside `file` that reaches the index `least`.
-fn save_and_convert(
-    client: &mut Client,
-    globals: &Globals,
-    file: &Path,
-    result: &Path,
-    least: Index,
-    formats: BackupFormats,
-) -> Result<Converted, Report> {
-    let backup = Temporary::beside(file, ".unconverted");
-    let index = save_quietly(client, globals, &backup.0, formats.check)?;
-    if index < least {
-        let what = format!("the backup ends at revision {index}, before the freeze at {least}");
-        return Err(Report::new("NOT_SAVED", exit_code::OTHER, what, "give --endpoints the members of one cluster"));
-    }
-    (formats.convert)(&backup.0, result).map_err(|error| Report::new(error.name, error.exit, error.what, &error.hint))
-}
-
-fn next_steps(file: &str) -> String {
-    format!(
-        "\
-1. Copy the file to every host.
-2. Stop raftkv on EVERY host, and move its data directory away. A member that
-   still runs would serve outdated keys and locks.
-3. On every host, with etcd's own programs and the member's flags:
-     etcdutl snapshot restore {file} --data-dir DIR --name NAME \\
-       --initial-cluster LIST --initial-advertise-peer-urls URL
-4. Start etcd on every host.
-To stay with raftkv, run `raftkv move cancel`."
-    )
 }

@@ -2,6 +2,7 @@
 
 use std::mem::MaybeUninit;
 use std::process::Command;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use libc::{c_int, SIGCHLD, SIGCONT, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, SIGUSR1, SIGUSR2, SIGWINCH};
@@ -105,13 +106,22 @@ impl Signals {
     }
 }
 
-/// Runs `clean_up` when a stop signal arrives, then lets the signal terminate the process. Call this before spawning threads.
+/// Runs `clean_up` when a stop signal arrives, then lets the signal terminate the process. Make the first call before
+/// spawning threads.
 pub(crate) fn before_stop(clean_up: impl FnOnce() + Send + 'static) {
+    // Only one thread receives a signal, so one thread runs them all.
+    static CLEAN_UPS: Mutex<Vec<Box<dyn FnOnce() + Send>>> = Mutex::new(Vec::new());
+    let mut clean_ups = CLEAN_UPS.lock().unwrap_or_else(PoisonError::into_inner);
+    clean_ups.push(Box::new(clean_up));
+    if clean_ups.len() > 1 {
+        return;
+    }
     let signals = Signals::of(STOPS.into_iter().filter(|signal| !is_ignored(*signal)));
     let set = signals.set;
     let waiter = std::thread::Builder::new().name("signals".to_owned()).spawn(move || {
         if let Event::Stop(signal) = signals.wait() {
-            clean_up();
+            let mut clean_ups = CLEAN_UPS.lock().unwrap_or_else(PoisonError::into_inner);
+            clean_ups.drain(..).for_each(|clean_up| clean_up());
             deliver(signal);
         }
     });

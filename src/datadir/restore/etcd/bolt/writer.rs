@@ -21,7 +21,8 @@ const IS_BUCKET: u32 = 1;
 const WRITE_BYTES: usize = 1 << 20;
 
 pub struct Writer<'f> {
-    file: &'f File,
+    /// `None` if the file is only measured.
+    file: Option<&'f File>,
     /// The finished pages that are not written yet. They end before `next_page`.
     unwritten: Vec<u8>,
     next_page: u64,
@@ -48,11 +49,16 @@ struct Page {
 
 impl<'f> Writer<'f> {
     pub fn new(file: &'f File) -> Writer<'f> {
+        Writer { file: Some(file), ..Writer::measuring() }
+    }
+
+    /// Returns a writer that discards its pages, and only finds the size of the file.
+    pub fn measuring() -> Writer<'f> {
         // The meta pages are filled in last.
         let mut unwritten = vec![0; FREE_LIST_PAGE as usize * PAGE_BYTES];
         put_head(&mut unwritten, FREE_LIST_PAGE, FREE_LIST, 0, 0);
         unwritten.resize(unwritten.len().next_multiple_of(PAGE_BYTES), 0);
-        Writer { file, unwritten, next_page: FREE_LIST_PAGE + 1, buckets: Vec::new() }
+        Writer { file: None, unwritten, next_page: FREE_LIST_PAGE + 1, buckets: Vec::new() }
     }
 
     /// Adds a bucket with the keys that `fill` puts.
@@ -79,13 +85,15 @@ impl<'f> Writer<'f> {
         }
         let root = top.finish()?;
         self.write()?;
-        for page in 0..FREE_LIST_PAGE {
-            self.file.write_at(page * PAGE_BYTES as u64, &self.meta(page, root))?;
-        }
         let bytes = self.next_page * PAGE_BYTES as u64;
-        let hash = hash_of(&mut |offset, buffer| self.file.read_at(offset, buffer), bytes)?;
-        self.file.write_at(bytes, hash.as_ref())?;
-        self.file.sync()?;
+        if let Some(file) = self.file {
+            for page in 0..FREE_LIST_PAGE {
+                file.write_at(page * PAGE_BYTES as u64, &self.meta(page, root))?;
+            }
+            let hash = hash_of(&mut |offset, buffer| file.read_at(offset, buffer), bytes)?;
+            file.write_at(bytes, hash.as_ref())?;
+            file.sync()?;
+        }
         Ok(bytes + HASH_BYTES)
     }
 
@@ -132,7 +140,7 @@ impl<'f> Writer<'f> {
 
     fn write(&mut self) -> io::Result<()> {
         let offset = self.next_page * PAGE_BYTES as u64 - self.unwritten.len() as u64;
-        self.file.write_at(offset, &self.unwritten)?;
+        self.file.map_or(Ok(()), |file| file.write_at(offset, &self.unwritten))?;
         self.unwritten.clear();
         Ok(())
     }

@@ -1,5 +1,7 @@
 //! Conversions, checked by reading their files back. `.ci/etcd RAFTKV round-trip` gives such files to etcd itself.
 
+mod history;
+
 use std::sync::Arc;
 
 use kv::sessions::Origin;
@@ -54,13 +56,17 @@ impl Source {
 
     /// Saves a backup and converts it, a few keys per pass. Returns what a restore reads from the new file.
     fn convert(&self) -> Result<(Converted, ForeignState), ConvertError> {
+        self.convert_keeping(Keep::Nothing)
+    }
+
+    fn convert_keeping(&self, keep: Keep) -> Result<(Converted, ForeignState), ConvertError> {
         let disk = Disk::real();
         let [file, new_file] =
-            ["snap", "db"].map(|kind| self.dir.path().join(format!("{}.{kind}", self.store.applied())));
+            ["snap", "db"].map(|kind| self.dir.path().join(format!("{}-{keep:?}.{kind}", self.store.applied())));
         snapshot::write(&disk, &file, &self.header(), &self.store).expect("a backup");
         let args = ConvertArgs { file, new_file, to: Format::Etcd, bump_revision: Some(1_000) };
-        let converted = convert_on(&disk, &args, 700).inspect_err(|_| assert!(!args.new_file.exists()))?;
-        assert!(matches!(convert_on(&disk, &args, 700), Err(ConvertError::Exists(_))));
+        let converted = convert_on(&disk, &args, keep, 700).inspect_err(|_| assert!(!args.new_file.exists()))?;
+        assert!(matches!(convert_on(&disk, &args, keep, 700), Err(ConvertError::Exists(_))));
         let state =
             etcd::read(&disk, &args.new_file, ReadArgs::default()).expect("it is intact").expect("it is etcd's");
         Ok((converted, state))
@@ -214,7 +220,7 @@ fn a_file_that_cannot_be_read_is_not_replaced() {
     let as_user = || {
         // The system call changes only this thread. Root could read the file.
         let _ = rustix::thread::set_thread_uid(rustix::process::Uid::from_raw(12_345));
-        convert(&args).err().map(|error| error.to_string())
+        convert(&args, Keep::Nothing).err().map(|error| error.to_string())
     };
     let refusal = std::thread::scope(|scope| scope.spawn(as_user).join()).expect("no panic").expect("refused");
     assert!(refusal.contains("taken: Permission denied"), "{refusal}");
