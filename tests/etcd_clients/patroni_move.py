@@ -1,6 +1,8 @@
 #!/usr/bin/env python3
 """Moves the etcd of a Patroni cluster to raftkv. The primary must stay, and accept every SQL write meanwhile.
 
+With --back, it then moves back in the same way.
+
 Patroni has its default timeouts: a TTL of 30 s, and 10 s for `loop_wait` and `retry_timeout`.
 """
 
@@ -63,18 +65,26 @@ def set_pause(nodes: Nodes, is_paused: bool) -> None:
     wait_until("both nodes have the setting", lambda: has_noticed(0) and has_noticed(1))
 
 
-def move(members: Members, nodes: Nodes, options: argparse.Namespace) -> None:
+def move(members: Members, nodes: Nodes, options: argparse.Namespace, is_back: bool) -> None:
     """The sleeps stand for a slow operator, and let the leader's lease run out unless it is renewed."""
     if options.guard == "pause":
         set_pause(nodes, True)
     if options.guard == "failsafe":
         wait_until("the primary knows the replica", lambda: b"n1" in (nodes.rest(0, "/failsafe") or b""))
-    members.move("freeze", "--yes")
-    wait_until("etcd refuses a write of Patroni", lambda: "corrupt cluster" in nodes.log(0).read_text())
+    refusal = "frozen for a move back" if is_back else "corrupt cluster"
+    if is_back:
+        members.freeze_raftkv()
+    else:
+        members.move("freeze", "--yes")
+    wait_until("a write of Patroni is refused", lambda: refusal in nodes.log(0).read_text())
     time.sleep(options.frozen)
+    assert nodes.rest(0, "/primary") and nodes.rest(1, "/replica"), "the roles have changed during the freeze"
     members.kill()
     time.sleep(options.down)
-    members.start_raftkv()
+    if is_back:
+        members.swap_back()
+    else:
+        members.start_raftkv()
     members.wait_until_serving()
     if options.guard == "pause":
         set_pause(nodes, False)
@@ -89,6 +99,7 @@ def main() -> None:
     parser.add_argument("--frozen", type=float, default=0, help="seconds between the freeze and the swap")
     parser.add_argument("--down", type=float, default=0, help="seconds in which no member runs")
     parser.add_argument("--guard", choices=["pause", "failsafe"], help="Patroni's protection against a demotion")
+    parser.add_argument("--back", action="store_true", help="move back to etcd afterwards")
     options = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     members = Members(options.raftkv, options.directory, options.port)
@@ -99,12 +110,14 @@ def main() -> None:
         bootstrap(nodes)
         started = nodes.sql(0, "select pg_postmaster_start_time()")
         with writing(nodes):
-            move(members, nodes, options)
+            move(members, nodes, options, is_back=False)
+            if options.back:
+                move(members, nodes, options, is_back=True)
         assert nodes.rest(0, "/primary") and nodes.rest(1, "/replica"), "the roles have changed"
         assert nodes.sql(0, "select pg_postmaster_start_time()") == started, "the primary was restarted"
         nodes.rest(0, "/switchover", "POST", {"leader": "n0", "candidate": "n1"})
         wait_until("n1 is the primary", lambda: nodes.rest(1, "/primary"))
-        print("ok a switchover works on raftkv")
+        print("ok a switchover works after the move")
     shutil.rmtree(nodes.directory)
 
 

@@ -1,4 +1,6 @@
-"""Counts the caches that a running kube-apiserver rebuilds after a restart of etcd, and after the move.
+"""Counts the caches that a running kube-apiserver rebuilds after a restart of etcd, and after each move.
+
+The cluster moves in and back twice.
 
     caches.py RAFTKV BASE_PORT
 
@@ -19,9 +21,11 @@ from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 
-from clients import http_get
 from etcd_members import Members
 from support import run, until
+
+CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
+NEW_OBJECT = {"metadata": {"generateName": "written-"}}
 
 
 class ApiServer:
@@ -72,8 +76,19 @@ class ApiServer:
         return text
 
     def write(self) -> None:
-        body = {"metadata": {"generateName": "written-"}}
-        until("a write", lambda: self.call("/api/v1/namespaces/default/configmaps", body), 300, interval=1)
+        until("a write", lambda: self.call(CONFIG_MAPS, NEW_OBJECT), 300, interval=1)
+
+    def check_frozen(self) -> None:
+        """A refused write must leave the server ready, and reading from the members."""
+        for _ in range(10):
+            try:
+                self.call(CONFIG_MAPS, NEW_OBJECT)
+            except AssertionError as refusal:
+                assert "frozen for a move back" in str(refusal), refusal
+            else:
+                raise AssertionError("a frozen cluster has accepted a write")
+            self.call("/api/v1/namespaces/default")
+            self.call("/readyz")
 
     def builds(self) -> dict[str, str]:
         """Returns how often each cache has been built."""
@@ -81,18 +96,12 @@ class ApiServer:
         return dict(re.findall(series, self.call("/metrics"), re.M))
 
 
-def open_watches(members: Members) -> float:
-    pages = "".join(http_get(f"http://{endpoint}/metrics", 30)[1] for endpoint in members.endpoints)
-    of_raftkv = re.findall(r"^raftkv_watches_open (\S+)", pages, re.M)
-    return sum(map(float, of_raftkv or re.findall(r"^etcd_debugging_mvcc_watcher_total (\S+)", pages, re.M)))
-
-
 def count_rebuilt(server: ApiServer, members: Members, outage: Callable[[], None]) -> int:
     """Waits until every cache has a watch again, which is either its old one or that of a new list."""
 
     def await_watches() -> None:
         caches = len(server.builds())
-        until("each cache has a watch", lambda: open_watches(members) >= caches, 300, interval=1)
+        until("each cache has a watch", lambda: members.open_watches() >= caches, 300, interval=1)
 
     await_watches()
     # The other caches get no event for this write, so their watches resume from before it.
@@ -111,11 +120,10 @@ def main(raftkv: str, work: Path, port: int) -> None:
             members.kill()
             members.start_etcd()
 
-        def move() -> None:
-            members.move("freeze", "--yes", "--timeout=60s")
-            members.kill()
-            members.start_raftkv()
-            members.wait_until_serving()
+        def move_back() -> None:
+            members.freeze_raftkv()
+            server.check_frozen()
+            members.swap_back()
 
         members.start_etcd()
         with ApiServer(work, port + 80, members.endpoints) as server:
@@ -123,9 +131,9 @@ def main(raftkv: str, work: Path, port: int) -> None:
             caches = len(server.builds())
             assert caches, "kube-apiserver reports no cache"
             by_restart = count_rebuilt(server, members, restart)
-            by_move = count_rebuilt(server, members, move)
-    print(f"of {caches} caches, {by_restart} were rebuilt after a restart of etcd, and {by_move} after the move")
-    assert by_move <= by_restart
+            by_moves = [count_rebuilt(server, members, move) for move in [members.move_in, move_back] * 2]
+    print(f"of {caches} caches, {by_restart} were rebuilt after a restart of etcd, and {by_moves} after the moves")
+    assert max(by_moves) <= by_restart
 
 
 if __name__ == "__main__":
