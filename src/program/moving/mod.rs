@@ -17,8 +17,8 @@ mod cluster;
 mod connection;
 mod download;
 mod error;
+mod etcd_freeze;
 mod flags;
-mod freeze;
 mod report;
 mod rules;
 
@@ -158,7 +158,7 @@ fn execute(verb: &MoveVerb, globals: &Globals, matches: &ArgMatches) -> Result<E
         MoveVerb::Freeze { yes, plan, etcdctl, member } => {
             let node = judge(member)?;
             let approve = |report: Report| approve(&report.with_node(node, *plan), *yes, globals);
-            let frozen = freeze::freeze(&etcdctl.target(globals, matches)?, *plan, approve).map_err(fail)?;
+            let frozen = etcd_freeze::freeze(&etcdctl.target(globals, matches)?, *plan, approve).map_err(fail)?;
             Ok(print(&frozen.to_string(), &frozen.json(), globals))
         }
         MoveVerb::Back { file, yes, etcdctl } => {
@@ -174,7 +174,7 @@ fn execute(verb: &MoveVerb, globals: &Globals, matches: &ArgMatches) -> Result<E
                 return Ok(at_raftkv(None, InPlaceOfEtcd::NotTried)?.expect("no etcd was tried"));
             }
             let target = etcdctl.target(globals, matches)?;
-            let error = match freeze::cancel(&target) {
+            let error = match etcd_freeze::cancel(&target) {
                 Ok(cancelled) => return Ok(print(&cancelled.to_string(), &cancelled.json(), globals)),
                 Err(error) => error,
             };

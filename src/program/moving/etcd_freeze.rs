@@ -1,4 +1,5 @@
-//! Raises and ends the alarm. Both succeed only once the change is in the file of every voter, and can be repeated.
+//! Raises and ends the alarm that freezes etcd on the way in. Both succeed only once the change is in the file of every
+//! voter, and can be repeated. The files named `freeze.rs` concern raftkv's own freeze, for the way back.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -1,4 +1,5 @@
-//! The file of a frozen member, from which a takeover writes a node's first snapshot without loading the state (C-216).
+//! The file of a frozen etcd member, from which a takeover writes a node's first snapshot without loading the state
+//! (C-216).
 
 use std::fmt;
 use std::path::{Path, PathBuf};
