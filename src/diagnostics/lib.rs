@@ -52,6 +52,29 @@ pub struct Missing {
     pub why: String,
 }
 
+/// The reasons for which a member is [`Missing`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MissingKind {
+    /// The member's version lacks the report, or has no reports at all.
+    OlderVersion,
+    Other,
+}
+
+/// The end of the reason for a member that closes the connection instead of answering.
+pub const MAY_BE_OLDER: &str = "it may have an older version";
+/// The beginning of a node's answer to a query that it does not know.
+const NO_SUCH_REPORT: &str = "there is no such report";
+
+impl Missing {
+    /// Released versions state the kind only in the sentence, so these phrases are part of the reports' format.
+    pub fn kind(&self) -> MissingKind {
+        match [NO_SUCH_REPORT, MAY_BE_OLDER].iter().any(|phrase| self.why.contains(phrase)) {
+            true => MissingKind::OlderVersion,
+            false => MissingKind::Other,
+        }
+    }
+}
+
 /// The amount to add to another node's times. A difference below two seconds may be the delay of its report, and
 /// correcting it would make the times differ from one report to the next.
 fn skew_ms(own_ms: u64, theirs_ms: u64) -> i64 {

@@ -8,6 +8,8 @@ use percent_encoding::{percent_decode_str, percent_encode, NON_ALPHANUMERIC};
 
 use crate::{FreezeStep, Limit, Order, Selection, Subject};
 
+use crate::NO_SUCH_REPORT;
+
 /// A request for one report. Each variant names the type of its report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Query {
@@ -192,7 +194,10 @@ impl FromStr for Query {
             "node/activity" => Query::NodeActivity,
             "node/holders" => Query::NodeHolders,
             "node/clock" => Query::NodeClock,
-            _ => return Err("there is no such report; the reports are overview, clients, top, slow, leases, locks, fitness, usage, keys, key and revisions".to_owned()),
+            _ => return Err(format!(
+                "{NO_SUCH_REPORT}; the reports are overview, clients, top, slow, leases, locks, fitness, usage, keys, key \
+                 and revisions"
+            )),
         })
     }
 }

@@ -5,6 +5,7 @@
 pub const NO_CURRENT_MAJORITY: &str = "Too many voters have outdated data for an election";
 const REPLACE_COMMAND: &str = "member replace";
 const ADD_COMMAND: &str = "member add";
+const OWN_ADD_COMMAND: &str = "`raftkv member add";
 
 /// The way out that a finding names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,6 +14,8 @@ pub(crate) enum Advice {
     Recover,
     /// Replace a member's data directory, which needs a majority.
     ReplaceMember,
+    /// Admit a new member with raftkv's own command.
+    AddMember,
 }
 
 impl Advice {
@@ -20,8 +23,10 @@ impl Advice {
         // The advice to recover is appended to a refusal, and overrules the advice in it.
         if text.contains(NO_CURRENT_MAJORITY) {
             Some(Advice::Recover)
+        } else if text.contains(REPLACE_COMMAND) {
+            Some(Advice::ReplaceMember)
         } else {
-            text.contains(REPLACE_COMMAND).then_some(Advice::ReplaceMember)
+            text.contains(OWN_ADD_COMMAND).then_some(Advice::AddMember)
         }
     }
 
@@ -45,6 +50,8 @@ mod tests {
                        be put back, stop all members, and use `raftkv recover`";
         assert_eq!(Advice::decode(replace), Some(Advice::ReplaceMember));
         assert_eq!(Advice::decode(&format!("{replace}. {recover}")), Some(Advice::Recover));
+        assert_eq!(Advice::decode("`raftkv member add 3` admits it"), Some(Advice::AddMember));
+        assert_eq!(Advice::decode("`etcdctl member add` adds it"), None);
         assert_eq!(Advice::decode("refused node 1: it is not a member of this cluster"), None);
     }
 }

@@ -123,7 +123,8 @@ pub fn judge(nodes: &[Node]) -> Vec<Finding> {
 /// Lists an outdated address before the first advice to add a member, which is refused while a sole member has one
 /// (C-240).
 fn put_move_before_admission(findings: &mut [Finding]) {
-    let Some(add) = findings.iter().position(|finding| finding.text.contains("`raftkv member add")) else { return };
+    let advises_adding = |finding: &Finding| Advice::decode(&finding.text) == Some(Advice::AddMember);
+    let Some(add) = findings.iter().position(advises_adding) else { return };
     if let Some(distance) = findings[add..].iter().position(|finding| finding.kind == Kind::AddressDiffers) {
         findings[add..=add + distance].rotate_right(1);
     }

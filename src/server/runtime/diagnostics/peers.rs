@@ -199,7 +199,7 @@ fn connect(process: &Process, (node, addresses): &(NodeId, Vec<String>)) -> Resu
     }
     match receive_status(&mut connection) {
         Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
-            refused("it runs, but gives no reports; it may have an older version")
+            refused(&format!("it runs, but gives no reports; {}", diagnostics::MAY_BE_OLDER))
         }
         status => Ok((connection, status?)),
     }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use base::exit_code;
 use client::Client;
-use diagnostics::{Freeze, FreezeStep, FromJson, FrozenLeader, Missing, Query, Statuses};
+use diagnostics::{Freeze, FreezeStep, FromJson, FrozenLeader, Missing, MissingKind, Query, Statuses};
 use health::named;
 use protocol::reply::{Effect, NodeStatus};
 use protocol::Index;
@@ -231,7 +231,7 @@ fn changed() -> Report {
 }
 
 fn lacking(missing: &[Missing]) -> Report {
-    let is_old = |missing: &Missing| missing.why.contains("no such report") || missing.why.contains("older version");
+    let is_old = |missing: &Missing| missing.kind() == MissingKind::OlderVersion;
     if missing.iter().any(is_old) {
         let old = Vec::from_iter(missing.iter().filter(|missing| is_old(missing)).map(|missing| missing.node));
         let what = format!("a freeze needs version 0.8.0 on {}", named(&old));
