@@ -7,7 +7,11 @@ use crate::limits::LOG_NAME_BYTES_MAX;
 pub(super) const OWN: &str = "raftkv";
 
 /// The starts of module paths that differ from the names of their loggers. The first match counts.
-const LOGGERS: [(&str, &str); 10] = [
+const LOGGERS: [(&str, &str); 14] = [
+    ("raftkv::runtime::connections", "raftkv::server"),
+    ("raftkv::runtime::lifecycle", "raftkv::server"),
+    ("raftkv::runtime::plumbing", "raftkv::server"),
+    ("raftkv::runtime::shared", "raftkv::server"),
     ("raftkv::runtime", "raftkv::server"),
     ("raftkv_base", OWN),
     ("raftkv_datadir::data_directory::damaged", "raftkv::restore::damaged"),
@@ -60,6 +64,7 @@ mod tests {
             (module_of::<NameBuffer>(), "raftkv::logging::names"),
             (module_of::<front::redis::Shared>(), "raftkv::redis"),
             (module_of::<crate::runtime::Hooks>(), "raftkv::server"),
+            (module_of::<crate::runtime::Config>(), "raftkv::server::settings"),
             (module_of::<datadir::data_directory::FormerIdentity>(), "raftkv::restore::damaged"),
             (module_of::<datadir::enrol::Flags>(), "raftkv::enrol"),
             (module_of::<storage::wal::Wal>(), "raftkv::wal"),

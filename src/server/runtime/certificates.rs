@@ -14,15 +14,15 @@ use client::Address;
 use log::{info, warn};
 use protocol::{ClusterId, NodeId};
 
-use super::process::Process;
-use super::settings::{CertifiedHosts, TlsConfig};
-use super::sources::Source;
 use crate::logging::lock;
 use crate::logging::throttle::LogThrottle;
 use crate::net::blocking::Blocking;
 use crate::net::port::Port;
 use crate::net::stream::{Remote, Stream};
 use crate::net::tls::{self, Contents, Credentials, FileError, Files};
+use crate::runtime::connections::sources::Source;
+use crate::runtime::shared::process::Process;
+use crate::runtime::shared::settings::{CertifiedHosts, TlsConfig};
 use crate::{limits, system};
 
 /// The credentials in use, shared by all threads that perform TLS handshakes.

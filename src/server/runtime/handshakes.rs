@@ -18,9 +18,6 @@ use mio::{Events, Poll};
 use protocol::reply::Reason;
 
 use super::certificates::Certificates;
-use super::process::Process;
-use super::sources::{self, Source, Sources};
-use super::threads::{spawn, Place};
 use crate::net::accept::{InTransit, Listeners, TransitGuard};
 use crate::net::discard::{Discard, Turn};
 use crate::net::keepalive::Keepalive;
@@ -30,6 +27,9 @@ use crate::net::sockets::{Key, Ready, Socket, Sockets};
 use crate::net::stream::{Remote, Stream};
 use crate::net::timeout::timeout;
 use crate::net::tls::{self, Mode};
+use crate::runtime::connections::sources::{self, Source, Sources};
+use crate::runtime::plumbing::threads::{spawn, Place};
+use crate::runtime::shared::process::Process;
 use crate::{limits, system};
 
 /// The reason for refusing a caller whose certificate has other hosts than its own (C-127).

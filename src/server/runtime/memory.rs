@@ -15,8 +15,8 @@ use diagnostics::MemoryMeter;
 use engine::replica::{ProcessMemory, Published, Replica};
 use kv::memory_policy::Offer;
 
-use super::process::Process;
 use crate::logging::throttle::EventThrottle;
+use crate::runtime::shared::process::Process;
 use crate::{logging, system};
 
 /// The time between two measurements, and between two readings of the limit.

@@ -1,4 +1,8 @@
-//! The server's threads (one file each), their sockets, and the links between them. The node's logic is in [`engine::node`].
+//! The server's threads, their sockets, and the links between them. The node's logic is in [`engine::node`].
+//!
+//! Each thread has a module here, which the second column names. The four other modules are helpers: `shared` has the
+//! state of the process, `lifecycle` the start and the stop, `plumbing` the handling of threads, and `connections` that
+//! of sockets.
 //!
 //! ```text
 //! io-0 ... io-n    io_loop       clients' sockets                  the only readers of clients
@@ -27,43 +31,26 @@
     reason = "this is where threads, clocks and sockets are"
 )]
 
+// The threads.
 mod addresses;
 mod admin;
-mod build;
 mod bulk_worker;
 mod certificates;
-mod client_limits;
 mod diagnostics;
-mod errands;
-mod etcd_member;
-mod events;
-mod freeze;
-mod gauges;
 mod handshakes;
 mod io_loop;
-mod live;
-mod log_rate;
 mod memory;
-mod metrics_table;
 mod names;
 mod passwords;
-mod past_losses;
-mod peers;
-mod pinning;
-mod process;
 mod raft_loop;
-mod revoked;
-mod running;
-mod settings;
 mod signals;
-mod socket_buffers;
-mod sources;
-mod start;
-mod start_signal;
-mod stop;
-mod takeover;
-mod threads;
 mod wal_loop;
+
+// The helpers of the threads.
+mod connections;
+mod lifecycle;
+mod plumbing;
+mod shared;
 
 use std::io;
 use std::sync::Arc;
@@ -89,18 +76,22 @@ use crate::net::local::{self, LocalListener};
 use crate::net::port::Port;
 use crate::supervisor::{Supervisor, Work};
 use crate::system;
-pub use build::build;
 use bulk_worker::BulkWorker;
-pub use etcd_member::{EtcdMember, InitialMember, Url};
+use connections::peers::Peers;
+pub use connections::sources::is_inherited;
 use io_loop::IoThreads;
+use lifecycle::running::Server;
+use lifecycle::{start, start_signal, takeover};
 use names::Names;
-use peers::Peers;
-use process::Process;
+use plumbing::errands;
+use plumbing::threads::Place;
 use raft_loop::RaftLoop;
-use running::Server;
-pub use settings::{AdminListen, CertifiedHosts, Config, RedisConfig, RequestConfig, Setting, TlsConfig, Written};
-pub use sources::is_inherited;
-use threads::Place;
+pub use shared::build::build;
+pub use shared::etcd_member::{EtcdMember, InitialMember, Url};
+use shared::process::Process;
+pub use shared::settings::{
+    AdminListen, CertifiedHosts, Config, RedisConfig, RequestConfig, Setting, TlsConfig, Written,
+};
 use wal_loop::WalLoop;
 
 /// Values and functions that higher layers provide to the server.

@@ -12,7 +12,7 @@ use engine::node::dial::Attempt;
 use engine::node::links::Target;
 use protocol::NodeId;
 
-use super::threads::{spawn, Place};
+use crate::runtime::plumbing::threads::{spawn, Place};
 use crate::{limits, system};
 
 /// The reason for a name lookup.

@@ -17,9 +17,9 @@ use protocol::UserId;
 use ring::hmac;
 
 use super::memory;
-use super::process::Process;
 use crate::logging::lock;
 use crate::net::stream::{Origin, Remote, Stream};
+use crate::runtime::shared::process::Process;
 use crate::{limits, system};
 
 /// State shared by the passwords thread and the threads that request verifications.

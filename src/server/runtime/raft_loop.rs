@@ -30,16 +30,16 @@ use protocol::{ClusterId, Index, LogTime, NodeId, Term};
 use raft::{Append, Raft};
 
 use super::bulk_worker::Job;
-use super::errands::Inbox;
-use super::gauges::PeerGauges;
-use super::live::Copied;
 use super::names::{Found, LookUp, Purpose};
-use super::peers::Peers;
-use super::process::Process;
-use super::stop::report_missing_copy;
-use super::threads::{spawn, Place, Running};
 use super::wal_loop::{Appends, Persisted};
 use crate::net::sockets::WAKER;
+use crate::runtime::connections::peers::Peers;
+use crate::runtime::lifecycle::stop::report_missing_copy;
+use crate::runtime::plumbing::errands::Inbox;
+use crate::runtime::plumbing::threads::{spawn, Place, Running};
+use crate::runtime::shared::gauges::PeerGauges;
+use crate::runtime::shared::live::Copied;
+use crate::runtime::shared::process::Process;
 use crate::supervisor::Watchdog;
 use crate::{limits, logging, system};
 
@@ -514,13 +514,13 @@ impl RaftLoop {
         let renew = |why: &str| -> ! {
             let own = self.replica.hello();
             let former = FormerIdentity { cluster: own.cluster, incarnation: own.incarnation };
-            end(&super::start::restart_with_new_disk(&self.process, former, why))
+            end(&crate::runtime::lifecycle::start::restart_with_new_disk(&self.process, former, why))
         };
         let text = match mark {
             Some(Mark::Diverged) => directory.mark_unusable(State::Diverged, &text),
             Some(Mark::Replaced) => renew(&text),
             Some(Mark::Forked) => {
-                super::past_losses::record_fork(&self.process);
+                crate::runtime::shared::past_losses::record_fork(&self.process);
                 renew(&text)
             }
             Some(Mark::ShortLog) if self.is_torn => {
@@ -529,11 +529,15 @@ impl RaftLoop {
             Some(Mark::ShortLog | Mark::Stale) => directory.mark_unusable(State::Stale, &text),
             Some(Mark::Reload) => {
                 info!("{text}");
-                end(&super::start::restart(&text))
+                end(&crate::runtime::lifecycle::start::restart(&text))
             }
             Some(Mark::Enrolled) => {
                 info!("{text}");
-                end(&super::start::restart_as(&self.process, record.expect("the record has changed"), &text))
+                end(&crate::runtime::lifecycle::start::restart_as(
+                    &self.process,
+                    record.expect("the record has changed"),
+                    &text,
+                ))
             }
             Some(Mark::Removed) | None => text,
         };

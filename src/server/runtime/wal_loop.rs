@@ -20,11 +20,11 @@ use protocol::Entry;
 use raft::{Append, AppendSequence};
 use storage::wal::{Preparer, Wal, WalError, WriteStats, Writes};
 
-use super::log_rate::LogRate;
-use super::process::Process;
-use super::threads::{spawn, Place, Running};
 use crate::background::{Background, Task};
 use crate::logging::throttle::EventThrottle;
+use crate::runtime::plumbing::threads::{spawn, Place, Running};
+use crate::runtime::shared::log_rate::LogRate;
+use crate::runtime::shared::process::Process;
 use crate::{limits, logging, system};
 
 /// An append queued for the wal thread.
@@ -231,7 +231,7 @@ impl WalLoop {
             self.recorder.add(Counter::Appends, (!append.is_probe()).into());
             self.recorder.add(Counter::EntriesAppended, append.entries.len() as u64);
             if let Some(takeover) = self.takeover.take_if(|_| append.identity.is_some()) {
-                super::takeover::finish(takeover);
+                crate::runtime::lifecycle::takeover::finish(takeover);
             }
             self.writer.join(&append).unwrap_or_else(|error| fail(&error));
             let Append { sequence, mut entries, waiting, .. } = append;
@@ -393,7 +393,7 @@ mod tests {
     use storage::wal::Options;
 
     use super::*;
-    use crate::runtime::threads;
+    use crate::runtime::plumbing::threads;
 
     fn vote(term: u64) -> Queued {
         let envelope = Envelope {

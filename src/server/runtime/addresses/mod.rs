@@ -19,14 +19,14 @@ use client::Address;
 use health::{Finding, Kind};
 use log::{info, warn};
 
-use super::process::Process;
-use super::settings::Config;
 use crate::limits;
 use crate::logging::lock;
 use crate::net::bound::Bound;
 use crate::net::listen::{has_address, listen_too, Endpoint, Resolution};
 use crate::net::timeout::timeout;
 use crate::net::tls::is_loopback;
+use crate::runtime::shared::process::Process;
+use crate::runtime::shared::settings::Config;
 use reach::{Advertised, Listening, Reach};
 
 /// What the other threads know about the node's addresses.

@@ -11,7 +11,7 @@ use protocol::reply::Reason;
 
 use crate::net::http::{Answer, Request, Status};
 use crate::runtime::diagnostics::{audit, Reported};
-use crate::runtime::process::Process;
+use crate::runtime::shared::process::Process;
 
 const STYLE: &str = include_str!("dashboard/style.css");
 /// The scripts share one scope. Each uses only those before it.

@@ -9,7 +9,7 @@ use protocol::reply::Role;
 use protocol::NodeId;
 
 use super::metrics::write_histogram;
-use crate::runtime::process::Process;
+use crate::runtime::shared::process::Process;
 
 pub(in crate::runtime) fn text(process: &Process) -> String {
     let mut text = String::new();

@@ -11,7 +11,7 @@ use crate::net::http::{Answer, Basic, Request, Status};
 use crate::net::sockets::Key;
 use crate::net::stream::Stream;
 use crate::runtime::passwords::{caller_of, Attempt};
-use crate::runtime::process::Process;
+use crate::runtime::shared::process::Process;
 
 /// Authenticates a request; an error is the response that refuses it. `None` means that the password is still being checked: call again when
 /// `logins` has the connection's result.

@@ -7,8 +7,8 @@ use base::metrics::{CoarseHistogram, Counter, Measure, Metrics, Unit};
 use base::time::{Span, Time};
 use protocol::reply::Build;
 
-use super::super::metrics_table::{Kind, Value, TABLE};
-use super::super::process::Process;
+use crate::runtime::shared::metrics_table::{Kind, Value, TABLE};
+use crate::runtime::shared::process::Process;
 use crate::system;
 
 pub(in crate::runtime) fn text(process: &Process, now: Time) -> String {

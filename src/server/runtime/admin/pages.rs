@@ -7,12 +7,12 @@ use engine::service::Caller;
 use health::{Finding, Kind, Question};
 use protocol::reply::NodeStatus;
 
-use super::super::process::Process;
 use super::{dashboard, metrics};
 use crate::net::http::{Answer, Request, Status};
 use crate::net::port::Port;
 use crate::net::stream::{Origin, Stream};
 use crate::net::tls::{Mode, Policy};
+use crate::runtime::shared::process::Process;
 
 /// The data sources of the admin pages.
 pub(super) struct Pages {
@@ -104,7 +104,7 @@ mod tests {
     use base::time::Span;
 
     use super::*;
-    use crate::runtime::gauges::Gauges;
+    use crate::runtime::shared::gauges::Gauges;
 
     #[test]
     fn alive_until_the_raft_thread_is_silent_for_too_long() {

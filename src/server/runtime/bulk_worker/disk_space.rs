@@ -14,7 +14,7 @@ use storage::wal::Wal;
 
 use super::standbys::StandbyKeeper;
 use crate::background::Task;
-use crate::runtime::process::Process;
+use crate::runtime::shared::process::Process;
 
 pub(crate) struct SpaceMonitor {
     standbys: StandbyKeeper,

@@ -16,7 +16,7 @@ use crate::net::peer::{PeerConnection, Turn};
 use crate::net::stream::Stream;
 use crate::net::tls;
 use crate::runtime::certificates::Certificates;
-use crate::runtime::revoked::{self, Revoked};
+use crate::runtime::connections::revoked::{self, Revoked};
 
 /// The poll token of the fetch connection. Token 1 is the thread's waker, and connections being served use higher tokens.
 const TOKEN: Token = Token(0);

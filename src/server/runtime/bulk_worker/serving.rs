@@ -26,7 +26,7 @@ use crate::net::keepalive::Keepalive;
 use crate::net::peer::{PeerConnection, Turn};
 use crate::net::sockets::{Key, Socket, Sockets};
 use crate::net::stream::Stream;
-use crate::runtime::revoked::Revoked;
+use crate::runtime::connections::revoked::Revoked;
 use crate::{limits, system};
 
 /// The connections that are being served a snapshot.

@@ -11,7 +11,7 @@ use protocol::timeline::Stamp;
 use protocol::UserId;
 
 use super::Reported;
-use crate::runtime::process::Process;
+use crate::runtime::shared::process::Process;
 use crate::system;
 
 /// The client that has sent a query, with the newest users that this node knows.

@@ -23,7 +23,7 @@ use protocol::NodeId;
 use super::access::Asker;
 use super::peers::{encoded_reply, Answered, NoAnswer, PeerThreads};
 use super::{freeze, leases, orders, thread_is_busy, timeline, Reported};
-use crate::runtime::process::Process;
+use crate::runtime::shared::process::Process;
 use crate::system;
 
 /// The number of round trips to each member of which the shortest is reported.

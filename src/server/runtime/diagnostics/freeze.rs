@@ -12,7 +12,7 @@ use protocol::UserId;
 
 use super::access::Asker;
 use super::thread_is_busy;
-use crate::runtime::process::Process;
+use crate::runtime::shared::process::Process;
 use crate::system;
 
 /// Refuses a follower's admin socket, which allows no other change of the cluster either. It may seal a freeze after

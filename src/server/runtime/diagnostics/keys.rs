@@ -21,7 +21,7 @@ use super::{revisions, Reported};
 use crate::limits::diagnostics::{
     COUNTS_MAX, COUNT_IDLE_MS, COUNT_PAUSE_US, COUNT_STEP_MS, DEPTH_MAX, KEYS_PER_PIN, PAGE_BYTES,
 };
-use crate::runtime::process::Process;
+use crate::runtime::shared::process::Process;
 use crate::system;
 
 /// The most keys and folders of one page.

@@ -14,7 +14,7 @@ use protocol::{SessionId, UserId};
 use super::access::Asker;
 use super::thread_is_busy;
 use crate::limits::diagnostics::{LEASE_SEARCH_MS, LEASE_VISITS_PER_STEP, PAGE_BYTES};
-use crate::runtime::process::Process;
+use crate::runtime::shared::process::Process;
 use crate::system;
 
 const FIRST_KEYS: usize = 4;

@@ -28,11 +28,11 @@ use engine::service::{Caller, Refusal};
 use kv::Reader;
 use protocol::reply::Reason;
 
-use super::errands::Errands;
-use super::events::Conditions;
 use super::io_loop::IoLoop;
-use super::process::Process;
 use crate::limits::diagnostics::QUERIES_WAITING_MAX;
+use crate::runtime::plumbing::errands::Errands;
+use crate::runtime::shared::events::Conditions;
+use crate::runtime::shared::process::Process;
 pub(super) use access::audit;
 use access::Asker;
 pub(super) use peers::{answer, is_query};

@@ -15,7 +15,7 @@ use super::timeline::Sampler;
 use super::{freeze, orders, thread_is_busy, Reported};
 use crate::limits::diagnostics::{CLIENT_GROUPS_MAX, HOLDERS_MAX, SAMPLING_PERIOD_MS};
 use crate::runtime::io_loop::IoLoop;
-use crate::runtime::process::Process;
+use crate::runtime::shared::process::Process;
 use crate::system;
 
 /// The number of a group's connections whose addresses are listed.

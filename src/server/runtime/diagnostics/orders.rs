@@ -12,7 +12,7 @@ use log::info;
 use protocol::reply::Reason;
 
 use super::thread_is_busy;
-use crate::runtime::process::Process;
+use crate::runtime::shared::process::Process;
 use crate::system;
 
 /// Refuses a limit for a user who does not exist. It would look as if it had stopped a flood.

@@ -28,7 +28,7 @@ use crate::limits::PEER_READ_BUFFER_BYTES;
 use crate::net::blocking::Blocking;
 use crate::net::peer::PeerConnection;
 use crate::net::stream::Stream;
-use crate::runtime::process::Process;
+use crate::runtime::shared::process::Process;
 use crate::system;
 
 /// The longest request of another node.

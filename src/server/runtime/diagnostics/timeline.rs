@@ -9,8 +9,8 @@ use base::time::{Span, Time};
 use diagnostics::{Percentiles, Sample, WriteStages};
 
 use crate::limits::diagnostics::{TIMELINE_MS, TIMELINE_STEP_MS};
-use crate::runtime::gauges::ByLabels;
-use crate::runtime::process::Process;
+use crate::runtime::shared::gauges::ByLabels;
+use crate::runtime::shared::process::Process;
 use crate::system;
 
 const MEASURES: [Measure; 8] = {

@@ -31,12 +31,13 @@ use crate::net::refusals::Cause;
 use crate::net::sockets::Sockets;
 use crate::net::stream::{Origin, Stream};
 use crate::net::tls::Session;
+use crate::runtime::admin;
 use crate::runtime::bulk_worker::{Download, PartRequest};
+use crate::runtime::connections::socket_buffers;
 use crate::runtime::diagnostics::Reported;
 use crate::runtime::passwords::{caller_of, Attempt};
-use crate::runtime::process::Process;
-use crate::runtime::threads::Place;
-use crate::runtime::{admin, socket_buffers};
+use crate::runtime::plumbing::threads::Place;
+use crate::runtime::shared::process::Process;
 use crate::{limits, logging, system};
 
 /// The result of work that another thread has done for a connection.

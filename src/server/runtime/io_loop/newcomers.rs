@@ -13,7 +13,7 @@ use crate::limits;
 use crate::net::port::Port;
 use crate::net::refusals::Cause;
 use crate::net::stream::Stream;
-use crate::runtime::client_limits::Limit;
+use crate::runtime::shared::client_limits::Limit;
 
 /// The way in which an io thread gets its clients' sockets.
 pub(super) enum Source {

@@ -11,11 +11,11 @@ use super::{IoHost, IoLoop, Newcomer, Source};
 use crate::net::accept::Listeners;
 use crate::net::port::Port;
 use crate::runtime::bulk_worker::Download;
-use crate::runtime::errands::{errands, Errands};
 use crate::runtime::handshakes;
-use crate::runtime::process::Process;
+use crate::runtime::plumbing::errands::{errands, Errands};
+use crate::runtime::plumbing::threads::{spawn, Place, Running};
 use crate::runtime::raft_loop::{Completions, IoLink, Requests};
-use crate::runtime::threads::{spawn, Place, Running};
+use crate::runtime::shared::process::Process;
 
 /// The io threads before they are started, and the other ends of their channels.
 pub(in crate::runtime) struct IoThreads {

@@ -8,11 +8,11 @@ use rustix::thread::{sched_getaffinity, sched_setaffinity, CpuSet};
 
 /// The core of the raft thread, followed by those of the io threads. The list is empty if threads are not pinned.
 #[derive(Debug, Default)]
-pub(super) struct Cores(Vec<usize>);
+pub(in crate::runtime) struct Cores(Vec<usize>);
 
 impl Cores {
     /// Takes the last cores of the process's mask, because the first usually handle most interrupts.
-    pub(super) fn choose(io_threads: u16) -> Cores {
+    pub(in crate::runtime) fn choose(io_threads: u16) -> Cores {
         let mask = sched_getaffinity(None).unwrap_or_default();
         let needed = usize::from(io_threads) + 1;
         let cores: Vec<_> = (0..CpuSet::MAX_CPU).rev().filter(|core| mask.is_set(*core)).take(needed).collect();
@@ -29,12 +29,12 @@ impl Cores {
     }
 
     /// Pins the calling thread as the raft thread.
-    pub(super) fn pin_raft_thread(&self) {
+    pub(in crate::runtime) fn pin_raft_thread(&self) {
         self.pin(0);
     }
 
     /// Pins the calling thread as the io thread with this number.
-    pub(super) fn pin_io_thread(&self, number: u16) {
+    pub(in crate::runtime) fn pin_io_thread(&self, number: u16) {
         self.pin(usize::from(number) + 1);
     }
 
@@ -49,7 +49,7 @@ impl Cores {
 }
 
 /// Gives the calling thread the mask of the main thread, because a program that it executes inherits its own.
-pub(super) fn unpin() {
+pub(in crate::runtime) fn unpin() {
     let [own, main] = [None, Some(getpid())].map(|thread| sched_getaffinity(thread).ok());
     if let Some(mask) = main.filter(|_| own != main) {
         // A restart on one core is still better than none.

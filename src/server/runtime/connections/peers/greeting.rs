@@ -15,7 +15,7 @@ use crate::net::port::Port;
 use crate::net::refusals::Cause;
 use crate::net::sockets::Key;
 use crate::net::stream::Stream;
-use crate::runtime::process::Process;
+use crate::runtime::shared::process::Process;
 
 impl Peers {
     /// Processes one frame from a connection that is not yet admitted. Returns false if no complete frame has arrived.

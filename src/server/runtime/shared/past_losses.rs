@@ -12,15 +12,15 @@ use super::process::Process;
 use crate::logging::lock;
 
 /// The losses that were recorded before this process began to serve. Every new one is followed by a start.
-pub(super) struct PastLosses(Mutex<Vec<Loss>>);
+pub(in crate::runtime) struct PastLosses(Mutex<Vec<Loss>>);
 
 impl PastLosses {
-    pub(super) fn read(disk: &Disk, dir: &Path) -> PastLosses {
+    pub(in crate::runtime) fn read(disk: &Disk, dir: &Path) -> PastLosses {
         PastLosses(Mutex::new(losses::read(disk, dir)))
     }
 
     /// Makes one system call for each loss, and so usually none.
-    pub(super) fn findings(&self) -> Vec<Finding> {
+    pub(in crate::runtime) fn findings(&self) -> Vec<Finding> {
         let is_dismissed = |loss: &Loss| loss.path.metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound);
         let mut losses = lock(&self.0);
         losses.retain(|loss| !is_dismissed(loss));
@@ -33,7 +33,7 @@ impl PastLosses {
 }
 
 /// Records that this node gives up the history that it has written alone since a rollback (C-38).
-pub(super) fn record_fork(process: &Process) {
+pub(in crate::runtime) fn record_fork(process: &Process) {
     let last = process.published.last_index();
     let text = format!(
         "this node ran alone on a data directory that was rolled back. Its entries between the rollback and index {last} \

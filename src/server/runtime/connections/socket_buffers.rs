@@ -10,7 +10,7 @@ use crate::net::tls::Session;
 use crate::{limits, system};
 
 /// Returns the memory of the input and of the output that the kernel and the TLS session hold.
-pub(super) fn held(stream: &Stream) -> [usize; 2] {
+pub(in crate::runtime) fn held(stream: &Stream) -> [usize; 2] {
     // A kernel before 4.12 does not report this, and then only the bounds of the buffers hold.
     let [input, output] = system::socket_memory(stream.as_fd()).unwrap_or_default();
     let [records, ciphertext] = stream.tls().map(Session::buffered).unwrap_or_default();
@@ -18,7 +18,7 @@ pub(super) fn held(stream: &Stream) -> [usize; 2] {
 }
 
 /// Bounds the kernel's buffers of a peer's socket, for a node with `memory` bytes (C-27).
-pub(super) fn bound_for_peer(stream: &Stream, memory: u64) -> io::Result<()> {
+pub(in crate::runtime) fn bound_for_peer(stream: &Stream, memory: u64) -> io::Result<()> {
     // The system's `rmem_max` cuts a fixed buffer, often to 416 KiB, which slows a long path. A larger node can afford
     // the whole window of any peer, so it leaves the size to the kernel.
     if let Some(socket) = stream.tcp().filter(|_| memory <= SMALL_MEMORY_BYTES) {

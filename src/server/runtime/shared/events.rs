@@ -15,14 +15,14 @@ use crate::system;
 
 /// Events are rare, and the lock is held only to copy them.
 #[derive(Default)]
-pub(super) struct Events {
+pub(in crate::runtime) struct Events {
     events: Mutex<VecDeque<Event>>,
     outages: Mutex<Vec<Outage>>,
 }
 
 /// The lasting conditions of a node whose beginning and end are events.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Conditions {
+pub(in crate::runtime) struct Conditions {
     is_stalled: bool,
     is_short_of_space: bool,
     is_full: bool,
@@ -30,7 +30,7 @@ pub(super) struct Conditions {
 
 impl Events {
     /// Records an event. The dashboard shows the events of all nodes together, and equal texts once, so a text must name the nodes that it is about.
-    pub(super) fn add(&self, kind: EventKind, text: String) {
+    pub(in crate::runtime) fn add(&self, kind: EventKind, text: String) {
         let mut events = self.events.lock().unwrap_or_else(PoisonError::into_inner);
         if events.len() == EVENTS_MAX {
             // Frequent snapshots must not push out the rarer events.
@@ -41,12 +41,12 @@ impl Events {
         events.push_back(Event { at_ms: system::wall_clock_ms(), kind, text });
     }
 
-    pub(super) fn add_member_changes(&self, before: &Configuration, after: &Configuration) {
+    pub(in crate::runtime) fn add_member_changes(&self, before: &Configuration, after: &Configuration) {
         member_changes(before, after).for_each(|text| self.add(EventKind::Member, text));
     }
 
     /// Records the conditions of node `own` that have begun or ended since `known`, and updates that.
-    pub(super) fn add_changes(&self, known: &mut Conditions, own: NodeId, published: &Published) {
+    pub(in crate::runtime) fn add_changes(&self, known: &mut Conditions, own: NodeId, published: &Published) {
         let update = |was: &mut bool, is: bool, subject: &str, [begun, ended]: [&str; 2]| {
             if std::mem::replace(was, is) != is {
                 let (kind, words) = if is { (EventKind::Down, begun) } else { (EventKind::Up, ended) };
@@ -63,7 +63,7 @@ impl Events {
     }
 
     /// Records that contact with a peer was lost `ago`, unless that is known already.
-    pub(super) fn begin_outage(&self, NodeId(peer): NodeId, ago: Span, is_silent: bool) {
+    pub(in crate::runtime) fn begin_outage(&self, NodeId(peer): NodeId, ago: Span, is_silent: bool) {
         let mut outages = self.outages.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(open) = outages.iter_mut().find(|outage| outage.peer == peer && outage.until_ms.is_none()) {
             open.is_silent &= is_silent;
@@ -78,18 +78,18 @@ impl Events {
         outages.push(Outage { peer, since_ms, until_ms: None, is_silent });
     }
 
-    pub(super) fn end_outage(&self, NodeId(peer): NodeId) {
+    pub(in crate::runtime) fn end_outage(&self, NodeId(peer): NodeId) {
         let mut outages = self.outages.lock().unwrap_or_else(PoisonError::into_inner);
         for outage in outages.iter_mut().filter(|outage| outage.peer == peer) {
             outage.until_ms.get_or_insert_with(system::wall_clock_ms);
         }
     }
 
-    pub(super) fn outages(&self) -> Vec<Outage> {
+    pub(in crate::runtime) fn outages(&self) -> Vec<Outage> {
         self.outages.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    pub(super) fn since(&self, at_ms: u64) -> Vec<Event> {
+    pub(in crate::runtime) fn since(&self, at_ms: u64) -> Vec<Event> {
         self.events
             .lock()
             .unwrap_or_else(PoisonError::into_inner)

@@ -25,12 +25,8 @@ use protocol::format::{Member, Refusal};
 use protocol::message::Envelope;
 use protocol::{DecodeError, FrameError, NodeId};
 
-use super::handshakes::{self, Dialler};
-use super::names::{self, Answer, LookUp};
-use super::process::Process;
 use super::revoked::{self, Revoked};
 use super::socket_buffers;
-use super::threads::Place;
 use crate::logging::throttle::LogThrottle;
 use crate::net::accept::Listeners;
 use crate::net::keepalive::Keepalive;
@@ -40,13 +36,17 @@ use crate::net::refusals::Cause;
 use crate::net::sockets::{Key, Ready, Socket, Sockets};
 use crate::net::stream::Stream;
 use crate::net::tls;
+use crate::runtime::handshakes::{self, Dialler};
+use crate::runtime::names::{self, Answer, LookUp};
+use crate::runtime::plumbing::threads::Place;
+use crate::runtime::shared::process::Process;
 use crate::{limits, system};
 use greeting::refusal_in;
 use silence::Change;
 use watch::Watch;
 
 /// All peer sockets of this node.
-pub(super) struct Peers {
+pub(in crate::runtime) struct Peers {
     connections: Sockets<Connection>,
     links: Links<Key>,
     /// Dials the connections that use TLS, on the handshake thread.
@@ -74,7 +74,7 @@ pub(super) struct Peers {
     process: Arc<Process>,
     recorder: Recorder,
     /// Collects the timings of a request that asked for a breakdown of its latency. Some timings come from the peers' messages.
-    pub(super) trace: Trace,
+    pub(in crate::runtime) trace: Trace,
 }
 
 struct Connection {
@@ -85,9 +85,9 @@ struct Connection {
 
 /// A connection over which a member will fetch a snapshot. It is not registered with any poll. The reply to its HELLO is queued,
 /// and later input may already be buffered.
-pub(super) struct Fetcher {
-    pub(super) node: NodeId,
-    pub(super) socket: PeerConnection,
+pub(in crate::runtime) struct Fetcher {
+    pub(in crate::runtime) node: NodeId,
+    pub(in crate::runtime) socket: PeerConnection,
 }
 
 impl Socket for Connection {
@@ -108,7 +108,7 @@ enum PeerError {
 
 impl Peers {
     /// Registers the listeners.
-    pub(super) fn new(
+    pub(in crate::runtime) fn new(
         mut listeners: Listeners,
         place: &Place<Poll>,
         seed: u64,
@@ -144,7 +144,7 @@ impl Peers {
     }
 
     /// Applies a change of the cluster's membership.
-    pub(super) fn set_members(&mut self, now: Time, members: &[Member], replica: &Replica) {
+    pub(in crate::runtime) fn set_members(&mut self, now: Time, members: &[Member], replica: &Replica) {
         self.links.set_members(now, members, replica);
         let own = self.process.config.id;
         for member in members.iter().filter(|member| member.id != own) {
@@ -153,7 +153,7 @@ impl Peers {
     }
 
     /// Records a readiness event. Nothing is read or written yet.
-    pub(super) fn ready(&mut self, event: &Event) {
+    pub(in crate::runtime) fn ready(&mut self, event: &Event) {
         let Some(Ready { key, readable, writable, ends }) = self.connections.ready(event) else { return };
         self.connections[key].ends |= ends;
         if readable {
@@ -165,18 +165,18 @@ impl Peers {
     }
 
     /// Whether the last iteration left connections to accept or input to read.
-    pub(super) fn wants_turn(&self) -> bool {
+    pub(in crate::runtime) fn wants_turn(&self) -> bool {
         self.connections.listeners.due() == Time(0) || !self.readable.is_empty()
     }
 
     /// Whether the links with the handshake thread have anything to send or receive.
-    pub(super) fn has_mail(&self) -> bool {
+    pub(in crate::runtime) fn has_mail(&self) -> bool {
         let has_calls = |dialler: &Dialler| dialler.calls.can_flush() || !dialler.called.is_empty();
         self.connections.listeners.has_arrivals() || self.dialler.as_ref().is_some_and(has_calls)
     }
 
     /// Accepts connections, reads once from every readable connection, and passes the decoded messages to the replica.
-    pub(super) fn read(&mut self, now: Time, replica: &mut Replica) {
+    pub(in crate::runtime) fn read(&mut self, now: Time, replica: &mut Replica) {
         for key in self.revoked.newly_among(&mut self.connections) {
             self.close(now, key, replica, revoked::WHY);
         }
@@ -191,7 +191,7 @@ impl Peers {
     }
 
     /// Queues a message, if its receiver is connected.
-    pub(super) fn send(&mut self, envelope: &Envelope) {
+    pub(in crate::runtime) fn send(&mut self, envelope: &Envelope) {
         let key = self.links.of(envelope.to);
         let sent = key.is_some_and(|key| {
             note(&mut self.unsent, key);
@@ -205,7 +205,7 @@ impl Peers {
     }
 
     /// Queues a control message, if its receiver is connected.
-    pub(super) fn send_control(&mut self, to: NodeId, message: &Control) {
+    pub(in crate::runtime) fn send_control(&mut self, to: NodeId, message: &Control) {
         let Some(key) = self.links.of(to) else { return };
         let mut frame = Vec::new();
         message.encode(&mut frame);
@@ -214,17 +214,17 @@ impl Peers {
     }
 
     /// Returns each other member, with the unsent bytes on its connection if it is connected.
-    pub(super) fn queued(&self) -> impl Iterator<Item = (NodeId, Option<u64>)> + '_ {
+    pub(in crate::runtime) fn queued(&self) -> impl Iterator<Item = (NodeId, Option<u64>)> + '_ {
         self.links.all().map(|(node, key)| (node, key.map(|key| self.connections[key].socket.queued() as u64)))
     }
 
     /// Returns the bytes of results of forwarded writes that wait to be sent to the node.
-    pub(super) fn unsent_results(&self, node: NodeId) -> usize {
+    pub(in crate::runtime) fn unsent_results(&self, node: NodeId) -> usize {
         self.links.of(node).map_or(0, |key| self.connections[key].socket.unsent_results())
     }
 
     /// Performs one vectored write on every connection that has pending output.
-    pub(super) fn flush(&mut self, now: Time, replica: &mut Replica) {
+    pub(in crate::runtime) fn flush(&mut self, now: Time, replica: &mut Replica) {
         let mut unsent = std::mem::replace(&mut self.unsent, std::mem::take(&mut self.spare));
         for key in unsent.drain(..) {
             let (Some(connection), stage) = (self.connections.get_mut(key), self.links.stage(key)) else { continue };
@@ -251,7 +251,7 @@ impl Peers {
     }
 
     /// Starts the dials that are due, handles connection timeouts, and releases unused memory.
-    pub(super) fn timers(&mut self, now: Time, replica: &mut Replica, names: &mut Vec<LookUp>) {
+    pub(in crate::runtime) fn timers(&mut self, now: Time, replica: &mut Replica, names: &mut Vec<LookUp>) {
         for key in self.links.late(now) {
             let answered = self.links.time_out(now, key, replica);
             self.answer(now, key, answered, replica);
@@ -277,12 +277,12 @@ impl Peers {
     }
 
     /// See [`Links::addresses_at`].
-    pub(super) fn addresses_at(&self, address: &str) -> Vec<String> {
+    pub(in crate::runtime) fn addresses_at(&self, address: &str) -> Vec<String> {
         self.links.addresses_at(address)
     }
 
     /// Records the answer for the name in `address`. [`Peers::timers`] then connects.
-    pub(super) fn resolved(&mut self, now: Time, target: Target, address: &str, answer: Answer) {
+    pub(in crate::runtime) fn resolved(&mut self, now: Time, target: Target, address: &str, answer: Answer) {
         match answer {
             Ok(found) => self.links.resolved(now, target, address, found),
             Err(error) => {
@@ -293,24 +293,27 @@ impl Peers {
     }
 
     /// Closes a peer's connection at the replica's request.
-    pub(super) fn disconnect(&mut self, now: Time, node: NodeId, replica: &mut Replica) {
+    pub(in crate::runtime) fn disconnect(&mut self, now: Time, node: NodeId, replica: &mut Replica) {
         if let Some((key, answered)) = self.links.dismiss(now, node, replica) {
             self.answer(now, key, answered, replica);
         }
     }
 
     /// Returns the reply to a request that asked for a breakdown of its latency, once [`Trace`] has collected all the timings.
-    pub(super) fn release_explained(&mut self, now: Time) -> Option<(ReplyTo, Completion, Option<OpenReceipt>)> {
+    pub(in crate::runtime) fn release_explained(
+        &mut self,
+        now: Time,
+    ) -> Option<(ReplyTo, Completion, Option<OpenReceipt>)> {
         self.trace.release(now, self.links.all().map(|(node, key)| (node, key.is_some())))
     }
 
     /// Takes the connections of members that want a snapshot, to hand them to the bulk worker.
-    pub(super) fn take_fetchers(&mut self) -> std::vec::Drain<'_, Fetcher> {
+    pub(in crate::runtime) fn take_fetchers(&mut self) -> std::vec::Drain<'_, Fetcher> {
         self.fetchers.drain(..)
     }
 
     /// When [`Peers::timers`] must be called next.
-    pub(super) fn next_deadline(&self) -> Time {
+    pub(in crate::runtime) fn next_deadline(&self) -> Time {
         let others = [self.trace.next_deadline(), self.connections.listeners.due()];
         others.into_iter().fold(self.links.next_deadline(), Time::min)
     }
@@ -397,7 +400,7 @@ impl Peers {
         if self.revoked.must_close(&stream) {
             return None;
         }
-        if let Err(error) = socket_buffers::bound_for_peer(&stream, super::memory::limit()) {
+        if let Err(error) = socket_buffers::bound_for_peer(&stream, crate::runtime::memory::limit()) {
             debug!("cannot bound the buffers of a peer connection: {error}");
         }
         let connection = Connection { socket: PeerConnection::new(stream), ends: false };
@@ -593,7 +596,7 @@ impl Peers {
     }
 
     /// Logs a warning about peers. Repeats are throttled.
-    pub(super) fn complain(&mut self, now: Time, text: String) {
+    pub(in crate::runtime) fn complain(&mut self, now: Time, text: String) {
         self.throttle.warn(now, text);
     }
 }

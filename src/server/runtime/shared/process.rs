@@ -15,82 +15,82 @@ use health::{Finding, Kind, Probe, Vitals};
 use protocol::members::Members;
 use protocol::reply::{Build, NodeStatus};
 
-use super::addresses::Addresses;
-use super::certificates::Certificates;
 use super::client_limits::{Limit, ReachedLimits};
-use super::diagnostics::Diagnostics;
 use super::events::Events;
 use super::freeze::StoredFreeze;
 use super::gauges::Gauges;
 use super::live::Live;
 use super::log_rate::LogRate;
 use super::metrics_table;
-use super::passwords::Passwords;
 use super::past_losses::PastLosses;
-use super::pinning::Cores;
 use super::settings::Config;
-use super::takeover::EtcdCopy;
 use crate::background::{Background, Task};
 use crate::net::hosts::Hosts;
 use crate::net::port::Port;
 use crate::net::refusals::Cause;
 use crate::net::stream::{Origin, Remote, Stream};
 use crate::net::tls::FileError;
+use crate::runtime::addresses::Addresses;
+use crate::runtime::certificates::Certificates;
+use crate::runtime::diagnostics::Diagnostics;
+use crate::runtime::lifecycle::takeover::EtcdCopy;
+use crate::runtime::passwords::Passwords;
+use crate::runtime::plumbing::pinning::Cores;
 use crate::{limits, logging};
 
 /// Process-wide state, shared by all threads.
-pub(super) struct Process {
+pub(in crate::runtime) struct Process {
     /// The settings with which the process was started.
-    pub(super) config: Config,
+    pub(in crate::runtime) config: Config,
     /// Accesses files through an open descriptor of the data directory. If another directory takes over the path, it is never touched (C-76).
-    pub(super) disk: Disk,
+    pub(in crate::runtime) disk: Disk,
     /// The version, commit and formats of this program.
-    pub(super) build: Build,
+    pub(in crate::runtime) build: Build,
     /// The settings that SIGHUP reloads.
-    pub(super) live: Live,
-    pub(super) published: Arc<Published>,
-    pub(super) metrics: Metrics,
-    pub(super) redis: Arc<redis::Shared>,
-    pub(super) etcd: Arc<etcd::Shared>,
-    pub(super) passwords: Passwords,
-    pub(super) gauges: Gauges,
-    pub(super) events: Events,
-    pub(super) diagnostics: Diagnostics,
-    pub(super) background: Background,
-    pub(super) log_rate: Arc<LogRate>,
+    pub(in crate::runtime) live: Live,
+    pub(in crate::runtime) published: Arc<Published>,
+    pub(in crate::runtime) metrics: Metrics,
+    pub(in crate::runtime) redis: Arc<redis::Shared>,
+    pub(in crate::runtime) etcd: Arc<etcd::Shared>,
+    pub(in crate::runtime) passwords: Passwords,
+    pub(in crate::runtime) gauges: Gauges,
+    pub(in crate::runtime) events: Events,
+    pub(in crate::runtime) diagnostics: Diagnostics,
+    pub(in crate::runtime) background: Background,
+    pub(in crate::runtime) log_rate: Arc<LogRate>,
     /// The exit code and the message, once the node has learnt that it was removed from its cluster.
-    pub(super) removal: OnceLock<Stop>,
+    pub(in crate::runtime) removal: OnceLock<Stop>,
     /// The pool of client read buffers.
-    pub(super) pool: Pool,
+    pub(in crate::runtime) pool: Pool,
     /// `None` if TLS is off.
-    pub(super) certificates: Option<Arc<Certificates>>,
-    pub(super) started: Time,
+    pub(in crate::runtime) certificates: Option<Arc<Certificates>>,
+    pub(in crate::runtime) started: Time,
     /// The wall clock at that time, in milliseconds since 1970.
-    pub(super) started_ms: u64,
+    pub(in crate::runtime) started_ms: u64,
     /// The limit on open files.
-    pub(super) files_max: usize,
-    pub(super) cores: Cores,
-    pub(super) reached_limits: ReachedLimits,
+    pub(in crate::runtime) files_max: usize,
+    pub(in crate::runtime) cores: Cores,
+    pub(in crate::runtime) reached_limits: ReachedLimits,
     /// Maximum number of connected clients, over all io threads.
-    pub(super) clients_max: usize,
+    pub(in crate::runtime) clients_max: usize,
     /// Connection counts per client address. `None` if there is no per-address limit.
     hosts: Option<Hosts>,
     etcd_copy: EtcdCopy,
     past_losses: PastLosses,
-    pub(super) freeze: StoredFreeze,
-    pub(super) addresses: Addresses,
+    pub(in crate::runtime) freeze: StoredFreeze,
+    pub(in crate::runtime) addresses: Addresses,
 }
 
 impl Process {
     /// The present memory limit in bytes, if the system reports one.
-    pub(super) fn memory_limit(&self) -> Option<u64> {
+    pub(in crate::runtime) fn memory_limit(&self) -> Option<u64> {
         self.config
             .memory
             .map(|at_start| Some(self.published.memory.limit()).filter(|now| *now > 0).unwrap_or(at_start))
     }
 
     /// Creates the shared state. `files` is the process's limit on open files.
-    pub(super) fn new(
+    pub(in crate::runtime) fn new(
         config: Config,
         disk: Disk,
         build: Build,
@@ -135,12 +135,12 @@ impl Process {
         }
     }
 
-    pub(super) fn directory(&self) -> DataDirectory {
+    pub(in crate::runtime) fn directory(&self) -> DataDirectory {
         DataDirectory::new(&self.disk, &self.config.data)
     }
 
     /// Counts a new client against its address's limit. Returns false if the limit is exceeded and the connection must be closed.
-    pub(super) fn admits(&self, now: Time, stream: &mut Stream) -> bool {
+    pub(in crate::runtime) fn admits(&self, now: Time, stream: &mut Stream) -> bool {
         let is_admitted = self.hosts.as_ref().is_none_or(|hosts| stream.count_among(hosts));
         if !is_admitted {
             self.reached_limits.note(now, Limit::PerAddress);
@@ -154,7 +154,7 @@ impl Process {
     }
 
     /// Returns true if this client must be refused while the user `default` has all permissions (C-60).
-    pub(super) fn needs_restricted_default(&self, stream: &Stream) -> bool {
+    pub(in crate::runtime) fn needs_restricted_default(&self, stream: &Stream) -> bool {
         let is_remote = matches!(stream.remote(), Remote::At(address) if !address.ip().to_canonical().is_loopback());
         // Under etcd's flags, `https` without a CA for clients is open to everyone, as it is in etcd.
         let is_of_etcd = matches!(stream.port(), Port::Etcd | Port::EtcdHttp);
@@ -163,12 +163,12 @@ impl Process {
     }
 
     /// Creates a metrics recorder for one thread.
-    pub(super) fn recorder(&self) -> Recorder {
+    pub(in crate::runtime) fn recorder(&self) -> Recorder {
         self.metrics.recorder()
     }
 
     /// The node's status, the same for clients and for the admin pages.
-    pub(super) fn status(&self, now: Time) -> NodeStatus {
+    pub(in crate::runtime) fn status(&self, now: Time) -> NodeStatus {
         let published = &self.published;
         published.note_poll();
         let mut counters = self.metrics.named();
@@ -199,7 +199,7 @@ impl Process {
     }
 
     /// The node's problems and warnings; empty if all is well.
-    pub(super) fn findings(&self, now: Time) -> Vec<Finding> {
+    pub(in crate::runtime) fn findings(&self, now: Time) -> Vec<Finding> {
         let as_kind = |kind| move |text: String| Finding::new(kind, text);
         let mut findings = self.published.findings(now);
         findings.extend(self.stopping().into_iter().chain(self.freeze.finding()).chain(self.addresses.finding()));
@@ -234,12 +234,12 @@ impl Process {
     }
 
     /// The certificates that this node refuses, by CA (C-282).
-    pub(super) fn revoked(&self) -> Vec<health::Revoked> {
+    pub(in crate::runtime) fn revoked(&self) -> Vec<health::Revoked> {
         self.certificates.as_ref().map_or_else(Vec::new, |certificates| certificates.credentials().revoked().to_vec())
     }
 
     /// The cluster's members.
-    pub(super) fn members(&self, now: Time) -> Members {
+    pub(in crate::runtime) fn members(&self, now: Time) -> Members {
         let mut members = self.published.membership(now);
         let peers = self.gauges.peers();
         for state in &mut members.members {
@@ -251,7 +251,7 @@ impl Process {
         members
     }
 
-    pub(super) fn vitals(&self, now: Time) -> Vitals {
+    pub(in crate::runtime) fn vitals(&self, now: Time) -> Vitals {
         self.published.note_poll();
         Vitals {
             hung_for: self.gauges.raft_hung_for(now),
@@ -264,7 +264,7 @@ impl Process {
         }
     }
 
-    pub(super) fn ready(&self, now: Time) -> Result<(), Finding> {
+    pub(in crate::runtime) fn ready(&self, now: Time) -> Result<(), Finding> {
         self.vitals(now).answer(Probe::Ready)
     }
 
@@ -273,7 +273,7 @@ impl Process {
     }
 
     /// The error of a failing background task. A failed snapshot fetch is ignored once the node no longer needs a snapshot.
-    pub(super) fn failure(&self, task: Task) -> Option<String> {
+    pub(in crate::runtime) fn failure(&self, task: Task) -> Option<String> {
         let is_moot = task == Task::FetchSnapshot && !self.published.needs_snapshot();
         self.background.failure(task).filter(|_| !is_moot)
     }

@@ -7,17 +7,17 @@ use std::sync::Arc;
 
 use log::info;
 
-use super::certificates::Certificates;
-use super::process::Process;
 use crate::net::sockets::{Key, Socket, Sockets};
 use crate::net::stream::Stream;
 use crate::net::tls::Credentials;
+use crate::runtime::certificates::Certificates;
+use crate::runtime::shared::process::Process;
 
 /// The reason for closing such a connection.
-pub(super) const WHY: &str = "its certificate is revoked";
+pub(in crate::runtime) const WHY: &str = "its certificate is revoked";
 
 /// One thread's copy of the revocation lists. It is `None` if TLS is off.
-pub(super) struct Revoked(Option<Lists>);
+pub(in crate::runtime) struct Revoked(Option<Lists>);
 
 struct Lists {
     source: Arc<Certificates>,
@@ -27,19 +27,19 @@ struct Lists {
 }
 
 impl Revoked {
-    pub(super) fn new(process: &Process) -> Revoked {
+    pub(in crate::runtime) fn new(process: &Process) -> Revoked {
         Revoked(process.certificates.clone().map(Lists::of))
     }
 
     /// Takes the newest lists, and returns whether they have changed.
     #[inline]
-    pub(super) fn refresh(&mut self) -> bool {
+    pub(in crate::runtime) fn refresh(&mut self) -> bool {
         let outdated = self.0.as_mut().filter(|lists| lists.changes != lists.source.list_changes());
         outdated.map(|lists| *lists = Lists::of(lists.source.clone())).is_some()
     }
 
     /// Returns true if the caller must close the connection, and logs that.
-    pub(super) fn must_close(&self, stream: &Stream) -> bool {
+    pub(in crate::runtime) fn must_close(&self, stream: &Stream) -> bool {
         let is_revoked = self.0.as_ref().is_some_and(|lists| lists.credentials.is_revoked(stream));
         if is_revoked {
             info!("closed the connection with {}: {WHY}", stream.remote());
@@ -49,7 +49,7 @@ impl Revoked {
 
     /// Returns the connections that the caller must close. There are none unless the lists have changed.
     #[inline]
-    pub(super) fn newly_among<C: Socket>(&mut self, sockets: &mut Sockets<C>) -> Vec<Key> {
+    pub(in crate::runtime) fn newly_among<C: Socket>(&mut self, sockets: &mut Sockets<C>) -> Vec<Key> {
         if !self.refresh() {
             return Vec::new();
         }

@@ -39,7 +39,7 @@ impl StopSwitch {
 }
 
 /// Logs why a sole member stops without a current safety copy, if it does (C-201).
-pub(super) fn report_missing_copy(last_copy: LastCopy) {
+pub(in crate::runtime) fn report_missing_copy(last_copy: LastCopy) {
     const NONE: &str = "no safety copy is written at this stop";
     let why = match last_copy {
         LastCopy::Settled => return,

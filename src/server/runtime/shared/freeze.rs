@@ -16,7 +16,7 @@ use crate::logging::lock;
 /// The id of a freeze whose file cannot be read. Such a file still counts.
 const UNKNOWN_ID: u64 = 1;
 
-pub(super) struct StoredFreeze {
+pub(in crate::runtime) struct StoredFreeze {
     /// 0 if there is none. A status reads this without waiting for a disk.
     id: AtomicU64,
     /// Keeps the changes of the file and of the replica in the same order.
@@ -24,7 +24,7 @@ pub(super) struct StoredFreeze {
 }
 
 impl StoredFreeze {
-    pub(super) fn read(disk: &Disk, dir: &Path) -> StoredFreeze {
+    pub(in crate::runtime) fn read(disk: &Disk, dir: &Path) -> StoredFreeze {
         let id = match text_file::read(disk, &dir.join(FREEZE_FILE)) {
             Err(error) if error.kind() == ErrorKind::NotFound => 0,
             text => text.ok().flatten().and_then(|text| text.trim().parse().ok()).unwrap_or(UNKNOWN_ID),
@@ -32,16 +32,16 @@ impl StoredFreeze {
         StoredFreeze { id: AtomicU64::new(id), turn: Mutex::new(()) }
     }
 
-    pub(super) fn id(&self) -> Option<u64> {
+    pub(in crate::runtime) fn id(&self) -> Option<u64> {
         Some(self.id.load(Ordering::Relaxed)).filter(|id| *id != 0)
     }
 
-    pub(super) fn take_turn(&self) -> MutexGuard<'_, ()> {
+    pub(in crate::runtime) fn take_turn(&self) -> MutexGuard<'_, ()> {
         lock(&self.turn)
     }
 
     /// Durably begins the freeze `id`, or ends the present one. The caller has the turn.
-    pub(super) fn store(&self, disk: &Disk, dir: &Path, id: Option<u64>) -> Result<(), Failed> {
+    pub(in crate::runtime) fn store(&self, disk: &Disk, dir: &Path, id: Option<u64>) -> Result<(), Failed> {
         let path = dir.join(FREEZE_FILE);
         match id {
             Some(id) => text_file::write(disk, dir, FREEZE_FILE, format!("{id}\n"))?,
@@ -57,7 +57,7 @@ impl StoredFreeze {
         Ok(())
     }
 
-    pub(super) fn finding(&self) -> Option<Finding> {
+    pub(in crate::runtime) fn finding(&self) -> Option<Finding> {
         self.id().map(|_| Finding::new(Kind::Frozen, "frozen for a move back to etcd, so writes are refused"))
     }
 }

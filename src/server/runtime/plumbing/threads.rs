@@ -8,21 +8,21 @@ use std::time::Duration;
 use base::mailbox::{link, Batch, Parking, Receiver, Sender, ThreadPark, Wake};
 use mio::{Events, Poll, Waker};
 
-use super::stop::StopSwitch;
 use crate::net::sockets::WAKER;
+use crate::runtime::lifecycle::stop::StopSwitch;
 
 /// The handles with which a thread sleeps, is woken and is stopped. They are created before the thread starts, so that links to the
 /// thread can be set up first.
-pub(super) struct Place<W> {
+pub(in crate::runtime) struct Place<W> {
     /// The poll or park in which the thread sleeps.
-    pub(super) wait: W,
+    pub(in crate::runtime) wait: W,
     /// Wakes the thread.
-    pub(super) parking: Arc<Parking>,
-    pub(super) stop: StopSwitch,
+    pub(in crate::runtime) parking: Arc<Parking>,
+    pub(in crate::runtime) stop: StopSwitch,
 }
 
 /// A thread that is joined at shutdown.
-pub(super) struct Running {
+pub(in crate::runtime) struct Running {
     thread: JoinHandle<()>,
     stop: StopSwitch,
 }
@@ -41,14 +41,14 @@ impl Wake for PollWaker {
 
 impl Place<Poll> {
     /// Creates the waiting state for a thread that polls sockets.
-    pub(super) fn in_poll() -> io::Result<Place<Poll>> {
+    pub(in crate::runtime) fn in_poll() -> io::Result<Place<Poll>> {
         let poll = Poll::new()?;
         let waker = Waker::new(poll.registry(), WAKER)?;
         Ok(Place::new(poll, Parking::new(Arc::new(PollWaker(waker)))))
     }
 
     /// Waits for events, then marks the thread as awake. A signal ends the wait without events. `who` names the thread if it panics.
-    pub(super) fn poll(&mut self, events: &mut Events, timeout: Option<Duration>, who: &str) {
+    pub(in crate::runtime) fn poll(&mut self, events: &mut Events, timeout: Option<Duration>, who: &str) {
         if let Err(error) = self.wait.poll(events, timeout) {
             assert!(error.kind() == io::ErrorKind::Interrupted, "{who} cannot poll: {error}");
             events.clear();
@@ -59,7 +59,7 @@ impl Place<Poll> {
 
 impl Place<Arc<ThreadPark>> {
     /// Creates the waiting state for a thread without sockets.
-    pub(super) fn in_park() -> Place<Arc<ThreadPark>> {
+    pub(in crate::runtime) fn in_park() -> Place<Arc<ThreadPark>> {
         let park = Arc::new(ThreadPark::default());
         Place::new(park.clone(), Parking::new(park))
     }
@@ -71,25 +71,29 @@ impl<W> Place<W> {
     }
 
     /// Creates a link from this thread to `other`.
-    pub(super) fn link_to<B: Batch, O>(&self, other: &Place<O>) -> (Sender<B>, Receiver<B>) {
+    pub(in crate::runtime) fn link_to<B: Batch, O>(&self, other: &Place<O>) -> (Sender<B>, Receiver<B>) {
         link(other.parking.clone(), self.parking.clone())
     }
 }
 
-pub(super) fn spawn(name: &str, stop: StopSwitch, run: impl FnOnce() + Send + 'static) -> io::Result<Running> {
+pub(in crate::runtime) fn spawn(
+    name: &str,
+    stop: StopSwitch,
+    run: impl FnOnce() + Send + 'static,
+) -> io::Result<Running> {
     let thread = std::thread::Builder::new().name(name.to_owned()).spawn(run)?;
     Ok(Running { thread, stop })
 }
 
 impl Running {
     /// Wakes the thread, so that it notices a change in shared state.
-    pub(super) fn wake(&self) {
+    pub(in crate::runtime) fn wake(&self) {
         self.stop.wake();
     }
 }
 
 /// Stops a group of threads. All are signalled before the first is joined, so that they finish their requests in flight in parallel.
-pub(super) fn end(group: Vec<Running>) {
+pub(in crate::runtime) fn end(group: Vec<Running>) {
     group.iter().for_each(|running| running.stop.ask());
     for Running { thread, .. } in group {
         // `join` cannot fail: a panic would already have exited the process.

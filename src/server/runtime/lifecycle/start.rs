@@ -13,9 +13,10 @@ use protocol::member_list::BackupMark;
 use storage::space::{self, Space};
 use storage::wal;
 
-use super::process::Process;
-use super::settings::Config;
-use super::{sources, StartError};
+use crate::runtime::connections::sources;
+use crate::runtime::shared::process::Process;
+use crate::runtime::shared::settings::Config;
+use crate::runtime::StartError;
 use crate::system;
 
 /// Runs `second` on a thread of its own, or after `first` if no thread can be started.
@@ -31,17 +32,17 @@ fn in_parallel(first: &mut dyn FnMut(), second: &mut (dyn FnMut() + Send)) {
     }
 }
 
-pub(super) struct Opened {
+pub(in crate::runtime) struct Opened {
     /// Accesses files through an open descriptor of the data directory. If another directory takes over the path, it is never touched (C-76).
-    pub(super) disk: Disk,
-    pub(super) storage: Storage,
-    pub(super) space: Space,
+    pub(in crate::runtime) disk: Disk,
+    pub(in crate::runtime) storage: Storage,
+    pub(in crate::runtime) space: Space,
     /// The identity of the cluster that a restored node will form; `None` once the node belongs to a cluster (C-42).
-    pub(super) formation: Option<ClusterIdentity>,
+    pub(in crate::runtime) formation: Option<ClusterIdentity>,
     /// Set if the node's data was damaged. The damaged files are set aside until the node is a voter again (C-34).
-    pub(super) former: Option<FormerIdentity>,
+    pub(in crate::runtime) former: Option<FormerIdentity>,
     /// Present under etcd's flags.
-    pub(super) place: Option<Place>,
+    pub(in crate::runtime) place: Option<Place>,
 }
 
 /// Under etcd's flags, creates the node's directory if it is new, and replaces the id and the members in `config` (C-134).
@@ -57,7 +58,7 @@ fn find_place(config: &mut Config) -> Result<Option<Place>, StartError> {
 }
 
 /// Opens and recovers the data directory. Files that cannot be trusted are refused with an explanation and exit code 78.
-pub(super) fn open(config: &mut Config) -> Result<Opened, StartError> {
+pub(in crate::runtime) fn open(config: &mut Config) -> Result<Opened, StartError> {
     let refused = |text| StartError { exit_code: exit::REFUSED, text };
     let was_enrolled = DataDirectory::new(&Disk::real(), &config.data).has_enrolment();
     let is_inherited = sources::is_inherited(&config.data);
@@ -73,7 +74,7 @@ pub(super) fn open(config: &mut Config) -> Result<Opened, StartError> {
     let dir = &config.data;
     let disk = Disk::anchored(dir, is_log_or_meta)?;
     DataDirectory::new(&disk, dir).check_usable()?;
-    let mut options = wal::Options::new(config.id, system::random().map_err(super::cannot_start)?);
+    let mut options = wal::Options::new(config.id, system::random().map_err(crate::runtime::cannot_start)?);
     options.may_renumber = place.is_some();
     options.segment_bytes = match disk.free_space(dir) {
         Ok(volume) if config.segment_bytes == limits::SEGMENT_BYTES.default && volume.total > 0 => {
@@ -146,7 +147,7 @@ fn not_set_aside(why: &str, error: &wal::WalError) -> StartError {
 
 /// Restarts the node with empty data and a new disk id, because of `why` (C-33, C-34). Marks the data as damaged and re-executes the process,
 /// which moves the data aside at startup. Returns only on failure, with the exit code and message.
-pub(super) fn restart_with_new_disk(process: &Process, former: FormerIdentity, why: &str) -> Stop {
+pub(in crate::runtime) fn restart_with_new_disk(process: &Process, former: FormerIdentity, why: &str) -> Stop {
     match process.directory().mark_damaged(former, why) {
         Ok(()) => restart(why),
         Err(error) => {
@@ -157,7 +158,7 @@ pub(super) fn restart_with_new_disk(process: &Process, former: FormerIdentity, w
 }
 
 /// Stores the record and restarts the node, which then has the id in it (C-130). Returns only on failure.
-pub(super) fn restart_as(process: &Process, record: &Enrolment, why: &str) -> Stop {
+pub(in crate::runtime) fn restart_as(process: &Process, record: &Enrolment, why: &str) -> Stop {
     match enrolment::write(&process.disk, &process.config.data, record) {
         Ok(()) => restart(why),
         Err(failed) => {
@@ -167,8 +168,8 @@ pub(super) fn restart_as(process: &Process, record: &Enrolment, why: &str) -> St
 }
 
 /// Re-executes the process, because of `why`. Returns only on failure, with the exit code and message.
-pub(super) fn restart(why: &str) -> Stop {
-    super::pinning::unpin();
+pub(in crate::runtime) fn restart(why: &str) -> Stop {
+    crate::runtime::plumbing::pinning::unpin();
     crate::logging::flush(std::time::Duration::from_secs(1));
     let (exit_code, text) =
         (exit::TRY_AGAIN, format!("{why}. Start the node again; it could not restart itself: {}", system::restart()));

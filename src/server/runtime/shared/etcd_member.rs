@@ -13,7 +13,7 @@ use crate::net::tls::is_loopback;
 /// The validated flags of a node that was started as etcd. No list is empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EtcdMember {
-    /// `--data-dir`. The node's own files are in [`Config::data`](super::Config::data).
+    /// `--data-dir`. The node's own files are in [`Config::data`](crate::runtime::Config::data).
     pub data_dir: PathBuf,
     /// `--wal-dir`, which matters only for a takeover.
     pub wal_dir: Option<PathBuf>,

@@ -20,10 +20,10 @@ use protocol::roster::Description;
 use protocol::{ClusterId, Incarnation, NodeId};
 use raft::Tuning;
 
-use super::EtcdMember;
 use crate::net::listen::{Endpoint, ListenAt};
 use crate::net::port::Port;
 use crate::net::tls::{Credentials, Files, Mode, Policy};
+use crate::runtime::EtcdMember;
 use crate::{limits, logging, system};
 
 /// A validated configuration. The server does not check it again.
@@ -171,7 +171,7 @@ impl Config {
     }
 
     /// Like [`Config::admits_any_host`], for one address of an endpoint.
-    pub(super) fn admits_any_host_at(&self, endpoint: &Endpoint, address: SocketAddr) -> bool {
+    pub(in crate::runtime) fn admits_any_host_at(&self, endpoint: &Endpoint, address: SocketAddr) -> bool {
         let policy = self.tls.as_ref().map(|tls| &tls.credentials.policy);
         let needs_certificate =
             policy.is_some_and(|policy| policy.mode == Mode::Require && policy.requires_client_certs);
@@ -181,7 +181,7 @@ impl Config {
     }
 
     /// The port that serves native clients.
-    pub(super) fn native_port(&self) -> Port {
+    pub(in crate::runtime) fn native_port(&self) -> Port {
         if self.listen_client.0.is_empty() {
             Port::Etcd
         } else {
@@ -190,7 +190,7 @@ impl Config {
     }
 
     /// The TLS policy of the admin port, unless that port has no TLS.
-    pub(super) fn admin_policy(&self) -> Option<&Policy> {
+    pub(in crate::runtime) fn admin_policy(&self) -> Option<&Policy> {
         let has_tls = self.listen_admin.as_ref().is_some_and(|admin| admin.at.has_tls());
         self.tls.as_ref().filter(|_| has_tls).map(|tls| &tls.credentials.policy)
     }
@@ -216,7 +216,7 @@ impl Config {
 
     /// Builds the replica's settings, including the cluster that the node would create. That cluster is `formation` for a restored node, and
     /// otherwise has a random id and the configured members. A node that has lost its data (`former`) creates no new cluster.
-    pub(super) fn of_replica(
+    pub(in crate::runtime) fn of_replica(
         &self,
         incarnation: Incarnation,
         starts: &Starts,
@@ -276,7 +276,7 @@ impl Config {
     }
 
     /// Builds the settings of the etcd front end.
-    pub(super) fn of_etcd(&self) -> etcd::Settings {
+    pub(in crate::runtime) fn of_etcd(&self) -> etcd::Settings {
         let mut addresses = self.listen_etcd.iter().flat_map(ListenAt::addresses);
         etcd::Settings {
             node: self.id,
@@ -296,7 +296,7 @@ impl Config {
     }
 
     /// Builds the settings of the Redis front end.
-    pub(super) fn of_redis(&self) -> redis::Settings {
+    pub(in crate::runtime) fn of_redis(&self) -> redis::Settings {
         let RedisConfig { ref listen, leader_wait, may_flush_db0 } = self.redis;
         let port_offsets = listen.each_ref().map(|at| self.port_offset(at.as_ref()));
         redis::Settings { id: self.id, leader_wait, may_flush_db0, port_offsets, cpu_time: Some(system::cpu_time) }
@@ -304,7 +304,7 @@ impl Config {
 
     /// Returns what differs in `new` and takes effect only at a restart, each as its key and its name for the log.
     /// etcd's flags are compared as they were written, because many of them become no setting of their own (C-120).
-    pub(super) fn awaiting_restart(&self, new: &Config) -> Vec<(String, String)> {
+    pub(in crate::runtime) fn awaiting_restart(&self, new: &Config) -> Vec<(String, String)> {
         if self.etcd.is_none() {
             let fixed = self.differences(new).into_iter().filter(|setting| !setting.reloads);
             return fixed.map(|setting| (setting.key.clone(), setting.key.clone())).collect();

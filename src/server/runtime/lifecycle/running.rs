@@ -5,25 +5,25 @@ use std::time::Duration;
 
 use log::{info, warn};
 
-use super::process::Process;
-use super::settings::Config;
-use super::threads::{end, Running};
+use crate::runtime::plumbing::threads::{end, Running};
+use crate::runtime::shared::process::Process;
+use crate::runtime::shared::settings::Config;
 use crate::supervisor::Supervisor;
 use crate::{limits, logging};
 
 /// The server's threads, and the state that the main thread needs to manage them.
-pub(super) struct Server {
+pub(in crate::runtime) struct Server {
     /// The threads to join, in shutdown order. The threads of one group stop concurrently.
-    pub(super) threads: Vec<Vec<Running>>,
-    pub(super) process: Arc<Process>,
-    pub(super) supervisor: Arc<Supervisor>,
+    pub(in crate::runtime) threads: Vec<Vec<Running>>,
+    pub(in crate::runtime) process: Arc<Process>,
+    pub(in crate::runtime) supervisor: Arc<Supervisor>,
     /// The raft thread signals here when the leadership transfer at shutdown is finished or unnecessary.
-    pub(super) handed_over: mpsc::Receiver<()>,
+    pub(in crate::runtime) handed_over: mpsc::Receiver<()>,
 }
 
 impl Server {
     /// Stops the threads, producers before consumers.
-    pub(super) fn stop(self) {
+    pub(in crate::runtime) fn stop(self) {
         self.process.gauges.set_stopping();
         self.supervisor.stopping();
         // A leader transfers leadership first, so that clients wait for a few round trips and not for an election timeout.
@@ -33,7 +33,7 @@ impl Server {
     }
 
     /// Applies the reloadable settings, and logs which settings were applied and which need a restart.
-    pub(super) fn reload(&self, read: Result<Config, String>) {
+    pub(in crate::runtime) fn reload(&self, read: Result<Config, String>) {
         let started = &self.process.config;
         let read = read.and_then(|new| check_reload(started, &new).map(|()| new).map_err(str::to_owned));
         self.process.live.set_rejected_reload(read.as_ref().err().cloned());

@@ -27,14 +27,14 @@ const INHERITED: &str = "inherited";
 
 /// The address of a caller, and the hosts that its certificate names.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Source {
-    pub(super) address: IpAddr,
+pub(in crate::runtime) struct Source {
+    pub(in crate::runtime) address: IpAddr,
     /// IP addresses, DNS names and wildcards.
-    pub(super) hosts: Vec<String>,
+    pub(in crate::runtime) hosts: Vec<String>,
 }
 
 /// The lookups of one handshake thread.
-pub(super) struct Sources {
+pub(in crate::runtime) struct Sources {
     running: BTreeSet<Question>,
     /// The recent answers, each with the time at which it expires.
     answers: BTreeMap<Question, (Answer, Time)>,
@@ -55,12 +55,12 @@ enum Question {
 type Answer = Vec<(String, IpAddr)>;
 
 /// Makes the node in `dir` refuse every caller that fails the check, from now on.
-pub(super) fn enforce(disk: &Disk, dir: &Path) -> Result<(), Failed> {
+pub(in crate::runtime) fn enforce(disk: &Disk, dir: &Path) -> Result<(), Failed> {
     mark(disk, dir, MARKER)
 }
 
 /// Keeps [`is_inherited`] true whatever happens to the node's record.
-pub(super) fn keep_inherited(disk: &Disk, dir: &Path) -> Result<(), Failed> {
+pub(in crate::runtime) fn keep_inherited(disk: &Disk, dir: &Path) -> Result<(), Failed> {
     mark(disk, dir, INHERITED)
 }
 
@@ -72,7 +72,7 @@ fn mark(disk: &Disk, dir: &Path, name: &str) -> Result<(), Failed> {
     disk.sync_dir(dir).map_err(Failed::to("sync", dir))
 }
 
-pub(super) fn is_enforced(dir: &Path) -> bool {
+pub(in crate::runtime) fn is_enforced(dir: &Path) -> bool {
     dir.join(MARKER).try_exists().unwrap_or(true)
 }
 
@@ -87,13 +87,13 @@ pub fn is_inherited(dir: &Path) -> bool {
 }
 
 impl Sources {
-    pub(super) fn new(parking: Arc<Parking>) -> Sources {
+    pub(in crate::runtime) fn new(parking: Arc<Parking>) -> Sources {
         Sources { running: BTreeSet::new(), answers: BTreeMap::new(), arrived: Arc::default(), parking, resolve }
     }
 
     /// Returns whether the certificate covers the address, or `None` if that depends on a lookup. Call it again after
     /// [`Sources::receive`] has returned true.
-    pub(super) fn is_covered(&mut self, now: Time, source: &Source) -> Option<bool> {
+    pub(in crate::runtime) fn is_covered(&mut self, now: Time, source: &Source) -> Option<bool> {
         let is_address = |host: &String| host.parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical() == source.address);
         if source.hosts.is_empty() || source.hosts.iter().any(is_address) {
             return Some(true);
@@ -117,12 +117,12 @@ impl Sources {
     }
 
     /// Whether [`Sources::receive`] has work. The handshake thread must check this before sleeping.
-    pub(super) fn has_answers(&self) -> bool {
+    pub(in crate::runtime) fn has_answers(&self) -> bool {
         !lock(&self.arrived).is_empty()
     }
 
     /// Takes the answers that have arrived. Returns true if there were any.
-    pub(super) fn receive(&mut self, now: Time) -> bool {
+    pub(in crate::runtime) fn receive(&mut self, now: Time) -> bool {
         let before = self.running.len();
         for (question, answer) in lock(&self.arrived).drain(..) {
             self.running.remove(&question);
@@ -192,7 +192,7 @@ mod tests {
     use std::time::{Duration, Instant};
 
     use super::*;
-    use crate::runtime::threads::Place;
+    use crate::runtime::plumbing::threads::Place;
 
     const CALLER: [u8; 4] = [192, 0, 2, 1];
 

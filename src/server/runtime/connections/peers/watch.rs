@@ -5,8 +5,8 @@ use base::time::Time;
 use protocol::message::{Envelope, Message};
 use protocol::{Index, Round, Term};
 
-use super::super::system;
 use super::silence::Silence;
+use crate::runtime::system;
 
 /// The latency sampler for one peer.
 pub(super) struct Watch {

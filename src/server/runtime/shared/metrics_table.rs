@@ -8,27 +8,27 @@ use base::time::Time;
 use health::Voters;
 use protocol::reply::Role;
 
-use super::certificates::State;
 use super::gauges::ByLabels;
 use super::process::Process;
 use crate::background::Task;
 use crate::logging;
 use crate::net::port::Port;
 use crate::net::refusals::Refusals;
+use crate::runtime::certificates::State;
 
 /// One metric.
-pub(super) struct Row {
+pub(in crate::runtime) struct Row {
     /// The name in `/metrics`, without the prefix `raftkv_` and without the suffix `_total` of counters.
-    pub(super) name: &'static str,
+    pub(in crate::runtime) name: &'static str,
     /// The metric's name in the output of `status`, if it appears there.
-    pub(super) in_status: Option<&'static str>,
-    pub(super) kind: Kind,
-    pub(super) help: &'static str,
-    pub(super) read: fn(&Process, Time) -> Value,
+    pub(in crate::runtime) in_status: Option<&'static str>,
+    pub(in crate::runtime) kind: Kind,
+    pub(in crate::runtime) help: &'static str,
+    pub(in crate::runtime) read: fn(&Process, Time) -> Value,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(in crate::runtime) enum Kind {
     /// Goes up and down.
     Gauge,
     /// Only increases, until the process exits.
@@ -36,7 +36,7 @@ pub(super) enum Kind {
 }
 
 /// The value of a metric.
-pub(super) enum Value {
+pub(in crate::runtime) enum Value {
     Number(u64),
     Fraction(f64),
     /// One number for each value of this label.
@@ -60,7 +60,7 @@ impl Row {
 }
 
 /// All computed metrics, in output order.
-pub(super) const TABLE: &[Row] = &[
+pub(in crate::runtime) const TABLE: &[Row] = &[
     gauge("uptime_seconds", "Time since the process started.", |process, now| {
         Value::Fraction(now.since(process.started).as_millis() as f64 / 1e3)
     }),
@@ -368,7 +368,7 @@ pub(super) const TABLE: &[Row] = &[
 ];
 
 /// Returns the table's metrics that appear among the counters of a status.
-pub(super) fn in_status(process: &Process, now: Time) -> impl Iterator<Item = (String, u64)> + '_ {
+pub(in crate::runtime) fn in_status(process: &Process, now: Time) -> impl Iterator<Item = (String, u64)> + '_ {
     TABLE.iter().filter_map(move |row| {
         let name = row.in_status?;
         let number = match (row.read)(process, now) {

@@ -12,13 +12,13 @@ use protocol::disk::Candidacy;
 use super::settings::{Config, RequestConfig};
 
 #[derive(Debug)]
-pub(super) struct Live {
+pub(in crate::runtime) struct Live {
     state: Mutex<State>,
     /// The number of changes to the settings in `state`. A thread takes the lock only after it has seen a new number, and
     /// the lock orders the accesses.
     version: AtomicU64,
-    pub(super) logs: Arc<RequestLogs>,
-    pub(super) rates: Arc<RateLimits>,
+    pub(in crate::runtime) logs: Arc<RequestLogs>,
+    pub(in crate::runtime) rates: Arc<RateLimits>,
 }
 
 #[derive(Debug)]
@@ -34,10 +34,10 @@ struct State {
 
 /// The version of the settings that a thread has copied. The default is older than the first version.
 #[derive(Default)]
-pub(super) struct Copied(u64);
+pub(in crate::runtime) struct Copied(u64);
 
 impl Live {
-    pub(super) fn new(config: &Config) -> Live {
+    pub(in crate::runtime) fn new(config: &Config) -> Live {
         let state = State {
             loaded: Arc::new(config.clone()),
             state_bytes_default: config.budgets.state,
@@ -51,20 +51,20 @@ impl Live {
     }
 
     /// The settings that were loaded last. Only those that reload are in force; `Process::config` has the others.
-    pub(super) fn loaded(&self) -> Arc<Config> {
+    pub(in crate::runtime) fn loaded(&self) -> Arc<Config> {
         self.state().loaded.clone()
     }
 
     /// Like [`Live::loaded`], but returns `None`, without a lock, if the caller has this version already.
     #[inline]
-    pub(super) fn newer_than(&self, copied: &mut Copied) -> Option<Arc<Config>> {
+    pub(in crate::runtime) fn newer_than(&self, copied: &mut Copied) -> Option<Arc<Config>> {
         let version = self.version.load(Ordering::Relaxed);
         (std::mem::replace(&mut copied.0, version) != version).then(|| self.loaded())
     }
 
     /// Passes the settings that reload to the replica, if they have changed.
     #[inline]
-    pub(super) fn inform(&self, now: Time, copied: &mut Copied, replica: &mut Replica) {
+    pub(in crate::runtime) fn inform(&self, now: Time, copied: &mut Copied, replica: &mut Replica) {
         let Some(config) = self.newer_than(copied) else { return };
         replica.set_state_bytes_max(self.state_bytes_max());
         replica.set_history_bytes_max(config.history_bytes_max);
@@ -76,19 +76,19 @@ impl Live {
     }
 
     /// The maximum size of the state, in bytes.
-    pub(super) fn state_bytes_max(&self) -> u64 {
+    pub(in crate::runtime) fn state_bytes_max(&self) -> u64 {
         let state = self.state();
         let bounds = &state.loaded.state_bytes_range;
         state.state_bytes_default.clamp(*bounds.start(), *bounds.end())
     }
 
     /// Takes the default of `state-bytes-max` for a new memory limit.
-    pub(super) fn follow_memory(&self, default: u64) {
+    pub(in crate::runtime) fn follow_memory(&self, default: u64) {
         self.change(|state| state.state_bytes_default = default);
     }
 
     /// Applies the values of `new`. They take effect with the next request.
-    pub(super) fn set(&self, new: Arc<Config>, awaiting_restart: Vec<String>) {
+    pub(in crate::runtime) fn set(&self, new: Arc<Config>, awaiting_restart: Vec<String>) {
         self.set_requests(&new.requests);
         self.change(|state| {
             state.loaded = new;
@@ -98,7 +98,7 @@ impl Live {
 
     /// Returns counters for `status`: the settings that affect clients, so that nodes can be compared, a leader priority
     /// and a quota of etcd that are not the default, and the changed settings that await a restart.
-    pub(super) fn counters(&self, started: &Config) -> Vec<(String, u64)> {
+    pub(in crate::runtime) fn counters(&self, started: &Config) -> Vec<(String, u64)> {
         let state = self.state();
         let client_certs = started.tls.as_ref().map(|tls| tls.credentials.policy.requires_client_certs.into());
         let settings = [
@@ -118,12 +118,12 @@ impl Live {
     }
 
     /// Returns a warning for the status if the last reload was rejected.
-    pub(super) fn rejected_reload(&self) -> Option<String> {
+    pub(in crate::runtime) fn rejected_reload(&self) -> Option<String> {
         let why = self.state().rejected_reload.clone()?;
         Some(format!("the last reload was rejected; correct the settings and reload again: {why}"))
     }
 
-    pub(super) fn set_rejected_reload(&self, why: Option<String>) {
+    pub(in crate::runtime) fn set_rejected_reload(&self, why: Option<String>) {
         self.state().rejected_reload = why;
     }
 

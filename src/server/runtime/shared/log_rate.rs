@@ -15,7 +15,7 @@ const UNMEASURED_GRANT_BYTES: u64 = limits::LOG_RESERVE_BYTES / 4;
 
 /// The limits on the log. The bulk worker sets them, and the wal thread obeys them.
 #[derive(Debug)]
-pub(super) struct LogRate {
+pub(in crate::runtime) struct LogRate {
     /// The limit in bytes per second, or 0 if there is none.
     max: AtomicU64,
     pause_max: Span,
@@ -25,7 +25,7 @@ pub(super) struct LogRate {
 }
 
 impl LogRate {
-    pub(super) fn new(election_timeout: Span) -> LogRate {
+    pub(in crate::runtime) fn new(election_timeout: Span) -> LogRate {
         LogRate {
             max: AtomicU64::new(0),
             pause_max: log_pause_max(election_timeout),
@@ -34,36 +34,36 @@ impl LogRate {
         }
     }
 
-    pub(super) fn count(&self, bytes: u64) {
+    pub(in crate::runtime) fn count(&self, bytes: u64) {
         self.appended.fetch_add(bytes, Relaxed);
     }
 
-    pub(super) fn appended(&self) -> u64 {
+    pub(in crate::runtime) fn appended(&self) -> u64 {
         self.appended.load(Relaxed)
     }
 
     /// Grants the log the `bytes` that a check has found for it. `appended` was read before the check.
-    pub(super) fn grant(&self, appended: u64, bytes: u64) {
+    pub(in crate::runtime) fn grant(&self, appended: u64, bytes: u64) {
         let bytes = if bytes == 0 { UNMEASURED_GRANT_BYTES } else { bytes };
         self.granted.store(appended.saturating_add(bytes), Relaxed);
     }
 
-    pub(super) fn awaits_check(&self) -> bool {
+    pub(in crate::runtime) fn awaits_check(&self) -> bool {
         self.appended() >= self.granted.load(Relaxed)
     }
 
-    pub(super) fn limit(&self, bytes_per_second: Option<u64>) {
+    pub(in crate::runtime) fn limit(&self, bytes_per_second: Option<u64>) {
         self.max.store(bytes_per_second.unwrap_or(0), Relaxed);
     }
 
     /// The largest group that the longest pause makes up for, if its commit lasts for `takes`.
-    pub(super) fn group_bytes_max(&self, takes: Span) -> Option<usize> {
+    pub(in crate::runtime) fn group_bytes_max(&self, takes: Span) -> Option<usize> {
         let rate = Some(self.max.load(Relaxed)).filter(|rate| *rate > 0)?;
         Some((self.pause_max + takes).bytes_at(rate))
     }
 
     /// The pause after a group commit that has appended `bytes` and has lasted for `took`.
-    pub(super) fn pause_after(&self, bytes: u64, took: Span) -> Span {
+    pub(in crate::runtime) fn pause_after(&self, bytes: u64, took: Span) -> Span {
         let allowed_ns = bytes.saturating_mul(1_000_000_000).checked_div(self.max.load(Relaxed)).unwrap_or(0);
         Span(allowed_ns.saturating_sub(took.0)).min(self.pause_max)
     }

@@ -13,30 +13,30 @@ use protocol::{Index, NodeId};
 use crate::net::refusals::Refusals;
 
 /// Counts by the values of two labels.
-pub(super) type ByLabels = BTreeMap<[&'static str; 2], u64>;
+pub(in crate::runtime) type ByLabels = BTreeMap<[&'static str; 2], u64>;
 
 /// All gauges of a process.
-pub(super) struct Gauges {
+pub(in crate::runtime) struct Gauges {
     /// When the raft thread last began an iteration.
     raft_turned: AtomicU64,
     peers: [PeerCells; limits::MEMBERS_MAX],
     /// For each io thread, the number of further requests that it may have in flight.
     credits: Box<[AtomicU64]>,
     /// The most requests that an io thread may have in flight. The default falls with the memory limit.
-    pub(super) credits_limit: AtomicU64,
+    pub(in crate::runtime) credits_limit: AtomicU64,
     /// Open watches, by io thread.
     watches: Box<[AtomicUsize]>,
     /// Open client connections, by io thread. Thread io-0 uses these counts to assign new connections.
-    pub(super) clients: Box<[AtomicUsize]>,
+    pub(in crate::runtime) clients: Box<[AtomicUsize]>,
     /// The time at which the oldest connection was opened that a newcomer may displace, by io thread (C-250).
     displaceable_since: Box<[AtomicU64]>,
     /// The counts of requests, by io thread.
-    pub(super) counts: Box<[RequestCounts]>,
+    pub(in crate::runtime) counts: Box<[RequestCounts]>,
     /// When the last backup was sent, in seconds since 1970.
     last_backup: AtomicU64,
     stopping: AtomicBool,
     /// Connections that were closed for a reason that the operator should fix.
-    pub(super) refusals: Refusals,
+    pub(in crate::runtime) refusals: Refusals,
     /// Free bytes on the data directory's file system.
     disk_free: AtomicU64,
     disk_reserved: AtomicU64,
@@ -45,12 +45,12 @@ pub(super) struct Gauges {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct PeerGauges {
-    pub(super) node: NodeId,
+pub(in crate::runtime) struct PeerGauges {
+    pub(in crate::runtime) node: NodeId,
     /// Unsent bytes on the peer's connection; `None` if it is not connected.
-    pub(super) queued: Option<u64>,
+    pub(in crate::runtime) queued: Option<u64>,
     /// On a leader: the last entry known to be durable on the peer.
-    pub(super) matched: Option<Index>,
+    pub(in crate::runtime) matched: Option<Index>,
 }
 
 /// Encodes `None` in an atomic cell.
@@ -63,7 +63,7 @@ struct PeerCells {
 }
 
 impl Gauges {
-    pub(super) fn new(now: Time, io_threads: u16, credits: u32) -> Gauges {
+    pub(in crate::runtime) fn new(now: Time, io_threads: u16, credits: u32) -> Gauges {
         let cells =
             |_| PeerCells { node: AtomicU64::new(NONE), queued: AtomicU64::new(NONE), matched: AtomicU64::new(NONE) };
         Gauges {
@@ -84,19 +84,19 @@ impl Gauges {
         }
     }
 
-    pub(super) fn set_raft_turned(&self, now: Time) {
+    pub(in crate::runtime) fn set_raft_turned(&self, now: Time) {
         self.raft_turned.store(now.0, Ordering::Relaxed);
     }
 
     /// Returns the seconds for which the raft thread has hung, if it has. It never sleeps for long, and a panic would end
     /// the process.
-    pub(super) fn raft_hung_for(&self, now: Time) -> Option<u64> {
+    pub(in crate::runtime) fn raft_hung_for(&self, now: Time) -> Option<u64> {
         let silent_ms = now.since(Time(self.raft_turned.load(Ordering::Relaxed))).as_millis();
         (silent_ms > crate::limits::RAFT_SILENT_MS).then_some(silent_ms / 1000)
     }
 
     /// Publishes the peers' gauges. Peers beyond `MEMBERS_MAX` are ignored.
-    pub(super) fn set_peers(&self, levels: impl Iterator<Item = PeerGauges>) {
+    pub(in crate::runtime) fn set_peers(&self, levels: impl Iterator<Item = PeerGauges>) {
         let mut free = self.peers.iter();
         for (level, cells) in levels.zip(&mut free) {
             cells.node.store(level.node.0.into(), Ordering::Relaxed);
@@ -107,7 +107,7 @@ impl Gauges {
         free.next().inspect(|cells| cells.node.store(NONE, Ordering::Relaxed));
     }
 
-    pub(super) fn peers(&self) -> Vec<PeerGauges> {
+    pub(in crate::runtime) fn peers(&self) -> Vec<PeerGauges> {
         let load = |cell: &AtomicU64| Some(cell.load(Ordering::Relaxed)).filter(|level| *level != NONE);
         let level = |cells: &PeerCells| {
             let node = NodeId(u32::try_from(load(&cells.node)?).ok()?);
@@ -116,85 +116,85 @@ impl Gauges {
         self.peers.iter().map_while(level).collect()
     }
 
-    pub(super) fn set_credits(&self, io_loop: u16, free: u32) {
+    pub(in crate::runtime) fn set_credits(&self, io_loop: u16, free: u32) {
         self.credits[usize::from(io_loop)].store(free.into(), Ordering::Relaxed);
     }
 
     /// Returns, for each io thread, the number of further requests that it may have in flight.
-    pub(super) fn credits(&self) -> impl Iterator<Item = u64> + '_ {
+    pub(in crate::runtime) fn credits(&self) -> impl Iterator<Item = u64> + '_ {
         self.credits.iter().map(|free| free.load(Ordering::Relaxed))
     }
 
-    pub(super) fn set_watches(&self, io_loop: u16, open: usize) {
+    pub(in crate::runtime) fn set_watches(&self, io_loop: u16, open: usize) {
         self.watches[usize::from(io_loop)].store(open, Ordering::Relaxed);
     }
 
-    pub(super) fn watches_open(&self) -> usize {
+    pub(in crate::runtime) fn watches_open(&self) -> usize {
         self.watches.iter().map(|open| open.load(Ordering::Relaxed)).sum()
     }
 
     /// The total number of open client connections.
-    pub(super) fn clients_open(&self) -> usize {
+    pub(in crate::runtime) fn clients_open(&self) -> usize {
         self.clients.iter().map(|open| open.load(Ordering::Relaxed)).sum()
     }
 
     #[inline]
-    pub(super) fn set_displaceable_since(&self, io_thread: u16, opened: Option<Time>) {
+    pub(in crate::runtime) fn set_displaceable_since(&self, io_thread: u16, opened: Option<Time>) {
         self.displaceable_since[usize::from(io_thread)].store(opened.unwrap_or(Time::NEVER).0, Ordering::Relaxed);
     }
 
     /// The io thread that has the oldest connection which a newcomer may displace.
-    pub(super) fn thread_to_displace_at(&self) -> Option<usize> {
+    pub(in crate::runtime) fn thread_to_displace_at(&self) -> Option<usize> {
         let times = self.displaceable_since.iter().map(|opened| Time(opened.load(Ordering::Relaxed))).zip(0..);
         times.filter(|(opened, _)| *opened != Time::NEVER).min().map(|(_, io_thread)| io_thread)
     }
 
     /// The requests of all io threads, by protocol and kind.
-    pub(super) fn requests(&self) -> ByLabels {
+    pub(in crate::runtime) fn requests(&self) -> ByLabels {
         sums(self.counts.iter().flat_map(RequestCounts::requests))
     }
 
     /// The requests that got an error, by protocol and kind.
-    pub(super) fn failed(&self) -> ByLabels {
+    pub(in crate::runtime) fn failed(&self) -> ByLabels {
         sums(self.counts.iter().flat_map(RequestCounts::failed))
     }
 
     /// The errors of all io threads, by protocol and cause.
-    pub(super) fn errors(&self) -> ByLabels {
+    pub(in crate::runtime) fn errors(&self) -> ByLabels {
         sums(self.counts.iter().flat_map(RequestCounts::errors))
     }
 
-    pub(super) fn set_last_backup(&self, seconds: u64) {
+    pub(in crate::runtime) fn set_last_backup(&self, seconds: u64) {
         self.last_backup.store(seconds, Ordering::Relaxed);
     }
 
-    pub(super) fn last_backup(&self) -> u64 {
+    pub(in crate::runtime) fn last_backup(&self) -> u64 {
         self.last_backup.load(Ordering::Relaxed)
     }
 
-    pub(super) fn set_space(&self, free: u64, reserved: u64) {
+    pub(in crate::runtime) fn set_space(&self, free: u64, reserved: u64) {
         self.disk_free.store(free, Ordering::Relaxed);
         self.disk_reserved.store(reserved, Ordering::Relaxed);
     }
 
-    pub(super) fn set_yielded(&self, warning: Option<String>) {
+    pub(in crate::runtime) fn set_yielded(&self, warning: Option<String>) {
         *self.yielded.lock().unwrap_or_else(PoisonError::into_inner) = warning;
     }
 
-    pub(super) fn yielded(&self) -> Option<String> {
+    pub(in crate::runtime) fn yielded(&self) -> Option<String> {
         self.yielded.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Returns the free bytes on the disk, and the bytes that this node has reserved on it.
-    pub(super) fn space(&self) -> (u64, u64) {
+    pub(in crate::runtime) fn space(&self) -> (u64, u64) {
         (self.disk_free.load(Ordering::Relaxed), self.disk_reserved.load(Ordering::Relaxed))
     }
 
-    pub(super) fn set_stopping(&self) {
+    pub(in crate::runtime) fn set_stopping(&self) {
         self.stopping.store(true, Ordering::Relaxed);
     }
 
-    pub(super) fn is_stopping(&self) -> bool {
+    pub(in crate::runtime) fn is_stopping(&self) -> bool {
         self.stopping.load(Ordering::Relaxed)
     }
 }

@@ -10,8 +10,8 @@ use engine::replica::readiness::{Outset, StartSignal};
 use health::{Finding, Kind};
 use log::info;
 
-use super::process::Process;
 use crate::net::port::Port;
+use crate::runtime::shared::process::Process;
 use crate::supervisor::Supervisor;
 use crate::system;
 
@@ -42,7 +42,11 @@ impl FailedCalls {
 }
 
 /// Sends `READY=1`, now or later. Call this once the node listens.
-pub(super) fn send(outset: Option<Outset>, supervisor: &Arc<Supervisor>, process: &Arc<Process>) -> io::Result<()> {
+pub(in crate::runtime) fn send(
+    outset: Option<Outset>,
+    supervisor: &Arc<Supervisor>,
+    process: &Arc<Process>,
+) -> io::Result<()> {
     let Some(outset) = outset else {
         supervisor.ready();
         return Ok(());

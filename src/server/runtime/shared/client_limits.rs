@@ -9,7 +9,7 @@ use health::{Finding, Kind};
 const REPORTED: Span = Span::secs(60);
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Limit {
+pub(in crate::runtime) enum Limit {
     Memory,
     OpenFiles,
     PerAddress,
@@ -17,7 +17,7 @@ pub(super) enum Limit {
 
 /// The time until which each limit is reported.
 #[derive(Debug, Default)]
-pub(super) struct ReachedLimits([AtomicU64; Limit::ALL.len()]);
+pub(in crate::runtime) struct ReachedLimits([AtomicU64; Limit::ALL.len()]);
 
 impl Limit {
     const ALL: [Limit; 3] = [Limit::Memory, Limit::OpenFiles, Limit::PerAddress];
@@ -32,11 +32,11 @@ impl Limit {
 }
 
 impl ReachedLimits {
-    pub(super) fn note(&self, now: Time, limit: Limit) {
+    pub(in crate::runtime) fn note(&self, now: Time, limit: Limit) {
         self.0[limit as usize].store((now + REPORTED).0, Ordering::Relaxed);
     }
 
-    pub(super) fn findings(&self, now: Time) -> impl Iterator<Item = Finding> + '_ {
+    pub(in crate::runtime) fn findings(&self, now: Time) -> impl Iterator<Item = Finding> + '_ {
         let is_recent = move |limit: &Limit| now.0 < self.0[*limit as usize].load(Ordering::Relaxed);
         let text = |limit: Limit| format!("clients were turned away in the last minute {}", limit.cause());
         Limit::ALL.into_iter().filter(is_recent).map(move |limit| Finding::new(Kind::ClientsRefused, text(limit)))

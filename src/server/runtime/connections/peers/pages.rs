@@ -13,8 +13,8 @@ use super::Peers;
 use crate::limits::PEER_PAGE_REQUEST_BYTES_MAX;
 use crate::net::http::{Answer, Status};
 use crate::net::sockets::Key;
-use crate::runtime::etcd_member::{EtcdMember, InitialMember};
-use crate::runtime::process::Process;
+use crate::runtime::shared::etcd_member::{EtcdMember, InitialMember};
+use crate::runtime::shared::process::Process;
 
 const JSON: &str = "application/json";
 
