@@ -83,7 +83,7 @@ fn resolve(
     let mut endpoints: Vec<Endpoint> = Vec::new();
     for entry in entries {
         let (address, is_plain) = tls::scheme(typed, kind, key, entry)?;
-        let addresses = find_allowed(typed, (kind, is_plain), key, address, others, warnings)?;
+        let Found { addresses, .. } = find_allowed(typed, (kind, is_plain), key, address, others, warnings)?;
         let can_change = Address::parse(address).is_ok_and(|address| is_name(&address));
         let resolver = can_change.then(|| resolver(typed, (kind, is_plain), key, address, others));
         // `localhost` and 127.0.0.1 are often both listed.
@@ -106,8 +106,9 @@ fn find_allowed(
     address: &str,
     others: &[&str],
     warnings: &mut Vec<String>,
-) -> Result<Result<Vec<SocketAddr>, String>, ConfigError> {
-    let (mut addresses, exposed) = find(typed, key, address, others, warnings)?;
+) -> Result<Found, ConfigError> {
+    let mut found = find(typed, key, address, others, warnings)?;
+    let Found { addresses, exposed, .. } = &mut found;
     if typed.is_etcds(key) {
         // In Go, `0.0.0.0` stands for all addresses of both families.
         let wildcards = addresses.iter_mut().flatten().filter(|address| address.ip().is_unspecified());
@@ -126,7 +127,7 @@ fn find_allowed(
         }
         None => {}
     }
-    Ok(addresses)
+    Ok(found)
 }
 
 /// Returns the function by which a running node repeats [`find_allowed`], with the settings of its start (C-330).
@@ -139,8 +140,10 @@ fn resolver(typed: &MergedSettings, port: (Port, bool), key: &str, address: &str
         let others = Vec::from_iter(others.iter().map(String::as_str));
         let mut warnings = Vec::new();
         match find_allowed(&typed, port, &key, &address, &others, &mut warnings) {
-            Ok(Ok(addresses)) => Resolution::Allowed { addresses, open_access: open_access::among(&warnings) },
-            Ok(Err(_)) => Resolution::Unknown,
+            Ok(Found { addresses: Ok(addresses), is_from_routes, .. }) => {
+                Resolution::Allowed { addresses, is_from_routes, open_access: open_access::among(&warnings) }
+            }
+            Ok(Found { addresses: Err(_), .. }) => Resolution::Unknown,
             Err(error) => Resolution::Refused(error.to_string()),
         }
     }))
@@ -151,8 +154,14 @@ fn is_name(address: &Address<'_>) -> bool {
     address.ip().is_none() && !address.host.eq_ignore_ascii_case("localhost")
 }
 
-/// The addresses of a name or the reason why there are none yet, and the subject of a message that says that they are exposed.
-type Found = (Result<Vec<SocketAddr>, String>, String);
+struct Found {
+    /// The addresses of a name, or the reason why there are none yet.
+    addresses: Result<Vec<SocketAddr>, String>,
+    /// The name leads only to loopback, so the other addresses are those from which the other members are reached.
+    is_from_routes: bool,
+    /// The subject of a message that says that the addresses are exposed.
+    exposed: String,
+}
 
 /// Finds the addresses of one `host:port` on this machine.
 fn find(
@@ -203,7 +212,8 @@ fn find(
     });
     // Both ports usually have the same host, so warn only once.
     warnings.extend(warning.filter(|warning| !warnings.contains(warning)));
-    Ok((addresses, exposed))
+    let is_from_routes = hidden.is_some() && addresses.as_ref().is_ok_and(|addresses| are_exposed(addresses));
+    Ok(Found { addresses, is_from_routes, exposed })
 }
 
 /// Returns true if any of the addresses is not a loopback address.

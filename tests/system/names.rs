@@ -44,7 +44,7 @@ fn change_address(verb: &str, ip: &str) {
     assert!(status.expect("ip runs").success());
 }
 
-/// A sole node with the name kv-0, which checks its addresses often.
+/// A node with the name kv-0, which checks its addresses often.
 struct Named {
     folder: PathBuf,
     _process: Killed,
@@ -52,13 +52,17 @@ struct Named {
 
 impl Named {
     fn start(folder: &Path, flags: &str) -> Named {
-        let line = format!("serve --id 0 --data d --peers 0=kv-0:7400/kv-0:7401 {flags}");
+        let node = Named::spawn(folder, &format!("--peers 0=kv-0:7400/kv-0:7401 {flags}"));
+        node.await_readiness("ok");
+        node
+    }
+
+    fn spawn(folder: &Path, flags: &str) -> Named {
+        let line = format!("serve --id 0 --data d {flags}");
         let mut command = Command::new(raftkv());
         command.args(line.split_whitespace()).current_dir(folder).env("TEST_TIMEOUT_DIVISOR", "20");
         command.stderr(File::create(folder.join("log")).expect("a file"));
-        let node = Named { folder: folder.to_owned(), _process: Killed(command.spawn().expect("the server starts")) };
-        node.await_readiness("ok");
-        node
+        Named { folder: folder.to_owned(), _process: Killed(command.spawn().expect("the server starts")) }
     }
 
     fn log(&self) -> String {
@@ -166,6 +170,41 @@ fn a_node_leaves_loopback_only_if_a_start_would_c330() {
     rename(&folder, "10.99.0.1 kv-0");
     wait_until(LONG, "the warning", || node.status().contains("open_to_everyone"));
     TcpStream::connect("10.99.0.1:7400").expect("it listens");
+}
+
+#[test]
+fn a_node_does_not_follow_the_default_route_into_another_network_c330() {
+    let Some(folder) = inside() else { return };
+    rename(&folder, "127.0.1.1 kv-0");
+    change_address("add", "10.97.0.1");
+    assert!(Command::new("ip")
+        .args("route add default dev own src 10.97.0.1".split(' '))
+        .status()
+        .expect("ip runs")
+        .success());
+    let node = Named::spawn(&folder, "--insecure --peers 0=kv-0:7400/kv-0:7401,1=10.99.0.2:7400/10.99.0.2:7401");
+    wait_until(LONG, "the private socket", || TcpStream::connect("10.99.0.1:7400").is_ok());
+
+    change_address("del", "10.99.0.1");
+    let is_exposed = || [7400, 7401].iter().any(|port| TcpStream::connect(("10.97.0.1", *port)).is_ok());
+    wait_until(LONG, "the reason", || node.log().contains("from 10.97.0.1, in another network") || is_exposed());
+    assert!(!is_exposed(), "{}", node.log());
+
+    change_address("add", "10.99.0.11");
+    wait_until(LONG, "the new address in the old network", || TcpStream::connect("10.99.0.11:7400").is_ok());
+}
+
+#[test]
+fn a_socket_is_closed_when_the_name_that_opened_it_moves_on_c330() {
+    let Some(folder) = inside() else { return };
+    change_address("add", "10.97.0.1");
+    rename(&folder, "10.99.0.1 kv-0");
+    let _node = Named::start(&folder, "--insecure");
+    rename(&folder, "10.97.0.1 kv-0");
+    wait_until(LONG, "the new socket", || TcpStream::connect("10.97.0.1:7400").is_ok());
+    TcpStream::connect("10.99.0.1:7400").expect("the socket of the start stays");
+    rename(&folder, "10.99.0.1 kv-0");
+    wait_until(LONG, "its end", || TcpStream::connect("10.97.0.1:7400").is_err());
 }
 
 #[test]

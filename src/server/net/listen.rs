@@ -41,7 +41,8 @@ pub struct Resolver(pub Arc<dyn Fn() -> Resolution + Send + Sync>);
 #[derive(Clone, Debug)]
 pub enum Resolution {
     /// It would listen on those of the `addresses` that the machine has, with these warnings about open access.
-    Allowed { addresses: Vec<SocketAddr>, open_access: Vec<String> },
+    /// `is_from_routes` means that the name leads to loopback, and the rest comes from the routes to the other members.
+    Allowed { addresses: Vec<SocketAddr>, is_from_routes: bool, open_access: Vec<String> },
     /// It would be refused, with this message.
     Refused(String),
     /// The lookup has failed, or there is no name to look up.

@@ -9,7 +9,7 @@ mod reach;
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex, Weak};
@@ -61,6 +61,8 @@ struct AddressLoop {
     /// The last successful lookup of each endpoint's name.
     resolved: Vec<Resolution>,
     advertised: Advertised,
+    /// The sockets of the start, which stay open for as long as the machine has their addresses.
+    started_with: Vec<SocketAddr>,
 }
 
 impl Addresses {
@@ -103,6 +105,7 @@ pub(super) fn spawn(process: Arc<Process>, bound: Vec<Arc<Bound>>) -> io::Result
         advertised: Advertised::new(name.clone(), process.config.native_port()),
         resolved: vec![Resolution::Unknown; bound.len()],
         endpoints: bound.iter().map(Arc::downgrade).collect(),
+        started_with: bound.iter().flat_map(|bound| bound.addresses()).collect(),
         process: process.clone(),
     };
     let (sender, lookups) = mpsc::sync_channel(1);
@@ -185,13 +188,23 @@ impl AddressLoop {
 
     /// Listens on the machine's addresses that the endpoint's name has gained. An error says what prevents that.
     fn follow(&self, bound: &Bound, resolution: &Resolution, all: &[Arc<Bound>]) -> Result<(), String> {
-        let (addresses, open_access) = match resolution {
-            Resolution::Allowed { addresses, open_access } => (addresses, open_access),
+        let (addresses, is_from_routes, open_access) = match resolution {
+            Resolution::Allowed { addresses, is_from_routes, open_access } => (addresses, *is_from_routes, open_access),
             Resolution::Refused(why) => return Err(why.clone()),
             Resolution::Unknown => return Ok(()),
         };
         let port = bound.endpoint.port;
         let before = bound.addresses();
+        // While a private link is down, the default route takes its place, and may leave by a public interface.
+        let is_elsewhere = |new: &&SocketAddr| {
+            reach::is_outside(new) && !before.iter().any(|old| are_in_one_network(old.ip(), new.ip()))
+        };
+        if let Some(new) = addresses.iter().find(is_elsewhere).filter(|_| is_from_routes) {
+            let ip = new.ip();
+            return Err(format!(
+                "the other members are now reached from {ip}, in another network; a restart listens there"
+            ));
+        }
         let mut local = Vec::from_iter(addresses.iter().copied().filter(|address| has_address(*address) == Some(true)));
         for address in &mut local {
             // The settings may have left the number of the port to the system.
@@ -207,10 +220,11 @@ impl AddressLoop {
             }
         }
         // The sockets that the name has left behind are no loss, and would use up the files of a machine that gets a
-        // new address every day.
+        // new address every day. A name that was wrong for a moment must not leave a port open either.
         if local.iter().any(is_bound) {
             let is_named = |old: &SocketAddr| addresses.iter().any(|named| named.ip() == old.ip());
-            let replaced = before.into_iter().filter(|old| !is_named(old) && has_address(*old) == Some(false));
+            let is_kept = |old: &SocketAddr| self.started_with.contains(old) && has_address(*old) != Some(false);
+            let replaced = before.into_iter().filter(|old| !is_named(old) && !is_kept(old));
             replaced.for_each(|old| bound.close(old));
         }
         result
@@ -223,5 +237,14 @@ impl AddressLoop {
         let mut state = lock(&self.process.addresses.state);
         state.open_access.extend(open_access.iter().cloned());
         state.admits_any_host |= self.process.config.admits_any_host_at(endpoint, address);
+    }
+}
+
+/// Whether both addresses are in one /24 or /64 network, as two from the same DHCP server or router usually are.
+fn are_in_one_network(one: IpAddr, other: IpAddr) -> bool {
+    match (one.to_canonical(), other.to_canonical()) {
+        (IpAddr::V4(one), IpAddr::V4(other)) => one.octets()[..3] == other.octets()[..3],
+        (IpAddr::V6(one), IpAddr::V6(other)) => one.segments()[..4] == other.segments()[..4],
+        _ => false,
     }
 }
