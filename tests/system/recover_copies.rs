@@ -273,6 +273,7 @@ fn a_log_that_is_too_old_to_be_compared_is_saved_before_the_start_c283() {
     let (plan, text) = follow_plan("plan-uncompared", &History { steps, then_running: None });
     let lagging = &plan["directories"][2]["directory"];
     assert!(list(&plan["uncompared"]).eq([lagging]) && plan["start"].is_object());
+    assert!(plan["is_majority"] == false && plan["start"]["is_lossless"] == false && !text.contains("Nothing is lost"));
     assert!(text.contains(&format!("recover save {} discarded-1.snap", lagging.as_str().expect("a path"))));
 }
 

@@ -136,7 +136,7 @@ impl Plan {
     /// acknowledged write that any of the directories has.
     pub fn is_majority(&self) -> bool {
         let is_any_order = self.restart.as_ref().is_some_and(|restart| restart.first == self.present);
-        is_any_order && self.comparison.discarded.is_empty()
+        is_any_order && self.comparison.is_one_history()
     }
 
     /// Whether the files show that some directories are copies.
@@ -147,7 +147,7 @@ impl Plan {
 
     /// Whether nothing speaks against the [`CONDITION`], under which the start keeps every acknowledged write.
     fn is_lossless(&self, restart: &Restart) -> bool {
-        !self.has_copies(restart) && self.comparison.discarded.is_empty()
+        !self.has_copies(restart) && self.comparison.is_one_history()
     }
 
     pub fn json(&self) -> Value {
