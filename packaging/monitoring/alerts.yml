@@ -97,7 +97,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} is frozen for a move back to etcd, and refuses all writes while it leads."
-          description: "Finish `raftkv move back`, or end the freeze with `raftkv move cancel`."
+          description: "If the other nodes are not frozen, run `raftkv move cancel`. Otherwise finish `raftkv move back`, or cancel it."
       - alert: RaftkvStatesDiffer
         expr: increase(raftkv_state_comparisons_undecided_total[1h]) > 0
         labels: {severity: critical}

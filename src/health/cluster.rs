@@ -31,6 +31,11 @@ pub const PRIORITY_COUNTER: &str = "leader_priority";
 /// The status counter with a node's `--quota-backend-bytes`, unless that is etcd's default. It is 0 for no quota.
 pub const QUOTA_COUNTER: &str = "etcd_quota_backend_bytes";
 
+/// The name of the status counter by which a node says that a member does not listen at its client address.
+pub fn unreachable_counter(node: u32) -> String {
+    format!("unreachable_node_{node}")
+}
+
 /// Begins the status counters with the lags of archives in seconds. The archive's name follows.
 pub const ARCHIVE_LAG_PREFIX: &str = "archive_lag_seconds:";
 /// An archive that is further behind is stale. That of an idle cluster advances only once a minute.
@@ -371,11 +376,13 @@ fn silent(nodes: &[Node], statuses: &[&NodeStatus]) -> Vec<Finding> {
         findings.push(Finding { nodes, ..Finding::new(Kind::Down, format!("down: {}", named(&names))) });
     }
     findings.extend(unreached.iter().map(|node| {
-        let text = format!(
-            "no answer at {}, though other nodes are connected to it: it hangs, or that address is unreachable from here \
-             (give a reachable address with --endpoints)",
-            node.address
-        );
+        let counter = node.id.map(unreachable_counter);
+        let mut counters = statuses.iter().flat_map(|status| &status.counters);
+        let cause = match counters.any(|(name, _)| Some(name) == counter.as_ref()) {
+            true => "it does not listen at that address any more (its server log says why)",
+            false => "it hangs, or that address is unreachable from here (give a reachable address with --endpoints)",
+        };
+        let text = format!("no answer at {}, though other nodes are connected to it: {cause}", node.address);
         Finding { nodes: Vec::from_iter(node.id), ..Finding::new(Kind::Unreachable, text) }
     }));
     findings

@@ -14,9 +14,9 @@ mod voters;
 
 pub use advice::NO_CURRENT_MAJORITY;
 pub use cluster::{
-    archive_lags, behind, judge, stale_archive, Node, ARCHIVE_LAG_MS_MAX, ARCHIVE_LAG_PREFIX, CANNOT_COMMIT_COUNTER,
-    LAST_TERM_COUNTER, LEADER_COMMIT_COUNTER, LIMITED_COUNTER, OPEN_COUNTER, PRIORITY_COUNTER, QUOTA_COUNTER,
-    RESTORED_COUNTER,
+    archive_lags, behind, judge, stale_archive, unreachable_counter, Node, ARCHIVE_LAG_MS_MAX, ARCHIVE_LAG_PREFIX,
+    CANNOT_COMMIT_COUNTER, LAST_TERM_COUNTER, LEADER_COMMIT_COUNTER, LIMITED_COUNTER, OPEN_COUNTER, PRIORITY_COUNTER,
+    QUOTA_COUNTER, RESTORED_COUNTER,
 };
 pub use finding::{named, Finding, Kind, STALLED};
 pub use peers::{peer, peers_difference, unheeded_settings, Peer};

@@ -6,7 +6,7 @@ use protocol::members::{MemberState, Members, Vote};
 use protocol::reply::{NodeStatus, Role};
 use protocol::NodeId;
 
-use crate::Node;
+use crate::{Finding, Kind, Node};
 
 /// The voters, and what can be expected of each.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,9 +50,13 @@ impl Voters {
             let counter = impaired_counter(id);
             statuses().flat_map(|status| &status.counters).any(|(name, _)| *name == counter)
         };
+        // A voter that has missed the end of a freeze may win the next election, and then refuses all writes.
+        let is_frozen = |status: &NodeStatus| Finding::reported(status).iter().any(|own| own.kind == Kind::Frozen);
+        let is_any_thawed = statuses().any(|status| status.cluster.0 != 0 && !is_frozen(status));
         let voter = |node: &Node| {
             let id = node.id.filter(votes)?;
-            Some((id, State::of(is_up(node), is_impaired(id))))
+            let is_left_frozen = is_any_thawed && node.status.as_ref().is_some_and(is_frozen);
+            Some((id, State::of(is_up(node), is_impaired(id) || is_left_frozen)))
         };
         let broken_links = statuses().flat_map(broken_links).collect();
         Voters { states: nodes.iter().filter_map(voter).collect(), broken_links }
@@ -126,6 +130,21 @@ fn broken_links(status: &NodeStatus) -> impl Iterator<Item = (u32, u32)> + '_ {
 mod tests {
     use super::State::*;
     use super::*;
+
+    #[test]
+    fn a_voter_that_is_left_frozen_is_not_counted_on_c314() {
+        let tolerated = |frozen: &[u32]| {
+            let node = |id| {
+                let mut status =
+                    NodeStatus { id: NodeId(id), cluster: protocol::ClusterId(1), ..NodeStatus::default() };
+                let findings = frozen.contains(&id).then(|| Finding::new(Kind::Frozen, "frozen"));
+                Finding::report(Vec::from_iter(findings), &mut status);
+                Node { id: Some(id), address: String::new(), status: Some(status), denied: None }
+            };
+            Voters::of(&[0, 1, 2].map(node), &Members::default()).failures_tolerated()
+        };
+        assert_eq!([&[][..], &[0], &[0, 1, 2]].map(tolerated), [Some(1), Some(0), Some(1)]);
+    }
 
     #[test]
     fn only_available_voters_that_reach_each_other_are_counted_on_c175() {

@@ -28,8 +28,9 @@ use crate::limits;
 
 /// A write that needed a follower with this lag would outlast its client's timeout.
 const LAG_MAX: Span = Span::millis(limits::SYNC_HUNG_MS);
-/// The election timeouts within which two pauses are frequent. A pause of a whole timeout already sidelines a member.
-const PAUSES_WITHIN_TIMEOUTS: u64 = 5;
+/// A follower that misses this many of 32 heartbeats answers only now and then. Jitter alone makes one miss a quarter
+/// of them, if its round trip takes just as long as the interval.
+const MISSED_HEARTBEATS_MAX: u32 = 12;
 
 /// The ability of a member that is present to carry writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,25 +82,21 @@ impl Lag {
 pub(super) struct Pauses {
     /// The follower's last contact, as of the previous heartbeat.
     contacted: Time,
-    /// The sum of the heartbeat intervals that have passed without contact since then.
-    silence: Span,
-    /// The ends of the last two pauses, the earlier one first.
-    ended: [Option<Time>; 2],
+    /// One bit for each of the last heartbeat intervals, the latest lowest. It is set if there was no contact.
+    missed: u32,
 }
 
 impl Pauses {
     /// Call this with each heartbeat.
-    pub(super) fn update(&mut self, now: Time, contacted: Time, heartbeat: Span) {
-        if std::mem::replace(&mut self.contacted, contacted) == contacted {
-            self.silence = self.silence + heartbeat;
-        } else if std::mem::take(&mut self.silence) >= Span::millis(limits::SLOW_MS) {
-            self.ended = [self.ended[1], Some(now)];
-        }
+    pub(super) fn update(&mut self, contacted: Time) {
+        let is_missed = std::mem::replace(&mut self.contacted, contacted) == contacted;
+        self.missed = self.missed << 1 | u32::from(is_missed);
     }
 
-    /// Whether there were two pauses lately. Any machine has a single one now and then.
-    pub(super) fn are_frequent(&self, now: Time, election_timeout: Span) -> bool {
-        self.ended[0].is_some_and(|ended| now.since(ended) < election_timeout.times(PAUSES_WITHIN_TIMEOUTS))
+    /// Whether the follower is in a pause now, or has spent much of its recent time in some.
+    pub(super) fn would_delay(&self, heartbeat: Span) -> bool {
+        let silence = heartbeat.times(self.missed.trailing_ones().into());
+        silence >= Span::millis(limits::SLOW_MS) || self.missed.count_ones() >= MISSED_HEARTBEATS_MAX
     }
 }
 

@@ -159,7 +159,7 @@ impl Raft {
                 leader.clock.confirm(now, timeout, (!is_idle).then_some(commit));
             }
             self.timers.backoff.decay(now, timeout, leader.round, confirmed);
-            leader.peers.iter_mut().for_each(|peer| peer.pauses.update(now, peer.contacted, heartbeat));
+            leader.peers.iter_mut().for_each(|peer| peer.pauses.update(peer.contacted));
             leader.heartbeat_round = leader.round;
             leader.heartbeat_at = now + heartbeat;
         }

@@ -79,7 +79,7 @@ pub enum Obstacle {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Slowness {
     Disk,
-    /// The voter leaves heartbeats unanswered again and again, because it seldom runs or its link loses packets.
+    /// The voter leaves heartbeats unanswered, because it hangs or seldom runs, or because its link loses packets.
     Pauses,
     /// The voter is so far behind that a transfer would time out.
     Lags,
@@ -88,8 +88,8 @@ pub enum Slowness {
 /// How well a voter would serve as the leader. Less is better, and the fields are in the order of their weight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Service {
-    /// The node may be on the other side of a freeze than the role should be.
-    is_across_freeze: bool,
+    /// The node is frozen, or may be, although a majority is thawed.
+    is_frozen_in_vain: bool,
     is_unreachable: bool,
     disk: Disk,
     slowness: Option<Slowness>,
@@ -151,7 +151,7 @@ impl Raft {
         self.ranked(now, |rank| may_move && *rank < own).into_iter().map(move |((other, other_priority), node)| {
             let relieves = match () {
                 _ if other >= service => None,
-                _ if other.is_across_freeze != service.is_across_freeze => Some(LeaderFault::Frozen),
+                _ if other.is_frozen_in_vain != service.is_frozen_in_vain => Some(LeaderFault::Frozen),
                 _ if other.is_unreachable != service.is_unreachable => Some(LeaderFault::Unreachable),
                 _ => Some(LeaderFault::CutLink),
             };
@@ -192,18 +192,18 @@ impl Raft {
         ranked
     }
 
-    /// Returns `None` for a voter to which this leader never hands over by itself.
+    /// Returns `None` for a voter to which this leader never hands over by itself. That includes one on the other side of
+    /// a freeze than the role belongs.
     fn rank(&self, now: Time, peer: &Progress) -> Option<Rank> {
         let report = self.suitability_of(peer.id);
-        let is_across_freeze = if self.stays_frozen(now) { self.is_thawed(peer.id) } else { report.is_frozen };
-        if is_across_freeze || !self.can_succeed(now, peer.id) {
+        if report.is_frozen != self.stays_frozen(now) || !self.can_succeed(now, peer.id) {
             return None;
         }
         let Fitness { disk, .. } = self.fitness(now, peer.id)?;
         let slowness = sabotage!(SlownessIgnored, self.slowness(now, peer, &report), None);
         let service = match report.reach {
             Reach::Listed { .. } => Service {
-                is_across_freeze,
+                is_frozen_in_vain: false,
                 is_unreachable: report.is_unreachable,
                 disk,
                 slowness,
@@ -213,13 +213,7 @@ impl Raft {
             Reach::Counted(unconnected) => {
                 let (own, _) = self.own_rank(now);
                 let fewer_links = unconnected.saturating_sub(self.reach(now).unconnected_count());
-                Service {
-                    is_across_freeze: self.is_frozen && !report.is_frozen,
-                    disk,
-                    slowness,
-                    cut_off: own.cut_off + usize::from(fewer_links),
-                    ..own
-                }
+                Service { disk, slowness, cut_off: own.cut_off + usize::from(fewer_links), ..own }
             }
         };
         Some((service, Reverse(report.priority)))
@@ -228,7 +222,7 @@ impl Raft {
     fn own_rank(&self, now: Time) -> Rank {
         let report = self.suitability_of(self.settings.id);
         let service = Service {
-            is_across_freeze: self.is_frozen && !self.stays_frozen(now),
+            is_frozen_in_vain: self.is_frozen && !self.stays_frozen(now),
             is_unreachable: report.is_unreachable,
             disk: Disk::Sound,
             slowness: None,
@@ -243,7 +237,7 @@ impl Raft {
         let had_slow_sync = !report.is_explicit() && peer.sync_time >= Span::millis(limits::SLOW_MS);
         if report.has_slow_disk || had_slow_sync {
             Some(Slowness::Disk)
-        } else if peer.pauses.are_frequent(now, timeout) {
+        } else if peer.pauses.would_delay(self.settings.tuning.heartbeat) {
             Some(Slowness::Pauses)
         } else {
             (!self.is_current_within(now, peer, timeout)).then_some(Slowness::Lags)

@@ -244,7 +244,10 @@ fn leader_transfer(out: &mut Vec<u8>, request: RequestId, result: Result<NodeId,
         }
         Err(NotLed::NoMember) => "the cluster has no such other member",
         Err(NotLed::Unfit) => {
-            "the member cannot lead now: it has not responded recently, is behind, stalled, frozen or stopping, or is short of disk space or memory"
+            "the member cannot lead now: it has not responded recently, is behind, stalled or stopping, or is short of disk space or memory"
+        }
+        Err(NotLed::AcrossFreeze) => {
+            "only some members are frozen, so the leader chooses no successor: run `raftkv move cancel`, or name a member"
         }
         Err(NotLed::OldVersion) => "the member's version does not support leadership transfer: upgrade it first",
         Err(NotLed::Busy) => "another leadership transfer is in progress",

@@ -337,6 +337,11 @@ impl Disks {
             limits_history: smallest.filter(|id| is_limiting(id) && !present.iter().any(|it| is_limiting(&it.node))),
             volumes: volumes.to_record(settings.id),
             impaired: present.iter().filter(is_impaired).map(|member| member.node).collect(),
+            unreachable: present
+                .iter()
+                .map(|it| it.node)
+                .filter(|id| raft.suitability_of(*id).is_unreachable)
+                .collect(),
             short_of_space: reporting(|report| report.is_short_of_space),
             failing_reads: reporting(|report| report.fails_reads),
         };

@@ -295,6 +295,8 @@ pub enum NotLed {
     NoMember,
     /// The target has not responded recently, is behind, or is short of disk space or memory.
     Unfit,
+    /// No member was named, and those that could lead are on the other side of a freeze (C-314).
+    AcrossFreeze,
     /// This node has just been elected, and does not know yet which members can lead.
     TooEarly,
     /// The target runs a version that does not support leadership transfer.

@@ -97,7 +97,9 @@ impl Members {
             None => Vec::from_iter(appender.raft.successors(now)),
         };
         let Some(&to) = fit.iter().find(|id| appender.formation.supports_level(**id, TRANSFER_LEVEL)) else {
+            let could_lead = |(id, _)| member.is_none() && appender.raft.can_succeed(now, id);
             return Err(match fit.is_empty() {
+                true if appender.raft.followers().any(could_lead) => NotLed::AcrossFreeze,
                 true if appender.raft.awaits_first_replies(now) => NotLed::TooEarly,
                 true => NotLed::Unfit,
                 false => NotLed::OldVersion,

@@ -22,6 +22,8 @@ pub(crate) struct Condition {
     pub(crate) leader_capacity: Capacity,
     /// The impaired members among this node and those connected to it.
     pub(crate) impaired: Vec<NodeId>,
+    /// The members that do not listen at their client addresses, among the same nodes.
+    pub(crate) unreachable: Vec<NodeId>,
     /// The members whose disks restrict writes, among the same nodes.
     pub(crate) short_of_space: Vec<NodeId>,
     /// The members whose disks keep them from serving reads, among the same nodes.

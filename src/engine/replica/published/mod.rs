@@ -554,6 +554,7 @@ impl Published {
                 .impaired
                 .iter()
                 .map(|node| (health::impaired_counter(node.0), 1))
+                .chain(self.names().condition.unreachable.iter().map(|node| (health::unreachable_counter(node.0), 1)))
                 .chain(last_term)
                 .chain(restored)
                 .chain(cannot_commit)

@@ -30,7 +30,7 @@ impl PreferredVoter {
             Awaited::Time { due, is_doubled } => {
                 let seconds = due.since(now).as_millis().div_ceil(1_000);
                 let why = if is_doubled { ", because it has lately failed to take the role or to keep it" } else { "" };
-                return format!("{subject}, and gets the role in {seconds} s{why}");
+                return format!("{subject}, and can get the role in {seconds} s{why}");
             }
             Awaited::ChangeOfMembers => "a change of the members is in progress",
             Awaited::EndOf(Obstacle::LeaderFrozen) => "the leader is frozen",
@@ -39,7 +39,7 @@ impl PreferredVoter {
             Awaited::EndOf(Obstacle::Unreachable) => "it does not listen at its client address",
             Awaited::EndOf(Obstacle::Slow(Slowness::Disk)) => "its disk is slow",
             Awaited::EndOf(Obstacle::Slow(Slowness::Pauses)) => {
-                "it often answers late, so its machine is overloaded or its link loses packets"
+                "it answers late, so its machine may be overloaded or its link may lose packets"
             }
             Awaited::EndOf(Obstacle::Slow(Slowness::Lags)) => "it does not keep up with the writes",
             Awaited::EndOf(Obstacle::CutLink(Some(voter))) => &format!("it does not reach node {voter}"),

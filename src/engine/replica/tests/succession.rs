@@ -140,16 +140,29 @@ fn a_slow_disk_does_not_unseat_a_leader_c313() {
 
 #[test]
 fn a_preferred_node_that_runs_a_fifth_of_the_time_waits_c313() {
-    let mut rig = Rig::with_priorities(&[50, 90, 50]);
-    for _ in 0..60 {
-        rig.cut.insert(1);
-        rig.pass_ms(400);
-        rig.cut.clear();
-        rig.pass_ms(100);
-        assert!(rig.leads(0));
+    for period_ms in [200, 500] {
+        let mut rig = Rig::with_priorities(&[50, 90, 50]);
+        for _ in 0..60 {
+            rig.cut.insert(1);
+            rig.pass_ms(period_ms / 5 * 4);
+            rig.cut.clear();
+            rig.pass_ms(period_ms / 5);
+            assert!(rig.leads(0), "{period_ms} ms");
+        }
+        assert!(rig.leaders_notes().contains("node 1 has a higher leader-priority, but"), "{}", rig.leaders_notes());
+        assert!(timeouts_until_it_leads(&mut rig, 1).is_some());
     }
-    assert!(rig.leaders_notes().contains("answers late"), "{}", rig.leaders_notes());
-    assert!(timeouts_until_it_leads(&mut rig, 1).is_some());
+}
+
+#[test]
+fn a_stop_passes_over_a_preferred_node_that_has_just_hung_c313() {
+    let mut rig = Rig::unformed_with(3, |settings| settings.tuning.election_timeout_min = Span::secs(1));
+    rig.lead();
+    rig.replicas[1].set_leader_priority(90);
+    rig.pass_ms(200);
+    rig.cut.insert(1);
+    rig.pass_ms(200);
+    assert_eq!(rig.successor_at_stop(), Some(2));
 }
 
 #[test]
@@ -223,6 +236,27 @@ fn a_stop_keeps_the_role_on_its_side_of_a_freeze_c314() {
 }
 
 #[test]
+fn a_frozen_leader_chooses_no_successor_that_may_be_thawed_c314() {
+    let mut rig = Rig::with_priorities(&[50, 50, 50]);
+    rig.replicas[0].set_frozen(true);
+    rig.pass_ms(200);
+    rig.report_as_former_version(1, Candidacy::default());
+    rig.ask(0, Request::Lead { reply_to: reply_to(1), member: None });
+    rig.pass_ms(2_000);
+    assert_eq!(rig.take_done(), [Completion::Led { reply_to: reply_to(1), result: Err(NotLed::AcrossFreeze) }]);
+    assert_eq!(rig.successor_at_stop(), None);
+}
+
+#[test]
+fn the_others_name_a_node_that_clients_cannot_reach_c330() {
+    let mut rig = Rig::led(3);
+    rig.replicas[1].set_reachable(false);
+    rig.pass_ms(200);
+    let counters = rig.replicas[2].local.published.status(NodeId(2)).counters;
+    assert!(counters.contains(&(health::unreachable_counter(1), 1)), "{counters:?}");
+}
+
+#[test]
 fn the_silence_of_the_former_version_is_not_better_than_a_fault_c313() {
     let mut rig = Rig::with_priorities(&[50, 50, 50]);
     [1, 2].into_iter().for_each(|node| rig.report_as_former_version(node, Candidacy::default()));
@@ -276,7 +310,7 @@ fn an_orderly_restart_doubles_no_wait_c313() {
         rig.replicas[0].local.is_stopping = false;
         rig.pass_ms(200);
         let notes = rig.replicas[1].local.published.notes(rig.now).join("\n");
-        assert!(notes.contains("node 0 has a higher leader-priority, and gets the role in"), "{notes}");
+        assert!(notes.contains("node 0 has a higher leader-priority, and can get the role in"), "{notes}");
         assert_eq!(timeouts_until_it_leads(&mut rig, 0), Some(10));
     }
 }

@@ -46,7 +46,7 @@ pub(crate) fn run(
                 Output::Json => json!({ "leader": leader.0 }).to_string(),
                 Output::Text => format!("node {leader} leads"),
             })?;
-            note_higher_priority(client, globals, leader);
+            note_what_follows(client, globals, leader);
         }
         MemberVerb::Add { node, learner, dry_run } => admit(client, globals, *node, !learner, *dry_run, false)?,
         MemberVerb::Replace(MemberChangeArgs { node, dry_run }) => admit(client, globals, *node, true, *dry_run, true)?,
@@ -64,12 +64,16 @@ pub(crate) fn run(
     Ok(ExitCode::from(exit_code::DONE))
 }
 
-/// Says so if the new leader will hand over again (C-313).
-fn note_higher_priority(client: &mut Client, globals: &Globals, leader: NodeId) {
+/// Says so if the new leader refuses writes, or will hand over again (C-313).
+fn note_what_follows(client: &mut Client, globals: &Globals, leader: NodeId) {
     let mut reports = client.status_all();
     status::relay::fill_in(client, &mut reports);
     let rows = status::rows(&reports, true);
-    let Some(own) = rows.iter().find(|row| row.id == Some(leader.0)).and_then(Row::leader_priority) else { return };
+    let Some(row) = rows.iter().find(|row| row.id == Some(leader.0)) else { return };
+    if row.status.iter().flat_map(health::Finding::reported).any(|finding| finding.kind == health::Kind::Frozen) {
+        return output::note(globals, "it is frozen, so it refuses all writes; `raftkv move cancel` ends the freeze");
+    }
+    let Some(own) = row.leader_priority() else { return };
     let votes = |row: &&Row| row.status.as_ref().is_some_and(|status| status.role != Role::Learner);
     let preferred = rows.iter().filter(votes).filter(|row| row.leader_priority() > Some(own));
     if let Some(other) = preferred.max_by_key(|row| row.leader_priority()) {
