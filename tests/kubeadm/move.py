@@ -23,13 +23,17 @@ EVENTS = "/api/v1/namespaces/kube-public/events"
 LISTS = (CONFIG_MAPS, EVENTS, "/api/v1/namespaces", "/apis/rbac.authorization.k8s.io/v1/clusterroles")
 
 
+def text_of(page: str) -> str:
+    return (Path(__file__).parents[2] / "docs/operating" / page).read_text()
+
+
 def commands_of(page: str) -> list[str]:
-    text = (Path(__file__).parents[2] / "docs/operating" / page).read_text()
-    return [textwrap.dedent(block) for block in re.findall(r"```sh\n(.*?) *```", text, re.DOTALL)]
+    return [textwrap.dedent(block) for block in re.findall(r"```sh\n(.*?) *```", text_of(page), re.DOTALL)]
 
 
 # The blocks before these are for other deployers.
-PREPARE, FREEZE, SWAP, REMOVE_UID, MOVE_BACK = commands_of("move-from-etcd.md")[-5:]
+PREPARE, FREEZE, SWAP, REMOVE_UID = commands_of("move-from-etcd.md")[-4:]
+[MOVE_BACK] = re.findall(r"(?m)^\$ (raftkv move back .*)", text_of("move-from-etcd.md"))
 STOP_API_SERVER, STOP_MEMBER, CHOOSE_RAFTKV, RESTORE = commands_of("in-place-of-etcd.md")
 # The operator's shell keeps the variables of the first step.
 CREDENTIALS = PREPARE.partition("cd ")[0]
