@@ -8,4 +8,4 @@ scrape_configs:
     scheme: https
     tls_config: {ca_file: ca.crt, cert_file: prometheus.crt, key_file: prometheus.key}
     static_configs:
-      - targets: ["db1:7402", "db2:7402", "db3:7402"]
+      - targets: ["db0:7402", "db1:7402", "db2:7402"]

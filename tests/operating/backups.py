@@ -4,28 +4,31 @@ from hosts import Host, eventually, on_each
 from membership import try_single_node
 from pages import MANUAL
 from procedures import await_healthy, check_states_are_equal, machines
-from security import set_up_users, start_with_tls
+from production import Cluster, set_up
 from writer import Writer
 
 BACKUP = MANUAL["backup"]
 RESTORE = BACKUP["Restore"]
 
 
-def backup_and_restore() -> None:
-    """A cluster with TLS and users is restored from a backup, and then recovered from its last node."""
-    laptop, *nodes = machines("laptop", "db1", "db2", "db3")
-    writer = start_with_tls(laptop, nodes)
-    set_up_users(laptop, nodes, writer)
-
+def back_up_and_restore(cluster: Cluster, standby: Host) -> None:
+    laptop, nodes, writer = cluster.laptop, cluster.nodes, cluster.writer
     before_backup = writer.acknowledged[-1]
     laptop.sh("mkdir /mnt/backups")
     laptop.follow(BACKUP["Back up"])
+    laptop.sh("raftkv put unsaved 1")
     with writer.outage():
-        on_each(nodes, lambda node: node.follow(RESTORE[1], "systemctl stop"))
+        on_each([*nodes, standby], lambda node: node.follow(RESTORE[1], "systemctl stop"))
         # The page promises the writes that were acknowledged before the backup began.
         writer.give_up_after(before_backup)
         restore(laptop, laptop, nodes, "backup.snap")
+    assert "error[NOT_FOUND]" in laptop.attempt("raftkv get unsaved")[1]
 
+
+def lost_majority() -> None:
+    """The cluster of production.md is recovered from its last node."""
+    cluster = set_up()
+    laptop, nodes, writer = cluster.laptop, cluster.nodes, cluster.writer
     steps = BACKUP["Recover from a lost majority"]
     with writer.outage():
         # A survivor may lack the newest writes, unless it is the leader.
@@ -36,6 +39,7 @@ def backup_and_restore() -> None:
         nodes[0].follow(steps[2])
         nodes[0].follow(steps[3])
         restore(laptop, nodes[0], nodes, "recovered.snap")
+    cluster.check()
     writer.stop()
 
 
@@ -53,25 +57,25 @@ def restore(operator: Host, source: Host, nodes: list[Host], file: str) -> None:
 
 def damaged_file() -> None:
     """A single node with variables for its unit finds its log damaged, and is restored from what is left."""
-    [db1] = machines("db1")
-    db1.unset("data")
-    db1.write("/etc/default/raftkv", "RAFTKV_DATA=/var/lib/raftkv/node-0\n")
-    try_single_node(db1)
-    writer = Writer(db1)
+    [db0] = machines("db0")
+    db0.unset("data")
+    db0.write("/etc/default/raftkv", "RAFTKV_DATA=/var/lib/raftkv/node-0\n")
+    try_single_node(db0)
+    writer = Writer(db0)
     with writer.outage():
         before_damage = writer.acknowledged[-1]
-        db1.sh("raftkv put damaged to-be-damaged")
+        db0.sh("raftkv put damaged to-be-damaged")
         writer.check()
-        db1.sh("systemctl kill --signal KILL raftkv && systemctl stop raftkv")
-        db1.sh("LC_ALL=C sed -i s/to-be-damaged/to-be-DAMAGED/ /var/lib/raftkv/node-0/log-*")
+        db0.sh("systemctl kill --signal KILL raftkv && systemctl stop raftkv")
+        db0.sh("LC_ALL=C sed -i s/to-be-damaged/to-be-DAMAGED/ /var/lib/raftkv/node-0/log-*")
         writer.give_up_after(before_damage)
-        assert db1.attempt("systemctl start raftkv")[0] != 0
-        eventually(lambda: db1.sh("systemctl show --property ExecMainStatus raftkv | grep =78"))
+        assert db0.attempt("systemctl start raftkv")[0] != 0
+        eventually(lambda: db0.sh("systemctl show --property ExecMainStatus raftkv | grep =78"))
         # The rest of the warning depends on whether an intact record names a later revision.
-        saved = db1.follow(BACKUP["Recover a single node with a damaged file"], compare=False)
+        saved = db0.follow(BACKUP["Recover a single node with a damaged file"], compare=False)
         assert "warning: the log is damaged" in saved, saved
-        db1.follow(RESTORE[3])
-        db1.follow(RESTORE[4], "set -a")
-        db1.follow(RESTORE[4], swap={"backup.snap": "recovered.snap"}, compare=False)
-        db1.follow(RESTORE[5], "systemctl enable")
+        db0.follow(RESTORE[3])
+        db0.follow(RESTORE[4], "set -a")
+        db0.follow(RESTORE[4], swap={"backup.snap": "recovered.snap"}, compare=False)
+        db0.follow(RESTORE[5], "systemctl enable")
     writer.stop()

@@ -10,12 +10,12 @@ from procedures import machines, printed
 PAGE = MANUAL["etcd-unit"]
 RESTORE = PAGE["Restore a backup"]
 GO_BACK = PAGE["Go back to etcd"]
-ETCDCTL = "etcdctl --endpoints db1:2379,db2:2379,db3:2379"
+ETCDCTL = "etcdctl --endpoints db0:2379,db1:2379,db2:2379"
 
 
 def etcd_unit() -> None:
     """A cluster that has moved from etcd is backed up and restored, and goes back to etcd under a writer."""
-    laptop, *nodes = machines("laptop", "db1", "db2", "db3")
+    laptop, *nodes = machines("laptop", "db0", "db1", "db2")
     move_from_etcd(laptop, nodes)
 
     laptop.sh(f"{ETCDCTL} put saved 1")
@@ -65,7 +65,7 @@ def move_from_etcd(laptop: Host, nodes: list[Host]) -> None:
     [drop_in] = re.findall(r"(?s)```ini\n(.*?)```", (FOLDER / "in-place-of-etcd.md").read_text())
     install = "install -D -m 644 /dev/stdin /etc/systemd/system/etcd.service.d/override.conf && systemctl daemon-reload"
     on_each(nodes, lambda node: node.sh(install, drop_in))
-    laptop.sh("raftkv move freeze --endpoints db1:2379 --yes")
+    laptop.sh("raftkv move freeze --endpoints db0:2379 --yes")
     on_each(nodes, lambda node: node.sh("systemctl kill --signal=KILL etcd && systemctl restart etcd"))
     eventually(lambda: laptop.sh(f"{ETCDCTL} endpoint health"))
 

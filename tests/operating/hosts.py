@@ -18,7 +18,7 @@ SETTINGS = "/etc/raftkv/raftkv.toml"
 DEADLINE = 60
 PASSWORD = "a-long-enough-password"
 # An operator repeats these commands until they show what the page does. All others must work at the first attempt.
-ONLY_LOOKS = re.compile(r"raftkv (--tls-cert \S+ )?(status|get|clients$|\w+ list)")
+ONLY_LOOKS = re.compile(r"raftkv (--tls-cert \S+ )?(status|get|clients$|\w+ list)|curl |promtool query")
 # A host's shell keeps its variables from one command to the next. The timeout allows for a busy machine.
 SHELL = """
 export RAFTKV_TIMEOUT=30s
@@ -48,9 +48,10 @@ def on_each(hosts: Iterable["Host"], action: Callable[["Host"], object]) -> None
 class Host:
     booted: list["Host"] = []
 
-    def __init__(self, name: str, number: int):
+    def __init__(self, name: str):
+        """As in the manual, the host dbN runs node N, and has the address 10.0.0.1N."""
         self.name = name
-        self.address = f"10.0.0.{number}"
+        self.address = "10.0.0.7" if name == "laptop" else f"10.0.0.1{name[2:]}"
 
     def boot(self) -> None:
         subprocess.run([SYSTEMD, "host", self.name, self.address], check=True)

@@ -23,8 +23,8 @@ def install(host: Host, which: str = "current") -> None:
 
 
 def machines(*names: str, package: str = "current") -> list[Host]:
-    """Boots hosts, and installs the package. The host dbN has the address 10.0.0.N, except that db0 has 10.0.0.10."""
-    hosts = [Host(name, 100 if name == "laptop" else int(name[2:]) or 10) for name in names]
+    """Boots hosts, and installs the package."""
+    hosts = [Host(name) for name in names]
     on_each(hosts, Host.boot)
     on_each(hosts, lambda host: install(host, package))
     return hosts

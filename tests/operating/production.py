@@ -1,34 +1,114 @@
-"""The scenario for production.md."""
+"""The cluster of production.md, which the other pages use as their example."""
 
-from hosts import SETTINGS, Host, on_each
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+
+from hosts import SETTINGS, Host, eventually, on_each
 from pages import MANUAL
 from procedures import fetch_package, machines, printed
+from writer import PREFIX, Writer
 
 STEPS = MANUAL["production"]["Set it up"]
+USERS = MANUAL["users"]["Set up users"]
+ARCHIVER_SETTINGS = "/etc/default/raftkv-archive"
+# The hosts have no bucket.
+ARCHIVE = "/var/lib/raftkv-archive/main"
+# The application has its own copy of its TLS files.
+APPLICATION = "/etc/app1"
 
 
-def production() -> None:
-    """A new cluster has TLS, users, history, the etcd port and an archive without a restart."""
+@dataclass
+class Cluster:
+    laptop: Host
+    nodes: list[Host]
+    # The public key of the archive.
+    recipient: str
+    archiver: Host = field(init=False)
+    writer: Writer = field(init=False)
+
+    def start_archiver(self, host: Host, nodes: Iterable[Host] = ()) -> None:
+        """`nodes` replaces the endpoints that the page has."""
+        self.archiver = host
+        self.laptop.copy("pki/archiver.{crt,key}", host)
+        host.follow(STEPS[5])
+        variables = STEPS[5].settings().replace("s3://backups/prod", ARCHIVE).replace("age1...", self.recipient)
+        if nodes:
+            variables = variables.replace(printed(r"db0:\S+", variables), endpoints(nodes))
+        host.write(ARCHIVER_SETTINGS, variables)
+        host.follow(STEPS[5], "systemctl enable")
+        # Only this test gives a node the secret key, in order to read the archive there.
+        self.laptop.copy("key.txt", host)
+
+    def start_application(self) -> None:
+        self.laptop.follow(USERS[2])
+        self.laptop.follow(USERS[3], "raftkv certificate new")
+        self.laptop.follow(USERS[3])
+        self.laptop.sh(f"mkdir {APPLICATION} && cp pki/ca.crt pki/app1.{{crt,key}} {APPLICATION}")
+        self.writer = Writer(
+            self.laptop,
+            RAFTKV_ENDPOINTS=endpoints(self.nodes),
+            RAFTKV_TLS_CA=f"{APPLICATION}/ca.crt",
+            RAFTKV_TLS_CERT=f"{APPLICATION}/app1.crt",
+        )
+
+    def move_to(self, nodes: list[Host]) -> None:
+        """Gives the operator and the application the addresses of other nodes."""
+        self.nodes = nodes
+        self.laptop.sh(f"export RAFTKV_ENDPOINTS={endpoints(nodes)}")
+        self.writer.use(RAFTKV_ENDPOINTS=endpoints(nodes))
+
+    def check_archive(self) -> None:
+        """Checks that a new write reaches the archive."""
+        self.writer.check()
+        key = f"{PREFIX}{self.writer.acknowledged[-1]}"
+        # After a restore, the archive has several lines, and the archiver writes to the newest.
+        line = f"--line $(ls -t {ARCHIVE} | head -1)"
+        eventually(lambda: self.archiver.sh(f"raftkv get {key} --backup {ARCHIVE} {line} --identity key.txt"))
+
+    def check_access(self, node: Host) -> None:
+        """Checks that the node's native and etcd ports admit the application, and nobody without a user or TLS."""
+        laptop = self.laptop
+        laptop.sh("raftkv certificate new stranger --force --dir pki")
+        native = f"raftkv --endpoints {node.name}:7400 --no-redirect"
+        etcd = f"etcdctl --endpoints https://{node.name}:7405 --cacert pki/ca.crt"
+        key = f"{PREFIX}{self.writer.acknowledged[0]}"
+        for command in (f"{native} --tls-cert pki/NAME.crt", f"{etcd} --cert pki/NAME.crt --key pki/NAME.key"):
+            laptop.sh(f"{command.replace('NAME', 'app1')} get {key}")
+            assert laptop.attempt(f"{command.replace('NAME', 'stranger')} get {key}")[0] != 0
+        assert "TLS_REQUIRED" in laptop.attempt(f"env -u RAFTKV_TLS_CA -u RAFTKV_TLS_CERT {native} get {key}")[1]
+
+    def check(self) -> None:
+        """Checks that the cluster is well, has lost no write, keeps its archive, and guards its keys."""
+        self.check_archive()
+        eventually(lambda: self.laptop.sh("raftkv status"))
+        self.check_access(self.nodes[-1])
+
+
+def endpoints(nodes: Iterable[Host]) -> str:
+    return ",".join(f"{node.name}:7400" for node in nodes)
+
+
+def install_node(laptop: Host, node: Host) -> None:
+    fetch_package(node, "current")
+    laptop.copy(f"pki/ca.crt pki/{node.name}.{{crt,key}}", node)
+    node.follow(STEPS[2], swap={"db0": node.name})
+
+
+def set_up() -> Cluster:
+    """Follows the page, and starts an application that writes."""
     [laptop] = machines("laptop")
-    nodes = [Host(f"db{number}", 10 + number) for number in range(3)]
+    nodes = [Host(f"db{node_id}") for node_id in range(3)]
     on_each(nodes, Host.boot)
-    recipient = printed(r"age1\w+", laptop.follow(STEPS[1]))
-    for node in nodes:
-        fetch_package(node, "current")
-        laptop.copy(f"pki/ca.crt pki/{node.name}.*", node)
-        node.follow(STEPS[2], swap={"db0": node.name})
+    cluster = Cluster(laptop, nodes, printed(r"age1\w+", laptop.follow(STEPS[1])))
+
+    def start(node: Host) -> None:
+        install_node(laptop, node)
         node.write(SETTINGS, STEPS[3].settings())
         node.follow(STEPS[3], "systemctl enable")
-    laptop.follow(STEPS[4])
-    # The hosts have no bucket.
-    variables = STEPS[5].settings().replace("s3://backups/prod", "/var/lib/raftkv-archive/main")
-    nodes[0].write("/etc/default/raftkv-archive", variables.replace("age1...", recipient))
-    nodes[0].follow(STEPS[5], "systemctl enable")
-    laptop.follow(STEPS[6])
 
-    assert laptop.json("history status")["on"]
-    laptop.sh("raftkv certificate new stranger --dir pki")
-    put = "etcdctl --endpoints https://db1:7405 --cacert pki/ca.crt --cert pki/{0}.crt --key pki/{0}.key put key 1"
-    laptop.sh(put.format("admin"))
-    assert laptop.attempt(put.format("stranger"))[0] != 0
-    assert all(node.unit("NRestarts") == "0" for node in nodes)
+    on_each(nodes, start)
+    laptop.follow(STEPS[4])
+    cluster.start_archiver(nodes[0])
+    laptop.follow(STEPS[6])
+    cluster.start_application()
+    return cluster

@@ -13,8 +13,8 @@ from pathlib import Path
 import backups
 import etcd_unit
 import membership
-import production
 import security
+import sequence
 import sites
 import upgrades
 from hosts import SYSTEMD, Host
@@ -23,15 +23,16 @@ from pages import MANUAL, followed
 SCENARIOS = {
     scenario.__name__.replace("_", "-"): scenario
     for scenario in [
+        sequence.production,
         membership.one_to_three,
+        membership.three_machines,
         membership.members,
         membership.one_file,
         security.tls_and_users,
         security.inspection,
-        production.production,
         sites.sites,
         etcd_unit.etcd_unit,
-        backups.backup_and_restore,
+        backups.lost_majority,
         backups.damaged_file,
         upgrades.upgrade_edited_file,
         upgrades.upgrade_variables,

@@ -3,10 +3,9 @@
 import re
 import subprocess
 
-from hosts import PASSWORD, SETTINGS, Host, eventually, on_each
+from hosts import PASSWORD, Host, eventually, on_each
 from pages import MANUAL
 from procedures import (
-    THREE_MACHINES,
     await_healthy,
     await_log,
     configure_and_start,
@@ -16,52 +15,38 @@ from procedures import (
     rolling_restart,
     try_cluster,
 )
+from production import APPLICATION, Cluster, set_up
 from writer import Writer
 
 TLS = MANUAL["tls"]
 ENABLE = TLS["Enable TLS"]
+RENEW = TLS["Renew a certificate"]
 USERS = MANUAL["users"]
 INSPECTION = MANUAL["inspection"]
 
 
 def tls_and_users() -> None:
-    """A running cluster gets TLS and users, and then other certificates and another CA."""
-    laptop, *nodes = machines("laptop", "db1", "db2", "db3")
+    """A running cluster gets TLS and users, and its administrator regains access."""
+    laptop, *nodes = machines("laptop", "db0", "db1", "db2")
     on_each(nodes, configure_and_start)
     writer = try_cluster(laptop)
-    for procedure in enable_tls, set_up_users, renew, revoke, replace_ca:
+    for procedure in enable_tls, set_up_users:
         procedure(laptop, nodes, writer)
         writer.check()
+    renew_node(laptop, nodes[0])
     regain_access(laptop, nodes)
     writer.stop()
-
-
-def start_with_tls(laptop: Host, nodes: list[Host]) -> Writer:
-    """Sets up a new cluster that requires TLS from its first start."""
-    on_each(nodes, lambda node: node.write(SETTINGS, THREE_MACHINES[2].settings()))
-    create_certificates(laptop, nodes)
-    for node in nodes:
-        install_certificate(laptop, node)
-        node.set(ENABLE[3].settings())
-        node.set(ENABLE.code("tls = "))
-        node.unset("insecure")
-        node.follow(THREE_MACHINES[4], "systemctl enable")
-    laptop.follow(THREE_MACHINES[5], "export")
-    laptop.follow(ENABLE[5])
-    laptop.follow(ENABLE)
-    endpoints = laptop.sh("printenv RAFTKV_ENDPOINTS").strip()
-    return Writer(laptop, RAFTKV_ENDPOINTS=endpoints, RAFTKV_TLS_CA="pki/ca.crt", RAFTKV_TLS_CERT="pki/admin.crt")
 
 
 def create_certificates(laptop: Host, nodes: list[Host]) -> None:
     laptop.follow(ENABLE[1])
     for node in nodes[1:]:
-        laptop.follow(ENABLE[1], "raftkv certificate new db1", swap={"db1": node.name})
+        laptop.follow(ENABLE[1], "raftkv certificate new db0", swap={"db0": node.name})
 
 
 def install_certificate(laptop: Host, node: Host) -> None:
     laptop.copy(f"pki/ca.crt pki/{node.name}.{{crt,key}}", node)
-    node.follow(ENABLE[2], swap={"db1": node.name})
+    node.follow(ENABLE[2], swap={"db0": node.name})
 
 
 def enable_tls(laptop: Host, nodes: list[Host], writer: Writer) -> None:
@@ -98,61 +83,88 @@ def set_up_users(laptop: Host, _nodes: list[Host], writer: Writer) -> None:
     laptop.sh("raftkv --tls-cert pki/app1.crt put sessions/1 a")
 
 
-def renew(laptop: Host, nodes: list[Host], _writer: Writer) -> None:
-    section = TLS["Renew a certificate"]
-    serial = printed(r"(?<=serial )\w+", laptop.follow(section))
-    install_certificate(laptop, nodes[0])
-    await_log(nodes[0], section.code("reloaded"))
-    handshake = "openssl s_client -connect db1:7400 -CAfile pki/ca.crt -cert pki/admin.crt -key pki/admin.key"
+def install_renewed(laptop: Host, host: Host, name: str = "") -> None:
+    """Installs the certificate `name`, by default the host's own."""
+    name = name or host.name
+    laptop.copy(f"pki/{name}.{{crt,key}}", host)
+    host.follow(RENEW, "install", swap={"db0": name})
+
+
+def renew_node(laptop: Host, node: Host) -> None:
+    serial = printed(r"(?<=serial )\w+", laptop.follow(RENEW, "raftkv certificate new"))
+    install_renewed(laptop, node)
+    await_log(node, RENEW.code("reloaded"))
+    handshake = f"openssl s_client -connect {node.name}:7400 -CAfile pki/ca.crt -cert pki/admin.crt -key pki/admin.key"
     eventually(lambda: laptop.sh(f"{handshake} 2>/dev/null | openssl x509 -noout -serial | grep {serial}"))
 
 
-def revoke(laptop: Host, nodes: list[Host], writer: Writer) -> None:
+def renew_client(laptop: Host, name: str) -> str:
+    """Returns the file with the former certificate."""
+    output = laptop.follow(RENEW, "raftkv certificate new", swap={"db0 --node": name}, compare=False)
+    return printed(r"pki/\w+\.former-\w+\.crt", output)
+
+
+def renew_archiver(cluster: Cluster) -> None:
+    """Revokes the former certificate, so that the archive goes on only if the archiver uses the new one."""
+    former = renew_client(cluster.laptop, "archiver")
+    install_renewed(cluster.laptop, cluster.archiver, "archiver")
+    cluster.laptop.sh(f"raftkv certificate revoke {former} --dir pki")
+
+
+def install_for_application(cluster: Cluster, command: str) -> None:
+    with cluster.writer.turn:
+        cluster.laptop.sh(command)
+
+
+def revoke(cluster: Cluster) -> None:
     steps = TLS["Revoke a certificate"]
+    laptop = cluster.laptop
     laptop.sh("cp pki/app1.crt leaked.crt && cp pki/app1.key leaked.key")
-    with writer.turn:
-        renewal = laptop.follow(TLS["Renew a certificate"], swap={"db1 --node": "app1"}, compare=False)
-    laptop.sh("raftkv --tls-cert leaked.crt get app1/port")
-    former = r"pki/app1\.former-\w+\.crt"
-    advice = laptop.follow(steps[2], swap={printed(former, steps[2].commands[0].text): printed(former, renewal)})
-    for node in nodes:
+    former = renew_client(laptop, "app1")
+    install_for_application(cluster, f"cp pki/app1.{{crt,key}} {APPLICATION}")
+    laptop.sh("raftkv --tls-cert leaked.crt update app1/port 80")
+    advice = laptop.follow(steps[2], swap={printed(r"pki/\S+", steps[2].commands[0].text): former})
+    for node in cluster.nodes:
         laptop.copy("pki/revoked.crl", node)
         node.sh(printed("install -m .*", advice))
         await_log(node, printed(r"revoked certificates: \d+", advice))
     laptop.follow(steps)
 
 
-def replace_ca(laptop: Host, nodes: list[Host], writer: Writer) -> None:
+def replace_ca(cluster: Cluster) -> None:
+    """The clients are the operator, the application, the archiver, and Prometheus on the operator's machine."""
     steps = TLS["Replace the CA"]
+    laptop, nodes = cluster.laptop, cluster.nodes
+    for_prometheus = "install -m 640 -g prometheus"
 
     def give_ca(file: str) -> None:
-        laptop.sh(f"export RAFTKV_TLS_CA={file}")
-        writer.use(RAFTKV_TLS_CA=file)
         for node in nodes:
-            node.write("ca.crt", laptop.sh(f"cat {file}"))
-            install_and_await_reload(node, lambda node: node.follow(ENABLE[2], "install -m 644 ca.crt"))
+            node.write("both.crt", laptop.sh(f"cat {file}"))
+            install_and_await_reload(node, lambda node: node.follow(steps[2]))
+        install_for_application(cluster, f"cp {file} {APPLICATION}/ca.crt")
+        laptop.sh(f"{for_prometheus} {file} /etc/prometheus/ca.crt")
 
     laptop.follow(steps[1])
-    give_ca(steps[1].code("both"))
-    directory = {"--dir pki": steps[2].code("--dir")}
+    give_ca(steps[2].code("both"))
     for node in nodes:
-        laptop.follow(ENABLE[1], "raftkv certificate new db1", swap={"db1": node.name, **directory}, compare=False)
-        laptop.copy(f"pki2/{node.name}.{{crt,key}}", node)
-        install_and_await_reload(node, lambda node: node.follow(ENABLE[2], swap={"db1": node.name}))
-    for user in "admin", "app1":
-        laptop.follow(ENABLE[1], "raftkv certificate new admin", swap={"admin": user, **directory}, compare=False)
-    laptop.sh("export RAFTKV_TLS_CERT=pki2/admin.crt")
-    writer.use(RAFTKV_TLS_CERT="pki2/app1.crt")
-    give_ca(steps[3].code("pki2/"))
+        laptop.follow(ENABLE[1], "raftkv certificate new db0", swap={"db0": node.name}, compare=False)
+        install_and_await_reload(node, lambda node: install_renewed(laptop, node))
+    for user in "admin", "app1", "archiver", "prometheus":
+        laptop.follow(ENABLE[1], "raftkv certificate new admin", swap={"admin": user}, compare=False)
+    install_for_application(cluster, f"cp pki/app1.{{crt,key}} {APPLICATION}")
+    install_renewed(laptop, cluster.archiver, "archiver")
+    laptop.sh(f"{for_prometheus} pki/prometheus.{{crt,key}} /etc/prometheus")
+    give_ca("pki/ca.crt")
+    laptop.follow(steps[4])
     rolling_restart(laptop, nodes)
     for node in nodes:
-        node.sh(f"rm /etc/raftkv/{steps[5].code('revoked')}")
-        install_and_await_reload(node, lambda node: node.follow(steps[5], "systemctl reload"))
-    eventually(lambda: laptop.sh("raftkv status | grep -F 'nodes 0, 1, 2: the new revocation lists lack 1'"))
+        node.sh(f"rm /etc/raftkv/{steps[6].code('revoked')}")
+        install_and_await_reload(node, lambda node: node.follow(steps[6], "systemctl reload"))
+    eventually(lambda: laptop.sh("raftkv status | grep -F 'nodes 0, 1, 2: the new revocation lists lack 2'"))
     for node in nodes:
-        node.follow(steps[5], "systemctl reload")
+        node.follow(steps[6], "systemctl reload")
     laptop.follow(ENABLE)
-    assert "error[CLIENT_CERTIFICATE]" in laptop.attempt("raftkv --tls-cert pki/admin.crt get hello")[1]
+    assert "error[CLIENT_CERTIFICATE]" in laptop.attempt("raftkv --tls-cert pki-old/admin.crt get hello")[1]
 
 
 def install_and_await_reload(node: Host, install) -> None:
@@ -162,7 +174,7 @@ def install_and_await_reload(node: Host, install) -> None:
 
 
 def regain_access(laptop: Host, nodes: list[Host]) -> None:
-    login = f"RAFTKV_PASSWORD={PASSWORD} raftkv --tls-cert pki2/app1.crt --user admin user list"
+    login = f"RAFTKV_PASSWORD={PASSWORD} raftkv --tls-cert pki/app1.crt --user admin user list"
     laptop.sh("raftkv user password admin --new-password-file /dev/stdin", "a-forgotten-password")
     assert laptop.attempt(login)[0] != 0
     leader = leader_among(laptop, nodes)
@@ -173,10 +185,10 @@ def regain_access(laptop: Host, nodes: list[Host]) -> None:
 
 
 def inspection() -> None:
-    """An administrator looks at a cluster that has required TLS from the start, and limits an application."""
-    laptop, *nodes = machines("laptop", "db1", "db2", "db3")
-    writer = start_with_tls(laptop, nodes)
-    set_up_users(laptop, nodes, writer)
+    """An administrator looks at the cluster of production.md, and limits an application."""
+    cluster = set_up()
+    laptop, nodes, writer = cluster.laptop, cluster.nodes, cluster.writer
+    laptop.sh("raftkv put app1/port 80")
 
     def shows(heading: str, *texts: str, exits=()) -> None:
         """These outputs depend on the machine and the load, so only some of their words are compared."""

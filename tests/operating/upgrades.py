@@ -32,7 +32,7 @@ def upgrade_variables() -> None:
     """The same with the former release's own settings file, and all other settings in /etc/default/raftkv."""
 
     def configure(node: Host) -> None:
-        peers = "0=db1:7400/db1:7401,1=db2:7400/db2:7401,2=db3:7400/db3:7401"
+        peers = "0=db0:7400/db0:7401,1=db1:7400/db1:7401,2=db2:7400/db2:7401"
         node.write("/etc/default/raftkv", f"RAFTKV_PEERS={peers}\nRAFTKV_INSECURE=true\n")
         node.follow(THREE_MACHINES[4], "systemctl enable")
 
@@ -40,7 +40,7 @@ def upgrade_variables() -> None:
 
 
 def upgrade_and_downgrade(configure) -> None:
-    laptop, *nodes = machines("laptop", "db1", "db2", "db3", package="former")
+    laptop, *nodes = machines("laptop", "db0", "db1", "db2", package="former")
     on_each(nodes, configure)
     writer = try_cluster(laptop)
 
@@ -63,18 +63,18 @@ def upgrade_and_downgrade(configure) -> None:
 
 def downgrade_new_node() -> None:
     """A single node that began with the current package goes to the former one, and back."""
-    [db1] = machines("db1")
-    try_single_node(db1)
-    writer = Writer(db1)
+    [db0] = machines("db0")
+    try_single_node(db0)
+    writer = Writer(db0)
     for change in downgrade, upgrade:
-        change(db1)
+        change(db0)
         with writer.outage():
-            db1.follow(ROLLING_RESTART[2], "systemctl restart")
-        await_healthy(db1, 1)
-        check_runs_installed_program(db1)
+            db0.follow(ROLLING_RESTART[2], "systemctl restart")
+        await_healthy(db0, 1)
+        check_runs_installed_program(db0)
     writer.stop()
-    db1.follow(INSTALL, "apt-get purge", swap={"apt-get": "apt-get --yes"})
-    db1.sh("test ! -e /etc/raftkv")
+    db0.follow(INSTALL, "apt-get purge", swap={"apt-get": "apt-get --yes"})
+    db0.sh("test ! -e /etc/raftkv")
 
 
 def upgrade(host: Host) -> None:

@@ -97,6 +97,26 @@ fn pages_for_users_and_published_crates_cite_no_rule_numbers() {
     }
 }
 
+/// An operator who follows several pages must meet one cluster.
+#[test]
+fn the_host_db_n_runs_node_n_on_every_page() {
+    let mut pairs = 0;
+    for (path, text) in files("md").iter().filter(|(path, _)| path.starts_with(root().join("docs"))) {
+        for line in text.lines() {
+            // An entry of `peers` reads `0=db0:7400/...`. A row of `status` or `member list` begins with the id.
+            let in_peers = line.match_indices("=db").map(|(at, _)| (line[..at].chars().next_back(), &line[at + 3..]));
+            let words = Vec::from_iter(line.split_whitespace());
+            let id = words.first().filter(|word| word.len() == 1).and_then(|word| word.chars().next());
+            let in_row = words.iter().filter_map(|word| word.strip_prefix("db")).map(|rest| (id, rest));
+            for (id, rest) in in_peers.chain(in_row).filter(|(id, _)| id.is_some_and(|id| id.is_ascii_digit())) {
+                assert_eq!(id, rest.chars().next(), "{}: {line}", path.display());
+                pairs += 1;
+            }
+        }
+    }
+    assert!(pairs > 30, "found only {pairs} hosts with an id");
+}
+
 /// `cargo test --doc` compiles the examples.
 #[test]
 fn each_public_type_of_the_async_client_has_an_example() {
