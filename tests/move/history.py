@@ -15,6 +15,7 @@ import signal
 import socket
 import sys
 import tempfile
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import dataclass
@@ -44,6 +45,8 @@ class Load:
         self.random = random.Random(seed)
         self.named_leases: list[str] = []
         self.native_leases: list[int] = []
+        # The file's history begins with the last revision that creates a key anew, so the load ends without any.
+        self.may_recreate = True
 
     def call(self, path: str, request: Json) -> Json:
         reply = call(self.endpoint, path, request)
@@ -79,6 +82,8 @@ class Load:
             case 1 if self.native_leases:
                 run(*self.native, "lease", "close", self.native_leases.pop(0))
             case 2 | 3 if self.native_leases:
+                if not self.may_recreate:
+                    self.call("kv/deleterange", {"key": b64(key)})
                 run(*self.native, "update", key, self.value(), "--lease", self.native_leases[-1])
             case _:
                 run(*self.native, "update", key, self.value(), "--ttl=1h")
@@ -86,9 +91,10 @@ class Load:
     def of_redis(self) -> None:
         def command() -> str:
             key, other = self.random.sample(KEYS, 2)
-            changes = [f"SET {key} {self.value()}", f"SET {key} 1 EX 3600", f"APPEND {key} 1", f"DEL {key} {other}"]
-            expiries = [f"EXPIRE {key} 7200", f"PERSIST {key}", f"SET short/{key} 1 PX 20"]
-            return self.random.choice([*changes, *expiries, *[f"RENAME {key} {other}"] * 3])
+            changes = [f"SET {key} {self.value()}", f"SET {key} 1 EX 3600", f"APPEND {key} 1"]
+            expiries = [f"EXPIRE {key} 7200", f"PERSIST {key}", f"SET short/{self.random.getrandbits(64)} 1 PX 20"]
+            removals = [f"DEL {key} {other}", f"SET short/{key} 1 PX 20", *[f"RENAME {key} {other}"] * 3]
+            return self.random.choice([*changes, *expiries, *(removals if self.may_recreate else [])])
 
         # A transaction may change one key several times in a revision, which etcd itself never does.
         several = ["MULTI", *(command() for _ in range(5)), "EXEC"]
@@ -123,10 +129,17 @@ class History:
     ranges: dict[int, list[Json]]
 
 
-def watch(endpoint: str, first: int, last: int) -> list[Json]:
+Watch = Callable[[str, int, int], list[Json]]
+
+
+def watch_etcd(endpoint: str, first: int, last: int) -> list[Json]:
     """etcd starts a watch before it notes the option `prev_kv`, so a busy one may send all events without it."""
     events = watch_once(endpoint, first, last)
-    return events if any("prev_kv" in event for event in events) else watch_once(endpoint, first, last)
+    if any("prev_kv" in event for event in events):
+        return events
+    again = watch_once(endpoint, first, last)
+    same([{name: value for name, value in event.items() if name != "prev_kv"} for event in again], events)
+    return again
 
 
 def watch_once(endpoint: str, first: int, last: int) -> list[Json]:
@@ -142,7 +155,7 @@ def watch_once(endpoint: str, first: int, last: int) -> list[Json]:
     return events
 
 
-def observe(load: Load, first: int, last: int) -> History:
+def observe(load: Load, watch: Watch, first: int, last: int) -> History:
     """Skips the inside of a jump, in which all revisions are alike."""
     if first > 1:
         assert not call(load.endpoint, "kv/range", {**ALL, "revision": first - 1}), "it must be compacted"
@@ -202,24 +215,38 @@ def put_every_key(load: Load) -> None:
     same({key: (item["create_revision"], int(item["version"])) for key, item in load.keys().items()}, wanted)
 
 
-def move_back(members: Members, load: Load) -> None:
+def compact_at_each(load: Load, history: History) -> None:
+    """A compaction must leave the keys of its own revision, which etcd forgets if that has created one anew."""
+    for revision, keys in sorted(history.ranges.items())[1:]:
+        load.compact(revision)
+        same(load.call("kv/range", {**ALL, "revision": revision}).get("kvs", []), keys)
+
+
+def move_back(members: Members, load: Load, earliest: int) -> History:
+    """Returns the history of etcd. That of raftkv has begun at the revision `earliest`."""
     compacts_at = load.random.choice([None, load.random.randrange(OPERATIONS)])
-    compacted = 0
+    recreations = load.random.choice([0, load.random.randrange(OPERATIONS // 2), OPERATIONS // 2])
+    compacted = recreated = 0
     for number in range(OPERATIONS):
+        load.may_recreate = number < recreations
         load.random.choice([load.of_etcd, load.of_native, load.of_redis, load.of_redis])()
         compacted = load.revision() if number == compacts_at else compacted
+        recreated = load.revision() if load.may_recreate else recreated
     load.finish()
     if compacted:
         load.compact(compacted)
     first = members.freeze_raftkv()["history"]["first_revision"]
     last = load.revision()
-    assert not compacted or first == compacted, (first, compacted)
-    ours = observe(load, first, last)
+    assert compacted <= first <= max(compacted, recreated, earliest), (first, compacted, recreated, earliest)
+    if first > max(compacted, earliest):
+        load.compact(first)
+    ours = observe(load, watch_once, first, last)
     members.swap_back()
     load.native_leases.clear()
-    theirs = observe(load, first, last)
+    theirs = observe(load, watch_etcd, first, last)
     added = compare(ours, theirs, load.keys(), load.named_leases)
     print(f"from revision {first}: {len(ours.watches[first])} events, and {added} more removals in etcd", flush=True)
+    return theirs
 
 
 def check_seed(raftkv: str, work: Path, port: int, seed: int) -> None:
@@ -236,19 +263,19 @@ def check_seed(raftkv: str, work: Path, port: int, seed: int) -> None:
             load.of_etcd()
         load.finish()
         members.move_in()
-        move_back(members, load)
+        move_back(members, load, 1)
 
         same([warning["kind"] for warning in members.move("check")["warnings"]].count("no_write_since_restore"), 1)
         put_every_key(load)
         first, last = members.move("check")["history"]["first_revision"], load.revision()
-        theirs = observe(load, first, last)
+        theirs = observe(load, watch_etcd, first, last)
         members.move_in()
         # A takeover leaves out the removals of the compaction revision (C-215).
-        for history in (ours := observe(load, first, last), theirs):
+        for history in (ours := observe(load, watch_once, first, last), theirs):
             del history.watches[first], history.ranges[first]
         same(compare(ours, theirs, {}, []), 0)
 
-        move_back(members, load)
+        compact_at_each(load, move_back(members, load, first))
         for step in load.random.sample([lambda: put_every_key(load), compact_and_restart], 2):
             step()
         put_every_key(load)

@@ -42,6 +42,7 @@ fn convert(backup: &Path, new_file: &Path, limit: HistoryLimit) -> Result<Conver
         first: kept.first,
         budget: kept.budget,
         is_shortened: kept.is_shortened,
+        begins_with_recreation: kept.begins_with_recreation,
     });
     Ok(Converted { contents: converted.contents(), json: converted.json(), bytes: converted.bytes, history })
 }

@@ -140,7 +140,7 @@ fn convert_on(disk: &Disk, args: &ConvertArgs, keep: Keep, per_pass: usize) -> R
     let history = match keep {
         Keep::Nothing => None,
         Keep::FileBelow(bytes) => state.fit_history(bytes),
-        Keep::Budget(bytes) => KeptHistory::within(&store, bytes),
+        Keep::Budget(bytes) => state.history_within(bytes),
     };
     let write = |file: &File| state.write(Writer::new(file), history, "writing the snapshot of etcd");
     let Written { bytes, leases } = write_whole(disk, new_file, write)?;
@@ -174,7 +174,7 @@ impl State<'_> {
     /// Returns the history for a file that must stay below `bytes_max`, even if later writes fill the budget.
     fn fit_history(&self, bytes_max: u64) -> Option<KeptHistory> {
         let measure = |budget| {
-            let history = KeptHistory::within(self.store, budget)?;
+            let history = self.history_within(budget)?;
             let written = self.write(Writer::measuring(), Some(history), "measuring the snapshot of etcd");
             Some(written.expect("a measurement uses no disk").bytes)
         };
@@ -184,7 +184,11 @@ impl State<'_> {
         while budget > 0 && measure(budget)? >= bytes_max {
             budget /= 2;
         }
-        KeptHistory::within(self.store, budget)
+        self.history_within(budget)
+    }
+
+    fn history_within(&self, budget: u64) -> Option<KeptHistory> {
+        KeptHistory::within(self.store, self.keys.pinned, budget)
     }
 
     fn write(&self, mut writer: Writer<'_>, history: Option<KeptHistory>, phase: &'static str) -> io::Result<Written> {

@@ -63,6 +63,8 @@ pub struct KeptHistory {
     pub budget: u64,
     /// The budget is below the usual one, and has left changes out.
     pub is_shortened: bool,
+    /// Earlier changes are left out because the first revision creates an existing key anew.
+    pub begins_with_recreation: bool,
 }
 
 /// One run of the command.

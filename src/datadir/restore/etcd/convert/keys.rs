@@ -17,6 +17,7 @@ use protocol::Index;
 
 use super::leases::Leases;
 use super::progress::Progress;
+use crate::limits::MOVED_HISTORY_BYTES_MAX;
 use crate::restore::etcd::bolt::Bucket;
 
 const POSITION_BYTES: usize = 17;
@@ -28,8 +29,10 @@ pub struct KeptHistory {
     pub first: Index,
     /// The most history that was allowed, as `history-bytes-max` counts it.
     pub budget: u64,
-    /// A budget of [`crate::limits::MOVED_HISTORY_BYTES_MAX`] would have kept more.
+    /// A budget of [`MOVED_HISTORY_BYTES_MAX`] would have kept more.
     pub is_shortened: bool,
+    /// The budget would have kept more, but the first revision creates a key anew.
+    pub begins_with_recreation: bool,
 }
 
 /// The keys of a backup, and the revisions that etcd will have.
@@ -54,17 +57,50 @@ struct Records<'r, 'w, 'f> {
 }
 
 impl KeptHistory {
-    /// Chooses the newest whole revisions that fit the budget. Returns `None` if history is off.
-    pub(super) fn within(store: &Store, budget: u64) -> Option<KeptHistory> {
+    /// Chooses the newest whole revisions that fit the budget, and of which only the first creates a key anew. Returns
+    /// `None` if history is off.
+    pub(super) fn within(store: &Store, pinned: &Pinned<'_>, budget: u64) -> Option<KeptHistory> {
         let compacted = store.history_bounds()?.compacted;
         // A watch that has seen the last discarded change resumes right after it, which may be long before the next.
         let first_within = |bytes| {
             let discarded = store.last_change_before(store.compaction_to_keep(HistoryLimit::Bytes(bytes)));
             discarded.map_or(compacted, Index::next)
         };
-        let first = first_within(budget);
-        Some(KeptHistory { first, budget, is_shortened: first > first_within(crate::limits::MOVED_HISTORY_BYTES_MAX) })
+        let by_budget = first_within(budget);
+        let usual = first_within(MOVED_HISTORY_BYTES_MAX);
+        let recreation = last_recreation(pinned, usual.min(by_budget)).unwrap_or(Index(0));
+        Some(KeptHistory {
+            first: by_budget.max(recreation),
+            budget,
+            is_shortened: by_budget > usual.max(recreation),
+            begins_with_recreation: recreation > by_budget,
+        })
     }
+}
+
+/// Returns the last revision above `after` that creates a key which existed before it, or earlier in it.
+///
+/// Such a revision needs a removal and then a version of one key, which etcd itself never writes. If etcd is compacted
+/// at exactly that revision, its newer versions keep the removal and lose the key. No compaction can name the first
+/// revision of the file, so that is the only safe place for one.
+fn last_recreation(pinned: &Pinned<'_>, after: Index) -> Option<Index> {
+    let history = pinned.history()?;
+    let changes = history.changes_after(after.max(history.first()), 0, pinned.applied());
+    let mut last = None;
+    let mut revision = Index(0);
+    let mut removed = BTreeSet::new();
+    for change in changes.expect("no later revision than the first is compacted") {
+        if change.revision != revision {
+            revision = change.revision;
+            removed.clear();
+        }
+        if change.written().is_none() {
+            removed.insert(change.key());
+        } else if is_creation(&change) && (change.previous().is_some() || removed.contains(change.key())) {
+            last = Some(revision);
+        }
+    }
+    last
 }
 
 impl Keys<'_> {
@@ -99,15 +135,15 @@ impl Keys<'_> {
 
         if let Some(history) = history {
             let opening = self.compacted.max(history.first());
-            // The file has no older version of a key that its opening revision changes.
+            // Only the opening revision creates keys anew, and the file has no older version of a key that it changes.
             let mut opened = BTreeSet::new();
             let changes = history.changes_after(opening.previous(), 0, self.pinned.applied());
             for change in changes.expect("the opening revision is not compacted") {
-                let exists = match change.written() {
-                    _ if change.revision > opening => change.previous().is_some(),
-                    Some(_) => !opened.insert(change.key()),
-                    None => opened.remove(change.key()),
-                };
+                let exists = change.revision == opening
+                    && match change.written() {
+                        Some(_) => !opened.insert(change.key()),
+                        None => opened.remove(change.key()),
+                    };
                 if change.written().is_none() || exists && is_creation(&change) {
                     records.removal(change.revision, change.key())?;
                 }

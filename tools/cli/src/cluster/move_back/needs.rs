@@ -75,6 +75,10 @@ impl EtcdNeeds {
                 "etcd's quota of {quota} leaves too little space for the history, so watches and waiters from before \
                  revision {first} will end; members with a larger --quota-backend-bytes keep more"
             )),
+            Some(KeptHistory { first, begins_with_recreation: true, .. }) => Some(format!(
+                "revision {first} has created an existing key anew, as a rename or a new native lease does. etcd can \
+                 keep no history before such a change, so watches and waiters from before it will end"
+            )),
             Some(_) => None,
         };
         let of_lists = match self.revoking_cas.len() {
@@ -119,7 +123,8 @@ mod tests {
     use super::*;
 
     fn file(bytes: u64) -> Converted {
-        let history = Some(KeptHistory { first: Index(7), budget: 0, is_shortened: false });
+        let history =
+            Some(KeptHistory { first: Index(7), budget: 0, is_shortened: false, begins_with_recreation: false });
         Converted { contents: String::new(), json: serde_json::Value::Null, bytes, history }
     }
 

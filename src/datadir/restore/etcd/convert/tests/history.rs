@@ -81,17 +81,30 @@ fn the_file_has_every_event_from_the_compaction_on_and_the_keys_as_of_then_c340(
 }
 
 #[test]
-fn a_key_that_is_created_anew_is_removed_first_also_at_the_compaction_c340() {
+fn the_history_begins_with_the_last_revision_that_creates_a_key_anew_c340() {
     let mut source = Source::with_history();
-    for key in ["a", "b", "c", "d"] {
+    for key in ["a", "b", "c", "d", "e"] {
         source.set(key);
     }
-    let compacted = source.run(&[("a", Op::Rename(b"b")), ("c", Op::Rename(b"b"))]);
-    source.run(&[("d", Op::Rename(b"b")), ("b", Op::Rename(b"new"))]);
+    let is_cut = |source: &Source| {
+        let history = source.convert_keeping(Keep::Budget(1 << 20)).expect("converted").0.history.expect("it is on");
+        assert!(!history.is_shortened, "the quota is not to blame");
+        history.begins_with_recreation
+    };
+    source.run(&[("a", Op::Rename(b"b")), ("c", Op::Rename(b"b"))]);
+    let (first, records) = source.records(ALL);
+    assert_eq!(first, Some(8));
+    assert_eq!(records[2..7], ["8 a -", "8 b 1 0", "8 c -", "8 b -", "8 b 1 0"]);
+    assert!(is_cut(&source));
+
+    let compacted = source.run(&[("b", Op::Remove), ("d", Op::Rename(b"b"))]);
+    source.run(&[("e", Op::Rename(b"d"))]);
+    let (first, records) = source.records(ALL);
+    assert_eq!(first, Some(9), "a key that an earlier revision has removed is not created anew");
+    assert_eq!(records[1..6], ["9 b -", "9 d -", "9 b 1 0", "10 e -", "10 d 1 0"]);
+
     source.execute(Command::History(HistoryAction::Compact(compacted)));
-    let (_, records) = source.records(ALL);
-    assert_eq!(records[1..6], ["7 a -", "7 b 1 0", "7 c -", "7 b -", "7 b 1 0"]);
-    assert_eq!(records[6..11], ["8 d -", "8 b -", "8 b 1 0", "8 b -", "8 new 1 0"]);
+    assert!(!is_cut(&source), "nothing is left out");
 }
 
 #[test]
