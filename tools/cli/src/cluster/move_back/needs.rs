@@ -14,10 +14,7 @@ const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
 const STOP: &str = "\
 Stop raftkv on EVERY host, and move its data directory away. A member that
 still runs would serve outdated keys and locks.";
-const CONVERT_LIST: &str = "\
-Give every member the revocation list in --client-crl-file and
---peer-crl-file. This converts it for etcd:
-  openssl crl -in revoked.crl -outform DER -out revoked.der";
+/// `openssl` reads only the first list of a file. Members do not report empty lists, so any file may have several.
 const CONVERT_LISTS: &str = "\
 Give every member the list of the clients' CA in --client-crl-file, and that
 of the peers' CA in --peer-crl-file. Let etcd trust no other CA that has
@@ -104,11 +101,7 @@ impl EtcdNeeds {
                chown -R etcd: DIR"
         );
         let quota = self.larger_quota(file).map(|bytes| format!("Give every member --quota-backend-bytes={bytes}."));
-        let lists = match self.revoking_cas.len() {
-            0 => None,
-            1 => Some(CONVERT_LIST),
-            _ => Some(CONVERT_LISTS),
-        };
+        let lists = (!self.revoking_cas.is_empty()).then_some(CONVERT_LISTS);
         let first = ["Copy the file to every host.", STOP, &restore];
         let steps = first.into_iter().chain(quota.as_deref()).chain(lists).chain(["Start etcd on every host."]);
         let numbered = (1..).zip(steps).map(|(number, step)| format!("{number}. {}\n", step.replace('\n', "\n   ")));
@@ -151,7 +144,7 @@ mod tests {
             (needs.warnings(&file(1)).len(), steps.contains("--client-crl-file"), steps.contains("csplit"))
         };
         assert_eq!(steps([&[], &[]]), (0, false, false));
-        assert_eq!(steps([&[], &["a"]]), (1, true, false));
+        assert_eq!(steps([&[], &["a"]]), (1, true, true), "an empty list may precede that of the one CA");
         assert_eq!(steps([&["a"], &["b"]]), (1, true, true));
     }
 }
