@@ -17,7 +17,7 @@ use protocol::ClusterId;
 use storage::wal::WalError;
 
 use super::damaged::belongs_to_disk_id;
-use super::{begins_with, DataDirectory, State, ASIDE};
+use super::{begins_with, DataDirectory, State, ASIDE, FREEZE_FILE};
 
 const KEPT: &str = "before-force";
 
@@ -86,6 +86,7 @@ impl DataDirectory {
 }
 
 fn is_swapped(name: &Path) -> bool {
-    let records = [State::Rejoins.marker(), State::Removed.marker(), enrolment::NAME, enrolment::INITIAL_NAME];
+    let records =
+        [State::Rejoins.marker(), State::Removed.marker(), FREEZE_FILE, enrolment::NAME, enrolment::INITIAL_NAME];
     belongs_to_disk_id(name) || records.iter().any(|record| name == Path::new(record))
 }

@@ -13,7 +13,7 @@ use storage::space::{Sizes, Usage};
 use storage::wal::{Options, Wal};
 
 use super::*;
-use crate::data_directory::is_log_or_meta;
+use crate::data_directory::{is_log_or_meta, FREEZE_FILE};
 use crate::recover;
 
 const CLUSTER: ClusterId = ClusterId(7);
@@ -313,6 +313,17 @@ fn forcing_acts_once_until_a_start_without_the_flag_c137() {
     }
     let empty = VirtualDisk::new();
     assert!(start(&empty, &forcing).is_ok_and(|place| place.record.is_forced && place.record.intent == Intent::Founds));
+}
+
+#[test]
+fn a_freeze_stays_with_the_old_files_of_a_forced_node_c314() {
+    let files = member();
+    let frozen = dir().join(FREEZE_FILE);
+    Disk::virtual_(files.clone()).create(&frozen).expect("a file");
+    start(&files, &flags("b")).expect("it starts");
+    assert!(paths(&files).contains(&frozen));
+    start(&files, &Flags { forces_new_cluster: true, ..flags("b") }).expect("it starts");
+    assert!(!paths(&files).contains(&frozen));
 }
 
 #[test]
