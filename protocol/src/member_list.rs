@@ -19,7 +19,7 @@ const FLAGS_LEVEL: u32 = 8;
 const HAS_TOKEN: u64 = 1 << 32;
 const KEEPS_ADDRESS: u64 = 1 << 33;
 
-/// Identifies the backup from which founders were restored (C-42). It takes the place of their disk ids, which are not
+/// Identifies the backup from which founders were restored. It takes the place of their disk ids, which are not
 /// known before the cluster forms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BackupMark(NonZeroU64);
@@ -29,7 +29,7 @@ pub struct BackupMark(NonZeroU64);
 pub struct SenderFlags {
     /// The checksum of the sender's `--initial-cluster-token`.
     pub token: Option<u32>,
-    /// The sender's flags have not changed, so it does not ask for its address to be recorded (C-134).
+    /// The sender's flags have not changed, so it does not ask for its address to be recorded.
     pub keeps_address: bool,
 }
 
