@@ -58,6 +58,8 @@ impl StoredFreeze {
     }
 
     pub(in crate::runtime) fn finding(&self) -> Option<Finding> {
-        self.id().map(|_| Finding::new(Kind::Frozen, "frozen for a move back to etcd, so writes are refused"))
+        self.id().map(|_| {
+            Finding::new(Kind::Frozen, "frozen for a move back to etcd, so it refuses writes whenever it leads")
+        })
     }
 }

@@ -13,7 +13,11 @@ const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
 
 const STOP: &str = "\
 Stop raftkv on EVERY host, and move its data directory away. A member that
-still runs would serve outdated keys and locks.";
+still runs would serve outdated keys and locks. Under etcd.service, that is
+`systemctl stop etcd`; also remove the drop-in that starts raftkv.";
+const START: &str = "\
+Start etcd on every host. No lease is renewed between step 2 and this one, so
+a lock can be lost if they take more than half of its TTL.";
 /// `openssl` reads only the first list of a file. Members do not report empty lists, so any file may have several.
 const CONVERT_LISTS: &str = "\
 Give every member the list of the clients' CA in --client-crl-file, and that
@@ -70,7 +74,8 @@ impl EtcdNeeds {
             None => Some("the cluster keeps no history, so watches and waiters will end when etcd starts".to_owned()),
             Some(KeptHistory { first, is_shortened: true, .. }) => Some(format!(
                 "etcd's quota of {quota} leaves too little space for the history, so watches and waiters from before \
-                 revision {first} will end; members with a larger --quota-backend-bytes keep more"
+                 revision {first} will end. To keep more, restart each member of raftkv with a larger \
+                 --quota-backend-bytes, and repeat this command"
             )),
             Some(KeptHistory { first, begins_with_recreation: true, .. }) => Some(format!(
                 "revision {first} has created an existing key anew, as a rename or a new native lease does. etcd can \
@@ -103,9 +108,9 @@ impl EtcdNeeds {
         let quota = self.larger_quota(file).map(|bytes| format!("Give every member --quota-backend-bytes={bytes}."));
         let lists = (!self.revoking_cas.is_empty()).then_some(CONVERT_LISTS);
         let first = ["Copy the file to every host.", STOP, &restore];
-        let steps = first.into_iter().chain(quota.as_deref()).chain(lists).chain(["Start etcd on every host."]);
+        let steps = first.into_iter().chain(quota.as_deref()).chain(lists).chain([START]);
         let numbered = (1..).zip(steps).map(|(number, step)| format!("{number}. {}\n", step.replace('\n', "\n   ")));
-        String::from_iter(numbered) + "To stay with raftkv, run `raftkv move cancel`."
+        String::from_iter(numbered) + "To stay with raftkv, run `raftkv move cancel` with the same options."
     }
 }
 
