@@ -423,6 +423,12 @@ impl Driver {
                 Action::Done { token, end: OperationResult::Failed(failure) } => self.failed.push((token, failure)),
             }
         }
+        while let Some((connection, request)) = self.machine.next_probe() {
+            // Any node tells any client its status, without waiting for a leader or a disk.
+            let header = RequestHeader { request, ..RequestHeader::default() };
+            let link = self.links.get_mut(&connection.endpoint).expect("a probe goes to an open connection");
+            link.push(request, |out| Request::Status.encode(&header, out));
+        }
     }
 
     fn connect(&mut self, connection: ConnectionId, registry: &Registry) {

@@ -54,6 +54,8 @@ pub struct Machine {
     alarm: Time,
     /// The time since which no endpoint has been reachable.
     unreachable_since: Option<Time>,
+    /// The connections whose probes the driver has not taken yet, at most one for each endpoint.
+    probes: Vec<ConnectionId>,
     random: u64,
     actions: VecDeque<Action>,
 }
@@ -94,6 +96,7 @@ impl Machine {
             last_read: None,
             alarm: Time(u64::MAX),
             unreachable_since: None,
+            probes: Vec::new(),
             random: settings.seed | 1,
             actions: VecDeque::new(),
             settings,
@@ -379,10 +382,8 @@ impl Machine {
     }
 
     fn replied(&mut self, now: Time, connection: ConnectionId, request: RequestId, answer: &Answer<'_>) {
-        // A node that is cut off from the others says so only at a read's deadline, which may be too late to be acted
-        // on.
-        if let Some(silence) = self.endpoints.silence(connection).filter(|_| answer.reason != Reason::NoLeader) {
-            silence.replied(now);
+        if let Some(silence) = self.endpoints.silence(connection) {
+            silence.replied(now, answer.reason);
         }
         let mine = self.sent.get(&request).is_some_and(|operation| operation.is_on(connection));
         if !mine {
@@ -638,7 +639,7 @@ impl Machine {
         for request in late {
             self.time_out(now, request);
         }
-        self.leave_silent_nodes(now);
+        self.expire_silence(now);
         self.alarm = self.sent.iter().map(due).min().map_or(self.alarm, |next| self.alarm.min(next));
     }
 
@@ -649,8 +650,8 @@ impl Machine {
         let (connection, sent) = operation.attempt.take().expect("a sent operation has an attempt");
         operation.cause = Cause::Deadline;
         operation.uncertain |= operation.kind != Kind::Read;
+        self.record_unanswered(&operation, connection, sent);
         if operation.deadline <= now {
-            self.record_unanswered(&operation, connection, sent);
             self.fail(operation);
         } else {
             self.abandon_silent_endpoint(now, connection, operation.pace == Pace::Urgent);
@@ -665,16 +666,20 @@ impl Machine {
     fn abandon_silent_endpoint(&mut self, now: Time, connection: ConnectionId, is_urgent: bool) {
         let is_used = self.sent.values().any(|other| other.is_on(connection) && other.pace != Pace::Urgent);
         if is_urgent && !is_used {
-            self.actions.push_back(Action::Disconnect(connection));
-            self.mark_down(now, connection.endpoint);
-            let others: Vec<RequestId> =
-                self.sent.iter().filter(|(_, other)| other.is_on(connection)).map(|(request, _)| *request).collect();
-            for request in others {
-                let other = self.sent.remove(&request).expect("just listed");
-                self.unsettled(Operation { attempt: None, cause: Cause::Deadline, ..other }, now);
-            }
+            self.disconnect(now, connection);
         } else {
             self.avoid(now, connection.endpoint);
+        }
+    }
+
+    /// Closes an open connection whose node does not answer. Each attempt on it may have been executed.
+    fn disconnect(&mut self, now: Time, connection: ConnectionId) {
+        self.actions.push_back(Action::Disconnect(connection));
+        self.mark_down(now, connection.endpoint);
+        let attempts = self.sent.iter().filter(|(_, operation)| operation.is_on(connection));
+        for request in Vec::from_iter(attempts.map(|(request, _)| *request)) {
+            let operation = self.sent.remove(&request).expect("just listed");
+            self.unsettled(Operation { attempt: None, cause: Cause::Deadline, ..operation }, now);
         }
     }
 

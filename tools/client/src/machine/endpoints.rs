@@ -2,7 +2,7 @@
 
 use super::contract::{ConnectionId, EndpointId, Span, Time};
 use super::operation::doubled;
-use super::silence::Silence;
+use super::silence::{Silence, Stage};
 
 /// The maximum number of endpoints. Redirects to further addresses are not followed.
 const ENDPOINTS_MAX: usize = 64;
@@ -44,7 +44,6 @@ struct Endpoint {
     /// The last time that the endpoint denied access or redirected to another node. For an endpoint that has never connected, a failed
     /// connection attempt also counts.
     useless: Option<Time>,
-    /// The silence on the newest connection. It means something only while that is open.
     silence: Silence,
 }
 
@@ -88,6 +87,11 @@ impl Endpoint {
     /// Returns whether the endpoint is connecting but unlikely to succeed: it has exceeded [`HEAD_START`], or its previous attempt failed.
     fn is_doubtful(&self, now: Time) -> bool {
         matches!(self.link, Link::Connecting(since) if self.is_unreached || now >= since.plus(HEAD_START))
+    }
+
+    /// Returns whether the connection is open, but its node has been left and has not answered its probe.
+    fn is_silent(&self) -> bool {
+        self.link == Link::Open && self.silence.is_left()
     }
 }
 
@@ -135,6 +139,10 @@ impl Endpoints {
         self.all.get(connection.endpoint.0 as usize).is_some_and(|endpoint| endpoint.life == connection.life)
     }
 
+    pub(super) fn is_open(&self, connection: ConnectionId) -> bool {
+        self.is_current(connection) && self.link(connection.endpoint) == Link::Open
+    }
+
     pub(super) fn is_any_open(&self) -> bool {
         self.all.iter().any(|endpoint| endpoint.link == Link::Open)
     }
@@ -154,10 +162,11 @@ impl Endpoints {
         (endpoint.life == connection.life).then_some(&mut endpoint.silence)
     }
 
-    /// Returns the open connections that are silent, each with the time since when.
-    pub(super) fn silent(&self) -> Vec<(ConnectionId, Time)> {
+    /// Returns the open connections that are silent, each with its stage.
+    pub(super) fn silent(&self) -> Vec<(ConnectionId, Stage)> {
         let open = (0..self.all.len()).map(id).filter(|endpoint| self.link(*endpoint) == Link::Open);
-        open.filter_map(|endpoint| Some((self.connection(endpoint), self.of(endpoint).silence.since()?))).collect()
+        let stages = open.map(|endpoint| (self.connection(endpoint), self.of(endpoint).silence.stage()));
+        stages.filter(|(_, stage)| *stage != Stage::Answering).collect()
     }
 
     /// Returns the next time at which an endpoint may be redialled or [`HEAD_START`] elapses. Connect timeouts are not included.
@@ -174,7 +183,7 @@ impl Endpoints {
         let at = self.of_mut(endpoint);
         at.life += 1;
         at.link = Link::Connecting(now);
-        at.silence = Silence::default();
+        at.silence.restart();
         if endpoint == self.preferred && self.all.len() > 1 {
             self.followed.get_or_insert(Followed { by: endpoint, until: now.plus(HEAD_START) });
         }
@@ -243,13 +252,13 @@ impl Endpoints {
     }
 
     /// Makes `named` the preferred endpoint, after `by` reported it as the leader. Returns `false` instead if `named` is known not to reach
-    /// the leader: the last connection attempt failed or is hanging, or a different node answers at that address.
+    /// the leader: the last connection attempt failed or is hanging, the node is silent, or a different node answers at that address.
     pub(super) fn follow(&mut self, now: Time, by: EndpointId, named: EndpointId) -> bool {
         self.of_mut(by).is_mistaken = named == by;
         self.of_mut(by).useless = Some(now);
         let leader = self.of(named);
         let since = match leader.link {
-            _ if leader.is_mistaken => return false,
+            _ if leader.is_mistaken || leader.is_silent() => return false,
             Link::Down(_) if leader.is_unreached => return false,
             Link::Connecting(_) if leader.is_doubtful(now) => return false,
             Link::Connecting(since) => since,
@@ -282,7 +291,8 @@ impl Endpoints {
         let after = (1..=count).map(|step| (start.0 as usize + step) % count);
         let may_answer = |position: &usize| {
             let endpoint = &self.all[*position];
-            !endpoint.is_doubtful(now) && !matches!(endpoint.link, Link::Down(until) if until > now)
+            let is_down = matches!(endpoint.link, Link::Down(until) if until > now);
+            !is_down && !endpoint.is_doubtful(now) && !endpoint.is_silent()
         };
         let next = after.clone().find(may_answer).or_else(|| {
             after.min_by_key(|position| match self.all[*position].link {

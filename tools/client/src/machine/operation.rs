@@ -109,6 +109,11 @@ impl Operation {
         self.kind == Kind::Read || self.number.is_some() || self.pace != Pace::Usual
     }
 
+    /// Returns whether an unanswered attempt may be retried on another node.
+    pub(super) fn may_move(&self) -> bool {
+        self.only.is_none() && self.has_attempt_timeout()
+    }
+
     /// Returns the time at which an unanswered attempt is retried on another node. The timeout doubles,
     /// because a cluster that is merely slow would otherwise never answer in time, and retries would add to its load.
     pub(super) fn attempt_deadline(&self, since: Time, timeout: Span) -> Time {

@@ -327,6 +327,8 @@ fn a_cluster_that_is_slower_than_the_first_attempt_still_answers() {
         let seconds = expected.map(|_| {
             let before = rig.now;
             rig.wait();
+            let (connection, request) = rig.machine.next_probe().expect("the node is silent");
+            rig.reply(Sent { connection, request, number: None }, Status::Ok, Reason::None);
             (rig.now.0 - before.0) / (1000 * MS)
         });
         assert_eq!(seconds, expected, "{kind:?}");

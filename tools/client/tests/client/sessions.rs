@@ -127,16 +127,41 @@ fn a_redirect_an_unknown_outcome_and_a_silent_node_keep_the_number() {
     assert_eq!(rig.reply(repeated, Status::Created, Reason::None), []);
 }
 
+/// Lets a write time out at its silent leader, and returns its attempt at the follower.
+fn at_the_follower(rig: &mut Rig) -> Sent {
+    let follower = connect(&rig.wait());
+    one(&rig.step(Input::Connected(follower)))
+}
+
 #[test]
-fn a_redirect_to_a_hung_leader_leaves_time_for_its_successor() {
+fn a_write_waits_for_the_successor_of_a_silent_leader_at_a_follower_c360() {
     let (mut rig, sent) = Rig::open();
     let began = rig.now;
-    let follower = connect(&rig.wait());
-    let second = one(&rig.step(Input::Connected(follower)));
-    let third = one(&rig.redirect(second, "a:1"));
-    assert_eq!(third.connection, sent.connection, "the election is not over");
-    let fourth = one(&rig.wait());
-    assert!(fourth.connection != sent.connection && rig.now.0 - began.0 <= 3000 * MS);
+    let mut asked = at_the_follower(&mut rig);
+    while rig.now.0 - began.0 < 1300 * MS {
+        assert_eq!(rig.redirect(asked, "a:1"), [], "the election is not over");
+        asked = one(&rig.wait());
+        assert_ne!(asked.connection, sent.connection);
+    }
+    assert!(answered(&rig.reply(asked, Status::Ok, Reason::None)) && rig.now.0 - began.0 <= 1400 * MS);
+}
+
+#[test]
+fn a_silent_leader_is_reached_over_a_new_connection_c360() {
+    let (mut rig, sent) = Rig::open();
+    let began = rig.now;
+    let asked = at_the_follower(&mut rig);
+    let mut actions = rig.redirect(asked, "a:1");
+    let fresh = loop {
+        actions = match actions[..] {
+            [] | [Action::Disconnect(_)] => rig.wait(),
+            [.., Action::Connect(connection)] => break connection,
+            _ => rig.redirect(one(&actions), "a:1"),
+        };
+    };
+    assert_eq!((fresh.endpoint, (rig.now.0 - began.0) / (250 * MS)), (sent.connection.endpoint, 8), "after 2 s");
+    let again = one(&rig.step(Input::Connected(fresh)));
+    assert_eq!((again.connection, again.number), (fresh, sent.number));
 }
 
 #[test]

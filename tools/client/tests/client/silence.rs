@@ -1,7 +1,7 @@
-//! A node's silence counts across operations whose deadlines are shorter than the timeout of an attempt.
+//! A node's silence counts across operations, and ends its connection unless the node answers a probe.
 
 use protocol::reply::{Reason, Status};
-use raftkv_client::machine::{Action, Input, Kind, Time, Token};
+use raftkv_client::machine::{Action, Input, Kind, Settings, Time, Token};
 
 use crate::rig::{answered, connect, failure, send, Rig, Sent, MS};
 
@@ -74,4 +74,57 @@ fn a_request_that_may_wait_is_silence_only_after_its_deadline_c360() {
     rig.now = Time(deadline.0 + 1000 * MS);
     assert_eq!(rig.step(Input::Tick), []);
     assert_ne!(connect(&submit(&mut rig, Kind::Read, 500)).endpoint, waited.connection.endpoint);
+}
+
+/// Lets reads time out at the only endpoint until its connection is closed, and returns how long that has taken.
+fn ms_until_disconnected(rig: &mut Rig) -> u64 {
+    let mut actions = submit(rig, Kind::Read, 60_000);
+    if actions.is_empty() {
+        actions = rig.wait();
+    }
+    let connection = connect(&actions);
+    rig.step(Input::Connected(connection));
+    let began = rig.now;
+    while !rig.wait().contains(&Action::Disconnect(connection)) {}
+    (rig.now.0 - began.0) / MS
+}
+
+/// A large frame on a slow link looks like silence, and must get through in the end.
+#[test]
+fn the_only_node_is_dialled_again_and_each_time_gets_longer_c360() {
+    let mut rig = Rig::with(|settings| Settings { endpoints: vec!["a:1".to_owned()], ..settings });
+    assert_eq!([(); 3].map(|()| ms_until_disconnected(&mut rig)), [2000, 3000, 5000]);
+}
+
+#[test]
+fn a_write_that_cannot_be_repeated_keeps_its_silent_connection_until_its_deadline_c360() {
+    let mut rig = connected();
+    let began = rig.now;
+    let hung = send(&submit(&mut rig, Kind::Write, 5000)).connection;
+    send(&submit(&mut rig, Kind::Read, 5000));
+    let other = connect(&rig.wait());
+    let read = send(&rig.step(Input::Connected(other)));
+    assert!(answered(&rig.reply(read, Status::Ok, Reason::None)));
+    assert!(rig.wait().contains(&Action::Disconnect(hung)) && rig.now.0 - began.0 == 5000 * MS);
+}
+
+#[test]
+fn a_slow_leader_that_answers_its_probe_keeps_its_connection_and_gets_longer_attempts_c360() {
+    let mut rig = connected();
+    rig.machine.submit_urgent(rig.now, Token(2), Time(rig.now.0 + 60_000 * MS), None);
+    let first = send(&rig.step(Input::Tick));
+    // A renewal alone would close its connection at once.
+    send(&submit(&mut rig, Kind::Repeatable, 900));
+    rig.now.0 += 1000 * MS;
+    let actions = rig.step(Input::Tick);
+    let [Action::Done { .. }, Action::Connect(follower)] = actions[..] else { panic!("{actions:?}") };
+    let (connection, request) = rig.machine.next_probe().expect("the node is silent");
+    assert_eq!((connection, rig.machine.next_probe()), (first.connection, None));
+    assert_eq!(rig.reply(Sent { request, ..first }, Status::Ok, Reason::None), []);
+    let asked = send(&rig.step(Input::Connected(follower)));
+    let second = send(&rig.redirect(asked, "a:1"));
+    assert_eq!(second.connection, first.connection);
+    rig.now.0 += 1900 * MS;
+    assert_eq!(rig.step(Input::Tick), []);
+    assert!(answered(&rig.reply(second, Status::Ok, Reason::None)));
 }
