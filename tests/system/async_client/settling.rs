@@ -152,6 +152,52 @@ fn a_write_whose_session_has_ended_is_unknown_and_never_sent_anew_c362() -> Resu
 }
 
 #[test]
+fn an_uncertain_write_that_the_cluster_will_always_refuse_ends_with_that_refusal_c362() -> Result<(), Error> {
+    let cluster = Cluster::start("async-persist-refused", 1);
+    let (outage, kv) = Outage::start(&cluster, SHORT);
+    let kv = kv.until_settled();
+    wait(kv.update("text", "no number"))?;
+    let long_key = vec![b'k'; 100_000];
+    for key in [&long_key[..], b"text"] {
+        let plain = wait(kv.increment(key, 1)).expect_err("it is refused");
+        outage.lose_replies(true);
+        let mut write = started(kv.increment(key, 1));
+        outage.attempted(&mut write, 1);
+        outage.lose_replies(false);
+        let error = wait(write).expect_err("it is refused");
+        assert_eq!((error.effect, error.reason, error.is_retryable()), (Effect::None, plain.reason, false));
+    }
+
+    // A full cluster refuses the repetition of a write that it has executed, which must still get its result.
+    outage.lose_replies(true);
+    let mut write = started(kv.increment("sum", 1));
+    outage.attempted(&mut write, 1);
+    outage.refuse(Some(Reason::NoSpace));
+    outage.attempted(&mut write, 3);
+    outage.lose_replies(false);
+    outage.refuse(None);
+    assert_eq!(wait(write)?.0, 1);
+    Ok(())
+}
+
+#[test]
+fn a_scan_starts_over_until_it_has_all_its_pages() -> Result<(), Error> {
+    let cluster = Cluster::start("async-persist-scan", 1);
+    let direct = connect(&cluster);
+    let value = vec![0; 400_000];
+    (0..8).try_for_each(|key| wait(direct.update(format!("large/{key}"), &value)).map(drop))?;
+    let pages = AtomicUsize::new(0);
+    let proxy = Proxy::hiding(&cluster.endpoints(), move |incoming, _| {
+        // The second page of the first three scans is lost.
+        let is_page = matches!(incoming.request, Request::Scan(_) | Request::ScanToLimit { .. });
+        !(is_page && matches!(pages.fetch_add(1, Ordering::Relaxed), 1 | 3 | 5))
+    });
+    let kv = connect_with(&cluster, &proxy.address, SHORT).0.until_settled();
+    assert_eq!(wait(kv.scan_prefix("large/"))?.len(), 8);
+    Ok(())
+}
+
+#[test]
 fn dropping_a_write_or_closing_its_client_ends_its_attempts_c362() -> Result<(), Error> {
     let cluster = Cluster::start("async-persist-ends", 1);
     let (outage, kv) = Outage::start(&cluster, SHORT);

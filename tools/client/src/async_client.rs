@@ -196,6 +196,16 @@ impl AsyncClient {
             // The box keeps the futures of all other calls small.
             return Box::pin(self.persist(request, call, read)).await;
         }
+        self.call_once(request, call, read).await
+    }
+
+    /// Executes one request within one timeout.
+    async fn call_once<T: Send + 'static>(
+        &self,
+        request: Request<'_>,
+        call: Call,
+        read: Read<T>,
+    ) -> Result<(T, EndpointId), Error> {
         let background = self.background();
         let turn = background.turn(&request).await?;
         let (value, origin) = background.submit(turn, self.cluster, request, call, read).await?;

@@ -124,11 +124,14 @@ pub(crate) fn if_found<T>(answer: Result<(Option<T>, EndpointId), Error>) -> Res
 
 /// Queries the outcome of an earlier write.
 pub(crate) async fn outcome(caller: &mut impl Caller, Number { session, sequence }: Number) -> Result<Fate, Error> {
-    let read: Read<_> = |reply| match reply.body {
+    caller.ask(Request::Write(Command::QueryOutcome { session, sequence }), Call::default(), fate).await?.0
+}
+
+pub(crate) fn fate(reply: &Reply<'_>) -> Result<Fate, Error> {
+    match reply.body {
         ReplyBody::Fate(fate) => Ok(fate),
         _ => Err(Error::unexpected("the outcome query got an unexpected reply")),
-    };
-    caller.ask(Request::Write(Command::QueryOutcome { session, sequence }), Call::default(), read).await?.0
+    }
 }
 
 /// Removes a key that must exist.

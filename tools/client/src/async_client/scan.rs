@@ -7,8 +7,9 @@ use protocol::keys::prefix_end;
 use protocol::request::ReadMode;
 use protocol::Index;
 
+use super::settling::Backoff;
 use super::{AsyncClient, Items};
-use crate::error::Error;
+use crate::error::{Cause, Error};
 use crate::scan::{scan_all, Pager, ScanItem, ScanOptions};
 
 /// A scan of keys in bytewise order, all at one revision. Await it to get all keys at once, or use [`Self::stream`] if
@@ -71,13 +72,13 @@ impl AsyncScan {
     }
 
     /// Returns all keys, and the revision at which they were read.
-    pub async fn with_revision(mut self) -> Result<(Vec<ScanItem>, Index), Error> {
-        scan_all(&mut self.client, self.options, self.at).await
+    pub async fn with_revision(self) -> Result<(Vec<ScanItem>, Index), Error> {
+        self.whole(|mut scan| async move { scan_all(&mut scan.client, scan.options, scan.at).await }).await
     }
 
     /// Returns the number of keys in the whole range, without fetching them.
     pub async fn count(self) -> Result<u64, Error> {
-        Ok(Pager::new(self.client, self.options, self.at).count().await?.0)
+        Ok(self.whole(|scan| Pager::new(scan.client, scan.options, scan.at).count()).await?.0)
     }
 
     /// Fetches the keys page by page. Unless the scan is [`at`](Self::at) a revision, one node serves all pages, and the
@@ -86,6 +87,22 @@ impl AsyncScan {
         Items::new(Pager::new(self.client, self.options, self.at), |mut pager| async move {
             Ok(pager.next_page().await?.map_or((Vec::new(), None), |page| (page.items, Some(pager))))
         })
+    }
+
+    /// Runs the scan to its end. Only one node has its later pages, so a client that outlasts outages starts over if
+    /// that node fails.
+    async fn whole<T, F: Future<Output = Result<T, Error>>>(self, run: impl Fn(Self) -> F) -> Result<T, Error> {
+        if !self.client.persists {
+            return run(self).await;
+        }
+        let mut backoff = Backoff::new();
+        loop {
+            match run(self.clone()).await {
+                Err(error) if error.is_retryable() && matches!(error.cause, Cause::Deadline | Cause::ViewLost) => {}
+                result => return result,
+            }
+            backoff.pause(&self.client).await;
+        }
     }
 }
 

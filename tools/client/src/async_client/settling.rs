@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use protocol::reply::{Detail, Effect, Fate, Reason};
+use protocol::command::Command;
+use protocol::reply::{Answer, Detail, Effect, Fate, Reason};
 use protocol::request::Request;
 
 use super::AsyncClient;
@@ -117,8 +118,12 @@ impl AsyncClient {
                         call.resumes.is_none_or(|earlier| earlier == number),
                         "an uncertain write keeps its number"
                     );
-                    call.resumes = Some(number);
-                    unknown = Some(error);
+                    (call.resumes, unknown) = match self.fate_if_refused(&error, number).await {
+                        Some(Fate::Forgotten | Fate::SessionExpired) => return Err(error),
+                        // The write has changed nothing and never will, so a new one can get the refusal itself.
+                        Some(Fate::Never | Fate::Executed(Answer { effect: Effect::None, .. })) => (None, None),
+                        Some(Fate::Executed(_)) | None => (Some(number), Some(error)),
+                    };
                 }
                 // No attempt has been executed so far, so the next round may have a new number.
                 _ if unknown.is_none() && error.is_retryable() => {}
@@ -126,6 +131,21 @@ impl AsyncClient {
             }
             backoff.pause(self).await;
         }
+    }
+
+    /// Queries the outcome of an uncertain write if a node has refused its last attempt for another reason than an
+    /// outage. Such a refusal says nothing about the earlier attempts, and every further one may get it too.
+    async fn fate_if_refused(&self, error: &Error, Number { session, sequence }: Number) -> Option<Fate> {
+        let is_outage = matches!(
+            error.reason,
+            Reason::NotLeader | Reason::NoLeader | Reason::LeaderChanged | Reason::Deadline | Reason::Frozen
+        );
+        if error.cause != Cause::Answered || is_outage {
+            return None;
+        }
+        let query = Request::Write(Command::QueryOutcome { session, sequence });
+        let (fate, _) = self.call_once(query, Call::default(), caller::fate).await.ok()?;
+        fate.ok()
     }
 }
 
