@@ -92,7 +92,7 @@ impl Registrar {
             if self.client.background().is_closed() {
                 return;
             }
-            log::warn!("the key {} is registered again: {error}", Text(&self.key));
+            log::warn!("the key {} will be registered again: {error}", Text(&self.key));
             let Some(next) = self.establish_again().await else { return };
             lease = next;
         }
