@@ -274,10 +274,10 @@ settings! {
     /// tenth of the memory; up to an eighth with under 320 MiB]
     #[arg(long, env = "RAFTKV_CLIENT_BYTES", value_parser = reader::<Size>("client-bytes"), value_name = "SIZE")]
     client_bytes: Size = FIXED.example("512MiB").bytes(base::limits::memory::CLIENT_BYTES),
-    /// Memory for client read buffers, shared by all I/O threads [default: 64MiB; less with under 2 GiB of memory]
+    /// Memory for client read buffers, shared by all io threads [default: 64MiB; less with under 2 GiB of memory]
     #[arg(long, env = "RAFTKV_POOL_BYTES", value_parser = reader::<Size>("pool-bytes"), value_name = "SIZE")]
     pool_bytes: Size = FIXED.example("64MiB").bytes(base::limits::POOL_BYTES),
-    /// Maximum requests in flight per I/O thread; further requests wait in their sockets [default: 16384; less with under 2 GiB of memory per thread]
+    /// Maximum requests in flight per io thread; further requests wait in their sockets [default: 16384; less with under 2 GiB of memory per thread]
     #[arg(long, env = "RAFTKV_CREDITS", value_parser = reader::<u32>("credits"), value_name = "N")]
     credits: u32 = FIXED.example("16384").count(limits::CREDITS_MIN, limits::CREDITS_MAX, " requests"),
     /// Number of threads that serve clients, from 1 to 48 [default: the usable cores minus two, but at most 16 and one per 256 MiB of memory]
@@ -294,8 +294,7 @@ settings! {
     /// Bypass the page cache (O_DIRECT) for the log and snapshots on ext4 and XFS [default: true]
     #[arg(long, env = "RAFTKV_DIRECT_IO", value_parser = reader::<bool>("direct-io"), num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     direct_io: bool,
-    /// Log growth that makes a snapshot due, as many changes of users do; with a large state, a snapshot also waits
-    /// until it would halve the start time or writes pause [default: 64MiB]
+    /// Growth of the log after which a node takes a snapshot; a node with a large state waits longer [default: 64MiB]
     #[arg(long, env = "RAFTKV_SNAPSHOT_LOG_BYTES", value_parser = reader::<Size>("snapshot-log-bytes"), value_name = "SIZE")]
     snapshot_log_bytes: Size = FIXED.bytes(base::limits::SNAPSHOT_LOG_BYTES),
     /// Rate limit for writing snapshots, sending them to peers, and sending backups, applied to each separately; `auto` speeds up while the

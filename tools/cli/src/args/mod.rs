@@ -285,7 +285,7 @@ pub enum ClientCommand {
     /// List, close or limit the clients of all nodes
     #[command(before_help = examples::CLIENTS)]
     Clients(ClientsArgs),
-    /// Check whether a cluster and its machines are fit
+    /// Check a cluster and its machines for causes of trouble
     #[command(before_help = examples::DOCTOR)]
     Doctor {
         /// Check this machine instead, for a node with its data in this directory; needs no cluster
