@@ -225,7 +225,7 @@ impl Raft {
         sabotage!(VoteForShorterLog, last >= self.worst_electable(), true)
     }
 
-    /// Whether this node may vote for itself, which only a short copy may not (C-280).
+    /// Whether this node may vote for itself. Every node may, except a short copy (C-280).
     pub(super) fn is_electable(&self) -> bool {
         self.up_to_date(self.log.last())
     }

@@ -116,7 +116,8 @@
 //! # Modules
 //!
 //! This file has the state, and dispatches the inputs. Read `ready`, `election` and `replication` next. The rules that
-//! comments cite as C-7 are in the folders `contracts`, which `CONTRIBUTING.md` lists.
+//! comments cite as C-7 are in the folders `contracts`, which `CONTRIBUTING.md` lists. T-29 names a scenario in
+//! `tests/scripted`.
 //!
 //! | module | source | subject |
 //! |---|---|---|

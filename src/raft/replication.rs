@@ -14,14 +14,15 @@ use super::{membership, quorum, Follower, Raft, Role};
 /// The size of an entry excluding its body, in bytes.
 pub(super) const HEADER_BYTES: usize = 64;
 
-/// The sequence number of a no-op before which no client was cut off, as when a leader's predecessor has handed over.
+/// The sequence number that marks a new leader's no-op after a hand-over. Clients were served throughout, so their
+/// leases need no extension.
 pub const AFTER_TRANSFER: Sequence = Sequence(1);
 
 impl Raft {
     /// Appends an entry to the leader's log, and sets its log time (C-25) and chain value (C-8).
     ///
-    /// This passes the windows of [`Raft::takes_entries`], which clients can keep full. It is therefore only for kinds
-    /// of which one entry is in flight at a time: no-ops, configurations and compactions (C-26).
+    /// This does not check [`Raft::takes_entries`], whose windows clients can keep full. A caller other than
+    /// [`Raft::propose`] may therefore have only one entry in flight: a no-op, a configuration or a compaction (C-26).
     pub fn append_as_leader(&mut self, now: Time, proposal: Proposal) -> Result<EntryId, ProposeError> {
         let leader_known = self.leader();
         let term = self.hard_state.term;
@@ -309,7 +310,7 @@ impl Raft {
         let Some(progress) = leader.progress(from) else { return };
         if reply.round > round || reply.matched > last.index {
             // The reply acknowledges a round or an entry that this process never sent.
-            // A learner may have followed a rolled-back node, so a leader of several voters believes only those (C-38).
+            // A learner may have followed a rolled-back node, so only a sole voter believes one (C-38).
             let is_believed = progress.votes || is_sole_voter;
             if sabotage!(RollbackIgnored, reply.matched > last.index && is_believed, false) {
                 leader.outrun_by = Some(from);
@@ -412,7 +413,7 @@ impl Raft {
             }
             Role::Follower(Follower { leader: Some(_), .. }) => self.reset_leader_timers(now),
             Role::Follower(Follower { leader: None, .. }) => {
-                // The leader of this term has reconnected, so the verified match index remains valid.
+                // This is the leader's first message or a new connection. `matched` belongs to the term, so it stays.
                 let Role::Follower(follower) = &mut self.role else { unreachable!("just matched") };
                 follower.leader = Some(from);
                 self.reset_leader_timers(now);

@@ -8,7 +8,8 @@
 //! 3. Its disk (see `fitness`), and then any slowness.
 //! 4. The number of running voters that it would cut off.
 //! 5. Its priority.
-//! 6. Its log.
+//!
+//! Between successors of equal rank, the longer log wins.
 //!
 //! The leader also ranks itself, and a voter that outranks it has a [`Claim`]. The replica hands over when a claim has
 //! lasted. The leader's own rank leaves out point 3, because slowness often follows the load, and so the role. Slowness
@@ -192,8 +193,8 @@ impl Raft {
         ranked
     }
 
-    /// Returns `None` for a voter to which this leader never hands over by itself. That includes one on the other side of
-    /// a freeze than the role belongs.
+    /// Returns `None` for a voter to which this leader never hands over by itself. The role goes to a frozen voter
+    /// only if it must stay frozen, and then to no other.
     fn rank(&self, now: Time, peer: &Progress) -> Option<Rank> {
         let report = self.suitability_of(peer.id);
         if report.is_frozen != self.stays_frozen(now) || !self.can_succeed(now, peer.id) {
@@ -253,9 +254,11 @@ impl Raft {
         };
         let (unconnected, calling) = lists_of(candidate);
         let is_cut_off = move |position, voter| {
+            // This leader serves the voter, so the candidate cuts it off if it has no connection with it.
             if voter == self.settings.id || self.is_in_contact(now, voter) {
                 return sabotage!(PriorityIgnoresReach, unconnected.contains(position), false);
             }
+            // This leader does not hear the voter. It runs if it calls any peer, and only that peer reaches it.
             let is_running = self.voting_peers().any(|peer| lists_of(peer.id).1.contains(position));
             sabotage!(SilenceIsCutLink, is_running && !calling.contains(position), candidate == self.settings.id)
         };

@@ -23,8 +23,8 @@
 //! main             this file     reloads and stops on a signal
 //! ```
 //!
-//! Threads communicate over one link in each direction ([`base::mailbox`]). Apart from that they share only published values,
-//! the skip list's readers, the metrics and the memory pool. [`storage::wal`] owns the data directory and documents its contents.
+//! Threads communicate over one link in each direction ([`base::mailbox`]). Apart from that they share only `Process`,
+//! the skip list's readers and the memory pool. [`storage::wal`] owns the data directory and documents its contents.
 #![allow(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -135,7 +135,7 @@ fn start(mut config: Config, hooks: &Hooks) -> Result<Server, StartError> {
     let files = system::raise_file_limit();
     #[cfg(debug_assertions)]
     arm_sabotage();
-    // The memory thread also sets up the allocator's limits, which must hold while the snapshot is loaded.
+    // This also sets the allocator's limits, which must hold while the snapshot is loaded.
     memory::spawn(config.budgets).map_err(cannot_start)?;
     let supervisor = Arc::new(Supervisor::from_environment());
     // A takeover converts etcd's files into the data directory, so it comes before that is opened.

@@ -1,4 +1,5 @@
-//! The raft thread: an event loop that owns the peer sockets and the replica. It never touches a file and never blocks.
+//! The raft thread: an event loop that owns the peer sockets and the replica.
+//! It blocks only in its poll, and touches a file only when the node must stop.
 //! Each iteration passes all input from sockets and mailboxes to the replica before running timers (C-15), and then dispatches
 //! the resulting effects in one place.
 
@@ -217,8 +218,8 @@ impl RaftLoop {
         spawn("raft", self.place.stop.clone(), move || self.run())
     }
 
-    /// Runs until the thread is asked to stop. Each turn takes all input, runs the replica once, and then sends all
-    /// output, so that load makes the batches larger instead of more frequent.
+    /// Runs until the thread is asked to stop. Each turn takes all input, runs the replica's batches, and then flushes
+    /// the peers' sockets, so that load makes the batches larger instead of more frequent.
     fn run(mut self) {
         self.process.cores.pin_raft_thread();
         let mut events = Events::with_capacity(256);
@@ -240,7 +241,7 @@ impl RaftLoop {
             let now = system::now();
             self.process.gauges.set_raft_turned(now);
             self.watchdog.turned(now);
-            // This comes first, because a new memory limit changes the default of `state-bytes-max`.
+            // This precedes the settings, because a new memory limit changes the default of `state-bytes-max`.
             super::memory::inform(now, &mut self.replica, &self.process);
             self.process.live.inform(now, &mut settings, &mut self.replica);
             self.replica.set_reachable(self.process.addresses.is_reachable());

@@ -1,7 +1,7 @@
 //! The order in which a member's parts run after a batch of inputs.
 //!
 //! Entries are applied in the middle of a batch. A part that runs earlier sees their results only in a further batch,
-//! which therefore follows at once if any such part may have work (C-271). After a write that arrives alone, none has.
+//! which therefore follows at once if any such part may have work (C-271). A small lone write normally needs none.
 
 use base::cautions::{self, Caution};
 use base::exit;
@@ -21,9 +21,10 @@ use crate::replica::relay::{Relay, Route};
 use crate::replica::{Completion, Effects, Mark, PeerMessage, Stop};
 
 impl Member {
-    /// Runs one batch. Each stage needs the results of the one before, so none of them can be swapped.
+    /// Runs one batch. The first two stages give Raft its work, and could be swapped at the price of an older memory
+    /// plan in the disk report. The order of the last two does not matter either. All others need the stage before.
     pub fn run_batch(&mut self, now: Time, local: &mut Local) {
-        // Requests enter Raft first, so that all new entries share one append, and all reads one round.
+        // Requests enter Raft first, so that their entries share one append, and their reads one round.
         self.propose(now, local);
         // A request that has waited for a check of the disks may append an entry, and a probe is an append too. Both
         // must reach Raft before its work is taken, and a leader's report of its stop must leave before TIMEOUT_NOW.
@@ -34,7 +35,7 @@ impl Member {
         // Snapshots, changes of members and expiry depend on the applied state. What they append leaves with the next
         // batch, which they ask for.
         self.maintain(now, has_reviewed_members, local);
-        // A read waits until its index is applied, and a forwarded write may have been abandoned by the last stage.
+        // A read waits until its index is applied, and a forwarded write may have been abandoned by `maintain`.
         self.answer(now, local);
         self.end_batch(now, has_committed, local);
     }
@@ -71,7 +72,7 @@ impl Member {
         has_committed
     }
 
-    /// Does the work that no client has asked for.
+    /// Looks after snapshots, the leadership, the members, expiry and the history.
     fn maintain(&mut self, now: Time, has_reviewed_members: bool, local: &mut Local) {
         self.take_snapshot_if_due(now, local);
         // The end of a transfer must be known first, because a change of members may have waited for it.
@@ -89,7 +90,7 @@ impl Member {
         local.relay.complete(now, || Route::current(&self.raft, &local.formation), &mut local.effects);
     }
 
-    /// Does what depends on everything else that the batch has done.
+    /// Frees memory, returns credits and publishes the read lease, all of which `apply` and `maintain` can change.
     fn end_batch(&mut self, now: Time, has_committed: bool, local: &mut Local) {
         local.finish_batch(now);
         local.effects.more |= has_committed && self.is_plan_due(now, local);
