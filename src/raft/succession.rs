@@ -89,8 +89,8 @@ pub enum Slowness {
 /// How well a voter would serve as the leader. Less is better, and the fields are in the order of their weight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Service {
-    /// The node is frozen, or may be, although a majority is thawed.
-    is_frozen_in_vain: bool,
+    /// The node is, or may be, on the other side of a freeze than the one to which the role belongs.
+    may_be_across_freeze: bool,
     is_unreachable: bool,
     disk: Disk,
     slowness: Option<Slowness>,
@@ -152,7 +152,7 @@ impl Raft {
         self.ranked(now, |rank| may_move && *rank < own).into_iter().map(move |((other, other_priority), node)| {
             let relieves = match () {
                 _ if other >= service => None,
-                _ if other.is_frozen_in_vain != service.is_frozen_in_vain => Some(LeaderFault::Frozen),
+                _ if other.may_be_across_freeze != service.may_be_across_freeze => Some(LeaderFault::Frozen),
                 _ if other.is_unreachable != service.is_unreachable => Some(LeaderFault::Unreachable),
                 _ => Some(LeaderFault::CutLink),
             };
@@ -193,18 +193,19 @@ impl Raft {
         ranked
     }
 
-    /// Returns `None` for a voter to which this leader never hands over by itself. The role goes to a frozen voter
-    /// only if it must stay frozen, and then to no other.
+    /// Returns `None` for a voter to which this leader never hands over by itself. While the role must stay frozen,
+    /// that is a thawed voter, and otherwise a frozen one. A silent one is still better than an election.
     fn rank(&self, now: Time, peer: &Progress) -> Option<Rank> {
         let report = self.suitability_of(peer.id);
-        if report.is_frozen != self.stays_frozen(now) || !self.can_succeed(now, peer.id) {
+        let is_across_freeze = if self.stays_frozen(now) { self.is_thawed(peer.id) } else { report.is_frozen };
+        if is_across_freeze || !self.can_succeed(now, peer.id) {
             return None;
         }
         let Fitness { disk, .. } = self.fitness(now, peer.id)?;
         let slowness = sabotage!(SlownessIgnored, self.slowness(now, peer, &report), None);
         let service = match report.reach {
             Reach::Listed { .. } => Service {
-                is_frozen_in_vain: false,
+                may_be_across_freeze: false,
                 is_unreachable: report.is_unreachable,
                 disk,
                 slowness,
@@ -214,7 +215,13 @@ impl Raft {
             Reach::Counted(unconnected) => {
                 let (own, _) = self.own_rank(now);
                 let fewer_links = unconnected.saturating_sub(self.reach(now).unconnected_count());
-                Service { disk, slowness, cut_off: own.cut_off + usize::from(fewer_links), ..own }
+                Service {
+                    may_be_across_freeze: self.is_frozen && !report.is_frozen,
+                    disk,
+                    slowness,
+                    cut_off: own.cut_off + usize::from(fewer_links),
+                    ..own
+                }
             }
         };
         Some((service, Reverse(report.priority)))
@@ -223,7 +230,7 @@ impl Raft {
     fn own_rank(&self, now: Time) -> Rank {
         let report = self.suitability_of(self.settings.id);
         let service = Service {
-            is_frozen_in_vain: self.is_frozen && !self.stays_frozen(now),
+            may_be_across_freeze: self.is_frozen && !self.stays_frozen(now),
             is_unreachable: report.is_unreachable,
             disk: Disk::Sound,
             slowness: None,

@@ -236,15 +236,26 @@ fn a_stop_keeps_the_role_on_its_side_of_a_freeze_c314() {
 }
 
 #[test]
-fn a_frozen_leader_chooses_no_successor_that_may_be_thawed_c314() {
+fn a_frozen_leader_prefers_a_frozen_voter_to_a_silent_one_and_that_to_a_thawed_one_c314() {
+    let successor = |is_other_frozen| {
+        let mut rig = Rig::with_priorities(&[50, 50, 50]);
+        rig.replicas[0].set_frozen(true);
+        rig.replicas[2].set_frozen(is_other_frozen);
+        rig.pass_ms(200);
+        rig.report_as_former_version(1, Candidacy::default());
+        rig.successor_at_stop()
+    };
+    assert_eq!([true, false].map(successor), [Some(2), Some(1)]);
+}
+
+#[test]
+fn a_request_says_that_a_freeze_leaves_no_successor_c314() {
     let mut rig = Rig::with_priorities(&[50, 50, 50]);
-    rig.replicas[0].set_frozen(true);
+    [1, 2].into_iter().for_each(|node| rig.replicas[node].set_frozen(true));
     rig.pass_ms(200);
-    rig.report_as_former_version(1, Candidacy::default());
     rig.ask(0, Request::Lead { reply_to: reply_to(1), member: None });
     rig.pass_ms(2_000);
     assert_eq!(rig.take_done(), [Completion::Led { reply_to: reply_to(1), result: Err(NotLed::AcrossFreeze) }]);
-    assert_eq!(rig.successor_at_stop(), None);
 }
 
 #[test]
