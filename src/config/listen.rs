@@ -140,6 +140,10 @@ fn resolver(typed: &MergedSettings, port: (Port, bool), key: &str, address: &str
         let others = Vec::from_iter(others.iter().map(String::as_str));
         let mut warnings = Vec::new();
         match find_allowed(&typed, port, &key, &address, &others, &mut warnings) {
+            // While a private link is down, the default route takes its place, and may leave by a public interface.
+            Ok(Found { by_gateway: Some(ip), .. }) => Resolution::Refused(format!(
+                "the other members are reached from {ip} through a gateway, and only a restart listens on such an address"
+            )),
             Ok(Found { addresses: Ok(addresses), is_from_routes, .. }) => {
                 Resolution::Allowed { addresses, is_from_routes, open_access: open_access::among(&warnings) }
             }
@@ -159,6 +163,8 @@ struct Found {
     addresses: Result<Vec<SocketAddr>, String>,
     /// The name leads only to loopback, so the other addresses are those from which the other members are reached.
     is_from_routes: bool,
+    /// One of those addresses from which the members are reached only through a gateway.
+    by_gateway: Option<IpAddr>,
     /// The subject of a message that says that the addresses are exposed.
     exposed: String,
 }
@@ -177,14 +183,17 @@ fn find(
     let mut addresses = look_up(text);
     let mut exposed = format!("{setting} {text}");
     let mut warning = None;
+    let mut by_gateway = None;
     let hidden = addresses.as_ref().ok().filter(|addresses| !are_exposed(addresses)).map(|addresses| addresses[0].ip());
     match hidden {
         // Debian maps the machine's own name to a loopback address in /etc/hosts, which other machines cannot reach.
         Some(hidden) if is_name(&address) => {
             let hidden = format!("{host} is {hidden} on this machine, which other members cannot reach");
-            match reachable(find_routes(others.iter().map(|other| &**other))) {
+            let routes = Vec::from_iter(find_routes(others.iter().map(|other| &**other)));
+            match reachable(routes.iter().cloned()) {
                 Reachable::Enough => {}
                 Reachable::From(ips) => {
+                    by_gateway = ips.iter().copied().find(|&ip| !routes.contains(&Route::From { ip, is_direct: true }));
                     let outside: Vec<SocketAddr> = ips.iter().map(|ip| (*ip, port).into()).collect();
                     let ips = ips.iter().map(IpAddr::to_string).collect::<Vec<_>>().join(" and ");
                     exposed = format!("{setting}: {hidden}; the node has to listen on {}, which", joined(&outside));
@@ -213,7 +222,7 @@ fn find(
     // Both ports usually have the same host, so warn only once.
     warnings.extend(warning.filter(|warning| !warnings.contains(warning)));
     let is_from_routes = hidden.is_some() && addresses.as_ref().is_ok_and(|addresses| are_exposed(addresses));
-    Ok(Found { addresses, is_from_routes, exposed })
+    Ok(Found { addresses, is_from_routes, by_gateway, exposed })
 }
 
 /// Returns true if any of the addresses is not a loopback address.
@@ -245,8 +254,8 @@ fn reachable(routes: impl Iterator<Item = Route>) -> Reachable {
     for route in routes {
         match route {
             Route::Here => is_one_here = true,
-            Route::From(ip) if ips.contains(&ip) => {}
-            Route::From(ip) => ips.push(ip),
+            Route::From { ip, .. } if ips.contains(&ip) => {}
+            Route::From { ip, .. } => ips.push(ip),
             Route::None(why) => unknown = Some(why),
         }
     }
@@ -370,13 +379,14 @@ mod tests {
     #[test]
     fn a_node_on_loopback_is_reachable_if_the_others_are_on_its_machine() {
         let [one, two]: [IpAddr; 2] = [[10, 0, 0, 1].into(), [10, 0, 1, 1].into()];
+        let from = |ip| Route::From { ip, is_direct: true };
         let unknown = || Route::None("kv-2:7401 has no address".to_owned());
         for (routes, reached) in [
             (vec![], Reachable::Enough),
             (vec![Route::Here, Route::Here], Reachable::Enough),
             (vec![Route::Here, unknown()], Reachable::Enough),
-            (vec![Route::From(one), Route::From(one)], Reachable::From(vec![one])),
-            (vec![Route::From(one), unknown(), Route::From(two)], Reachable::From(vec![one, two])),
+            (vec![from(one), from(one)], Reachable::From(vec![one])),
+            (vec![from(one), unknown(), from(two)], Reachable::From(vec![one, two])),
             (vec![unknown(), unknown()], Reachable::Unknown("kv-2:7401 has no address".to_owned())),
         ] {
             assert_eq!(reachable(routes.clone().into_iter()), reached, "{routes:?}");

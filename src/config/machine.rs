@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
+use std::os::fd::AsFd as _;
 use std::sync::mpsc;
 use std::time::Duration;
 
@@ -18,8 +19,8 @@ use super::{missing, ConfigError};
 pub(super) enum Route {
     /// The member is on this machine.
     Here,
-    /// The member is reached from this local address.
-    From(IpAddr),
+    /// The member is reached from this local address, either within its network or through a gateway.
+    From { ip: IpAddr, is_direct: bool },
     /// The member is unreachable for the given reason: its name does not resolve, or there is no route.
     None(String),
 }
@@ -56,7 +57,7 @@ fn find_route(address: &str) -> Route {
     let mut why = String::new();
     for address in addresses {
         match source_address(address) {
-            Ok(from) => return Route::From(from),
+            Ok(ip) => return Route::From { ip, is_direct: is_direct(ip, address) },
             Err(error) => why = format!("no route to {}: {error}", address.ip()),
         }
     }
@@ -65,7 +66,7 @@ fn find_route(address: &str) -> Route {
 
 /// Determines how this machine reaches the other members. Those whose names get no timely answer may be left out.
 pub(super) fn find_routes<'a>(addresses: impl Iterator<Item = &'a str>) -> impl Iterator<Item = Route> {
-    ask_each(addresses, find_route, |route| matches!(route, Route::From(_))).into_values()
+    ask_each(addresses, find_route, |route| matches!(route, Route::From { .. })).into_values()
 }
 
 /// Asks a question about all addresses at once, and returns the answers by position. Once one answer `suffices`, the
@@ -103,6 +104,21 @@ fn source_address(to: SocketAddr) -> io::Result<IpAddr> {
     let socket = UdpSocket::bind((any, 0))?;
     socket.connect(to)?;
     Ok(socket.local_addr()?.ip())
+}
+
+/// Whether `to` is in the network of the local address `from`, so that no gateway lies between them.
+fn is_direct(from: IpAddr, to: SocketAddr) -> bool {
+    // Linux cannot be asked this for IPv6, whose networks have a prefix of 64 bits.
+    if let (IpAddr::V6(from), IpAddr::V6(to)) = (from, to.ip()) {
+        return from.segments()[..4] == to.segments()[..4];
+    }
+    let connect = || {
+        let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
+        raftkv::system::forbid_gateways(socket.as_fd())?;
+        socket.connect(to)?;
+        socket.local_addr()
+    };
+    connect().is_ok_and(|local| local.ip() == from)
 }
 
 /// Returns the id of the only member whose peer address belongs to this machine. `peers` names the list's source.

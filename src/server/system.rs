@@ -59,11 +59,18 @@ fn queued_bytes(socket: BorrowedFd<'_>, request: u16) -> io::Result<usize> {
 
 /// Sets the largest window that a TCP socket advertises.
 pub fn set_window_clamp(socket: BorrowedFd<'_>, bytes: libc::c_int) -> io::Result<()> {
-    let length = size_of_val(&bytes) as libc::socklen_t;
-    let level = libc::IPPROTO_TCP;
-    let name = libc::TCP_WINDOW_CLAMP;
-    // SAFETY: the descriptor is open, and the kernel reads `length` bytes, which is the size of `bytes`.
-    let result = unsafe { libc::setsockopt(socket.as_raw_fd(), level, name, (&raw const bytes).cast(), length) };
+    set_option(socket, libc::IPPROTO_TCP, libc::TCP_WINDOW_CLAMP, bytes)
+}
+
+/// Makes an IPv4 socket reach only the networks that this machine is directly connected to.
+pub fn forbid_gateways(socket: BorrowedFd<'_>) -> io::Result<()> {
+    set_option(socket, libc::SOL_SOCKET, libc::SO_DONTROUTE, 1)
+}
+
+fn set_option(socket: BorrowedFd<'_>, level: libc::c_int, name: libc::c_int, value: libc::c_int) -> io::Result<()> {
+    let length = size_of_val(&value) as libc::socklen_t;
+    // SAFETY: the descriptor is open, and the kernel reads `length` bytes, which is the size of `value`.
+    let result = unsafe { libc::setsockopt(socket.as_raw_fd(), level, name, (&raw const value).cast(), length) };
     if result != 0 {
         return Err(io::Error::last_os_error());
     }

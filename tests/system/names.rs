@@ -174,24 +174,33 @@ fn a_node_leaves_loopback_only_if_a_start_would_c330() {
 
 #[test]
 fn a_node_does_not_follow_the_default_route_into_another_network_c330() {
+    const FLAGS: &str = "--insecure --peers 0=kv-0:7400/kv-0:7401,1=10.99.0.2:7400/10.99.0.2:7401";
     let Some(folder) = inside() else { return };
     rename(&folder, "127.0.1.1 kv-0");
     change_address("add", "10.97.0.1");
     assert!(Command::new("ip")
-        .args("route add default dev own src 10.97.0.1".split(' '))
+        .args("route add default via 10.97.0.254".split(' '))
         .status()
         .expect("ip runs")
         .success());
-    let node = Named::spawn(&folder, "--insecure --peers 0=kv-0:7400/kv-0:7401,1=10.99.0.2:7400/10.99.0.2:7401");
+    let node = Named::spawn(&folder, FLAGS);
     wait_until(LONG, "the private socket", || TcpStream::connect("10.99.0.1:7400").is_ok());
 
     change_address("del", "10.99.0.1");
     let is_exposed = || [7400, 7401].iter().any(|port| TcpStream::connect(("10.97.0.1", *port)).is_ok());
-    wait_until(LONG, "the reason", || node.log().contains("from 10.97.0.1, in another network") || is_exposed());
+    wait_until(LONG, "the reason", || node.log().contains("from 10.97.0.1 through a gateway") || is_exposed());
     assert!(!is_exposed(), "{}", node.log());
 
     change_address("add", "10.99.0.11");
     wait_until(LONG, "the new address in the old network", || TcpStream::connect("10.99.0.11:7400").is_ok());
+
+    // A start before the private network takes the default route, and must leave it when that network arrives.
+    drop(node);
+    change_address("del", "10.99.0.11");
+    let _node = Named::spawn(&folder, FLAGS);
+    wait_until(LONG, "the socket of the default route", is_exposed);
+    change_address("add", "10.99.0.1");
+    wait_until(LONG, "only the private socket", || TcpStream::connect("10.99.0.1:7400").is_ok() && !is_exposed());
 }
 
 #[test]

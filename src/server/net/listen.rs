@@ -43,7 +43,7 @@ pub enum Resolution {
     /// It would listen on those of the `addresses` that the machine has, with these warnings about open access.
     /// `is_from_routes` means that the name leads to loopback, and the rest comes from the routes to the other members.
     Allowed { addresses: Vec<SocketAddr>, is_from_routes: bool, open_access: Vec<String> },
-    /// It would be refused, with this message.
+    /// It would be refused, or a running node must not follow it. The message says why.
     Refused(String),
     /// The lookup has failed, or there is no name to look up.
     Unknown,

@@ -9,7 +9,7 @@ mod reach;
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
+use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex, Weak};
@@ -61,7 +61,8 @@ struct AddressLoop {
     /// The last successful lookup of each endpoint's name.
     resolved: Vec<Resolution>,
     advertised: Advertised,
-    /// The sockets of the start, which stay open for as long as the machine has their addresses.
+    /// The sockets of the start, which stay open for as long as the machine has their addresses. One that a
+    /// route has chosen does not, because the start may have come before the private network.
     started_with: Vec<SocketAddr>,
 }
 
@@ -195,16 +196,6 @@ impl AddressLoop {
         };
         let port = bound.endpoint.port;
         let before = bound.addresses();
-        // While a private link is down, the default route takes its place, and may leave by a public interface.
-        let is_elsewhere = |new: &&SocketAddr| {
-            reach::is_outside(new) && !before.iter().any(|old| are_in_one_network(old.ip(), new.ip()))
-        };
-        if let Some(new) = addresses.iter().find(is_elsewhere).filter(|_| is_from_routes) {
-            let ip = new.ip();
-            return Err(format!(
-                "the other members are now reached from {ip}, in another network; a restart listens there"
-            ));
-        }
         let mut local = Vec::from_iter(addresses.iter().copied().filter(|address| has_address(*address) == Some(true)));
         for address in &mut local {
             // The settings may have left the number of the port to the system.
@@ -223,7 +214,9 @@ impl AddressLoop {
         // new address every day. A name that was wrong for a moment must not leave a port open either.
         if local.iter().any(is_bound) {
             let is_named = |old: &SocketAddr| addresses.iter().any(|named| named.ip() == old.ip());
-            let is_kept = |old: &SocketAddr| self.started_with.contains(old) && has_address(*old) != Some(false);
+            let is_kept = |old: &SocketAddr| {
+                !is_from_routes && self.started_with.contains(old) && has_address(*old) != Some(false)
+            };
             let replaced = before.into_iter().filter(|old| !is_named(old) && !is_kept(old));
             replaced.for_each(|old| bound.close(old));
         }
@@ -237,14 +230,5 @@ impl AddressLoop {
         let mut state = lock(&self.process.addresses.state);
         state.open_access.extend(open_access.iter().cloned());
         state.admits_any_host |= self.process.config.admits_any_host_at(endpoint, address);
-    }
-}
-
-/// Whether both addresses are in one /24 or /64 network, as two from the same DHCP server or router usually are.
-fn are_in_one_network(one: IpAddr, other: IpAddr) -> bool {
-    match (one.to_canonical(), other.to_canonical()) {
-        (IpAddr::V4(one), IpAddr::V4(other)) => one.octets()[..3] == other.octets()[..3],
-        (IpAddr::V6(one), IpAddr::V6(other)) => one.segments()[..4] == other.segments()[..4],
-        _ => false,
     }
 }
