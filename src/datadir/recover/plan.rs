@@ -242,9 +242,13 @@ impl Plan {
 
     fn restart(&self, restart: &Restart, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Restart { first, later, .. } = restart;
-        match self.comparison.is_one_history() {
+        let unread = Vec::from_iter(self.rows.iter().filter(|row| row.found.is_err()));
+        match self.comparison.is_one_history() && unread.is_empty() {
             true => writeln!(f, "\nThese directories can elect a leader that has the writes of them all.")?,
             false => writeln!(f, "\nThese directories can elect a leader that has the most recent log.")?,
+        }
+        for Row { dir, .. } in unread {
+            writeln!(f, "{} could not be read, so keep it: it may have further writes.", word(dir))?;
         }
         if self.is_lossless(restart) {
             writeln!(f, "Nothing is lost, provided that {CONDITION}.")?;

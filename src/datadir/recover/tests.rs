@@ -56,6 +56,11 @@ fn node_in(mut identity: ClusterIdentity, disk: &Disk, id: u32, terms: &[u64]) -
 
 /// Returns the plan for a cluster of three whose logs have these terms. No directory shows that it is a copy.
 fn plan_for(logs: [&[u64]; 3]) -> Plan {
+    let (disk, dirs) = three_nodes(logs);
+    plan_on(&disk, &dirs).expect("all can be read")
+}
+
+fn three_nodes(logs: [&[u64]; 3]) -> (Disk, Vec<PathBuf>) {
     // A node's disk id is the same on every virtual disk.
     let scratch = disk();
     let mut identity = identity();
@@ -65,7 +70,7 @@ fn plan_for(logs: [&[u64]; 3]) -> Plan {
     }
     let disk = disk();
     let dirs = Vec::from_iter(logs.iter().zip(0..).map(|(terms, id)| node_in(identity.clone(), &disk, id, terms)));
-    plan_on(&disk, &dirs).expect("all can be read")
+    (disk, dirs)
 }
 
 fn disk() -> Disk {
@@ -259,6 +264,14 @@ fn what_is_before_the_damage_can_be_saved() {
         saved.json()["damage"].is_string() && saved.to_string().contains("revisions from 4 on are missing"),
         "{saved}"
     );
+}
+
+#[test]
+fn a_start_is_not_said_to_have_the_writes_of_a_log_that_cannot_be_read_c283() {
+    let (disk, dirs) = three_nodes([&[1], &[1], &[1, 1]]);
+    disk.open(&dirs[2].join("log-0000000000000001")).and_then(|file| file.write_at(0, b"x")).expect("it is there");
+    let text = plan_on(&disk, &dirs).expect("two can be read").to_string();
+    assert!(text.contains("/node-2 could not be read, so keep it") && !text.contains("writes of them all"), "{text}");
 }
 
 #[test]
