@@ -48,6 +48,7 @@ pub mod member_list;
 pub mod members;
 pub mod memory;
 pub mod message;
+pub mod pair;
 pub mod password;
 pub mod program;
 pub mod receipt;
@@ -96,4 +97,5 @@ pub const VERSION_MAX: u16 = 1;
 ///    - The times of revisions [follow a clock that is set back](timeline::CLOCK_CORRECTION_LEVEL).
 /// 9. [Large transactions](transaction::Transaction::is_large), and the longer values that they write. A cluster reaches
 ///    this level only with the first of them.
-pub const FEATURE_LEVEL: u32 = 9;
+/// 10. Two voters can have a [witness](pair). A cluster reaches this level only when one is set.
+pub const FEATURE_LEVEL: u32 = 10;

@@ -103,6 +103,20 @@ mod switch {
         FirstCallerIsOriginal, "first-caller-is-original", "a member is accepted at a new address although it may still run at its old one (C-77)";
         ShortCopyVotes, "short-copy-votes", "a copy that lacks the end of its log votes like any node (C-280)";
         RollbackIgnored, "rollback-ignored", "nobody notices when a node's log is rolled back without a restart of its process (C-78)";
+        // two members and a witness
+        ClaimWithoutRefusal, "claim-without-refusal", "a claim trusts a store that has never refused a write (C-380)";
+        MarkerUnread, "marker-unread", "a claim does not read the marker (C-380)";
+        MarkerReadFirst, "marker-read-first", "a claim reads the marker before the ticket (C-380)";
+        AloneInAnyEpoch, "alone-in-any-epoch", "a member goes on alone with the ticket of an epoch that has ended (C-381)";
+        AloneInSameTerm, "alone-in-same-term", "a member goes on alone without a new term (C-381)";
+        AloneAsAfterTransfer, "alone-as-after-transfer", "a member goes on alone without extending the leases (C-381)";
+        AloneDespitePromise, "alone-despite-promise", "a member goes on alone while the other may have a read lease (C-382)";
+        CopyClaims, "copy-claims", "a process claims before it knows that its log is current (C-383)";
+        DemotionSentEarly, "demotion-sent-early", "a demotion is sent before it is durable (C-384)";
+        ArmsWhileArmed, "arms-while-armed", "an epoch begins before both members have stored the end of the last (C-385)";
+        ArmedVotersChange, "armed-voters-change", "one entry disarms a pair and changes its voters (C-386)";
+        AnyDemotionFollows, "any-demotion-follows", "a voter takes a snapshot in which it is demoted in an earlier epoch (C-387)";
+        CopyLeadsAlone, "copy-leads-alone", "a sole voter with a witness leads after a start without a proof (C-388)";
         // replication
         AnswerBeforeSync, "answer-early", "messages that must wait for a sync are sent before it (C-10)";
         AckBeforeSync, "ack-before-sync", "a follower acknowledges entries that are not durable (C-11)";

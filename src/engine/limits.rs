@@ -328,3 +328,20 @@ pub const FORWARD_OVERHEAD_BYTES: usize = 256;
 pub const FORWARD_RESULT_GRACE_MS: u64 = 250;
 /// Delay before forwarding again after a node replied that it is not the leader, in milliseconds, unless another leader is known sooner.
 pub const FORWARD_RETRY_MS: u64 = 20;
+
+/// How long the other voter of a pair may be disconnected before this one claims. A broken connection is back sooner.
+pub const PARTNER_DISCONNECTED_MS: u64 = 250;
+/// How long a request to the witness may take before it is repeated.
+pub const WITNESS_TIMEOUT_MS: u64 = 2_000;
+/// The first pause after a request to the witness has failed. It doubles with each further failure.
+pub const WITNESS_RETRY_MS_MIN: u64 = 50;
+/// The longest of those pauses.
+pub const WITNESS_RETRY_MS_MAX: u64 = 2_000;
+/// How often the leader of a pair checks that the ticket can still be won.
+pub const WITNESS_INSPECTION_MS: u64 = 10_000;
+/// The election timeouts for which a pair stays disarmed, so that a refused change of its voters can be repeated.
+pub const DISARMED_FOR_CHANGE_TIMEOUTS: u64 = 4;
+/// A member of a pair that is demoted within this time of its last promotion is put on probation.
+pub const DEMOTED_AGAIN_MS: u64 = 600_000;
+/// The longest probation, in election timeouts.
+pub const PROBATION_TIMEOUTS_MAX: u64 = 64;

@@ -68,7 +68,7 @@ impl Raft {
 
     /// Whether this node may begin a campaign, by its timer or at a leader's request.
     pub(super) fn may_campaign(&self, now: Time) -> bool {
-        self.is_voter() && !self.timers.is_withdrawn && !self.is_sync_overdue(now)
+        self.is_voter() && !self.timers.is_withdrawn && !self.is_sync_overdue(now) && self.ticket_to_check().is_none()
     }
 
     /// The next timer deadline of a follower or candidate.
@@ -437,7 +437,7 @@ impl Raft {
 
     /// Schedules an early PreVote, delayed by this node's rank: its position by id among the remaining voters. The survivors therefore
     /// campaign one after another and do not split the vote.
-    fn start_early(&mut self, now: Time, lost: Option<NodeId>) {
+    pub(super) fn start_early(&mut self, now: Time, lost: Option<NodeId>) {
         let (own, configuration) = (self.settings.id, self.configuration().clone());
         let others = configuration.voters.iter().filter(|voter| Some(voter.id) != lost);
         let rank = others.take_while(|voter| voter.id != own).count() as u64;

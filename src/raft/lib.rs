@@ -130,6 +130,7 @@
 //! | `transfer` | thesis 3.10 | Handing the leadership over. |
 //! | `rounds`, `read_lease` | thesis 6.4 | Numbered heartbeats, which confirm reads. |
 //! | `rollbacks`, `short_copy` | ours | Data directories that have lost entries. |
+//! | `pair` | ours | Two voters, either of which can go on alone. |
 //! | `digests` | ours | Comparing the nodes' states. |
 //! | `backoff`, `contact`, `pacing` | ours | Timers and windows for slow disks and narrow links. |
 //! | `capacity`, `fitness`, `slow_leader`, `stalls` | ours | Members whose disks are full, slow or hung. |
@@ -148,6 +149,7 @@ mod log;
 mod membership;
 mod memory_usage;
 mod pacing;
+mod pair;
 #[cfg(debug_assertions)]
 mod planted_bugs;
 mod progress;
@@ -178,6 +180,7 @@ use digests::{Comparison, Digests};
 use election::Timers;
 use log::Log;
 use membership::{Configurations, Pace};
+use pair::Pair;
 use progress::Progress;
 use random::Random;
 use read_lease::ReadLease;
@@ -267,6 +270,7 @@ pub struct Raft {
     refuted: Option<(NodeId, Term)>,
     /// `None` unless this node lacks entries that it may have acknowledged (C-280).
     short_copy: Option<ShortCopy>,
+    pair: Pair,
 
     /// The messages that may leave with the next `ready`.
     outbox: Vec<Envelope>,
@@ -362,6 +366,8 @@ pub struct Leader {
     electors: Vec<NodeId>,
     /// A follower that holds more entries of this term than this leader does, which proves that the leader's log has lost entries (C-78).
     outrun_by: Option<NodeId>,
+    /// No entries are sent until this index is durable: see [`Raft::withholds_entries`].
+    withheld: Index,
 }
 
 impl Campaign {
@@ -410,6 +416,7 @@ impl Leader {
             pace: Pace::default(),
             electors: raft.electors(),
             outrun_by: None,
+            withheld: Index(0),
         }
     }
 
@@ -473,6 +480,7 @@ impl Raft {
             campaigns: 0,
             refuted: None,
             short_copy,
+            pair: Pair::NEW,
             outbox: Vec::new(),
             waiting: Vec::new(),
             spare: Vec::new(),
@@ -562,6 +570,9 @@ impl Raft {
     fn derive(&mut self, now: Time, ready: &mut Ready, deliver: fn(&mut Raft, &mut Vec<Entry>)) {
         ready.clear();
         if self.stop.is_none() {
+            if let Some(ticket) = self.pair.ticket {
+                self.use_ticket(now, ticket);
+            }
             let compacted = self.compact(now);
             self.replicate(now);
             // TIMEOUT_NOW follows this batch's AppendEntries, because a later one would cancel it (C-39).
@@ -606,6 +617,7 @@ impl Raft {
             Role::Leader(_) => self.leader_deadline(),
             _ => self.election_deadline().min(self.forwarded_deadline()),
         }
+        .min(self.pair.acts_at)
     }
 
     /// Leader: the current cluster time (C-25), which an entry appended now would carry.

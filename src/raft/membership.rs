@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use base::time::{Span, Time};
 use base::{limits, sabotage};
-use protocol::roster::Membership;
+use protocol::pair::Composition;
 use protocol::{Entry, EntryHeader, EntryId, EntryKind, Incarnation, Index, NodeId, Sequence};
 
 use super::progress::Progress;
@@ -15,17 +15,17 @@ use super::{quorum, Raft, Role};
 #[derive(Clone, Debug)]
 pub(super) struct Configurations {
     /// Sorted by index and never empty. The first comes from the snapshot, the cluster identity, or a later committed entry.
-    configurations: Vec<(Index, Arc<Membership>)>,
+    configurations: Vec<(Index, Arc<Composition>)>,
     /// The last entry that is marked as adding a second voter, or 0 (C-38).
-    pub(super) growth: Index,
+    growth: Index,
 }
 
 impl Configurations {
     /// `first` is the configuration in force at `applied`, and `later` holds those of the entries after it.
     pub(super) fn new(
         applied: Index,
-        first: Arc<Membership>,
-        later: Vec<(Index, Arc<Membership>)>,
+        first: Arc<Composition>,
+        later: Vec<(Index, Arc<Composition>)>,
         growth: Index,
     ) -> Self {
         let mut configurations = vec![(applied, first)];
@@ -35,7 +35,7 @@ impl Configurations {
     }
 
     /// The configuration in force.
-    pub(super) fn current(&self) -> &Arc<Membership> {
+    pub(super) fn current(&self) -> &Arc<Composition> {
         &self.configurations.last().expect("there is one").1
     }
 
@@ -53,12 +53,12 @@ impl Configurations {
     }
 
     /// The newest configuration at or below `commit`.
-    pub(super) fn committed(&self, commit: Index) -> &Arc<Membership> {
+    pub(super) fn committed(&self, commit: Index) -> &Arc<Composition> {
         let committed = self.configurations.iter().rev().find(|(index, _)| *index <= commit);
         &committed.unwrap_or(&self.configurations[0]).1
     }
 
-    fn push(&mut self, index: Index, configuration: Arc<Membership>, is_growth: bool) {
+    fn push(&mut self, index: Index, configuration: Arc<Composition>, is_growth: bool) {
         assert!(index > self.index(), "entries are appended in order");
         if is_growth {
             self.growth = index;
@@ -76,7 +76,7 @@ impl Configurations {
     }
 
     /// Records a snapshot that ends at `index`. The snapshot replaces the log up to `index` if `keeps_tail`, and the whole log otherwise.
-    fn cover(&mut self, index: Index, configuration: Arc<Membership>, keeps_tail: bool) {
+    fn cover(&mut self, index: Index, configuration: Arc<Composition>, keeps_tail: bool) {
         self.configurations.retain(|(at, _)| keeps_tail && *at > index);
         self.configurations.insert(0, (index, configuration));
     }
@@ -102,17 +102,17 @@ const PACE: Span = Span::millis(500);
 
 impl Raft {
     /// The configuration in force, committed or not.
-    pub fn configuration(&self) -> &Arc<Membership> {
+    pub fn configuration(&self) -> &Arc<Composition> {
         self.membership.current()
     }
 
     /// The newest configuration that is known to be committed.
-    pub fn committed_configuration(&self) -> &Arc<Membership> {
+    pub fn committed_configuration(&self) -> &Arc<Composition> {
         self.membership.committed(self.commit)
     }
 
     /// The configuration at the last applied entry, which a snapshot of the state machine records.
-    pub fn applied_configuration(&self) -> &Arc<Membership> {
+    pub fn applied_configuration(&self) -> &Arc<Composition> {
         self.membership.committed(self.applied)
     }
 
@@ -123,8 +123,12 @@ impl Raft {
 
     /// Leader: whether this learner has been in sync for a whole election timeout.
     pub fn has_caught_up(&self, now: Time, member: NodeId) -> bool {
-        let timeout = self.settings.tuning.election_timeout_min;
-        self.in_sync_since(now, member).is_some_and(|since| now.since(since) >= timeout)
+        self.has_been_in_sync(now, member, self.settings.tuning.election_timeout_min)
+    }
+
+    /// Leader: whether this learner has been in sync for the whole of `span`.
+    pub fn has_been_in_sync(&self, now: Time, member: NodeId, span: Span) -> bool {
+        self.in_sync_since(now, member).is_some_and(|since| now.since(since) >= span)
     }
 
     fn in_sync_since(&self, now: Time, member: NodeId) -> Option<Time> {
@@ -170,7 +174,7 @@ impl Raft {
 
     /// Leader: appends a new configuration, which takes effect immediately (C-29). The change may add or remove at most one voter, and must
     /// not remove this node.
-    pub fn change(&mut self, now: Time, configuration: Membership) -> Result<EntryId, ChangeRefused> {
+    pub fn change(&mut self, now: Time, mut configuration: Composition) -> Result<EntryId, ChangeRefused> {
         if !self.is_leader() {
             return Err(ChangeRefused::NotLeader { leader: self.leader() });
         }
@@ -178,6 +182,16 @@ impl Raft {
         if !is_settled || !sabotage!(TwoChangesAtOnce, self.is_configuration_committed(), true) {
             return Err(ChangeRefused::Busy);
         }
+        self.fit_pairing(&mut configuration)?;
+        self.append_configuration(now, configuration)
+    }
+
+    /// Like [`Raft::change`], but without its waits and its rules for a pair.
+    pub(super) fn append_configuration(
+        &mut self,
+        now: Time,
+        configuration: Composition,
+    ) -> Result<EntryId, ChangeRefused> {
         let (current, own) = (self.configuration(), (self.settings.id, self.settings.incarnation));
         assert!(configuration.is_sound() && configuration.places() <= limits::MEMBERS_MAX, "{configuration:?}");
         assert!(
@@ -195,6 +209,9 @@ impl Raft {
             ProposeError::NotLeader { leader } => ChangeRefused::NotLeader { leader },
         })?;
         self.membership.push(id.index, Arc::new(configuration), is_growth);
+        if let (true, Role::Leader(leader)) = (is_growth, &mut self.role) {
+            leader.withheld = sabotage!(GrowthSentEarly, id.index, leader.withheld);
+        }
         self.reconfigure(now);
         Ok(id)
     }
@@ -233,7 +250,7 @@ impl Raft {
     pub(super) fn take_configurations(&mut self, now: Time, end: Index, entries: &[Entry]) {
         let mut has_changed = self.membership.truncate_after(end);
         for entry in entries.iter().filter(|entry| entry.header.kind == EntryKind::Configuration) {
-            let configuration = Membership::decode(&entry.body).expect("it was read before");
+            let configuration = Composition::decode(&entry.body).expect("it was read before");
             self.membership.push(entry.header.id.index, Arc::new(configuration), entry.header.is_growth());
             has_changed = true;
         }
@@ -247,7 +264,7 @@ impl Raft {
         &mut self,
         now: Time,
         index: Index,
-        configuration: Arc<Membership>,
+        configuration: Arc<Composition>,
         keeps_tail: bool,
     ) {
         self.membership.cover(index, configuration, keeps_tail);
@@ -283,8 +300,8 @@ impl Raft {
 }
 
 /// Counts the voters that are in only one of the two configurations. A node with a different incarnation counts as a different voter.
-fn voters_changed(before: &Membership, after: &Membership) -> usize {
-    let lacks = |configuration: &Membership, others: &Membership| {
+pub(super) fn voters_changed(before: &Composition, after: &Composition) -> usize {
+    let lacks = |configuration: &Composition, others: &Composition| {
         let is_there =
             |id, incarnation| others.voters.iter().any(|voter| (voter.id, voter.incarnation) == (id, incarnation));
         configuration.voters.iter().filter(|voter| !is_there(voter.id, voter.incarnation)).count()
@@ -296,7 +313,7 @@ fn voters_changed(before: &Membership, after: &Membership) -> usize {
 pub(super) fn are_valid(entries: &[Entry]) -> bool {
     let mut configurations = entries.iter().filter(|entry| entry.header.kind == EntryKind::Configuration);
     configurations.all(|entry| {
-        Membership::decode(&entry.body)
+        Composition::decode(&entry.body)
             .is_ok_and(|configuration| configuration.is_sound() && configuration.places() <= limits::MEMBERS_MAX)
     })
 }

@@ -109,7 +109,8 @@ impl Raft {
     /// Follower: promises not to vote for the next `asked_us` microseconds, and returns the span actually promised. The promise is capped at the
     /// span stored on disk, because after a restart the node waits only that long before it votes.
     pub(super) fn promise(&mut self, now: Time, asked_us: u64) -> u64 {
-        let stored = self.durable_hard_state.lease_span_us;
+        // The holder of a ticket waits for its promises to end, so it must not renew them (C-382).
+        let stored = if self.pair.ticket.is_some() { 0 } else { self.durable_hard_state.lease_span_us };
         let span_us = asked_us.min(stored).min(self.lease_span().as_micros());
         if span_us > 0 {
             self.timers.promised_until = self.timers.promised_until.max(now + Span::micros(span_us));

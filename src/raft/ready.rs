@@ -6,7 +6,7 @@ use base::time::Span;
 use bytes::Bytes;
 use protocol::format::{ClusterIdentity, HardState};
 use protocol::message::{Envelope, SnapshotOffer};
-use protocol::roster::Membership;
+use protocol::pair::Composition;
 use protocol::{
     Chain, ClusterId, Entry, EntryId, EntryKind, Incarnation, Index, NodeId, Position, Sequence, SessionId, Term,
     UserId,
@@ -94,9 +94,9 @@ pub struct Recovered {
     /// The newest entries, consecutive, ending at `last`; may be empty.
     pub tail: Vec<Entry>,
     /// The configuration at `applied`, taken from the snapshot or else from the cluster identity.
-    pub configuration: Arc<Membership>,
+    pub configuration: Arc<Composition>,
     /// The configurations in the entries after `applied`, in log order (C-28).
-    pub changes: Vec<(Index, Arc<Membership>)>,
+    pub changes: Vec<(Index, Arc<Composition>)>,
     /// The last entry that is marked as adding a second voter, or 0 (C-38).
     pub growth: Index,
     /// If this node runs on a copy of its files: the last entry that the original is known to have had (C-280).
@@ -114,7 +114,7 @@ impl Recovered {
             runs: Vec::new(),
             last: base,
             tail: Vec::new(),
-            configuration: Arc::new(Membership::of(identity)),
+            configuration: Arc::new(Composition::of(identity)),
             changes: Vec::new(),
             growth: Index(0),
             mark: None,
@@ -201,6 +201,8 @@ pub enum ChangeRefused {
     },
     /// The leader cannot make a change now: another is in progress, no entry of this term is committed yet, or proposals are blocked.
     Busy,
+    /// The change would alter the voters or the epoch of an armed pair, which must be disarmed first (C-385, C-386).
+    Armed,
 }
 
 /// The output of the Raft core: the work that the driver must do for the inputs so far.

@@ -371,6 +371,7 @@ impl Raft {
             "after the term's start, entries are of the term"
         );
         self.commit_up_to(on_majority);
+        self.note_own_commit();
     }
 
     /// Leader: whether too few followers have acknowledged new entries, so that syncing the leader's own log would not commit anything.
@@ -459,6 +460,7 @@ impl Raft {
         self.commit = self.commit.max(append.commit.min(verified));
         self.heard_commit = self.heard_commit.max(append.commit);
         self.end_backoff_if_settled();
+        self.note_leader_commit(append);
         if append.lease_span_us > 0 {
             self.store_lease_span();
         }

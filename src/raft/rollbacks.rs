@@ -12,9 +12,10 @@ use base::sabotage;
 use base::time::Time;
 use protocol::configuration::RemovedDisk;
 use protocol::message::{AppendReply, Envelope, Message};
-use protocol::roster::Membership;
+use protocol::pair::Composition;
 use protocol::{Chain, EntryId, Index, NodeId, Round, Term};
 
+use super::pair::may_have_demoted;
 use super::progress::Progress;
 use super::{Raft, Role};
 use crate::limits;
@@ -24,20 +25,25 @@ use crate::limits;
 pub const REFUTED: Round = Round(u64::MAX);
 
 /// Whether the configuration `later` can have come from `settled` by membership changes. Entries cannot be compared
-/// with a snapshot, but its members can: a voter loses its vote only by a removal, and a final removal stays on record.
-pub fn can_follow(settled: &Membership, later: &Membership) -> bool {
+/// with a snapshot, but its members can: a voter loses its vote only by a removal or a demotion, and a final removal
+/// stays on record.
+pub fn can_follow(settled: &Composition, later: &Composition) -> bool {
     let was_known = |disk: &RemovedDisk| {
         settled.removed.iter().any(|known| (known.node, known.incarnation) == (disk.node, disk.incarnation))
     };
     let is_partial = may_lack_removals(later);
     let may_have_left = |id| later.removed.iter().any(|disk| !was_known(disk) && (disk.node == id || is_partial));
-    let keeps_voters = settled.voters.iter().all(|voter| later.is_voter(voter.id) || may_have_left(voter.id));
+    let may_be_demoted = |id| later.member(id).is_some() && may_have_demoted(settled, later);
+    let keeps_voters = settled
+        .voters
+        .iter()
+        .all(|voter| later.is_voter(voter.id) || may_have_left(voter.id) || may_be_demoted(voter.id));
     let keeps_removals = settled.removed.iter().all(|disk| !disk.is_final || later.removed.contains(disk));
     keeps_voters && (keeps_removals || is_partial)
 }
 
 /// Whether old removals may have been dropped from the configuration. A disk that returns leaves a full list one short.
-pub fn may_lack_removals(members: &Membership) -> bool {
+pub fn may_lack_removals(members: &Composition) -> bool {
     members.removed.len() + 1 >= limits::REMOVED_DISKS_KEPT
 }
 
@@ -72,7 +78,7 @@ impl Raft {
     }
 
     /// The configuration at the settled index.
-    pub fn settled_configuration(&self) -> &Arc<Membership> {
+    pub fn settled_configuration(&self) -> &Arc<Composition> {
         self.membership.committed(self.settled_index())
     }
 
@@ -106,10 +112,10 @@ impl Raft {
         self.send(leader, Message::AppendReply(AppendReply { round: REFUTED, ..AppendReply::default() }));
     }
 
-    /// Leader: whether the entry that adds the second voter is not durable yet. No entries are sent until it is, so
-    /// that a node which holds that entry knows that no crash can take it back.
+    /// Leader: whether an entry that adds or demotes the second voter is not durable yet. No entries are sent until it
+    /// is, so that a node which holds that entry knows that no crash can take it back (C-38, C-384).
     pub(super) fn withholds_entries(&self) -> bool {
-        sabotage!(GrowthSentEarly, self.membership.growth > self.log.durable(), false)
+        matches!(&self.role, Role::Leader(leader) if leader.withheld > self.log.durable())
     }
 
     /// Whether this node is the leader and was elected without the vote of `node`.

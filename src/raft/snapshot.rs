@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use base::time::{Span, Time};
 use protocol::message::{Message, SnapshotOffer};
-use protocol::roster::Membership;
+use protocol::pair::Composition;
 use protocol::{Index, NodeId, Position};
 
 use super::progress::{Progress, State};
@@ -122,7 +122,7 @@ impl Raft {
     /// Installs the snapshot requested by [`Ready::fetch_snapshot`](super::Ready::fetch_snapshot), once it is fetched, verified and durable.
     /// `bytes` is its file size and `configuration` is the membership that it records. Unless the result is [`Installed::Ignored`], the state
     /// machine is at `end` from now on.
-    pub fn install(&mut self, now: Time, end: Position, bytes: u64, configuration: Arc<Membership>) -> Installed {
+    pub fn install(&mut self, now: Time, end: Position, bytes: u64, configuration: Arc<Composition>) -> Installed {
         self.snapshots.fetch = Fetch::default();
         let index = end.id.index;
         if let Some(text) = self.contradiction(end) {

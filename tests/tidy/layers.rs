@@ -34,7 +34,7 @@ const REPLICA_LAYERS: &[&[&str]] = &[
     &["appender", "memory", "watches"],
     &["apply", "disks", "reads", "relay", "snapshots"],
     &["history", "membership", "renewals"],
-    &["writes"],
+    &["witness", "writes"],
     &["local"],
     &["member"],
     &["forming"],

@@ -9,6 +9,7 @@ mod forward;
 mod history;
 mod members;
 mod outcome;
+mod pair;
 mod program;
 mod receipt;
 mod reply;

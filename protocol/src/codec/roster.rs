@@ -27,45 +27,56 @@ const FAILED: u8 = 7;
 impl Membership {
     /// Returns the number of bytes that [`Membership::encode`] appends.
     pub fn encoded_len(&self) -> usize {
-        let listing = |listing: &Listing| LISTING_BYTES + listing.description.encoded_len();
-        let listings: usize = self.roster.listings.iter().map(listing).sum();
-        self.configuration.encoded_len() + if self.roster == Roster::default() { 0 } else { 8 + listings }
+        self.configuration.encoded_len() + if self.roster == Roster::default() { 0 } else { roster_len(&self.roster) }
     }
 
     /// Appends the configuration and, unless it is empty, the roster.
     pub fn encode(&self, out: &mut impl BufMut) {
         self.configuration.encode(out);
-        if self.roster == Roster::default() {
-            return;
+        if self.roster != Roster::default() {
+            put_roster(out, &self.roster);
         }
-        out.put_u32_le(self.roster.next_id);
-        put_list(out, &self.roster.listings, |out, listing| {
-            let is_learner = if listing.is_learner { IS_LEARNER } else { 0 };
-            let has_started = if listing.has_started { HAS_STARTED } else { 0 };
-            out.put_u32_le(listing.id.0);
-            out.put_slice(&[is_learner | has_started, 0, 0, 0]);
-            listing.description.encode(out);
-        });
     }
 
-    /// Decodes the body of a configuration entry. Trailing bytes are an error.
+    /// Decodes the body of a configuration entry. Trailing bytes are an error, so an entry with a pairing needs
+    /// [`Composition::decode`](crate::pair::Composition::decode).
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut fields = Fields::new(bytes);
         let configuration = configuration(&mut fields)?;
         if fields.rest().is_empty() {
             return Ok(configuration.into());
         }
-        let next_id = fields.u32("next id")?;
-        let listings = fields.list(LISTING_BYTES + DESCRIPTION_BYTES_MIN, "listings", |fields| {
-            let id = NodeId(fields.u32("listed id")?);
-            let flags = fields.flags(IS_LEARNER | HAS_STARTED, "listing flags")?;
-            fields.zeroes(3, "listing reserved")?;
-            let description = Description::decode(fields)?;
-            Ok(Listing { id, is_learner: flags & IS_LEARNER != 0, has_started: flags & HAS_STARTED != 0, description })
-        })?;
+        let roster = roster(&mut fields)?;
         fields.end()?;
-        Ok(Self { configuration, roster: Roster { next_id, listings } })
+        Ok(Self { configuration, roster })
     }
+}
+
+pub(super) fn roster_len(roster: &Roster) -> usize {
+    8 + roster.listings.iter().map(|listing| LISTING_BYTES + listing.description.encoded_len()).sum::<usize>()
+}
+
+pub(super) fn put_roster(out: &mut impl BufMut, roster: &Roster) {
+    out.put_u32_le(roster.next_id);
+    put_list(out, &roster.listings, |out, listing| {
+        let is_learner = if listing.is_learner { IS_LEARNER } else { 0 };
+        let has_started = if listing.has_started { HAS_STARTED } else { 0 };
+        out.put_u32_le(listing.id.0);
+        out.put_slice(&[is_learner | has_started, 0, 0, 0]);
+        listing.description.encode(out);
+    });
+}
+
+pub(super) fn roster(fields: &mut Fields<'_>) -> Result<Roster, DecodeError> {
+    let next_id = fields.u32("next id")?;
+    let listings = fields.list(LISTING_BYTES + DESCRIPTION_BYTES_MIN, "listings", |fields| {
+        let id = NodeId(fields.u32("listed id")?);
+        let flags = fields.flags(IS_LEARNER | HAS_STARTED, "listing flags")?;
+        fields.zeroes(3, "listing reserved")?;
+        let description = Description::decode(fields)?;
+        Ok(Listing { id, is_learner: flags & IS_LEARNER != 0, has_started: flags & HAS_STARTED != 0, description })
+    })?;
+    Ok(Roster { next_id, listings })
 }
 
 impl Description {

@@ -10,7 +10,7 @@ use base::time::{Span, Time};
 use kv::Restored;
 use log::info;
 use protocol::format::{negotiate, Hello, HelloReply, Purpose};
-use protocol::roster::Membership;
+use protocol::pair::Composition;
 use protocol::snapshot::{Chunk, Transfer};
 use protocol::{snapshot as wire, Frame, Index, NodeId};
 use storage::snapshot::{Offer, Progress, SnapshotReceiver};
@@ -34,7 +34,7 @@ pub struct Wanted {
     /// The memory limit in bytes. A snapshot that would need more is stored but not loaded.
     memory_max: u64,
     /// The configuration from which the snapshot's must have come.
-    settled: Arc<Membership>,
+    settled: Arc<Composition>,
 }
 
 /// Fetches one snapshot at a time.

@@ -10,7 +10,7 @@ use base::limits::memory::Budgets;
 use kv::{Prediction, Restored, Store, Users};
 use log::{info, warn};
 use protocol::format::ClusterIdentity;
-use protocol::roster::Membership;
+use protocol::pair::Composition;
 use protocol::{Incarnation, Index, Position};
 use storage::snapshot::{self, RunBoth, SnapshotError, Snapshots, Summary};
 use storage::wal::{self, Directory, LogReader, Wal, WalError};
@@ -211,9 +211,9 @@ fn for_replica(
     found: wal::Recovered,
     applied: Option<Position>,
     snapshot: Option<SnapshotFile>,
-    configuration: Option<Arc<Membership>>,
+    configuration: Option<Arc<Composition>>,
 ) -> replica::Recovered {
-    let of_format = || Arc::new(found.meta.identity.as_ref().map(Membership::of).unwrap_or_default());
+    let of_format = || Arc::new(found.meta.identity.as_ref().map(Composition::of).unwrap_or_default());
     let log = raft::Recovered {
         hard_state: found.meta.hard_state,
         applied: applied.unwrap_or(found.base),

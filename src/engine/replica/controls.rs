@@ -3,6 +3,7 @@
 use base::limits::memory::Budgets;
 use base::time::{Span, Time};
 use kv::memory_policy::Offer;
+use protocol::pair::Witness;
 use protocol::{EntryId, LogTime, NodeId};
 
 use super::apply::Digests;
@@ -64,6 +65,26 @@ impl Replica {
     /// Applies the setting `leader-priority`.
     pub fn set_leader_priority(&mut self, priority: u8) {
         self.local.disks.suitabilities_mut().set_priority(priority);
+        self.local.witness.set_priority(priority);
+    }
+
+    /// Leader only: begins to set the witness, under a new id. The attempt ends with the leadership.
+    pub fn set_witness(&mut self, now: Time, witness: Witness) -> Result<(), NotChanged> {
+        let Phase::Member(member) = &mut self.phase else { return Err(NotChanged::Forming) };
+        let Local { rules, store, formation, witness: client, .. } = &mut self.local;
+        client.set_witness(now, witness, &rules.appender(member.raft_mut(), store, formation))
+    }
+
+    /// Whether this node intends to append a configuration with another witness, or with another id.
+    pub fn is_setting_witness(&self) -> bool {
+        self.local.witness.is_setting_witness()
+    }
+
+    /// Takes an operator's word that the data directory is no older copy, so that this process may claim, or lead alone
+    /// (C-383, C-388). Returns false if the node has no cluster, or knows that it lacks entries.
+    pub fn vouch_for_directory(&mut self, now: Time) -> bool {
+        let Phase::Member(member) = &mut self.phase else { return false };
+        self.local.witness.vouch(now, member.raft_mut())
     }
 
     /// Sets whether this node listens at its client address. One that does not should not lead (C-313).

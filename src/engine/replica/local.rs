@@ -21,6 +21,7 @@ use super::memory::{Memory, OwnCapacity};
 use super::reads::LeasePolicy;
 use super::relay::{Relay, Relayed};
 use super::watches::Watches;
+use super::witness::WitnessClient;
 use super::{
     Completion, Control, Effects, KnownUsers, Mark, NotChanged, NotLed, Published, Refusal, Request, Requester,
     Settings,
@@ -42,6 +43,7 @@ pub(super) struct Local {
     pub disks: Disks,
     pub trimming: Trimming,
     pub watches: Watches,
+    pub witness: WitnessClient,
     pub digests: Digests,
     pub reclaim: Reclaim,
     pub chores: Chores,
@@ -71,6 +73,7 @@ impl Local {
             disks: Disks::new(now),
             trimming: Trimming::default(),
             watches: Watches::default(),
+            witness: WitnessClient::new(&settings),
             digests: Digests::every(limits::DIGEST_INTERVAL),
             reclaim: Reclaim::default(),
             chores: Chores::all_due(),
@@ -139,6 +142,8 @@ impl Local {
                 self.disks.suitabilities_mut().reported(from, suitability);
                 self.disks.reported(now, from, report, probing, effects);
             }
+            // A node without a cluster is in no pair, and a member has routed the report elsewhere.
+            Control::Pair(_) => {}
             Control::Member(message) if message.cluster != formation.cluster() => published.count_refused_message(),
             Control::Member(message) => self.calls.receive(now, from, message, formation, effects),
         }

@@ -38,6 +38,7 @@ mod relay;
 mod renewals;
 mod snapshots;
 mod watches;
+mod witness;
 mod writes;
 
 use std::sync::Arc;
@@ -62,10 +63,11 @@ pub use formation::Refusal;
 pub(crate) use formation::{is_known_by_url, lacks_start};
 pub use history::Retention;
 pub use interface::{
-    awaits_promotion, is_listed_as_learner, peer_addresses, Called, Change, Completion, ConditionChange, ConnectionId,
-    Control, Credential, Effect, Effects, Enrolment, FetchSnapshot, FrozenLeader, InitialFlags, Input, Intent, Mark,
-    MemberChange, NotChanged, NotLed, NotTaken, PeerMessage, RecentChanges, Recovered, ReplyTo, Request, Seen,
-    Settings, SnapshotFile, SpaceLimits, Stop, TakeSnapshot, Token, WriteResult,
+    awaits_promotion, is_listed_as_learner, peer_addresses, BucketAction, BucketAnswer, BucketObject, BucketRequest,
+    Called, Change, Completion, ConditionChange, ConnectionId, Control, Credential, Effect, Effects, Enrolment,
+    FetchSnapshot, FrozenLeader, Holder, InitialFlags, Input, Intent, Mark, MemberChange, NotChanged, NotLed, NotTaken,
+    PeerMessage, RecentChanges, Recovered, ReplyTo, Request, Seen, Settings, SnapshotFile, SpaceLimits, Stop,
+    TakeSnapshot, Token, WriteResult,
 };
 pub use membership::changed;
 pub use memory::ProcessMemory;
@@ -77,6 +79,7 @@ pub(crate) use published::{Figures, Names, Numbers};
 pub use queue::Hold;
 pub use reads::ReadsBy;
 pub use snapshots::LastCopy;
+pub use witness::Claim;
 
 /// One node's Raft instance, state machine and pending requests.
 pub struct Replica {
@@ -179,6 +182,12 @@ impl Replica {
                 member.persisted(now, sequence, queue_us, sync_us, local)
             }
             (Phase::Member(member), Input::LogRead(read)) => member.raft_mut().step(now, raft::Input::LogRead(read)),
+            (Phase::Member(member), Input::Bucket { number, answer }) => {
+                local.witness.answered(now, number, answer, member.raft_mut())
+            }
+            (Phase::Member(member), Input::Control { from, message: Control::Pair(report) }) => {
+                local.witness.reported(now, from, report, member.raft_mut(), &local.formation)
+            }
             (Phase::Member(member), Input::SpaceLimits(limits)) => member.set_space_limits(limits),
             (Phase::Member(member), Input::SnapshotTaken(result)) => member.snapshot_taken(now, result, local),
             (Phase::Member(member), Input::CopyEnded { is_written }) => member.copy_ended(is_written, local),
@@ -207,6 +216,7 @@ impl Replica {
                 Phase::Forming(_),
                 Input::Tick
                 | Input::LogRead(_)
+                | Input::Bucket { .. }
                 | Input::SnapshotTaken(_)
                 | Input::CopyEnded { .. }
                 | Input::CopyRemoved
@@ -247,6 +257,7 @@ impl Replica {
         if cluster != self.local.formation.cluster() || !self.local.formation.has_member(from) {
             return;
         }
+        self.local.witness.heard(now, from);
         match kind {
             protocol::Kind::AppendEntries => member.raft_mut().append_arriving(now, from, term),
             protocol::Kind::Forward => member.raft_mut().forward_arriving(now, from, term),

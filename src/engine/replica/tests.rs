@@ -9,8 +9,8 @@ use kv::{Outcome, Retired};
 use protocol::command::Command;
 use protocol::format::{ClusterIdentity, Member};
 use protocol::message::{AppendEntries, Message};
+use protocol::pair::Composition;
 use protocol::reply::Reason;
-use protocol::roster::Membership;
 use protocol::{
     Entry, EntryHeader, EntryId, EntryKind, Index, LogTime, NodeId, RequestId, Round, Sequence, SessionId, Term,
 };
@@ -228,7 +228,7 @@ impl Rig {
             Effect::FetchSnapshot(fetch) => self.fetches.push((node, fetch)),
             // The rig has no files, and each test opens and closes the connections itself.
             Effect::ReadLog(_) | Effect::Seen(_) | Effect::Enrolment(_) => {}
-            Effect::Members(_) | Effect::Disconnect(_) => {}
+            Effect::Members(_) | Effect::Disconnect(_) | Effect::Bucket(_) => {}
         }
     }
 

@@ -8,8 +8,8 @@ use bytes::Buf;
 use protocol::configuration::RECORDED_LEVEL;
 use protocol::format::ClusterIdentity;
 use protocol::history::HISTORY_LEVEL;
+use protocol::pair::Composition;
 use protocol::roles::Role;
-use protocol::roster::Membership;
 use protocol::transaction::{Expiry, LARGE_LEVEL};
 use protocol::users::{UserTable, TOKEN_TTL_LEVEL};
 use protocol::watch::Happened;
@@ -489,7 +489,7 @@ fn read_header(fixed: &[u8], identity: &[u8], configuration: &[u8]) -> Result<He
     let configuration = match configuration {
         [] => None,
         bytes => {
-            let configuration = Membership::decode(bytes).ok().filter(Membership::is_sound);
+            let configuration = Composition::decode(bytes).ok().filter(Composition::is_sound);
             Some(Arc::new(configuration.ok_or(Reason::Field("configuration"))?))
         }
     };

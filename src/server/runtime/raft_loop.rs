@@ -25,8 +25,8 @@ use log::{error, info, warn};
 use mio::{Events, Poll};
 use protocol::format::Member;
 use protocol::message::Message;
+use protocol::pair::Composition;
 use protocol::reply::Role;
-use protocol::roster::Membership;
 use protocol::{ClusterId, Index, LogTime, NodeId, Term};
 use raft::{Append, Raft};
 
@@ -469,6 +469,8 @@ impl RaftLoop {
             Effect::Seen(starts) => self.links.jobs.batch().push(Job::Remember(starts)),
             Effect::Enrolment(record) => self.links.jobs.batch().push(Job::Enrol(record)),
             Effect::Members(members) => self.set_members(now, &members, seen),
+            // The server sets no witness. A request without an answer times out, as if the bucket could not be reached.
+            Effect::Bucket(_) => {}
             Effect::Disconnect(node) => self.peers.disconnect(now, node, &mut self.replica),
         }
     }
@@ -617,7 +619,7 @@ struct Seen {
     leader: Option<NodeId>,
     commit: Index,
     is_paused: bool,
-    configuration: Option<Arc<Membership>>,
+    configuration: Option<Arc<Composition>>,
     /// The append whose time to commit is being measured: its last index, and when it was sent to the wal thread.
     watched: Option<(Index, Time)>,
 }

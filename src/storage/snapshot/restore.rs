@@ -12,7 +12,7 @@ use kv::snapshot::{fold, Damaged, Header, Piece, Reason};
 use kv::{provisional, Restored, Store};
 use protocol::format::{ClusterIdentity, Member};
 use protocol::member_list::BackupMark;
-use protocol::roster::Membership;
+use protocol::pair::Composition;
 use protocol::{Chain, ClusterId, Entry, EntryId, Incarnation, Index, Position, Term};
 
 use super::backup_file::{self, Part, Verified};
@@ -50,7 +50,7 @@ pub struct RestorePoint {
     /// The position after which the new log begins.
     pub position: Position,
     /// The configuration, if it differs from the members in the cluster identity.
-    pub configuration: Option<Arc<Membership>>,
+    pub configuration: Option<Arc<Composition>>,
 }
 
 impl RestorePoint {
@@ -199,7 +199,7 @@ impl Backup {
     }
 
     /// The configuration at the snapshot's position, if the members have changed since the cluster was formed.
-    pub fn configuration(&self) -> Option<Arc<Membership>> {
+    pub fn configuration(&self) -> Option<Arc<Composition>> {
         self.header.configuration.clone()
     }
 

@@ -5,7 +5,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use base::disk::{DirLock, Disk};
-use protocol::roster::Membership;
+use protocol::pair::Composition;
 use protocol::{Entry, EntryId, Index, Position};
 
 use super::end_mark::Reach;
@@ -35,7 +35,7 @@ pub struct OfflineLog {
     /// The position before the first entry.
     pub base: Position,
     /// The configurations in the log, in log order.
-    pub configurations: Vec<(Index, Membership)>,
+    pub configurations: Vec<(Index, Composition)>,
     pub damage: Option<Damage>,
     source: Source,
 }

@@ -13,7 +13,7 @@ use base::disk::Disk;
 use base::sabotage;
 use bytes::Bytes;
 use protocol::command::Command;
-use protocol::roster::Membership;
+use protocol::pair::Composition;
 use protocol::{Entry, EntryHeader, EntryKind, Index, Position};
 
 use super::end_mark::Reach;
@@ -36,7 +36,7 @@ pub(super) struct Replayed {
     /// The newest entries.
     pub(super) tail: Vec<Entry>,
     /// All configurations in the log, in log order.
-    pub(super) configurations: Vec<(Index, Membership)>,
+    pub(super) configurations: Vec<(Index, Composition)>,
     /// The last entry that is marked as adding a second voter, or 0 (C-38).
     pub(super) growth: Index,
     /// No later entry changes users.
@@ -219,7 +219,7 @@ struct Replay<'a> {
     tip: Tip,
     batch_number: u64,
     tail: Tail,
-    configurations: Vec<(Index, Membership)>,
+    configurations: Vec<(Index, Composition)>,
     growth: Index,
     last_user_change: Index,
     snapshot: Option<Position>,
@@ -333,7 +333,8 @@ impl Replay<'_> {
             self.last_user_change = index;
         }
         if header.kind == EntryKind::Configuration {
-            let configuration = Membership::decode(body).map_err(|error| segment.damaged(offset, error.to_string()))?;
+            let configuration =
+                Composition::decode(body).map_err(|error| segment.damaged(offset, error.to_string()))?;
             self.configurations.push((index, configuration));
         }
         if header.is_growth() {

@@ -248,6 +248,10 @@ impl Interner {
 }
 
 impl Known {
+    pub fn raft(&self) -> &raft::Raft {
+        &self.node.raft
+    }
+
     /// Whether a message from `sender` can still affect this node, given that no term exceeds `last_term`. A reply cannot if its term is
     /// below the node's durable term, which never decreases. Nor can a reply in the durable term, unless the node leads or campaigns: it
     /// cannot begin either again in that term. A request whose only effect is a reply matters only if the reply can affect `sender`.
@@ -284,6 +288,11 @@ fn code(node_input: NodeInput) -> u32 {
         Step::Heartbeat => 4,
         Step::Notice => 5,
         Step::Propose => 6,
+        Step::Vouch => 7,
+        Step::Change(Change::Arm) => 8,
+        Step::Change(Change::Disarm) => 9,
+        Step::Hold(epoch) => 0x140 + u32::from(epoch),
+        Step::OtherEnds { term, index } => 0x1000 + 0x100 * u32::from(term) + u32::from(index),
         Step::Reconnect(peer) => 0x100 + u32::from(peer),
         Step::Change(Change::Admit(disk)) => 0x110 + u32::from(disk),
         Step::Change(Change::Promote(disk)) => 0x120 + u32::from(disk),

@@ -4,7 +4,7 @@
 //! proposals. Any message that was ever sent may be delivered, so loss, duplication and reordering are unbounded. In a crash, any prefix
 //! of the pending appends is written, and the node restarts from its durable state. After each event the checker verifies one leader per
 //! term, log matching, leader completeness, and that every committed entry is durable on a majority and never changes. [`changes`] adds
-//! membership changes.
+//! membership changes, and [`pairs`] two voters with a witness.
 //!
 //! These reductions shrink the state space without losing any behaviour:
 //!
@@ -18,12 +18,14 @@
 //! The tests below set the bounds. They are narrow by default and wide with `RAFTKV_MODEL=deep`. A search that cannot finish fails.
 
 mod changes;
+mod claims;
 mod digest;
 mod explore;
 mod known;
 mod letters;
 mod members;
 mod node;
+mod pairs;
 mod shorten;
 mod starts;
 mod world;

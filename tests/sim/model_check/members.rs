@@ -5,7 +5,7 @@ use std::sync::Arc;
 use engine::replica::{changed, MemberChange};
 use protocol::format::{ClusterIdentity, Member};
 use protocol::message::{Envelope, Message};
-use protocol::roster::Membership;
+use protocol::pair::{Composition, Witness, WITNESS_LEVEL};
 use protocol::{ClusterId, Entry, EntryKind, Incarnation, Index, NodeId};
 
 use super::node::Node;
@@ -23,6 +23,10 @@ pub enum Topology {
     Four,
     /// Three voters, and disk 3, which is a second disk of node 2. Writes are instant, so every reply is sent as soon as its request arrives.
     Replaced,
+    /// Two voters, which may set a witness.
+    Pair,
+    /// Like `Pair`, with node 2, which is not a member yet.
+    PairAndOne,
 }
 
 /// A membership change for one disk that can be requested from the leader.
@@ -33,15 +37,22 @@ pub enum Change {
     /// Promotes a learner to a voter.
     Promote(u8),
     Remove(u8),
+    /// Sets the witness, and begins an epoch.
+    Arm,
+    Disarm,
 }
 
 impl Topology {
     pub fn disks(self) -> usize {
-        if self == Self::Three {
-            3
-        } else {
-            4
+        match self {
+            Self::Pair => 2,
+            Self::Three | Self::PairAndOne => 3,
+            Self::ThreeAndOne | Self::Four | Self::Replaced => 4,
         }
+    }
+
+    pub fn is_pair(self) -> bool {
+        matches!(self, Self::Pair | Self::PairAndOne)
     }
 
     /// Returns the member that a disk represents.
@@ -64,32 +75,45 @@ impl Topology {
     }
 
     pub fn identity(self) -> ClusterIdentity {
-        let founders = if self == Self::Four { 4 } else { 3 };
+        let founders = match self {
+            Self::Pair | Self::PairAndOne => 2,
+            Self::Three | Self::ThreeAndOne | Self::Replaced => 3,
+            Self::Four => 4,
+        };
         ClusterIdentity { cluster: ClusterId(1), members: (0..founders).map(|disk| self.member(disk)).collect() }
     }
 
     /// Returns the disks that are voters.
-    pub fn voters(self, configuration: &Membership) -> Vec<usize> {
+    pub fn voters(self, configuration: &Composition) -> Vec<usize> {
         let votes = |disk: &usize| configuration.voters.contains(&self.member(*disk));
         (0..self.disks()).filter(votes).collect()
     }
 
     /// Returns every valid change that keeps `leader` as a voter.
-    pub fn changes(self, leader: usize, current: &Membership) -> Vec<Change> {
+    pub fn changes(self, leader: usize, current: &Composition) -> Vec<Change> {
         let disks = (0..self.disks() as u8).filter(|disk| usize::from(*disk) != leader);
         let changes = disks.flat_map(|disk| [Change::Admit(disk), Change::Promote(disk), Change::Remove(disk)]);
         let is_possible = |change: &Change| {
             change.after(self, current).is_some_and(|next| next.voters.contains(&self.member(leader)))
         };
-        changes.filter(is_possible).collect()
+        let of_pair = [Change::Arm, Change::Disarm].into_iter().filter(|_| self.is_pair());
+        changes.chain(of_pair).filter(is_possible).collect()
     }
 }
 
 impl Change {
     /// Returns the configuration after the change, or `None` if the change has no effect or is refused.
-    pub fn after(self, topology: Topology, current: &Membership) -> Option<Membership> {
+    pub fn after(self, topology: Topology, current: &Composition) -> Option<Composition> {
         let of = |disk: u8| topology.member(disk.into());
+        let mut next = current.clone();
         let change = match self {
+            Self::Arm => {
+                next.level = WITNESS_LEVEL;
+                next.pairing.witness = Some(Witness::default());
+                next.pairing.arm();
+                return (current.voters.len() == 2).then_some(next);
+            }
+            Self::Disarm => return std::mem::take(&mut next.pairing.is_armed).then_some(next),
             Self::Admit(disk) => MemberChange::Admit { member: of(disk), is_to_vote: true },
             Self::Promote(disk) => MemberChange::Promote { node: of(disk).id, incarnation: of(disk).incarnation },
             Self::Remove(disk) => MemberChange::Remove { node: of(disk).id, incarnation: of(disk).incarnation },
@@ -99,10 +123,10 @@ impl Change {
 }
 
 /// Iterates over the configurations in a log, in index order.
-pub fn configurations(log: &[Entry]) -> impl DoubleEndedIterator<Item = (Index, Arc<Membership>)> + '_ {
+pub fn configurations(log: &[Entry]) -> impl DoubleEndedIterator<Item = (Index, Arc<Composition>)> + '_ {
     let changes = log.iter().filter(|entry| entry.header.kind == EntryKind::Configuration);
     changes.map(|entry| {
-        let configuration = Membership::decode(&entry.body).expect("it was encoded");
+        let configuration = Composition::decode(&entry.body).expect("it was encoded");
         (entry.header.id.index, Arc::new(configuration))
     })
 }
@@ -114,7 +138,7 @@ impl Node {
         let newest = |end: Index| {
             let found = configurations(&self.log).rfind(|(index, _)| *index <= end);
             found.map_or_else(
-                || Arc::new(Membership::of(&self.setting.topology.identity())),
+                || Arc::new(Composition::of(&self.setting.topology.identity())),
                 |(_, configuration)| configuration,
             )
         };
@@ -127,6 +151,24 @@ impl Node {
         }
         if self.asks_for_votes() && !current.voters.contains(&self.setting.topology.member(id)) {
             return Err(format!("node {id} campaigns without a vote"));
+        }
+        self.check_snapshots(&current)
+    }
+
+    /// Checks that a snapshot with `current` would be taken at any earlier point of the log, and that a voter would
+    /// refuse one from before its promotion (C-38, C-387).
+    fn check_snapshots(&self, current: &Composition) -> Result<(), String> {
+        for (index, earlier) in configurations(&self.log).filter(|_| self.setting.topology.is_pair()) {
+            if !raft::can_follow(&earlier, current) {
+                return Err(format!("node {} would refuse a rightful snapshot at entry {index}", self.id));
+            }
+            let has_promoted = earlier.learners.iter().any(|learner| current.is_voter(learner.member.id));
+            if has_promoted && raft::can_follow(current, &earlier) {
+                return Err(format!(
+                    "node {} would take a snapshot from before a promotion, at entry {index}",
+                    self.id
+                ));
+            }
         }
         Ok(())
     }

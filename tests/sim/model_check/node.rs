@@ -5,7 +5,8 @@ use std::collections::VecDeque;
 use base::time::{Span, Time};
 use protocol::format::HardState;
 use protocol::message::Envelope;
-use protocol::{Entry, EntryId, EntryKind, NodeId};
+use protocol::pair::Ticket;
+use protocol::{Entry, EntryId, EntryKind, Index, NodeId, Term};
 use raft::{
     Append, AppendSequence, ChangeRefused, Input, Proposal, Raft, Ready, Recovered, Role, Settings, TermRun, Tuning,
 };
@@ -39,6 +40,15 @@ pub enum Step {
     Change(Change),
     /// The connection to a peer is lost and established again.
     Reconnect(u8),
+    /// The node learns that it has won the ticket of this epoch.
+    Hold(u8),
+    /// An operator declares that the data directory is no copy, or a sole voter finds the next ticket unused.
+    Vouch,
+    /// The other member of a pair reports the last entry of its log.
+    OtherEnds {
+        term: u8,
+        index: u8,
+    },
 }
 
 /// The settings shared by all nodes of a search.
@@ -148,8 +158,23 @@ impl Node {
                     change.after(self.setting.topology, self.raft.configuration()).expect("the event is possible");
                 match self.raft.change(self.clock, next) {
                     Ok(_) | Err(ChangeRefused::Busy) => self.settle(sent),
+                    Err(ChangeRefused::Armed) if self.raft.take_refused_change() || change == Change::Arm => Ok(()),
                     Err(error) => Err(format!("{error:?}")),
                 }
+            }
+            Step::Hold(epoch) => {
+                self.raft.hold_ticket(Ticket { witness: 0, epoch: epoch.into() });
+                self.settle(sent)
+            }
+            Step::Vouch => {
+                self.raft.assume_current(self.clock);
+                self.settle(sent)
+            }
+            Step::OtherEnds { term, index } => {
+                let other = self.setting.topology.member(1 - self.id);
+                let last = EntryId { term: Term(term.into()), index: Index(index.into()) };
+                self.raft.note_end_of_learner(self.clock, other.id, other.incarnation, last);
+                self.settle(sent)
             }
             Step::Reconnect(peer) => {
                 let peer = NodeId(peer.into());

@@ -75,6 +75,13 @@ pub fn step_down(model: &mut Model, world: &mut World, leader: usize) {
     world.left = left;
 }
 
+/// Returns the state in which a node would start from a copy of its disk that is taken now.
+pub fn restarted(model: &mut Model, world: &World, id: usize) -> u32 {
+    let mut copy = World { left: Budget { crashes: ANY, ..Budget::default() }, ..*world };
+    step(model, &mut copy, id, Step::Crash { written: 0, meta: false });
+    copy.nodes[id]
+}
+
 fn is_append(envelope: &Envelope) -> bool {
     matches!(envelope.message, Message::AppendEntries(_))
 }
@@ -96,11 +103,11 @@ fn run(model: &mut Model, world: &mut World, reachable: &[usize], arrives: &dyn 
     }
 }
 
-fn step(model: &mut Model, world: &mut World, id: usize, step: Step) {
+pub fn step(model: &mut Model, world: &mut World, id: usize, step: Step) {
     take(model, world, Event::Step { node: id as u8, step });
 }
 
-fn take(model: &mut Model, world: &mut World, event: Event) {
+pub fn take(model: &mut Model, world: &mut World, event: Event) {
     let mut after = World::default();
     if model.take(world, event, &mut after).expect("it holds") {
         *world = after;

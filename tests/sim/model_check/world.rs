@@ -4,6 +4,7 @@ use std::fmt;
 
 use base::time::{Span, Time};
 use protocol::message::{Envelope, Message};
+use protocol::pair::Ticket;
 use protocol::EntryId;
 
 use super::digest::{fold, Digest, Names, LONG, OWN_NAMES};
@@ -45,7 +46,24 @@ pub enum Event {
     Deliver(MessageId),
     /// An event other than a message occurs at a node.
     Step { node: u8, step: Step },
+    /// A node's claim creates the ticket of its epoch. A claim that lands later wins no more than this one.
+    Claim { node: u8 },
 }
+
+/// The state of a ticket in the bucket.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Slot {
+    #[default]
+    Free,
+    Closed,
+    /// The ticket names this disk, and its present process accepts that.
+    Held(u8),
+    /// The ticket names an earlier process on this disk.
+    Orphaned(u8),
+}
+
+/// The number of epochs in a search, including epoch 0, which has no ticket.
+const EPOCHS_MAX: usize = 5;
 
 /// The state of a cluster, expressed in numbers that [`Model`] has interned.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -65,6 +83,10 @@ struct History {
     led: Vec<Option<usize>>,
     /// The committed entries from index 1 on, each with the term in which it was first seen committed.
     committed: Vec<(Held, u64)>,
+    /// The ticket of each epoch.
+    tickets: [Slot; EPOCHS_MAX],
+    /// The disk that was replaced by an older copy at the start.
+    copy: Option<usize>,
 }
 
 /// The transitions and invariants of the model, and its interned states.
@@ -94,8 +116,21 @@ impl Model {
             *node = self.known.number_node(Node::boot(setting, id, Time(0) + LONG, Disk::default()), 0);
         }
         let led = vec![None; self.bounds.term as usize + 1];
-        let history = self.number_history(History { led, committed: Vec::new() });
+        let history = self.number_history(History { led, ..History::default() });
         World { nodes, history, left: self.bounds.left, network: MessageSet::default() }
+    }
+
+    /// Replaces a node by the state `copy`, and closes its connections.
+    pub fn put_back(&mut self, world: &mut World, id: usize, copy: u32) {
+        world.nodes[id] = copy;
+        world.network = MessageSet::default();
+        world.history = self.number_history(History { copy: Some(id), ..self.history(world).clone() });
+    }
+
+    pub fn set_ticket(&mut self, world: &mut World, epoch: u64, slot: Slot) {
+        let mut history = self.history(world).clone();
+        history.tickets[epoch as usize] = slot;
+        world.history = self.number_history(history);
     }
 
     pub fn leaders(&self, world: &World) -> usize {
@@ -145,6 +180,35 @@ impl Model {
         events.extend(world.network.iter().map(Event::Deliver));
         for id in 0..self.known.topology.disks() {
             self.steps(world, id, &mut |step| events.push(Event::Step { node: id as u8, step }));
+            if self.known.topology.is_pair() {
+                self.events_of_pair(world, id as u8, events);
+            }
+        }
+    }
+
+    fn events_of_pair(&self, world: &World, node: u8, events: &mut Vec<Event>) {
+        let History { tickets, copy, .. } = self.history(world);
+        let raft = self.known.node(world.nodes[usize::from(node)]).raft();
+        let is_free = |ticket: Ticket| tickets[ticket.epoch as usize] == Slot::Free;
+        if raft.claimable_ticket().is_some_and(is_free) {
+            events.push(Event::Claim { node });
+        }
+        let mut push = |step| events.push(Event::Step { node, step });
+        (0..)
+            .zip(tickets)
+            .filter(|(_, slot)| **slot == Slot::Held(node))
+            .for_each(|(epoch, _)| push(Step::Hold(epoch)));
+        if *copy != Some(node.into()) {
+            // The operator's word covers both proofs of C-388.
+            if !raft.is_current() && raft.configuration().pairing.witness.is_some() {
+                push(Step::Vouch);
+            }
+        } else if let Some(ticket) = raft.ticket_to_check() {
+            let last = self.known.node(world.nodes[usize::from(1 - node)]).raft().last();
+            push(Step::OtherEnds { term: last.term.0 as u8, index: last.index.0 as u8 });
+            if is_free(ticket) {
+                push(Step::Vouch);
+            }
         }
     }
 
@@ -191,6 +255,12 @@ impl Model {
         let (id, node_input) = match event {
             Event::Deliver(letter) => (self.known.letter(letter).to, NodeInput::Receives(letter)),
             Event::Step { node, step } => (usize::from(node), NodeInput::Takes(step)),
+            Event::Claim { node } => {
+                let ticket = self.known.node(before.nodes[usize::from(node)]).raft().claimable_ticket();
+                *after = *before;
+                self.set_ticket(after, ticket.expect("the event is possible").epoch, Slot::Held(node));
+                return Ok(true);
+            }
         };
         let outcome = self.known.outcome(before.nodes[id], node_input)?;
         let same = outcome.node == before.nodes[id];
@@ -198,7 +268,7 @@ impl Model {
             return Ok(false);
         }
         let Outcome { node, sent } = *outcome;
-        if self.known.node(node).writes.len() > self.bounds.writes {
+        if self.known.node(node).writes.len() > self.bounds.writes || self.known.node(node).term > self.bounds.term {
             return Ok(false);
         }
         *after = *before;
@@ -206,10 +276,23 @@ impl Model {
         after.nodes[id] = node;
         after.left.spend(event);
         self.forget_letters(after);
+        self.update_tickets(after, event);
         if !same {
             self.check(after, id)?;
         }
         Ok(true)
+    }
+
+    /// A new process accepts the tickets of its predecessors only on an operator's word.
+    fn update_tickets(&mut self, world: &mut World, event: Event) {
+        let (from, to) = match event {
+            Event::Step { node, step: Step::Crash { .. } } => (Slot::Held(node), Slot::Orphaned(node)),
+            Event::Step { node, step: Step::Vouch } => (Slot::Orphaned(node), Slot::Held(node)),
+            _ => return,
+        };
+        while let Some(epoch) = self.history(world).tickets.iter().position(|slot| *slot == from) {
+            self.set_ticket(world, epoch as u64, to);
+        }
     }
 
     fn forget_letters(&self, world: &mut World) {
@@ -225,6 +308,7 @@ impl Model {
     pub fn describe(&self, event: Event) -> String {
         let letter = match event {
             Event::Step { node, step } => return format!("node {node}: {step:?}"),
+            Event::Claim { node } => return format!("node {node}: Claim"),
             Event::Deliver(letter) => letter,
         };
         let Envelope { from, to, term, message, .. } = &self.known.letter(letter).envelope;
@@ -243,6 +327,7 @@ impl Model {
         let mut history = self.history(world).clone();
         self.check_leader(world, id, &mut history)?;
         self.check_logs(world, id)?;
+        self.check_electable(world)?;
         self.check_commit(world, id, &mut history)?;
         if history != *self.history(world) {
             world.history = self.number_history(history);
@@ -267,6 +352,19 @@ impl Model {
             }
         }
         Ok(())
+    }
+
+    /// Checks that a pair whose members both run can elect a leader without its witness (C-384).
+    fn check_electable(&self, world: &World) -> Result<(), String> {
+        let last = |id: usize| self.known.node(world.nodes[id]).raft().last();
+        let can_win = |(id, node): (usize, &Known)| {
+            let votes = node.voters.iter().filter(|voter| last(**voter) <= last(id)).count();
+            node.voters.contains(&id) && votes > node.voters.len() / 2
+        };
+        match !self.known.topology.is_pair() || self.nodes(world).enumerate().any(can_win) {
+            true => Ok(()),
+            false => Err("nobody can be elected".to_owned()),
+        }
     }
 
     fn check_logs(&self, world: &World, id: usize) -> Result<(), String> {
@@ -327,7 +425,14 @@ impl Model {
             let led = history.led.iter().map(|led| led.map_or(0, |node| names[node] as Digest + 1));
             let committed =
                 history.committed.iter().flat_map(|(held, term)| [Digest::from(*held), Digest::from(*term)]);
-            led.chain(committed).fold(9, fold)
+            let tickets = history.tickets.iter().map(|slot| match *slot {
+                Slot::Free => 0,
+                Slot::Closed => 1,
+                Slot::Held(disk) => 2 + 2 * Digest::from(disk),
+                Slot::Orphaned(disk) => 3 + 2 * Digest::from(disk),
+            });
+            let copy = history.copy.map_or(0, |disk| disk as Digest + 1);
+            led.chain(committed).chain(tickets).chain([copy]).fold(9, fold)
         };
         let own = under(&OWN_NAMES);
         if let Some(number) = self.histories_by_digest.get(&own) {
@@ -368,7 +473,7 @@ impl Budget {
 
     fn spend(&mut self, event: Event) {
         let bound = match event {
-            Event::Deliver(_) => return,
+            Event::Deliver(_) | Event::Claim { .. } => return,
             Event::Step { step, .. } => match step {
                 Step::Crash { .. } => &mut self.crashes,
                 Step::Timeout | Step::TimeoutOnHungDisk | Step::Silence => &mut self.timeouts,
@@ -376,6 +481,7 @@ impl Budget {
                 Step::Reconnect(_) => &mut self.reconnects,
                 Step::Change(_) => &mut self.changes,
                 Step::Persist | Step::Notice | Step::Propose => return,
+                Step::Hold(_) | Step::Vouch | Step::OtherEnds { .. } => return,
             },
         };
         if *bound != ANY {

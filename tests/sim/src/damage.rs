@@ -13,7 +13,7 @@ use base::time::{Span, Time};
 use engine::limits::WAITING_KEPT_MS;
 use engine::node::startup::Storage;
 use protocol::format::{Life, Member};
-use protocol::roster::Membership;
+use protocol::pair::Composition;
 use protocol::{ClusterId, Incarnation, Index, NodeId};
 use storage::wal;
 
@@ -198,7 +198,7 @@ impl World {
     }
 
     /// Whether every running node has `members` as its configuration.
-    fn is_settled(&self, members: &Membership) -> bool {
+    fn is_settled(&self, members: &Composition) -> bool {
         let mut rafts = self.nodes.iter().filter_map(Node::raft);
         rafts.all(|raft| **raft.configuration() == *members)
     }

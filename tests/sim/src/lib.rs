@@ -30,6 +30,7 @@ mod node;
 mod observer;
 mod operation;
 mod oracle;
+mod pair;
 mod peers;
 mod phases;
 pub mod profile;

@@ -86,6 +86,9 @@ impl World {
         if let Some(append) = &effects.append {
             self.nodes[id as usize].damage.is_covered_once |= append.base.is_some();
             self.oracle.appended(id, append);
+            if self.profile.pair {
+                self.observe_pair(id, append);
+            }
         }
         let process = self.nodes[id as usize].running();
         let before = self.oracle.commit_index();

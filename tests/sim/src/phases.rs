@@ -229,7 +229,7 @@ impl World {
         let led = self.nodes.iter().any(Node::leads);
         let same = ends.iter().all(|end| end.is_some() && *end == ends[0]);
         let idle = self.clients.iter().all(|client| client.is_idle(&self.oracle)) && self.works();
-        let unsettled = self.unsettled_disk();
+        let unsettled = self.unsettled_disk().or_else(|| self.unsettled_pair());
         if self.queue.now() > since + CONVERGE_WITHIN {
             if crate::verbose() {
                 self.nodes.iter().for_each(|node| println!("{}", node.describe()));

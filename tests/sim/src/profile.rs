@@ -51,6 +51,10 @@ pub struct Profile {
     pub leader_dies: bool,
     /// The number of the [`Trouble`](crate::succession::Trouble) of the run, or 0 if it has none.
     pub preferred: u32,
+    /// The two founders have a witness.
+    pub pair: bool,
+    /// The pair has one failure at a time, and no other faults.
+    pub single_failures: bool,
     /// Mean time between two injected faults.
     pub fault_every: Span,
     pub kills: bool,
@@ -413,6 +417,8 @@ impl Profile {
             spares_leader: false,
             leader_dies: false,
             preferred: 0,
+            pair: false,
+            single_failures: false,
             fault_every: Span::millis(r.pick(&[500, 1_500, 3_500])),
             kills: r.chance(800),
             power_cuts: r.chance(980),

@@ -280,6 +280,7 @@ fn replay(profile: &Profile) -> String {
         (profile.has_bad_clocks(), " --bad-clocks"),
         (profile.has_slowness(), " --slow"),
         (profile.preferred > 0, " --priorities"),
+        (profile.pair, " --pair"),
         (profile.file_copies, " --file-copies"),
         (profile.slice.0 > 0, " --long-entries"),
         (profile.is_short, " --short"),

@@ -101,6 +101,13 @@ impl World {
                 self.start_anew(id, back_after);
                 self.nodes[id as usize].former = former;
             }
+            // A pair cannot spare a member, so its operator gives the node an empty disk.
+            Some(Mark::Stale | Mark::ShortLog | Mark::Forked)
+                if self.profile.pair && self.nodes[id as usize].damage.out == Some(Out::Forgetful) =>
+            {
+                base::mark!("pair: a copy is refused");
+                self.start_anew(id, Span::millis(100));
+            }
             Some(Mark::Stale | Mark::ShortLog) if stop.exit_code == exit::REFUSED => {
                 if self.nodes[id as usize].damage.out != Some(Out::Forgetful) {
                     violated("C-38: only an old disk is refused as one", id, &stop.text);

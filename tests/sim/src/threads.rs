@@ -142,6 +142,7 @@ impl World {
                 process.links.set_members(local, &members, &process.replica);
                 self.nodes[id as usize].forget_damaged_files();
             }
+            Effect::Bucket(request) => self.send_to_bucket(id, &request),
             Effect::Disconnect(peer) => self.disconnect(id, local, peer),
         }
     }

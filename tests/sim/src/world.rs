@@ -16,6 +16,7 @@ use crate::nemesis::Nemesis;
 use crate::network::{ConnectionNumber, Network, Packet, Thread};
 use crate::node::{self, moved, Node, Process};
 use crate::oracle::Oracle;
+use crate::pair::{Pair, PairEvent};
 use crate::peers::Arrived;
 use crate::phases::{Phase, COVERAGE_POLL_INTERVAL};
 use crate::profile::Profile;
@@ -66,6 +67,7 @@ pub enum Event {
     Check,
     /// Keeps a lasting trouble up, and counts the elections.
     Trouble,
+    Pair(PairEvent),
 }
 
 #[derive(Debug, Hash)]
@@ -92,6 +94,7 @@ pub struct World {
     pub oracle: Oracle,
     pub slowness: Slowness,
     pub troubled: Option<Troubled>,
+    pub pair: Pair,
     pub stale_disks: StaleDisks,
     nemesis: Option<Nemesis>,
     pub random: Random,
@@ -143,6 +146,9 @@ impl World {
         if profile.preferred > 0 {
             queue.after(slowness::BEGINS, Event::Trouble);
         }
+        if profile.pair {
+            queue.after(Span::ZERO, Event::Pair(PairEvent::Poll));
+        }
         if profile.deploys {
             queue.after(Span::ZERO, Event::Check);
         } else {
@@ -159,6 +165,7 @@ impl World {
             oracle: Oracle::default(),
             slowness: Slowness::default(),
             troubled: None,
+            pair: Pair::new(&profile),
             stale_disks: StaleDisks::default(),
             nemesis: Some(match schedule {
                 None => Nemesis::new(&profile),
@@ -205,6 +212,7 @@ impl World {
             Event::StrikeElected { node } => self.strike_elected(node),
             Event::Slowness => self.poll_slowness(),
             Event::Trouble => self.poll_trouble(),
+            Event::Pair(event) => self.handle_pair(event),
             Event::HealQuorum if self.has_enough_coverage() => self.heal_quorum(),
             Event::HealQuorum => self.queue.after(COVERAGE_POLL_INTERVAL, event),
             Event::Client(client, event) => self.handle_for_client(client, event),

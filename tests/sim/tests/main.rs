@@ -6,6 +6,7 @@ mod etcd;
 mod floods;
 mod fuzz;
 mod linearizability;
+mod pair;
 mod redis;
 mod seeds;
 mod slowness;

@@ -226,7 +226,7 @@ impl Node {
             }
             // No node restarts or writes a log, and all stay connected.
             Effect::Notice(_) | Effect::Warning(_) | Effect::Seen(_) | Effect::Enrolment(_) => {}
-            Effect::Condition(_) | Effect::Members(_) | Effect::Disconnect(_) => {}
+            Effect::Condition(_) | Effect::Members(_) | Effect::Disconnect(_) | Effect::Bucket(_) => {}
         });
         if !self.is_disk_stalled {
             for append in self.appends.drain(..) {

@@ -36,7 +36,8 @@ use protocol::configuration::MEMBERS_LEVEL;
 use protocol::format::{ClusterIdentity, Hello, Member};
 use protocol::member_list::BackupMark;
 use protocol::message::{Envelope, Message};
-use protocol::roster::{Listing, Membership};
+use protocol::pair::Composition;
+use protocol::roster::Listing;
 use protocol::{ClusterId, Incarnation, NodeId, Term};
 
 use self::start_records::StartRecords;
@@ -70,9 +71,9 @@ pub(super) struct Formation {
     identity: Option<ClusterIdentity>,
     is_identity_durable: bool,
     /// The current configuration, committed or not (C-28). Empty without a cluster.
-    configuration: Arc<Membership>,
+    configuration: Arc<Composition>,
     /// The newest configuration known to be committed.
-    committed: Arc<Membership>,
+    committed: Arc<Composition>,
     /// False after a start, while `committed` is known only up to the snapshot.
     knows_committed: bool,
     /// The current members sorted by id, or the initial members while there is no cluster.
@@ -158,7 +159,7 @@ impl Formation {
     }
 
     fn adopt(&mut self, identity: ClusterIdentity) {
-        let first = Arc::new(Membership::of(&identity));
+        let first = Arc::new(Composition::of(&identity));
         self.identity = Some(identity);
         self.callers.blocked = None;
         self.use_configuration(&first, &first);
@@ -168,8 +169,8 @@ impl Formation {
     /// cluster.
     pub(super) fn set_configuration(
         &mut self,
-        configuration: &Arc<Membership>,
-        committed: &Arc<Membership>,
+        configuration: &Arc<Composition>,
+        committed: &Arc<Composition>,
     ) -> Vec<NodeId> {
         self.use_configuration(configuration, committed);
         self.knows_committed |= self.is_settled();
@@ -182,7 +183,7 @@ impl Formation {
         self.links.values().filter(must_leave).map(|link| link.hello.node).collect()
     }
 
-    fn use_configuration(&mut self, configuration: &Arc<Membership>, committed: &Arc<Membership>) {
+    fn use_configuration(&mut self, configuration: &Arc<Composition>, committed: &Arc<Composition>) {
         self.configuration = configuration.clone();
         self.committed = committed.clone();
         self.members = configuration.members().cloned().collect();
@@ -200,7 +201,7 @@ impl Formation {
     }
 
     /// Whether these are the configurations that were set last.
-    pub(super) fn knows(&self, configuration: &Arc<Membership>, committed: &Arc<Membership>) -> bool {
+    pub(super) fn knows(&self, configuration: &Arc<Composition>, committed: &Arc<Composition>) -> bool {
         Arc::ptr_eq(&self.configuration, configuration) && Arc::ptr_eq(&self.committed, committed)
     }
 
@@ -252,7 +253,7 @@ impl Formation {
     }
 
     /// The configuration that clients are shown: the committed one once that is known, and else the newest one.
-    pub(super) fn listed(&self) -> &Arc<Membership> {
+    pub(super) fn listed(&self) -> &Arc<Composition> {
         if self.knows_committed {
             &self.committed
         } else {
@@ -275,7 +276,7 @@ impl Formation {
         self.listed().member(self.id).is_some_and(|member| member.client_address.is_empty())
     }
 
-    pub(super) fn configuration(&self) -> &Arc<Membership> {
+    pub(super) fn configuration(&self) -> &Arc<Composition> {
         &self.configuration
     }
 
@@ -503,7 +504,7 @@ impl Formation {
             return Err("another cluster lists this node");
         }
         // An invalid identity must not be stored, because every restart would trust it.
-        if !Membership::of(identity).is_sound() {
+        if !Composition::of(identity).is_sound() {
             return Err("its member list is empty or unsorted, has a duplicate, or lacks a disk id");
         }
         self.links.entry(envelope.from).and_modify(|link| link.cluster = identity.cluster);

@@ -220,6 +220,11 @@ pub enum Input {
     },
     /// The bulk worker's answer to one of [`Effects::read_log`].
     LogRead(raft::LogReadResponse),
+    /// The witness's answer to the request of [`Effects::bucket`] that has this number.
+    Bucket {
+        number: u64,
+        answer: super::BucketAnswer,
+    },
     /// Reports which kinds of writes the free disk space now allows (C-41).
     Capacity(Capacity),
     /// Reports what the replica must do to keep its files within the disk (C-41).

@@ -4,6 +4,7 @@ use protocol::disk::{DiskReport, Probing};
 use protocol::member_calls::MemberMessage;
 use protocol::memory::MemoryReport;
 use protocol::message::Envelope;
+use protocol::pair::PairReport;
 use protocol::starts::StartReport;
 use protocol::suitability::Suitability;
 use protocol::{DecodeError, Frame, NodeId, Out};
@@ -31,6 +32,8 @@ pub enum Control {
     Disk(DiskReport, Probing, Suitability),
     /// A member call or its reply (C-132).
     Member(MemberMessage),
+    /// The sign of life of a member of a pair.
+    Pair(PairReport),
 }
 
 impl PeerMessage {
@@ -56,6 +59,7 @@ impl Control {
             Control::Memory(report) => report.encode(out),
             Control::Disk(report, probing, suitability) => report.encode_with_suitability(*probing, *suitability, out),
             Control::Member(message) => message.encode(out),
+            Control::Pair(report) => report.encode(out),
         }
     }
 
@@ -70,6 +74,7 @@ impl Control {
                     .and_then(|report| Ok(Control::Disk(report, Probing::decode(frame)?, Suitability::decode(frame)?))),
             ),
             MemberMessage::NUMBER => Some(MemberMessage::decode(frame).map(Control::Member)),
+            PairReport::NUMBER => Some(PairReport::decode(frame).map(Control::Pair)),
             _ => None,
         }
     }

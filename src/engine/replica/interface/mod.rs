@@ -1,5 +1,6 @@
 //! The data types that enter and leave the replica. They are its lowest layer, so every part may name them.
 
+mod bucket;
 mod credential;
 mod enrolment;
 mod inputs;
@@ -10,6 +11,7 @@ mod recent_changes;
 mod requester;
 mod settings;
 
+pub use bucket::{BucketAction, BucketAnswer, BucketObject, BucketRequest, Holder};
 pub use credential::{may_change_password, Credential, CREDENTIAL_LEVEL};
 pub use enrolment::{Enrolment, InitialFlags, Intent, Token};
 pub use inputs::{Change, Input, MemberChange, NotTaken, Request, SpaceLimits};

@@ -7,9 +7,9 @@ use kv::{Changes, Contents, Fate, NamedLeases, Outcome, Restored, Retired};
 use protocol::format::Member;
 use protocol::forward::ForwardResult;
 use protocol::member_calls::CallError;
+use protocol::pair::Composition;
 use protocol::reply::{OpenLease, Reason};
 use protocol::request::ViewId;
-use protocol::roster::Membership;
 use protocol::{Chain, EntryId, Index, NodeId};
 
 use super::{Control, Enrolment, ForwardEnd, PeerMessage, RecentChanges, ReplyTo, Requester, Seen, SnapshotFile};
@@ -42,7 +42,7 @@ pub struct FetchSnapshot {
     /// ([`Input::SnapshotStored`]).
     pub memory_max: u64,
     /// A configuration that precedes the snapshot in every rightful leader's history (C-38).
-    pub settled: Arc<Membership>,
+    pub settled: Arc<Composition>,
 }
 
 /// The work that results from the inputs so far. The caller takes it with [`Effects::deliver`]. The vectors are reused
@@ -74,6 +74,8 @@ pub struct Effects {
     pub enrolment: Option<Enrolment>,
     /// Peers whose connections the caller must close, and then report with [`Input::Disconnected`].
     pub disconnect: Vec<NodeId>,
+    /// Requests to the witness. The caller answers each with [`Input::Bucket`].
+    pub bucket: Vec<super::BucketRequest>,
     /// Warnings for the server log, each reported once.
     pub warnings: Vec<String>,
     /// Notices for the server log, about changes that the cluster makes automatically.
@@ -116,6 +118,7 @@ pub enum Effect<'a> {
     Enrolment(Enrolment),
     Members(Vec<Member>),
     Disconnect(NodeId),
+    Bucket(super::BucketRequest),
 }
 
 /// The reason why the process must exit.
@@ -242,7 +245,7 @@ pub struct Called {
     /// The member that was added or changed.
     pub node: NodeId,
     /// The committed members. They include the change, unless it has removed this node.
-    pub membership: Arc<Membership>,
+    pub membership: Arc<Composition>,
 }
 
 /// The reason why a membership change failed.
@@ -350,6 +353,7 @@ impl Effects {
             enrolment,
             members,
             disconnect,
+            bucket,
             more,
             forward_ends,
         } = self;
@@ -370,6 +374,7 @@ impl Effects {
         take(enrolment, Effect::Enrolment, &mut handle);
         take(members, Effect::Members, &mut handle);
         drain(disconnect, Effect::Disconnect, &mut handle);
+        drain(bucket, Effect::Bucket, &mut handle);
         std::mem::take(more)
     }
 

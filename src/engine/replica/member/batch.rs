@@ -274,7 +274,11 @@ impl Member {
         let last = self.raft.last();
         let mut appender = local.rules.appender(&mut self.raft, &local.store, &local.formation);
         effects.more |= calls.advance(now, &mut appender, &mut self.members, &mut local.disks, settings, effects);
-        self.members.change_if_due(now, effects, &mut appender, settings);
+        self.members.change_if_due(now, local.witness.probation(), effects, &mut appender, settings);
+        // A change of the voters that waits for the pair to be disarmed has had its turn, so arming cannot overtake it.
+        if local.witness.is_in_use(appender.raft) {
+            local.witness.advance(now, local.disks.condition().own, &mut appender, settings, effects);
+        }
         local.names_changed |= self.members.yield_if_outranked(now, &mut appender, &mut local.disks, settings, effects);
         stale_disks::check_starts(effects, &self.raft, &mut local.formation, settings);
         // A change of members takes effect when it is appended, and a routine input may have led to it.

@@ -204,6 +204,7 @@ impl Member {
         let Envelope { from, term, .. } = envelope;
         let budgets = &local.settings.budgets;
         self.vote_replies.received(&envelope);
+        local.witness.heard(now, from);
         match envelope.message {
             Message::Format(_) => {}
             Message::Watched => {
@@ -243,6 +244,7 @@ impl Member {
         local: &mut Local,
     ) {
         self.vote_replies.persisted(sequence);
+        local.witness.persisted(sequence);
         local.disks.persisted(now, sequence, Span::micros(sync_us.into()), &self.raft);
         self.raft.step(now, raft::Input::Persisted { sequence, queue_us, sync_us });
     }
@@ -340,6 +342,7 @@ impl Member {
             local.rules.next_deadline(),
             local.trimming.next_deadline(),
             local.capacity.next_deadline(),
+            local.witness.next_deadline(),
         ];
         others.into_iter().fold(self.raft.next_deadline(), Time::min)
     }

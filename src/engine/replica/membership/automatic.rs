@@ -4,7 +4,7 @@ use base::sabotage;
 use base::time::{Span, Time};
 use protocol::configuration::Learner;
 use protocol::format::Member;
-use protocol::roster::Membership;
+use protocol::pair::Composition;
 use raft::Raft;
 
 use super::changes::user_of_addresses;
@@ -15,14 +15,24 @@ use crate::replica::{awaits_promotion, is_listed_as_learner, MemberChange, Setti
 
 /// The next automatic change: promoting a learner that has caught up, recording the new addresses of a member that has
 /// moved, replacing a node's lost data directory with its current one, binding a reservation, or admitting a new node.
-pub fn change_due(now: Time, raft: &Raft, formation: &Formation, settings: &Settings) -> Option<MemberChange> {
+/// The demoted member of a pair must have been in sync for `probation`.
+pub fn change_due(
+    now: Time,
+    probation: Span,
+    raft: &Raft,
+    formation: &Formation,
+    settings: &Settings,
+) -> Option<MemberChange> {
     let configuration = raft.configuration();
     // A member that is listed as a voter serves nothing without its vote, so it gets no period of probation.
     let is_fit = |node| match is_listed_as_learner(configuration, node) {
         true => raft.has_caught_up(now, node),
         false => raft.is_in_sync(now, node),
     };
-    let is_due = |learner: &&Learner| learner.is_to_vote && is_fit(learner.member.id);
+    let is_demoted = |node| configuration.pairing.demoted == Some(node);
+    let is_on_probation = |node| is_demoted(node) && !raft.has_been_in_sync(now, node, probation);
+    let is_due =
+        |learner: &&Learner| learner.is_to_vote && is_fit(learner.member.id) && !is_on_probation(learner.member.id);
     if let Some(Learner { member, .. }) = configuration.learners.iter().find(is_due) {
         return Some(MemberChange::Promote { node: member.id, incarnation: member.incarnation });
     }
@@ -36,7 +46,7 @@ pub fn change_due(now: Time, raft: &Raft, formation: &Formation, settings: &Sett
             let timeout = Span::millis(limits::DAMAGED_SILENCE_MS);
             return !formation.is_disk_connected(member) && raft.is_silent(now, member.id, timeout);
         }
-        let timeout = match configuration.is_voter(member.id) {
+        let timeout = match configuration.is_voter(member.id) || is_demoted(member.id) {
             // The operator's time to mount the volume begins when the new disk appears.
             true => settings.replace_lost_after.filter(|delay| now.since(waiting.since) >= *delay),
             false => Some(settings.tuning.election_timeout_min), // a learner has no vote to lose
@@ -58,7 +68,7 @@ pub fn change_due(now: Time, raft: &Raft, formation: &Formation, settings: &Sett
 }
 
 /// Gives a reservation the data directory that has answered at its address (C-131).
-fn binding(now: Time, configuration: &Membership, formation: &Formation) -> Option<MemberChange> {
+fn binding(now: Time, configuration: &Composition, formation: &Formation) -> Option<MemberChange> {
     formation.waits_now(now).filter(|waiting| waiting.has_answered).find_map(|waiting| {
         let reservation = configuration.reservation(waiting.member.id)?;
         Some(MemberChange::Admit { member: waiting.member.clone(), is_to_vote: !reservation.is_learner })
@@ -67,7 +77,7 @@ fn binding(now: Time, configuration: &Membership, formation: &Formation) -> Opti
 
 /// A waiting node that may be admitted without an operator's request. A node with data was a member before, and is left
 /// to the operator.
-fn new_node(now: Time, configuration: &Membership, formation: &Formation, settings: &Settings) -> Option<Member> {
+fn new_node(now: Time, configuration: &Composition, formation: &Formation, settings: &Settings) -> Option<Member> {
     let may_admit = settings.admits_new_nodes && configuration.places() < base::limits::MEMBERS_MAX;
     let is_new = |waiting: &&Waiting| {
         !waiting.has_data
@@ -97,7 +107,7 @@ pub fn replacements<'a>(
 }
 
 /// The log line for a change that the leader makes by itself.
-pub fn describe(change: &MemberChange, current: &Membership) -> String {
+pub fn describe(change: &MemberChange, current: &Composition) -> String {
     let then = |is_to_vote| if is_to_vote { "then becomes a voter" } else { "stays a learner until it is promoted" };
     match change {
         MemberChange::Admit { member: Member { id, .. }, is_to_vote } if current.member(*id).is_none() => {

@@ -27,7 +27,7 @@ use crate::limits;
 
 pub use self::automatic::replacements;
 pub use self::calls::MemberCalls;
-pub use self::changes::{change_members, changed, would_leave_quorum};
+pub use self::changes::{change_members, changed, check_membership, would_leave_quorum};
 
 /// The membership changes and the leadership transfer in progress.
 #[derive(Debug, Default)]
@@ -87,6 +87,7 @@ impl Members {
     pub fn change_if_due(
         &mut self,
         now: Time,
+        probation: Span,
         effects: &mut Effects,
         appender: &mut Appender<'_>,
         settings: &Settings,
@@ -95,7 +96,7 @@ impl Members {
             && appender.raft.is_configuration_committed()
             && appender.raft.transferring().is_none()
         {
-            if let Some(change) = change_due(now, appender.raft, appender.formation, settings) {
+            if let Some(change) = change_due(now, probation, appender.raft, appender.formation, settings) {
                 let notice = describe(&change, appender.raft.configuration());
                 let was_made = change_members(now, &Change { change, is_rehearsal: false }, appender, settings);
                 effects.notices.extend(matches!(was_made, Ok(Some(_))).then_some(notice));

@@ -28,8 +28,8 @@ use protocol::format::Member;
 use protocol::history::HistoryStatus;
 use protocol::members::{MemberState, Members, Vote, WaitingNode};
 use protocol::message::Capacity;
+use protocol::pair::Composition;
 use protocol::reply::{MemberStatus, NodeStatus, Role};
-use protocol::roster::Membership;
 use protocol::{ClusterId, Incarnation, Index, LogTime, NodeId, Term};
 
 pub use self::archive::archive_label;
@@ -91,9 +91,9 @@ pub(crate) struct Names {
     pub(crate) members: Vec<Member>,
     /// The configuration, from which [`Published::membership`] reports each member's voting status. Empty without a
     /// cluster.
-    pub(crate) configuration: Arc<Membership>,
+    pub(crate) configuration: Arc<Composition>,
     /// The members as clients are to see them. See [`Published::listed`].
-    pub(crate) listed: Arc<Membership>,
+    pub(crate) listed: Arc<Composition>,
     /// The cluster does not know this node's name and client address yet.
     pub(crate) is_unpublished: bool,
     pub(crate) is_restored_founder: bool,
@@ -566,7 +566,7 @@ impl Published {
 
     /// The committed members and reservations, or those in the log until the node knows what is committed. Empty
     /// without a cluster.
-    pub fn listed(&self) -> Arc<Membership> {
+    pub fn listed(&self) -> Arc<Composition> {
         self.names().listed.clone()
     }
 

@@ -149,7 +149,7 @@ fn every_configuration_can_follow_all_earlier_ones_c38() {
         random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         usize::try_from(random >> 40).expect("it is small") % bound
     };
-    let mut history = vec![Membership::clone(Rig::led(1).replicas[0].raft().expect("formed").configuration())];
+    let mut history = vec![Composition::clone(Rig::led(1).replicas[0].raft().expect("formed").configuration())];
     for disk in 200..700 {
         let current = history.last().expect("there is one");
         let id = u32::try_from(below(3)).expect("it is small");

@@ -2,7 +2,8 @@
 
 use protocol::configuration::Configuration;
 use protocol::member_calls::{CallError, MemberCall};
-use protocol::roster::{Description, Membership};
+use protocol::pair::Composition;
+use protocol::roster::Description;
 
 use super::*;
 use crate::replica::membership::roster::{decide, Step};
@@ -11,7 +12,7 @@ fn url(host: u32) -> Vec<String> {
     vec![format!("https://h{host}:2380")]
 }
 
-fn founders(count: u32) -> Membership {
+fn founders(count: u32) -> Composition {
     let voters = (0..count).map(|id| Member {
         id: NodeId(id),
         incarnation: Incarnation(1),
@@ -22,7 +23,7 @@ fn founders(count: u32) -> Membership {
 }
 
 /// Makes a call of node 0, and returns the member that it is about.
-fn call(membership: &mut Membership, call: &MemberCall) -> Result<NodeId, CallError> {
+fn call(membership: &mut Composition, call: &MemberCall) -> Result<NodeId, CallError> {
     let (node, step) = decide(membership, NodeId(0), call, 2)?;
     match step {
         Step::Append(next) => *membership = next,
@@ -33,11 +34,11 @@ fn call(membership: &mut Membership, call: &MemberCall) -> Result<NodeId, CallEr
     Ok(node)
 }
 
-fn change_members(membership: &mut Membership, change: &MemberChange) {
+fn change_members(membership: &mut Composition, change: &MemberChange) {
     *membership = changed(membership, change).expect("it is possible").expect("it changes something");
 }
 
-fn add(membership: &mut Membership, host: u32, is_learner: bool) -> Result<NodeId, CallError> {
+fn add(membership: &mut Composition, host: u32, is_learner: bool) -> Result<NodeId, CallError> {
     call(membership, &MemberCall::Add { peer_urls: url(host), is_learner })
 }
 
@@ -79,7 +80,7 @@ fn reservations_count_towards_the_limits_c131() {
 fn a_member_publishes_its_name_and_client_urls_but_no_unverified_peer_url_c132() {
     let mut membership = founders(1);
     let own = Description { name: "a".to_owned(), peer_urls: url(0), client_urls: vec!["http://A:2379".to_owned()] };
-    let listed = |membership: &Membership| membership.listing(NodeId(0)).expect("it is listed").description.clone();
+    let listed = |membership: &Composition| membership.listing(NodeId(0)).expect("it is listed").description.clone();
     call(&mut membership, &MemberCall::Publish(own.clone())).expect("a member");
     assert_eq!((listed(&membership), &*membership.voters[0].client_address), (own.clone(), "a:2379"));
     assert_eq!(decide(&membership, NodeId(0), &MemberCall::Publish(own.clone()), 1), Ok((NodeId(0), Step::Nothing)));

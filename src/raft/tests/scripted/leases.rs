@@ -10,23 +10,23 @@ use super::net::Net;
 use super::node::{heartbeat, id, reply, Image, ET, HB};
 use super::transfers::transfer;
 
-const SPAN: Span = Span::millis(limits::READ_LEASE_SPAN_MS);
+pub const SPAN: Span = Span::millis(limits::READ_LEASE_SPAN_MS);
 const RELIED: Span = Span(SPAN.0 / 5 * 4);
-const RENEWAL: Span = Span(SPAN.0 / 3);
+pub const RENEWAL: Span = Span(SPAN.0 / 3);
 const ALMOST: Span = Span(SPAN.0 - 1);
 
 /// Signals to node 0 that reads have arrived, so that it requests a read lease.
-fn request_lease(net: &mut Net) {
+pub fn request_lease(net: &mut Net) {
     net.call(0, |raft, _| raft.want_lease());
     net.settle();
 }
 
-fn has_lease(net: &Net) -> bool {
+pub fn has_lease(net: &Net) -> bool {
     net.raft(0).lease_until() > Some(net.clock(0))
 }
 
 /// Returns a cluster whose leader, node 0, has just obtained a read lease.
-fn leased(n: u32) -> Net {
+pub fn leased(n: u32) -> Net {
     let mut net = Net::led(n);
     request_lease(&mut net); // The followers store the promise duration.
     net.run(RENEWAL);

@@ -14,6 +14,7 @@ mod leases;
 mod members;
 mod net;
 mod node;
+mod pairs;
 mod persistence;
 mod reads;
 mod replication;

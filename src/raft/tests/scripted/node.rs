@@ -7,7 +7,7 @@ use base::time::{Span, Time};
 use protocol::configuration::Configuration;
 use protocol::format::{HardState, Member};
 use protocol::message::{AppendEntries, AppendReply, Message, RejectHint, SnapshotOffer};
-use protocol::roster::Membership;
+use protocol::pair::Composition;
 use protocol::{
     Chain, ClusterId, Entry, EntryId, EntryKind, Incarnation, Index, LogTime, NodeId, Position, Round, Term,
 };
@@ -78,7 +78,7 @@ impl Image {
     }
 
     /// Appends a configuration entry in `term`.
-    pub fn append_members(&mut self, term: u64, members: &Membership) {
+    pub fn append_members(&mut self, term: u64, members: &Composition) {
         let last = self.entries.last().expect("a log").header.position();
         let mut body = Vec::new();
         members.encode(&mut body);
@@ -152,7 +152,7 @@ impl Image {
 
     /// Returns the state that a starting node recovers. The newest `tail` entries are in memory, and `members` is the configuration at
     /// `applied`.
-    pub fn recovered(&self, applied: Option<Position>, tail: usize, members: &Arc<Membership>) -> Recovered {
+    pub fn recovered(&self, applied: Option<Position>, tail: usize, members: &Arc<Composition>) -> Recovered {
         let mut runs: Vec<TermRun> = Vec::new();
         for entry in &self.entries {
             let EntryId { term, index } = entry.header.id;
@@ -208,9 +208,9 @@ impl Image {
 }
 
 /// Returns the configurations among the entries, with their indexes.
-fn configurations(entries: &[Entry]) -> Vec<(Index, Arc<Membership>)> {
+fn configurations(entries: &[Entry]) -> Vec<(Index, Arc<Composition>)> {
     let changes = entries.iter().filter(|entry| entry.header.kind == EntryKind::Configuration);
-    let read = |entry: &Entry| Arc::new(Membership::decode(&entry.body).expect("sound"));
+    let read = |entry: &Entry| Arc::new(Composition::decode(&entry.body).expect("sound"));
     changes.map(|entry| (entry.header.id.index, read(entry))).collect()
 }
 
@@ -233,7 +233,7 @@ pub struct Fetch {
 pub struct Node {
     pub settings: Settings,
     /// The initial members of the cluster.
-    pub members: Arc<Membership>,
+    pub members: Arc<Composition>,
     /// `None` if the node has crashed, or if the test scripts its messages.
     pub raft: Option<Raft>,
     pub puppet: bool,
@@ -269,7 +269,7 @@ pub struct Node {
 }
 
 impl Node {
-    pub fn new(settings: Settings, members: Arc<Membership>, image: Image) -> Self {
+    pub fn new(settings: Settings, members: Arc<Composition>, image: Image) -> Self {
         Self {
             settings,
             members,
@@ -322,7 +322,7 @@ impl Node {
     }
 
     /// Returns the configuration after the given entries are applied.
-    pub fn members_after(&self, applied: &[Entry]) -> Arc<Membership> {
+    pub fn members_after(&self, applied: &[Entry]) -> Arc<Composition> {
         configurations(applied).pop().map_or(self.members.clone(), |(_, members)| members)
     }
 
@@ -370,7 +370,7 @@ impl Node {
     }
 }
 
-pub fn members(voters: impl IntoIterator<Item = u32>) -> Arc<Membership> {
+pub fn members(voters: impl IntoIterator<Item = u32>) -> Arc<Composition> {
     Arc::new(Configuration { voters: voters.into_iter().map(member).collect(), ..Configuration::default() }.into())
 }
 

@@ -1,7 +1,7 @@
 //! C-38, C-78: the evidence that a log has lost entries.
 
 use protocol::configuration::RemovedDisk;
-use protocol::roster::Membership;
+use protocol::pair::Composition;
 use protocol::{Incarnation, NodeId};
 use raftkv_raft::can_follow;
 use raftkv_raft::limits::REMOVED_DISKS_KEPT;
@@ -11,9 +11,9 @@ use super::net::Net;
 use super::node::{id, members, rejection, reply, Image, HB};
 
 /// A configuration with these voters, from which one disk of each of the `removed` nodes was removed for good.
-fn configuration(voters: &[u32], removed: impl IntoIterator<Item = u32>) -> Membership {
+fn configuration(voters: &[u32], removed: impl IntoIterator<Item = u32>) -> Composition {
     let disk = |node| RemovedDisk { node: NodeId(node), incarnation: Incarnation(77), is_final: true };
-    let mut configuration = Membership::clone(&members(voters.iter().copied()));
+    let mut configuration = Composition::clone(&members(voters.iter().copied()));
     configuration.removed = removed.into_iter().map(disk).collect();
     configuration
 }

@@ -9,7 +9,7 @@ use datadir::enrol::Flags;
 use engine::replica::{awaits_promotion, Called, Completion, Input, ReplyTo, Request, WriteResult};
 use protocol::command::Command;
 use protocol::member_calls::{CallError, MemberCall};
-use protocol::roster::Membership;
+use protocol::pair::Composition;
 use protocol::{Entry, NodeId, RequestId, UserId};
 
 use super::live_copies::LiveCopies;
@@ -360,7 +360,7 @@ impl World {
         Step::Settle
     }
 
-    fn add(&mut self, host: u32, membership: &Membership) -> Step {
+    fn add(&mut self, host: u32, membership: &Composition) -> Step {
         let is_learner = membership.learners.is_empty() && self.random.chance(400);
         self.clear_host(host);
         self.deployer.wanted.insert(host, is_learner);
@@ -412,7 +412,7 @@ impl World {
     }
 
     /// Starts a host that was never added as a founder beside the members, and stops the member whose id is its rank.
-    fn start_stray(&mut self, stray: u32, membership: &Membership) -> Option<Step> {
+    fn start_stray(&mut self, stray: u32, membership: &Composition) -> Option<Step> {
         let mut flags = self.flags(stray);
         flags.initial_cluster.push(flags.own.clone());
         let rank = flags.initial_cluster.iter().filter(|address| **address < flags.own).count();
@@ -617,7 +617,8 @@ impl World {
                 self.install(host, self.joiner_flags(host));
             }
             Some(Step::Abandon) => {
-                let listings = self.membership().map(|membership| membership.roster.listings).unwrap_or_default();
+                let listings =
+                    self.membership().map(|membership| membership.roster.listings.clone()).unwrap_or_default();
                 let listing = listings.iter().find(|listing| listing.description.peer_urls == peer_urls);
                 self.deployer.call = Some(listing.map_or(call, |listing| MemberCall::Remove(listing.id)));
             }
@@ -626,11 +627,11 @@ impl World {
     }
 
     /// The committed members, as a leader of the deployer's cluster knows them.
-    fn membership(&self) -> Option<Membership> {
+    fn membership(&self) -> Option<Composition> {
         let is_current = |node: &&Node| node.cluster() == self.observed.cluster && node.history.rolled_back.is_none();
         let mut rafts = self.nodes.iter().filter(is_current).filter_map(Node::raft);
         let leader = rafts.find(|raft| raft.is_leader() && raft.is_configuration_committed())?;
-        Some(Membership::clone(leader.configuration()))
+        Some(Composition::clone(leader.configuration()))
     }
 
     /// The first thing that is not yet as the deployer wants it.
@@ -692,6 +693,6 @@ impl Node {
     }
 }
 
-fn id_of(membership: &Membership, host: u32) -> NodeId {
+fn id_of(membership: &Composition, host: u32) -> NodeId {
     membership.members().find(|member| member.peer_address == peer_address(host)).expect("it is a member").id
 }

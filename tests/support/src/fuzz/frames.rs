@@ -7,9 +7,9 @@ use protocol::format::{Hello, HelloReply};
 use protocol::kind::Kind;
 use protocol::log_fetch::{LogFetch, LogPage};
 use protocol::message::Envelope;
+use protocol::pair::Composition;
 use protocol::reply::Reply;
 use protocol::request::Request;
-use protocol::roster::Membership;
 use protocol::snapshot::Transfer;
 use protocol::watch::Events;
 use protocol::{split, Frame};
@@ -34,7 +34,7 @@ pub fn client_frame(data: &[u8]) {
 /// Decodes the input as frames between nodes, and as the bodies of the entries that they carry.
 pub fn peer_frame(data: &[u8]) {
     let _ = Command::decode(data);
-    let _ = Membership::decode(data);
+    let _ = Composition::decode(data);
     each_frame(data, |frame| {
         let _ = Control::decode(frame);
         let _ = Hello::decode(frame);

@@ -1,0 +1,136 @@
+//! Two voters and a *witness*, which is a bucket that decides which of them may go on alone.
+//!
+//! The [`Pairing`] follows the [`Membership`] in the same entry, so both change together.
+
+use std::ops::{Deref, DerefMut};
+
+use crate::configuration::Configuration;
+use crate::entry::EntryId;
+use crate::format::ClusterIdentity;
+use crate::ids::NodeId;
+use crate::roster::Membership;
+
+/// The feature level that a [`Pairing`] and a [`PairReport`] need.
+pub const WITNESS_LEVEL: u32 = 10;
+
+/// The whole body of a configuration entry. Below [`WITNESS_LEVEL`] the pairing is empty.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Composition {
+    /// The members, with their names and URLs.
+    pub membership: Membership,
+    /// The witness, and what it may decide.
+    pub pairing: Pairing,
+}
+
+/// A cluster's use of a witness. A cluster that has never had one has the default.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Pairing {
+    /// The witness, if one is set.
+    pub witness: Option<Witness>,
+    /// The number of times that the cluster has been armed. It is never reset.
+    pub epoch: u64,
+    /// Whether the holder of this epoch's ticket may go on alone. It requires a witness and exactly two voters.
+    pub is_armed: bool,
+    /// The learner that was a voter until the other one went on alone.
+    pub demoted: Option<NodeId>,
+}
+
+/// A place in an S3 bucket.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Witness {
+    /// The URL of the store.
+    pub endpoint: String,
+    /// The region for which requests are signed.
+    pub region: String,
+    /// The name of the bucket.
+    pub bucket: String,
+    /// The beginning of the objects' names.
+    pub prefix: String,
+    /// A random number that follows the prefix. Objects under an earlier id mean nothing.
+    pub id: u64,
+}
+
+/// The name of the object that decides one epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Ticket {
+    /// The [`Witness::id`].
+    pub witness: u64,
+    /// The [`Pairing::epoch`].
+    pub epoch: u64,
+}
+
+/// The sign of life that a member of a pair sends at every heartbeat interval, with or without a leader.
+///
+/// The frame has no [`Kind`](crate::Kind), for the same reason as that of [`starts`](crate::starts).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PairReport {
+    /// The last entry of the sender's log.
+    pub last: EntryId,
+    /// The sender's setting `leader-priority`.
+    pub priority: u8,
+    /// The syncs of the sender's log are overdue.
+    pub is_stalled: bool,
+    /// The sender's disk has free space, but has stored nothing for as long as clients wait for a write.
+    pub is_hung: bool,
+    /// The sender's process is about to exit, and does not lead.
+    pub is_leaving: bool,
+}
+
+impl Composition {
+    /// Returns the composition of a cluster whose members have never changed.
+    pub fn of(identity: &ClusterIdentity) -> Self {
+        Membership::of(identity).into()
+    }
+
+    /// Returns whether the membership is sound, and the pairing fits it.
+    pub fn is_sound(&self) -> bool {
+        let Pairing { witness, epoch, is_armed, demoted } = &self.pairing;
+        self.membership.is_sound()
+            && (self.level >= WITNESS_LEVEL || self.pairing == Pairing::default())
+            && (!is_armed || witness.is_some() && *epoch > 0 && self.voters.len() == 2)
+            && demoted.is_none_or(|node| self.learners.iter().any(|learner| learner.member.id == node))
+    }
+}
+
+impl Pairing {
+    /// Returns the ticket of the present epoch, if the cluster is armed.
+    pub fn ticket(&self) -> Option<Ticket> {
+        let witness = self.witness.as_ref().filter(|_| self.is_armed)?;
+        Some(Ticket { witness: witness.id, epoch: self.epoch })
+    }
+
+    /// Begins the next epoch.
+    pub fn arm(&mut self) {
+        self.epoch = self.epoch.checked_add(1).expect("epochs do not run out");
+        self.is_armed = true;
+    }
+}
+
+impl From<Membership> for Composition {
+    fn from(membership: Membership) -> Self {
+        Self { membership, pairing: Pairing::default() }
+    }
+}
+
+impl From<Configuration> for Composition {
+    fn from(configuration: Configuration) -> Self {
+        Membership::from(configuration).into()
+    }
+}
+
+impl Deref for Composition {
+    type Target = Membership;
+
+    fn deref(&self) -> &Membership {
+        &self.membership
+    }
+}
+
+impl DerefMut for Composition {
+    fn deref_mut(&mut self) -> &mut Membership {
+        &mut self.membership
+    }
+}

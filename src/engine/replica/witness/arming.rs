@@ -1,0 +1,121 @@
+//! The leader's changes of the pairing, and the wait of a member that keeps failing (C-385, C-386).
+
+use base::sabotage;
+use base::time::{Span, Time};
+use protocol::pair::{Composition, Witness, WITNESS_LEVEL};
+
+use crate::limits;
+use crate::replica::appender::Appender;
+use crate::replica::membership::check_membership;
+use crate::replica::NotChanged;
+
+/// What a leader intends to do with the pairing.
+#[derive(Debug, Default)]
+pub struct Arming {
+    pub new_witness: Option<NewWitness>,
+    /// The pair stays disarmed until this time, so that a refused change of the voters can be repeated.
+    pub arms_at: Time,
+}
+
+/// A witness that is to replace the present one, or only its id.
+#[derive(Debug)]
+pub struct NewWitness {
+    pub witness: Witness,
+    /// The marker exists under the witness's id, so a configuration may name it.
+    pub is_marked: bool,
+}
+
+/// The time for which a demoted member must stay in sync before it is promoted. Each failure of a voter pauses the
+/// writes, so a member that fails again soon after its promotion waits longer each time.
+#[derive(Debug, Default)]
+pub struct Probation {
+    pub span: Span,
+    has_demoted: bool,
+    promoted: Option<Time>,
+}
+
+/// Returns the configuration in force with this witness, if all members can store it.
+pub fn with_witness(witness: Witness, appender: &Appender<'_>) -> Result<Composition, NotChanged> {
+    let mut next = Composition::clone(appender.raft.configuration());
+    next.level = next.level.max(WITNESS_LEVEL);
+    next.pairing.witness = Some(witness);
+    check_membership(&next, appender).map(|()| next)
+}
+
+impl Arming {
+    /// Leader: appends the change that is due, if any. Returns whether it has.
+    pub fn change_if_due(&mut self, now: Time, do_both_work: bool, timeout: Span, appender: &mut Appender<'_>) -> bool {
+        let does_change_wait = appender.raft.take_refused_change();
+        if !appender.raft.is_configuration_committed() {
+            return false;
+        }
+        let current = appender.raft.configuration();
+        let marked = self.new_witness.as_ref().filter(|new| new.is_marked).map(|new| new.witness.clone());
+        let must_disarm = does_change_wait || sabotage!(ArmsWhileArmed, marked.is_some(), false);
+        if current.pairing.is_armed && must_disarm {
+            if !do_both_work {
+                return false;
+            }
+            if does_change_wait {
+                self.arms_at = now + timeout.times(limits::DISARMED_FOR_CHANGE_TIMEOUTS);
+            }
+            let mut next = Composition::clone(current);
+            next.pairing.is_armed = false;
+            return appender.raft.change(now, next).is_ok();
+        }
+        let may_arm = current.voters.len() == 2 && now >= self.arms_at;
+        let is_new = marked.is_some();
+        let next = match marked {
+            Some(witness) => with_witness(witness, appender),
+            None if may_arm && !current.pairing.is_armed && current.pairing.witness.is_some() => {
+                Ok(Composition::clone(current))
+            }
+            None => return false,
+        };
+        // An older version has connected since the witness was asked for.
+        let Ok(mut next) = next else {
+            self.new_witness = None;
+            return false;
+        };
+        if may_arm {
+            next.pairing.arm();
+        }
+        let has_changed = appender.raft.change(now, next).is_ok();
+        self.new_witness.take_if(|_| has_changed && is_new);
+        has_changed
+    }
+}
+
+impl Probation {
+    /// Follows the configuration in force. `was_stop` says whether the partner had announced its exit.
+    pub fn update(&mut self, now: Time, has_demoted: bool, was_stop: bool, timeout: Span) {
+        match (std::mem::replace(&mut self.has_demoted, has_demoted), has_demoted) {
+            (false, true) => {
+                let is_soon = self.promoted.is_some_and(|at| now.since(at) < Span::millis(limits::DEMOTED_AGAIN_MS));
+                let doubled = self.span.times(2).clamp(timeout, timeout.times(limits::PROBATION_TIMEOUTS_MAX));
+                self.span = if is_soon && !was_stop { doubled } else { Span::ZERO };
+            }
+            (true, false) => self.promoted = Some(now),
+            _ => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_that_keeps_failing_waits_longer_each_time() {
+        let mut probation = Probation::default();
+        let mut now = Time(0);
+        let mut fail_after = |seconds, was_stop| {
+            now += Span::secs(seconds);
+            probation.update(now, true, was_stop, Span::secs(1));
+            probation.update(now, false, false, Span::secs(1));
+            probation.span.as_millis() / 1_000
+        };
+        assert_eq!([1; 9].map(|seconds| fail_after(seconds, false)), [0, 1, 2, 4, 8, 16, 32, 64, 64]);
+        assert_eq!([fail_after(1, true), fail_after(599, false), fail_after(600, false)], [0, 1, 0]);
+    }
+}

@@ -1,0 +1,75 @@
+//! The claim for one ticket (C-380).
+
+use base::sabotage;
+
+use crate::replica::{BucketAction, BucketAnswer, BucketObject, Holder};
+
+/// One process's attempt to win the ticket of one epoch. It can be left and resumed at any step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Claim {
+    epoch: u64,
+    own: Holder,
+    /// An operator has declared that the data directory is no copy, so a ticket of its earlier processes counts.
+    accepts_earlier: bool,
+    stage: Stage,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Stage {
+    /// The write is repeated until it is refused, because only a refusal shows that the store checks the condition.
+    Create {
+        has_created: bool,
+    },
+    /// The answer to the write that has won may have been lost, so only the ticket says who holds it.
+    ReadTicket,
+    /// A marker that exists *after* the ticket was read shows that no earlier ticket has been emptied out.
+    ReadMarker,
+    Won,
+    Lost,
+}
+
+impl Claim {
+    pub fn new(epoch: u64, own: Holder, accepts_earlier: bool) -> Claim {
+        let create = Stage::Create { has_created: false };
+        Claim { epoch, own, accepts_earlier, stage: sabotage!(MarkerReadFirst, create, Stage::ReadMarker) }
+    }
+
+    /// The next request, or `None` once the claim is decided.
+    pub fn action(&self) -> Option<BucketAction> {
+        let ticket = BucketObject::Ticket(self.epoch);
+        match self.stage {
+            Stage::Create { .. } => Some(BucketAction::Create(ticket, self.own)),
+            Stage::ReadTicket => Some(BucketAction::Read(ticket)),
+            Stage::ReadMarker => Some(BucketAction::Read(BucketObject::Marker)),
+            Stage::Won | Stage::Lost => None,
+        }
+    }
+
+    /// Takes the answer to a request that was sent after the previous answer.
+    pub fn answered(&mut self, answer: BucketAnswer) {
+        self.stage = match (self.stage, answer) {
+            (Stage::Create { has_created: false }, BucketAnswer::Created) => {
+                sabotage!(ClaimWithoutRefusal, Stage::Create { has_created: true }, Stage::ReadTicket)
+            }
+            (Stage::Create { has_created: true }, BucketAnswer::Created) => Stage::Lost,
+            (Stage::Create { .. }, BucketAnswer::Exists) => Stage::ReadTicket,
+            (Stage::ReadTicket, BucketAnswer::Found(holder)) if self.is_own(holder) => {
+                let next = sabotage!(MarkerUnread, Stage::ReadMarker, Stage::Won);
+                sabotage!(MarkerReadFirst, next, Stage::Won)
+            }
+            (Stage::ReadMarker, BucketAnswer::Found(_)) => {
+                sabotage!(MarkerReadFirst, Stage::Won, Stage::Create { has_created: false })
+            }
+            (Stage::ReadTicket | Stage::ReadMarker, BucketAnswer::Found(_) | BucketAnswer::Absent) => Stage::Lost,
+            (stage, _) => stage,
+        };
+    }
+
+    pub fn is_won(&self) -> bool {
+        self.stage == Stage::Won
+    }
+
+    fn is_own(&self, holder: Holder) -> bool {
+        holder == self.own || self.accepts_earlier && holder.disk == self.own.disk
+    }
+}

@@ -1,0 +1,371 @@
+//! The replica's dealings with the witness of a pair (C-380, C-388). `raft/pair.rs` explains why they are safe.
+//!
+//! ```text
+//! node 1                                               bucket
+//! no byte from node 0 for an election timeout
+//! syncs its log, to see that its own disk works
+//! creates the ticket of epoch 4                  -->   created
+//! creates it again                               -->   412, so the store checks the condition
+//! reads the ticket                               -->   it names this process
+//! reads the marker                               -->   it exists, so the bucket was not emptied
+//! passes the ticket to Raft, which goes on alone
+//! ```
+//!
+//! Each batch derives the one [`Task`] that the state calls for, and sends its next request. A task that is no longer
+//! called for is simply left, and the answer to its request is ignored. No read or write of a client waits for this.
+
+mod arming;
+mod claim;
+mod partner;
+
+use base::random::SplitMix64;
+use base::time::{Span, Time};
+use protocol::disk::{Candidacy, DiskReport};
+use protocol::pair::{PairReport, Ticket, Witness, WITNESS_LEVEL};
+use protocol::NodeId;
+use raft::{AppendSequence, Raft};
+
+use self::arming::{with_witness, Arming, NewWitness, Probation};
+use self::partner::Partner;
+use super::appender::Appender;
+use super::formation::Formation;
+use super::{BucketAction, BucketAnswer, BucketObject, BucketRequest, Control, Effects, Holder, NotChanged, Settings};
+use crate::limits;
+
+pub use self::claim::Claim;
+
+/// This process's part in a pair.
+#[derive(Debug)]
+pub struct WitnessClient {
+    own: Holder,
+    random: SplitMix64,
+    partner: Option<Partner>,
+    /// This node's report as it was sent last, but with the present priority.
+    report: PairReport,
+    next_report: Time,
+    /// The latest claim. It outlasts its task, so that a loser does not claim again.
+    claim: Option<(Ticket, Claim)>,
+    /// An operator has declared that the data directory is no copy.
+    is_vouched_for: bool,
+    arming: Arming,
+    probation: Probation,
+    /// The ticket that was inspected last, and when it is inspected again.
+    inspected: Option<(Ticket, Time)>,
+    /// The last epoch that this process has tried to close.
+    closed: u64,
+    work: Option<Work>,
+    /// The number of the latest request.
+    number: u64,
+    next_deadline: Time,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Task {
+    Claim(Ticket),
+    /// Finds out whether the ticket can still be won: it is absent, and after that the marker exists.
+    Inspect(Ticket),
+    /// Creates the marker of a new witness.
+    Mark,
+}
+
+/// The progress of a task.
+#[derive(Debug)]
+struct Work {
+    task: Task,
+    /// The append that must complete before a claim, because a winner with a hung disk would block both members.
+    probe: Option<AppendSequence>,
+    /// An inspection has found no ticket.
+    is_ticket_absent: bool,
+    /// The number of the request whose answer is awaited.
+    awaited: Option<u64>,
+    /// When the awaited request times out, or else when the next one may be sent.
+    due: Time,
+    failures: u32,
+}
+
+impl WitnessClient {
+    pub fn new(settings: &Settings) -> WitnessClient {
+        let mut report = PairReport::default();
+        report.priority = Candidacy::DEFAULT_PRIORITY;
+        WitnessClient {
+            own: Holder { disk: settings.incarnation, process: settings.boot },
+            random: SplitMix64::new(settings.seed ^ settings.boot),
+            partner: None,
+            report,
+            next_report: Time(0),
+            claim: None,
+            is_vouched_for: false,
+            arming: Arming::default(),
+            probation: Probation::default(),
+            inspected: None,
+            closed: 0,
+            work: None,
+            number: 0,
+            next_deadline: Time::NEVER,
+        }
+    }
+
+    /// Whether [`WitnessClient::advance`] has anything to do. It never has in a cluster without a witness.
+    #[inline]
+    pub fn is_in_use(&self, raft: &Raft) -> bool {
+        raft.configuration().pairing.witness.is_some() || self.next_deadline != Time::NEVER
+    }
+
+    #[inline]
+    pub fn next_deadline(&self) -> Time {
+        self.next_deadline
+    }
+
+    /// How long the demoted member must have been in sync before it is promoted.
+    #[inline]
+    pub fn probation(&self) -> Span {
+        self.probation.span
+    }
+
+    pub fn set_priority(&mut self, priority: u8) {
+        self.report.priority = priority;
+    }
+
+    /// Leader: begins to replace the witness, or to set the first one. It gets a new id.
+    pub fn set_witness(&mut self, now: Time, witness: Witness, appender: &Appender<'_>) -> Result<(), NotChanged> {
+        if !appender.raft.is_leader() {
+            return Err(NotChanged::NotLeader(appender.raft.leader()));
+        }
+        if self.is_setting_witness() {
+            return Err(NotChanged::Busy);
+        }
+        with_witness(witness.clone(), appender)?;
+        self.arming.new_witness = Some(NewWitness { witness, is_marked: false });
+        self.next_deadline = now;
+        Ok(())
+    }
+
+    pub fn is_setting_witness(&self) -> bool {
+        self.arming.new_witness.is_some()
+    }
+
+    /// Takes an operator's word that the data directory is no copy. Returns false if Raft knows better.
+    pub fn vouch(&mut self, now: Time, raft: &mut Raft) -> bool {
+        let is_accepted = raft.assume_current(now);
+        if is_accepted && !std::mem::replace(&mut self.is_vouched_for, true) {
+            // The claim may have been lost to an earlier process on this disk.
+            self.claim = None;
+            self.work = None;
+        }
+        is_accepted
+    }
+
+    /// Notes that bytes have arrived from a peer.
+    #[inline]
+    pub fn heard(&mut self, now: Time, from: NodeId) {
+        if let Some(partner) = self.partner.as_mut().filter(|partner| partner.node == from) {
+            partner.heard(now);
+        }
+    }
+
+    pub fn reported(&mut self, now: Time, from: NodeId, report: PairReport, raft: &mut Raft, formation: &Formation) {
+        let Some((_, disk)) = formation.connected_disks().find(|(node, _)| *node == from) else { return };
+        raft.note_end_of_learner(now, from, disk, report.last);
+        if let Some(partner) = self.partner.as_mut().filter(|partner| (partner.node, partner.disk) == (from, disk)) {
+            partner.reported(now, report);
+        }
+    }
+
+    #[inline]
+    pub fn persisted(&mut self, sequence: AppendSequence) {
+        if let Some(work) = &mut self.work {
+            work.probe.take_if(|probe| *probe <= sequence);
+        }
+    }
+
+    /// Takes the answer to a request.
+    pub fn answered(&mut self, now: Time, number: u64, answer: BucketAnswer, raft: &mut Raft) {
+        let Some(work) = self.work.as_mut().filter(|work| work.awaited == Some(number)) else { return };
+        work.awaited = None;
+        work.due = now;
+        match (work.task, answer) {
+            (Task::Claim(ticket), _) if answer != BucketAnswer::Failed => {
+                let (_, claim) = self.claim.as_mut().expect("a claim outlasts its task");
+                claim.answered(answer);
+                if claim.is_won() {
+                    raft.hold_ticket(ticket);
+                }
+            }
+            (Task::Inspect(_), BucketAnswer::Absent) if !work.is_ticket_absent => work.is_ticket_absent = true,
+            (Task::Inspect(ticket), BucketAnswer::Absent | BucketAnswer::Found(_)) => {
+                let can_be_won = work.is_ticket_absent && answer != BucketAnswer::Absent;
+                self.end_inspection(now, ticket, can_be_won, raft);
+            }
+            (Task::Mark, BucketAnswer::Created) => {
+                self.arming.new_witness.iter_mut().for_each(|new| new.is_marked = true);
+                self.work = None;
+            }
+            _ => {
+                let pause = limits::WITNESS_RETRY_MS_MIN << work.failures.min(16);
+                work.due = now + Span::millis(pause.min(limits::WITNESS_RETRY_MS_MAX));
+                work.failures = work.failures.saturating_add(1);
+            }
+        }
+    }
+
+    /// Does what the state calls for. Called at the end of a batch, while [`WitnessClient::is_in_use`].
+    #[cold]
+    pub fn advance(
+        &mut self,
+        now: Time,
+        disk: DiskReport,
+        appender: &mut Appender<'_>,
+        settings: &Settings,
+        effects: &mut Effects,
+    ) {
+        let timeout = settings.tuning.election_timeout_min;
+        self.watch_partner(now, timeout, appender.raft, appender.formation);
+        self.report_if_due(now, disk, appender, settings.tuning.heartbeat, effects);
+        let do_both_work = !disk.is_stalled && self.partner.as_ref().is_some_and(|partner| partner.works(now, timeout));
+        if appender.raft.is_leader() && !disk.is_stopping {
+            self.close_epoch(appender.raft, effects);
+            effects.more |= self.arming.change_if_due(now, do_both_work, timeout, appender);
+        } else {
+            self.arming.new_witness = None;
+        }
+        let raft = &mut *appender.raft;
+        let may_claim = !disk.is_stopping && !raft.is_frozen();
+        let partner = self.partner.as_ref().filter(|_| may_claim);
+        let claims_at = partner.map_or(Time::NEVER, |partner| partner.fails_at(&self.report, timeout));
+        let task = self.task(now, now >= claims_at, do_both_work, raft);
+        if self.work.as_ref().map(|work| work.task) != task {
+            self.work = task.map(|task| self.begin(now, task, raft));
+            effects.more |= matches!(task, Some(Task::Claim(_)));
+        }
+        self.send_if_due(now, raft, effects);
+        // The reports wake the node often enough for the timers that need not be exact.
+        let of_work = self.work.as_ref().map_or(Time::NEVER, |work| work.due);
+        let is_in_use = raft.configuration().pairing.witness.is_some() || self.is_setting_witness();
+        let times = [self.next_report, claims_at, of_work].into_iter().filter(|time| is_in_use && *time > now);
+        self.next_deadline = times.min().unwrap_or(Time::NEVER);
+    }
+
+    fn watch_partner(&mut self, now: Time, timeout: Span, raft: &Raft, formation: &Formation) {
+        let configuration = raft.configuration();
+        let was_stop = self.partner.as_ref().is_some_and(Partner::is_leaving);
+        self.probation.update(now, configuration.pairing.demoted.is_some(), was_stop, timeout);
+        let other = match &configuration.voters[..] {
+            [own, other] | [other, own] if own.id == formation.id() => other,
+            _ => return self.partner = None,
+        };
+        self.partner.take_if(|partner| (partner.node, partner.disk) != (other.id, other.incarnation));
+        let partner = self.partner.get_or_insert_with(|| Partner::new(now, other.id, other.incarnation));
+        partner.set_connected(now, formation.is_disk_connected(other));
+    }
+
+    /// Reports to the other voters of a cluster that has at most two. A sole voter thus sends nothing, so that a copy
+    /// of one does not keep the other member from claiming.
+    fn report_if_due(
+        &mut self,
+        now: Time,
+        disk: DiskReport,
+        appender: &Appender<'_>,
+        interval: Span,
+        effects: &mut Effects,
+    ) {
+        let Appender { raft, formation, .. } = appender;
+        let is_leaving = disk.is_stopping && !raft.is_leader();
+        if now < self.next_report && is_leaving == self.report.is_leaving {
+            return;
+        }
+        self.next_report = now + interval;
+        let has_waited =
+            raft.waiting_since().is_some_and(|since| now.since(since) >= Span::millis(raft::limits::SYNC_HUNG_MS));
+        self.report.last = raft.last();
+        self.report.is_stalled = disk.is_stalled;
+        self.report.is_hung = has_waited && !disk.is_short_of_space;
+        self.report.is_leaving = is_leaving;
+        let configuration = raft.configuration();
+        if configuration.pairing.witness.is_none() || configuration.voters.len() > 2 {
+            return;
+        }
+        for voter in configuration.voters.iter().filter(|voter| voter.id != formation.id()) {
+            if formation.is_disk_connected(voter) && formation.supports_level(voter.id, WITNESS_LEVEL) {
+                effects.send_control(voter.id, Control::Pair(self.report));
+            }
+        }
+    }
+
+    /// Leader: makes one attempt to use up the ticket of an epoch that was disarmed, so that a copy from before that
+    /// epoch finds it (C-388).
+    fn close_epoch(&mut self, raft: &Raft, effects: &mut Effects) {
+        let pairing = &raft.committed_configuration().pairing;
+        let Some(witness) = &pairing.witness else { return };
+        if !pairing.is_armed && pairing.demoted.is_none() && pairing.epoch > self.closed {
+            self.closed = pairing.epoch;
+            let action = BucketAction::Create(BucketObject::Ticket(pairing.epoch), Holder::NOBODY);
+            self.send(witness.clone(), action, effects);
+        }
+    }
+
+    fn task(&self, now: Time, has_partner_failed: bool, do_both_work: bool, raft: &Raft) -> Option<Task> {
+        let is_decided =
+            |ticket: &Ticket| self.claim.is_some_and(|(of, claim)| of == *ticket && claim.action().is_none());
+        if let Some(ticket) = raft.claimable_ticket().filter(|ticket| has_partner_failed && !is_decided(ticket)) {
+            return Some(Task::Claim(ticket));
+        }
+        if let Some(new) = &self.arming.new_witness {
+            return (!new.is_marked).then_some(Task::Mark);
+        }
+        let of_leader = raft.configuration().pairing.ticket().filter(|_| raft.is_leader() && do_both_work);
+        let is_due = |ticket: &Ticket| self.inspected.is_none_or(|(last, again)| last != *ticket || now >= again);
+        raft.ticket_to_check().or(of_leader).filter(is_due).map(Task::Inspect)
+    }
+
+    fn begin(&mut self, now: Time, task: Task, raft: &mut Raft) -> Work {
+        let mut probe = None;
+        if let Task::Claim(ticket) = task {
+            self.claim.take_if(|(of, _)| *of != ticket);
+            self.claim.get_or_insert((ticket, Claim::new(ticket.epoch, self.own, self.is_vouched_for)));
+            // A claim that is left may have used the ticket up.
+            self.inspected = None;
+            probe = Some(raft.begin_probe());
+        }
+        Work { task, probe, is_ticket_absent: false, awaited: None, due: now, failures: 0 }
+    }
+
+    /// Sends the task's next request, or repeats one that has timed out.
+    fn send_if_due(&mut self, now: Time, raft: &Raft, effects: &mut Effects) {
+        let Some(mut work) = self.work.take_if(|work| work.probe.is_none() && now >= work.due) else { return };
+        let present = || raft.configuration().pairing.witness.clone().expect("a ticket has a witness");
+        let (witness, action) = match work.task {
+            Task::Claim(_) => (present(), self.claim.and_then(|(_, claim)| claim.action()).expect("it is undecided")),
+            Task::Inspect(_) if work.is_ticket_absent => (present(), BucketAction::Read(BucketObject::Marker)),
+            Task::Inspect(ticket) => (present(), BucketAction::Read(BucketObject::Ticket(ticket.epoch))),
+            Task::Mark => {
+                // Each attempt has its own id. A late one could otherwise restore the marker in an emptied bucket.
+                let new = self.arming.new_witness.as_mut().expect("it is to be marked");
+                new.witness.id = self.random.draw();
+                (new.witness.clone(), BucketAction::Create(BucketObject::Marker, Holder::NOBODY))
+            }
+        };
+        work.awaited = Some(self.send(witness, action, effects));
+        work.due = now + Span::millis(limits::WITNESS_TIMEOUT_MS);
+        self.work = Some(work);
+    }
+
+    fn send(&mut self, witness: Witness, action: BucketAction, effects: &mut Effects) -> u64 {
+        self.number += 1;
+        effects.bucket.push(BucketRequest { number: self.number, witness, action });
+        self.number
+    }
+
+    fn end_inspection(&mut self, now: Time, ticket: Ticket, can_be_won: bool, raft: &mut Raft) {
+        self.work = None;
+        self.inspected = Some((ticket, now + Span::millis(limits::WITNESS_INSPECTION_MS)));
+        let pairing = &raft.configuration().pairing;
+        if !can_be_won && pairing.ticket() == Some(ticket) {
+            base::mark!("replica: a used ticket is replaced");
+            let renewed = pairing.witness.clone().map(|witness| NewWitness { witness, is_marked: false });
+            self.arming.new_witness = self.arming.new_witness.take().or(renewed);
+        } else if can_be_won && raft.ticket_to_check() == Some(ticket) {
+            base::mark!("replica: the witness lets a sole voter lead");
+            raft.assume_current(now);
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! Decides when the other voter of a pair counts as failed. Safety does not depend on any of this.
+
+use std::cmp::Reverse;
+
+use base::time::{Span, Time};
+use protocol::pair::PairReport;
+use protocol::{Incarnation, NodeId};
+
+use crate::limits;
+
+/// The other voter's disk, as this node sees it.
+#[derive(Debug)]
+pub struct Partner {
+    pub node: NodeId,
+    pub disk: Incarnation,
+    /// When its last byte arrived, or when it became this node's partner.
+    heard: Time,
+    disconnected_since: Option<Time>,
+    /// The last report on its latest connection.
+    report: Option<PairReport>,
+}
+
+impl Partner {
+    pub fn new(now: Time, node: NodeId, disk: Incarnation) -> Partner {
+        Partner { node, disk, heard: now, disconnected_since: None, report: None }
+    }
+
+    pub fn set_connected(&mut self, now: Time, is_connected: bool) {
+        if !is_connected {
+            self.disconnected_since.get_or_insert(now);
+        } else if self.disconnected_since.take().is_some() {
+            self.report = None;
+        }
+    }
+
+    /// Notes bytes from the partner's node. They count only if they come from its disk.
+    #[inline]
+    pub fn heard(&mut self, now: Time) {
+        if self.disconnected_since.is_none() {
+            self.heard = now;
+        }
+    }
+
+    pub fn reported(&mut self, now: Time, report: PairReport) {
+        self.set_connected(now, true);
+        self.heard = now;
+        self.report = Some(report);
+    }
+
+    pub fn is_leaving(&self) -> bool {
+        self.report.is_some_and(|report| report.is_leaving)
+    }
+
+    /// The time from which this node claims, unless it hears from the partner.
+    pub fn fails_at(&self, own: &PairReport, election_timeout: Span) -> Time {
+        if self.report.is_some_and(|report| report.is_leaving || report.is_hung) {
+            return self.heard;
+        }
+        let silent_at = self.heard + election_timeout;
+        let gone_at = self.disconnected_since.map(|since| since + Span::millis(limits::PARTNER_DISCONNECTED_MS));
+        // If only the link has failed, both members claim. The one that would serve worse gives the other a head start.
+        let rank = |report: &PairReport| (Reverse(report.is_stalled), report.priority);
+        let is_outranked = self.report.is_some_and(|report| rank(&report) > rank(own));
+        silent_at.min(gone_at.unwrap_or(Time::NEVER)) + if is_outranked { election_timeout } else { Span::ZERO }
+    }
+
+    /// Whether the partner would store an entry now. A pair that has begun to disarm tolerates no failure.
+    pub fn works(&self, now: Time, election_timeout: Span) -> bool {
+        let is_sound = |report: PairReport| !report.is_stalled && !report.is_hung && !report.is_leaving;
+        let is_near = self.disconnected_since.is_none() && now.since(self.heard) < election_timeout.half();
+        is_near && self.report.is_some_and(is_sound)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TIMEOUT: Span = Span::secs(1);
+
+    fn report(priority: u8, is_stalled: bool) -> PairReport {
+        let mut report = PairReport::default();
+        report.priority = priority;
+        report.is_stalled = is_stalled;
+        report
+    }
+
+    fn heard_at_zero(report: PairReport) -> Partner {
+        let mut partner = Partner::new(Time(0), NodeId(1), Incarnation(1));
+        partner.reported(Time(0), report);
+        partner
+    }
+
+    #[test]
+    fn the_member_with_the_better_disk_or_else_the_higher_priority_claims_first() {
+        let partner = heard_at_zero(report(50, false));
+        let wait = |own| partner.fails_at(&own, TIMEOUT).since(Time(0));
+        assert_eq!([report(50, false), report(60, false)].map(wait), [TIMEOUT; 2]);
+        assert_eq!([report(40, false), report(60, true)].map(wait), [TIMEOUT.times(2); 2]);
+    }
+
+    #[test]
+    fn bytes_of_another_disk_do_not_postpone_a_claim() {
+        let own = report(50, false);
+        let mut partner = heard_at_zero(own);
+        partner.set_connected(Time(0) + Span::millis(900), false);
+        partner.heard(Time(0) + Span::millis(950));
+        assert_eq!(partner.fails_at(&own, TIMEOUT), Time(0) + TIMEOUT);
+    }
+}

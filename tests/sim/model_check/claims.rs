@@ -1,0 +1,92 @@
+//! Two real claims for one ticket, in every order of their requests (C-380). [`pairs`](super::pairs) builds on the
+//! result, and takes a claim as one event.
+
+use engine::replica::{BucketAction, BucketAnswer, BucketObject, Claim, Holder};
+use protocol::Incarnation;
+
+const EPOCH: u64 = 1;
+const HOLDERS: [Holder; 2] = [Holder { disk: Incarnation(1), process: 7 }, Holder { disk: Incarnation(2), process: 7 }];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct State {
+    claims: [Claim; 2],
+    /// Whether each member has sent a write. Any number of those may land at any later time.
+    has_written: [bool; 2],
+    ticket: Option<Holder>,
+    has_marker: bool,
+    checks_condition: bool,
+}
+
+impl State {
+    fn execute(&mut self, action: BucketAction) -> BucketAnswer {
+        let found = |holder: Option<Holder>| holder.map_or(BucketAnswer::Absent, BucketAnswer::Found);
+        match action {
+            BucketAction::Read(BucketObject::Marker) => found(self.has_marker.then_some(Holder::NOBODY)),
+            BucketAction::Read(BucketObject::Ticket(_)) => found(self.ticket),
+            BucketAction::Create(..) if self.ticket.is_some() && self.checks_condition => BucketAnswer::Exists,
+            BucketAction::Create(_, holder) => {
+                self.ticket = Some(holder);
+                BucketAnswer::Created
+            }
+        }
+    }
+
+    fn successors(self) -> Vec<State> {
+        // A bucket is emptied in the order of its names, in which the marker comes first.
+        let mut all = vec![State { has_marker: false, ticket: self.ticket.filter(|_| self.has_marker), ..self }];
+        for (member, holder) in HOLDERS.into_iter().enumerate() {
+            if self.has_written[member] {
+                let mut late = self;
+                late.execute(BucketAction::Create(BucketObject::Ticket(EPOCH), holder));
+                all.push(late);
+            }
+            let Some(action) = self.claims[member].action() else { continue };
+            let mut failed = self;
+            failed.has_written[member] |= matches!(action, BucketAction::Create(..));
+            let mut answered = failed;
+            failed.claims[member].answered(BucketAnswer::Failed);
+            let answer = answered.execute(action);
+            answered.claims[member].answered(answer);
+            all.extend([failed, answered]);
+        }
+        all
+    }
+}
+
+/// The largest number of winners in any reachable state.
+fn winners_max(checks_condition: bool, accepts_earlier: bool) -> usize {
+    let claims = HOLDERS.map(|holder| Claim::new(EPOCH, holder, accepts_earlier));
+    let mut states = vec![State { claims, has_written: [false; 2], ticket: None, has_marker: true, checks_condition }];
+    let mut expanded = 0;
+    while let Some(state) = states.get(expanded).copied() {
+        expanded += 1;
+        for next in state.successors() {
+            if !states.contains(&next) {
+                states.push(next);
+            }
+        }
+    }
+    states.iter().map(|state| state.claims.iter().filter(|claim| claim.is_won()).count()).max().expect("there is one")
+}
+
+#[test]
+fn one_claim_wins_and_none_if_the_store_ignores_the_condition_c380() {
+    for accepts_earlier in [false, true] {
+        assert_eq!([true, false].map(|checks_condition| winners_max(checks_condition, accepts_earlier)), [1, 0]);
+    }
+}
+
+#[test]
+#[cfg(debug_assertions)]
+fn sabotage_claims_that_skip_a_step_are_found() {
+    use base::sabotage::{arm, Bug};
+
+    for (bug, checks_condition) in
+        [(Bug::ClaimWithoutRefusal, false), (Bug::MarkerUnread, true), (Bug::MarkerReadFirst, true)]
+    {
+        arm(Some(bug));
+        let winners = winners_max(checks_condition, false);
+        arm(None);
+        assert_eq!(winners, 2, "{bug:?}");
+    }
+}

@@ -1,0 +1,102 @@
+//! The witness: a bucket that can be slow, lose requests and answers, fail for one node, and be emptied.
+
+use std::collections::BTreeMap;
+
+use base::time::{Span, Time};
+use engine::replica::{BucketAction, BucketAnswer, BucketObject, BucketRequest, Holder, Input};
+use protocol::pair::Ticket;
+
+use super::PairEvent;
+use crate::world::{Event, World};
+
+/// The rate (per mille) of each fault of a request, while the bucket is erratic.
+const ERRATIC: u64 = 120;
+
+#[derive(Default)]
+pub struct Bucket {
+    /// The objects, by the id of their witness.
+    objects: BTreeMap<(u64, BucketObject), Holder>,
+    /// The store overwrites an object although the request forbids that.
+    pub ignores_condition: bool,
+    pub is_erratic: bool,
+    /// For each node, the time until which its requests fail.
+    pub fails_until: BTreeMap<u32, Time>,
+    /// The requests that have not landed, and the answers that have not arrived.
+    pub in_flight: u32,
+}
+
+/// The process that waits for an answer, and the number of its request.
+#[derive(Clone, Copy, Debug, Hash)]
+pub struct Caller {
+    node: u32,
+    life: u32,
+    number: u64,
+}
+
+impl Bucket {
+    pub fn empty(&mut self) {
+        self.objects.clear();
+    }
+
+    pub fn has_marker(&self, witness: u64) -> bool {
+        self.objects.contains_key(&(witness, BucketObject::Marker))
+    }
+
+    pub fn can_be_won(&self, Ticket { witness, epoch }: Ticket) -> bool {
+        self.has_marker(witness) && !self.objects.contains_key(&(witness, BucketObject::Ticket(epoch)))
+    }
+
+    fn execute(&mut self, witness: u64, action: BucketAction) -> BucketAnswer {
+        match action {
+            BucketAction::Read(object) => {
+                self.objects.get(&(witness, object)).map_or(BucketAnswer::Absent, |holder| BucketAnswer::Found(*holder))
+            }
+            BucketAction::Create(object, _)
+                if self.objects.contains_key(&(witness, object)) && !self.ignores_condition =>
+            {
+                BucketAnswer::Exists
+            }
+            BucketAction::Create(object, holder) => {
+                self.objects.insert((witness, object), holder);
+                BucketAnswer::Created
+            }
+        }
+    }
+}
+
+impl World {
+    pub fn send_to_bucket(&mut self, node: u32, BucketRequest { number, witness, action }: &BucketRequest) {
+        let caller = Caller { node, life: self.nodes[node as usize].life, number: *number };
+        let fails = self.pair.bucket.fails_until.get(&node).is_some_and(|until| self.queue.now() < *until);
+        if !fails && !self.is_erratic() {
+            self.pass_on(PairEvent::Lands { caller, witness: witness.id, action: *action });
+        } else if self.random.chance(500) {
+            self.pass_on(PairEvent::Answer { caller, answer: BucketAnswer::Failed });
+        }
+    }
+
+    /// Executes a request, whether or not its process still runs.
+    pub(super) fn land(&mut self, caller: Caller, witness: u64, action: BucketAction) {
+        self.pair.bucket.in_flight -= 1;
+        let answer = self.pair.bucket.execute(witness, action);
+        let answer = if self.is_erratic() { BucketAnswer::Failed } else { answer };
+        self.pass_on(PairEvent::Answer { caller, answer });
+    }
+
+    pub(super) fn answer_caller(&mut self, Caller { node, life, number }: Caller, answer: BucketAnswer) {
+        self.pair.bucket.in_flight -= 1;
+        if self.runs(node, life) {
+            self.input(node, Input::Bucket { number, answer });
+        }
+    }
+
+    fn pass_on(&mut self, event: PairEvent) {
+        let longest_ms = if self.is_erratic() { 4_000 } else { 40 };
+        self.pair.bucket.in_flight += 1;
+        self.queue.after(Span::millis(self.random.between(1, longest_ms)), Event::Pair(event));
+    }
+
+    fn is_erratic(&mut self) -> bool {
+        self.pair.bucket.is_erratic && self.random.chance(ERRATIC)
+    }
+}

@@ -1,0 +1,89 @@
+//! One failure at a time, each of a pair that tolerates one. Writes must resume in time.
+
+use std::collections::BTreeSet;
+
+use base::time::{Span, Time};
+
+use crate::oracle::violated;
+use crate::world::World;
+
+/// Writes must resume within this many election timeouts.
+const RESUMES_WITHIN_TIMEOUTS: u64 = 5;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Failure {
+    Kill,
+    PowerCut,
+    Pause,
+    Stop,
+    HungDisk,
+    Link,
+    /// The node reaches neither the other member nor the bucket.
+    Site,
+    Bucket,
+}
+
+/// The failure in progress.
+#[derive(Clone, Copy, Debug)]
+pub struct Failing {
+    failure: Failure,
+    node: u32,
+    judged_at: Time,
+    commit_before: u64,
+}
+
+impl World {
+    pub(super) fn poll_failures(&mut self) {
+        let now = self.queue.now();
+        if let Some(failing) = self.pair.failing.take_if(|failing| now >= failing.judged_at) {
+            self.judge_failure(failing);
+            self.network.partition(&mut self.queue, BTreeSet::new());
+        } else if let (None, Some(voters)) = (self.pair.failing, self.tolerant_pair()) {
+            use Failure::*;
+            let failure = self.random.pick(&[Kill, PowerCut, Pause, Stop, HungDisk, Link, Site, Bucket]);
+            let node = self.random.pick(&voters);
+            self.begin_failure(failure, node);
+        }
+    }
+
+    fn begin_failure(&mut self, failure: Failure, node: u32) {
+        self.log(|| format!("single failure: {failure:?} at node {node}"));
+        let detection =
+            if failure == Failure::HungDisk { Span::millis(raft::limits::SYNC_HUNG_MS) } else { Span::ZERO };
+        let limit = self.profile.election_timeout().times(RESUMES_WITHIN_TIMEOUTS) + detection;
+        // The failure outlasts the poll that judges it.
+        let lasts = limit + super::POLL_INTERVAL.times(2);
+        let until = self.queue.now() + lasts;
+        match failure {
+            Failure::Kill | Failure::PowerCut => self.crash(node, failure == Failure::PowerCut, lasts),
+            Failure::Pause => self.nodes[node as usize].paused_until = until,
+            Failure::Stop => self.stop(node, lasts),
+            Failure::HungDisk => self.nodes[node as usize].disk_hangs_until = until,
+            Failure::Link => self.isolate(node),
+            Failure::Site => {
+                self.isolate(node);
+                self.pair.bucket.fails_until.insert(node, until);
+            }
+            Failure::Bucket => self.pair.bucket.fails_until.extend([(0, until), (1, until)]),
+        }
+        let judged_at = self.queue.now() + limit;
+        self.pair.failing = Some(Failing { failure, node, judged_at, commit_before: self.oracle.commit_index() });
+    }
+
+    fn judge_failure(&mut self, failing: Failing) {
+        let Failing { failure, node, commit_before, .. } = failing;
+        let may_lead = |id: u32| id != node || matches!(failure, Failure::Link | Failure::Bucket);
+        let voters = if failure == Failure::Bucket { 2 } else { 1 };
+        let serves = |raft: &raft::Raft| {
+            let has_started = raft.leads_from().is_some_and(|first| raft.commit_index() >= first);
+            let has_committed = failure == Failure::Bucket || raft.commit_index().0 > commit_before;
+            has_started && has_committed && raft.committed_configuration().voters.len() == voters
+        };
+        if !self.nodes.iter().any(|node| may_lead(node.id) && node.raft().is_some_and(serves)) {
+            violated("C-380: a pair survives a single failure", node, format!("{failing:?}"));
+        }
+        base::mark!("pair: a single failure is survived");
+        // The next failure must be the only one.
+        self.pair.bucket.fails_until.clear();
+    }
+}
