@@ -23,6 +23,7 @@ use std::cmp::Reverse;
 
 use base::sabotage;
 use base::time::{Span, Time};
+use protocol::format::Member;
 use protocol::suitability::{Reach, Suitability, VoterSet};
 use protocol::NodeId;
 
@@ -113,13 +114,14 @@ impl Raft {
         found.map(|(_, report)| *report).unwrap_or_default()
     }
 
-    /// This node's links with the other voters, for its report.
-    pub fn reach(&self, now: Time) -> Reach {
+    /// This node's links with the other voters, for its report. Raft's own `links` would not do: they lack a peer that
+    /// has connected before the cluster formed until it sends something, which one follower never does to another.
+    pub fn reach(&self, now: Time, is_connected: impl Fn(&Member) -> bool) -> Reach {
         let window = self.settings.tuning.election_timeout_min.times(CALLING_TIMEOUTS);
         let has_called = |id| self.succession.callers.iter().any(|(it, at)| *it == id && now.since(*at) < window);
         Reach::Listed {
-            unconnected: self.voters_where(|id| id != self.settings.id && !self.links.contains(&id)),
-            calling: self.voters_where(|id| self.links.contains(&id) && has_called(id)),
+            unconnected: self.voters_where(|voter| voter.id != self.settings.id && !is_connected(voter)),
+            calling: self.voters_where(|voter| is_connected(voter) && has_called(voter.id)),
         }
     }
 
@@ -285,9 +287,9 @@ impl Raft {
         report.is_explicit() && !report.is_frozen
     }
 
-    fn voters_where(&self, is_in: impl Fn(NodeId) -> bool) -> VoterSet {
+    fn voters_where(&self, is_in: impl Fn(&Member) -> bool) -> VoterSet {
         let voters = self.configuration().voters.iter().enumerate();
-        voters.filter(|(_, voter)| is_in(voter.id)).map(|(position, _)| position).collect()
+        voters.filter(|(_, voter)| is_in(voter)).map(|(position, _)| position).collect()
     }
 
     fn voting_peers(&self) -> impl Iterator<Item = &Progress> {

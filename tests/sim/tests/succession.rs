@@ -12,6 +12,14 @@ fn no_trouble_makes_the_leadership_flap_or_leaves_it_with_the_wrong_node_c313() 
     assert!(totals.failures.is_empty(), "the first: {}", totals.failures[0]);
 }
 
+/// In these seeds, two followers have connected before the cluster formed, and never send each other a message.
+#[test]
+fn a_preferred_node_gets_the_role_in_a_cluster_that_has_just_formed_c313() {
+    for seed in [1_799_114_401_015_654_142, 1_799_150_506_917_110_900] {
+        raftkv_sim::runs::run(Profile::priorities(seed)).expect("the preferred node leads");
+    }
+}
+
 #[test]
 #[cfg(debug_assertions)]
 fn without_its_guards_the_leadership_moves_too_often_c313() {

@@ -249,7 +249,8 @@ impl Disks {
         effects: &mut Effects,
     ) -> bool {
         let Disks { condition, next_review, suitabilities, slow_syncs, .. } = self;
-        let has_changed = suitabilities.update(now, slow_syncs.was_latest_slow(), raft) | (own != condition.own);
+        let has_changed =
+            suitabilities.update(now, slow_syncs.was_latest_slow(), raft, formation) | (own != condition.own);
         let is_review_due = has_changed || now >= *next_review || !condition.impaired.is_empty();
         // A stall has its own lines in the server log.
         if !own.is_stalled {

@@ -10,6 +10,7 @@ use protocol::NodeId;
 use raft::Raft;
 
 use super::REVIEW_INTERVAL;
+use crate::replica::formation::Formation;
 
 #[derive(Debug)]
 pub struct Suitabilities {
@@ -63,14 +64,14 @@ impl Suitabilities {
 
     /// Returns whether this node's report has changed.
     #[inline]
-    pub(super) fn update(&mut self, now: Time, has_slow_disk: bool, raft: &Raft) -> bool {
+    pub(super) fn update(&mut self, now: Time, has_slow_disk: bool, raft: &Raft, formation: &Formation) -> bool {
         let mut own = Suitability::new(self.priority, self.own.reach);
         own.is_frozen = raft.is_frozen();
         own.is_unreachable = self.is_unreachable;
         own.has_slow_disk = has_slow_disk;
         if now >= self.next_update {
             self.next_update = now + REVIEW_INTERVAL;
-            own.reach = raft.reach(now);
+            own.reach = raft.reach(now, |voter| formation.is_disk_connected(voter));
         }
         std::mem::replace(&mut self.own, own) != own
     }
