@@ -216,7 +216,8 @@ impl Raft {
             // An earlier version is silent about these faults, so it is taken to share those of the leader.
             Reach::Counted(unconnected) => {
                 let (own, _) = self.own_rank(now);
-                let fewer_links = unconnected.saturating_sub(self.reach(now).unconnected_count());
+                let own_reach = self.suitability_of(self.settings.id).reach;
+                let fewer_links = unconnected.saturating_sub(own_reach.unconnected_count());
                 Service {
                     may_be_across_freeze: self.is_frozen && !report.is_frozen,
                     disk,
