@@ -134,9 +134,13 @@ class Fault:
     # The victim still exchanges messages with the leader, so its priority could get it the role.
     is_partial: bool = False
     applies_to_etcd: bool = True
+    # strace keeps a thread in a delayed call even after SIGKILL, so the process cannot end.
+    holds_process: bool = False
 
     def admits(self, second: "Fault") -> bool:
         """Whether the same member can get a second fault. That needs a running process, which has only one tracer."""
+        if self.holds_process and second.layer == Layer.PROCESS:
+            return False
         return self.layer != Layer.PROCESS and not self.layer == second.layer == Layer.DISK
 
 
@@ -160,7 +164,9 @@ FAULTS = {
     "flapping": Fault("its link is down for 2 s and up for 2 s", Layer.NETWORK, flapping, is_partial=True),
     "lossy": Fault("30 % of its packets are dropped, in each direction", Layer.NETWORK, lossy, is_partial=True),
     "slow-syncs": Fault("each sync takes 0.5 s", Layer.DISK, functools.partial(delayed_syncs, 0.5), is_partial=True),
-    "hung-disk": Fault("no sync returns", Layer.DISK, functools.partial(delayed_syncs, 1000), is_partial=True),
+    "hung-disk": Fault(
+        "no sync returns", Layer.DISK, functools.partial(delayed_syncs, 1000), is_partial=True, holds_process=True
+    ),
     "full-disk": Fault("its volume has no free space", Layer.DISK, full_disk, is_partial=True),
     "starved": Fault("it runs for 0.1 s in every 0.5 s", Layer.PROCESS, starved, is_partial=True),
     "new-address": Fault(
