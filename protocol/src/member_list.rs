@@ -24,7 +24,7 @@ const KEEPS_ADDRESS: u64 = 1 << 33;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BackupMark(NonZeroU64);
 
-/// What a member says about itself beside its addresses.
+/// The facts that a member reports about itself beside its addresses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SenderFlags {
     /// The checksum of the sender's `--initial-cluster-token`.

@@ -1,4 +1,4 @@
-//! What a member says about its ability to lead. It travels in the flags of a [`DiskReport`], because earlier versions
+//! A member's report on its ability to lead. It travels in the flags of a [`DiskReport`], because earlier versions
 //! refuse any new frame.
 //!
 //! | bits of the flags | contents | read from version |

@@ -34,7 +34,7 @@ use super::membership::voters_changed;
 use super::ready::{AppendSequence, ChangeRefused};
 use super::{Raft, Role};
 
-/// What a process knows as the member of a pair. None of it is stored.
+/// The state of a process as the member of a pair. None of it is stored.
 #[derive(Clone, Debug)]
 pub(super) struct Pair {
     /// The ticket that this process has won and not used yet.

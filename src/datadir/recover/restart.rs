@@ -16,7 +16,7 @@ pub(super) struct Restart {
     pub(super) first: Vec<NodeId>,
     /// The nodes that may be started once those have a leader.
     pub(super) later: Vec<NodeId>,
-    /// So many voters lack a committed entry that some of them must be older copies.
+    /// Whether so many voters lack a committed entry that some of them must be older copies.
     pub(super) proves_copies: bool,
 }
 

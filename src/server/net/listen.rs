@@ -37,13 +37,13 @@ pub struct Endpoint {
 #[derive(Clone)]
 pub struct Resolver(pub Arc<dyn Fn() -> Resolution + Send + Sync>);
 
-/// What a start would make of an endpoint's name now.
+/// The result that an endpoint's name would have if the node started now.
 #[derive(Clone, Debug)]
 pub enum Resolution {
-    /// It would listen on those of the `addresses` that the machine has, with these warnings about open access.
+    /// The node would listen on those of the `addresses` that the machine has, with these warnings about open access.
     /// `is_from_routes` means that the name leads to loopback, and the rest comes from the routes to the other members.
     Allowed { addresses: Vec<SocketAddr>, is_from_routes: bool, open_access: Vec<String> },
-    /// It would be refused, or a running node must not follow it. The message says why.
+    /// The start would be refused, or a running node must not follow the name. The message says why.
     Refused(String),
     /// The lookup has failed, or there is no name to look up.
     Unknown,

@@ -36,7 +36,7 @@ pub enum Trouble {
     SeldomRuns,
     /// The subject does not listen at its client address.
     Unreachable,
-    /// Whoever leads does not listen at its client address.
+    /// The leader of the moment does not listen at its client address.
     LeaderUnreachable,
     /// The link between the subject and the first leader is cut. The first leader is preferred.
     CutLink,

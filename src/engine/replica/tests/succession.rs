@@ -48,7 +48,7 @@ impl Rig {
         self.replicas[0].step(self.now, Input::Control { from: NodeId(node), message });
     }
 
-    /// What version 0.8.0 reads from the report that `node` sends on a new connection.
+    /// The candidacy that version 0.8.0 reads from the report that `node` sends on a new connection.
     fn candidacy_for_former_version(&mut self, node: usize) -> Candidacy {
         let hello = self.replicas[0].hello();
         self.replicas[node].step(self.now, Input::Connected(hello));

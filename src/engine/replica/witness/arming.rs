@@ -9,7 +9,7 @@ use crate::replica::appender::Appender;
 use crate::replica::membership::check_membership;
 use crate::replica::NotChanged;
 
-/// What a leader intends to do with the pairing.
+/// The changes to the pairing that a leader intends.
 #[derive(Debug, Default)]
 pub struct Arming {
     pub new_witness: Option<NewWitness>,

@@ -29,7 +29,7 @@ use crate::runtime::shared::process::Process;
 use crate::runtime::shared::settings::Config;
 use reach::{Advertised, Listening, Reach};
 
-/// What the other threads know about the node's addresses.
+/// The state of the node's addresses, as the other threads see it.
 #[derive(Default)]
 pub(super) struct Addresses {
     /// A copy of [`Reach::is_unreachable`], which the raft thread reads without a lock. It publishes no other data.
