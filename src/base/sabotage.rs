@@ -116,6 +116,7 @@ mod switch {
         ArmsWhileArmed, "arms-while-armed", "an epoch begins before both members have stored the end of the last (C-385)";
         ArmedVotersChange, "armed-voters-change", "one entry disarms a pair and changes its voters (C-386)";
         AnyDemotionFollows, "any-demotion-follows", "a voter takes a snapshot in which it is demoted in an earlier epoch (C-387)";
+        NoticeUnread, "notice-unread", "a sole voter with a witness does not look for the notice of the next epoch (C-388)";
         CopyLeadsAlone, "copy-leads-alone", "a sole voter with a witness leads after a start without a proof (C-388)";
         // replication
         AnswerBeforeSync, "answer-early", "messages that must wait for a sync are sent before it (C-10)";

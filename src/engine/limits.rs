@@ -337,8 +337,10 @@ pub const WITNESS_TIMEOUT_MS: u64 = 2_000;
 pub const WITNESS_RETRY_MS_MIN: u64 = 50;
 /// The longest of those pauses.
 pub const WITNESS_RETRY_MS_MAX: u64 = 2_000;
-/// How often the leader of a pair checks that the ticket can still be won.
+/// How often each member of a pair checks that the ticket can still be won.
 pub const WITNESS_INSPECTION_MS: u64 = 10_000;
+/// How long a leader tries to change the witness. A change must not take effect long after its command has failed.
+pub const WITNESS_CHANGE_MS: u64 = 8_000;
 /// The election timeouts for which a pair stays disarmed, so that a refused change of its voters can be repeated.
 pub const DISARMED_FOR_CHANGE_TIMEOUTS: u64 = 4;
 /// A member of a pair that is demoted within this time of its last promotion is put on probation.

@@ -225,7 +225,7 @@ impl Raft {
     }
 
     /// Whether this node is a voter in the configuration in force.
-    pub(super) fn is_voter(&self) -> bool {
+    pub fn is_voter(&self) -> bool {
         self.configuration().is_voter(self.settings.id)
             && self.configuration().names(self.settings.id, self.settings.incarnation)
     }

@@ -68,14 +68,22 @@ impl Replica {
         self.local.witness.set_priority(priority);
     }
 
-    /// Leader only: begins to set the witness, under a new id. The attempt ends with the leadership.
-    pub fn set_witness(&mut self, now: Time, witness: Witness) -> Result<(), NotChanged> {
+    /// Leader only: begins to set the witness under a new id, or to remove it. The attempt ends with the leadership, and
+    /// after [`WITNESS_CHANGE_MS`](crate::limits::WITNESS_CHANGE_MS).
+    pub fn set_witness(&mut self, now: Time, witness: Option<Witness>) -> Result<(), NotChanged> {
         let Phase::Member(member) = &mut self.phase else { return Err(NotChanged::Forming) };
         let Local { rules, store, formation, witness: client, .. } = &mut self.local;
         client.set_witness(now, witness, &rules.appender(member.raft_mut(), store, formation))
     }
 
-    /// Whether this node intends to append a configuration with another witness, or with another id.
+    /// Leader only: checks that [`Replica::set_witness`] would begin, and changes nothing.
+    pub fn may_set_witness(&mut self, witness: Option<Witness>) -> Result<(), NotChanged> {
+        let Phase::Member(member) = &mut self.phase else { return Err(NotChanged::Forming) };
+        let Local { rules, store, formation, witness: client, .. } = &mut self.local;
+        client.may_set_witness(witness, &rules.appender(member.raft_mut(), store, formation))
+    }
+
+    /// Whether this node intends to append a configuration with another witness, with another id, or with none.
     pub fn is_setting_witness(&self) -> bool {
         self.local.witness.is_setting_witness()
     }

@@ -65,9 +65,9 @@ pub use history::Retention;
 pub use interface::{
     awaits_promotion, is_listed_as_learner, peer_addresses, BucketAction, BucketAnswer, BucketObject, BucketRequest,
     Called, Change, Completion, ConditionChange, ConnectionId, Control, Credential, Effect, Effects, Enrolment,
-    FetchSnapshot, FrozenLeader, Holder, InitialFlags, Input, Intent, Mark, MemberChange, NotChanged, NotLed, NotTaken,
-    PeerMessage, RecentChanges, Recovered, ReplyTo, Request, Seen, Settings, SnapshotFile, SpaceLimits, Stop,
-    TakeSnapshot, Token, WriteResult,
+    EpochState, FetchSnapshot, FrozenLeader, Holder, InitialFlags, Input, Intent, Mark, MemberChange, NotChanged,
+    NotLed, NotTaken, PairCondition, PeerMessage, RecentChanges, Recovered, ReplyTo, Request, Seen, Settings,
+    SnapshotFile, SpaceLimits, Stop, TakeSnapshot, Token, WriteResult,
 };
 pub use membership::changed;
 pub use memory::ProcessMemory;
@@ -79,7 +79,7 @@ pub(crate) use published::{Figures, Names, Numbers};
 pub use queue::Hold;
 pub use reads::ReadsBy;
 pub use snapshots::LastCopy;
-pub use witness::Claim;
+pub use witness::{Claim, Inspection};
 
 /// One node's Raft instance, state machine and pending requests.
 pub struct Replica {
@@ -460,6 +460,7 @@ impl Replica {
             awaits_deployer: formation.awaits_deployer(),
             condition: disks.condition().clone(),
             withheld_vote: self.raft().and_then(Raft::withheld_vote),
+            pair: self.local.witness.condition(),
             preferred: self.member().map_or_else(Vec::new, |member| member.members().preferred_voters().to_vec()),
         };
         published.set_names(cluster, names)

@@ -21,6 +21,7 @@ impl State {
     fn execute(&mut self, action: BucketAction) -> BucketAnswer {
         let found = |holder: Option<Holder>| holder.map_or(BucketAnswer::Absent, BucketAnswer::Found);
         match action {
+            BucketAction::Read(BucketObject::Notice(_)) => unreachable!("a claim reads no notice"),
             BucketAction::Read(BucketObject::Marker) => found(self.has_marker.then_some(Holder::NOBODY)),
             BucketAction::Read(BucketObject::Ticket(_)) => found(self.ticket),
             BucketAction::Create(..) if self.ticket.is_some() && self.checks_condition => BucketAnswer::Exists,

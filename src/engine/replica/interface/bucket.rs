@@ -1,5 +1,8 @@
-//! The requests of a replica to its witness, and their answers (C-380).
+//! The requests of a replica to its witness, their answers, and what follows from them (C-380).
 
+use std::fmt;
+
+use base::time::Time;
 use protocol::pair::Witness;
 use protocol::Incarnation;
 
@@ -24,6 +27,8 @@ pub enum BucketAction {
 pub enum BucketObject {
     /// Exists from before a configuration has named the id, so its absence shows that the bucket was emptied.
     Marker,
+    /// Says that this epoch has begun, so that a copy from before it does not lead (C-388).
+    Notice(u64),
     /// The ticket of this epoch.
     Ticket(u64),
 }
@@ -48,7 +53,81 @@ pub enum BucketAnswer {
     Failed,
 }
 
+/// What the bucket has shown about an epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EpochState {
+    /// The marker exists, and the ticket can be won.
+    Open,
+    /// The epoch has a notice. Only a sole voter looks for that.
+    Begun,
+    /// The ticket names this disk, or that of [`Holder::NOBODY`].
+    Decided(Incarnation),
+    /// The bucket was emptied, so no claim can succeed.
+    NoMarker,
+}
+
+/// This process's part in a pair, for reports. Without a witness, it has the default.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PairCondition {
+    /// The process has evidence that its data directory is no older copy. Without that, it never claims (C-383).
+    pub is_current: bool,
+    /// The node is a sole voter that does not lead until it has such evidence (C-388).
+    pub awaits_proof: bool,
+    /// The other voter counts as failed, and this node's claim is not decided yet.
+    pub is_claiming: bool,
+    /// The last result for the armed epoch, or with `awaits_proof` for the next one.
+    pub epoch: Option<EpochState>,
+    /// Since when this process has seen a demoted member in its configuration.
+    pub demoted_since: Option<Time>,
+}
+
 impl Holder {
-    /// The contents of a marker, and of a ticket that only closes its epoch. No disk has the id 0.
+    /// The contents of a marker, of a notice, and of a ticket that only closes its epoch. No disk has the id 0.
     pub const NOBODY: Holder = Holder { disk: Incarnation(0), process: 0 };
+
+    /// Reads the contents of an object. A ticket that names no process readably is nobody's, so that no claim wins it.
+    pub fn of(contents: &[u8]) -> Holder {
+        let text = std::str::from_utf8(contents).unwrap_or_default();
+        let number = |digits| u64::from_str_radix(digits, 16).ok();
+        let holder = match Vec::from_iter(text.split_whitespace())[..] {
+            ["disk", disk, "process", process] => number(disk).zip(number(process)),
+            _ => None,
+        };
+        holder.map_or(Holder::NOBODY, |(disk, process)| Holder { disk: Incarnation(disk), process })
+    }
+}
+
+/// The contents of an object.
+impl fmt::Display for Holder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "disk {:016x} process {:016x}", self.disk.0, self.process)
+    }
+}
+
+impl BucketObject {
+    /// The object's name after the witness's prefix.
+    pub fn name(self, witness: u64) -> String {
+        match self {
+            BucketObject::Marker => format!("{witness:016x}/0"),
+            BucketObject::Notice(epoch) => format!("{witness:016x}/epoch-{epoch}"),
+            BucketObject::Ticket(epoch) => format!("{witness:016x}/ticket-{epoch}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn objects_keep_their_names_and_contents() {
+        let names = [BucketObject::Marker, BucketObject::Notice(4), BucketObject::Ticket(4)].map(|it| it.name(0xab));
+        assert_eq!(names, ["00000000000000ab/0", "00000000000000ab/epoch-4", "00000000000000ab/ticket-4"]);
+        let holder = Holder { disk: Incarnation(0xc), process: u64::MAX };
+        assert_eq!(holder.to_string(), "disk 000000000000000c process ffffffffffffffff\n");
+        assert_eq!(Holder::of(holder.to_string().as_bytes()), holder);
+        for foreign in [&b""[..], b"<html>", b"disk c process", b"disk c process \xff"] {
+            assert_eq!(Holder::of(foreign), Holder::NOBODY);
+        }
+    }
 }

@@ -11,7 +11,7 @@ mod recent_changes;
 mod requester;
 mod settings;
 
-pub use bucket::{BucketAction, BucketAnswer, BucketObject, BucketRequest, Holder};
+pub use bucket::{BucketAction, BucketAnswer, BucketObject, BucketRequest, EpochState, Holder, PairCondition};
 pub use credential::{may_change_password, Credential, CREDENTIAL_LEVEL};
 pub use enrolment::{Enrolment, InitialFlags, Intent, Token};
 pub use inputs::{Change, Input, MemberChange, NotTaken, Request, SpaceLimits};

@@ -277,7 +277,8 @@ impl Member {
         self.members.change_if_due(now, local.witness.probation(), effects, &mut appender, settings);
         // A change of the voters that waits for the pair to be disarmed has had its turn, so arming cannot overtake it.
         if local.witness.is_in_use(appender.raft) {
-            local.witness.advance(now, local.disks.condition().own, &mut appender, settings, effects);
+            let disk = local.disks.condition().own;
+            local.names_changed |= local.witness.advance(now, disk, &mut appender, settings, effects);
         }
         local.names_changed |= self.members.yield_if_outranked(now, &mut appender, &mut local.disks, settings, effects);
         stale_disks::check_starts(effects, &self.raft, &mut local.formation, settings);

@@ -113,6 +113,7 @@ pub(crate) struct Names {
     pub(crate) condition: Condition,
     pub(crate) withheld_vote: Option<raft::WithheldVote>,
     pub(crate) preferred: Vec<PreferredVoter>,
+    pub(crate) pair: super::PairCondition,
 }
 
 /// Declares each value once: as a field of a plain struct, as an atomic, and as the method of [`Published`] that reads
@@ -568,6 +569,12 @@ impl Published {
     /// without a cluster.
     pub fn listed(&self) -> Arc<Composition> {
         self.names().listed.clone()
+    }
+
+    /// The newest configuration in the log, and this process's part in a pair at the same moment.
+    pub fn pair(&self) -> (Arc<Composition>, super::PairCondition) {
+        let names = self.names();
+        (names.configuration.clone(), names.pair)
     }
 
     /// The feature level that the members need (C-36).

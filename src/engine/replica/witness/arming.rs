@@ -20,9 +20,12 @@ pub struct Arming {
 /// A witness that is to replace the present one, or only its id.
 #[derive(Debug)]
 pub struct NewWitness {
-    pub witness: Witness,
-    /// The marker exists under the witness's id, so a configuration may name it.
+    /// `None` removes the witness.
+    pub witness: Option<Witness>,
+    /// The marker exists under the witness's id, or none is needed, so a configuration may name it.
     pub is_marked: bool,
+    /// When the leader gives up.
+    pub expires: Time,
 }
 
 /// The time for which a demoted member must stay in sync before it is promoted. Each failure of a voter pauses the
@@ -30,15 +33,24 @@ pub struct NewWitness {
 #[derive(Debug, Default)]
 pub struct Probation {
     pub span: Span,
-    has_demoted: bool,
+    /// Since when the configuration has had a demoted member.
+    pub demoted: Option<Time>,
     promoted: Option<Time>,
 }
 
+impl NewWitness {
+    pub fn new(now: Time, witness: Option<Witness>) -> NewWitness {
+        NewWitness { is_marked: witness.is_none(), witness, expires: now + Span::millis(limits::WITNESS_CHANGE_MS) }
+    }
+}
+
 /// Returns the configuration in force with this witness, if all members can store it.
-pub fn with_witness(witness: Witness, appender: &Appender<'_>) -> Result<Composition, NotChanged> {
+pub fn with_witness(witness: Option<Witness>, appender: &Appender<'_>) -> Result<Composition, NotChanged> {
     let mut next = Composition::clone(appender.raft.configuration());
-    next.level = next.level.max(WITNESS_LEVEL);
-    next.pairing.witness = Some(witness);
+    if witness.is_some() {
+        next.level = next.level.max(WITNESS_LEVEL);
+    }
+    next.pairing.witness = witness;
     check_membership(&next, appender).map(|()| next)
 }
 
@@ -77,7 +89,7 @@ impl Arming {
             self.new_witness = None;
             return false;
         };
-        if may_arm {
+        if may_arm && next.pairing.witness.is_some() {
             next.pairing.arm();
         }
         let has_changed = appender.raft.change(now, next).is_ok();
@@ -89,13 +101,17 @@ impl Arming {
 impl Probation {
     /// Follows the configuration in force. `was_stop` says whether the partner had announced its exit.
     pub fn update(&mut self, now: Time, has_demoted: bool, was_stop: bool, timeout: Span) {
-        match (std::mem::replace(&mut self.has_demoted, has_demoted), has_demoted) {
+        match (self.demoted.is_some(), has_demoted) {
             (false, true) => {
+                self.demoted = Some(now);
                 let is_soon = self.promoted.is_some_and(|at| now.since(at) < Span::millis(limits::DEMOTED_AGAIN_MS));
                 let doubled = self.span.times(2).clamp(timeout, timeout.times(limits::PROBATION_TIMEOUTS_MAX));
                 self.span = if is_soon && !was_stop { doubled } else { Span::ZERO };
             }
-            (true, false) => self.promoted = Some(now),
+            (true, false) => {
+                self.demoted = None;
+                self.promoted = Some(now);
+            }
             _ => {}
         }
     }

@@ -16,6 +16,7 @@
 
 mod arming;
 mod claim;
+mod inspection;
 mod partner;
 
 use base::random::SplitMix64;
@@ -29,10 +30,14 @@ use self::arming::{with_witness, Arming, NewWitness, Probation};
 use self::partner::Partner;
 use super::appender::Appender;
 use super::formation::Formation;
-use super::{BucketAction, BucketAnswer, BucketObject, BucketRequest, Control, Effects, Holder, NotChanged, Settings};
+use super::{
+    BucketAction, BucketAnswer, BucketObject, BucketRequest, Control, Effects, EpochState, Holder, NotChanged,
+    PairCondition, Settings,
+};
 use crate::limits;
 
 pub use self::claim::Claim;
+pub use self::inspection::Inspection;
 
 /// This process's part in a pair.
 #[derive(Debug)]
@@ -49,10 +54,13 @@ pub struct WitnessClient {
     is_vouched_for: bool,
     arming: Arming,
     probation: Probation,
-    /// The ticket that was inspected last, and when it is inspected again.
-    inspected: Option<(Ticket, Time)>,
-    /// The last epoch that this process has tried to close.
-    closed: u64,
+    /// The epoch that was inspected last, and the result.
+    inspected: Option<(Ticket, EpochState)>,
+    /// When that epoch is inspected again.
+    next_inspection: Time,
+    /// The last epoch whose notice this process has written or found.
+    announced: Option<Ticket>,
+    condition: PairCondition,
     work: Option<Work>,
     /// The number of the latest request.
     number: u64,
@@ -62,8 +70,9 @@ pub struct WitnessClient {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Task {
     Claim(Ticket),
-    /// Finds out whether the ticket can still be won: it is absent, and after that the marker exists.
     Inspect(Ticket),
+    /// Creates the notice of an epoch whose arming is committed (C-388).
+    Announce(Ticket),
     /// Creates the marker of a new witness.
     Mark,
 }
@@ -74,8 +83,8 @@ struct Work {
     task: Task,
     /// The append that must complete before a claim, because a winner with a hung disk would block both members.
     probe: Option<AppendSequence>,
-    /// An inspection has found no ticket.
-    is_ticket_absent: bool,
+    /// The progress of [`Task::Inspect`].
+    inspection: Option<Inspection>,
     /// The number of the request whose answer is awaited.
     awaited: Option<u64>,
     /// When the awaited request times out, or else when the next one may be sent.
@@ -98,7 +107,9 @@ impl WitnessClient {
             arming: Arming::default(),
             probation: Probation::default(),
             inspected: None,
-            closed: 0,
+            next_inspection: Time(0),
+            announced: None,
+            condition: PairCondition::default(),
             work: None,
             number: 0,
             next_deadline: Time::NEVER,
@@ -126,16 +137,32 @@ impl WitnessClient {
         self.report.priority = priority;
     }
 
-    /// Leader: begins to replace the witness, or to set the first one. It gets a new id.
-    pub fn set_witness(&mut self, now: Time, witness: Witness, appender: &Appender<'_>) -> Result<(), NotChanged> {
+    pub fn condition(&self) -> PairCondition {
+        self.condition
+    }
+
+    /// Leader: checks that the witness can be changed to this one now.
+    pub fn may_set_witness(&self, witness: Option<Witness>, appender: &Appender<'_>) -> Result<(), NotChanged> {
         if !appender.raft.is_leader() {
             return Err(NotChanged::NotLeader(appender.raft.leader()));
         }
         if self.is_setting_witness() {
             return Err(NotChanged::Busy);
         }
-        with_witness(witness.clone(), appender)?;
-        self.arming.new_witness = Some(NewWitness { witness, is_marked: false });
+        with_witness(witness, appender).map(drop)
+    }
+
+    /// Leader: begins to set, replace or remove the witness. A witness gets a new id.
+    pub fn set_witness(
+        &mut self,
+        now: Time,
+        witness: Option<Witness>,
+        appender: &Appender<'_>,
+    ) -> Result<(), NotChanged> {
+        self.may_set_witness(witness.clone(), appender)?;
+        self.arming.new_witness = Some(NewWitness::new(now, witness));
+        // The answer to an earlier marker must not count for this one.
+        self.work.take_if(|work| work.task == Task::Mark);
         self.next_deadline = now;
         Ok(())
     }
@@ -191,10 +218,14 @@ impl WitnessClient {
                     raft.hold_ticket(ticket);
                 }
             }
-            (Task::Inspect(_), BucketAnswer::Absent) if !work.is_ticket_absent => work.is_ticket_absent = true,
             (Task::Inspect(ticket), BucketAnswer::Absent | BucketAnswer::Found(_)) => {
-                let can_be_won = work.is_ticket_absent && answer != BucketAnswer::Absent;
-                self.end_inspection(now, ticket, can_be_won, raft);
+                if let Some(state) = work.inspection.as_mut().and_then(|inspection| inspection.answered(answer)) {
+                    self.end_inspection(now, ticket, state, raft);
+                }
+            }
+            (Task::Announce(ticket), BucketAnswer::Created | BucketAnswer::Exists) => {
+                self.announced = Some(ticket);
+                self.work = None;
             }
             (Task::Mark, BucketAnswer::Created) => {
                 self.arming.new_witness.iter_mut().for_each(|new| new.is_marked = true);
@@ -208,7 +239,8 @@ impl WitnessClient {
         }
     }
 
-    /// Does what the state calls for. Called at the end of a batch, while [`WitnessClient::is_in_use`].
+    /// Does what the state calls for. Called at the end of a batch, while [`WitnessClient::is_in_use`]. Returns
+    /// whether the [`PairCondition`] has changed.
     #[cold]
     pub fn advance(
         &mut self,
@@ -217,13 +249,16 @@ impl WitnessClient {
         appender: &mut Appender<'_>,
         settings: &Settings,
         effects: &mut Effects,
-    ) {
+    ) -> bool {
         let timeout = settings.tuning.election_timeout_min;
         self.watch_partner(now, timeout, appender.raft, appender.formation);
         self.report_if_due(now, disk, appender, settings.tuning.heartbeat, effects);
         let do_both_work = !disk.is_stalled && self.partner.as_ref().is_some_and(|partner| partner.works(now, timeout));
+        self.arming.new_witness.take_if(|new| now >= new.expires);
         if appender.raft.is_leader() && !disk.is_stopping {
-            self.close_epoch(appender.raft, effects);
+            if do_both_work {
+                self.renew_used_ticket(now, appender.raft);
+            }
             effects.more |= self.arming.change_if_due(now, do_both_work, timeout, appender);
         } else {
             self.arming.new_witness = None;
@@ -232,7 +267,7 @@ impl WitnessClient {
         let may_claim = !disk.is_stopping && !raft.is_frozen();
         let partner = self.partner.as_ref().filter(|_| may_claim);
         let claims_at = partner.map_or(Time::NEVER, |partner| partner.fails_at(&self.report, timeout));
-        let task = self.task(now, now >= claims_at, do_both_work, raft);
+        let task = self.task(now, now >= claims_at, raft);
         if self.work.as_ref().map(|work| work.task) != task {
             self.work = task.map(|task| self.begin(now, task, raft));
             effects.more |= matches!(task, Some(Task::Claim(_)));
@@ -243,6 +278,7 @@ impl WitnessClient {
         let is_in_use = raft.configuration().pairing.witness.is_some() || self.is_setting_witness();
         let times = [self.next_report, claims_at, of_work].into_iter().filter(|time| is_in_use && *time > now);
         self.next_deadline = times.min().unwrap_or(Time::NEVER);
+        self.update_condition(raft)
     }
 
     fn watch_partner(&mut self, now: Time, timeout: Span, raft: &Raft, formation: &Formation) {
@@ -291,19 +327,32 @@ impl WitnessClient {
         }
     }
 
-    /// Leader: makes one attempt to use up the ticket of an epoch that was disarmed, so that a copy from before that
-    /// epoch finds it (C-388).
-    fn close_epoch(&mut self, raft: &Raft, effects: &mut Effects) {
-        let pairing = &raft.committed_configuration().pairing;
-        let Some(witness) = &pairing.witness else { return };
-        if !pairing.is_armed && pairing.demoted.is_none() && pairing.epoch > self.closed {
-            self.closed = pairing.epoch;
-            let action = BucketAction::Create(BucketObject::Ticket(pairing.epoch), Holder::NOBODY);
-            self.send(witness.clone(), action, effects);
+    /// Leader: moves to a new id if the ticket cannot be won any more (C-385).
+    fn renew_used_ticket(&mut self, now: Time, raft: &Raft) {
+        let pairing = &raft.configuration().pairing;
+        let is_used = |(ticket, state)| pairing.ticket() == Some(ticket) && state != EpochState::Open;
+        if self.inspected.is_some_and(is_used) && !self.is_setting_witness() {
+            base::mark!("replica: a used ticket is replaced");
+            self.arming.new_witness = Some(NewWitness::new(now, pairing.witness.clone()));
+            self.work.take_if(|work| work.task == Task::Mark);
         }
     }
 
-    fn task(&self, now: Time, has_partner_failed: bool, do_both_work: bool, raft: &Raft) -> Option<Task> {
+    /// Returns whether the condition has changed.
+    fn update_condition(&mut self, raft: &Raft) -> bool {
+        let inspected = self.inspected.filter(|(ticket, _)| Some(*ticket) == ticket_of_interest(raft));
+        let condition = raft.configuration().pairing.witness.is_some().then(|| PairCondition {
+            is_current: raft.is_current(),
+            awaits_proof: raft.ticket_to_check().is_some(),
+            is_claiming: self.work.as_ref().is_some_and(|work| matches!(work.task, Task::Claim(_))),
+            epoch: inspected.map(|(_, state)| state),
+            demoted_since: self.probation.demoted,
+        });
+        let condition = condition.unwrap_or_default();
+        std::mem::replace(&mut self.condition, condition) != condition
+    }
+
+    fn task(&self, now: Time, has_partner_failed: bool, raft: &Raft) -> Option<Task> {
         let is_decided =
             |ticket: &Ticket| self.claim.is_some_and(|(of, claim)| of == *ticket && claim.action().is_none());
         if let Some(ticket) = raft.claimable_ticket().filter(|ticket| has_partner_failed && !is_decided(ticket)) {
@@ -312,21 +361,32 @@ impl WitnessClient {
         if let Some(new) = &self.arming.new_witness {
             return (!new.is_marked).then_some(Task::Mark);
         }
-        let of_leader = raft.configuration().pairing.ticket().filter(|_| raft.is_leader() && do_both_work);
-        let is_due = |ticket: &Ticket| self.inspected.is_none_or(|(last, again)| last != *ticket || now >= again);
-        raft.ticket_to_check().or(of_leader).filter(is_due).map(Task::Inspect)
+        // A notice must never stand for an epoch that may yet be undone, or it would stop a rightful sole voter.
+        let committed = raft.committed_configuration().pairing.ticket();
+        let begun = committed.filter(|_| committed == raft.claimable_ticket());
+        let announce = begun.filter(|_| begun != self.announced).map(Task::Announce);
+        let is_due =
+            |ticket: &Ticket| now >= self.next_inspection || self.inspected.is_none_or(|(of, _)| of != *ticket);
+        announce.or(ticket_of_interest(raft).filter(is_due).map(Task::Inspect))
     }
 
     fn begin(&mut self, now: Time, task: Task, raft: &mut Raft) -> Work {
-        let mut probe = None;
-        if let Task::Claim(ticket) = task {
-            self.claim.take_if(|(of, _)| *of != ticket);
-            self.claim.get_or_insert((ticket, Claim::new(ticket.epoch, self.own, self.is_vouched_for)));
-            // A claim that is left may have used the ticket up.
-            self.inspected = None;
-            probe = Some(raft.begin_probe());
+        let mut work = Work { task, probe: None, inspection: None, awaited: None, due: now, failures: 0 };
+        match task {
+            Task::Claim(ticket) => {
+                self.claim.take_if(|(of, _)| *of != ticket);
+                self.claim.get_or_insert((ticket, Claim::new(ticket.epoch, self.own, self.is_vouched_for)));
+                // A claim that is left may have used the ticket up, and one that is lost does not say to whom.
+                self.inspected = None;
+                work.probe = Some(raft.begin_probe());
+            }
+            Task::Inspect(ticket) if raft.ticket_to_check().is_some() => {
+                work.inspection = Some(Inspection::of_next(ticket.epoch));
+            }
+            Task::Inspect(ticket) => work.inspection = Some(Inspection::of_present(ticket.epoch)),
+            Task::Announce(_) | Task::Mark => {}
         }
-        Work { task, probe, is_ticket_absent: false, awaited: None, due: now, failures: 0 }
+        work
     }
 
     /// Sends the task's next request, or repeats one that has timed out.
@@ -335,37 +395,37 @@ impl WitnessClient {
         let present = || raft.configuration().pairing.witness.clone().expect("a ticket has a witness");
         let (witness, action) = match work.task {
             Task::Claim(_) => (present(), self.claim.and_then(|(_, claim)| claim.action()).expect("it is undecided")),
-            Task::Inspect(_) if work.is_ticket_absent => (present(), BucketAction::Read(BucketObject::Marker)),
-            Task::Inspect(ticket) => (present(), BucketAction::Read(BucketObject::Ticket(ticket.epoch))),
+            Task::Inspect(_) => (present(), BucketAction::Read(work.inspection.expect("it has begun").object())),
+            Task::Announce(ticket) => {
+                (present(), BucketAction::Create(BucketObject::Notice(ticket.epoch), Holder::NOBODY))
+            }
             Task::Mark => {
                 // Each attempt has its own id. A late one could otherwise restore the marker in an emptied bucket.
-                let new = self.arming.new_witness.as_mut().expect("it is to be marked");
-                new.witness.id = self.random.draw();
-                (new.witness.clone(), BucketAction::Create(BucketObject::Marker, Holder::NOBODY))
+                let new = self.arming.new_witness.as_mut().and_then(|new| new.witness.as_mut());
+                let witness = new.expect("it is to be marked");
+                witness.id = self.random.draw();
+                (witness.clone(), BucketAction::Create(BucketObject::Marker, Holder::NOBODY))
             }
         };
-        work.awaited = Some(self.send(witness, action, effects));
+        self.number += 1;
+        effects.bucket.push(BucketRequest { number: self.number, witness, action });
+        work.awaited = Some(self.number);
         work.due = now + Span::millis(limits::WITNESS_TIMEOUT_MS);
         self.work = Some(work);
     }
 
-    fn send(&mut self, witness: Witness, action: BucketAction, effects: &mut Effects) -> u64 {
-        self.number += 1;
-        effects.bucket.push(BucketRequest { number: self.number, witness, action });
-        self.number
-    }
-
-    fn end_inspection(&mut self, now: Time, ticket: Ticket, can_be_won: bool, raft: &mut Raft) {
+    fn end_inspection(&mut self, now: Time, ticket: Ticket, state: EpochState, raft: &mut Raft) {
         self.work = None;
-        self.inspected = Some((ticket, now + Span::millis(limits::WITNESS_INSPECTION_MS)));
-        let pairing = &raft.configuration().pairing;
-        if !can_be_won && pairing.ticket() == Some(ticket) {
-            base::mark!("replica: a used ticket is replaced");
-            let renewed = pairing.witness.clone().map(|witness| NewWitness { witness, is_marked: false });
-            self.arming.new_witness = self.arming.new_witness.take().or(renewed);
-        } else if can_be_won && raft.ticket_to_check() == Some(ticket) {
+        self.inspected = Some((ticket, state));
+        self.next_inspection = now + Span::millis(limits::WITNESS_INSPECTION_MS);
+        if state == EpochState::Open && raft.ticket_to_check() == Some(ticket) {
             base::mark!("replica: the witness lets a sole voter lead");
             raft.assume_current(now);
         }
     }
+}
+
+/// The epoch that this node inspects: the next one for a sole voter's start, or else the armed one for a voter.
+fn ticket_of_interest(raft: &Raft) -> Option<Ticket> {
+    raft.ticket_to_check().or(raft.configuration().pairing.ticket().filter(|_| raft.is_voter()))
 }

@@ -163,7 +163,7 @@ impl World {
     fn set_witness(&mut self, id: u32) {
         let witness = Witness { bucket: "example".to_owned(), ..Witness::default() };
         // A refusal is no fault: the node may not lead, or may be setting a witness already.
-        self.operate(id, |replica, now| _ = replica.set_witness(now, witness));
+        self.operate(id, |replica, now| _ = replica.set_witness(now, Some(witness)));
     }
 
     /// Declares that the node's data directory is no copy, if that is true.
