@@ -84,6 +84,16 @@ impl Error {
     }
 }
 
+impl From<s3::Error> for Error {
+    fn from(error: s3::Error) -> Error {
+        if error.is_usage() {
+            Error::Usage(error.to_string())
+        } else {
+            Error::Storage(error.to_string())
+        }
+    }
+}
+
 impl From<SnapshotError> for Error {
     fn from(error: SnapshotError) -> Error {
         let (name, exit) = error.code();

@@ -9,11 +9,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use protocol::log_fetch::LogFetch;
 use protocol::{ClusterId, Index, Term};
+use s3::Names;
 
 use crate::chunk::{OpenChunk, TIMES_HINT};
 use crate::cluster::{probe, Cluster, Node, Relation, Standing};
 use crate::listing::Listing;
-use crate::location::{Location, Names};
+use crate::location::Location;
 use crate::object::{Kind, LineName, Link, Object};
 use crate::seal::Recipients;
 use crate::strand::Strand;

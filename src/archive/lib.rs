@@ -47,9 +47,11 @@ mod writer;
 use std::path::Path;
 use std::sync::Arc;
 
+use s3::InstanceRole;
+
 pub use error::Error;
 pub use listing::Need;
-pub use location::{is_archive, is_in_s3, InstanceRole};
+pub use location::{is_archive, is_in_s3};
 pub use past::Queries;
 pub use replayed::Replayed;
 pub use seal::Recipients;

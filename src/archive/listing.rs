@@ -28,8 +28,9 @@ use std::sync::Arc;
 
 use notation::Point;
 use protocol::Index;
+use s3::Names;
 
-use crate::location::{Location, Names, Page};
+use crate::location::{Location, Page};
 use crate::object::{Kind, LineName, Object};
 use crate::spans::gaps;
 use crate::strand::Strand;

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use notation::{full_time, rfc_3339, Millis};
+use s3::InstanceRole;
 use serde_json::{json, Value};
 
 use crate::chunk::TIMES_HINT;
@@ -12,7 +13,7 @@ use crate::location::Location;
 use crate::object::Kind;
 use crate::spans::{gaps, spans, Span};
 use crate::strand::Strand;
-use crate::{Error, Findings, InstanceRole};
+use crate::{Error, Findings};
 
 /// Describes an archive, which is stale if it lags by more than `lag_max`.
 pub fn status(path: &Path, role: InstanceRole, lag_max: Option<Millis>, need: Need<'_>) -> Result<Findings, Error> {

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use client::{Access, Settings};
 use notation::Millis;
+use s3::InstanceRole;
 
 use crate::cluster::{Cluster as _, Remote};
 use crate::follower::{Archiver, Follower};
@@ -13,7 +14,7 @@ use crate::holders::Holders;
 use crate::keeper::{Keeper, DAILY};
 use crate::location::Location;
 use crate::seal::Recipients;
-use crate::{Error, InstanceRole, Notes};
+use crate::{Error, Notes};
 
 /// The time between two steps that have found nothing more to do.
 const POLL: Duration = Duration::from_millis(200);

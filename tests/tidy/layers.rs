@@ -16,6 +16,17 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
         ],
     ),
     ("src/storage/", &[&["limits"], &["losses", "unlinked"], &["snapshot", "space", "wal"]]),
+    (
+        "src/s3/",
+        &[
+            &["error", "files", "replies", "retry"],
+            &["host"],
+            &["place", "profile"],
+            &["http"],
+            &["login"],
+            &["bucket", "witness"],
+        ],
+    ),
     ("src/engine/", &[&["limits", "unsupported"], &["audit", "replica"], &["node", "slow"], &["service"]]),
     (
         "src/datadir/",

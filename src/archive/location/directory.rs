@@ -8,8 +8,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use protocol::Index;
+use s3::Names;
 
-use super::{Names, Storage};
+use super::Storage;
 use crate::object::{LineName, Object};
 use crate::Error;
 

@@ -1,15 +1,8 @@
 //! The place where an archive's objects are: a directory, or a prefix in a bucket of S3.
 
+mod bucket;
 mod cache;
 mod directory;
-mod files;
-mod host;
-mod http;
-mod login;
-mod profile;
-mod replies;
-mod retry;
-mod s3;
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -18,17 +11,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use protocol::Index;
+use s3::{InstanceRole, Names};
 
 use crate::object::{LineName, Object};
 use crate::{seal, Error};
 pub(crate) use cache::Cache;
-pub use login::InstanceRole;
 
-const S3_SCHEME: &str = "s3://";
 /// An archiver repeats its work for ever, and has to follow the log and report the failure in between.
 const ARCHIVER_RETRY_TIME: Duration = Duration::from_secs(2);
 /// The most objects that are read at once.
-pub(crate) const PARALLELISM: usize = 16;
+pub(crate) const PARALLELISM: usize = s3::CONNECTIONS_MAX;
 
 /// Named, immutable byte strings. A name has the form `LINE/FILE`.
 pub(crate) trait Storage: Send + Sync {
@@ -50,21 +42,6 @@ pub(crate) trait Storage: Send + Sync {
     fn delete(&self, name: &str) -> Result<(), Error>;
 }
 
-/// The first `count_max` names that begin with `prefix`, and sort between `after` and `before`.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Names<'a> {
-    pub(crate) prefix: &'a str,
-    pub(crate) after: &'a str,
-    pub(crate) before: Option<&'a str>,
-    pub(crate) count_max: Option<usize>,
-}
-
-impl Names<'_> {
-    pub(crate) fn contains(&self, name: &str) -> bool {
-        name.starts_with(self.prefix) && name > self.after && self.before.is_none_or(|before| name < before)
-    }
-}
-
 /// The result of a listing.
 #[derive(Default)]
 pub(crate) struct Page {
@@ -79,7 +56,7 @@ pub(crate) struct Location(pub(crate) Arc<dyn Storage>);
 pub(crate) type Lines = BTreeMap<LineName, Vec<Arc<Object>>>;
 
 pub fn is_in_s3(path: &Path) -> bool {
-    path.to_string_lossy().starts_with(S3_SCHEME)
+    path.to_string_lossy().starts_with(s3::SCHEME)
 }
 
 /// Whether a path that may also name a backup file names an archive.
@@ -93,7 +70,7 @@ impl Location {
     }
 
     fn with_retries(path: &Path, role: InstanceRole, retry_time: Duration) -> Result<Location, Error> {
-        Ok(match path.to_string_lossy().strip_prefix(S3_SCHEME) {
+        Ok(match path.to_string_lossy().strip_prefix(s3::SCHEME) {
             Some(rest) => Location(Arc::new(s3::Bucket::open(rest, role, retry_time)?)),
             None => Location(Arc::new(directory::Directory(path.to_owned()))),
         })

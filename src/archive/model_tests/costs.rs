@@ -102,7 +102,7 @@ fn a_directory_is_listed_in_parts_like_a_bucket() {
     rig.world().roll_back(5);
     rig.run(80_000, true);
     let dir = tempfile::tempdir_in(scratch()).expect("a directory");
-    let location = Location::open(dir.path(), crate::InstanceRole::Ignored).expect("opened");
+    let location = Location::open(dir.path(), s3::InstanceRole::Ignored).expect("opened");
     for (name, bytes) in &rig.bucket.contents().objects {
         location.0.put(name, &mut &bytes[..], bytes.len() as u64).expect("stored");
     }

@@ -18,9 +18,10 @@ use protocol::log_fetch::{LogFetch, LogPage};
 use protocol::roster::Membership;
 use protocol::transaction::{Step, TransactionBuilder, Ttl};
 use protocol::{ClusterId, Entry, EntryKind, Incarnation, Index, LogTime, NodeId, Position, Sequence, Term};
+use s3::Names;
 
 use crate::cluster::{Cluster, Node, Standing};
-use crate::location::{Names, Storage};
+use crate::location::Storage;
 use crate::Error;
 
 pub(super) const NODES: usize = 3;

@@ -5,11 +5,12 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use archive::{Error, Findings, InstanceRole, Need, Notes, ReadOptions, Recipients, Writer, WriterOptions};
+use archive::{Error, Findings, Need, Notes, ReadOptions, Recipients, Writer, WriterOptions};
 use base::exit_code;
 use clap::{Args, Subcommand};
 use cli::{ArchiveArgs, Globals, S3Args};
 use notation::{Millis, Notation as _};
+use s3::InstanceRole;
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:

@@ -1,4 +1,4 @@
-//! Finds credentials as AWS's own tools do, and signs requests with them.
+//! Finds credentials as AWS's own tools do.
 //!
 //! Only the configured login is used, so that a mistyped variable cannot make an archiver act with the role of its
 //! machine. The first login that is configured decides, and its failure is reported. The built-in metadata addresses of
@@ -20,19 +20,16 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use pollster::block_on;
 use reqsign_aws_v4::{
     AssumeRoleWithWebIdentityCredentialProvider, Credential, DefaultCredentialProvider, ECSCredentialProvider,
-    EnvCredentialProvider, IMDSv2CredentialProvider, ProcessCredentialProvider, Profile, RequestSigner,
-    SSOCredentialProvider, SharedConfig,
+    EnvCredentialProvider, IMDSv2CredentialProvider, ProcessCredentialProvider, Profile, SSOCredentialProvider,
+    SharedConfig,
 };
-use reqsign_core::{Context, ProvideCredentialDyn, SignRequest as _, SigningCredential as _};
-use ureq::http::request::Parts;
+use reqsign_core::{Context, ProvideCredentialDyn, SigningCredential as _};
 
-use super::host::context;
-use super::http::Http;
-use super::profile::check_named_profile;
-use super::retry::Failure;
+use crate::host::context;
+use crate::http::Http;
+use crate::profile::check_named_profile;
+use crate::retry::Failure;
 
-const MISSING: &str = "there are no credentials for S3: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or \
-                       AWS_PROFILE, or add --instance-role";
 const KEY_VARIABLES: [&str; 2] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"];
 const KEY_SETTINGS: [&str; 2] = ["aws_access_key_id", "aws_secret_access_key"];
 
@@ -44,10 +41,9 @@ pub enum InstanceRole {
     Used,
 }
 
-pub(super) struct Login {
+pub(crate) struct Login {
     context: Context,
     sources: Sources,
-    signer: RequestSigner,
     current: Mutex<Option<Credential>>,
 }
 
@@ -56,7 +52,7 @@ type Source = dyn ProvideCredentialDyn<Credential = Credential>;
 type Answer = Option<Result<Credential, Failure>>;
 
 /// The library's chain goes on to another identity after a failure, so each source is asked by itself.
-struct Sources {
+pub(crate) struct Sources {
     /// This is only for a profile with `role_arn`, whose failures the chain does report.
     assumed_role: DefaultCredentialProvider,
     single_sign_on: SSOCredentialProvider,
@@ -65,10 +61,20 @@ struct Sources {
 
 impl Sources {
     fn new(context: &Context, role: InstanceRole) -> Sources {
+        // Pod Identity names its agent in full. Without that, its source would call a built-in metadata address.
+        let names_agent = context.env_var("AWS_CONTAINER_CREDENTIALS_FULL_URI").is_some();
+        Sources::with(role, role == InstanceRole::Used || names_agent)
+    }
+
+    /// A node calls no metadata service without its own setting, not even one that a variable names.
+    pub(crate) fn of_node(role: InstanceRole) -> Sources {
+        Sources::with(role, role == InstanceRole::Used)
+    }
+
+    fn with(role: InstanceRole, asks_container: bool) -> Sources {
         let mut of_machine: Vec<Box<Source>> = Vec::new();
         let mut chain = DefaultCredentialProvider::builder().no_ecs().no_imds();
-        // Pod Identity names its agent in full. Without that, this source would call a built-in metadata address.
-        if role == InstanceRole::Used || context.env_var("AWS_CONTAINER_CREDENTIALS_FULL_URI").is_some() {
+        if asks_container {
             chain = chain.ecs(ECSCredentialProvider::new());
             of_machine.push(Box::new(ECSCredentialProvider::new()));
         }
@@ -80,15 +86,15 @@ impl Sources {
     }
 
     /// Returns the result of the first source that is configured, even in part.
-    fn ask(&self, context: &Context) -> Result<Credential, Failure> {
+    pub(crate) fn ask(&self, context: &Context) -> Result<Credential, Failure> {
         // The files may have changed since the bucket was opened.
         check_named_profile(context).map_err(Failure::Usage)?;
-        let ask = |source: &Source| block_on(source.provide_credential_dyn(context)).map_err(failure).transpose();
+        let ask = |source: &Source| block_on(source.provide_credential_dyn(context)).map_err(Failure::from).transpose();
         let in_environment = || half_of_key("the environment", KEY_VARIABLES, |name| context.env_var(name));
         if let Some(result) = ask(&EnvCredentialProvider::new()).or_else(in_environment) {
             return result;
         }
-        let load = |files: SharedConfig| block_on(files.load(context)).map_err(failure);
+        let load = |files: SharedConfig| block_on(files.load(context)).map_err(Failure::from);
         let profile = load(SharedConfig::new())?;
         let get = |setting: &str| profile.get(setting).filter(|value| !value.is_empty()).map(str::to_owned);
         if let [Some(access_key_id), Some(secret_access_key)] = KEY_SETTINGS.map(get) {
@@ -116,7 +122,7 @@ impl Sources {
             .or_else(|| half_in(&profile))
             .or_else(|| get("login_session").and_then(console))
             .or_else(|| self.of_machine.iter().find_map(|source| ask(source.as_ref())))
-            .unwrap_or_else(|| Err(Failure::Usage(MISSING.to_owned())))
+            .unwrap_or(Err(Failure::NoLogin))
     }
 }
 
@@ -132,23 +138,18 @@ fn incomplete(why: String) -> Answer {
 }
 
 impl Login {
-    pub(super) fn new(http: Http, region: &str, role: InstanceRole) -> Login {
+    pub(crate) fn new(http: Http, role: InstanceRole) -> Login {
         let context = context().with_http_send(http);
         let sources = Sources::new(&context, role);
-        Login { context, sources, signer: RequestSigner::new("s3", region), current: Mutex::default() }
-    }
-
-    pub(super) fn sign(&self, request: &mut Parts) -> Result<(), Failure> {
-        let credential = self.credential()?;
-        block_on(self.signer.sign_request(&self.context, request, Some(&credential), None)).map_err(failure)
+        Login { context, sources, current: Mutex::default() }
     }
 
     /// Makes the next request look for credentials again. Those in a file get replaced, and name no expiry.
-    pub(super) fn forget(&self) {
+    pub(crate) fn forget(&self) {
         *self.current() = None;
     }
 
-    fn credential(&self) -> Result<Credential, Failure> {
+    pub(crate) fn credential(&self) -> Result<Credential, Failure> {
         // The lock makes parallel requests share one login.
         let mut current = self.current();
         if !current.is_valid() {
@@ -162,29 +163,15 @@ impl Login {
     }
 }
 
-fn failure(error: reqsign_core::Error) -> Failure {
-    let cause = std::error::Error::source(&error).map(|cause| format!(": {cause}")).unwrap_or_default();
-    let why = format!("cannot log in: {error}{cause}");
-    if error.is_retryable() {
-        Failure::Temporary(why)
-    } else {
-        Failure::Permanent(why)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::location::host::tests::home;
+    use crate::host::tests::home;
 
     fn key(config: &str, credentials: &str, variables: &[(&str, &str)]) -> Result<String, String> {
         let (_dir, context) = home(config, credentials, variables);
-        match Sources::new(&context, InstanceRole::Ignored).ask(&context) {
-            Ok(found) => Ok(found.access_key_id),
-            Err(Failure::Temporary(why) | Failure::Refused(why) | Failure::Permanent(why) | Failure::Usage(why)) => {
-                Err(why)
-            }
-        }
+        let found = Sources::new(&context, InstanceRole::Ignored).ask(&context);
+        found.map(|key| key.access_key_id).map_err(|failure| failure.to_string())
     }
 
     const KEYS: &str = "[default]\naws_access_key_id = own\naws_secret_access_key = s";

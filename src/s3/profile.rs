@@ -4,8 +4,8 @@ use pollster::block_on;
 use reqsign_aws_v4::SharedConfig;
 use reqsign_core::Context;
 
-use super::files::Files;
-use super::host::named_profile;
+use crate::files::Files;
+use crate::host::{named_profile, FILE_VARIABLES};
 use crate::Error;
 
 /// With a variable from each of these groups, no file is needed unless a profile is named.
@@ -13,7 +13,7 @@ const SUFFICIENT: [&[&str]; 4] =
     [&["AWS_ACCESS_KEY_ID"], &["AWS_SECRET_ACCESS_KEY"], &["AWS_REGION", "AWS_DEFAULT_REGION"], &ENDPOINT_VARIABLES];
 const ENDPOINT_VARIABLES: [&str; 2] = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"];
 
-pub(super) struct Profile {
+pub(crate) struct Profile {
     context: Context,
     settings: reqsign_aws_v4::Profile,
     /// The section that the setting `services` names.
@@ -21,18 +21,16 @@ pub(super) struct Profile {
 }
 
 impl Profile {
-    pub(super) fn load(context: Context) -> Result<Profile, Error> {
+    pub(crate) fn load(context: Context) -> Result<Profile, Error> {
         let variable = |name: &str| context.env_var(name);
         let is_needed = !SUFFICIENT.iter().all(|names| names.iter().any(|name| variable(name).is_some()));
         // The library takes a file that it cannot read for an empty one, and the requests would go elsewhere.
-        for path in
-            ["AWS_CONFIG_FILE", "AWS_SHARED_CREDENTIALS_FILE"].into_iter().filter_map(variable).filter(|_| is_needed)
-        {
-            std::fs::read(&path).map_err(|error| Error::Usage(format!("cannot read {path}: {error}")))?;
+        for path in FILE_VARIABLES.into_iter().filter_map(variable).filter(|_| is_needed) {
+            std::fs::read(&path).map_err(|error| Error::usage(format!("cannot read {path}: {error}")))?;
         }
-        check_named_profile(&context).map_err(Error::Usage)?;
+        check_named_profile(&context).map_err(Error::usage)?;
         let load =
-            |config: SharedConfig| block_on(config.load(&context)).map_err(|error| Error::Usage(error.to_string()));
+            |config: SharedConfig| block_on(config.load(&context)).map_err(|error| Error::usage(error.to_string()));
         let settings = load(SharedConfig::new())?;
         // The library returns a section by its whole name only from a file of credentials.
         let file = variable("AWS_CONFIG_FILE").unwrap_or("~/.aws/config".to_owned());
@@ -42,24 +40,24 @@ impl Profile {
         if let Some(name) = settings.get("services").filter(|_| !has_endpoint) {
             let name = format!("services {name}");
             let missing =
-                |why| Error::Usage(format!("the profile needs the section [{}], but {why}", name.escape_debug()));
+                |why| Error::usage(format!("the profile needs the section [{}], but {why}", name.escape_debug()));
             Files::of(&context).require_section(&name).map_err(missing)?;
         }
         Ok(Profile { context, settings, services })
     }
 
     /// The variable `AWS_SETTING`, or else the profile's setting.
-    pub(super) fn get(&self, setting: &str) -> Option<String> {
+    pub(crate) fn get(&self, setting: &str) -> Option<String> {
         let in_profile = || of_s3(&self.settings, setting).or_else(|| self.settings.get(setting).map(str::to_owned));
         self.context.env_var(&format!("AWS_{}", setting.to_uppercase())).or_else(in_profile)
     }
 
-    pub(super) fn region(&self) -> String {
+    pub(crate) fn region(&self) -> String {
         let in_variable = self.context.env_var("AWS_REGION").or_else(|| self.context.env_var("AWS_DEFAULT_REGION"));
         in_variable.or_else(|| self.get("region")).unwrap_or("us-east-1".to_owned())
     }
 
-    pub(super) fn bucket_url(&self, bucket: &str) -> String {
+    pub(crate) fn bucket_url(&self, bucket: &str) -> String {
         let endpoint = self.endpoint();
         let is_in_host = match of_s3(&self.settings, "addressing_style").as_deref() {
             Some("virtual") => true,
@@ -67,25 +65,35 @@ impl Profile {
             // The certificate's wildcard does not cover a name with dots.
             _ => endpoint.is_none() && !bucket.contains('.'),
         };
-        let region = self.region();
-        let domain = if region.starts_with("cn-") { "amazonaws.com.cn" } else { "amazonaws.com" };
-        let endpoint = endpoint.unwrap_or_else(|| format!("https://s3.{region}.{domain}"));
-        let endpoint = endpoint.trim_end_matches('/');
-        match is_in_host {
-            true => endpoint.replacen("://", &format!("://{bucket}."), 1),
-            false => format!("{endpoint}/{bucket}"),
-        }
+        bucket_url(&endpoint.unwrap_or_else(|| aws_endpoint(&self.region())), bucket, is_in_host)
     }
 
-    fn endpoint(&self) -> Option<String> {
+    pub(crate) fn wants_checksums(&self) -> bool {
+        !self.get("request_checksum_calculation").is_some_and(|when| when.eq_ignore_ascii_case("when_required"))
+    }
+
+    pub(crate) fn endpoint(&self) -> Option<String> {
         let in_variable = ENDPOINT_VARIABLES.into_iter().find_map(|name| self.context.env_var(name));
         let for_s3 = || self.services.iter().chain([&self.settings]).find_map(|section| of_s3(section, "endpoint_url"));
         in_variable.or_else(for_s3).or_else(|| self.get("endpoint_url"))
     }
 }
 
+pub(crate) fn aws_endpoint(region: &str) -> String {
+    let domain = if region.starts_with("cn-") { "amazonaws.com.cn" } else { "amazonaws.com" };
+    format!("https://s3.{region}.{domain}")
+}
+
+pub(crate) fn bucket_url(endpoint: &str, bucket: &str, is_in_host: bool) -> String {
+    let endpoint = endpoint.trim_end_matches('/');
+    match is_in_host {
+        true => endpoint.replacen("://", &format!("://{bucket}."), 1),
+        false => format!("{endpoint}/{bucket}"),
+    }
+}
+
 /// Fails if a variable names a profile that does not exist, even if other variables have all settings.
-pub(super) fn check_named_profile(context: &Context) -> Result<(), String> {
+pub(crate) fn check_named_profile(context: &Context) -> Result<(), String> {
     let Some((variable, name)) = named_profile(context) else { return Ok(()) };
     let missing =
         |why| format!("{variable} names the profile `{}`, but {why}; correct or unset it", name.escape_debug());
@@ -102,8 +110,8 @@ fn of_s3(section: &reqsign_aws_v4::Profile, setting: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::location::host::tests::home;
-    use crate::location::host::PROFILE_VARIABLES;
+    use crate::host::tests::home;
+    use crate::host::PROFILE_VARIABLES;
 
     fn url(config: &str, credentials: &str, variables: &[(&str, &str)]) -> Option<String> {
         let (_dir, context) = home(config, credentials, variables);

@@ -2,7 +2,7 @@
 //! sees no credentials.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use reqsign_core::HttpSend;
@@ -10,10 +10,9 @@ use ureq::http::{Method, Request, Response, Uri};
 use ureq::tls::{parse_pem, Certificate, PemItem, RootCerts, TlsConfig};
 use ureq::{Agent, Body, Proxy, ProxyProtocol};
 
-use super::host::variable;
-use super::profile::Profile;
-use super::PARALLELISM;
-use crate::Error;
+use crate::host::variable;
+use crate::profile::Profile;
+use crate::{Error, CONNECTIONS_MAX};
 
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 const REPLY_BYTES_MAX: u64 = 16 << 20;
@@ -21,7 +20,7 @@ const SYSTEM_CA_FILES: [&str; 3] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
 
 #[derive(Clone, Debug)]
-pub(super) struct Http {
+pub(crate) struct Http {
     direct: Agent,
     proxied: Agent,
     /// The value of `NO_PROXY`.
@@ -30,7 +29,7 @@ pub(super) struct Http {
 
 impl Http {
     /// `needs_tls` is about the bucket. A login may use TLS without that.
-    pub(super) fn new(profile: &Profile, needs_tls: bool) -> Result<Http, Error> {
+    pub(crate) fn new(profile: &Profile, needs_tls: bool) -> Result<Http, Error> {
         let named = profile.get("ca_bundle").or_else(|| variable("SSL_CERT_FILE"));
         let files = named.as_deref().map_or(SYSTEM_CA_FILES.to_vec(), |file| vec![file]);
         let pem = files.iter().find_map(|file| std::fs::read(file).ok()).unwrap_or_default();
@@ -39,22 +38,43 @@ impl Http {
             _ => None,
         }));
         if needs_tls && certificates.is_empty() {
-            return Err(Error::Usage(format!("{} has no CA certificates; AWS_CA_BUNDLE names others", files[0])));
+            return Err(Error::usage(format!("{} has no CA certificates; AWS_CA_BUNDLE names others", files[0])));
         }
         // The message does not quote the variable, which may have a password.
-        let invalid = || Error::Usage("HTTPS_PROXY is not http://HOST:PORT or https://HOST:PORT".to_owned());
+        let invalid = || Error::usage("HTTPS_PROXY is not http://HOST:PORT or https://HOST:PORT".to_owned());
         let proxy = in_either_case("HTTPS_PROXY").map(|url| proxy(&url).ok_or_else(invalid)).transpose()?;
         let exceptions = in_either_case("NO_PROXY").unwrap_or_default();
         Ok(Http { direct: agent(&certificates, None), proxied: agent(&certificates, proxy), exceptions })
     }
 
-    pub(super) fn send(&self, request: Request<&[u8]>) -> Result<Response<Body>, ureq::Error> {
-        let agent = if uses_proxy(request.uri(), &self.exceptions) { &self.proxied } else { &self.direct };
+    /// Returns a client with the same settings, which shares no connection with this one.
+    pub(crate) fn with_own_connections(&self) -> Http {
+        let [direct, proxied] = [&self.direct, &self.proxied].map(|agent| agent.config().new_agent());
+        Http { direct, proxied, exceptions: self.exceptions.clone() }
+    }
+
+    /// Sends a request once.
+    pub(crate) fn send(&self, request: Request<&[u8]>) -> Result<Response<Body>, ureq::Error> {
+        let agent = self.agent_for(request.uri());
         let has_body = [Method::PUT, Method::POST].contains(request.method());
         if has_body {
             agent.run(request)
         } else {
             agent.run(request.map(|_| ()))
+        }
+    }
+
+    /// Like [`Http::send`]. The deadline also applies to reading the reply's body.
+    pub(crate) fn send_by(&self, request: Request<&[u8]>, deadline: Instant) -> Result<Response<Body>, ureq::Error> {
+        let left = deadline.saturating_duration_since(Instant::now());
+        self.send(self.agent_for(request.uri()).configure_request(request).timeout_global(Some(left)).build())
+    }
+
+    fn agent_for(&self, uri: &Uri) -> &Agent {
+        if uses_proxy(uri, &self.exceptions) {
+            &self.proxied
+        } else {
+            &self.direct
         }
     }
 }
@@ -69,7 +89,7 @@ impl HttpSend for Http {
     }
 }
 
-pub(super) fn text_of(response: Response<Body>) -> Result<String, ureq::Error> {
+pub(crate) fn text_of(response: Response<Body>) -> Result<String, ureq::Error> {
     response.into_body().into_with_config().limit(REPLY_BYTES_MAX).lossy_utf8(true).read_to_string()
 }
 
@@ -106,8 +126,8 @@ fn agent(certificates: &[Certificate<'static>], proxy: Option<Proxy>) -> Agent {
         .max_redirects(0)
         .http_status_as_error(false)
         .user_agent(concat!("raftkv/", env!("CARGO_PKG_VERSION")))
-        .max_idle_connections(PARALLELISM)
-        .max_idle_connections_per_host(PARALLELISM)
+        .max_idle_connections(CONNECTIONS_MAX)
+        .max_idle_connections_per_host(CONNECTIONS_MAX)
         .timeout_resolve(Some(SILENCE_MAX))
         .timeout_connect(Some(SILENCE_MAX))
         .timeout_per_read(Some(SILENCE_MAX))

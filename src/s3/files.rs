@@ -10,13 +10,13 @@ type Sections = BTreeMap<String, BTreeMap<String, String>>;
 
 /// The paths of the files that have profiles.
 #[derive(Debug)]
-pub(super) struct Files {
+pub(crate) struct Files {
     config: Option<String>,
     credentials: Option<String>,
 }
 
 impl Files {
-    pub(super) fn of(context: &Context) -> Files {
+    pub(crate) fn of(context: &Context) -> Files {
         let path = |name: &str, usual: &str| context.expand_home_dir(context.env_var(name).as_deref().unwrap_or(usual));
         Files {
             config: path("AWS_CONFIG_FILE", "~/.aws/config"),
@@ -25,7 +25,7 @@ impl Files {
     }
 
     /// Fails if neither file has this profile or other section. The library would take it for an empty one.
-    pub(super) fn require_section(&self, name: &str) -> std::result::Result<(), String> {
+    pub(crate) fn require_section(&self, name: &str) -> std::result::Result<(), String> {
         let mut searched = Vec::new();
         for path in self.config.iter().chain(&self.credentials) {
             match std::fs::read(path) {

@@ -11,23 +11,33 @@ use reqsign_core::crypto::CryptoProvider;
 use reqsign_core::{CommandExecute, CommandOutput, Context, Error, Result, Sleep, StaticEnv};
 use ring::{digest, hmac};
 
-use super::files::Files;
+use crate::files::Files;
 
 const PROGRAM_TIME_MAX: Duration = Duration::from_secs(60);
 const PROGRAM_POLL: Duration = Duration::from_millis(10);
 
 /// The variables that name a profile. The first has precedence, as in AWS's command line 2. Python's botocore has the
 /// opposite order, in which a shell's default overrides the profile that is given to one command.
-pub(super) const PROFILE_VARIABLES: [&str; 2] = ["AWS_PROFILE", "AWS_DEFAULT_PROFILE"];
+pub(crate) const PROFILE_VARIABLES: [&str; 2] = ["AWS_PROFILE", "AWS_DEFAULT_PROFILE"];
+pub(crate) const FILE_VARIABLES: [&str; 2] = ["AWS_CONFIG_FILE", "AWS_SHARED_CREDENTIALS_FILE"];
 
 #[derive(Debug)]
 struct Host;
 
 /// A context without a network.
-pub(super) fn context() -> Context {
+pub(crate) fn context() -> Context {
+    context_in(variable("HOME").map(PathBuf::from), variables().collect())
+}
+
+/// Like [`context`], but without a profile or its files.
+pub(crate) fn context_without_files() -> Context {
+    let names_file = |name: &str| PROFILE_VARIABLES.contains(&name) || FILE_VARIABLES.contains(&name);
+    context_in(None, variables().filter(|(name, _)| !names_file(name)).collect())
+}
+
+fn variables() -> impl Iterator<Item = (String, String)> {
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
-    let variables = names.filter_map(|name| variable(&name).map(|value| (name, value)));
-    context_in(variable("HOME").map(PathBuf::from), variables.collect())
+    names.filter_map(|name| variable(&name).map(|value| (name, value)))
 }
 
 fn context_in(home_dir: Option<PathBuf>, mut envs: HashMap<String, String>) -> Context {
@@ -42,7 +52,7 @@ fn context_in(home_dir: Option<PathBuf>, mut envs: HashMap<String, String>) -> C
 }
 
 /// Returns the variable in which the user has named the profile, and the profile's name.
-pub(super) fn named_profile(context: &Context) -> Option<(&'static str, String)> {
+pub(crate) fn named_profile(context: &Context) -> Option<(&'static str, String)> {
     let [known, fallback] = PROFILE_VARIABLES;
     let name = context.env_var(known)?;
     let is_from_fallback = context.env_var(fallback).as_ref() == Some(&name);
@@ -50,7 +60,7 @@ pub(super) fn named_profile(context: &Context) -> Option<(&'static str, String)>
 }
 
 /// An empty variable counts as unset, and one from a Kubernetes secret often ends with a line break.
-pub(super) fn variable(name: &str) -> Option<String> {
+pub(crate) fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().map(|value| value.trim().to_owned()).filter(|value| !value.is_empty())
 }
 
@@ -112,7 +122,7 @@ fn array<const N: usize>(hash: impl AsRef<[u8]>) -> [u8; N] {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use super::*;
 
     /// A home directory with these files, and a context that has only these variables and no network.

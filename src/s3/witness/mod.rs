@@ -1,0 +1,141 @@
+//! The bucket that decides which of two voters may go on alone (C-380).
+//!
+//! A claim counts its own successful writes, so [`Store::create`] sends one request and reports what became of it. The
+//! HTTP library repeats nothing, not even on a kept-alive connection that turns out to be closed, and follows no
+//! redirect. If a gateway repeats a write, the caller sees a refusal and then reads its own ticket, as after a lost reply.
+
+mod checks;
+mod explain;
+mod key_file;
+mod keys;
+mod location;
+#[cfg(test)]
+mod tests;
+
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use protocol::pair::Witness;
+
+use self::keys::Keys;
+use crate::error::Kind;
+use crate::host::{context, context_without_files};
+use crate::http::Http;
+use crate::place::{checksum, Call, Place, CHECKSUM_HEADER};
+use crate::profile::Profile;
+use crate::replies::Refusal;
+use crate::{Error, InstanceRole};
+pub use location::locate;
+
+/// The most time for one request, with its login, the lookup of the name, the connection and the whole reply.
+pub const ATTEMPT_TIME: Duration = Duration::from_secs(2);
+/// The witness's objects have one line.
+const OBJECT_BYTES_MAX: u64 = 4 << 10;
+const REFUSAL_BYTES_MAX: u64 = 64 << 10;
+
+/// The sources of a node's credentials.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Access {
+    /// A file with a key. If it is set, no other source is used.
+    pub credentials_file: Option<PathBuf>,
+    /// Whether the role of the machine, task or pod is used if the `AWS_` variables give no login.
+    pub role: InstanceRole,
+}
+
+/// The objects under a witness's prefix. Threads may share it, and no call waits for another one's request.
+pub struct Store {
+    witness: Witness,
+    place: Place,
+    keys: Keys,
+    http: Http,
+    /// Has connections of its own, for the second writer of a race.
+    rival: Http,
+    /// A bucket with object lock demands checksums, and some stores refuse them. The last such answer decides.
+    sends_checksums: AtomicBool,
+}
+
+/// The body of a successful reply, or the reason for another one.
+type Answer = Result<Vec<u8>, Refusal>;
+
+impl Store {
+    /// Sends no request, and ignores the witness's id. The environment has no say in where requests go, so that two
+    /// members cannot use two copies of a bucket.
+    pub fn open(witness: &Witness, access: &Access) -> Result<Store, Error> {
+        let place = location::place_of(witness)?;
+        // A node with a file of its own must not fail because of a profile.
+        let profile =
+            Profile::load(if access.credentials_file.is_some() { context_without_files() } else { context() })?;
+        let http = Http::new(&profile, place.has_tls)?;
+        Ok(Store {
+            witness: witness.clone(),
+            place,
+            keys: Keys::new(access, http.clone()),
+            rival: http.with_own_connections(),
+            http,
+            sends_checksums: AtomicBool::new(profile.wants_checksums()),
+        })
+    }
+
+    /// Makes one attempt to create an object. Returns false if the store refuses because the object exists.
+    ///
+    /// After an error, the write may have landed, or may still land.
+    pub fn create(&self, name: &str, contents: &[u8]) -> Result<bool, Error> {
+        self.create_over(&self.http, name, contents)
+    }
+
+    /// Makes one attempt to read an object. Returns `None` only if the store says that the bucket lacks it.
+    pub fn read(&self, name: &str) -> Result<Option<Vec<u8>>, Error> {
+        self.read_over(&self.http, name)
+    }
+
+    fn create_over(&self, http: &Http, name: &str, contents: &[u8]) -> Result<bool, Error> {
+        let has_checksum = self.sends_checksums.load(Ordering::Relaxed);
+        let checksum = checksum(contents);
+        let mut headers = vec![("if-none-match", "*")];
+        headers.extend(has_checksum.then_some((CHECKSUM_HEADER, checksum.as_str())));
+        let call = Call { method: "PUT", name: Some(name), query: &[], headers: &headers, body: contents };
+        match self.attempt(http, call)? {
+            Ok(_) => Ok(true),
+            Err(Refusal { status: 412, .. }) => Ok(false),
+            Err(refusal) => {
+                if has_checksum && refusal.may_be_about_checksum() {
+                    self.sends_checksums.store(false, Ordering::Relaxed);
+                } else if refusal.demands_checksum() {
+                    self.sends_checksums.store(true, Ordering::Relaxed);
+                }
+                Err(self.refused(call, &refusal))
+            }
+        }
+    }
+
+    fn read_over(&self, http: &Http, name: &str) -> Result<Option<Vec<u8>>, Error> {
+        let call = Call { method: "GET", name: Some(name), ..Call::default() };
+        match self.attempt(http, call)? {
+            Ok(contents) => Ok(Some(contents)),
+            Err(refusal) if refusal.status == 404 && refusal.code == "NoSuchKey" => Ok(None),
+            Err(refusal) => Err(self.refused(call, &refusal)),
+        }
+    }
+
+    fn attempt(&self, http: &Http, call: Call<'_>) -> Result<Answer, Error> {
+        let deadline = Instant::now() + ATTEMPT_TIME;
+        let key = self.keys.get(deadline)?;
+        let unsigned = |failure| self.failed(call, Kind::Usage, "invalid credentials", &format!("{failure}"));
+        let request = self.place.request(call, &key).map_err(unsigned)?;
+        let response = http.send_by(request, deadline).map_err(|error| self.unanswered(call, &error))?;
+        let (head, body) = response.into_parts();
+        // A connection is used again only after its reply was read to the end.
+        let bytes_max = if head.status.is_success() { OBJECT_BYTES_MAX } else { REFUSAL_BYTES_MAX };
+        let body = body.into_with_config().limit(bytes_max).read_to_vec();
+        if head.status.is_success() {
+            return body.map(Ok).map_err(|error| self.unanswered(call, &error));
+        }
+        let mut refusal = Refusal::new(&head, &String::from_utf8_lossy(&body.unwrap_or_default()));
+        refusal.message = keys::without_key(&refusal.message, &key);
+        if refusal.may_be_about_key() && call.method != "DELETE" {
+            self.keys.distrust();
+        }
+        Ok(Err(refusal))
+    }
+}
