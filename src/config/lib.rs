@@ -29,6 +29,7 @@ mod tried_node;
 mod value;
 
 use std::fmt;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use base::exit;
@@ -46,7 +47,7 @@ pub use identity::{identity, Identity, IdentityArgs};
 pub use logging::LogSinks;
 pub use own_node::OwnNode;
 pub use planned::{node_limits, MemberArgs, PlannedMember, PlannedNode};
-use raftkv::runtime::{Config, EtcdMember, ReadsBy, RequestConfig};
+use raftkv::runtime::{Config, EtcdMember, InstanceRole, ReadsBy, RequestConfig, WitnessAccess};
 pub use settings::Settings;
 use source::MergedSettings;
 pub use source::{Origin, ServeArgs};
@@ -284,6 +285,7 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
             .map(|rate| bounded(typed, "snapshot-bytes-per-second", rate, rate.0).map(|Size(bytes)| bytes))
             .transpose()?,
         name: settings.name.as_ref().map(|name| typed.text("name", name).to_owned()).unwrap_or_default(),
+        witness_access: witness_access(typed, id, &mut warnings)?,
         logging: logging::options(typed, id, &mut warnings)?,
         members,
         join: settings.join.as_ref().map(|Addresses(join)| join.clone()).unwrap_or_default(),
@@ -350,8 +352,11 @@ fn members(id: NodeId, typed: &MergedSettings, warnings: &mut Vec<String>) -> Re
     }
     // A deployer of etcd lists the members of the day on which it added this one.
     if members.len() % 2 == 0 && typed.etcd.is_none() {
-        let (even, odd) = (members.len(), members.len() - 1);
-        warnings.push(format!("{even} members tolerate no more failures than {odd}; use an odd number"));
+        warnings.push(match members.len() {
+            // The settings do not show whether the cluster has a witness.
+            2 => "2 members tolerate a failure only with a witness (`raftkv witness set`); 3 are safer".to_owned(),
+            even => format!("{even} members tolerate no more failures than {}; use an odd number", even - 1),
+        });
     }
     let own = members.iter().find(|member| member.id == id).expect("check_members found it");
     check_advertised(typed, "advertise-client", settings.advertise_client.as_ref(), &own.client_address)?;
@@ -429,6 +434,18 @@ fn timeouts(typed: &MergedSettings, warnings: &mut Vec<String>) -> Result<(Span,
         ));
     }
     Ok((Span::millis(election.0), Span::millis(heartbeat.0)))
+}
+
+fn witness_access(
+    typed: &MergedSettings,
+    id: NodeId,
+    warnings: &mut Vec<String>,
+) -> Result<WitnessAccess, ConfigError> {
+    let settings = &typed.settings;
+    let expanded = |given: &PathBuf| paths::path(typed, "witness-credentials", given, id, Path::exists, warnings);
+    let credentials_file = settings.witness_credentials.as_ref().map(expanded).transpose()?;
+    let role = if settings.witness_instance_role == Some(true) { InstanceRole::Used } else { InstanceRole::Ignored };
+    Ok(WitnessAccess { credentials_file, role })
 }
 
 fn replace_lost_after(typed: &MergedSettings) -> Result<Option<Span>, ConfigError> {

@@ -125,6 +125,13 @@ settings! {
     /// A leader hands over to a fit voter with a higher number, from 0 to 100 [default: 50]
     #[arg(long, env = "RAFTKV_LEADER_PRIORITY", value_parser = reader::<u32>("leader-priority"), value_name = "N")]
     leader_priority: u32 = RELOADS.count(0_u32, 100, ""),
+    /// File with the key for the bucket of `raftkv witness set`, in the format of ~/.aws/credentials; it is read again every minute
+    /// [default: the AWS_ variables and files]
+    #[arg(long, env = "RAFTKV_WITNESS_CREDENTIALS", value_name = "FILE")]
+    witness_credentials: PathBuf = FIXED.example("/etc/raftkv/witness-credentials"),
+    /// Without other credentials for the witness, ask the metadata service for the role of this machine or container [default: false]
+    #[arg(long, env = "RAFTKV_WITNESS_INSTANCE_ROLE", value_parser = reader::<bool>("witness-instance-role"), num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+    witness_instance_role: bool,
 
     ["Addresses"]
     /// Address to listen on for clients [default: this node's entry in --peers]

@@ -19,6 +19,7 @@ mod query;
 mod slow;
 mod text;
 mod usage;
+mod witness;
 
 use serde::{Deserialize, Serialize};
 
@@ -37,6 +38,7 @@ pub use query::Query;
 pub use slow::{SlowRequest, SlowRequests};
 pub use text::Text;
 pub use usage::{Group, LargeKey, Usage, UsageCounter};
+pub use witness::{NodeWitness, Trial, WitnessPlace, WitnessRefusal, WitnessReport, WitnessStep};
 
 /// The statuses of all members that answer, for a client that has access to only one of them.
 #[derive(Clone, Debug, Serialize, Deserialize)]

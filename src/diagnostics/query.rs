@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use percent_encoding::{percent_decode_str, percent_encode, NON_ALPHANUMERIC};
 
-use crate::{FreezeStep, Limit, Order, Selection, Subject};
+use crate::{FreezeStep, Limit, Order, Selection, Subject, WitnessPlace, WitnessStep};
 
 use crate::NO_SUCH_REPORT;
 
@@ -23,6 +23,8 @@ pub enum Query {
     Order(Order),
     /// [`Freeze`](crate::Freeze).
     Freeze(FreezeStep),
+    /// [`WitnessReport`](crate::WitnessReport).
+    Witness(WitnessStep),
     /// [`Top`](crate::Top).
     Top,
     /// [`LeasePage`](crate::LeasePage), with the leases whose ids are above `after`.
@@ -55,6 +57,8 @@ pub enum Query {
     NodeOrder { order: Order, giver: Option<SocketAddr> },
     /// [`NodeFreeze`](crate::NodeFreeze). The member checks the rights of the user with this id, and audits it.
     NodeFreeze { step: FreezeStep, user: u32, giver: Option<SocketAddr> },
+    /// [`NodeWitness`](crate::NodeWitness). A voter begins the trial, unless it has already.
+    NodeWitness { trial: Option<WitnessPlace> },
     /// [`Activity`](crate::Activity).
     NodeActivity,
     /// Triples of a lease's id, and the user and address of a client that has opened or renewed it.
@@ -66,7 +70,7 @@ pub enum Query {
 impl Query {
     /// Whether a client can change something with this kind of query.
     pub fn is_order(&self) -> bool {
-        matches!(self, Query::Order(_) | Query::Freeze(_))
+        matches!(self, Query::Order(_) | Query::Freeze(_) | Query::Witness(_))
     }
 }
 
@@ -94,6 +98,36 @@ impl Parameters<'_> {
     fn freeze_step(&self) -> Result<FreezeStep, String> {
         let step = FreezeStep::ALL.into_iter().find(|step| Some(step.name()) == self.find("do"));
         step.ok_or_else(|| "there is no such step".to_owned())
+    }
+
+    fn required<T: FromStr>(&self, name: &str) -> Result<T, String> {
+        self.parsed(name)?.ok_or_else(|| format!("`{name}` is missing"))
+    }
+
+    fn witness_place(&self) -> Result<WitnessPlace, String> {
+        Ok(WitnessPlace {
+            endpoint: self.required("endpoint")?,
+            region: self.required("region")?,
+            bucket: self.required("bucket")?,
+            prefix: self.required("prefix")?,
+            id: self.required("id")?,
+        })
+    }
+
+    fn witness_step(&self) -> Result<WitnessStep, String> {
+        Ok(match self.find("do").unwrap_or_default() {
+            "locate" => WitnessStep::Locate {
+                location: self.required("location")?,
+                endpoint: self.parsed("endpoint")?,
+                region: self.parsed("region")?,
+            },
+            "try" => WitnessStep::Try(self.witness_place()?),
+            "set" => WitnessStep::Set(self.witness_place()?),
+            "remove" => WitnessStep::Remove,
+            "claim" => WitnessStep::Claim,
+            "look" => WitnessStep::Look,
+            _ => return Err("there is no such step".to_owned()),
+        })
     }
 
     fn order(&self) -> Result<Order, String> {
@@ -127,6 +161,26 @@ impl Parameters<'_> {
 fn write_parameter(f: &mut fmt::Formatter<'_>, name: &str, value: Option<impl ToString>) -> fmt::Result {
     let Some(value) = value else { return Ok(()) };
     write!(f, "&{name}={}", percent_encode(value.to_string().as_bytes(), NON_ALPHANUMERIC))
+}
+
+fn write_place(f: &mut fmt::Formatter<'_>, place: &WitnessPlace) -> fmt::Result {
+    let WitnessPlace { endpoint, region, bucket, prefix, id } = place;
+    let texts = [("endpoint", endpoint), ("region", region), ("bucket", bucket), ("prefix", prefix)];
+    texts.into_iter().try_for_each(|(name, text)| write_parameter(f, name, Some(text)))?;
+    write_parameter(f, "id", Some(id))
+}
+
+fn write_witness_step(f: &mut fmt::Formatter<'_>, step: &WitnessStep) -> fmt::Result {
+    write!(f, "witness?do={}", step.name())?;
+    match step {
+        WitnessStep::Locate { location, endpoint, region } => {
+            write_parameter(f, "location", Some(location))?;
+            write_parameter(f, "endpoint", endpoint.as_ref())?;
+            write_parameter(f, "region", region.as_ref())
+        }
+        WitnessStep::Try(place) | WitnessStep::Set(place) => write_place(f, place),
+        WitnessStep::Remove | WitnessStep::Claim | WitnessStep::Look => Ok(()),
+    }
 }
 
 fn write_order(f: &mut fmt::Formatter<'_>, order: &Order) -> fmt::Result {
@@ -167,6 +221,7 @@ impl FromStr for Query {
             "slow" => Query::Slow,
             "order" => Query::Order(given.order()?),
             "freeze" => Query::Freeze(given.freeze_step()?),
+            "witness" => Query::Witness(given.witness_step()?),
             "top" => Query::Top,
             "leases" => Query::Leases { after: given.number("after", 0)? },
             "locks" => Query::Locks,
@@ -191,6 +246,7 @@ impl FromStr for Query {
                 user: given.parsed("user")?.ok_or("no user is named")?,
                 giver: given.parsed("giver")?,
             },
+            "node/witness" => Query::NodeWitness { trial: given.find("id").map(|_| given.witness_place()).transpose()? },
             "node/activity" => Query::NodeActivity,
             "node/holders" => Query::NodeHolders,
             "node/clock" => Query::NodeClock,
@@ -211,6 +267,7 @@ impl fmt::Display for Query {
             Query::Slow => f.write_str("slow"),
             Query::Order(order) => write_order(f, order),
             Query::Freeze(step) => write!(f, "freeze?do={}", step.name()),
+            Query::Witness(step) => write_witness_step(f, step),
             Query::Top => f.write_str("top"),
             Query::Leases { after } => write!(f, "leases?after={after}"),
             Query::Locks => f.write_str("locks"),
@@ -240,6 +297,10 @@ impl fmt::Display for Query {
             Query::NodeFreeze { step, user, giver } => {
                 write!(f, "node/freeze?do={}&user={user}", step.name())?;
                 write_parameter(f, "giver", *giver)
+            }
+            Query::NodeWitness { trial } => {
+                f.write_str("node/witness?")?;
+                trial.iter().try_for_each(|place| write_place(f, place))
             }
             Query::NodeActivity => f.write_str("node/activity"),
             Query::NodeHolders => f.write_str("node/holders"),
@@ -297,6 +358,22 @@ mod tests {
         }
         for text in ["order?do=close", "order?do=close&host=nowhere", "order?do=limit-user&requests=0", "order"] {
             assert!(text.parse::<Query>().is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn every_step_of_a_witness_is_read_as_it_was_written_and_is_an_order() {
+        let endpoint = "https://[::1]:9000".to_owned();
+        let place = WitnessPlace { endpoint, prefix: "a+b &id=1/".to_owned(), id: u64::MAX, ..WitnessPlace::default() };
+        let locate = WitnessStep::Locate { location: "s3://a/b".to_owned(), endpoint: None, region: Some("r".into()) };
+        let with_place = [WitnessStep::Try, WitnessStep::Set].map(|step| step(place.clone()));
+        let steps = with_place.into_iter().chain([locate, WitnessStep::Remove, WitnessStep::Claim, WitnessStep::Look]);
+        for query in steps.map(Query::Witness) {
+            assert!(query.is_order(), "the admin port must refuse {query}");
+            assert_eq!(query.to_string().parse(), Ok(query));
+        }
+        for query in [None, Some(place)].map(|trial| Query::NodeWitness { trial }) {
+            assert_eq!(query.to_string().parse(), Ok(query));
         }
     }
 

@@ -34,6 +34,7 @@ mod memory;
 mod names;
 mod newer_formats;
 mod operators;
+mod pair;
 mod paths;
 mod pinning;
 mod protocol;

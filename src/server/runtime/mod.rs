@@ -17,6 +17,7 @@
 //! log              (logging)     the server log
 //! admin            admin         /metrics, /status and probes      reads published values
 //! inspect, survey  diagnostics   reports for operators             read keys, and wait for other nodes
+//! witness*         witness       the requests to a pair's bucket   block on the store
 //! tls-*            handshakes    connections in the handshake      signs and verifies
 //! certificates     certificates  the TLS files                     reloads them
 //! signals          signals       the deadline of a stop
@@ -45,6 +46,7 @@ mod passwords;
 mod raft_loop;
 mod signals;
 mod wal_loop;
+mod witness;
 
 // The helpers of the threads.
 mod connections;
@@ -67,6 +69,8 @@ use engine::replica::Replica;
 pub use front::etcd::API_VERSION as ETCD_VERSION;
 use log::{info, warn};
 use protocol::reply::NodeStatus;
+pub use s3::witness::Access as WitnessAccess;
+pub use s3::InstanceRole;
 use storage::snapshot::Taker;
 
 use crate::logging;
@@ -201,6 +205,7 @@ fn start(mut config: Config, hooks: &Hooks) -> Result<Server, StartError> {
         let (found, found_in) = lookups.link_to(&raft);
         let io = IoThreads::new(readers, for_clients, &raft, &bulk, &process)?;
         let (errands, inbox) = errands::errands(raft.parking.clone());
+        witness::spawn(&process, errands.clone())?;
         diagnostics::spawn(&process, diagnostics_readers, io.errands, errands)?;
         let links = raft_loop::Links {
             io: io.links,

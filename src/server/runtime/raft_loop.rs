@@ -225,7 +225,7 @@ impl RaftLoop {
         let mut events = Events::with_capacity(256);
         let mut effects = Effects::default();
         let mut seen = Seen::new(&self.replica.published());
-        seen.configuration = self.replica.raft().map(|raft| raft.configuration().clone());
+        self.note_configuration(&mut seen);
         let mut offer = Offer::default();
         let mut settings = Copied::default();
         let mut busy = true; // a new replica may already have effects
@@ -276,7 +276,11 @@ impl RaftLoop {
             }
             self.publish_peers();
             // Other threads look at the replica between turns, when its state is that which it has published.
-            self.links.errands.take().into_iter().for_each(|errand| errand(&mut self.replica));
+            if let Some(errand) = self.links.errands.take() {
+                errand(&mut self.replica);
+                // The errand may have given the replica work, such as the next request of a claim.
+                busy = true;
+            }
         }
         // The process is about to exit, and freeing the state machine key by key would only delay that.
         std::mem::forget(self);
@@ -469,8 +473,7 @@ impl RaftLoop {
             Effect::Seen(starts) => self.links.jobs.batch().push(Job::Remember(starts)),
             Effect::Enrolment(record) => self.links.jobs.batch().push(Job::Enrol(record)),
             Effect::Members(members) => self.set_members(now, &members, seen),
-            // The server sets no witness. A request without an answer times out, as if the bucket could not be reached.
-            Effect::Bucket(_) => {}
+            Effect::Bucket(request) => self.process.witness.request(request),
             Effect::Disconnect(node) => self.peers.disconnect(now, node, &mut self.replica),
         }
     }
@@ -494,10 +497,14 @@ impl RaftLoop {
             self.links.jobs.batch().extend(is_replaced.then_some(Job::Forget));
         }
         self.peers.set_members(now, members, &self.replica);
-        let after = self.replica.raft().map(|raft| raft.configuration().clone());
-        let before = std::mem::replace(&mut seen.configuration, after.clone());
-        if let Some((before, after)) = before.zip(after) {
-            self.process.events.add_member_changes(&before, &after);
+        self.note_configuration(seen);
+    }
+
+    fn note_configuration(&self, seen: &mut Seen) {
+        let Some(after) = self.replica.raft().map(Raft::configuration) else { return };
+        self.process.witness.checks.follow(after, self.process.config.id);
+        if let Some(before) = seen.configuration.replace(after.clone()) {
+            self.process.events.add_member_changes(&before, after);
         }
     }
 

@@ -19,6 +19,7 @@ mod leases;
 mod migration;
 mod move_back;
 mod move_commands;
+mod pair;
 mod peer_port;
 mod peer_schemes;
 mod readiness;

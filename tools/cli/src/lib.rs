@@ -264,6 +264,7 @@ fn ask(client: &mut Client, command: ClientCommand, globals: &Globals) -> Result
         ClientCommand::Verify => verify::run(client, globals, globals.endpoints.is_empty()),
         ClientCommand::Log(verb) => log_level::run(client, globals, &verb, globals.endpoints.is_empty()),
         ClientCommand::Member(verb) => member::run(client, globals, &verb, globals.endpoints.is_empty()),
+        ClientCommand::Witness(verb) => cluster::witness::run(client, globals, &verb),
         ClientCommand::Role(verb) => role::run(client, globals, &verb),
         ClientCommand::User(verb) => user::run(client, globals, &verb),
         ClientCommand::Dev(_)

@@ -75,6 +75,8 @@ pub struct PairCondition {
     pub awaits_proof: bool,
     /// The other voter counts as failed, and this node's claim is not decided yet.
     pub is_claiming: bool,
+    /// This process's claim for the armed epoch has failed for good.
+    pub has_lost: bool,
     /// The last result for the armed epoch, or with `awaits_proof` for the next one.
     pub epoch: Option<EpochState>,
     /// Since when this process has seen a demoted member in its configuration.

@@ -69,6 +69,10 @@ impl Claim {
         self.stage == Stage::Won
     }
 
+    pub fn is_lost(&self) -> bool {
+        self.stage == Stage::Lost
+    }
+
     fn is_own(&self, holder: Holder) -> bool {
         holder == self.own || self.accepts_earlier && holder.disk == self.own.disk
     }

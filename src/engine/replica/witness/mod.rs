@@ -345,6 +345,7 @@ impl WitnessClient {
             is_current: raft.is_current(),
             awaits_proof: raft.ticket_to_check().is_some(),
             is_claiming: self.work.as_ref().is_some_and(|work| matches!(work.task, Task::Claim(_))),
+            has_lost: self.claim.is_some_and(|(of, claim)| Some(of) == ticket_of_interest(raft) && claim.is_lost()),
             epoch: inspected.map(|(_, state)| state),
             demoted_since: self.probation.demoted,
         });

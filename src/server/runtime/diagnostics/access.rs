@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use diagnostics::{Order, Query};
+use diagnostics::{Order, Query, WitnessStep};
 use engine::audit::{AuditResult, Audited};
 use engine::service::{Caller, Keys, Refusal};
 use kv::Users;
@@ -74,10 +74,22 @@ pub(in crate::runtime) fn audit(process: &Process, query: &Query, mut caller: Ca
     let action = match query {
         Query::Order(order) => order.to_string(),
         Query::Freeze(step) => format!("freeze {}", step.name()),
+        Query::Witness(step) => format!("witness {}", step.name()),
         // The parameters of a report may be keys.
         _ => format!("report {}", query.to_string().split('?').next().unwrap_or_default()),
     };
     let users = process.published.users.known().users;
     let audited = Audited::begin(users.name_of(caller.user(&users)), caller.address, action);
     process.live.logs.audit.write(system::now(), audited, result, process.published.applied());
+}
+
+/// Writes the audit line of a step that was accepted, if it can change something.
+pub(super) fn audit_witness(process: &Process, step: &WitnessStep, asker: &Asker) {
+    let action = match step {
+        WitnessStep::Set(place) => format!("witness set {} at {}", place.location(), place.endpoint),
+        WitnessStep::Remove | WitnessStep::Claim => format!("witness {}", step.name()),
+        WitnessStep::Locate { .. } | WitnessStep::Try(_) | WitnessStep::Look => return,
+    };
+    let audited = Audited::begin(asker.users.name_of(asker.user), asker.caller.address, action);
+    process.live.logs.audit.write(system::now(), audited, AuditResult::Done, process.published.applied());
 }

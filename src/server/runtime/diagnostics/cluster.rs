@@ -20,9 +20,9 @@ use protocol::reply::{Reason, ReplyBody, Role, Status};
 use protocol::users::DEFAULT_NAME;
 use protocol::NodeId;
 
-use super::access::Asker;
+use super::access::{audit_witness, Asker};
 use super::peers::{encoded_reply, Answered, NoAnswer, PeerThreads};
-use super::{freeze, leases, orders, thread_is_busy, timeline, Reported};
+use super::{freeze, leases, orders, thread_is_busy, timeline, witness, Reported};
 use crate::runtime::shared::process::Process;
 use crate::system;
 
@@ -79,6 +79,16 @@ impl Survey {
                 freeze::check_socket(&self.process, *step, &asker)?;
                 let (nodes, missing) = self.gather(&Query::NodeFreeze { step: *step, user: asker.user.0, giver })?;
                 Freeze { nodes: nodes.into_iter().collect(), missing }.to_json()
+            }
+            Query::Witness(step) => {
+                asker.check_admin()?;
+                let process = self.process.clone();
+                let report =
+                    witness::carry_out(&process, step, &mut |trial| self.gather(&Query::NodeWitness { trial }))?;
+                if report.refusal.is_none() {
+                    audit_witness(&process, step, &asker);
+                }
+                report.to_json()
             }
             Query::Statuses => asker.check_admin().and_then(|()| self.statuses())?.to_json(),
             Query::Stalled => self.stalled()?.to_json(),

@@ -17,6 +17,7 @@ mod orders;
 mod peers;
 mod revisions;
 mod timeline;
+mod witness;
 
 use std::io;
 use std::sync::{Arc, Mutex, OnceLock};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::PoisonError;
+use std::sync::{Arc, PoisonError};
 
 use base::time::Span;
 use diagnostics::{Activity, BusyClient, ClientGroup, ClientId, Clients, HotKey, NodeDetails, Query, ToJson};
@@ -12,7 +12,7 @@ use protocol::reply::Reason;
 use protocol::UserId;
 
 use super::timeline::Sampler;
-use super::{freeze, orders, thread_is_busy, Reported};
+use super::{freeze, orders, thread_is_busy, witness, Reported};
 use crate::limits::diagnostics::{CLIENT_GROUPS_MAX, HOLDERS_MAX, SAMPLING_PERIOD_MS};
 use crate::runtime::io_loop::IoLoop;
 use crate::runtime::shared::process::Process;
@@ -22,13 +22,14 @@ use crate::system;
 const ADDRESSES_MAX: usize = 4;
 
 /// Answers a query of this node's own survey thread, or of another member's. That thread has checked the client's permissions.
-pub(super) fn report(process: &Process, query: &Query) -> Reported {
+pub(super) fn report(process: &Arc<Process>, query: &Query) -> Reported {
     Ok(match query {
         Query::NodeDetails { seconds } => details(process, *seconds).to_json(),
         Query::NodeClients { each } => clients(process, *each)?.to_json(),
         Query::NodeSlow => orders::slow_requests(process).to_json(),
         Query::NodeOrder { order, giver } => orders::carry_out(process, order, *giver)?.to_json(),
         Query::NodeFreeze { step, user, giver } => freeze::carry_out(process, *step, UserId(*user), *giver)?.to_json(),
+        Query::NodeWitness { trial } => witness::of_node(process, trial.as_ref()).to_json(),
         Query::NodeActivity => activity(process)?.to_json(),
         Query::NodeHolders => holders(process)?.to_json(),
         Query::NodeClock => system::wall_clock_ms().to_json(),

@@ -31,8 +31,8 @@ use crate::net::stream::Stream;
 use crate::runtime::shared::process::Process;
 use crate::system;
 
-/// The longest request of another node.
-const REQUEST_BYTES_MAX: usize = 1024;
+/// The longest request of another node. A witness's place may take three characters for each of its bytes.
+const REQUEST_BYTES_MAX: usize = 2048;
 
 /// One member's answer.
 pub(super) struct Answer {
@@ -128,7 +128,7 @@ impl PeerThread {
     }
 }
 
-fn own_answer(process: &Process, query: &Query) -> Answered {
+fn own_answer(process: &Arc<Process>, query: &Query) -> Answered {
     let json = node::report(process, query).map_err(|refusal| NoAnswer::Refused(refusal.text().to_owned()))?;
     let (json, charge) = charged_copy(process, &json);
     let status = process.status(system::now());
@@ -243,14 +243,14 @@ pub(in crate::runtime) fn answer(process: &Arc<Process>, node: NodeId, socket: P
 }
 
 /// Builds this node's report for another member. The charge pays for the report and its frame until they are sent.
-fn charged_report(process: &Process, query: &Query) -> Result<(String, Charge), Refusal> {
+fn charged_report(process: &Arc<Process>, query: &Query) -> Result<(String, Charge), Refusal> {
     const NO_MEMORY: &str = "its report does not fit into its memory for clients now: try again, or raise client-bytes";
     let json = node::report(process, query)?;
     let charge = process.published.clients.try_charge(json.capacity() + json.len());
     Ok((json, charge.ok_or_else(|| Refusal::not_now(Reason::Overload, NO_MEMORY))?))
 }
 
-fn answer_all(process: &Process, node: NodeId, socket: PeerConnection) -> io::Result<std::convert::Infallible> {
+fn answer_all(process: &Arc<Process>, node: NodeId, socket: PeerConnection) -> io::Result<std::convert::Infallible> {
     let mut connection = Blocking::new(socket, Duration::from_millis(PEER_IDLE_MS))?;
     loop {
         let query = connection.receive(REQUEST_BYTES_MAX, |frame| {

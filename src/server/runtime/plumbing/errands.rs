@@ -25,6 +25,12 @@ pub(in crate::runtime) fn errands<T>(parking: Arc<Parking>) -> (Errands<T>, Inbo
     (Errands { sender, parking }, Inbox(receiver))
 }
 
+impl<T> Clone for Errands<T> {
+    fn clone(&self) -> Self {
+        Errands { sender: self.sender.clone(), parking: self.parking.clone() }
+    }
+}
+
 impl<T> Errands<T> {
     /// Runs `errand` on the owner's thread and waits for its result. Returns `None` if that thread does not get to it in time.
     pub(in crate::runtime) fn run<R: Send + 'static>(

@@ -36,6 +36,7 @@ use crate::runtime::diagnostics::Diagnostics;
 use crate::runtime::lifecycle::takeover::EtcdCopy;
 use crate::runtime::passwords::Passwords;
 use crate::runtime::plumbing::pinning::Cores;
+use crate::runtime::witness::WitnessThreads;
 use crate::{limits, logging};
 
 /// Process-wide state, shared by all threads.
@@ -79,6 +80,7 @@ pub(in crate::runtime) struct Process {
     past_losses: PastLosses,
     pub(in crate::runtime) freeze: StoredFreeze,
     pub(in crate::runtime) addresses: Addresses,
+    pub(in crate::runtime) witness: WitnessThreads,
 }
 
 impl Process {
@@ -125,6 +127,7 @@ impl Process {
             past_losses: PastLosses::read(&disk, &config.data),
             freeze: StoredFreeze::read(&disk, &config.data),
             addresses: Addresses::default(),
+            witness: WitnessThreads::new(config.witness_access.clone()),
             files_max: files,
             cores: if config.pins_threads { Cores::choose(config.io_threads) } else { Cores::default() },
             reached_limits: ReachedLimits::default(),

@@ -55,6 +55,8 @@ pub struct Config {
     pub is_level_held: bool,
     /// A leader hands over to a voter with a higher one (C-313).
     pub leader_priority: u8,
+    /// Where this node finds its credentials for a witness.
+    pub witness_access: s3::witness::Access,
     /// How the leader confirms its leadership for linearizable reads (C-14).
     pub reads_by: ReadsBy,
     /// Empty under etcd's flags, where the etcd port serves native clients too.

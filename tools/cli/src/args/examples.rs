@@ -250,6 +250,13 @@ Examples:
   raftkv member replace 2            admit node 2's new data directory
   raftkv member remove 4 --dry-run   show the effect without removing it";
 
+pub(crate) const WITNESS: &str = "\
+Examples:
+  raftkv witness set s3://example/pair    test the bucket, and use it
+  raftkv witness claim                    start one node without the other
+  raftkv witness remove                   stop using the bucket
+Each node needs its own credentials: see witness-credentials in `serve --help`.";
+
 pub(crate) const LOG: &str = "\
 Examples:
   raftkv log level                         show each node's levels

@@ -18,6 +18,7 @@ use notation::{duration, existing_or_intended, items, plain, variable_or_flag, P
 use protocol::{Sequence, SessionId};
 
 use crate::backup::BackupArgs;
+use crate::cluster::witness::WitnessVerb;
 use crate::connection::access::AccessArgs;
 use crate::coordination::lease;
 use crate::coordination::lease::LeaseId;
@@ -298,6 +299,9 @@ pub enum ClientCommand {
     /// Show or change the cluster's members, or transfer leadership
     #[command(subcommand, before_help = examples::MEMBER)]
     Member(MemberVerb),
+    /// Let two voters fail over through a bucket of S3
+    #[command(subcommand, before_help = examples::WITNESS)]
+    Witness(WitnessVerb),
     /// Show or change users and their permissions
     #[command(subcommand, before_help = examples::USER)]
     User(UserVerb),

@@ -6,3 +6,4 @@ pub(crate) mod member;
 pub(crate) mod move_back;
 pub(crate) mod status;
 pub(crate) mod verify;
+pub(crate) mod witness;

@@ -1,0 +1,133 @@
+//! The steps of `witness set`, `witness remove` and `witness claim`. None waits for the bucket, so the command polls.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::Missing;
+
+/// A step that one node carries out. Only the leader accepts the first four.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum WitnessStep {
+    /// Completes a place by the node's own variables, and checks that the cluster could take it. Changes nothing.
+    Locate { location: String, endpoint: Option<String>, region: Option<String> },
+    /// Has every voter try the store, or report on the trial that it has begun.
+    Try(WitnessPlace),
+    /// Begins to set a witness whose trial every voter has passed.
+    Set(WitnessPlace),
+    /// Begins to remove the witness.
+    Remove,
+    /// Declares that the node's data directory is no older copy.
+    Claim,
+    /// Changes nothing.
+    Look,
+}
+
+/// A prefix in a bucket.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WitnessPlace {
+    pub endpoint: String,
+    pub region: String,
+    pub bucket: String,
+    pub prefix: String,
+    /// The witness's id, or that of a trial.
+    pub id: u64,
+}
+
+/// The state after a [`WitnessStep`], as the answering node knows it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WitnessReport {
+    /// The reason why the step has not been carried out.
+    pub refusal: Option<WitnessRefusal>,
+    /// The result of [`WitnessStep::Locate`].
+    pub located: Option<WitnessPlace>,
+    pub node: u32,
+    pub leader: Option<u32>,
+    /// The witness, the voters and the feature level of the newest configuration in the node's log.
+    pub witness: Option<WitnessPlace>,
+    pub voters: Vec<u32>,
+    pub level: u32,
+    /// That configuration is committed, and the node intends no other witness.
+    pub is_settled: bool,
+    /// The node's claim has failed for good.
+    pub has_lost: bool,
+    /// The voters that answer.
+    pub nodes: BTreeMap<u32, NodeWitness>,
+    pub missing: Vec<Missing>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum WitnessRefusal {
+    NotLeader,
+    /// Another change of the witness is in progress.
+    Busy,
+    /// This member's version cannot store a witness.
+    OldVersion(u32),
+    /// The leader has `cluster-level = hold`.
+    LevelHeld,
+    /// The configuration would not fit the header of a snapshot.
+    TooLarge,
+    /// A voter has not passed the trial.
+    NotTried,
+    NoWitness,
+    /// The node knows a leader, so there is nothing to claim.
+    HasLeader,
+    /// The node is not one of at most two voters.
+    NotOfPair,
+    /// The node knows that its data directory lacks entries.
+    ShortCopy,
+}
+
+/// One voter's use of the store.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeWitness {
+    /// The node's last check of the present witness has passed.
+    pub reaches_witness: bool,
+    /// The node could go on alone if the other voter failed now.
+    pub can_take_over: bool,
+    /// Present if the query has named a trial.
+    pub trial: Option<Trial>,
+}
+
+/// One voter's test of a store.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Trial {
+    /// The races that the store has passed, and their planned number.
+    pub races: u32,
+    pub races_planned: u32,
+    /// `None` while the trial runs.
+    pub result: Option<Result<(), String>>,
+}
+
+impl WitnessStep {
+    pub fn name(&self) -> &'static str {
+        match self {
+            WitnessStep::Locate { .. } => "locate",
+            WitnessStep::Try(_) => "try",
+            WitnessStep::Set(_) => "set",
+            WitnessStep::Remove => "remove",
+            WitnessStep::Claim => "claim",
+            WitnessStep::Look => "look",
+        }
+    }
+}
+
+impl WitnessPlace {
+    /// The place as a user writes it.
+    pub fn location(&self) -> String {
+        format!("s3://{}/{}", self.bucket, self.prefix).trim_end_matches('/').to_owned()
+    }
+
+    /// Whether both are the same prefix of the same store, under any id.
+    pub fn is_at(&self, other: &WitnessPlace) -> bool {
+        WitnessPlace { id: other.id, ..self.clone() } == *other
+    }
+}
+
+impl WitnessReport {
+    pub fn have_all_passed(&self) -> bool {
+        let trial = |voter| self.nodes.get(voter)?.trial.as_ref();
+        self.voters.iter().all(|voter| trial(voter).is_some_and(|trial| trial.result == Some(Ok(()))))
+    }
+}

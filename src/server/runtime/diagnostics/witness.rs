@@ -1,0 +1,139 @@
+//! Carries out the steps of `witness set`, `witness remove` and `witness claim`, for an administrator.
+
+use std::sync::Arc;
+
+use diagnostics::{NodeWitness, WitnessPlace, WitnessRefusal, WitnessReport, WitnessStep};
+use engine::replica::{EpochState, NotChanged, Replica};
+use engine::service::Refusal;
+use log::warn;
+use protocol::pair::Witness;
+use protocol::reply::Reason;
+
+use super::thread_is_busy;
+use crate::runtime::shared::process::Process;
+use crate::runtime::witness::Reach;
+use crate::system;
+
+/// The voters' answers to [`Query::NodeWitness`](diagnostics::Query::NodeWitness) with this trial.
+pub(super) type Gather<'a> =
+    &'a mut dyn FnMut(Option<WitnessPlace>) -> Result<(Vec<(u32, NodeWitness)>, Vec<diagnostics::Missing>), Refusal>;
+
+/// A follower accepts no step that changes the cluster, so its admin socket gives no rights beyond its own node.
+pub(super) fn carry_out(process: &Process, step: &WitnessStep, gather: Gather<'_>) -> Result<WitnessReport, Refusal> {
+    let mut report = WitnessReport::default();
+    let mut ask_voters = |report: &mut WitnessReport, trial: Option<&WitnessPlace>| {
+        describe(process, report)?;
+        let (nodes, missing) = gather(trial.cloned())?;
+        report.nodes = nodes.into_iter().filter(|(node, _)| report.voters.contains(node)).collect();
+        report.missing = missing.into_iter().filter(|missing| report.voters.contains(&missing.node)).collect();
+        Ok::<(), Refusal>(())
+    };
+    report.refusal = match step {
+        WitnessStep::Locate { location, endpoint, region } => {
+            let located = s3::witness::locate(location, endpoint.as_deref(), region.as_deref());
+            let witness = located.map_err(|error| Refusal::invalid(Reason::None, error.to_string()))?;
+            let id = system::random().unwrap_or_else(|_| system::wall_clock_ms());
+            report.located = Some(WitnessPlace { id, ..place_of(&witness) });
+            change(process, move |replica| replica.may_set_witness(Some(witness)))?
+        }
+        WitnessStep::Try(_) | WitnessStep::Set(_) if process.published.leader() != Some(process.config.id) => {
+            Some(WitnessRefusal::NotLeader)
+        }
+        WitnessStep::Try(place) => ask_voters(&mut report, Some(place)).map(|()| None)?,
+        WitnessStep::Set(place) => {
+            ask_voters(&mut report, Some(place))?;
+            let witness = witness_at(place);
+            match report.have_all_passed() {
+                true => change(process, move |replica| replica.set_witness(system::now(), Some(witness)))?,
+                false => Some(WitnessRefusal::NotTried),
+            }
+        }
+        WitnessStep::Remove if process.published.pair().0.pairing.witness.is_none() => {
+            change(process, |replica| replica.may_set_witness(None))?.or(Some(WitnessRefusal::NoWitness))
+        }
+        WitnessStep::Remove => change(process, |replica| replica.set_witness(system::now(), None))?,
+        WitnessStep::Claim => claim(process)?,
+        // Without a leader, the other voter is likely to be silent, and waiting for it would slow the polling.
+        WitnessStep::Look if process.published.leader().is_none() => None,
+        WitnessStep::Look => ask_voters(&mut report, None).map(|()| None)?,
+    };
+    describe(process, &mut report)?;
+    Ok(report)
+}
+
+/// This node's answer to [`Query::NodeWitness`](diagnostics::Query::NodeWitness).
+pub(super) fn of_node(process: &Arc<Process>, trial: Option<&WitnessPlace>) -> NodeWitness {
+    let (configuration, condition) = process.published.pair();
+    let reaches_witness = process.witness.checks.reach() == Reach::Works;
+    let is_ticket_free = configuration.pairing.is_armed && condition.epoch == Some(EpochState::Open);
+    let trial = trial.filter(|_| configuration.is_voter(process.config.id));
+    NodeWitness {
+        reaches_witness,
+        can_take_over: reaches_witness && is_ticket_free && condition.is_current && process.freeze.id().is_none(),
+        trial: trial.map(|place| process.witness.trials.progress(process, witness_at(place))),
+    }
+}
+
+fn on_replica<R: Send + 'static>(
+    process: &Process,
+    errand: impl FnOnce(&mut Replica) -> R + Send + 'static,
+) -> Result<R, Refusal> {
+    process.diagnostics.threads().raft.run(errand).ok_or_else(thread_is_busy)
+}
+
+fn change(
+    process: &Process,
+    call: impl FnOnce(&mut Replica) -> Result<(), NotChanged> + Send + 'static,
+) -> Result<Option<WitnessRefusal>, Refusal> {
+    Ok(on_replica(process, call)?.err().map(|refused| match refused {
+        NotChanged::NotLeader(_) | NotChanged::Forming => WitnessRefusal::NotLeader,
+        NotChanged::OldVersion(node) => WitnessRefusal::OldVersion(node.0),
+        NotChanged::LevelHeld => WitnessRefusal::LevelHeld,
+        NotChanged::TooLarge => WitnessRefusal::TooLarge,
+        _ => WitnessRefusal::Busy,
+    }))
+}
+
+fn claim(process: &Process) -> Result<Option<WitnessRefusal>, Refusal> {
+    let (configuration, _) = process.published.pair();
+    let is_in_epoch = configuration.pairing.is_armed || configuration.voters.len() == 1;
+    Ok(if configuration.pairing.witness.is_none() {
+        Some(WitnessRefusal::NoWitness)
+    } else if process.published.leader().is_some() {
+        Some(WitnessRefusal::HasLeader)
+    } else if !is_in_epoch || !configuration.is_voter(process.config.id) {
+        Some(WitnessRefusal::NotOfPair)
+    } else if on_replica(process, |replica| replica.vouch_for_directory(system::now()))? {
+        warn!("an administrator has declared that this node's data directory is no older copy");
+        None
+    } else {
+        Some(WitnessRefusal::ShortCopy)
+    })
+}
+
+fn describe(process: &Process, report: &mut WitnessReport) -> Result<(), Refusal> {
+    // One errand reads both, because the intent ends in the batch that appends the configuration.
+    let (configuration, is_settled) = on_replica(process, |replica| {
+        let is_committed = replica.raft().is_some_and(|raft| raft.is_configuration_committed());
+        let configuration = replica.raft().map(|raft| raft.configuration().clone()).unwrap_or_default();
+        (configuration, is_committed && !replica.is_setting_witness())
+    })?;
+    report.node = process.config.id.0;
+    report.leader = process.published.leader().map(|leader| leader.0);
+    report.witness = configuration.pairing.witness.as_ref().map(place_of);
+    report.voters = configuration.voters.iter().map(|voter| voter.id.0).collect();
+    report.level = configuration.level;
+    report.is_settled = is_settled;
+    report.has_lost = process.published.pair().1.has_lost;
+    Ok(())
+}
+
+fn place_of(witness: &Witness) -> WitnessPlace {
+    let Witness { endpoint, region, bucket, prefix, id } = witness.clone();
+    WitnessPlace { endpoint, region, bucket, prefix, id }
+}
+
+fn witness_at(place: &WitnessPlace) -> Witness {
+    let WitnessPlace { endpoint, region, bucket, prefix, id } = place.clone();
+    Witness { endpoint, region, bucket, prefix, id }
+}

@@ -1,0 +1,116 @@
+//! The threads that talk to the witness of a pair. No other thread waits for them, and a stop does not join them, so a
+//! store that hangs delays nothing else.
+//!
+//! ```text
+//! witness         makes one attempt at each request of the replica (C-380)
+//! witness-check   checks that this node could use the witness, for the reports
+//! witness-trial   tests a store for `witness set`, and then ends
+//! ```
+
+mod check;
+mod trial;
+
+use std::io;
+use std::sync::{Arc, Mutex};
+
+use crossbeam_channel::{bounded, Receiver, Sender};
+use engine::replica::{BucketAction, BucketAnswer, BucketRequest, Holder, Input, Replica};
+use log::debug;
+use protocol::pair::Witness;
+use s3::witness::{Access, Store};
+
+use self::check::Checks;
+pub(super) use self::check::Reach;
+use self::trial::Trials;
+use crate::logging::lock;
+use crate::runtime::plumbing::errands::Errands;
+use crate::runtime::shared::process::Process;
+use crate::system;
+
+/// The stores whose connections are kept: that of the witness, and that of its successor.
+const STORES_MAX: usize = 2;
+
+/// The state that these threads share with the others.
+pub(super) struct WitnessThreads {
+    access: Access,
+    /// The replica awaits only its newest request, so that one replaces any that has not been sent yet.
+    requests: (Sender<BucketRequest>, Receiver<BucketRequest>),
+    /// The most recently used one is last.
+    stores: Mutex<Vec<(Witness, Arc<Store>)>>,
+    pub(super) checks: Checks,
+    pub(super) trials: Trials,
+}
+
+pub(super) fn spawn(process: &Arc<Process>, raft: Errands<Replica>) -> io::Result<()> {
+    let [of_requests, of_checks] = [process.clone(), process.clone()];
+    thread("witness", move || of_requests.witness.serve_requests(&raft))?;
+    thread("witness-check", move || check::run(&of_checks.witness))
+}
+
+fn thread(name: &str, run: impl FnOnce() + Send + 'static) -> io::Result<()> {
+    std::thread::Builder::new().name(name.to_owned()).spawn(run).map(drop)
+}
+
+impl WitnessThreads {
+    pub(super) fn new(access: Access) -> WitnessThreads {
+        WitnessThreads {
+            access,
+            requests: bounded(1),
+            stores: Mutex::default(),
+            checks: Checks::new(),
+            trials: Trials::default(),
+        }
+    }
+
+    /// Queues a request of the replica. Only the raft thread calls this, and it never waits here.
+    pub(super) fn request(&self, request: BucketRequest) {
+        let (sender, receiver) = &self.requests;
+        drop(receiver.try_recv());
+        drop(sender.try_send(request));
+    }
+
+    fn serve_requests(&self, raft: &Errands<Replica>) {
+        for BucketRequest { number, witness, action } in &self.requests.1 {
+            let answer = self.attempt(&witness, action).unwrap_or_else(|error| {
+                debug!("a request to the witness has failed: {error}");
+                self.checks.hurry();
+                BucketAnswer::Failed
+            });
+            // If the raft thread is too busy to take the answer, the request times out there.
+            raft.run(move |replica| replica.step(system::now(), Input::Bucket { number, answer }));
+        }
+    }
+
+    fn attempt(&self, witness: &Witness, action: BucketAction) -> Result<BucketAnswer, s3::Error> {
+        let store = self.store(witness)?;
+        Ok(match action {
+            BucketAction::Create(object, holder) => {
+                let is_created = store.create(&object.name(witness.id), holder.to_string().as_bytes())?;
+                if is_created {
+                    BucketAnswer::Created
+                } else {
+                    BucketAnswer::Exists
+                }
+            }
+            BucketAction::Read(object) => {
+                let contents = store.read(&object.name(witness.id))?;
+                contents.map_or(BucketAnswer::Absent, |contents| BucketAnswer::Found(Holder::of(&contents)))
+            }
+        })
+    }
+
+    /// All threads share one client for a place. The checks thus keep the connection and the login of a claim fresh.
+    fn store(&self, witness: &Witness) -> Result<Arc<Store>, s3::Error> {
+        let place = Witness { id: 0, ..witness.clone() };
+        let mut stores = lock(&self.stores);
+        let store = match stores.iter().position(|(known, _)| *known == place) {
+            Some(position) => stores.remove(position).1,
+            None => Arc::new(Store::open(&place, &self.access)?),
+        };
+        if stores.len() == STORES_MAX {
+            stores.remove(0);
+        }
+        stores.push((place, store.clone()));
+        Ok(store)
+    }
+}

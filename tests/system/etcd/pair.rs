@@ -1,0 +1,71 @@
+//! A witness under etcd's flags, whose deployer knows nothing of it.
+
+use serde_json::{json, Value};
+use support::bucket::FakeStore;
+
+use super::deployed::Deployed;
+use super::{b64, Gateway, LONG};
+use crate::harness::{succeeded, wait_until};
+use crate::pair::{credentials, fails_over, BUCKET, LOCATION};
+
+fn peer_url(deployed: &Deployed, node: usize) -> String {
+    format!("http://{}", deployed.cluster.ports.peer(node))
+}
+
+/// Starts a member with the flags that kubeadm gives it, when the earlier ones exist.
+fn start(deployed: &mut Deployed, node: usize) {
+    let members = Vec::from_iter((0..=node).map(|member| format!("m{member}={}", peer_url(deployed, member))));
+    let state = if node == 0 { "new" } else { "existing" };
+    let line = format!(
+        "{} --initial-cluster={} --initial-cluster-state={state} RAFTKV_WITNESS_CREDENTIALS=key",
+        deployed.flags(node, ["http"; 2]),
+        members.join(",")
+    );
+    deployed.start(node, &line);
+}
+
+/// Adds a learner and promotes it, and returns its id. Only the promotion is repeated, as by kubeadm.
+fn join(deployed: &mut Deployed, node: usize) -> Value {
+    let mut gateway = Gateway::connect(&deployed.cluster, 0);
+    let learner = json!({ "peerURLs": [peer_url(deployed, node)], "isLearner": true });
+    let id = gateway.call("cluster/member/add", learner)["member"]["ID"].clone();
+    start(deployed, node);
+    wait_until(LONG, "the promotion", || gateway.try_call("cluster/member/promote", json!({ "ID": id })).is_ok());
+    deployed.wait_until_ready(node);
+    id
+}
+
+#[test]
+fn a_deployer_adds_and_removes_members_and_two_of_them_fail_over_c386() {
+    let store = FakeStore::start(BUCKET);
+    let mut deployed = Deployed::prepare("etcd-pair", 3);
+    std::fs::write(deployed.path("key"), credentials("test")).expect("a file for the key");
+    start(&mut deployed, 0);
+    deployed.wait_until_ready(0);
+    let first = deployed.cluster.ports.etcd(0);
+    let set = ["witness", "set", LOCATION, "--s3-endpoint", &store.endpoint(), "--timeout=30s"];
+    assert!(succeeded(&deployed.cluster.cli_at(&first, &set)).contains("when the cluster has a second voter"));
+
+    join(&mut deployed, 1);
+    wait_until(LONG, "the pair fails over", || fails_over(&first));
+    let third = join(&mut deployed, 2);
+    let mut gateway = Gateway::connect(&deployed.cluster, 0);
+    gateway.call("cluster/member/remove", json!({ "ID": third }));
+    wait_until(LONG, "the pair fails over again", || fails_over(&first));
+    gateway.call("kv/put", json!({ "key": b64(b"before"), "value": b64(b"1") }));
+
+    deployed.cluster.kill(0);
+    let mut gateway = Gateway::connect(&deployed.cluster, 1);
+    let put = json!({ "key": b64(b"alone"), "value": b64(b"2") });
+    wait_until(LONG, "the survivor serves", || gateway.try_call("kv/put", put.clone()).is_ok());
+    // A deployer that saw a learner would try to promote it, or to add it again.
+    let members = gateway.call("cluster/member/list", json!({}))["members"].as_array().cloned().expect("a list");
+    assert!(members.len() == 2 && members.iter().all(|member| member["isLearner"] != true), "{members:?}");
+
+    start(&mut deployed, 0);
+    wait_until(LONG, "the pair fails over at last", || fails_over(&first));
+    let mut gateway = Gateway::connect(&deployed.cluster, 0);
+    let second = members.iter().find(|member| member["name"] == "m1").expect("it is listed");
+    gateway.call("cluster/member/remove", json!({ "ID": second["ID"] }));
+    assert_eq!(gateway.call("kv/range", json!({ "key": b64(b"alone") }))["kvs"][0]["value"], b64(b"2"));
+}
