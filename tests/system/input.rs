@@ -198,3 +198,35 @@ fn wait_until_leaderless(cluster: &Cluster) {
         cluster.status().iter().any(is_so).then_some(())
     });
 }
+
+#[test]
+fn the_title_of_a_spreadsheet_is_refused_or_named() {
+    let cluster = Cluster::start("input-titles", 1);
+    for title in ["Settings of the shop\t\r\n\t", "Export\t", "Setting\tValue", "id\tvalue", "Schl\u{fc}ssel\tWert"] {
+        let table = format!("{title}\r\nshop/a\t1\r\n");
+        let path = file(&cluster, "table.tsv", table.as_bytes());
+        for refused in [cluster.cli(&["import", &path]), piped(&cluster, &["import"], table.as_bytes())] {
+            assert_refused(&refused, 2, "line 1: the row looks like a title");
+        }
+    }
+    assert_eq!(cluster.ok(&["export"]), "");
+    // Nothing tells this title from a key and its value.
+    let unsure = piped(&cluster, &["import"], b"Country\tCapital\nFrance\tParis\n");
+    assert!(succeeded(&unsure).starts_with("imported 2 keys"));
+    assert!(text(&unsure.stderr).contains("the first row was imported as the key `Country`"), "{unsure:?}");
+}
+
+#[test]
+fn a_scan_is_imported_whatever_its_first_key_resembles() {
+    let cluster = Cluster::start("input-first-keys", 1);
+    for (key, value) in [("BZh", "1"), ("BZh91AY&SY", "1"), ("RKVSNAP", "1"), ("Export", ""), ("Setting", "Value")] {
+        cluster.ok(&["put", key, value]);
+        let rows = cluster.ok(&["scan"]);
+        cluster.ok(&["remove", key]);
+        succeeded(&piped(&cluster, &["import"], rows.as_bytes()));
+        assert_eq!(cluster.ok(&["scan"]), rows);
+        cluster.ok(&["remove", key]);
+    }
+    // Earlier versions have printed this row, too.
+    succeeded(&piped(&cluster, &["import"], b"BZh9\t1\n"));
+}

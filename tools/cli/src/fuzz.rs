@@ -9,10 +9,15 @@ pub fn input_files(data: &[u8]) {
     let _ = batch::parse(data);
     let _ = transaction::parse::parse(data).map(|parsed| parsed.build());
     for (key, value) in imported(data).unwrap_or_default() {
-        let printed = [json::record(&key, &value, (None, None)), records::show_row(&key, &value)];
+        let printed = [json::record(&key, &value, (None, None)), records::show_first_row(&key, &value)];
         for line in printed {
             let again = imported(format!("{line}\n").as_bytes());
             assert_eq!(again, Ok(vec![(key.clone(), value.clone())]), "{line:?}");
+        }
+        // The key with one zero byte sorts before all others.
+        if key != [0] {
+            let rows = format!("hex:00\t\n{}\n", records::show_row(&key, &value));
+            assert_eq!(imported(rows.as_bytes()), Ok(vec![(vec![0], Vec::new()), (key, value)]), "{rows:?}");
         }
     }
 }

@@ -43,6 +43,8 @@ struct Tally {
     done: u64,
     duplicates: u64,
     were_owned: u64,
+    /// The key of a first row that may be the title of a table.
+    possible_title: Option<Vec<u8>>,
     named: Vec<String>,
     failed: Option<(Sent, Error)>,
 }
@@ -152,6 +154,9 @@ impl Import<'_> {
         let ahead = Ahead { chunks, chunk: Cursor::default(), import: &import };
         let mut take = |fields: Fields| {
             let pair = Pair::of(&fields)?;
+            if fields.may_be_title {
+                import.borrow_mut().tally.possible_title = Some(pair.key.clone());
+            }
             import.borrow_mut().write(&pair).map_err(|error| error.to_string())
         };
         let fault = records::each(ahead, Form::ObjectsOrRows, &mut take).err();
@@ -229,6 +234,10 @@ impl Import<'_> {
             let owned = tally.were_owned;
             let text =
                 format!("records with a lease ({owned}) were imported as permanent keys: remove any that were locks");
+            output::note(globals, &text);
+        }
+        if let Some(key) = tally.possible_title.as_deref().filter(|_| tally.done > 1).map(text::name) {
+            let text = format!("the first row was imported as the key `{key}`; if it is a title, remove that key");
             output::note(globals, &text);
         }
         let code = if tally.duplicates > 0 { exit_code::CONFLICT } else { exit_code::DONE };

@@ -32,13 +32,15 @@ const EXPLAINED_BYTES_MAX: usize = 4096;
 pub(crate) struct Fields {
     /// The line on which the object starts, counted from 1.
     pub(crate) line: u64,
+    /// Whether this is the first row of a table, and has only words.
+    pub(crate) may_be_title: bool,
     list: Vec<(String, Value)>,
 }
 
 impl Fields {
-    pub(super) fn of_row(line: u64, key: &[u8], value: &[u8]) -> Self {
+    pub(super) fn of_row(line: u64, key: &[u8], value: &[u8], may_be_title: bool) -> Self {
         let field = |name: &str, bytes| (name.to_owned(), json::from_bytes(bytes));
-        Self { line, list: vec![field("key", key), field("value", value)] }
+        Self { line, may_be_title, list: vec![field("key", key), field("value", value)] }
     }
 
     pub(crate) fn find(&self, name: &str) -> Option<&Value> {
@@ -97,7 +99,7 @@ pub(super) fn read_plain(letters: &mut TextReader<impl Read>) -> Option<Fields> 
     let Plain(list) = objects.next()?.ok()?;
     let length = objects.byte_offset();
     letters.skip_all(length);
-    Some(Fields { line, list })
+    Some(Fields { line, may_be_title: false, list })
 }
 
 type Take<'a> = &'a mut dyn FnMut(Fields) -> Result<(), String>;
@@ -165,7 +167,7 @@ impl<'de> Visitor<'de> for Object<'_> {
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
         self.place.begin_record();
-        let mut fields = Fields { line: self.place.line(), list: Vec::new() };
+        let mut fields = Fields { line: self.place.line(), may_be_title: false, list: Vec::new() };
         while let Some(name) = map.next_key::<String>()? {
             if fields.find(&name).is_some() {
                 return Err(A::Error::custom(format!("the field \"{}\" appears twice", text::excerpt(&name))));

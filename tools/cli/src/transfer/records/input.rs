@@ -13,7 +13,6 @@ use super::Fault;
 const OTHERS: &[(&[u8], &str, &str)] = &[
     (&[0x28, 0xb5, 0x2f, 0xfd], "compressed with zstd", "zstd -dc"),
     (&[0xfd, b'7', b'z', b'X', b'Z', 0], "compressed with xz", "xz -dc"),
-    (b"BZh", "compressed with bzip2", "bzip2 -dc"),
     (&[0x04, 0x22, 0x4d, 0x18], "compressed with lz4", "lz4 -dc"),
     (&[0x1f, 0x9d], "compressed with compress", "gzip -dc"),
     (b"PK\x03\x04", "a ZIP archive (or a spreadsheet)", "unzip -p"),
@@ -23,9 +22,9 @@ const OTHERS: &[(&[u8], &str, &str)] = &[
 ];
 const GZIP: &[u8] = &[0x1f, 0x8b];
 /// The magic bytes of a raftkv snapshot.
-const SNAPSHOT: &[u8] = b"RKVSNAP";
-/// The length of the longest magic byte sequence above.
-const MAGIC_BYTES: u64 = 8;
+const SNAPSHOT: &[u8] = b"RKVSNAP\n";
+/// The length of the longest signature, which is that of bzip2.
+const MAGIC_BYTES: u64 = 10;
 
 /// A file or a pipe.
 #[derive(Debug)]
@@ -85,13 +84,27 @@ pub(super) fn unpacked<'a>(mut input: impl Read + 'a) -> Result<Box<dyn Read + '
     let mut head = Vec::new();
     let read = (&mut input).take(MAGIC_BYTES).read_to_end(&mut head);
     read.map_err(|error| Fault::unread(&error))?;
-    if let Some((_, what, program)) = OTHERS.iter().find(|(sign, ..)| head.starts_with(sign)) {
-        return Err(Fault::new(1, format!("the input is {what}; use `{program} FILE | raftkv ...`")));
-    }
-    if head.starts_with(SNAPSHOT) {
-        return Err(Fault::new(1, "the input is a raftkv snapshot; see `raftkv snapshot --help`"));
+    if let Some(what) = other_format(&head) {
+        return Err(Fault::new(1, what));
     }
     let is_gzip = head.starts_with(GZIP);
     let whole = Cursor::new(head).chain(input);
     Ok(if is_gzip { Box::new(MultiGzDecoder::new(whole)) } else { Box::new(whole) })
+}
+
+/// Describes an input that begins with `head`, if it has a format that is not supported.
+pub(super) fn other_format(head: &[u8]) -> Option<String> {
+    let (what, program) = match head {
+        _ if head.starts_with(SNAPSHOT) => {
+            return Some("the input is a raftkv snapshot; see `raftkv snapshot --help`".to_owned());
+        }
+        // `BZh` and the block size are plain text. The signature of the first block, or of the end, follows them.
+        [b'B', b'Z', b'h', b'1'..=b'9', rest @ ..]
+            if rest.starts_with(b"1AY&SY") || rest.starts_with(b"\x17rE8P\x90") =>
+        {
+            ("compressed with bzip2", "bzip2 -dc")
+        }
+        _ => OTHERS.iter().find(|(sign, ..)| head.starts_with(sign)).map(|(_, what, program)| (*what, *program))?,
+    };
+    Some(format!("the input is {what}; use `{program} FILE | raftkv ...`"))
 }

@@ -21,8 +21,8 @@ pub(crate) use fields::Fields;
 pub(crate) use input::Input;
 use letters::TextReader;
 pub(crate) use pair::Pair;
-pub(crate) use rows::write as show_row;
 use rows::Rows;
+pub(crate) use rows::{write as show_row, write_first as show_first_row};
 use serde_json::Value;
 use strict::Strict;
 

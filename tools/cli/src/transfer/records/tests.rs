@@ -104,7 +104,8 @@ fn gzip_is_read_and_other_compression_is_named() {
     for (head, word) in [
         (&b"\x28\xb5\x2f\xfd...."[..], "zstd -dc"),
         (b"\xfd7zXZ\0..", "xz -dc"),
-        (b"BZh9....", "bzip2 -dc"),
+        (b"BZh91AY&SY....", "bzip2 -dc"),
+        (b"BZh9\x17rE8P\x90\0\0\0\0", "bzip2 -dc"),
         (b"PK\x03\x04....", "ZIP archive"),
         (b"\xff\xfe\0\0{\0\0\0", "UTF-32"),
         (b"RKVSNAP\n\x01\0\0\0", "`raftkv snapshot --help`"),
