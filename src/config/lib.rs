@@ -274,7 +274,7 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
         history_bytes_max,
         history_min_age: Span::millis(bounded(typed, "history-min-age", history_min_age, history_min_age.0)?.0),
         history_retention: typed.etcd.as_ref().and_then(|etcd| etcd.retention),
-        archives: settings.archives.clone().map_or_else(Vec::new, |names| names.0),
+        archives: archives(typed, &mut warnings),
         snapshot_log_bytes: size(
             typed,
             "snapshot-log-bytes",
@@ -298,6 +298,21 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
         warnings,
     };
     Ok(Config { settings: effective::comparable(typed, &config), ..config })
+}
+
+/// Returns the names of the archives that the node expects.
+fn archives(typed: &MergedSettings, warnings: &mut Vec<String>) -> Vec<String> {
+    let Some(value::Locations { names, may_split_a_path }) = typed.settings.archives.clone() else { return Vec::new() };
+    if may_split_a_path {
+        warnings.push(format!(
+            "{} is read as {} names: `{}`. Separate names by commas, or write a list such as [\"/mnt/my archive\"] for \
+             a name with a space",
+            typed.name("archives"),
+            names.len(),
+            names.join("`, `")
+        ));
+    }
+    names
 }
 
 /// Returns the limit of the state, for which the memory allows `possible` bytes.

@@ -20,6 +20,14 @@ pub(super) fn path(
 ) -> Result<PathBuf, ConfigError> {
     let Some(text) = typed_path.to_str() else { return Ok(typed_path.to_owned()) };
     let literal = text.replace("{id}", &id.to_string());
+    if has_mistyped_id(text) {
+        warnings.push(format!(
+            "{} names `{}`, because exactly `{{id}}` stands for the node's id. If you correct the setting, stop the node \
+             and move what is there",
+            typed.name(key),
+            literal.escape_debug()
+        ));
+    }
     let is_variable = match typed.origin(key) {
         Origin::Etcd(source) => etcd::is_variable(&source),
         origin => origin == Origin::Variable,
@@ -43,6 +51,16 @@ pub(super) fn path(
     }
     let intended = intended.map_err(|why| ConfigError::Refused(format!("{}: {why}", typed.name(key))))?;
     Ok(intended.path)
+}
+
+/// Whether the text has another tool's spelling of `{id}`, such as `${id}`, `{{id}}` or `{ID}`. Earlier versions have
+/// created such paths, so they keep their meaning.
+fn has_mistyped_id(text: &str) -> bool {
+    text.match_indices('{').any(|(at, _)| {
+        let Some((name, _)) = text[at + 1..].split_once('}') else { return false };
+        let is_exact = name == "id" && !text[..at].ends_with(['$', '%', '{']);
+        name.trim().eq_ignore_ascii_case("id") && !is_exact
+    })
 }
 
 pub(super) const META_FILES: [&str; 2] = ["meta-a", "meta-b"];

@@ -11,7 +11,7 @@ use super::limits;
 use super::logging::LogSinks;
 use super::tls::{ClientCerts, TlsMode, TlsUserNames, TlsVersion};
 use super::traits::{Traits, FIXED, RELOADS};
-use super::value::{read, reader, Addresses, ClusterLevel, Id, Listen, Names, OptionalTimeout, Rate, Reads};
+use super::value::{read, reader, Addresses, ClusterLevel, Id, Listen, Locations, Names, OptionalTimeout, Rate, Reads};
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -309,8 +309,8 @@ settings! {
     #[arg(long, env = "RAFTKV_SNAPSHOT_BYTES_PER_SECOND", value_parser = reader::<Rate>("snapshot-bytes-per-second"), value_name = "SIZE")]
     snapshot_bytes_per_second: Rate = FIXED.bytes(engine::limits::SNAPSHOT_BYTES_PER_SECOND),
     /// Archives that `status` and the alert expect, each by its archiver's location or --name [default: none]
-    #[arg(long, env = "RAFTKV_ARCHIVES", value_parser = reader::<Names>("archives"), value_name = "NAME,...")]
-    archives: Names,
+    #[arg(long, env = "RAFTKV_ARCHIVES", value_parser = reader::<Locations>("archives"), value_name = "NAME,...")]
+    archives: Locations,
 
     ["Server log"]
     /// Log level: error, warn, info, debug, trace, or a filter such as `info,raft=debug` [default: info]

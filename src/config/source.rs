@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args as _, FromArgMatches as _};
 use notation::{decode, existing_or_intended, look_alike, not_toml, read_at_most, unquoted};
-use toml::de::{DeTable, DeValue};
+use toml::de::{DeArray, DeTable, DeValue};
 
 use super::etcd::{self, EtcdArgs, EtcdOnly};
 use super::{ConfigError, Settings};
@@ -234,7 +234,11 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<MergedSettings, String> {
     for (key, value) in table.get_ref() {
         let origin = at(key.span().start);
         let key = key.get_ref().as_ref();
-        let text = as_text(value.get_ref(), Settings::is_list(key));
+        let text = match value.get_ref() {
+            // Joined by commas, these entries would also be split at their spaces.
+            DeValue::Array(entries) if key == "archives" => as_list(entries),
+            value => as_text(value, Settings::is_list(key)),
+        };
         let read = text.map(|text| typed.settings.read(key, &text));
         match read {
             _ if !Settings::keys().iter().any(|known| known == key) => {
@@ -281,6 +285,12 @@ fn as_text(value: &DeValue<'_>, is_list: bool) -> Result<String, String> {
         DeValue::Array(_) => Err("a list is not allowed here; write one value".to_owned()),
         other => Err(format!("a {} is not allowed here", other.type_str())),
     }
+}
+
+/// Converts a TOML array to a list of strings in TOML's own syntax.
+fn as_list(entries: &DeArray<'_>) -> Result<String, String> {
+    let entries = entries.iter().map(|entry| as_text(entry.get_ref(), false).map(toml::Value::String));
+    Ok(toml::Value::Array(entries.collect::<Result<_, _>>()?).to_string())
 }
 
 /// Returns the known key closest to `typed`, and their edit distance.

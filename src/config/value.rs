@@ -47,6 +47,14 @@ pub struct Addresses(pub Vec<String>);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Names(pub Vec<String>);
 
+/// Like [`Names`], for names that may be paths. In a TOML or JSON list, only a comma splits an entry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Locations {
+    pub names: Vec<String>,
+    /// Whether only a space separates a path from a following name that is no absolute path and no URL.
+    pub may_split_a_path: bool,
+}
+
 /// A timeout that can be disabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OptionalTimeout {
@@ -139,6 +147,40 @@ impl Notation for Names {
         }
         self.0.join(",")
     }
+}
+
+impl Notation for Locations {
+    const IS_LIST: bool = true;
+
+    fn read(text: &str) -> Result<Self, ParseError> {
+        if let Some(entries) = list_of_strings(text).or_else(|| list_of_strings(&plain(text))) {
+            let names = entries.iter().flat_map(|entry| entry.split(',')).map(str::trim);
+            let names = names.filter(|name| !["", "none"].contains(name)).map(str::to_owned).collect();
+            return Ok(Locations { names, may_split_a_path: false });
+        }
+        let Names(names) = Names::read(text)?;
+        let is_one_path = |pair: &[String]| {
+            let is_location = pair[1].starts_with('/') || pair[1].contains("://");
+            pair[0].contains('/') && !is_location && text.contains(&pair.join(" "))
+        };
+        Ok(Locations { may_split_a_path: names.windows(2).any(is_one_path), names })
+    }
+
+    fn show(&self) -> String {
+        let joined = Names(self.names.clone()).show();
+        if Names::read(&joined).is_ok_and(|Names(names)| names == self.names) {
+            return joined;
+        }
+        let quoted = self.names.iter().map(|name| toml::Value::String(name.clone()).to_string());
+        format!("[{}]", Vec::from_iter(quoted).join(","))
+    }
+}
+
+/// Parses a TOML list of strings.
+fn list_of_strings(text: &str) -> Option<Vec<String>> {
+    let list = toml::de::DeValue::parse(text.trim()).ok()?;
+    let entries = list.get_ref().as_array()?.iter();
+    entries.map(|entry| entry.get_ref().as_str().map(str::to_owned)).collect()
 }
 
 impl Notation for Addresses {

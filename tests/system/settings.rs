@@ -201,3 +201,32 @@ fn the_helm_chart_lists_every_setting() {
     let listed: Vec<&str> = include_str!("../../packaging/helm/raftkv/files/settings.txt").lines().collect();
     assert_eq!(listed, keys, "update packaging/helm/raftkv/files/settings.txt");
 }
+
+#[test]
+fn the_name_of_an_archive_in_a_list_keeps_its_spaces() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("raftkv.toml");
+    std::fs::write(&file, "archives = ['/mnt/my archive', \"Bob's; too\", 'a,b']").expect("a file");
+    let check = "config check --id 0 --data d";
+    let names = r#"["/mnt/my archive","Bob's; too","a","b"]"#;
+    for variable in [("RAFTKV_CONFIG", file.to_str().expect("text")), ("RAFTKV_ARCHIVES", names)] {
+        let settings: serde_json::Value =
+            serde_json::from_str(&shown("config show --id 0 --data d -o json", &[variable])).expect("JSON");
+        assert_eq!(settings["archives"]["value"], names);
+        assert!(!shown(check, &[variable]).contains("is read as"));
+    }
+    let said = shown(check, &[("RAFTKV_ARCHIVES", "/mnt/my archive")]);
+    assert!(said.contains("warning: RAFTKV_ARCHIVES is read as 2 names"), "{said}");
+    assert!(!shown(check, &[("RAFTKV_ARCHIVES", "main offsite /mnt/a, b")]).contains("is read as"));
+}
+
+#[test]
+fn a_mistyped_placeholder_for_the_id_gets_a_warning_and_keeps_its_path() {
+    for (typed, path) in [("node-${id}", "node-$0"), ("node-{ID}", "node-{ID}"), ("node-{{id}}", "node-{0}")] {
+        for (flags, key) in [("--data", "--data"), ("--data d --log-file", "--log-file")] {
+            let said = shown(&format!("config check --id 0 {flags} {typed}"), &[]);
+            assert!(said.contains(&format!("warning: {key} names `{path}`")), "{said}");
+        }
+    }
+    assert!(!shown("config check --id 0 --data node-{id}", &[]).contains("--data names"));
+}
