@@ -30,7 +30,9 @@ pub use flag::{variable_or_flag, FlagReader};
 pub use list::items;
 pub use not_toml::not_toml;
 pub use object::{encryption_key, Object, Secrets};
-pub use path::{behind_links, existing_or_intended, intended_path, refuse_url, Intended};
+pub use path::{
+    behind_links, existing_or_intended, intended_path, refuse_url, sync_directory, unless_unsupported, Intended,
+};
 pub use peers::{conflict, Peers};
 pub use plain::{look_alike, plain, quoted, unquoted};
 pub use point::{full_time, local_time, rfc_3339, Dated, Point, Undated};

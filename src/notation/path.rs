@@ -102,6 +102,22 @@ pub fn behind_links(path: &Path) -> io::Result<PathBuf> {
     Ok(path)
 }
 
+/// Turns the result of a directory's sync into success if the file system has no such sync, as on many shares. This is
+/// for the directories that commands write their results to. A node's data directory needs the sync.
+pub fn unless_unsupported(synced: io::Result<()>) -> io::Result<()> {
+    match synced {
+        // fsync(2) names EINVAL for this. Some file systems return EOPNOTSUPP or ENOSYS.
+        Err(error) if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) => Ok(()),
+        synced => synced,
+    }
+}
+
+/// Makes the names in a directory durable, [if its file system can do that](unless_unsupported).
+#[allow(clippy::disallowed_types, reason = "commands write to real directories")]
+pub fn sync_directory(dir: &Path) -> io::Result<()> {
+    unless_unsupported(std::fs::File::open(dir)?.sync_all())
+}
+
 /// Finds a part of `path` enclosed in `begin` and `end`, such as an unexpanded command substitution or Kubernetes variable.
 fn enclosed<'a>(path: &'a str, begin: &str, end: char) -> Option<&'a str> {
     let start = path.find(begin)?;

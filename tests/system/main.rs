@@ -7,6 +7,7 @@ mod allocation;
 mod archive;
 mod async_client;
 mod backup;
+mod backup_directories;
 mod bench;
 mod client_access;
 mod client_example;

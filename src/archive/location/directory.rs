@@ -30,7 +30,7 @@ pub(super) fn lines_in(path: &Path) -> io::Result<Vec<String>> {
 /// Creates the directory, and removes the files that killed archivers have left unfinished.
 pub(super) fn prepare(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)?;
-    File::open(path.join(".."))?.sync_all()?;
+    notation::sync_directory(&path.join(".."))?;
     for line in lines_in(path)? {
         for entry in fs::read_dir(path.join(line))?.flatten() {
             let age = || entry.metadata().ok()?.modified().ok()?.elapsed().ok();
@@ -84,13 +84,13 @@ impl Directory {
         match DirBuilder::new().mode(0o700).create(line) {
             Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
             Err(_) => {}
-            Ok(()) => File::open(&self.0)?.sync_all()?,
+            Ok(()) => notation::sync_directory(&self.0)?,
         }
         let mut file = tempfile::Builder::new().suffix(PARTIAL).tempfile_in(line)?;
         io::copy(contents, &mut file)?;
         file.as_file().sync_all()?;
         file.persist(path)?;
-        File::open(line)?.sync_all()
+        notation::sync_directory(line)
     }
 }
 

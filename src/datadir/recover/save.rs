@@ -77,7 +77,7 @@ pub fn save_on(disk: &Disk, dir: &Path, file: &Path, until: Option<&Point>, boot
     let (summary, rewound) = written.inspect_err(|_| drop(disk.unlink(&partial)))?;
     let renamed = disk.rename(&partial, file).inspect_err(|_| drop(disk.unlink(&partial)));
     renamed.map_err(RecoverError::io("create", file))?;
-    disk.sync_dir(folder).map_err(RecoverError::io("sync", folder))?;
+    notation::unless_unsupported(disk.sync_dir(folder)).map_err(RecoverError::io("sync", folder))?;
     let damage = survivor.log.damage.filter(|_| revision == end);
     Ok(Saved {
         dir: dir.to_owned(),

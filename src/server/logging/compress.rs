@@ -88,11 +88,7 @@ fn pack(path: &Path, copy: &Path) -> io::Result<()> {
 
 fn sync_directory_of(path: &Path) -> io::Result<()> {
     let directory = path.parent().filter(|directory| !directory.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    match File::open(directory)?.sync_all() {
-        // Some file systems cannot sync a directory (fsync(2): EINVAL). Rely on their own ordering then.
-        Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
-        synced => synced,
-    }
+    notation::sync_directory(directory)
 }
 
 fn with_ending(path: &Path, ending: &str) -> PathBuf {

@@ -191,7 +191,8 @@ impl LogFile {
             return self.failed("cannot rotate", &error);
         }
         self.reopen(at);
-        if let Err(error) = self.rotated.prune() {
+        let hour = Rotation::Hour.start(at / NANOS_PER_HOUR).expect("an hour has a name");
+        if let Err(error) = self.rotated.prune(&hour) {
             self.failed("cannot remove old rotated files of", &error);
         }
         self.compress();

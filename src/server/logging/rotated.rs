@@ -75,8 +75,10 @@ impl Rotated {
     }
 
     /// Removes all but the newest `keep` files. A file and its compressed copy, which briefly coexist, count as one.
-    pub(super) fn prune(&self) -> io::Result<()> {
-        let files = self.list()?;
+    /// Files with dates after the current `hour` come from a wrong clock, and are neither counted nor removed.
+    pub(super) fn prune(&self, hour: &str) -> io::Result<()> {
+        let mut files = self.list()?;
+        files.retain(|file| period_of(&file.suffix) <= Some(hour));
         let mut names: Vec<&str> = files.iter().map(|file| &*file.suffix).collect();
         names.dedup();
         let leaving = &names[..names.len().saturating_sub(self.keep)];
@@ -181,7 +183,7 @@ mod tests {
         let listed: Vec<PathBuf> = rotated.list().expect("listed").into_iter().map(|file| file.path).collect();
         assert_eq!(listed, ours.map(path));
         assert_eq!(rotated.free_name(None).expect("a number"), path("1000001"));
-        rotated.prune().expect("pruned");
+        rotated.prune("2026-11-24T08").expect("pruned");
         assert_eq!(ours.map(|suffix| path(suffix).exists()), [false, false, false, false, true, true]);
         assert!(foreign.iter().all(|suffix| path(suffix).exists()), "{foreign:?}");
     }
@@ -192,9 +194,9 @@ mod tests {
         let path = |suffix: &str| directory.path().join(format!("log.{suffix}"));
         let files = ["000001.gz", "000002.gz", "000003", "000003.gz"];
         files.iter().for_each(|suffix| fs::write(path(suffix), "x").expect("written"));
-        Rotated::new(&directory.path().join("log"), 2).prune().expect("pruned");
+        Rotated::new(&directory.path().join("log"), 2).prune("2026-11-24T08").expect("pruned");
         assert_eq!(files.map(|suffix| path(suffix).exists()), [false, true, true, true]);
-        Rotated::new(&directory.path().join("log"), 0).prune().expect("pruned");
+        Rotated::new(&directory.path().join("log"), 0).prune("2026-11-24T08").expect("pruned");
         assert_eq!(files.map(|suffix| path(suffix).exists()), [false; 4]);
     }
 

@@ -299,3 +299,20 @@ fn every_verb(cluster: &Cluster, key: &str, value: &str) {
 fn hex(text: &str) -> String {
     text.bytes().take(8).map(|byte| format!("{byte:02x}")).collect()
 }
+
+#[test]
+fn rotated_files_with_future_dates_push_no_current_one_out() {
+    let cluster = one("log-future", |directory| {
+        for name in ["log.2000-01-01", "log.2999-01-01", "log"] {
+            fs::write(directory.join(name), "a line\n").expect("a file");
+        }
+        let last_written = std::time::UNIX_EPOCH + Duration::from_secs(1_000_000_000);
+        fs::File::open(directory.join("log")).and_then(|file| file.set_modified(last_written)).expect("a time");
+        vec![format!("--log-sinks=file={}/log,rotate=day,keep=1", directory.display())]
+    });
+    let exists = |date: &str| logs("log-future").join(format!("log.{date}")).exists();
+    wait_until(LONG, "the oldest file is removed", || !exists("2000-01-01"));
+    wait_until(LONG, "the new file is written", || !read(&logs("log-future").join("log")).is_empty());
+    assert_eq!(["2001-09-09", "2999-01-01"].map(exists), [true, true]);
+    drop(cluster);
+}

@@ -166,7 +166,7 @@ fn write_whole<T>(disk: &Disk, path: &Path, write: impl FnOnce(&File) -> io::Res
     let file = disk.create(partial).map_err(RestoreError::io("create", partial))?;
     let written = write(&file).and_then(|result| disk.rename(partial, path).map(|()| result));
     let result = written.inspect_err(|_| drop(disk.unlink(partial))).map_err(RestoreError::io("write", path))?;
-    disk.sync_dir(folder).map_err(RestoreError::io("sync", folder))?;
+    notation::unless_unsupported(disk.sync_dir(folder)).map_err(RestoreError::io("sync", folder))?;
     Ok(result)
 }
 

@@ -312,7 +312,7 @@ impl Spool {
             ));
         }
         let saved = self.copy_to(file, origin, &tally).and_then(|()| std::fs::rename(&partial, path));
-        if let Err(error) = saved.and_then(|()| File::open(directory_of(path))?.sync_all()) {
+        if let Err(error) = saved.and_then(|()| notation::sync_directory(directory_of(path))) {
             let _ = std::fs::remove_file(&partial);
             return Err(not_saved(format!("{}: {error}", path.display())));
         }

@@ -17,11 +17,11 @@ use serde_json::json;
 use terminal::ProgressLine;
 
 use super::retention;
-use super::target::{self, Target};
+use super::target::Target;
 use crate::args::{Globals, Output};
-use crate::output;
 use crate::output::report::Report;
 use crate::transfer::export;
+use crate::{output, text};
 
 #[derive(clap::Args, Clone, Debug)]
 pub struct SaveArgs {
@@ -101,14 +101,13 @@ pub(crate) fn save(
     let before = if arguments.local { Some(local(client, globals, &sources[0])?) } else { None };
     let dated =
         arguments.to.as_ref().map(|dir| cluster_of(client, &sources).map(|cluster| (dir, cluster))).transpose()?;
-    let path = match dated {
-        Some((dir, cluster)) => {
-            retention::dated_path(dir, cluster).map_err(|error| target::not_written(dir, &error))?
-        }
-        None => arguments.file.clone().expect("one of the two is required"),
+    let (path, target) = match (dated, &arguments.file) {
+        (Some((dir, cluster)), _) => retention::open_dated(dir, cluster)?,
+        (None, Some(file)) => (file.clone(), Target::open(file)?),
+        (None, None) => unreachable!("one of the two is required"),
     };
     let (address, saved) =
-        download(client, globals, &sources, &path, before.as_ref().map(|status| status.applied_index), check)?;
+        download(client, globals, &sources, target, before.as_ref().map(|status| status.applied_index), check)?;
     if let Some(format) = &saved.newer_format {
         let note = format!(
             "the backup has arrived intact, but its contents were not checked: {format}; upgrade raftkv on this \
@@ -119,7 +118,7 @@ pub(crate) fn save(
     if let Some(why) = before.and_then(|status| export::why_incomplete(&status, saved.file.index.0)) {
         return Err(uncertain(&path, address, &saved.file, &why));
     }
-    let removed = arguments
+    let pruned = arguments
         .keep
         .zip(dated)
         .map(|(keep, (_, cluster))| retention::prune(&path, cluster, keep as usize))
@@ -127,8 +126,18 @@ pub(crate) fn save(
         .map_err(|error| {
             let what = format!("the backup {} was saved, but older ones could not be removed: {error}", path.display());
             saved_with_problem("NOT_PRUNED", what, "check the permissions of the directory and its files")
-        })?;
-    print_result(globals, &path, address, &saved, &removed.unwrap_or_default())
+        })?
+        .unwrap_or_default();
+    if let Some(earliest) = pruned.future.first() {
+        let note = format!(
+            "--keep neither counts nor removes {} dated in the future, from {} on; check the clocks of the machines \
+             that save here, and remove the files that you do not need",
+            text::counted(pruned.future.len() as u64, "backup"),
+            earliest.display()
+        );
+        output::note(globals, &note);
+    }
+    print_result(globals, &path, address, &saved, &pruned.removed)
 }
 
 /// Saves every write that was acknowledged before this call, and prints nothing. Returns the backup's last index.
@@ -139,7 +148,7 @@ pub(crate) fn save_quietly(
     check: fn() -> SnapshotCheck,
 ) -> Result<Index, Report> {
     let sources = sources(client, globals, &SaveArgs { file: None, to: None, keep: None, node: None, local: false })?;
-    download(client, globals, &sources, path, None, check).map(|(_, saved)| saved.file.index)
+    download(client, globals, &sources, Target::open(path)?, None, check).map(|(_, saved)| saved.file.index)
 }
 
 /// Saves from the first of `sources` that works, and returns it. For `revision`, see [`Download::run`].
@@ -147,17 +156,19 @@ fn download<'s>(
     client: &mut Client,
     globals: &Globals,
     sources: &'s [String],
-    path: &Path,
+    mut target: Target,
     revision: Option<Index>,
     check: fn() -> SnapshotCheck,
 ) -> Result<(&'s String, Saved), Report> {
-    let mut target = Target::open(path)?;
     target.give_up_on_signals();
     let mut sources = sources.iter().peekable();
     let saved = loop {
         let address = sources.next().expect("there is a source, and the last one ends the loop");
-        let resume_timeout =
-            if sources.peek().is_some() && path != Path::new("-") { FAILOVER_TIMEOUT } else { RESUME_TIMEOUT };
+        let resume_timeout = if sources.peek().is_some() && matches!(target, Target::File { .. }) {
+            FAILOVER_TIMEOUT
+        } else {
+            RESUME_TIMEOUT
+        };
         let mut download =
             Download { client, address, target: &mut target, check, progress: ProgressLine::default(), resume_timeout };
         let copied = download.run(revision);

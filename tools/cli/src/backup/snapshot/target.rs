@@ -1,16 +1,26 @@
 //! The destination of a backup: standard output, or a file that is renamed into place once it is complete and durable.
+//!
+//! A save writes to `NAME.partial`, and locks that file. The lock shows whether the file was left by a killed save, so that
+//! the next one may reuse or remove it. A file system without locks cannot show that. There, a save uses only a file that
+//! it has created itself.
 
 use std::fs::{File, OpenOptions};
+use std::hash::{BuildHasher as _, RandomState};
 use std::io::{self, ErrorKind, IsTerminal as _, Write};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::Arc;
 
 use base::exit_code;
 use protocol::reply::Effect;
 use rustix::fs::{flock, FlockOperation};
+use rustix::io::Errno;
 
 use crate::output::data;
 use crate::output::report::Report;
+
+pub(super) const PARTIAL: &str = ".partial";
 
 /// An open backup destination.
 #[derive(Debug)]
@@ -23,7 +33,20 @@ pub(super) enum Target {
         /// The temporary path. The file is locked while it is written.
         partial: PathBuf,
         file: File,
+        /// Whether the file has got its final path. Another save may then have the temporary one.
+        is_renamed: Arc<AtomicBool>,
     },
+}
+
+/// The result of an attempt to lock a partial file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Lock {
+    Taken,
+    /// Another process holds the lock.
+    Busy,
+    /// The previous holder has renamed or removed the file since it was opened.
+    Gone,
+    Unsupported,
 }
 
 impl Target {
@@ -44,16 +67,36 @@ impl Target {
             )));
         }
         let path = notation::behind_links(path).map_err(|error| not_written(path, &error))?;
-        let mut partial = path.as_os_str().to_owned();
-        partial.push(".partial");
-        let partial = PathBuf::from(partial);
-        let file = lock(&partial).map_err(|error| match error.kind() {
-            ErrorKind::WouldBlock => {
-                Report::local(format!("`{}` is being written by another save", partial.display()), Effect::None)
+        let partial = with_suffix(&path, PARTIAL);
+        match open_partial(&path) {
+            Ok(Some((partial, file))) => Ok(Target::File { path, partial, file, is_renamed: Arc::default() }),
+            Ok(None) => {
+                Err(Report::local(format!("`{}` is being written by another save", partial.display()), Effect::None))
             }
-            _ => not_written(&partial, &error),
-        })?;
-        Ok(Target::File { path, partial, file })
+            Err(error) => Err(not_written(&partial, &error)),
+        }
+    }
+
+    /// Opens a destination that replaces no file. Returns `None` if another save has used or is using this path.
+    pub(super) fn open_new(path: &Path) -> Result<Option<Target>, Report> {
+        let partial = with_suffix(path, PARTIAL);
+        let file = match create(&partial) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => return Ok(None),
+            file => file.map_err(|error| not_written(&partial, &error))?,
+        };
+        let is_free = match lock(&file, &partial) {
+            // The `--keep` of another save has taken the new file for an abandoned one, and removes it.
+            Ok(Lock::Busy | Lock::Gone) => return Ok(None),
+            // Only the creator of the partial file renames it, so no other save can create `path` from now on.
+            Ok(Lock::Taken | Lock::Unsupported) => path.try_exists().map(|exists| !exists),
+            Err(error) => Err(error),
+        };
+        let target = Target::File { path: path.to_owned(), partial, file, is_renamed: Arc::default() };
+        if matches!(is_free, Ok(true)) {
+            return Ok(Some(target));
+        }
+        target.give_up();
+        is_free.map(|_| None).map_err(|error| not_written(path, &error))
     }
 
     pub(super) fn write(&mut self, bytes: &[u8]) -> Result<(), Report> {
@@ -82,53 +125,108 @@ impl Target {
     pub(super) fn finish(&mut self) -> Result<(), Report> {
         match self {
             Target::Pipe { file, .. } => data::settle(file).map_err(|error| not_piped(&error)),
-            Target::File { path, partial, file } => {
+            Target::File { path, partial, file, is_renamed } => {
                 let dir = path.parent().filter(|dir| *dir != Path::new("")).unwrap_or(Path::new("."));
                 let named = file.sync_all().and_then(|()| std::fs::rename(&*partial, &*path));
                 named.map_err(|error| not_written(path, &error))?;
-                File::open(dir).and_then(|dir| dir.sync_all()).map_err(|error| not_durable(path, &error))
+                is_renamed.store(true, Ordering::Relaxed);
+                notation::sync_directory(dir).map_err(|error| not_durable(path, &error))
             }
         }
     }
 
     /// Removes the partial file if a stop signal arrives. Backup names often contain a date, so a later backup might never overwrite the file.
     pub(super) fn give_up_on_signals(&self) {
-        if let Target::File { partial, .. } = self {
-            let partial = partial.clone();
-            crate::process::signals::before_stop(move || drop(std::fs::remove_file(partial)));
+        if let Some(remove) = self.removal() {
+            crate::process::signals::before_stop(remove);
         }
     }
 
     /// Removes the partial file after a failure.
     pub(super) fn give_up(self) {
-        if let Target::File { partial, .. } = &self {
-            let _ = std::fs::remove_file(partial); // if this fails, the next save overwrites the file
+        if let Some(remove) = self.removal() {
+            remove();
         }
+    }
+
+    /// Returns a function that removes the partial file. A file that stays only takes space, so failures are ignored.
+    fn removal(&self) -> Option<impl FnOnce() + Send + 'static> {
+        let Target::File { partial, is_renamed, .. } = self else { return None };
+        let partial = partial.clone();
+        let is_renamed = Arc::clone(is_renamed);
+        Some(move || {
+            if !is_renamed.load(Ordering::Relaxed) {
+                let _ = std::fs::remove_file(partial);
+            }
+        })
     }
 }
 
-/// Opens, locks and truncates the file. A new file is readable only by its owner, because it holds every value.
-fn lock(path: &Path) -> io::Result<File> {
+/// Returns an empty partial file for `path` that no other save uses, or `None` if another save is writing to `path`.
+fn open_partial(path: &Path) -> io::Result<Option<(PathBuf, File)>> {
+    let partial = with_suffix(path, PARTIAL);
     loop {
-        let mut options = OpenOptions::new();
-        // A link with this name would make the backup overwrite another file, and then take that link's place.
-        options.custom_flags(libc::O_NOFOLLOW);
-        let file = options.write(true).create(true).truncate(false).mode(0o600).open(path)?;
-        flock(&file, FlockOperation::NonBlockingLockExclusive)?;
-        // The previous lock holder may have finished and renamed the file in the meantime.
-        let (ours, named) = (file.metadata()?, std::fs::metadata(path));
-        if named.is_ok_and(|named| (named.dev(), named.ino()) == (ours.dev(), ours.ino())) {
-            empty(&file)?;
-            return Ok(file);
+        let (file, is_new) = match create(&partial) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => match open_existing(&partial) {
+                Err(error) if error.kind() == ErrorKind::NotFound => continue,
+                file => (file?, false),
+            },
+            file => (file?, true),
+        };
+        match lock(&file, &partial) {
+            Ok(Lock::Taken) => return empty(&file).map(|()| Some((partial, file))),
+            Ok(Lock::Busy) => return Ok(None),
+            Ok(Lock::Gone) => {}
+            unlocked @ (Ok(Lock::Unsupported) | Err(_)) => {
+                // A machine on which the share has locks would reuse an unlocked file with the usual name.
+                drop(file);
+                if is_new {
+                    let _ = std::fs::remove_file(&partial);
+                }
+                unlocked?;
+                let own = with_suffix(path, &format!(".{:016x}{PARTIAL}", RandomState::new().hash_one(())));
+                return create(&own).map(|file| Some((own, file)));
+            }
         }
     }
 }
 
-/// Removes a partial file, unless a running save has it locked.
+/// Creates a file that does not exist yet. Only its owner can read it, because it will hold every value.
+fn create(path: &Path) -> io::Result<File> {
+    OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)
+}
+
+fn open_existing(path: &Path) -> io::Result<File> {
+    // A link with this name would make the backup overwrite another file, and then take that link's place.
+    OpenOptions::new().write(true).custom_flags(libc::O_NOFOLLOW).open(path)
+}
+
+/// Locks `file`, which was opened as `path`, without waiting.
+fn lock(file: &File, path: &Path) -> io::Result<Lock> {
+    match flock(file, FlockOperation::NonBlockingLockExclusive) {
+        Ok(()) => {}
+        Err(Errno::WOULDBLOCK) => return Ok(Lock::Busy),
+        // NFS returns the first of these if its server has no lock manager.
+        Err(Errno::NOLCK | Errno::OPNOTSUPP | Errno::NOSYS) => return Ok(Lock::Unsupported),
+        Err(error) => return Err(error.into()),
+    }
+    let ours = file.metadata()?;
+    let is_named = std::fs::metadata(path).is_ok_and(|named| (named.dev(), named.ino()) == (ours.dev(), ours.ino()));
+    Ok(if is_named { Lock::Taken } else { Lock::Gone })
+}
+
+/// Removes a partial file if its lock shows that no save is writing it.
 pub(super) fn remove_if_abandoned(partial: &Path) {
-    if let Ok(_locked) = lock(partial) {
+    let Ok(file) = open_existing(partial) else { return };
+    if matches!(lock(&file, partial), Ok(Lock::Taken)) {
         let _ = std::fs::remove_file(partial); // the next save tries again
     }
+}
+
+fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+    let mut path = path.as_os_str().to_owned();
+    path.push(suffix);
+    path.into()
 }
 
 fn empty(mut file: &File) -> io::Result<()> {
@@ -202,6 +300,22 @@ mod tests {
         target.write(b"new").and_then(|()| target.finish()).expect("it can be written");
         assert!(Target::open(&at("other")).is_err());
         assert!(at("latest").is_symlink() && std::fs::read(at("backup")).expect("a file") == b"new");
+    }
+
+    #[test]
+    fn a_new_path_goes_to_one_save_only() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("backup");
+        let open = || Target::open_new(&path).expect("it can be written");
+        let mut first = open().expect("the path is free");
+        assert!(open().is_none());
+        first.finish().expect("it can be named");
+        assert!(open().is_none());
+        assert_eq!(names(dir.path()), ["backup"]);
+
+        let _replacing = Target::open(&path).expect("it can be written");
+        first.give_up();
+        assert_eq!(names(dir.path()), ["backup", "backup.partial"], "that file belongs to the later save");
     }
 
     #[test]

@@ -1,8 +1,7 @@
 //! The files beside the result of `move back`, none of which outlasts the command.
 
-use std::fs::{self, File};
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 #[derive(Clone)]
 pub(super) struct WorkFiles {
@@ -34,7 +33,7 @@ impl WorkFiles {
         }
         let folder = self.result.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."));
         fs::rename(&self.converted, &self.result)?;
-        File::open(folder).and_then(|folder| folder.sync_all()).inspect_err(|_| drop(fs::remove_file(&self.result)))
+        notation::sync_directory(folder).inspect_err(|_| drop(fs::remove_file(&self.result)))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Reads and writes certificate and key files.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
 use std::net::IpAddr;
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -77,7 +77,7 @@ impl Pair {
             Existing::Refuse(_) => self.create(issued),
             Existing::Replace => self.replace(issued),
         });
-        written.and_then(|()| File::open(&self.dir)?.sync_all()).map_err(|error| {
+        written.and_then(|()| notation::sync_directory(&self.dir)).map_err(|error| {
             let files = format!("{} or {}", self.certificate.display(), self.key.display());
             match existing {
                 Existing::Refuse(hint) if error.kind() == io::ErrorKind::AlreadyExists && self.dir.is_dir() => Report {
@@ -130,7 +130,7 @@ fn beside(path: &Path, extension: &str) -> PathBuf {
 
 fn rename(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;
-    File::open(to.parent().expect("a file is in a directory"))?.sync_all()
+    notation::sync_directory(to.parent().expect("a file is in a directory"))
 }
 
 fn create(path: &Path, text: &str, mode: u32) -> io::Result<()> {
