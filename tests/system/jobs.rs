@@ -2,11 +2,12 @@
 
 use std::fs;
 use std::io::Write as _;
-use std::process::{Child, Command, Stdio};
+use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
+use std::process::{Child, Command, ExitStatus, Stdio};
 
 use testkit::wait_for;
 
-use crate::harness::{raftkv, wait_until, Cluster, LONG};
+use crate::harness::{interruptible, raftkv, wait_until, Cluster, Killed, LONG};
 use crate::locks::{command, read, run_ok, signal, start, wait_exit};
 
 /// A script that starts a program and waits for it.
@@ -149,4 +150,59 @@ fn a_frozen_leader_costs_no_lease_c44() {
     let lease = client.open_lease(10 * LONG).expect("a lease").id;
     cluster.signal(cluster.wait_for_leader(), libc::SIGSTOP);
     client.keep_lease(lease).expect("another node is asked");
+}
+
+/// Starts `raftkv LINE -- sh -c SCRIPT` in such a way that Ctrl-C reaches it.
+fn start_interruptible(cluster: &Cluster, line: &str, script: &str) -> Child {
+    let mut command = interruptible();
+    command.args(["--endpoints", &cluster.endpoints()]).args(line.split(' ')).args(["--", "sh", "-c", script]);
+    command.current_dir(&cluster.dir).stdin(Stdio::null()).process_group(0).spawn().expect("the client runs")
+}
+
+fn interrupt(mut child: Child) -> ExitStatus {
+    signal(&child, libc::SIGINT);
+    wait_for(LONG, "it ends", || child.try_wait().expect("a child can be asked"))
+}
+
+#[test]
+fn ctrl_c_ends_a_waiter_and_a_holder_by_that_signal_c79() {
+    let cluster = Cluster::start("interrupted", 1);
+    let contenders = || run_ok(&cluster, &["scan", "job/", "--count"]);
+    let hold = |line, trap: &str| {
+        let holder = start_interruptible(&cluster, line, &format!("{trap} echo 1 > holds; while :; do sleep 1; done"));
+        wait_for_file(&cluster, "holds");
+        fs::remove_file(cluster.dir.join("holds")).expect("it is there");
+        holder
+    };
+    for line in ["lock job --ttl 1h", "elect job me --ttl 1h"] {
+        let holder = hold(line, "");
+        let waiter = start_interruptible(&cluster, line, "true");
+        wait_until(LONG, "the second waits", || contenders() == "2");
+        assert_eq!(interrupt(waiter).signal(), Some(libc::SIGINT), "{line}");
+        assert_eq!(interrupt(holder).signal(), Some(libc::SIGINT), "{line}");
+        assert_eq!(contenders(), "0", "both have left before they died");
+    }
+    assert_eq!(interrupt(hold("lock job", "trap 'exit 130' INT;")).signal(), Some(libc::SIGINT));
+    assert_eq!(interrupt(hold("lock job", "trap 'exit 7' INT;")).code(), Some(7), "the command has dealt with it");
+    assert_eq!(wait_exit(&mut start_interruptible(&cluster, "lock job", "exit 130")), Some(130));
+}
+
+#[test]
+fn ctrl_c_stops_the_calling_script_also_while_the_command_has_the_terminal_c79() {
+    let cluster = Cluster::start("terminal-interrupted", 1);
+    for verb in ["lock", "watch"] {
+        let job = format!("read -r _ < /dev/tty; echo 1 > {verb}; read -r _ < /dev/tty");
+        let line =
+            format!("{} --endpoints {} {verb} job -- sh -c '{job}'; echo 1 > next", raftkv(), cluster.endpoints());
+        let mut script = Command::new("env");
+        script.args(["--default-signal=INT", "script", "-qec", &line, "/dev/null"]).env("SHELL", "/bin/bash");
+        script.current_dir(&cluster.dir).stdin(Stdio::piped()).stdout(Stdio::null());
+        let mut terminal = Killed(script.spawn().expect("script runs"));
+        let mut keyboard = terminal.0.stdin.take().expect("a pipe");
+        keyboard.write_all(b"\n").expect("script reads");
+        wait_for_file(&cluster, verb);
+        keyboard.write_all(b"\x03").expect("script reads");
+        assert_eq!(wait_exit(&mut terminal.0), Some(128 + libc::SIGINT), "{verb}");
+        assert_eq!(read(&cluster, "next"), "");
+    }
 }

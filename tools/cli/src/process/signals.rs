@@ -2,6 +2,7 @@
 
 use std::mem::MaybeUninit;
 use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
@@ -25,6 +26,7 @@ pub(crate) enum Event {
 /// A set of signals blocked in this thread and in the threads that it spawns.
 pub(crate) struct Signals {
     set: libc::sigset_t,
+    has_received_interrupt: AtomicBool,
 }
 
 /// Configures `command` to start with no signals blocked, and to receive SIGTERM when this process exits.
@@ -65,7 +67,7 @@ impl Signals {
     fn of(signals: impl IntoIterator<Item = c_int>) -> Self {
         let set = set_of(signals);
         mask(libc::SIG_BLOCK, &set);
-        Self { set }
+        Self { set, has_received_interrupt: AtomicBool::new(false) }
     }
 
     /// Unblocks the signals in this thread.
@@ -78,7 +80,9 @@ impl Signals {
         let seconds = timeout.as_secs().try_into().unwrap_or(libc::time_t::MAX);
         let timeout = libc::timespec { tv_sec: seconds, tv_nsec: timeout.subsec_nanos().into() };
         // SAFETY: the set is initialised, the timeout is valid, and the info pointer may be null.
-        match unsafe { libc::sigtimedwait(&self.set, std::ptr::null_mut(), &timeout) } {
+        let signal = unsafe { libc::sigtimedwait(&self.set, std::ptr::null_mut(), &timeout) };
+        self.has_received_interrupt.fetch_or(signal == SIGINT, Ordering::Relaxed);
+        match signal {
             SIGCHLD => Some(Event::Child),
             signal if STOPS.contains(&signal) => Some(Event::Stop(signal)),
             signal if signal > 0 => Some(Event::Other(signal)),
@@ -103,6 +107,15 @@ impl Signals {
             _ => {}
         }
         false
+    }
+
+    /// Terminates this process by SIGINT if that signal has arrived. A shell that has got Ctrl-C goes on with its script
+    /// if the command exits in any other way, even with the code 130.
+    pub(crate) fn die_if_interrupted(&self) {
+        while self.wait_for(Duration::ZERO).is_some() {}
+        if self.has_received_interrupt.load(Ordering::Relaxed) {
+            deliver(SIGINT);
+        }
     }
 }
 

@@ -41,7 +41,9 @@ pub(crate) fn lock(globals: &Globals, arguments: &LockArgs) -> Result<ExitCode, 
     let access = globals.access.load()?;
     let signals = Signals::block_for_child();
     let launcher = Launcher::new(&arguments.command)?;
-    match wanted.hold(&settings, &access, &signals, |lock| run(&signals, lock, &launcher, arguments.kill_after))? {
+    let held = wanted.hold(&settings, &access, &signals, |lock| run(&signals, lock, &launcher, arguments.kill_after));
+    drop(launcher);
+    let result = held.and_then(|held| match held {
         Ok(code) => Ok(code),
         Err(GaveUp::Stopped) => {
             let what =
@@ -56,7 +58,8 @@ pub(crate) fn lock(globals: &Globals, arguments: &LockArgs) -> Result<ExitCode, 
             let what = format!("the lock `{}` is held{has}", text::name(&name));
             Err(Report::new("LOCKED", exit_code::CONFLICT, what, "the command was not run; use a longer --wait"))
         }
-    }
+    });
+    Ok(conclude(globals, &signals, result))
 }
 
 pub(crate) fn elect(globals: &Globals, arguments: &ElectArgs) -> Result<ExitCode, Report> {
@@ -69,13 +72,35 @@ pub(crate) fn elect(globals: &Globals, arguments: &ElectArgs) -> Result<ExitCode
     let settings = settings_of(globals, endpoints_of_one_cluster(globals)?);
     let access = globals.access.load()?;
     let signals = Signals::block_for_child();
-    let launcher = (!arguments.command.is_empty()).then(|| Launcher::new(&arguments.command)).transpose()?;
-    let held = wanted.hold(&settings, &access, &signals, |lock| match &launcher {
-        None => lead(globals, &signals, lock, &name),
-        Some(launcher) => run(&signals, lock, launcher, arguments.kill_after),
-    })?;
     // A candidate that is stopped before it is elected exits successfully.
-    Ok(held.unwrap_or(ExitCode::from(exit_code::DONE)))
+    if arguments.command.is_empty() {
+        let held = wanted.hold(&settings, &access, &signals, |lock| lead(globals, &signals, lock, &name))?;
+        return Ok(held.unwrap_or(ExitCode::from(exit_code::DONE)));
+    }
+    let launcher = Launcher::new(&arguments.command)?;
+    let held = wanted.hold(&settings, &access, &signals, |lock| run(&signals, lock, &launcher, arguments.kill_after));
+    drop(launcher);
+    if matches!(held, Ok(Err(GaveUp::Stopped))) {
+        signals.die_if_interrupted();
+    }
+    Ok(conclude(globals, &signals, held.map(|held| held.unwrap_or(exit_code::DONE))))
+}
+
+/// Prints any error, and returns the exit code. The lock has been released.
+///
+/// If Ctrl-C has ended the wait or the command, this process dies by that signal instead, so that a calling script stops.
+/// A command that exits with another code has dealt with Ctrl-C, and would not stop that script without the lock either.
+fn conclude(globals: &Globals, signals: &Signals, result: Result<u8, Report>) -> ExitCode {
+    let is_interruption = match &result {
+        Ok(code) => i32::from(*code) == 128 + libc::SIGINT,
+        // The exit code of a lost lock says that the command's work may be unsafe.
+        Err(report) => report.effect == Effect::None,
+    };
+    let code = result.map_or_else(|report| report.show(globals.output), ExitCode::from);
+    if is_interruption {
+        signals.die_if_interrupted();
+    }
+    code
 }
 
 /// Holds leadership until a stop signal arrives or leadership is lost.
@@ -113,13 +138,13 @@ enum GaveUp {
 
 impl LockRequest<'_> {
     /// Acquires the lock and runs `job` while holding it. If the lease expires during the wait, a new lease is opened.
-    fn hold(
+    fn hold<T>(
         &self,
         settings: &Settings,
         access: &client::Access,
         signals: &Signals,
-        job: impl FnOnce(&Lock<'_>) -> Result<ExitCode, Report>,
-    ) -> Result<Result<ExitCode, GaveUp>, Report> {
+        job: impl FnOnce(&Lock<'_>) -> Result<T, Report>,
+    ) -> Result<Result<T, GaveUp>, Report> {
         let until = self.wait.map(|wait| Instant::now() + wait);
         let mut was_open = false;
         loop {
@@ -180,7 +205,7 @@ fn run(
     lock: &Lock<'_>,
     launcher: &Launcher<'_>,
     kill_after: Option<Duration>,
-) -> Result<ExitCode, Report> {
+) -> Result<u8, Report> {
     let plain = std::str::from_utf8(lock.key()).ok().filter(|key| !key.contains('\0'));
     let mut job = launcher.start(|command| {
         command
@@ -195,7 +220,7 @@ fn run(
         let has_just_lost = !is_lost && !lock.is_held();
         is_lost |= has_just_lost;
         if let Some(status) = job.status().filter(|_| job.is_over()) {
-            return if is_lost { Err(lost(lock.key())) } else { Ok(ExitCode::from(code(status))) };
+            return if is_lost { Err(lost(lock.key())) } else { Ok(code(status)) };
         }
         if has_just_lost {
             job.interrupt(libc::SIGTERM);

@@ -13,7 +13,7 @@ use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::{ChildStdin, Command, ExitStatus};
 use std::time::Duration;
 
-use libc::{c_int, SIGCHLD, SIGCONT, SIGTSTP, SIGTTIN, SIGTTOU};
+use libc::{c_int, SIGCHLD, SIGCONT, SIGINT, SIGTSTP, SIGTTIN, SIGTTOU};
 use protocol::reply::Effect;
 use rustix::io::Errno;
 use rustix::process::{self, Pid, Signal, WaitOptions};
@@ -123,10 +123,20 @@ impl Job<'_> {
         while let Ok(Some((pid, status))) = process::wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
             let status = ExitStatus::from_raw(status.as_raw());
             match status.stopped_signal() {
-                None if pid == self.group => self.status = Some(status),
+                None if pid == self.group => self.exited(status),
                 Some(signal) if process::getpgid(Some(pid)) == Ok(self.group) => self.suspended(signal),
                 _ => {}
             }
+        }
+    }
+
+    fn exited(&mut self, status: ExitStatus) {
+        self.status = Some(status);
+        // The terminal has sent Ctrl-C only to the command's group. Without the loan, it would have reached this
+        // process and the script that has called it.
+        if status.signal() == Some(SIGINT) && self.terminal.is_some() {
+            self.take_terminal_back();
+            let _ = process::kill_current_process_group(Signal::INT);
         }
     }
 
