@@ -139,6 +139,29 @@ fn a_short_copy_waits_for_the_intact_member_also_after_a_restart_c280() {
 }
 
 #[test]
+fn a_short_copy_whose_kept_mark_is_damaged_starts_only_once_that_is_removed_c280() {
+    let (mut cluster, [_, behind, copied]) = with_short_copy("short-copy-damaged");
+    let mark = cluster.data(copied).join(storage::wal::KEPT_MARK);
+    cluster.start_node(copied);
+    wait_for(LONG, "the mark is kept", || mark.exists().then_some(()));
+    cluster.stop(copied, LONG);
+    let length = fs::read(&mark).expect("it stays").len();
+    for damaged in [vec![0; length], Vec::new()] {
+        fs::write(&mark, damaged).expect("it can be written");
+        cluster.start_node(copied);
+        assert_eq!(cluster.wait_exit(copied, LONG), Some(78));
+    }
+    assert!(cluster.log(copied).contains(&format!("{} is damaged", mark.display())), "{}", cluster.log(copied));
+    let saved = cluster.dir.join("saved").display().to_string();
+    cluster.ok(&["recover", "save", &cluster.data(copied).display().to_string(), &saved]);
+
+    fs::remove_file(&mark).expect("it exists");
+    cluster.start_node(behind);
+    cluster.start_node(copied);
+    write(&cluster, "new", 1);
+}
+
+#[test]
 fn the_mark_of_a_node_that_never_rests_moves_too_c200() {
     let cluster = cluster("mark-under-load", 1, &[]);
     let first = write(&cluster, "early", 2);

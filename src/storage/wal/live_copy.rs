@@ -5,6 +5,7 @@
 //! Version 0.7.0 ignores that file, and moves it with the segments because of its name.
 #![forbid(unsafe_code)]
 
+use std::io::ErrorKind;
 use std::path::Path;
 
 use base::disk::Disk;
@@ -24,9 +25,24 @@ pub(super) fn kept_mark(disk: &Disk, dir: &Path, owner: Owner) -> Result<Option<
 }
 
 impl Wal {
-    /// Takes over a recovered log that ends at `last`. Returns the mark that restricts the node's vote, if any.
-    pub(super) fn adopt(&mut self, owner: Owner, last: EntryId, found: Reach) -> Result<Option<EntryId>, WalError> {
+    /// Reads the kept mark. A damaged one refuses the start, because nothing else knows what the node must not vote for.
+    pub(super) fn read_kept_mark(&mut self, owner: Owner) -> Result<(), WalError> {
         self.kept_mark = kept_mark(&self.disk, &self.dir, owner)?;
+        let path = self.dir.join(KEPT_MARK);
+        let is_missing = || self.disk.open_to_read(&path).is_err_and(|error| error.kind() == ErrorKind::NotFound);
+        if self.kept_mark.is_some() || is_missing() {
+            return Ok(());
+        }
+        Err(WalError::refused(format!(
+            "{} is damaged. This node runs on a copy that lacks writes, and that file kept it from voting for a log \
+             without them. Remove the file once the other voters have a leader. If they cannot elect one, first run \
+             `raftkv recover plan` on the directories of all members, then remove the file and follow that plan",
+            path.display()
+        )))
+    }
+
+    /// Takes over a recovered log that ends at `last`. Returns the mark that restricts the node's vote, if any.
+    pub(super) fn adopt(&mut self, last: EntryId, found: Reach) -> Result<Option<EntryId>, WalError> {
         if let Some(copied) = found.mark.filter(|_| found.is_live_copy) {
             self.report_copy(last, copied.last);
             // A copy of a short copy has two marks, and the later one covers both.

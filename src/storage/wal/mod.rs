@@ -500,6 +500,7 @@ impl Wal {
             Ok(replayed) => replayed,
             Err(error) => return self.replace_damaged_log(error, owner, reach, options.snapshot),
         };
+        self.read_kept_mark(owner)?;
         for lost in &segments.lost {
             log::warn!(
                 "{} or a later log file is damaged; a snapshot has all its entries, so the file is removed",
@@ -534,7 +535,7 @@ impl Wal {
         let recovery::Replayed { tip, before, end, batch_number, restart, .. } = replayed;
         let start = Start { tip, before, end, batch_number, restart, replaced };
         self.writer = Some(Writer::start(start, self.view.clone(), self.preparer.clone())?);
-        Ok(Recovered { mark: self.adopt(owner, recovered.last.id, found)?, ..recovered })
+        Ok(Recovered { mark: self.adopt(recovered.last.id, found)?, ..recovered })
     }
 
     /// Begins an empty log after the snapshot, if that provably loses nothing (C-200). The proof stays as it is, so a
