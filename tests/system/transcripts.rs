@@ -15,12 +15,11 @@ use std::fmt::Write as _;
 use std::fs::OpenOptions;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
 
 use rustix::thread::{sched_getaffinity, sched_setaffinity, CpuSet};
 use testkit::wait_for;
 
-use crate::harness::{wait_until, Cluster, Setup};
+use crate::harness::{wait_until, Cluster, Relay, Setup, LONG};
 
 fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/system/transcripts")
@@ -146,31 +145,28 @@ fn mask_memory_default(mut line: String) -> String {
     }
 }
 
-/// Replays a transcript's files and commands. Returns the transcript with the current output, and the time of the
-/// slowest command.
-fn replay(text: &str, stage: &Stage<'_>) -> (String, Duration) {
+/// Replays a transcript's files and commands, and returns the transcript with the current output. `run` gets each
+/// command with its recorded output.
+fn replay(text: &str, dir: &Path, mut run: impl FnMut(&str, &str) -> String) -> String {
+    let is_output = |line: &&str| line.starts_with([':', '!', '?']);
     let mut now = String::new();
-    let mut slowest = Duration::ZERO;
     let mut file = None;
-    for line in text.lines() {
+    let mut lines = text.lines().peekable();
+    while let Some(line) = lines.next() {
+        let _ = writeln!(now, "{line}");
         if let Some(name) = line.strip_prefix("> ") {
-            std::fs::write(stage.dir.join(name), "").expect("a file");
-            file = Some(stage.dir.join(name));
+            std::fs::write(dir.join(name), "").expect("a file");
+            file = Some(dir.join(name));
         } else if let (Some(content), Some(path)) = (line.strip_prefix("| "), &file) {
             let before = std::fs::read_to_string(path).expect("begun above");
             std::fs::write(path, format!("{before}{content}\n")).expect("a file");
         } else if let Some(command) = line.strip_prefix("$ ") {
-            let _ = writeln!(now, "{line}");
-            let began = Instant::now();
-            now.push_str(&stage.run(command));
-            slowest = slowest.max(began.elapsed());
-            continue;
-        } else if line.starts_with([':', '!', '?']) {
-            continue; // the previously recorded output
+            let recorded =
+                String::from_iter(std::iter::from_fn(|| lines.next_if(is_output)).flat_map(|line| [line, "\n"]));
+            now.push_str(&run(command, &recorded));
         }
-        let _ = writeln!(now, "{line}");
     }
-    (now, slowest)
+    now
 }
 
 /// Compares the output with the stored transcript, or stores it if `RAFTKV_BLESS` is set.
@@ -183,37 +179,55 @@ fn compare_or_bless(path: &Path, now: &str) {
     assert_eq!(written, now, "{}: first difference: {differs:?}; RAFTKV_BLESS=1 writes it anew", path.display());
 }
 
-/// Checks the transcript in the file `name`. `order` lists the nodes in the transcript's numbering.
-fn transcript(name: &str, cluster: Option<&Cluster>, order: &[usize]) {
-    let (path, text) = read(name);
-    let dir = tempfile::tempdir().expect("a directory");
-    let (now, _) = replay(&text, &Stage { dir: dir.path(), cluster, order });
-    compare_or_bless(&path, &now);
-}
-
-fn read(name: &str) -> (PathBuf, String) {
+/// Checks the transcript in the file `name`, whose commands `run` executes as in [`replay`]. `order` lists the nodes in
+/// the transcript's numbering.
+fn check(name: &str, cluster: Option<&Cluster>, order: &[usize], run: impl Fn(&Stage<'_>, &str, &str) -> String) {
     let path = folder().join(name);
     let text = std::fs::read_to_string(&path).expect("the transcript");
     assert!(text.lines().any(|line| line.starts_with("$ ")), "{name} has commands");
-    (path, text)
+    let dir = tempfile::tempdir().expect("a directory");
+    let stage = Stage { dir: dir.path(), cluster, order };
+    compare_or_bless(&path, &replay(&text, stage.dir, |command, recorded| run(&stage, command, recorded)));
 }
 
-/// Checks a transcript that shows revisions, on a fresh single node. A client repeats a request that has no answer after
-/// a second, and the further log entry shifts all later revisions. So a replay that differs is done again if a command
-/// has taken that long.
-fn transcript_with_revisions(name: &str, flags: &[&str]) {
-    const REPEATED_AFTER: Duration = Duration::from_secs(1);
-    const REPLAYS_MAX: usize = 5;
-    let (path, text) = read(name);
-    for number in 1..=REPLAYS_MAX {
-        let cluster = Cluster::start_with(&format!("transcripts-{name}-{number}"), 1, Setup::with_flags(flags));
-        let dir = tempfile::tempdir().expect("a directory");
-        let (now, slowest) = replay(&text, &Stage { dir: dir.path(), cluster: Some(&cluster), order: &[0] });
-        let may_be_shifted = now != text && slowest >= REPEATED_AFTER;
-        if !may_be_shifted || number == REPLAYS_MAX {
-            return compare_or_bless(&path, &now);
+fn transcript(name: &str, cluster: Option<&Cluster>, order: &[usize]) {
+    check(name, cluster, order, |stage, command, _| stage.run(command));
+}
+
+/// Checks a transcript of commands that are refused until their short timeout has passed. They print other words if the
+/// node's last answer comes too late. They have no effect, so each is repeated with a doubled timeout until it prints
+/// exactly what is recorded.
+fn transcript_of_refusals(name: &str, cluster: &Cluster, order: &[usize]) {
+    const TIMEOUTS_MS: [u32; 7] = [300, 600, 1_200, 2_400, 4_800, 9_600, 19_200];
+    check(name, Some(cluster), order, |stage, command, recorded| {
+        let arguments = command.strip_prefix("raftkv --timeout 300ms ").expect("each command has that timeout");
+        let mut said = String::new();
+        for timeout in TIMEOUTS_MS {
+            said = stage.run(&format!("raftkv --timeout {timeout}ms {arguments}"));
+            if said == recorded {
+                break;
+            }
         }
-    }
+        said
+    });
+}
+
+/// Checks a transcript that shows revisions, on a fresh single node. A client repeats a write that has no answer after a
+/// second, and the further log entry would shift all later revisions. A [`Relay`] keeps such repetitions from the node.
+fn transcript_with_revisions(name: &str, flags: &[&str]) {
+    let mut cluster = Cluster::prepare(&format!("transcripts-{name}"), 1, Setup::with_flags(flags));
+    let hidden = cluster.ports.client(1);
+    let relay = Relay::start(&cluster.ports.client(0), &hidden);
+    // A sync that outlasts the election timeout stops log time, and the node then logs the time in a further entry.
+    cluster.start_node_with(0, &["--listen-client", &hidden, "--election-timeout", "60s"]);
+    cluster.wait_for_leader();
+    check(name, Some(&cluster), &[0], |stage, command, recorded| {
+        relay.forget();
+        // The refusal of a repeated write leaves its outcome unknown. A further run gets the relay's replies at once.
+        let command = command.replacen("raftkv", "raftkv --timeout 60s", 1);
+        let is_known = |said: &String| !said.ends_with("? 6\n") || said == recorded;
+        wait_for(LONG, "the outcome is known", || Some(stage.run(&command)).filter(is_known))
+    });
 }
 
 #[test]
@@ -252,18 +266,16 @@ fn errors_of_a_node_that_does_not_lead() {
     transcript("follower.txt", Some(&cluster), &order);
     cluster.kill(leader);
     cluster.kill(others[1]);
-    wait_until(Duration::from_secs(20), "no leader is known", || {
-        cluster.status().iter().all(|node| node["leader"].is_null())
-    });
-    transcript("no-majority.txt", Some(&cluster), &order);
+    wait_until(LONG, "no leader is known", || cluster.status().iter().all(|node| node["leader"].is_null()));
+    transcript_of_refusals("no-majority.txt", &cluster, &order);
 }
 
 #[test]
 fn errors_of_a_cluster_that_waits_for_its_nodes() {
     let mut cluster = Cluster::prepare("transcripts-forming", 3, Setup::default());
     cluster.start_node(0);
-    wait_for(Duration::from_secs(20), "it serves", || cluster.status().first().map(|_| ()));
-    transcript("forming.txt", Some(&cluster), &[0]);
+    wait_for(LONG, "it serves", || cluster.status().first().map(|_| ()));
+    transcript_of_refusals("forming.txt", &cluster, &[0]);
 }
 
 /// Checks the help of every command. The commands are discovered through the help itself.

@@ -1,12 +1,14 @@
 //! The costs of many workers at one queue, and of many waiters at one lock.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use client::{AsyncClient, Error, Index, Lease, Queue, Settings};
+use protocol::request::{Incoming, Request};
 
 use super::{all, connect, connect_with, count, started, wait, within};
-use crate::harness::{wait_until, Cluster, Proxy, LONG};
+use crate::harness::{text, wait_until, Cluster, Proxy, LONG};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -40,35 +42,80 @@ fn busy_workers_do_not_race_for_one_job_c303() {
     assert_eq!(count(&kv, "work/"), 0);
 }
 
-#[test]
-fn idle_blocking_workers_do_not_race_for_one_job_c303() {
-    const JOBS: u64 = 40;
-    const WORKERS: usize = 24;
-    let cluster = Cluster::start("async-idle", 1);
-    let kv = connect(&cluster);
-    let settings = Settings { timeout: LONG, ..Settings::new(vec![cluster.endpoints()]) };
-    let leases = [(); WORKERS].map(|()| Lease::open(settings.clone(), HOUR).expect("a lease"));
-    let finished = AtomicU64::new(0);
-    let work = |lease| {
-        let mut queue = Queue::new(settings.clone(), b"work").expect("a client");
-        while let Some(job) = queue.claim(lease, LONG).expect("an answer").filter(|job| job.value() != b"stop") {
-            assert!(job.finish().expect("an answer"));
-            finished.fetch_add(1, Ordering::Relaxed);
-        }
-    };
-    let entries = std::thread::scope(|scope| {
-        leases.iter().for_each(|lease| drop(scope.spawn(|| work(lease))));
-        let entries = entries_per_job(&kv, JOBS, || {
-            for pushed in 1..=JOBS {
-                wait(kv.queue("work").push("job")).expect("an answer");
-                wait_until(LONG, "the job is finished", || finished.load(Ordering::Relaxed) == pushed);
-            }
-        });
-        // Each worker returns this job to the others.
-        wait(kv.queue("work").push("stop")).expect("an answer");
-        entries
+/// A blocking worker, and a proxy that calls `on_request` before it forwards each of the worker's requests.
+fn observed_worker(
+    cluster: &Cluster,
+    on_request: impl Fn(&Incoming<'_>) + Send + Sync + 'static,
+) -> (Queue, Lease, Proxy) {
+    let settings = |endpoint| Settings { timeout: LONG, ..Settings::new(vec![endpoint]) };
+    let proxy = Proxy::hiding(&cluster.endpoints(), move |incoming, _| {
+        on_request(incoming);
+        true
     });
-    assert!(entries <= 8.0);
+    let queue = Queue::new(settings(proxy.address.clone()), b"work").expect("a client");
+    (queue, Lease::open(settings(cluster.endpoints()), HOUR).expect("a lease"), proxy)
+}
+
+/// The test decides each race, because the cost of real ones depends on the machine's speed. `spread.rs` has a model
+/// that bounds the cost of these pauses and reads.
+#[test]
+fn idle_blocking_workers_pause_and_read_once_they_have_lost_a_job_c303() {
+    const PAUSE: Duration = Duration::from_millis(25);
+    const LOSSES_MAX: usize = 40;
+    #[derive(Default)]
+    struct Race {
+        listed: Option<Instant>,
+        /// The longest time between the worker's list of the jobs and its read of one.
+        longest_pause: Duration,
+        /// The job that the rival takes just before the worker's claim arrives.
+        contested: Option<Vec<u8>>,
+        losses: usize,
+        /// The job that the rival takes once the worker has chosen it.
+        taken_early: Option<Vec<u8>>,
+    }
+    let cluster = Cluster::start("async-idle", 1);
+    let rival = connect(&cluster);
+    let jobs = rival.queue("work");
+    let race = Arc::new(Mutex::new(Race { contested: wait(jobs.push("job")).ok(), ..Race::default() }));
+    let shared = Arc::clone(&race);
+    let has_claimed_in_vain = Arc::new(AtomicBool::new(false));
+    let in_vain = Arc::clone(&has_claimed_in_vain);
+    let (mut worker, lease, _proxy) = observed_worker(&cluster, move |incoming| {
+        let race = &mut *shared.lock().expect("no panic");
+        let is_about = |key: &Vec<u8>| incoming.command.windows(key.len()).any(|part| part == key);
+        let push = || wait(rival.queue("work").push("job")).expect("an answer");
+        match incoming.request {
+            Request::Scan(_) => race.listed = Some(Instant::now()),
+            Request::Get { key } if race.taken_early.as_deref() == Some(key) => {
+                wait(rival.update(text(key).replace("/jobs/", "/claims/"), "")).expect("an answer");
+                push();
+            }
+            Request::Get { .. } => {
+                let pause = race.listed.take().map_or(Duration::ZERO, |listed| listed.elapsed());
+                race.longest_pause = race.longest_pause.max(pause);
+            }
+            Request::Write(_) if race.contested.as_ref().is_some_and(is_about) => {
+                wait(rival.remove(race.contested.as_ref().expect("just seen"))).expect("an answer");
+                race.losses += 1;
+                let has_paused = race.losses > 1 && race.longest_pause >= PAUSE;
+                race.contested = Some(push()).filter(|_| !has_paused && race.losses < LOSSES_MAX);
+            }
+            Request::Write(_) if race.taken_early.as_ref().is_some_and(is_about) => {
+                in_vain.store(true, Ordering::Relaxed)
+            }
+            _ => {}
+        }
+    });
+    let mut work =
+        || assert!(worker.claim(&lease, LONG).expect("an answer").expect("a job").finish().expect("an answer"));
+    work();
+    let losses = race.lock().expect("no panic").losses;
+    assert!((2..LOSSES_MAX).contains(&losses), "the worker has not paused after {losses} losses");
+
+    // The next call still knows of the rival, and so sees its claim without a log entry.
+    race.lock().expect("no panic").taken_early = wait(jobs.push("job")).ok();
+    work();
+    assert!(!has_claimed_in_vain.load(Ordering::Relaxed));
 }
 
 #[test]

@@ -6,6 +6,7 @@ pub mod load;
 mod process;
 mod proxy;
 pub mod raw;
+mod relay;
 pub mod releases;
 
 use std::path::Path;
@@ -14,6 +15,7 @@ use std::time::Duration;
 pub use cluster::{interruptible, listens, raftkv, Cluster, Setup};
 pub use process::{assert_refused, said, succeeded, text, Killed};
 pub use proxy::Proxy;
+pub use relay::Relay;
 
 /// The deadline of a wait that is expected to end, with a margin for a busy machine.
 pub const LONG: Duration = Duration::from_secs(60);

@@ -104,6 +104,36 @@ mod tests {
         assert_eq!(spread.pick(4, 1, 0), AT_ONCE);
     }
 
+    /// Each worker sees a new job at the same moment, and pauses. The first to go on wins. Those that go on during its
+    /// attempt lose, and the others read its claim.
+    #[test]
+    fn idle_workers_do_not_race_for_one_job_c303() {
+        const JOBS: usize = 40;
+        /// The entries that push, claim and finish a job.
+        const ENTRIES_OF_JOB: usize = 3;
+        let mut workers = [Spread::default(); 24];
+        let mut state = 1_u64;
+        let mut random = || {
+            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            state
+        };
+        let mut entries = 0;
+        for _ in 0..JOBS {
+            let pauses = workers.map(|worker| worker.pick(1, 0, random()).pause);
+            let winner = (0..workers.len()).min_by_key(|number| pauses[*number]).expect("there are workers");
+            entries += ENTRIES_OF_JOB;
+            for (number, worker) in workers.iter_mut().enumerate() {
+                if number == winner {
+                    worker.won(ATTEMPT);
+                } else if pauses[number] < pauses[winner] + ATTEMPT {
+                    worker.lost(*worker, 0, ATTEMPT);
+                    entries += 1;
+                }
+            }
+        }
+        assert!(entries <= 8 * JOBS, "{entries} entries for {JOBS} jobs");
+    }
+
     #[test]
     fn tasks_that_lose_together_widen_their_handle_once() {
         let used = after_losses(1);
