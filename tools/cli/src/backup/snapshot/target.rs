@@ -1,8 +1,8 @@
 //! The destination of a backup: standard output, or a file that is renamed into place once it is complete and durable.
 //!
-//! A save writes to `NAME.partial`, and locks that file. The lock shows whether the file was left by a killed save, so that
-//! the next one may reuse or remove it. A file system without locks cannot show that. There, a save uses only a file that
-//! it has created itself.
+//! A save writes to `NAME.partial`, and locks that file. The lock shows whether the file was left by a killed save, so
+//! that the next one may reuse or remove it. A file system without locks cannot show that. There, a save uses only a
+//! file that it has created itself.
 
 use std::fs::{File, OpenOptions};
 use std::hash::{BuildHasher as _, RandomState};

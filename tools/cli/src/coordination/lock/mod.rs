@@ -88,8 +88,9 @@ pub(crate) fn elect(globals: &Globals, arguments: &ElectArgs) -> Result<ExitCode
 
 /// Prints any error, and returns the exit code. The lock has been released.
 ///
-/// If Ctrl-C has ended the wait or the command, this process dies by that signal instead, so that a calling script stops.
-/// A command that exits with another code has dealt with Ctrl-C, and would not stop that script without the lock either.
+/// If Ctrl-C has ended the wait or the command, this process dies by that signal instead, so that a calling script
+/// stops. A command that exits with another code has dealt with Ctrl-C, and would not stop that script without the lock
+/// either.
 fn conclude(globals: &Globals, signals: &Signals, result: Result<u8, Report>) -> ExitCode {
     let is_interruption = match &result {
         Ok(code) => i32::from(*code) == 128 + libc::SIGINT,

@@ -1,8 +1,8 @@
 //! The row format of `raftkv scan`: a key, a tab and a value, each in command-line notation. Other tab-separated tables are rejected
 //! where they can be recognised, because their headings and quotes would be stored as data.
 //!
-//! A spreadsheet's title that sorts before its keys is a valid row. So `import` refuses a first row that has the words of a
-//! title, and `scan` writes `text:` before such a row. For other words in the first row, `import` prints a note.
+//! A spreadsheet's title that sorts before its keys is a valid row. So `import` refuses a first row that has the words
+//! of a title, and `scan` writes `text:` before such a row. For other words in the first row, `import` prints a note.
 
 use std::io::Read;
 
