@@ -1,6 +1,7 @@
 //! The HTTP client for S3 and for logins. It follows no redirects. Only requests with TLS use a proxy, which therefore
 //! sees no credentials.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -103,15 +104,32 @@ fn proxy(url: &str) -> Option<Proxy> {
 }
 
 /// An exception stands for its subdomains too, of which the name of a bucket is one. As for AWS's tools, it may have a
-/// port, which the library's own list does not allow.
+/// port, which the library's own list does not allow. As for curl, it may be a range of addresses, which covers only a host
+/// that is given as an address.
 fn uses_proxy(uri: &Uri, exceptions: &str) -> bool {
     let host = uri.host().unwrap_or_default().to_lowercase();
     let names = [format!(".{}", host.trim_matches(['[', ']'])), format!(".{host}:{}", uri.port_u16().unwrap_or(443))];
+    let address = host.trim_matches(['[', ']']).parse().ok();
     let applies = |exception: &str| {
+        if exception.contains('/') {
+            return address.is_some_and(|address| is_in_range(address, exception));
+        }
         let suffix = format!(".{}", exception.trim_start_matches(['*', '.']).to_lowercase());
         exception == "*" || suffix != "." && names.iter().any(|name| name.ends_with(&suffix))
     };
     uri.scheme_str() == Some("https") && !exceptions.split(',').map(str::trim).any(applies)
+}
+
+/// Whether `address` is in a range such as `10.0.0.0/8`. An invalid range is empty.
+fn is_in_range(address: IpAddr, range: &str) -> bool {
+    let Some((network, bits)) = range.split_once('/') else { return false };
+    let (difference, width) = match (address, network.trim_matches(['[', ']']).parse()) {
+        (IpAddr::V4(address), Ok(IpAddr::V4(network))) => (u128::from(address.to_bits() ^ network.to_bits()), 32),
+        (IpAddr::V6(address), Ok(IpAddr::V6(network))) => (address.to_bits() ^ network.to_bits(), 128),
+        _ => return false,
+    };
+    let host_bits = bits.parse().ok().and_then(|bits| u32::checked_sub(width, bits));
+    host_bits.is_some_and(|host_bits| difference.unbounded_shr(host_bits) == 0)
 }
 
 fn agent(certificates: &[Certificate<'static>], proxy: Option<Proxy>) -> Agent {
@@ -147,6 +165,23 @@ mod tests {
         }
         for exceptions in ["", ",", "ore.test", "bucket", "store.test:443"] {
             assert!(uses_proxy(&uri, exceptions), "{exceptions}");
+        }
+    }
+
+    #[test]
+    fn an_exception_from_the_proxy_may_be_a_range_of_addresses() {
+        for (url, covering, others) in [
+            (
+                "https://10.17.2.3:9000/b",
+                &["10.0.0.0/8", "a, 10.31.9.9/12", "10.17.2.3/32", "0.0.0.0/0"][..],
+                &["10.0.0.0/12", "10.17.2.2/32", "10.17.2.3/33", "10.17.2.3/", "10.17.2.3/-1", "10/8", "::/0"][..],
+            ),
+            ("https://[fd00::1]/b", &["fc00::/7", "[fd00::]/64", "fd00::1/128", "::/0"], &["fc00::/8", "0.0.0.0/0"]),
+            ("https://localhost/b", &[], &["127.0.0.0/8", "0.0.0.0/0"]),
+        ] {
+            let uri = Uri::from_static(url);
+            covering.iter().for_each(|range| assert!(!uses_proxy(&uri, range), "{range}"));
+            others.iter().for_each(|range| assert!(uses_proxy(&uri, range), "{range}"));
         }
     }
 }
