@@ -61,6 +61,8 @@ impl Filter {
                 builder.filter_module(&format!("{OWN}::{name}"), *level);
             }
         }
+        // This module dumps the bytes of each request to S3 and of each login, which have credentials.
+        builder.filter_module("ureq_proto::util", LevelFilter::Off);
         builder
     }
 

@@ -111,3 +111,12 @@ fn only_an_administrator_changes_the_witness_and_that_is_audited_c141() {
         wait_until(LONG, action, || (0..2).any(|node| pair.log(node).lines().any(is_audited)));
     }
 }
+
+#[test]
+fn the_most_detailed_log_has_no_bytes_of_the_requests_to_the_witness() {
+    let filter = "--log=info,ureq=trace,ureq_proto=trace,reqsign=trace";
+    let pair = Pair::without_witness("pair-trace", 2, &[filter]).with_witness();
+    pair.wait_for_log(0, LONG, "ureq::");
+    let log = pair.log(0);
+    assert!(!log.contains("ureq_proto::util") && !log.contains("secret-of") && !log.contains("Credential="));
+}
