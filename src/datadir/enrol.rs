@@ -28,6 +28,7 @@ use storage::space::Space;
 use storage::wal::{Meta, OfflineDirectory};
 
 use crate::data_directory::{DataDirectory, State};
+use crate::recover::{Closing, Epochs};
 
 /// The settings for formation from etcd's flags. All addresses are peer addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,12 +85,14 @@ pub fn peek_restored(dir: &Path) -> Option<Member> {
     storage::snapshot::restored_member(&Disk::real(), dir)
 }
 
-/// Finishes or makes a forced recovery, and brings the record up to date. `random` supplies system entropy.
+/// Finishes or makes a forced recovery, and brings the record up to date. `random` supplies system entropy. `close` is
+/// called if a cluster with a witness is forced.
 pub fn prepare(
     disk: &Disk,
     dir: &Path,
     flags: &Flags,
     random: &mut dyn FnMut() -> io::Result<u64>,
+    close: &dyn Fn(&Epochs) -> Closing,
 ) -> Result<Place, StartError> {
     // A server that started between two of these steps would have its writes replaced by a forced copy.
     let directory = DataDirectory::new(disk, dir).locked()?;
@@ -111,7 +114,7 @@ pub fn prepare(
         directory.check_usable()?;
         directory.finish_setting_aside()?;
     }
-    let is_forced = is_force_due && force::new_cluster(&directory, &flags.own, random)?;
+    let is_forced = is_force_due && force::new_cluster(&directory, &flags.own, random, close)?;
     if is_removed && !is_forced {
         // In the other order, a supervisor may start the emptied node with flags that form a new cluster.
         let text = format!(

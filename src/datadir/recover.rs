@@ -2,7 +2,9 @@
 //! be uncommitted, and saves its state as a snapshot file, from which `raftkv snapshot restore` creates a new cluster.
 //! Only `--force-new-cluster` modifies a directory, to make space.
 
+mod closing;
 mod forks;
+mod pair;
 mod plan;
 mod restart;
 mod save;
@@ -22,6 +24,7 @@ use protocol::{ClusterId, Index};
 use storage::snapshot::SnapshotError;
 use storage::wal::WalError;
 
+pub use closing::{Closing, Epochs};
 pub use plan::{plan, Plan};
 pub use save::{save, save_on, Saved};
 pub use sole_member::sole_member;

@@ -285,10 +285,11 @@ fn make(
     set_owner(dir).map_err(RestoreError::io("change the owner of the files in", dir))?;
     directory.sync()?;
     directory.leave(State::Restoring)?;
-    Ok(RestoredNode { source: backup.summary(), cluster: beginning.identity.cluster, origin })
+    let drops_witness = backup.configuration().is_some_and(|old| old.pairing.witness.is_some());
+    Ok(RestoredNode { source: backup.summary(), cluster: beginning.identity.cluster, origin, drops_witness })
 }
 
-/// Writes the meta files of a node that begins with a snapshot, whose state needs the feature level `level`.
+/// Writes the meta files of a node that begins with a snapshot, whose source has the feature level `level`.
 fn write_meta(
     directory: &DataDirectory,
     lock: DirLock,
@@ -300,7 +301,7 @@ fn write_meta(
     let mut locked =
         Directory::open_locked(directory.disk(), directory.path(), lock, &wal::Options::new(node, random))?;
     locked.set_restored(beginning.position.id.term)?;
-    locked.require_level(level)?;
+    locked.require_level(RestorePoint::level(level))?;
     Ok(Taker { node, incarnation: locked.meta().incarnation })
 }
 

@@ -15,7 +15,7 @@ use storage::wal::OfflineDirectory;
 
 use super::refused;
 use crate::data_directory::{begins_with, DataDirectory, SNAPSHOT_FILES};
-use crate::recover::{RecoverError, Survivor};
+use crate::recover::{Closing, Epochs, RecoverError, Survivor};
 use crate::restore::LoadedState;
 
 /// Replaces the node's files in a [locked](DataDirectory::locked) directory. Returns false if it has no data.
@@ -23,12 +23,14 @@ pub(super) fn new_cluster(
     directory: &DataDirectory,
     own: &str,
     random: &mut dyn FnMut() -> io::Result<u64>,
+    close: &dyn Fn(&Epochs) -> Closing,
 ) -> Result<bool, StartError> {
     let mut random = || random().map_err(Failed::to("draw", Path::new("a random number")));
     let disk = directory.disk();
     let staging = directory.staging();
     directory.release_space()?;
     let Some((state, survivor)) = load(directory)? else { return Ok(false) };
+    let epochs = survivor.as_ref().and_then(Epochs::of);
     let random = [random()?, random()?, random()?];
     // An unfinished copy would take up space until the next attempt, which may never come.
     let write = || state.restore_alone(&staging, own, random).inspect_err(|_| drop(staging.delete()));
@@ -54,6 +56,10 @@ pub(super) fn new_cluster(
     let token = enrolment::read(disk, directory.path())?.and_then(|record| record.token);
     let record = Enrolment { intent: Intent::Restored, is_forced: true, token, ..Enrolment::default() };
     enrolment::write(disk, staging.path(), &record)?;
+    // A start that finishes an interrupted swap knows no witness, so that is closed first.
+    if let Some(closing) = epochs.as_ref().map(close) {
+        closing.success().into_iter().chain(closing.warnings()).for_each(|line| warn!("--force-new-cluster: {line}"));
+    }
     let kept = directory.swap(state.header.cluster())?;
     warn!("--force-new-cluster: {restored}. This node is its only member. The old files are in {}", kept.display());
     Ok(true)

@@ -41,7 +41,11 @@ fn flags(initial_cluster: &str) -> Flags {
 
 fn start(files: &VirtualDisk, flags: &Flags) -> Result<Place, StartError> {
     let mut random = SplitMix64::new(files.operations());
-    prepare(&Disk::virtual_(files.clone()), dir(), flags, &mut || Ok(random.draw()))
+    prepare(&Disk::virtual_(files.clone()), dir(), flags, &mut || Ok(random.draw()), &no_witness)
+}
+
+fn no_witness(_: &Epochs) -> Closing {
+    panic!("these clusters have no witness")
 }
 
 /// The node's id, and the number of founders unless it joins.
@@ -280,7 +284,7 @@ fn forcing_keeps_the_directory_locked_c137() {
             assert!(disk.lock_dir(dir()).is_err());
             Ok(random.draw())
         };
-        prepare(&disk, dir(), flags, &mut draw).expect("it starts");
+        prepare(&disk, dir(), flags, &mut draw, &no_witness).expect("it starts");
         disk.lock_dir(dir()).expect("the node can lock it");
     }
     assert!(draws > 0);

@@ -165,7 +165,8 @@ pub(super) fn compare(best: &Survivor, survivors: &[Survivor]) -> Result<Compari
 /// Whether the files show that an old copy has taken part in `best` or in `other`, whose last entry is not known to be
 /// in `best`.
 fn has_forked(best: &History<'_>, other: &History<'_>, all: &[History<'_>]) -> bool {
-    let lacks_committed = best.contains(other.files.certain()) == Some(false);
+    let lacks = |position| best.contains(position) == Some(false);
+    let lacks_committed = lacks(other.files.certain()) || other.files.has_gone_alone() && lacks(other.last());
     // The copy that has voted may not be among the directories, but those that have met it or its original are.
     let have_met_copies = best.files.starts.contradicts(&other.files.starts);
     let mut old_copies = all.iter().filter(|history| history.is_old_copy).map(|history| history.last().id);

@@ -15,6 +15,7 @@ use protocol::{ClusterId, EntryId, Index, NodeId};
 use serde_json::{json, Value};
 
 use super::forks::{self, Branch, Comparison};
+use super::pair::Pair;
 use super::restart::{sorted_ids, Restart, Voter};
 use super::survivor::Survivor;
 use super::uncertain::Uncertain;
@@ -38,6 +39,9 @@ pub struct Plan {
     comparison: Comparison,
     /// `None` if a new cluster must be created.
     restart: Option<Restart>,
+    /// The chosen directory is that of the only voter, so no other node can have had further writes.
+    is_of_sole_voter: bool,
+    pair: Option<Pair>,
 }
 
 /// The findings for one directory.
@@ -114,6 +118,8 @@ pub(super) fn plan_on(disk: &Disk, dirs: &[PathBuf]) -> Result<Plan, RecoverErro
         uncertain: Uncertain::of(best)?,
         restart: Restart::find(best, present).filter(|_| comparison.branches.is_empty()),
         comparison,
+        is_of_sole_voter: voters.iter().all(|voter| best.is(voter)),
+        pair: Pair::of(best, survivors.iter().filter(|one| refuser(one).is_none())),
     })
 }
 
@@ -141,13 +147,31 @@ impl Plan {
 
     /// Whether the files show that some directories are copies.
     fn has_copies(&self, restart: &Restart) -> bool {
-        let mut found = self.rows.iter().flat_map(|row| &row.found);
-        restart.proves_copies || found.any(|found| found.is_copy || found.refused_by.is_some())
+        restart.proves_copies || self.found().any(|found| found.is_copy || found.refused_by.is_some())
     }
 
     /// Whether nothing speaks against the [`CONDITION`], under which the start keeps every acknowledged write.
     fn is_lossless(&self, restart: &Restart) -> bool {
         !self.has_copies(restart) && self.comparison.is_one_history()
+    }
+
+    /// The nodes to start first. A demoted member cannot be elected, and the sole voter may be waiting for it (C-388).
+    fn first(&self, restart: &Restart) -> Vec<NodeId> {
+        let mut first = restart.first.clone();
+        first.extend(self.pair.as_ref().and_then(|pair| pair.returning));
+        first.sort();
+        first
+    }
+
+    /// The member of a pair that may go on without a new cluster, if the witness agrees. A known copy must not (C-383).
+    fn claimant(&self) -> Option<NodeId> {
+        let needs_new_cluster = self.restart.is_none() && self.comparison.branches.is_empty();
+        let is_copy = |node: &NodeId| self.found().any(|found| found.node == *node && found.is_copy);
+        self.pair.as_ref()?.claimant(&self.present).filter(|node| needs_new_cluster && !is_copy(node))
+    }
+
+    fn found(&self) -> impl Iterator<Item = &Found> {
+        self.rows.iter().flat_map(|row| &row.found)
     }
 
     pub fn json(&self) -> Value {
@@ -163,7 +187,7 @@ impl Plan {
         let restart = |restart: &Restart| {
             let is_lossless = self.is_lossless(restart);
             json!({
-                "first": ids(&restart.first), "later": ids(&restart.later), "is_lossless": is_lossless,
+                "first": ids(&self.first(restart)), "later": ids(&restart.later), "is_lossless": is_lossless,
                 "condition": is_lossless.then_some(CONDITION),
             })
         };
@@ -176,6 +200,8 @@ impl Plan {
             "present": ids(&self.present),
             "is_majority": self.is_majority(),
             "start": self.restart.as_ref().map(restart),
+            "witness": self.pair.as_ref().map(Pair::json),
+            "claim": self.claimant().map(|node| node.0),
             "forks": self.comparison.branches.iter().map(branch).collect::<Vec<_>>(),
             "discarded": self.comparison.discarded.iter().map(branch).collect::<Vec<_>>(),
             "uncompared": self.comparison.uncompared,
@@ -233,15 +259,17 @@ impl Plan {
         }
         writeln!(f, "Such writes may have been acknowledged if an older copy, such as a volume")?;
         writeln!(f, "snapshot, has helped to elect a leader. Save them first:")?;
+        let flag = if self.pair.is_some() { " --keep-witness" } else { "" };
         for (dir, number) in discarded.iter().map(|branch| &branch.dir).chain(uncompared).zip(1..) {
-            writeln!(f, "  raftkv recover save {} discarded-{number}.snap", word(dir))?;
+            writeln!(f, "  raftkv recover save {} discarded-{number}.snap{flag}", word(dir))?;
         }
         writeln!(f, "To keep such a file's history instead, start no node, and restore that file.")?;
         writeln!(f, "That loses the writes that only the other directories have.")
     }
 
     fn restart(&self, restart: &Restart, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Restart { first, later, .. } = restart;
+        let first = &self.first(restart);
+        let later = &restart.later;
         let unread = Vec::from_iter(self.rows.iter().filter(|row| row.found.is_err()));
         match self.comparison.is_one_history() && unread.is_empty() {
             true => writeln!(f, "\nThese directories can elect a leader that has the writes of them all.")?,
@@ -257,7 +285,7 @@ impl Plan {
             writeln!(f, "Some are copies, so writes that only their originals had are lost.")?;
         }
         writeln!(f, "Voters: {}. Found here: {}.", list(&self.voters), list(&self.present))?;
-        let has_others = self.rows.iter().flat_map(|row| &row.found).any(|found| !first.contains(&found.node));
+        let has_others = self.found().any(|found| !first.contains(&found.node));
         match has_others {
             true => write!(f, "Start only these nodes: {}.", list(first))?,
             false => write!(f, "Start the nodes that were found.")?,
@@ -265,10 +293,10 @@ impl Plan {
         if !later.is_empty() {
             write!(f, "\nOnce a write succeeds, start these too: {}. An earlier start may lose writes.", list(later))?;
         }
-        if first.len() + later.len() < self.voters.len() {
+        if restart.first.len() + later.len() < self.voters.len() {
             write!(f, "\n`raftkv member replace` then admits the others with new data directories.")?;
         }
-        Ok(())
+        self.pair.iter().try_for_each(|pair| pair.after_restart(f))
     }
 
     fn fork(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -295,8 +323,10 @@ impl Plan {
     }
 
     fn new_cluster(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.pair.iter().try_for_each(|pair| pair.before_new_cluster(self.claimant(), f))?;
         writeln!(f, "\nUse {}.", word(&self.choice))?;
-        if self.rows.len() > 1 && self.comparison.is_one_history() {
+        let is_all_read = self.rows.iter().all(|row| row.found.is_ok());
+        if self.rows.len() > 1 && is_all_read && self.comparison.is_one_history() {
             writeln!(f, "This directory has every committed write that the other directories have.")?;
         }
         self.uncertain(f)?;
@@ -321,7 +351,7 @@ impl Plan {
             writeln!(f, "acknowledged. The newest are:")?;
             self.uncertain.list(Index(0), f)?;
         }
-        if self.voters.len() == 1 {
+        if self.is_of_sole_voter {
             return Ok(());
         }
         writeln!(
@@ -345,7 +375,9 @@ fn word(path: &Path) -> String {
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "cluster {:016x}, of nodes {}\n", self.cluster.0, list(&self.voters))?;
+        writeln!(f, "cluster {:016x}, of nodes {}", self.cluster.0, list(&self.voters))?;
+        self.pair.iter().try_for_each(|pair| pair.heading(f))?;
+        writeln!(f)?;
         self.rows(f)?;
         self.discards(f)?;
         match &self.restart {

@@ -14,7 +14,7 @@ use storage::snapshot::{self, Backup, Rewound, Summary};
 use storage::wal::{Damage, Missing};
 
 use super::survivor::Survivor;
-use super::RecoverError;
+use super::{Closing, Epochs, RecoverError};
 use crate::data_directory::{is_node_file, DataDirectory};
 use crate::layout::{self, Layout};
 use crate::restore::past;
@@ -34,6 +34,9 @@ pub struct Saved {
     rewound: Option<Rewound>,
     /// The node has run under etcd's flags, so it has no settings file.
     is_etcd_member: bool,
+    /// `None` if the cluster has no witness.
+    epochs: Option<Epochs>,
+    closing: Option<Closing>,
 }
 
 /// Replays the log in `dir` on top of its newest snapshot, up to the entry `until` or to the end, and writes the state to `file`.
@@ -78,6 +81,7 @@ pub fn save_on(disk: &Disk, dir: &Path, file: &Path, until: Option<&Point>, boot
     let renamed = disk.rename(&partial, file).inspect_err(|_| drop(disk.unlink(&partial)));
     renamed.map_err(RecoverError::io("create", file))?;
     notation::unless_unsupported(disk.sync_dir(folder)).map_err(RecoverError::io("sync", folder))?;
+    let epochs = Epochs::of(&survivor);
     let damage = survivor.log.damage.filter(|_| revision == end);
     Ok(Saved {
         dir: dir.to_owned(),
@@ -88,6 +92,8 @@ pub fn save_on(disk: &Disk, dir: &Path, file: &Path, until: Option<&Point>, boot
         dated,
         rewound,
         is_etcd_member: is_etcd_member(disk, dir),
+        epochs,
+        closing: None,
     })
 }
 
@@ -164,6 +170,11 @@ fn partial(file: &Path) -> PathBuf {
 }
 
 impl Saved {
+    /// Calls `close` if the cluster has a witness, and adds the result to this summary.
+    pub fn with_witness_closed(self, close: impl FnOnce(&Epochs) -> Closing) -> Saved {
+        Saved { closing: self.epochs.as_ref().map(close), ..self }
+    }
+
     pub fn json(&self) -> Value {
         let Summary { position, keys, sessions, bytes, .. } = self.summary;
         let (damage, missing) = self.damage.as_ref().map(|damage| (damage.cause.to_string(), damage.missing)).unzip();
@@ -172,6 +183,7 @@ impl Saved {
             "ok": true, "file": self.file, "directory": self.dir, "revision": self.revision.0, "keys": keys,
             "sessions": sessions, "bytes": bytes, "damage": damage, "missing": missing,
             "rewound": self.rewound.map(|rewound| past::json(rewound, position.id.index)),
+            "witness": self.closing.as_ref().map(Closing::json),
         })
     }
 }
@@ -185,6 +197,15 @@ impl fmt::Display for Saved {
         self.rewound.iter().try_for_each(|rewound| writeln!(f, "{}", past::describe(*rewound, position.id.index)))?;
         if let Some(Damage { cause, missing, .. }) = &self.damage {
             writeln!(f, "warning: the log is damaged, and {missing}\ncause: {cause}")?;
+        }
+        if let Some(closing) = &self.closing {
+            closing.fmt(f)?;
+            if closing.success().is_none() {
+                writeln!(
+                    f,
+                    "to try again, repeat this command with another file name; --witness-credentials names a key"
+                )?;
+            }
         }
         let file = quoted(&file.to_string());
         if self.is_etcd_member {

@@ -188,6 +188,12 @@ impl Survivor {
         self.changed().map_or_else(|| self.identity.members.clone(), |changed| changed.voters.clone())
     }
 
+    /// Whether the node is the sole voter that is left of a pair. Each entry in its log is then committed (C-381).
+    pub(super) fn has_gone_alone(&self) -> bool {
+        let has_demoted = self.changed().is_some_and(|changed| changed.pairing.demoted.is_some());
+        has_demoted && self.voters().iter().all(|voter| self.is(voter))
+    }
+
     /// Loads the newest snapshot, at its position in the log.
     pub(super) fn load(&self, disk: &Disk) -> Result<Store, RecoverError> {
         let restored = self.snapshot.as_ref().map(|backup| snapshot::load(disk, backup.path())).transpose()?;

@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 use base::disk::{Disk, VirtualDisk};
 use kv::Store;
 use protocol::command::Command;
+use protocol::configuration::Learner;
 use protocol::format::{ClusterIdentity, HardState, Member};
+use protocol::pair::{Composition, Witness, WITNESS_LEVEL};
 use protocol::{ClusterId, Entry, EntryKind, Incarnation, Index, NodeId, Position, Term};
 use serde_json::json;
 use storage::snapshot;
@@ -34,7 +36,12 @@ fn node(disk: &Disk, id: u32, terms: &[u64]) -> PathBuf {
     node_in(identity(), disk, id, terms)
 }
 
-fn node_in(mut identity: ClusterIdentity, disk: &Disk, id: u32, terms: &[u64]) -> PathBuf {
+fn node_in(identity: ClusterIdentity, disk: &Disk, id: u32, terms: &[u64]) -> PathBuf {
+    node_with(identity, disk, id, &Vec::from_iter(terms.iter().map(|term| (*term, None))))
+}
+
+/// Each element of `entries` is a term, and a configuration in place of the update.
+fn node_with(mut identity: ClusterIdentity, disk: &Disk, id: u32, entries: &[(u64, Option<&Composition>)]) -> PathBuf {
     let dir = PathBuf::from(format!("/node-{id}"));
     let (mut wal, found) = Wal::open(disk, &dir, Options::new(NodeId(id), u64::from(id) + 1)).expect("a log");
     identity.members[id as usize].incarnation = found.meta.incarnation;
@@ -42,11 +49,15 @@ fn node_in(mut identity: ClusterIdentity, disk: &Disk, id: u32, terms: &[u64]) -
     wal.push(Some(hard_state), Some(&identity), &[]).expect("it is new");
     wal.commit().expect("there is space");
     let mut before = Position::origin(CLUSTER);
-    for term in terms {
+    for (term, configuration) in entries {
         let value = format!("{term}");
         let mut body = Vec::new();
-        Command::Update { key: b"k", value: value.as_bytes() }.encode(&mut body);
-        let entry = Entry::after(&before, Term(*term), EntryKind::Command, body);
+        match configuration {
+            Some(configuration) => configuration.encode(&mut body),
+            None => Command::Update { key: b"k", value: value.as_bytes() }.encode(&mut body),
+        }
+        let kind = if configuration.is_some() { EntryKind::Configuration } else { EntryKind::Command };
+        let entry = Entry::after(&before, Term(*term), kind, body);
         before = entry.header.position();
         wal.push(None, None, &[entry]).expect("it follows");
     }
@@ -60,7 +71,7 @@ fn plan_for(logs: [&[u64]; 3]) -> Plan {
     plan_on(&disk, &dirs).expect("all can be read")
 }
 
-fn three_nodes(logs: [&[u64]; 3]) -> (Disk, Vec<PathBuf>) {
+fn identity_with_disks() -> ClusterIdentity {
     // A node's disk id is the same on every virtual disk.
     let scratch = disk();
     let mut identity = identity();
@@ -68,6 +79,11 @@ fn three_nodes(logs: [&[u64]; 3]) -> (Disk, Vec<PathBuf>) {
         let dir = node(&scratch, member.id.0, &[1]);
         member.incarnation = Survivor::open(&scratch, &dir).expect("it can be read").meta().incarnation;
     }
+    identity
+}
+
+fn three_nodes(logs: [&[u64]; 3]) -> (Disk, Vec<PathBuf>) {
+    let identity = identity_with_disks();
     let disk = disk();
     let dirs = Vec::from_iter(logs.iter().zip(0..).map(|(terms, id)| node_in(identity.clone(), &disk, id, terms)));
     (disk, dirs)
@@ -289,4 +305,88 @@ fn what_cannot_be_used_is_named() {
     let lock = disk.lock_dir(&good).expect("nobody has it");
     assert!(matches!(plan_on(&disk, &[good]), Err(RecoverError::InUse(_))));
     drop(lock);
+}
+
+/// The configurations of the nodes 0 and 1 as a pair.
+struct Pairings {
+    identity: ClusterIdentity,
+    armed: Composition,
+    /// By the node that has gone on alone.
+    alone: [Composition; 2],
+}
+
+impl Pairings {
+    fn new() -> Pairings {
+        let mut identity = identity_with_disks();
+        identity.members.truncate(2);
+        let mut armed = Composition::of(&identity);
+        let [endpoint, region, bucket, prefix] = ["http://store", "here", "b", "p"].map(str::to_owned);
+        armed.level = WITNESS_LEVEL;
+        armed.pairing.witness = Some(Witness { endpoint, region, bucket, prefix, id: 9 });
+        armed.pairing.arm();
+        let alone = [0, 1].map(|node| {
+            let mut alone = armed.clone();
+            let member = alone.voters.remove(1 - node);
+            alone.pairing.is_armed = false;
+            alone.pairing.demoted = Some(member.id);
+            alone.learners.push(Learner { member, is_to_vote: true });
+            alone
+        });
+        Pairings { identity, armed, alone }
+    }
+
+    /// Returns the plan for the first nodes, whose logs have these entries after the arming.
+    fn plan(&self, logs: &[&[(u64, Option<&Composition>)]]) -> (serde_json::Value, String) {
+        let disk = disk();
+        let whole = logs.iter().map(|log| [&[(1, Some(&self.armed))], *log].concat());
+        let dirs = Vec::from_iter(whole.zip(0..).map(|(log, id)| node_with(self.identity.clone(), &disk, id, &log)));
+        let plan = plan_on(&disk, &dirs).expect("all can be read");
+        (plan.json(), plan.to_string())
+    }
+}
+
+#[test]
+fn one_directory_of_an_armed_pair_may_lack_writes_and_claims_first_c283() {
+    let pair = Pairings::new();
+    let (json, text) = pair.plan(&[&[(1, None)]]);
+    assert!(json["start"].is_null() && json["claim"] == 0 && json["witness"]["location"] == "s3://b/p", "{json}");
+    let parts = ["witness s3://b/p at http://store", "may have gone on alone", "witness claim", "recover save"];
+    let places = parts.map(|part| text.find(part));
+    assert!(places[0].is_some() && places.is_sorted() && !text.contains("Nothing is lost"), "{text}");
+
+    let (json, text) = pair.plan(&[&[(1, None)], &[]]);
+    assert!(json["start"]["is_lossless"] == true && json["claim"].is_null() && !text.contains("claim"), "{text}");
+}
+
+#[test]
+fn a_new_cluster_is_not_said_to_have_the_writes_of_a_log_that_cannot_be_read_c283() {
+    let (disk, dirs) = three_nodes([&[1], &[1, 1], &[1]]);
+    disk.open(&dirs[1].join("log-0000000000000001")).and_then(|file| file.write_at(0, b"x")).expect("it is there");
+    let text = plan_on(&disk, &dirs[..2]).expect("one can be read").to_string();
+    assert!(text.contains("Use /node-0") && !text.contains("every committed write"), "{text}");
+}
+
+#[test]
+fn the_member_that_has_gone_on_alone_outranks_a_longer_log_and_both_are_started_c283() {
+    let pair = Pairings::new();
+    let (json, text) = pair.plan(&[&[(1, None); 4], &[(2, Some(&pair.alone[1])), (2, None)]]);
+    assert!(json["use"] == "/node-1" && json["start"]["first"] == json!([0, 1]), "{json}");
+    assert!(text.contains("node 1 has gone on alone") && text.contains("Start the nodes that were found"), "{text}");
+    assert!(text.contains("recover save /node-0 discarded-1.snap --keep-witness"), "{text}");
+}
+
+#[test]
+fn the_directory_of_a_demoted_member_may_lack_writes_c283() {
+    let pair = Pairings::new();
+    let (json, text) = pair.plan(&[&[(2, Some(&pair.alone[1]))]]);
+    assert!(json["start"].is_null() && json["claim"].is_null() && json["witness"]["alone"] == 1, "{json}");
+    assert!(text.contains("only on its own disk") && text.contains("only the lost nodes had are gone"), "{text}");
+}
+
+/// A bucket that is rolled back lets both members win the ticket.
+#[test]
+fn two_members_that_have_both_gone_on_alone_have_forked_c283() {
+    let pair = Pairings::new();
+    let (json, text) = pair.plan(&[&[(2, Some(&pair.alone[0])), (2, None)], &[(3, Some(&pair.alone[1]))]]);
+    assert!(json["start"].is_null() && text.contains("The histories have forked"), "{text}");
 }

@@ -31,6 +31,7 @@ impl LoadedState {
         let mut source = beginning.write(directory.disk(), (header, store), taker, boot, directory.path())?;
         directory.sync()?;
         (source.cluster, source.position) = (header.cluster(), header.position);
-        Ok(RestoredNode { source, cluster: beginning.identity.cluster, origin: Origin::Backup })
+        let drops_witness = header.configuration.as_ref().is_some_and(|old| old.pairing.witness.is_some());
+        Ok(RestoredNode { source, cluster: beginning.identity.cluster, origin: Origin::Backup, drops_witness })
     }
 }

@@ -16,6 +16,8 @@ pub struct RestoredNode {
     /// The provisional id of the cluster that the node will form. The id is the same on all initial members.
     pub cluster: ClusterId,
     pub origin: Origin,
+    /// The backup's cluster had a witness, which a new cluster does not inherit.
+    pub drops_witness: bool,
 }
 
 /// The kind of file that was restored.
@@ -56,7 +58,7 @@ impl RestoredNode {
     fn as_of(&self, file: &Summary, origin: &Origin, chosen: &Chosen) -> RestoredNode {
         let mut source = Summary { cluster: file.cluster, ..self.source };
         source.position.id.index = chosen.revision;
-        RestoredNode { source, cluster: self.cluster, origin: origin.clone() }
+        RestoredNode { source, origin: origin.clone(), ..*self }
     }
 
     pub fn json(&self) -> Value {
@@ -65,6 +67,9 @@ impl RestoredNode {
             "ok": true, "cluster": format!("{:016x}", self.cluster.0), "from_cluster": format!("{:016x}", cluster.0),
             "revision": position.id.index.0, "keys": keys, "sessions": sessions,
         });
+        if self.drops_witness {
+            object["drops_witness"] = json!(true);
+        }
         match &self.origin {
             Origin::Backup | Origin::DataDirectory => {}
             Origin::Survivor(log) => object["without_majority"] = json!({ "log_entries": log.entries }),
@@ -123,6 +128,9 @@ impl fmt::Display for RestoredNode {
             cluster.0,
             self.cluster.0 >> 48
         )?;
+        if self.drops_witness {
+            write!(f, ". It has no witness until you run `raftkv witness set`")?;
+        }
         match self.origin {
             Origin::Survivor(LogTail { entries, .. }) => write!(
                 f,

@@ -14,7 +14,10 @@ use datadir::restore::past::PastKeys;
 use datadir::restore::{self, etcd, NewNode, RestoreError, Source};
 use datadir::{inspect, recover};
 use notation::Point;
+use raftkv::runtime::close_epochs;
 use raftkv::system;
+use s3::witness::Access;
+use s3::InstanceRole;
 use storage::snapshot;
 
 use crate::refuse;
@@ -101,7 +104,35 @@ pub(crate) enum RecoverVerb {
         /// Omit the writes after this revision or time, such as 14:05 [default: the node's last revision]
         #[arg(long, value_name = "WHEN")]
         until: Option<Point>,
+        #[command(flatten)]
+        witness: WitnessArgs,
     },
+}
+
+/// The access to the witness of a pair, which `recover save` closes.
+#[derive(clap::Args)]
+pub(crate) struct WitnessArgs {
+    /// For a pair: do not close its witness, because the old cluster is to go on
+    #[arg(long)]
+    keep_witness: bool,
+    /// For a pair: the file with the key for its witness [default: the AWS_ variables and files]
+    #[arg(long, env = "RAFTKV_WITNESS_CREDENTIALS", value_name = "FILE")]
+    witness_credentials: Option<PathBuf>,
+    /// For a pair: without other credentials, ask the metadata service for the role of this machine or container
+    #[arg(long)]
+    witness_instance_role: bool,
+}
+
+impl WitnessArgs {
+    /// Closes the witness of a saved pair, unless it is to be kept.
+    fn close(&self, saved: recover::Saved) -> recover::Saved {
+        if self.keep_witness {
+            return saved;
+        }
+        let role = if self.witness_instance_role { InstanceRole::Used } else { InstanceRole::Ignored };
+        let access = Access { credentials_file: self.witness_credentials.clone(), role };
+        saved.with_witness_closed(|epochs| close_epochs(epochs, &access))
+    }
 }
 
 pub(crate) const SNAPSHOT_EXAMPLES: &str = "\
@@ -132,7 +163,9 @@ const RECOVER_SAVE_EXAMPLES: &str = "\
 Examples:
   raftkv recover save d1 last.snap   save node 1's state
   raftkv recover save d1 last.snap --until 9000
-                                     without the writes after revision 9000";
+                                     without the writes after revision 9000
+For two nodes with a witness, this also closes the witness, so that the other
+node does not begin to lead alone. In a drill on a copy, add --keep-witness.";
 
 const SAVE_EXAMPLES: &str = "\
 Examples:
@@ -323,12 +356,14 @@ pub(crate) fn recover(verb: &RecoverVerb, globals: &cli::Globals) -> ExitCode {
             true => plan.json().to_string(),
             false => plan.to_string(),
         }),
-        RecoverVerb::Save { dir, file, until } => {
+        RecoverVerb::Save { dir, file, until, witness } => {
             let boot = system::random().unwrap_or_default();
-            recover::save(dir, file, until.as_ref(), boot).map(|saved| match as_json {
-                true => saved.json().to_string(),
-                false => saved.to_string(),
-            })
+            recover::save(dir, file, until.as_ref(), boot).map(|saved| witness.close(saved)).map(
+                |saved| match as_json {
+                    true => saved.json().to_string(),
+                    false => saved.to_string(),
+                },
+            )
         }
     };
     said.map_or_else(

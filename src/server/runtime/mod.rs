@@ -73,6 +73,7 @@ pub use s3::witness::Access as WitnessAccess;
 pub use s3::InstanceRole;
 use storage::snapshot::Taker;
 
+pub use self::witness::close_epochs;
 use crate::logging;
 use crate::net::accept::Listeners;
 use crate::net::listen::{joined, listen};

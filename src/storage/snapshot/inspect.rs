@@ -6,6 +6,7 @@ use std::path::Path;
 
 use base::disk::Disk;
 use kv::snapshot::Header;
+use protocol::pair::Witness;
 use protocol::timeline::STAMPS_LEVEL;
 use protocol::LogTime;
 use serde_json::{json, Value};
@@ -38,6 +39,19 @@ pub fn verify(file: &Path) -> Result<Report, SnapshotError> {
 /// Reads and checks a whole stream. `name` is used in error messages.
 pub fn verify_stream(stream: impl Read, name: &Path) -> Result<Report, SnapshotError> {
     backup_file::verify_stream(stream, name, |_| Ok(())).map(Report::of)
+}
+
+/// Names a witness that was read from a file, on one line.
+pub fn witness_name(witness: &Witness) -> String {
+    format!("{} at {}", location(witness), witness.endpoint).replace(char::is_control, "?")
+}
+
+pub fn witness_json(witness: &Witness) -> Value {
+    json!({ "location": location(witness), "endpoint": witness.endpoint, "region": witness.region })
+}
+
+fn location(witness: &Witness) -> String {
+    format!("s3://{}/{}", witness.bucket, witness.prefix).trim_end_matches('/').to_owned()
 }
 
 pub(super) fn inspect_on(disk: &Disk, file: &Path) -> Result<Report, SnapshotError> {
@@ -80,6 +94,10 @@ impl Report {
         self.log.map_or(self.summary.position, |log| log.last).log_time
     }
 
+    fn witness(&self) -> Option<&Witness> {
+        self.header.configuration.as_ref()?.pairing.witness.as_ref()
+    }
+
     pub fn json(&self) -> Value {
         let Summary { cluster, position, bytes, keys, sessions, hash } = &self.summary;
         json!({
@@ -92,6 +110,7 @@ impl Report {
             "chain": format!("{:016x}", position.chain.0),
             "log_time_ms": position.log_time.0,
             "members": self.header.members().iter().map(|member| member.id.0).collect::<Vec<_>>(),
+            "witness": self.witness().map(witness_json),
             "keys": keys,
             "sessions": sessions,
             "bytes": bytes,
@@ -106,6 +125,9 @@ impl fmt::Display for Report {
         let Summary { cluster, position, bytes, keys, sessions, hash } = &self.summary;
         let members: Vec<String> = self.header.members().iter().map(|member| member.id.to_string()).collect();
         writeln!(f, "cluster      {:016x}, members {}", cluster.0, members.join(" "))?;
+        if let Some(witness) = self.witness() {
+            writeln!(f, "witness      {}", witness_name(witness))?;
+        }
         writeln!(f, "taken by     node {}, incarnation {:016x}", self.header.node, self.header.incarnation.0)?;
         writeln!(f, "position     index {}, term {}", position.id.index, position.id.term)?;
         writeln!(f, "chain        {:016x}", position.chain.0)?;

@@ -53,7 +53,7 @@ pub use fallback::ReadBack;
 pub use foreign::{
     is_continuation, ForeignChange, ForeignKey, ForeignOutline, ForeignState, ForeignVersion, ForeignWriter,
 };
-pub use inspect::{inspect, verify, verify_stream, Report};
+pub use inspect::{inspect, verify, verify_stream, witness_json, witness_name, Report};
 pub use loader::{in_turn, RunBoth, SnapshotLoader};
 pub use offline::{keep_only, load, load_within, newest_damaged, restored_member, write, write_into, Loaded, Newest};
 pub use past::{Past, Rewound};

@@ -12,7 +12,7 @@ use kv::snapshot::{fold, Damaged, Header, Piece, Reason};
 use kv::{provisional, Restored, Store};
 use protocol::format::{ClusterIdentity, Member};
 use protocol::member_list::BackupMark;
-use protocol::pair::Composition;
+use protocol::pair::{Composition, WITNESS_LEVEL};
 use protocol::{Chain, ClusterId, Entry, EntryId, Incarnation, Index, Position, Term};
 
 use super::backup_file::{self, Part, Verified};
@@ -72,6 +72,16 @@ impl RestorePoint {
         RestorePoint { identity: ClusterIdentity { cluster, members }, position, configuration: None }
     }
 
+    /// The feature level that a new cluster needs for a state of this level. It has no witness, and that level changes
+    /// nothing in the state.
+    pub fn level(of_state: u32) -> u32 {
+        if of_state == WITNESS_LEVEL {
+            WITNESS_LEVEL - 1
+        } else {
+            of_state
+        }
+    }
+
     /// Like [`Backup::write`] for a new cluster, but from a state in memory, so that the disk needs space for only one
     /// copy. The file is read back.
     pub fn write(
@@ -93,6 +103,7 @@ impl RestorePoint {
         let mut features = source.features;
         if position.id.index != source.position.id.index {
             features.history = features.history.map(|bounds| bounds.restarted_at(position.id.index, position.log_time));
+            features.level = RestorePoint::level(features.level);
         }
         Header { node, incarnation, boot, position, identity, configuration, features, users: source.users.clone() }
     }

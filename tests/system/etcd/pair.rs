@@ -1,5 +1,6 @@
 //! A witness under etcd's flags, whose deployer knows nothing of it.
 
+use protocol::pair::WITNESS_LEVEL;
 use serde_json::{json, Value};
 use support::bucket::FakeStore;
 
@@ -68,4 +69,36 @@ fn a_deployer_adds_and_removes_members_and_two_of_them_fail_over_c386() {
     let second = members.iter().find(|member| member["name"] == "m1").expect("it is listed");
     gateway.call("cluster/member/remove", json!({ "ID": second["ID"] }));
     assert_eq!(gateway.call("kv/range", json!({ "key": b64(b"alone") }))["kvs"][0]["value"], b64(b"2"));
+}
+
+#[test]
+fn a_forced_member_closes_the_witness_and_has_none_afterwards_c137() {
+    let store = FakeStore::start(BUCKET);
+    let mut deployed = Deployed::prepare("etcd-pair-forced", 2);
+    std::fs::write(deployed.path("key"), credentials("test")).expect("a file for the key");
+    deployed.start_plain("RAFTKV_WITNESS_CREDENTIALS=key");
+    let first = deployed.cluster.ports.etcd(0);
+    let set = ["witness", "set", LOCATION, "--s3-endpoint", &store.endpoint(), "--region=here", "--timeout=30s"];
+    succeeded(&deployed.cluster.cli_at(&first, &set));
+    wait_until(LONG, "the pair fails over", || fails_over(&first));
+    let put = json!({ "key": b64(b"key"), "value": b64(b"1") });
+    Gateway::connect(&deployed.cluster, 0).call("kv/put", put.clone());
+    deployed.cluster.kill(0);
+    let mut gateway = Gateway::connect(&deployed.cluster, 1);
+    wait_until(LONG, "the survivor serves", || gateway.try_call("kv/put", put.clone()).is_ok());
+    deployed.cluster.kill(1);
+
+    let flags = deployed.flags(0, ["http"; 2]);
+    deployed.start(0, &format!("{flags} --force-new-cluster RAFTKV_WITNESS_CREDENTIALS=key"));
+    deployed.wait_until_ready(0);
+    deployed.wait_for_line(0, &format!("--force-new-cluster: closed the witness {LOCATION}"));
+    deployed.wait_for_line(0, "--force-new-cluster: the other member has the witness's ticket");
+    assert_eq!(store.objects().keys().filter(|name| name.contains("/ticket-")).count(), 2);
+    assert_eq!(Gateway::connect(&deployed.cluster, 0).call("kv/range", json!({ "key": b64(b"key") }))["count"], "1");
+
+    let file = deployed.path("forced.snap").display().to_string();
+    succeeded(&deployed.cluster.cli_at(&first, &["snapshot", "save", &file]));
+    let state = storage::snapshot::load(&base::disk::Disk::real(), file.as_ref()).expect("it is intact");
+    let configuration = state.configuration.expect("the level is recorded");
+    assert!(configuration.level < WITNESS_LEVEL && configuration.pairing == Default::default(), "{configuration:?}");
 }

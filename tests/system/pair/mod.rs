@@ -2,6 +2,7 @@
 
 mod commands;
 mod failover;
+mod recovery;
 
 use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;

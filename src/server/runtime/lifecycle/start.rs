@@ -4,6 +4,7 @@ use base::disk::Disk;
 use base::{exit, limits};
 use datadir::data_directory::{is_log_or_meta, DataDirectory, FormerIdentity};
 use datadir::enrol::{self, Place};
+use datadir::recover::Epochs;
 use datadir::{layout, restore};
 use engine::node::enrolment;
 use engine::node::startup::{self, Storage, StorageError};
@@ -52,7 +53,8 @@ fn find_place(config: &mut Config) -> Result<Option<Place>, StartError> {
     if *dir != member.data_dir && !dir.exists() {
         layout::create(&member.data_dir, |dir| enrol::store_intent(&disk, dir, &flags))?;
     }
-    let place = enrol::prepare(&disk, dir, &flags, &mut system::random)?;
+    let close = |epochs: &Epochs| crate::runtime::close_epochs(epochs, &config.witness_access);
+    let place = enrol::prepare(&disk, dir, &flags, &mut system::random, &close)?;
     (config.id, config.members, config.join) = (place.id, place.members.clone(), place.dials.clone());
     Ok(Some(place))
 }

@@ -8,6 +8,7 @@
 //! ```
 
 mod check;
+mod closing;
 mod trial;
 
 use std::io;
@@ -21,6 +22,7 @@ use s3::witness::{Access, Store};
 
 use self::check::Checks;
 pub(super) use self::check::Reach;
+pub use self::closing::close_epochs;
 use self::trial::Trials;
 use crate::logging::lock;
 use crate::runtime::plumbing::errands::Errands;
@@ -82,21 +84,7 @@ impl WitnessThreads {
     }
 
     fn attempt(&self, witness: &Witness, action: BucketAction) -> Result<BucketAnswer, s3::Error> {
-        let store = self.store(witness)?;
-        Ok(match action {
-            BucketAction::Create(object, holder) => {
-                let is_created = store.create(&object.name(witness.id), holder.to_string().as_bytes())?;
-                if is_created {
-                    BucketAnswer::Created
-                } else {
-                    BucketAnswer::Exists
-                }
-            }
-            BucketAction::Read(object) => {
-                let contents = store.read(&object.name(witness.id))?;
-                contents.map_or(BucketAnswer::Absent, |contents| BucketAnswer::Found(Holder::of(&contents)))
-            }
-        })
+        attempt(&*self.store(witness)?, witness.id, action)
     }
 
     /// All threads share one client for a place. The checks thus keep the connection and the login of a claim fresh.
@@ -113,4 +101,22 @@ impl WitnessThreads {
         stores.push((place, store.clone()));
         Ok(store)
     }
+}
+
+/// Makes one attempt at an action on the objects of the witness with this id.
+fn attempt(store: &Store, id: u64, action: BucketAction) -> Result<BucketAnswer, s3::Error> {
+    Ok(match action {
+        BucketAction::Create(object, holder) => {
+            let is_created = store.create(&object.name(id), holder.to_string().as_bytes())?;
+            if is_created {
+                BucketAnswer::Created
+            } else {
+                BucketAnswer::Exists
+            }
+        }
+        BucketAction::Read(object) => {
+            let contents = store.read(&object.name(id))?;
+            contents.map_or(BucketAnswer::Absent, |contents| BucketAnswer::Found(Holder::of(&contents)))
+        }
+    })
 }

@@ -6,6 +6,7 @@ use base::exit::StartError;
 use base::time::Span;
 use datadir::data_directory::{DataDirectory, FormerIdentity};
 use datadir::enrol::{self, Place};
+use datadir::recover::Epochs;
 use engine::node::enrolment;
 use engine::node::startup::Storage;
 use engine::replica::{Enrolment, Mark, Settings, Stop};
@@ -27,7 +28,8 @@ impl Node {
     /// Decides who the starting node is, if it has flags.
     pub fn enrol(&mut self) -> Result<Option<Place>, StartError> {
         let Some(flags) = &self.flags else { return Ok(None) };
-        enrol::prepare(&self.files(), dir(), flags, &mut || Ok(self.random.next())).map(Some)
+        let close = |epochs: &Epochs| epochs.close(&mut |_| Err("the deployment has no bucket".to_owned()));
+        enrol::prepare(&self.files(), dir(), flags, &mut || Ok(self.random.next()), &close).map(Some)
     }
 
     /// Opens the node's files, and sets them aside if they are damaged and another node may have a copy.

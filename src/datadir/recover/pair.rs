@@ -1,0 +1,86 @@
+//! The part of a recovery plan that is about two voters and a witness.
+//!
+//! Both members of an armed pair have every acknowledged write only until one of them goes on alone, and the other's
+//! files do not show that. Only the witness knows, so the plan sends the operator to `witness claim`, which asks it.
+
+use std::fmt;
+
+use protocol::pair::Witness;
+use protocol::NodeId;
+use serde_json::{json, Value};
+use storage::snapshot::{witness_json, witness_name};
+
+use super::survivor::Survivor;
+
+/// The pairing in the newest configuration of the chosen directory.
+#[derive(Debug)]
+pub(super) struct Pair {
+    witness: Witness,
+    epoch: u64,
+    is_armed: bool,
+    /// The sole voter, and the member that it has demoted.
+    alone: Option<(NodeId, NodeId)>,
+    /// The demoted member, if its directory is present and it would start with that.
+    pub(super) returning: Option<NodeId>,
+}
+
+impl Pair {
+    /// Returns `None` if the cluster has no witness. `accepted` has the directories that no other one would refuse.
+    pub(super) fn of<'a>(best: &Survivor, mut accepted: impl Iterator<Item = &'a Survivor>) -> Option<Pair> {
+        let configuration = best.changed()?;
+        let pairing = &configuration.pairing;
+        let demoted = pairing.demoted.and_then(|node| configuration.member(node));
+        let returning = demoted.filter(|member| accepted.any(|one| one.is(member) && one.last_at_start().is_some()));
+        let sole_voter = configuration.voters.first().filter(|_| configuration.voters.len() == 1);
+        Some(Pair {
+            witness: pairing.witness.clone()?,
+            epoch: pairing.epoch,
+            is_armed: pairing.is_armed,
+            alone: sole_voter.map(|voter| voter.id).zip(pairing.demoted),
+            returning: returning.map(|member| member.id),
+        })
+    }
+
+    /// The node whose claim would avoid a new cluster, out of the voters that can start.
+    pub(super) fn claimant(&self, present: &[NodeId]) -> Option<NodeId> {
+        present.first().copied().filter(|_| self.is_armed && present.len() == 1)
+    }
+
+    pub(super) fn json(&self) -> Value {
+        let mut object = witness_json(&self.witness);
+        object["epoch"] = json!(self.epoch);
+        object["is_armed"] = json!(self.is_armed);
+        object["alone"] = json!(self.alone.map(|(voter, _)| voter.0));
+        object
+    }
+
+    pub(super) fn heading(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "witness {}", witness_name(&self.witness))?;
+        match self.alone {
+            Some((voter, demoted)) => writeln!(f, "node {voter} has gone on alone, and node {demoted} has no vote"),
+            None => Ok(()),
+        }
+    }
+
+    /// Follows the advice to start the nodes.
+    pub(super) fn after_restart(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Some((voter, demoted)) = self.alone else { return Ok(()) };
+        write!(f, "\nNode {voter} leads once it has reached the witness or node {demoted}. If it can reach")?;
+        write!(f, "\nneither, and its directory is no older copy, run `raftkv witness claim` there.")
+    }
+
+    /// Precedes the advice to create a new cluster.
+    pub(super) fn before_new_cluster(&self, claimant: Option<NodeId>, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some((voter, _)) = self.alone {
+            return writeln!(f, "\nThe writes that node {voter} has acknowledged alone may be only on its own disk.");
+        }
+        if self.is_armed {
+            writeln!(f, "\nThe other member may have gone on alone, and acknowledged writes that only it")?;
+            writeln!(f, "has. Only the witness knows that.")?;
+        }
+        let Some(node) = claimant else { return Ok(()) };
+        writeln!(f, "If the directory of node {node} is no older copy, first start that node, and run")?;
+        writeln!(f, "`raftkv witness claim` there. If that succeeds, no write is lost, and you are")?;
+        writeln!(f, "done. If it fails and the other member is gone, stop the node and go on here.")
+    }
+}
