@@ -42,7 +42,7 @@ impl Http {
             return Err(Error::usage(format!("{} has no CA certificates; AWS_CA_BUNDLE names others", files[0])));
         }
         // The message does not quote the variable, which may have a password.
-        let invalid = || Error::usage("HTTPS_PROXY is not http://HOST:PORT or https://HOST:PORT".to_owned());
+        let invalid = || Error::usage("HTTPS_PROXY is not http://HOST:PORT or https://HOST:PORT");
         let proxy = in_either_case("HTTPS_PROXY").map(|url| proxy(&url).ok_or_else(invalid)).transpose()?;
         let exceptions = in_either_case("NO_PROXY").unwrap_or_default();
         Ok(Http { direct: agent(&certificates, None), proxied: agent(&certificates, proxy), exceptions })
