@@ -211,3 +211,46 @@ tests:
       - expr: count by (job) (ALERTS{alertname="RaftkvProblem", alertstate="firing"})
         eval_time: 10m
         exp_samples: [{labels: '{job="raftkv-faulty"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'raftkv_problem{job="raftkv-healthy",kind="alone"}', values: 0+0x9 1}
+      - {series: 'raftkv_problem{job="raftkv-faulty",kind="alone"}', values: 1+0x10}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftkvPairAlone", alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{job="raftkv-faulty"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'raftkv_problem{job="raftkv-healthy",kind="witness_unusable"}', values: 0+0x9 1}
+      - {series: 'raftkv_problem{job="raftkv-faulty",kind="witness_unusable"}', values: 1+0x10}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftkvWitnessUnusable", alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{job="raftkv-faulty"}', value: 1}]
+  # Only the follower of the faulty pair cannot take over.
+  - interval: 1m
+    input_series:
+      - {series: 'raftkv_failures_tolerated{job="raftkv-healthy",instance="leader"}', values: 1+0x10}
+      - {series: 'raftkv_is_pair_member{job="raftkv-healthy",instance="leader"}', values: 1+0x10}
+      - {series: 'raftkv_is_leader{job="raftkv-healthy",instance="leader"}', values: 1+0x10}
+      - {series: 'raftkv_voters{job="raftkv-healthy",instance="leader"}', values: 2+0x10}
+      - {series: 'raftkv_failures_tolerated{job="raftkv-healthy",instance="standby"}', values: 0+0x10}
+      - {series: 'raftkv_is_pair_member{job="raftkv-healthy",instance="standby"}', values: 0+0x10}
+      - {series: 'raftkv_is_leader{job="raftkv-healthy",instance="standby"}', values: 0+0x10}
+      - {series: 'raftkv_voters{job="raftkv-healthy",instance="standby"}', values: 2+0x10}
+      - {series: 'raftkv_failures_tolerated{job="raftkv-no-witness",instance="leader"}', values: 0+0x10}
+      - {series: 'raftkv_is_pair_member{job="raftkv-no-witness",instance="leader"}', values: 0+0x10}
+      - {series: 'raftkv_is_leader{job="raftkv-no-witness",instance="leader"}', values: 1+0x10}
+      - {series: 'raftkv_voters{job="raftkv-no-witness",instance="leader"}', values: 2+0x10}
+      - {series: 'raftkv_failures_tolerated{job="raftkv-faulty",instance="leader"}', values: 1+0x10}
+      - {series: 'raftkv_is_pair_member{job="raftkv-faulty",instance="leader"}', values: 1+0x10}
+      - {series: 'raftkv_is_leader{job="raftkv-faulty",instance="leader"}', values: 1+0x10}
+      - {series: 'raftkv_voters{job="raftkv-faulty",instance="leader"}', values: 2+0x10}
+      - {series: 'raftkv_failures_tolerated{job="raftkv-faulty",instance="follower"}', values: 0+0x10}
+      - {series: 'raftkv_is_pair_member{job="raftkv-faulty",instance="follower"}', values: 1+0x10}
+      - {series: 'raftkv_is_leader{job="raftkv-faulty",instance="follower"}', values: 0+0x10}
+      - {series: 'raftkv_voters{job="raftkv-faulty",instance="follower"}', values: 2+0x10}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="RaftkvNoFailureTolerated", alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{job="raftkv-faulty"}', value: 1}]

@@ -34,12 +34,27 @@ groups:
           summary: "{{ $labels.instance }} does not reach every member of {{ $labels.job }}."
           description: "`raftkv status` names the members. Check the network and the peer addresses."
       - alert: RaftkvNoFailureTolerated
-        expr: raftkv_failures_tolerated == 0 and raftkv_is_leader == 1 and raftkv_voters >= 3
+        # A member of a pair knows only whether it could take over itself, so both count.
+        expr: raftkv_failures_tolerated == 0 and (raftkv_is_leader == 1 and raftkv_voters >= 3 or raftkv_is_pair_member == 1)
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} will stop accepting writes if one more voter fails."
-          description: "Do not stop another node. `raftkv status` names the missing or stalled voters."
+          description: "Do not stop another node. `raftkv status` names the missing or stalled voters, or says why a pair does not fail over."
+      - alert: RaftkvPairAlone
+        expr: raftkv_problem{kind="alone"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has gone on alone, so new writes of {{ $labels.job }} are on one disk."
+          description: "Do not stop it. Start the other node, or repair the link to it. That node gets its vote back by itself."
+      - alert: RaftkvWitnessUnusable
+        expr: raftkv_problem{kind="witness_unusable"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use the witness of {{ $labels.job }}, so it could not take over."
+          description: "`raftkv status` gives the store's answer. Repair the node's key or the store, or run `raftkv witness set` for another."
       - alert: RaftkvNodeNotReady
         expr: raftkv_ready == 0
         for: 1m

@@ -19,6 +19,9 @@ pub struct Overview {
     pub problems: Vec<Problem>,
     /// How many more voters may fail, or `None` if no majority is available.
     pub failures_tolerated: Option<usize>,
+    /// The line about the witness, as `raftkv status` prints it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub witness: Option<String>,
     pub nodes: Vec<NodeOverview>,
     /// The failures of nodes and links. Unlike the events of a node, each list replaces the previous one.
     pub outages: Vec<Event>,

@@ -8,7 +8,8 @@ use protocol::reply::{MemberStatus, NodeStatus, Role};
 
 use crate::advice::Advice;
 use crate::finding::named;
-use crate::{impaired_counter, peers_difference, Finding, Kind, Peer};
+use crate::voters::voters_of;
+use crate::{impaired_counter, pair, peers_difference, Finding, Kind, Peer};
 
 /// The number of entries that a healthy node may lag. Some lag is normal, because the nodes are not polled at the same moment.
 const BEHIND_MAX: u64 = 10_000;
@@ -88,7 +89,12 @@ impl Node {
 /// cluster is healthy.
 pub fn judge(nodes: &[Node]) -> Vec<Finding> {
     let statuses: Vec<&NodeStatus> = nodes.iter().filter_map(|node| node.status.as_ref()).collect();
-    let mut findings: Vec<Finding> = leaderless(nodes, &statuses).into_iter().chain(lost_majority(&statuses)).collect();
+    let waits = pair::waits(&statuses);
+    let mut findings: Vec<Finding> = match leaderless(nodes, &statuses) {
+        // A member of a pair needs no majority, and knows best what it waits for.
+        Some(_) if !waits.is_empty() => waits,
+        general => general.into_iter().chain(lost_majority(&statuses)).collect(),
+    };
     findings.extend(silent(nodes, &statuses).into_iter().chain(differing_peers(&statuses)));
     findings.extend(best_log(&statuses).into_iter().chain(stopped_writes(&statuses)));
     for status in &statuses {
@@ -116,6 +122,7 @@ pub fn judge(nodes: &[Node]) -> Vec<Finding> {
     if findings.is_empty() && !statuses.iter().copied().any(is_formed) {
         findings.push(Finding::new(Kind::NotFormed, "the cluster is not formed yet"));
     }
+    findings.extend(pair::unconfirmed(nodes, &findings));
     findings.extend(settings(&statuses).into_iter().chain(flagged(&statuses)));
     findings.extend(crate::revocations::differences(&statuses));
     findings.extend(stale_archives(nodes, &statuses));
@@ -194,7 +201,8 @@ fn is_explained(own: &Finding, status: &NodeStatus, nodes: &[Node], known: &[Fin
         _ if advice == Some(Advice::Recover) => false,
         // Drop the advice to replace a member, because a replacement needs a majority.
         _ if has(Kind::MajorityLost) && advice == Some(Advice::ReplaceMember) => true,
-        Kind::NoLeader => has(Kind::NoLeader),
+        // The advice of a pair's member is either listed already, or wrong because the other member leads.
+        Kind::NoLeader => has(Kind::NoLeader) || pair::is_wait(own),
         Kind::NotConnected => {
             let others = status.members.iter().filter(|member| member.id != status.id);
             let missing = Vec::from_iter(others.filter(|member| !member.connected));
@@ -292,12 +300,12 @@ fn differing_peers(statuses: &[&NodeStatus]) -> Option<Finding> {
 }
 
 fn lost_majority(statuses: &[&NodeStatus]) -> Option<Finding> {
-    let members = &statuses.iter().find(|status| is_formed(status))?.members;
+    let voters = voters_of(statuses.iter().find(|status| is_formed(status))?);
     let lacks_data =
         |status: &NodeStatus| !is_formed(status) && status.counters.iter().all(|(name, _)| name != RESTORED_COUNTER);
-    let is_empty = |member: &&MemberStatus| statuses.iter().any(|status| status.id == member.id && lacks_data(status));
-    let empty: Vec<u32> = members.iter().filter(is_empty).map(|member| member.id.0).collect();
-    let is_lost = !empty.is_empty() && 2 * empty.len() >= members.len();
+    let is_empty = |voter: &u32| statuses.iter().any(|status| status.id.0 == *voter && lacks_data(status));
+    let empty: Vec<u32> = voters.iter().copied().filter(is_empty).collect();
+    let is_lost = !empty.is_empty() && 2 * empty.len() >= voters.len();
     (is_lost && statuses.iter().all(|status| status.role != Role::Leader)).then(|| {
         let text = format!(
             "no majority has data: the data directories of {} are empty. Mount their volumes; if those are lost, `raftkv recover` \
@@ -344,10 +352,17 @@ fn leaderless(nodes: &[Node], statuses: &[&NodeStatus]) -> Option<Finding> {
     if is_led || !statuses.iter().copied().any(is_formed) {
         return None;
     }
-    let members = statuses.iter().map(|status| status.members.len()).max().unwrap_or(0).max(1);
-    let (answer, quorum) = (statuses.len(), members / 2 + 1);
+    // A node without a cluster lists its `peers`, and does not know which of them vote.
+    let fullest = statuses.iter().max_by_key(|status| (is_formed(status), status.members.len()))?;
+    let voters = voters_of(fullest);
+    let is_learner =
+        |id: protocol::NodeId| fullest.members.iter().any(|member| member.id == id) && !voters.contains(&id.0);
+    let answer = statuses.iter().filter(|status| !is_learner(status.id)).count();
+    let noun = if voters.len() < fullest.members.len() { "voters" } else { "nodes" };
+    let count = voters.len().max(1);
+    let quorum = count / 2 + 1;
     let text = match statuses.iter().find_map(|status| status.leader) {
-        _ if answer < quorum => format!("no leader: {answer} of {members} nodes answered, a quorum is {quorum}"),
+        _ if answer < quorum => format!("no leader: {answer} of {count} {noun} answered, a quorum is {quorum}"),
         Some(leader) => format!("no leader answers; the other nodes follow node {leader}"),
         None => "no leader".to_owned(),
     };

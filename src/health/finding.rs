@@ -37,6 +37,8 @@ kinds! {
     ShortCopy = "short_copy";
     /// A node refuses all changes while it leads, for a move back to etcd.
     Frozen = "frozen";
+    /// One member of a pair has gone on without the other, so new writes are on one disk.
+    Alone = "alone";
     /// A node denies this client access.
     Denied = "denied";
     /// A node answers neither this client nor the other nodes.
@@ -57,6 +59,10 @@ kinds! {
     Replacement = "replacement";
     /// A node lags behind the leader, or is waiting to become a voter.
     CatchingUp = "catching_up";
+    /// A member of a pair cannot use the witness.
+    WitnessUnusable = "witness_unusable";
+    /// A member of a pair could not go on alone for another reason, or has not checked that yet.
+    NoFailover = "no_failover";
     /// A node is stopping.
     Stopping = "stopping";
     /// Client requests are paused: too many bytes are uncommitted, the queue of writes to forward is full, or many writes wait for memory.
@@ -175,6 +181,11 @@ impl Kind {
     fn remedy(self) -> Option<&'static str> {
         Some(match self {
             Kind::Frozen => "finish `raftkv move back`, or end the freeze with `raftkv move cancel`",
+            Kind::Alone => "keep both running, and that node gets its vote back once it has stayed in sync",
+            Kind::WitnessUnusable => {
+                "repair the key or the store, as its server log says, or choose another with `raftkv witness set`"
+            }
+            Kind::NoFailover => "that passes by itself while both nodes work; if it lasts, repeat `raftkv witness set`",
             Kind::Down => "start each node, or check its server log",
             Kind::Stalled => "check its disk and its free space, and stop no other node meanwhile",
             Kind::NotConnected => "check the network and the peer addresses",
@@ -201,6 +212,7 @@ impl Kind {
     pub(crate) fn remedy_in_freeze(self) -> Option<&'static str> {
         match self {
             Kind::StateFull => Some("raise the limit: state-bytes-max if it is set, else the memory of all nodes"),
+            Kind::NoFailover => Some("the pair fails over again once the freeze has ended"),
             Kind::OpenToEveryone => Some("unless the whole network is trusted, require TLS"),
             _ => None,
         }
@@ -290,14 +302,18 @@ impl Finding {
 
     /// Whether a status counter only serves to derive findings.
     pub fn is_carrier(counter: &str) -> bool {
-        counter.starts_with(COUNTER_PREFIX) || crate::Revoked::is_carrier(counter)
+        counter.starts_with(COUNTER_PREFIX)
+            || crate::Revoked::is_carrier(counter)
+            || crate::Side::is_carrier(counter)
+            || counter.starts_with(crate::voters::LEARNER_PREFIX)
     }
 }
 
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // The text for nodes that are down already names them, by address if their ids are unknown.
-        match self.nodes.is_empty() || self.kind == Kind::Down {
+        // The text for nodes that are down already names them, by address if their ids are unknown. So do those
+        // about a pair, which name both members.
+        match self.nodes.is_empty() || self.kind == Kind::Down || self.is_of_pair() {
             true => f.write_str(&self.text),
             false => write!(f, "{}: {}", named(&self.nodes), self.text),
         }

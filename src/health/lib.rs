@@ -6,6 +6,7 @@ mod advice;
 mod cluster;
 mod finding;
 mod freeze;
+mod pair;
 mod peers;
 mod probe;
 mod revocations;
@@ -19,8 +20,9 @@ pub use cluster::{
     QUOTA_COUNTER, RESTORED_COUNTER,
 };
 pub use finding::{named, Finding, Kind, STALLED};
+pub use pair::{Pair, Side, NO_LEADER_IN_PAIR};
 pub use peers::{peer, peers_difference, unheeded_settings, Peer};
 pub use probe::{Probe, Question, Vitals, CANNOT_COMMIT, HEALTHY, NO_LEADER, NO_SPACE};
 pub use revocations::Revoked;
 pub use summary::summarise;
-pub use voters::{impaired_counter, Voters};
+pub use voters::{impaired_counter, learner_counter, Voters};

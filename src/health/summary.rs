@@ -53,6 +53,7 @@ pub fn summarise(findings: &[Finding]) -> Vec<String> {
 /// Whether a finding usually follows from another one, and names no way out by itself.
 fn is_effect(finding: &Finding) -> bool {
     match finding.kind {
+        _ if finding.is_of_pair() => false,
         Kind::NoLeader | Kind::CatchingUp => finding.remedy.is_none(),
         Kind::NotConnected | Kind::Paused => true,
         _ => false,

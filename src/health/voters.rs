@@ -6,7 +6,9 @@ use protocol::members::{MemberState, Members, Vote};
 use protocol::reply::{NodeStatus, Role};
 use protocol::NodeId;
 
-use crate::{Finding, Kind, Node};
+use crate::{Finding, Kind, Node, Side};
+
+pub(crate) const LEARNER_PREFIX: &str = "learner_node_";
 
 /// The voters, and what can be expected of each.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,6 +16,8 @@ pub struct Voters {
     states: BTreeMap<u32, State>,
     /// The pairs of nodes of which the first says that it has no connection with the second.
     broken_links: BTreeSet<(u32, u32)>,
+    /// The witness would let either of two voters go on alone.
+    has_failover: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,17 +33,40 @@ pub fn impaired_counter(node: u32) -> String {
     format!("impaired_node_{node}")
 }
 
+/// The name of the status counter by which a node says that a member has no vote.
+pub fn learner_counter(node: u32) -> String {
+    format!("{LEARNER_PREFIX}{node}")
+}
+
+/// The voters among the members that a node lists. Versions before 0.9.0 name no learners, so all count.
+pub(crate) fn voters_of(status: &NodeStatus) -> Vec<u32> {
+    let votes = |id: &u32| status.counters.iter().all(|(name, _)| *name != learner_counter(*id));
+    status.members.iter().map(|member| member.id.0).filter(votes).collect()
+}
+
 impl Voters {
     /// Determines the voters from the leader's member list. Older versions report an empty list; all their nodes are voters.
     pub fn of(nodes: &[Node], members: &Members) -> Voters {
         let is_old = members.members.is_empty();
         let state = |id: u32| members.members.iter().find(|state| state.member.id.0 == id);
         let votes = |id: &u32| state(*id).map_or(is_old, |state| state.vote == Vote::Has);
+        Voters::judge(nodes, votes, |id| state(id).is_some_and(|state| state.is_connected), is_old)
+    }
+
+    /// Determines the voters from the status of the leader.
+    pub(crate) fn listed_by(leader: &NodeStatus, nodes: &[Node]) -> Voters {
+        let voters = voters_of(leader);
+        let is_connected = |id| leader.members.iter().any(|member| member.id.0 == id && member.connected);
+        Voters::judge(nodes, |id| voters.contains(id), is_connected, false)
+    }
+
+    /// `is_connected` says whether the leader is connected with a node, which is unknown if it `is_old`.
+    fn judge(nodes: &[Node], votes: impl Fn(&u32) -> bool, is_connected: impl Fn(u32) -> bool, is_old: bool) -> Voters {
         let leads = |node: &Node| node.status.as_ref().is_some_and(|status| status.role == Role::Leader);
         let has_leader = nodes.iter().any(leads);
         // A node that answers clients still counts as unavailable while it is not connected to the leader.
         let is_up = |node: &Node| {
-            let is_connected = node.id.and_then(state).is_some_and(|state| state.is_connected);
+            let is_connected = node.id.is_some_and(&is_connected);
             match node.has_cluster() {
                 true => is_connected || leads(node) || !has_leader || is_old,
                 false => is_connected && node.denied.is_some(),
@@ -54,12 +81,14 @@ impl Voters {
         let is_frozen = |status: &NodeStatus| Finding::reported(status).iter().any(|own| own.kind == Kind::Frozen);
         let is_any_thawed = statuses().any(|status| status.cluster.0 != 0 && !is_frozen(status));
         let voter = |node: &Node| {
-            let id = node.id.filter(votes)?;
+            let id = node.id.filter(&votes)?;
             let is_left_frozen = is_any_thawed && node.status.as_ref().is_some_and(is_frozen);
             Some((id, State::of(is_up(node), is_impaired(id) || is_left_frozen)))
         };
         let broken_links = statuses().flat_map(broken_links).collect();
-        Voters { states: nodes.iter().filter_map(voter).collect(), broken_links }
+        let sides = statuses().filter(|status| votes(&status.id.0)).map(|status| Side::of(status)?.takeover_epoch);
+        let has_failover = has_leader && matches!(Vec::from_iter(sides)[..], [Some(one), Some(other)] if one == other);
+        Voters { states: nodes.iter().filter_map(voter).collect(), broken_links, has_failover }
     }
 
     /// The voters as node `own` sees them. It does not know the connections between the others.
@@ -69,15 +98,21 @@ impl Voters {
             (id.0, State::of(state.is_connected || id == own, impaired.contains(&id)))
         };
         let voters = members.members.iter().filter(|state| state.vote == Vote::Has);
-        Voters { states: voters.map(voter).collect(), broken_links: BTreeSet::new() }
+        Voters { states: voters.map(voter).collect(), broken_links: BTreeSet::new(), has_failover: false }
+    }
+
+    /// Counts on the witness, for a member of a pair that could take over. It does not know whether the other could.
+    pub fn with_failover(self) -> Voters {
+        Voters { has_failover: true, ..self }
     }
 
     pub fn ids(&self) -> impl Iterator<Item = u32> + '_ {
         self.states.keys().copied()
     }
 
-    /// Adds or replaces a voter that is available and connected with all others.
+    /// Adds or replaces a voter that is available and connected with all others. It has not checked a witness yet.
     pub fn add(&mut self, id: u32) {
+        self.has_failover = false;
         self.states.insert(id, State::Available);
         self.broken_links.retain(|(from, to)| *from != id && *to != id);
     }
@@ -92,7 +127,8 @@ impl Voters {
         let majority = self.states.len() / 2 + 1;
         let absent = self.states.values().filter(|state| **state == State::Absent).count();
         let has_majority = self.states.is_empty() || self.states.len() - absent >= majority;
-        has_majority.then(|| self.dependable().len().saturating_sub(majority))
+        let needed = if self.has_failover && self.states.len() == 2 { 1 } else { majority };
+        has_majority.then(|| self.dependable().len().saturating_sub(needed))
     }
 
     /// Returns available voters that are all connected with each other. Any majority among them can elect its longest
@@ -150,7 +186,8 @@ mod tests {
     fn only_available_voters_that_reach_each_other_are_counted_on_c175() {
         let tolerated = |states: &[State], broken_links: &[(u32, u32)]| {
             let states = (0..).zip(states.iter().copied()).collect();
-            Voters { states, broken_links: broken_links.iter().copied().collect() }.failures_tolerated()
+            Voters { states, broken_links: broken_links.iter().copied().collect(), has_failover: false }
+                .failures_tolerated()
         };
         assert_eq!(tolerated(&[Available; 4], &[]), Some(1));
         assert_eq!(tolerated(&[Available, Available, Impaired], &[]), Some(0));

@@ -16,6 +16,9 @@ const ALERTED: &[(Kind, &[&str])] = &[
     // A short copy is reported only while it knows no leader.
     (Kind::ShortCopy, &["RaftkvNodeNotReady"]),
     (Kind::Frozen, &["RaftkvFrozen"]),
+    (Kind::Alone, &["RaftkvPairAlone", "RaftkvNoFailureTolerated"]),
+    (Kind::WitnessUnusable, &["RaftkvWitnessUnusable", "RaftkvNoFailureTolerated"]),
+    (Kind::NoFailover, &["RaftkvNoFailureTolerated"]),
     (Kind::Down, &["RaftkvNodeDown", "RaftkvMemberMissing"]),
     // A node that hangs does not answer Prometheus either. Any other cause lies on the way from the client.
     (Kind::Unreachable, &["RaftkvNodeDown"]),

@@ -3,6 +3,7 @@
 mod commands;
 mod failover;
 mod recovery;
+mod reports;
 
 use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;

@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
 use super::machine::{address, found, machines, peers, quoted};
-use crate::harness::{wait_until, LONG};
+use crate::harness::{text, wait_until, Cluster, Setup, LONG};
 
 #[test]
 fn settings_are_corrected_reloaded_and_made_equal() {
@@ -126,4 +126,38 @@ fn a_reloaded_priority_moves_the_leader_and_is_shown_c313() {
     let list = db0.succeed("raftkv member list");
     assert!(list.contains("priority") && list.contains(" 50\n") && list.contains(" 90\n"), "{list}");
     db0.expect("raftkv member lead 0", 0, "this will not last: node 1 has a higher leader-priority");
+}
+
+#[test]
+fn a_standby_does_not_count_towards_the_quorum() {
+    let mut cluster = Cluster::start_founders("status-standby", 3, 4);
+    cluster.start_node(3);
+    cluster.retry(LONG, &["member", "add", "3", "--learner"]);
+    cluster.wait_caught_up();
+    (1..3).for_each(|node| cluster.kill(node));
+    let status = || text(&cluster.cli(&["status"]).stdout);
+    wait_until(LONG, "no leader", || status().contains("no leader"));
+    let said = status();
+    assert!(said.starts_with("no leader: 1 of 3 voters answered, a quorum is 2"), "{said}");
+    cluster.start_node(1);
+    cluster.wait_for_leader();
+}
+
+#[test]
+fn a_long_path_in_a_finding_can_be_pasted() {
+    let mut cluster = Cluster::prepare("status-path", 1, Setup::default());
+    let file = cluster.dir.join(format!("{}.toml", "long-name-".repeat(9)));
+    let path = file.display().to_string();
+    std::fs::write(&file, "").expect("a file for the settings");
+    cluster.start_node_with(0, &["--config", &path]);
+    cluster.wait_for_leader();
+    let reload_until = |settings: &str, words: &str| {
+        std::fs::write(&file, settings).expect("the settings are changed");
+        cluster.signal(0, libc::SIGHUP);
+        wait_until(LONG, words, || text(&cluster.cli(&["status"]).stdout).contains(words));
+    };
+    reload_until("mistyped = 1", "mistyped");
+    let said = cluster.ok(&["status"]);
+    assert!(said.contains(&path), "{said}");
+    reload_until("", "all is well");
 }

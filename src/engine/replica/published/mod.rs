@@ -538,6 +538,8 @@ impl Published {
         let restored = self.names().is_restored_founder.then(|| (health::RESTORED_COUNTER.to_owned(), 1));
         let cannot_commit = self.cannot_commit().then(|| (health::CANNOT_COMMIT_COUNTER.to_owned(), 1));
         let leader_commit = self.lacking_commit().map(|index| (health::LEADER_COMMIT_COUNTER.to_owned(), index.0));
+        let configuration = self.names().configuration.clone();
+        let learners = configuration.learners.iter().map(|learner| (health::learner_counter(learner.member.id.0), 1));
         NodeStatus {
             id: own,
             cluster: self.cluster(),
@@ -556,6 +558,7 @@ impl Published {
                 .iter()
                 .map(|node| (health::impaired_counter(node.0), 1))
                 .chain(self.names().condition.unreachable.iter().map(|node| (health::unreachable_counter(node.0), 1)))
+                .chain(learners)
                 .chain(last_term)
                 .chain(restored)
                 .chain(cannot_commit)

@@ -236,6 +236,7 @@ impl Survey {
             knows_leader: self.process.published.leader().is_some(),
             problems: health::judge(&nodes).into_iter().map(problem).collect(),
             failures_tolerated: Voters::of(&nodes, &members).failures_tolerated(),
+            witness: health::Pair::of(&nodes).map(|pair| pair.line()),
             outages: judge_outages(&mut summaries, now_ms),
             nodes: summaries,
         })

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use diagnostics::{NodeWitness, WitnessPlace, WitnessRefusal, WitnessReport, WitnessStep};
-use engine::replica::{EpochState, NotChanged, Replica};
+use engine::replica::{NotChanged, Replica};
 use engine::service::Refusal;
 use log::warn;
 use protocol::pair::Witness;
@@ -11,7 +11,7 @@ use protocol::reply::Reason;
 
 use super::thread_is_busy;
 use crate::runtime::shared::process::Process;
-use crate::runtime::witness::Reach;
+use crate::runtime::witness::{place_of, PairFacts};
 use crate::system;
 
 /// The voters' answers to [`Query::NodeWitness`](diagnostics::Query::NodeWitness) with this trial.
@@ -63,13 +63,12 @@ pub(super) fn carry_out(process: &Process, step: &WitnessStep, gather: Gather<'_
 
 /// This node's answer to [`Query::NodeWitness`](diagnostics::Query::NodeWitness).
 pub(super) fn of_node(process: &Arc<Process>, trial: Option<&WitnessPlace>) -> NodeWitness {
-    let (configuration, condition) = process.published.pair();
-    let reaches_witness = process.witness.checks.reach() == Reach::Works;
-    let is_ticket_free = configuration.pairing.is_armed && condition.epoch == Some(EpochState::Open);
+    let (configuration, _) = process.published.pair();
+    let facts = PairFacts::of(process, system::now());
     let trial = trial.filter(|_| configuration.is_voter(process.config.id));
     NodeWitness {
-        reaches_witness,
-        can_take_over: reaches_witness && is_ticket_free && condition.is_current && process.freeze.id().is_none(),
+        reaches_witness: facts.as_ref().is_some_and(PairFacts::reaches_witness),
+        can_take_over: facts.as_ref().is_some_and(PairFacts::can_take_over),
         trial: trial.map(|place| process.witness.trials.progress(process, witness_at(place))),
     }
 }
@@ -126,11 +125,6 @@ fn describe(process: &Process, report: &mut WitnessReport) -> Result<(), Refusal
     report.is_settled = is_settled;
     report.has_lost = process.published.pair().1.has_lost;
     Ok(())
-}
-
-fn place_of(witness: &Witness) -> WitnessPlace {
-    let Witness { endpoint, region, bucket, prefix, id } = witness.clone();
-    WitnessPlace { endpoint, region, bucket, prefix, id }
 }
 
 fn witness_at(place: &WitnessPlace) -> Witness {

@@ -15,6 +15,7 @@ use crate::logging;
 use crate::net::port::Port;
 use crate::net::refusals::Refusals;
 use crate::runtime::certificates::State;
+use crate::runtime::witness::PairFacts;
 
 /// One metric.
 pub(in crate::runtime) struct Row {
@@ -85,6 +86,19 @@ pub(in crate::runtime) const TABLE: &[Row] = &[
             let voters = Some(voters(process, now)).filter(|voters| voters.ids().next().is_some());
             Value::Fraction(voters.and_then(|voters| voters.failures_tolerated()).map_or(-1.0, |count| count as f64))
         },
+    ),
+    gauge(
+        "is_pair_member",
+        "1 = this node is one of two voters with a witness, even if one is demoted.",
+        |process, now| of_pair(process, now, PairFacts::is_member),
+    ),
+    gauge("witness_reachable", "1 = this node's last check of the witness has passed.", |process, now| {
+        of_pair(process, now, PairFacts::reaches_witness)
+    }),
+    gauge(
+        "can_take_over",
+        "1 = the witness would let this node go on alone if the other voter failed.",
+        |process, now| of_pair(process, now, PairFacts::can_take_over),
     ),
     gauge("term", "The node's term.", |process, _| Value::Number(process.published.term().0)),
     gauge("commit_index", "The last entry that this node knows to be committed.", |process, _| {
@@ -386,7 +400,15 @@ fn is(condition: bool) -> Value {
 }
 
 fn voters(process: &Process, now: Time) -> Voters {
-    process.published.voters(process.config.id, now)
+    let voters = process.published.voters(process.config.id, now);
+    match PairFacts::of(process, now) {
+        Some(pair) if pair.can_take_over() => voters.with_failover(),
+        _ => voters,
+    }
+}
+
+fn of_pair(process: &Process, now: Time, holds: fn(&PairFacts) -> bool) -> Value {
+    is(PairFacts::of(process, now).as_ref().is_some_and(holds))
 }
 
 fn of_tls(process: &Process, read: impl Fn(State) -> u64) -> Value {

@@ -36,7 +36,7 @@ use crate::runtime::diagnostics::Diagnostics;
 use crate::runtime::lifecycle::takeover::EtcdCopy;
 use crate::runtime::passwords::Passwords;
 use crate::runtime::plumbing::pinning::Cores;
-use crate::runtime::witness::WitnessThreads;
+use crate::runtime::witness::{PairFacts, WitnessThreads};
 use crate::{limits, logging};
 
 /// Process-wide state, shared by all threads.
@@ -188,6 +188,7 @@ impl Process {
         let lags = published.archive.lags(now).into_iter();
         counters.extend(lags.map(|(name, lag)| (format!("{}{name}", health::ARCHIVE_LAG_PREFIX), lag.into())));
         counters.extend(health::Revoked::counters(&self.revoked()));
+        counters.extend(PairFacts::of(self, now).map(|pair| pair.side().counter()));
         let of_replica = published.status(self.config.id);
         counters.extend(of_replica.counters);
         let mut status = NodeStatus {
@@ -205,6 +206,7 @@ impl Process {
     pub(in crate::runtime) fn findings(&self, now: Time) -> Vec<Finding> {
         let as_kind = |kind| move |text: String| Finding::new(kind, text);
         let mut findings = self.published.findings(now);
+        findings.extend(PairFacts::of(self, now).iter().flat_map(|pair| pair.findings(now)));
         findings.extend(self.stopping().into_iter().chain(self.freeze.finding()).chain(self.addresses.finding()));
         findings.extend(Task::ALL.into_iter().filter_map(|task| self.failure(task)).map(as_kind(Kind::TaskFailed)));
         findings.extend(

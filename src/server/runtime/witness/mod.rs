@@ -9,20 +9,22 @@
 
 mod check;
 mod closing;
+mod findings;
 mod trial;
 
 use std::io;
 use std::sync::{Arc, Mutex};
 
 use crossbeam_channel::{bounded, Receiver, Sender};
+use diagnostics::WitnessPlace;
 use engine::replica::{BucketAction, BucketAnswer, BucketRequest, Holder, Input, Replica};
 use log::debug;
 use protocol::pair::Witness;
 use s3::witness::{Access, Store};
 
-use self::check::Checks;
-pub(super) use self::check::Reach;
+use self::check::{Checks, Reach};
 pub use self::closing::close_epochs;
+pub(super) use self::findings::PairFacts;
 use self::trial::Trials;
 use crate::logging::lock;
 use crate::runtime::plumbing::errands::Errands;
@@ -47,6 +49,11 @@ pub(super) fn spawn(process: &Arc<Process>, raft: Errands<Replica>) -> io::Resul
     let [of_requests, of_checks] = [process.clone(), process.clone()];
     thread("witness", move || of_requests.witness.serve_requests(&raft))?;
     thread("witness-check", move || check::run(&of_checks.witness))
+}
+
+pub(super) fn place_of(witness: &Witness) -> WitnessPlace {
+    let Witness { endpoint, region, bucket, prefix, id } = witness.clone();
+    WitnessPlace { endpoint, region, bucket, prefix, id }
 }
 
 fn thread(name: &str, run: impl FnOnce() + Send + 'static) -> io::Result<()> {

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use base::exit_code;
 use client::{Address, Client};
-use health::{Kind, Voters};
+use health::{Finding, Kind, Pair, Voters};
 use protocol::disk::Candidacy;
 use protocol::format::Member;
 use protocol::members::{MemberAction, MemberChange, MemberState, Members, Vote, WaitingNode};
@@ -156,6 +156,18 @@ fn poll_members(client: &mut Client) -> Result<Cluster, Report> {
     }
 }
 
+/// Polls after a change, until the number of tolerated failures is final or the timeout has passed.
+fn poll_result(client: &mut Client, globals: &Globals) -> Result<Cluster, Report> {
+    let deadline = Instant::now() + globals.timeout();
+    loop {
+        let cluster = poll(client, false)?;
+        if !cluster.is_arming() || Instant::now() >= deadline {
+            return Ok(cluster);
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
 impl Cluster {
     /// Returns `None` if a node with a cluster has answered.
     fn why_no_member_answers(&self) -> Option<String> {
@@ -175,6 +187,23 @@ impl Cluster {
 
     fn voters(&self) -> Voters {
         Voters::of(&self.rows, &self.members)
+    }
+
+    fn pair(&self) -> Option<Pair> {
+        Pair::of(&self.rows)
+    }
+
+    /// Returns the problems of a pair, each after a line break.
+    fn pair_problems(&self) -> String {
+        let line = |finding: Finding| format!("\n{}", text::wrap(&text::printable(&finding.with_remedy()), 80));
+        health::judge(&self.rows).into_iter().filter(Finding::is_of_pair).map(line).collect()
+    }
+
+    /// Whether two voters are about to arm and check their witness, as they do for a moment after a change.
+    fn is_arming(&self) -> bool {
+        let is_lasting = |finding: &Finding| matches!(finding.kind, Kind::WitnessUnusable | Kind::Frozen);
+        let is_unconfirmed = self.pair().is_some_and(|pair| pair.voters == 2 && !pair.fails_over);
+        is_unconfirmed && !health::judge(&self.rows).iter().any(is_lasting)
     }
 
     /// Whether the node answers but its data directory belongs to no cluster.
@@ -226,12 +255,12 @@ fn list(client: &mut Client, globals: &Globals, only_known: bool) -> Result<(), 
                 let disk = format!("{:016x}", incarnation.0);
                 json!({ "id": id.0, "client_address": client_address, "peer_address": peer_address, "disk": disk })
             };
-            json!({
+            let object = json!({
                 "members": rows.iter().map(member).collect::<Vec<_>>(),
                 "waiting": members.waiting.iter().map(waiting).collect::<Vec<_>>(),
                 "failures_tolerated": tolerated,
-            })
-            .to_string()
+            });
+            status::with_witness(object, rows).to_string()
         }
         Output::Text => {
             let cells = |row: &Row| {
@@ -267,7 +296,7 @@ fn list(client: &mut Client, globals: &Globals, only_known: bool) -> Result<(), 
             let findings = health::judge(rows).into_iter().filter(|finding| finding.kind == Kind::Replacement);
             let countdowns: String =
                 findings.map(|finding| format!("\n{}", text::wrap(&text::printable(&finding.text), 80))).collect();
-            format!("{table}{words}{}{countdowns}", admissions(&cluster))
+            format!("{table}{words}{}{}{countdowns}", cluster.pair_problems(), admissions(&cluster))
         }
     })
 }
@@ -285,6 +314,9 @@ fn admission(cluster: &Cluster, node: &WaitingNode) -> String {
         None => format!("node {id} waits to be admitted: raftkv member add {id}"),
         Some(state) if state.is_connected && !cluster.has_empty_data_directory(id.0) => {
             format!("another machine also claims to be node {id}: give it an unused id")
+        }
+        Some(_) if cluster.tolerated().is_none() && cluster.pair().is_some_and(|pair| pair.voters <= 2) => {
+            format!("node {id} has a new data directory, which can be admitted once the other node leads")
         }
         Some(_) if cluster.tolerated().is_none() => {
             format!(
@@ -356,7 +388,7 @@ fn admit(
         return print_dry_run(globals, id, "can be admitted", &cluster, Some(is_to_vote));
     }
     follow(client, &member, is_to_vote)?;
-    let now = poll(client, false)?;
+    let now = poll_result(client, globals)?;
     let vote = now.state(id).map_or(Vote::Gets, |state| state.vote);
     said(globals, id, if vote == Vote::Has { "is a member with a vote" } else { "is a member without a vote" }, &now)
 }
@@ -367,6 +399,10 @@ fn not_admitted(cluster: &Cluster, error: &client::Error, id: u32) -> Report {
     let mut report = failed(error, &format!("node {id}"));
     if error.reason != Reason::Forming || error.effect != Effect::None || cluster.tolerated().is_some() {
         return report;
+    }
+    if cluster.pair().is_some_and(|pair| pair.voters <= 2) {
+        report.what = format!("node {id} cannot be admitted, because no node leads");
+        return report.with_hint("`raftkv status` shows what the other node needs to go on alone");
     }
     report.what = format!("node {id} cannot be admitted, because no majority answers");
     report.with_hint("start the other members; if a majority is lost for good, see `raftkv recover --help`")
@@ -470,7 +506,7 @@ fn change(
         };
         return print_dry_run(globals, id, what, &cluster, votes);
     }
-    let now = poll(client, false)?;
+    let now = poll_result(client, globals)?;
     said(globals, id, done, &now)
 }
 
@@ -479,7 +515,7 @@ fn said(globals: &Globals, id: u32, what: &str, cluster: &Cluster) -> Result<(),
     let text = if what == REMOVED { "is no longer a member" } else { what };
     output::applied(&match globals.output {
         Output::Json => json!({ "node": id, "result": what, "failures_tolerated": tolerated }).to_string(),
-        Output::Text => format!("node {id} {text}; {}", tolerated_in_words(tolerated)),
+        Output::Text => format!("node {id} {text}; {}{}", tolerated_in_words(tolerated), cluster.pair_problems()),
     })
 }
 
@@ -498,13 +534,17 @@ fn print_dry_run(globals: &Globals, id: u32, what: &str, cluster: &Cluster, vote
         let names: Vec<String> = voters.ids().map(|id| id.to_string()).collect();
         format!("voters {}; {}", names.join(", "), tolerated_in_words(voters.failures_tolerated()))
     };
+    // A node checks the witness only once it needs it, so a dry run cannot promise a failover.
+    let awaits_witness = cluster.pair().is_some() && after != before && ids(&after).len() == 2;
+    let outlook =
+        if awaits_witness && after.failures_tolerated().is_some() { " until both reach the witness" } else { "" };
     output::line(&match globals.output {
         Output::Json => json!({
             "node": id, "result": what, "voters": ids(&after), "failures_tolerated": after.failures_tolerated(),
             "before": { "voters": ids(&before), "failures_tolerated": before.failures_tolerated() },
         })
         .to_string(),
-        Output::Text => format!("node {id} {what}\nnow:  {}\nthen: {}", line(&before), line(&after)),
+        Output::Text => format!("node {id} {what}\nnow:  {}\nthen: {}{outlook}", line(&before), line(&after)),
     })
 }
 

@@ -19,28 +19,30 @@ function showHealth(state, sentence, details = []) {
   document.title = state === "good" ? title : `⚠ ${title}`;
 }
 
-function drawHealth({ node: source, knows_leader: knowsLeader, problems, nodes, failures_tolerated: tolerated }) {
-  const [leader, texts] = [leaderOf(nodes), problems.map((problem) => problem.text)];
+function drawHealth({ node: source, knows_leader: knowsLeader, problems, nodes, failures_tolerated: tolerated, witness }) {
+  const leader = leaderOf(nodes);
+  const texts = [...problems.map((problem) => problem.text), witness].filter(Boolean);
   // During an upgrade, nodes of an older version run without giving reports.
   const isPartial = knowsLeader && nodes.some((node) => node.role === "denied");
   if (isPartial) return showHealth("warning", `Some nodes run, but give node ${source} no report.`, texts);
-  if (!leader || tolerated == null) return showHealth("bad", `Writes fail: node ${source} finds no leader that has a majority.`, texts);
+  if (!leader || tolerated == null) return showHealth("bad", `Writes fail: node ${source} finds no leader${witness ? "" : " that has a majority"}.`, texts);
   const up = nodes.filter(isUp).length;
   const roles = nodes.length === 1 ? `Node ${leader.id} is the only node` : `Node ${leader.id} leads, ${up} of ${nodes.length} nodes are up`;
   const failure = up < nodes.length ? "further failure" : "failure";
   const failures = tolerated === 0 ? `no ${failure}` : plural(tolerated, failure);
   const facts = `${roles}, and the cluster tolerates ${failures}.`;
-  if (problems.length === 0) return showHealth("good", `All is well. ${facts}`);
+  if (problems.length === 0) return showHealth("good", `All is well. ${facts}`, texts);
   const headlines = headlinesOf(problems);
   if (headlines.length > 0) return showHealth("bad", `${headlines.join(" ")} ${facts}`, texts);
   showHealth("warning", `Attention is needed. ${facts}`, texts);
 }
 
-// The sentences about the problems that make writes fail or wait although all nodes may be up.
+// The sentences about the problems that make writes fail or wait, or leave them on one disk, although all nodes may be up.
 function headlinesOf(problems) {
   const has = (kind) => problems.some((problem) => problem.kind === kind);
   const stalled = problems.filter((problem) => problem.kind === "stalled").flatMap((problem) => problem.nodes);
   return [
+    has("alone") && "New writes are on one disk.",
     has("state_full") && "The store is full.",
     !has("state_full") && has("writes_refused") && "Writes are refused.",
     stalled.length > 0 && (stalled.length === 1 ? `Node ${stalled[0]} is stalled.` : `Nodes ${stalled.join(", ")} are stalled.`),

@@ -161,7 +161,17 @@ fn as_json(rows: &[Row]) -> Value {
     let nodes: Vec<Value> = rows.iter().map(row_as_json).collect();
     let findings = health::judge(rows);
     let (problems, warnings) = (sentences(&findings, false), sentences(&findings, true));
-    json!({ "schema": SCHEMA, "nodes": nodes, "problems": problems, "warnings": warnings, "findings": findings })
+    let object =
+        json!({ "schema": SCHEMA, "nodes": nodes, "problems": problems, "warnings": warnings, "findings": findings });
+    with_witness(object, rows)
+}
+
+/// Adds the field `witness` to a report, if the cluster has one.
+pub(crate) fn with_witness(mut object: Value, rows: &[Row]) -> Value {
+    if let Some(pair) = health::Pair::of(rows) {
+        object["witness"] = json!(pair);
+    }
+    object
 }
 
 fn sentences(findings: &[Finding], are_warnings: bool) -> Vec<String> {
@@ -193,6 +203,10 @@ fn row_as_json(row: &Row) -> Value {
             "counters": counters.cloned().collect::<BTreeMap<String, u64>>(),
         });
         fields.extend(more.as_object().cloned().unwrap_or_default());
+        if let Some(side) = health::Side::of(status) {
+            let witness = json!({ "location": side.location, "can_take_over": side.takeover_epoch.is_some() });
+            fields.insert("witness".to_owned(), witness);
+        }
     }
     object
 }

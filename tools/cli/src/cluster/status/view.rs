@@ -14,6 +14,8 @@ const ADDRESS: usize = 7;
 const MEMORY_HEADING: [&str; 8] = ["id", "keys", "history", "held", "reserve", "unused", "buffers", "limit"];
 /// The size of the keys and the history from which the nodes' memory is shown.
 const MEMORY_SHOWN_BYTES: u64 = 8 << 20;
+/// No path on Linux is longer.
+const PATH_COLUMNS_MAX: usize = 4_096;
 
 /// Formats the status of the whole cluster.
 pub(super) fn text(rows: &[Row], colour: bool) -> String {
@@ -23,14 +25,17 @@ pub(super) fn text(rows: &[Row], colour: bool) -> String {
     };
     let lags = health::archive_lags(rows).into_iter().filter(|(name, lag)| health::stale_archive(name, *lag).is_none());
     let archives = lags.map(|(name, lag)| format!("\n\nthe archive {name} is {} behind", uptime(lag * 1_000)));
-    let more: String = memory(rows).into_iter().chain(archives).chain(first_expiry(rows)).collect();
+    let witness = health::Pair::of(rows).map(|pair| format!("\n\n{}", wrap(&pair.line())));
+    let more: String = witness.into_iter().chain(memory(rows)).chain(archives).chain(first_expiry(rows)).collect();
     format!("{headline}\n{}{more}", nodes(rows).trim_end())
 }
 
 /// Formats one node and the problems that it reports.
 pub(super) fn of_one(row: &Row) -> String {
     let notes = row.status.iter().flat_map(health::Finding::reported).map(|finding| wrap(&finding.text) + "\n");
-    format!("{}{}", notes.collect::<String>(), nodes(std::slice::from_ref(row)).trim_end())
+    let witness = row.status.as_ref().and_then(health::Side::of).map(|side| format!("\n\n{}", wrap(&side.line())));
+    let table = nodes(std::slice::from_ref(row));
+    format!("{}{}{}", notes.collect::<String>(), table.trim_end(), witness.unwrap_or_default())
 }
 
 /// Returns a table of what the nodes' memory is used for, unless their stores are so small that nobody would care.
@@ -143,14 +148,13 @@ pub(crate) fn uptime(ms: u64) -> String {
     }
 }
 
-/// Wraps a sentence at spaces and indents the continuation lines. Overlong words are shortened in the middle.
-/// Unprintable characters are removed, because part of the text comes from the nodes.
+/// Wraps a sentence at spaces and indents the continuation lines. Overlong words are shortened in the middle, except
+/// paths, which the reader may have to paste. Unprintable characters are removed, because part of the text comes from
+/// the nodes.
 fn wrap(sentence: &str) -> String {
     let clean = |word: &str| {
-        cut(
-            &word.chars().filter(|letter| !notation::is_unprintable(*letter)).collect::<String>(),
-            COLUMNS - text::INDENT.len(),
-        )
+        let word = String::from_iter(word.chars().filter(|letter| !notation::is_unprintable(*letter)));
+        cut(&word, if word.contains('/') { PATH_COLUMNS_MAX } else { COLUMNS - text::INDENT.len() })
     };
     text::wrap(&sentence.split_whitespace().map(clean).collect::<Vec<_>>().join(" "), COLUMNS)
 }
@@ -211,7 +215,7 @@ mod tests {
             keys: u64::MAX,
             uptime_ms: u64::MAX,
             name: "rack 17".to_owned(),
-            notes: vec![format!("last snapshot failed: {} No space left on device", "/long/path".repeat(20))],
+            notes: vec![format!("last snapshot failed: {} No space left on device", "long-word-".repeat(20))],
             ..NodeStatus::default()
         };
         let address = "raftkv-0.raftkv-headless.production.svc.cluster.example.com:7400";

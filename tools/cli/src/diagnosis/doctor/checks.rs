@@ -84,14 +84,7 @@ pub(super) fn of_statuses(nodes: &[Row]) -> Vec<Check> {
     if checks.is_empty() {
         checks.push(Check::new("health", Severity::Ok, "all is well", ""));
     }
-    if nodes.iter().filter(|node| node.id.is_some() && node.role() != "learner").count() < 3 {
-        checks.push(Check::new(
-            "redundancy",
-            Severity::Warning,
-            "the cluster tolerates no failure",
-            "run three or five nodes",
-        ));
-    }
+    checks.extend(redundancy(nodes));
     let statuses = nodes.iter().filter_map(|node| node.status.as_ref());
     let versions =
         groups(statuses.map(|status| (status.id.0, format!("{} ({})", status.build.version, status.build.commit))));
@@ -103,6 +96,20 @@ pub(super) fn of_statuses(nodes: &[Row]) -> Vec<Check> {
     };
     checks.push(Check::new("versions", Severity::of(false, differ), text, "finish the upgrade"));
     checks
+}
+
+/// Checks a cluster of fewer than three voters.
+fn redundancy(nodes: &[Row]) -> Option<Check> {
+    let pair = health::Pair::of(nodes);
+    let listed = nodes.iter().filter(|node| node.id.is_some() && node.role() != "learner").count();
+    let remedy = match (pair.as_ref().map_or(listed, |pair| pair.voters), pair) {
+        (3.., _) => return None,
+        (_, Some(pair)) if pair.fails_over => return Some(Check::new("redundancy", Severity::Ok, pair.line(), "")),
+        (2, None) => "run three or five nodes, or give these two a witness with `raftkv witness set`",
+        (_, None) => "run three or five nodes",
+        (_, Some(_)) => "the witness needs two voters that are both healthy, and can both use it",
+    };
+    Some(Check::new("redundancy", Severity::Warning, "the cluster tolerates no failure", remedy))
 }
 
 /// Says how far back an undo can go. History is optional, so a cluster without it passes too.

@@ -1,0 +1,313 @@
+//! This node's part in a pair, as all reports state it. `health::Pair` combines the parts of both members.
+
+use std::sync::Arc;
+
+use base::time::{Span, Time};
+use engine::replica::{EpochState, PairCondition};
+use health::{named, Finding, Kind, Side, NO_LEADER_IN_PAIR};
+use protocol::pair::Composition;
+use protocol::{Incarnation, NodeId};
+
+use super::{place_of, Reach};
+use crate::runtime::shared::process::Process;
+
+/// The facts about a node that knows a witness.
+pub(in crate::runtime) struct PairFacts {
+    own: NodeId,
+    /// The newest configuration in the log.
+    configuration: Arc<Composition>,
+    condition: PairCondition,
+    reach: Reach,
+    leader: Option<NodeId>,
+    /// The members whose known data directories are connected.
+    connected: Vec<NodeId>,
+    is_frozen: bool,
+    is_short_copy: bool,
+}
+
+/// The reason why a node could not go on alone if the other voter failed now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Obstacle {
+    /// The node is no voter of an armed configuration.
+    Disarmed,
+    OtherHasTicket,
+    /// Not even an operator's claim can win the ticket.
+    UsedTicket,
+    NoMarker,
+    Frozen,
+    Unreachable,
+    /// A claim in an emptied bucket ends so, although the ticket names this node's disk.
+    LostClaim,
+    /// The ticket names this node's disk, so an operator's claim wins it.
+    EarlierTicket,
+    Unchecked,
+    NotCurrent,
+}
+
+impl PairFacts {
+    /// Returns `None` without a witness.
+    pub(in crate::runtime) fn of(process: &Process, now: Time) -> Option<PairFacts> {
+        let published = &process.published;
+        let (configuration, condition) = published.pair();
+        configuration.pairing.witness.as_ref()?;
+        let connected = published.membership(now).members.into_iter().filter(|state| state.is_connected);
+        Some(PairFacts {
+            own: process.config.id,
+            configuration,
+            condition,
+            reach: process.witness.checks.reach(),
+            leader: published.leader(),
+            connected: connected.map(|state| state.member.id).collect(),
+            is_frozen: process.freeze.id().is_some(),
+            is_short_copy: published.is_short_copy(),
+        })
+    }
+
+    pub(in crate::runtime) fn can_take_over(&self) -> bool {
+        self.obstacle().is_none()
+    }
+
+    pub(in crate::runtime) fn reaches_witness(&self) -> bool {
+        self.reach == Reach::Works
+    }
+
+    /// Whether this node is one of two voters, or was until one of them went on alone.
+    pub(in crate::runtime) fn is_member(&self) -> bool {
+        self.partner().is_some()
+    }
+
+    pub(in crate::runtime) fn side(&self) -> Side {
+        let pairing = &self.configuration.pairing;
+        Side {
+            location: pairing.witness.as_ref().map(|witness| place_of(witness).location()).unwrap_or_default(),
+            takeover_epoch: self.can_take_over().then_some(pairing.epoch),
+        }
+    }
+
+    pub(in crate::runtime) fn findings(&self, now: Time) -> Vec<Finding> {
+        let wait = self.wait().map(|why| Finding::new(Kind::NoLeader, format!("{NO_LEADER_IN_PAIR}{why}")));
+        [wait, self.alone(now), self.unusable(), self.no_failover()].into_iter().flatten().collect()
+    }
+
+    /// The other member of the pair, also while one of the two is demoted.
+    fn partner(&self) -> Option<NodeId> {
+        let members = match (&self.configuration.voters[..], self.configuration.pairing.demoted) {
+            ([one, other], _) => [one.id, other.id],
+            ([sole], Some(demoted)) => [sole.id, demoted],
+            _ => return None,
+        };
+        let own = members.iter().position(|member| *member == self.own)?;
+        Some(members[1 - own])
+    }
+
+    /// Lasting obstacles come first, so that an operator's claim is advised only where it can succeed.
+    fn obstacle(&self) -> Option<Obstacle> {
+        let PairCondition { epoch, has_lost, is_current, .. } = self.condition;
+        let Some(partner) = self.partner().filter(|_| self.configuration.pairing.is_armed) else {
+            return Some(Obstacle::Disarmed);
+        };
+        let is_of =
+            |node, disk: Incarnation| self.configuration.member(node).is_some_and(|member| member.incarnation == disk);
+        Some(match epoch {
+            Some(EpochState::Decided(disk)) if is_of(partner, disk) => Obstacle::OtherHasTicket,
+            Some(EpochState::Decided(disk)) if !is_of(self.own, disk) => Obstacle::UsedTicket,
+            Some(EpochState::NoMarker) => Obstacle::NoMarker,
+            _ if self.is_frozen => Obstacle::Frozen,
+            _ if matches!(self.reach, Reach::Fails { .. }) => Obstacle::Unreachable,
+            _ if has_lost => Obstacle::LostClaim,
+            Some(EpochState::Decided(_)) => Obstacle::EarlierTicket,
+            _ if epoch != Some(EpochState::Open) || !self.reaches_witness() => Obstacle::Unchecked,
+            _ if !is_current => Obstacle::NotCurrent,
+            _ => return None,
+        })
+    }
+
+    fn alone(&self, now: Time) -> Option<Finding> {
+        let demoted = self.configuration.pairing.demoted?;
+        let is_alone = self.leader == Some(self.own) && self.configuration.voters.len() == 1;
+        is_alone.then(|| {
+            let span = rounded(now.since(self.condition.demoted_since.unwrap_or(now)));
+            let effect = format!("new writes are on one disk until node {demoted} has caught up");
+            Finding::new(Kind::Alone, format!("node {} has been alone for {span}: {effect}", self.own))
+        })
+    }
+
+    fn unusable(&self) -> Option<Finding> {
+        let Reach::Fails { brief, .. } = &self.reach else { return None };
+        let partner = self.partner()?;
+        let serves_as_pair = self.leader.is_some() && self.configuration.voters.len() == 2;
+        let effect = if serves_as_pair { format!(": {}", loss_of(partner)) } else { String::new() };
+        Some(Finding::new(Kind::WitnessUnusable, format!("node {} cannot use the witness ({brief}){effect}", self.own)))
+    }
+
+    fn no_failover(&self) -> Option<Finding> {
+        let partner = self.partner().filter(|_| self.leader.is_some() && self.configuration.voters.len() == 2)?;
+        let obstacle = self.obstacle().filter(|obstacle| *obstacle != Obstacle::Unreachable)?;
+        let text = format!("node {} cannot take over, because {}: {}", self.own, obstacle.cause(), loss_of(partner));
+        Some(Finding::new(Kind::NoFailover, text))
+    }
+
+    /// Says why a node without a leader does not go on alone, and what helps.
+    fn wait(&self) -> Option<String> {
+        // A short copy has a finding of its own, and refuses a claim.
+        if self.leader.is_some() || self.is_short_copy {
+            return None;
+        }
+        if self.condition.awaits_proof {
+            return Some(self.wait_for_proof());
+        }
+        // Members that hear each other hold an ordinary election.
+        let has_failed = self.condition.is_claiming || self.condition.has_lost;
+        let partner = self.partner().filter(|partner| has_failed || !self.connected.contains(partner))?;
+        let own = self.own;
+        let start = format!("Start node {partner}, or repair the link to it");
+        let recover = "If its data is lost for good, `raftkv recover` saves what is left";
+        if !self.configuration.is_voter(own) {
+            return Some(format!(
+                "node {partner} has gone on alone, so node {own} may lack writes. {start}. {recover}"
+            ));
+        }
+        // A sole voter that needs no proof is about to elect itself.
+        if self.configuration.voters.len() == 1 {
+            return None;
+        }
+        let claim = claim_at(own);
+        Some(match self.obstacle() {
+            None | Some(Obstacle::Unchecked) => format!("node {own} waits for an answer of the witness. {start}"),
+            Some(Obstacle::Unreachable) => format!("node {own} needs the witness to go on alone. {start}"),
+            Some(Obstacle::NotCurrent) => format!("node {own} has not met node {partner} since its start. {claim}"),
+            Some(Obstacle::EarlierTicket) => format!("node {own} has taken the ticket before its start. {claim}"),
+            Some(Obstacle::OtherHasTicket) => {
+                format!("node {partner} has the ticket, so node {own} may lack writes. {start}. {recover}")
+            }
+            Some(obstacle) => {
+                format!("node {own} cannot go on alone, because {}. {start}. {recover}", obstacle.cause())
+            }
+        })
+    }
+
+    /// The wait of a sole voter after its start (C-388).
+    fn wait_for_proof(&self) -> String {
+        let own = self.own;
+        let learners = named(&Vec::from_iter(self.configuration.learners.iter().map(|learner| learner.member.id)));
+        let without_proof = |cause: &str| {
+            format!(
+                "node {own} has not met {learners} since its start, and {cause}. Start {learners}. {}",
+                claim_at(own)
+            )
+        };
+        match (self.condition.epoch, &self.reach) {
+            (Some(EpochState::Begun | EpochState::Decided(_)), _) => format!(
+                "the data directory of node {own} is an outdated copy, because the witness shows a later state of the \
+                 cluster. Stop node {own}, and put its latest directory back. If that is lost, start only {learners}"
+            ),
+            (Some(EpochState::NoMarker), _) => without_proof(Obstacle::NoMarker.cause()),
+            (_, Reach::Fails { .. }) => without_proof(Obstacle::Unreachable.cause()),
+            _ => format!("node {own} waits for an answer of the witness. Start {learners}"),
+        }
+    }
+}
+
+impl Obstacle {
+    fn cause(self) -> &'static str {
+        match self {
+            Obstacle::Disarmed => "the witness is not armed during a change",
+            Obstacle::OtherHasTicket | Obstacle::UsedTicket | Obstacle::EarlierTicket => "the ticket is used up",
+            Obstacle::NoMarker => "the witness's objects were deleted",
+            Obstacle::LostClaim => "the ticket is used up, or the witness's objects were deleted",
+            Obstacle::Frozen => "it is frozen",
+            Obstacle::Unreachable => "it cannot use the witness",
+            Obstacle::Unchecked => "it has not checked the witness yet",
+            Obstacle::NotCurrent => "it has not caught up since its start",
+        }
+    }
+}
+
+fn claim_at(node: NodeId) -> String {
+    format!("If the data directory of node {node} is no older copy, run `raftkv witness claim` on its machine")
+}
+
+fn loss_of(partner: NodeId) -> String {
+    format!("the loss of node {partner} would stop the cluster")
+}
+
+fn rounded(span: Span) -> String {
+    match span.as_millis() / 1_000 {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ ..7_200 => format!("{} min", seconds / 60),
+        seconds => format!("{} h", seconds / 3_600),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::format::Member;
+    use protocol::pair::Witness;
+
+    use super::*;
+
+    type Change = fn(&mut PairFacts);
+
+    /// Node 0 of a healthy pair. The disk of node N has the id N + 1.
+    fn healthy() -> PairFacts {
+        let member = |id: u32| Member {
+            id: NodeId(id),
+            incarnation: Incarnation(u64::from(id) + 1),
+            client_address: String::new(),
+            peer_address: String::new(),
+        };
+        let mut configuration = Composition::default();
+        configuration.membership.voters = vec![member(0), member(1)];
+        let [endpoint, region, bucket, prefix] = ["e", "r", "b", "p"].map(String::from);
+        configuration.pairing.witness = Some(Witness { endpoint, region, bucket, prefix, id: 1 });
+        configuration.pairing.arm();
+        PairFacts {
+            own: NodeId(0),
+            configuration: Arc::new(configuration),
+            condition: PairCondition { is_current: true, epoch: Some(EpochState::Open), ..PairCondition::default() },
+            reach: Reach::Works,
+            leader: Some(NodeId(1)),
+            connected: vec![NodeId(0), NodeId(1)],
+            is_frozen: false,
+            is_short_copy: false,
+        }
+    }
+
+    /// Each fault, and whether a claim helps a restarted node that has it.
+    const FAULTS: [(Change, bool); 11] = [
+        (|facts| Arc::make_mut(&mut facts.configuration).pairing.is_armed = false, false),
+        (|facts| facts.condition.epoch = None, false),
+        (|facts| facts.condition.epoch = Some(EpochState::NoMarker), false),
+        (|facts| facts.condition.epoch = Some(EpochState::Decided(Incarnation(0))), false),
+        (|facts| facts.condition.epoch = Some(EpochState::Decided(Incarnation(1))), true),
+        (|facts| facts.condition.epoch = Some(EpochState::Decided(Incarnation(2))), false),
+        (|facts| facts.condition.has_lost = true, false),
+        (|facts| facts.condition.is_current = false, true),
+        (|facts| facts.reach = Reach::Unchecked, false),
+        (|facts| facts.reach = Reach::Fails { brief: "403".to_owned(), text: String::new() }, false),
+        (|facts| facts.is_frozen = true, false),
+    ];
+
+    #[test]
+    fn each_obstacle_alone_is_one_problem_c175() {
+        assert!(healthy().can_take_over() && healthy().findings(Time(0)).is_empty());
+        for (number, (fault, _)) in FAULTS.into_iter().enumerate() {
+            let mut facts = healthy();
+            fault(&mut facts);
+            let findings = facts.findings(Time(0));
+            assert!(!facts.can_take_over(), "{number}");
+            assert!(matches!(&findings[..], [one] if one.text.ends_with(&loss_of(NodeId(1)))), "{findings:?}");
+        }
+    }
+
+    #[test]
+    fn a_claim_is_advised_only_where_it_can_succeed_c383() {
+        for (fault, helps) in FAULTS {
+            let mut facts = PairFacts { leader: None, connected: Vec::new(), ..healthy() };
+            facts.condition.is_current = false;
+            fault(&mut facts);
+            let wait = facts.wait().expect("it has no leader");
+            assert_eq!((wait.contains("witness claim"), wait.contains("Start node 1")), (helps, !helps), "{wait}");
+        }
+    }
+}
