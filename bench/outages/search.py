@@ -1,5 +1,5 @@
 #!/usr/bin/env -S python3 -B
-"""Runs random pairs of faults on clusters with TLS, users, priorities and an archive.
+"""Runs two random faults at once on clusters with TLS, users, priorities and an archive.
 
 A second fault comes and goes while the first one stands. If both strike one member, the limits of main.py apply
 throughout. Otherwise the cluster must serve again within 20 s of the second fault's end. No acknowledged write may be
@@ -45,7 +45,7 @@ def passes(seed: int, programs: Programs) -> bool:
     lines = [f"seed {seed}: {plan.first}, {plan.second} after {plan.delay_s} s, priorities {plan.priorities}"]
     lines += report.details(record)
     if violations:
-        again = f"bench/outages/pairs.py {programs.raftkv} --seed {seed}"
+        again = f"bench/outages/search.py {programs.raftkv} --seed {seed}"
         lines += [*violations, f"FAILED; the logs are in {logs}; repeat it with `{again}`"]
     else:
         shutil.rmtree(logs)
@@ -76,7 +76,7 @@ def main() -> int:
 
     with ThreadPoolExecutor(arguments.jobs) as pool:
         results = [result for of_job in pool.map(search, range(arguments.jobs)) for result in of_job]
-    print(f"{results.count(False)} of {len(results)} pairs have failed")
+    print(f"{results.count(False)} of {len(results)} seeds have failed")
     return int(not all(results))
 
 
