@@ -168,7 +168,7 @@ def sized(data: bytes) -> bytes:
 class Native:
     """A connection of the native protocol, which protocol/spec describes."""
 
-    def __init__(self, port: int) -> None:
+    def __init__(self, port: int | socket.socket) -> None:
         self.socket, self.input = connect(port)
         self.requests = itertools.count(1)
         self._send(HELLO, b"RAFTKV\r\n" + struct.pack("<HHIB3xIQQI", 1, 1, 0, 1, 0, 0, 0, 0))

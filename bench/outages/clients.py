@@ -2,7 +2,6 @@
 import contextlib
 import functools
 import itertools
-import struct
 import subprocess
 import threading
 import time
@@ -10,8 +9,7 @@ from collections.abc import Callable
 from typing import Generic, TypeVar
 
 import ports
-from cluster import ETCD_PORT, REDIS_PORT, Cluster, Raftkv, await_that
-from hosts import HOSTS
+from cluster import ERRORS, ETCD_PORT, REDIS_PORT, Cluster, Raftkv, await_that
 from record import Client, Write
 
 # This is the timeout of the etcd and Redis clients. The manual asks for more than `redis-leader-wait`.
@@ -21,8 +19,6 @@ REST_S = 0.2
 COMMAND_LINE_REST_S = 1
 OBSERVER_REST_S = 0.5
 PREFIX = "outages/"
-# `struct.error` is the end of a gRPC connection.
-ERRORS = (OSError, struct.error, ports.Refused)
 
 Port = TypeVar("Port", ports.Etcd, ports.Redis)
 Reply = TypeVar("Reply")
@@ -43,6 +39,10 @@ class Connection(Generic[Port]):
         reply = call(port)
         self._port = port
         return reply
+
+
+def number_in(message: bytes, wanted: int) -> int:
+    return next((value for field, value in ports.decode(message) if field == wanted and isinstance(value, int)), 0)
 
 
 def etcd_connection(cluster: Cluster, host: int, user: str) -> Connection[ports.Etcd]:
@@ -96,11 +96,11 @@ class Load:
         self._rest = threading.Condition()
         self._is_over = False
         # The clients that know all members try the faulty one first, which is their worst case.
-        hosts = sorted(HOSTS, key=lambda host: host != first_host)
-        for host in HOSTS:
+        hosts = sorted(cluster.hosts, key=lambda host: host != first_host)
+        for host in cluster.hosts:
             self._add(Client("etcd", host), etcd_client(cluster, host))
         if isinstance(cluster, Raftkv):
-            for host in HOSTS:
+            for host in cluster.hosts:
                 self._add(Client("redis", host), redis_client(cluster, host))
             environment = cluster.environment("app", hosts)
             self._add(Client("cli", None), command_line(cluster.program, environment), COMMAND_LINE_REST_S)
@@ -157,10 +157,10 @@ class Observer:
         self._term = 0
         self._hosts_by_id: dict[int, int] = {}
         self._lock = threading.Lock()
-        for host in HOSTS:
+        for host in cluster.hosts:
             connection = etcd_connection(cluster, host, "admin")
             threading.Thread(target=self._observe, args=(host, connection), daemon=True).start()
-        await_that(lambda: leaders and len(self._hosts_by_id) == len(HOSTS), "the cluster has formed")
+        await_that(lambda: leaders and len(self._hosts_by_id) == len(cluster.hosts), "the cluster has formed")
 
     @property
     def leader(self) -> int:
@@ -173,12 +173,9 @@ class Observer:
             time.sleep(OBSERVER_REST_S)
 
     def _note(self, host: int, status: bytes) -> None:
-        def number(message: bytes, wanted: int) -> int:
-            return next((v for field, v in ports.decode(message) if field == wanted and isinstance(v, int)), 0)
-
-        own_id = number(next(ports.fields(status, 1)), 2)
-        leader_id = number(status, 4)
-        term = number(status, 6)
+        own_id = number_in(next(ports.fields(status, 1)), 2)
+        leader_id = number_in(status, 4)
+        term = number_in(status, 6)
         if leader_id == 0:
             return
         with self._lock:

@@ -14,8 +14,9 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 
+from bucket import Bucket
 from cluster import Cluster, Failure, Raftkv
-from hosts import ROOT, switch_port, volume
+from hosts import ROOT, SWITCH_ADDRESS, switch_port, volume
 from record import Target
 
 Inject = Callable[[Cluster, Target], AbstractContextManager[None]]
@@ -111,7 +112,7 @@ def left_frozen(cluster: Cluster, target: Target) -> Iterator[None]:
     assert isinstance(cluster, Raftkv)
     flags = cluster.etcdctl_flags(target.neighbour)
     cluster.administer("move", "back", f"{ROOT}/restore-{time.monotonic_ns()}.db", "--yes", *flags)
-    with cluster.network.refusing(target.victim, target.neighbour):
+    with cluster.network.refusing(target.victim, f"ip saddr {cluster.network.addresses[target.neighbour]}"):
         cluster.administer("move", "cancel", *flags, may_fail=True)
     if not (volume(target.victim) / "data/FROZEN").exists():
         raise Failure("`move cancel` has reached the victim")
@@ -119,11 +120,38 @@ def left_frozen(cluster: Cluster, target: Target) -> Iterator[None]:
     cluster.administer("move", "cancel", *flags)
 
 
+def bucket_of(cluster: Cluster) -> Bucket:
+    assert isinstance(cluster, Raftkv) and cluster.bucket
+    return cluster.bucket
+
+
+@contextlib.contextmanager
+def slow_bucket(latency_s: float, cluster: Cluster, _target: Target) -> Iterator[None]:
+    bucket = bucket_of(cluster)
+    before = bucket.latency_s
+    bucket.latency_s = latency_s
+    yield
+    bucket.latency_s = before
+
+
+def refusing_bucket(cluster: Cluster, _target: Target) -> AbstractContextManager[None]:
+    return cluster.network.refusing(None, f"tcp dport {bucket_of(cluster).port}")
+
+
+def silent_bucket(requests: str, replies: str, cluster: Cluster, target: Target) -> AbstractContextManager[None]:
+    """Drops those packets to the bucket and from it that match the two expressions of `dropping`."""
+    port = bucket_of(cluster).port
+    to_bucket = f"{requests} ip daddr {SWITCH_ADDRESS} tcp dport {port}"
+    from_bucket = f"{replies} ip saddr {SWITCH_ADDRESS} tcp sport {port}"
+    return dropping(to_bucket, from_bucket)(cluster, target)
+
+
 class Layer(enum.Enum):
     PROCESS = enum.auto()
     NETWORK = enum.auto()
     DISK = enum.auto()
     FREEZE = enum.auto()
+    WITNESS = enum.auto()
 
 
 @dataclass(frozen=True)
@@ -136,9 +164,13 @@ class Fault:
     applies_to_etcd: bool = True
     # strace keeps a thread in a delayed call even after SIGKILL, so the process cannot end.
     holds_process: bool = False
+    # The fault is the same for both members of a pair, so its place is the bucket.
+    strikes_bucket: bool = False
 
     def admits(self, second: "Fault") -> bool:
         """Whether the same member can get a second fault. That needs a running process, which has only one tracer."""
+        if second.layer == Layer.WITNESS:
+            return True
         if self.holds_process and second.layer == Layer.PROCESS:
             return False
         return self.layer != Layer.PROCESS and not self.layer == second.layer == Layer.DISK
@@ -153,7 +185,7 @@ lossy = dropping(f"{INCOMING} {AT_RANDOM}", f"{OUTGOING} {AT_RANDOM}")
 flapping = functools.partial(in_turns, isolated, 2, 2)
 starved = functools.partial(in_turns, hung, 0.4, 0.1)
 
-FAULTS = {
+MEMBER_FAULTS = {
     "killed": Fault("SIGKILL", Layer.PROCESS, functools.partial(ended_by, signal.SIGKILL)),
     "stopped": Fault("SIGTERM", Layer.PROCESS, functools.partial(ended_by, signal.SIGTERM)),
     "hung": Fault("SIGSTOP", Layer.PROCESS, hung),
@@ -178,3 +210,21 @@ FAULTS = {
     ),
     "frozen": Fault("it has missed `move cancel`", Layer.FREEZE, left_frozen, is_partial=True, applies_to_etcd=False),
 }
+
+
+def of_bucket(description: str, inject: Inject) -> Fault:
+    return Fault(description, Layer.WITNESS, inject, strikes_bucket=True)
+
+
+WITNESS_FAULTS = {
+    "slow": of_bucket("each request to the bucket takes 0.8 s", functools.partial(slow_bucket, 0.8)),
+    "late": of_bucket("each takes 5 s, so it lands after its timeout", functools.partial(slow_bucket, 5)),
+    "refusing": of_bucket("the bucket resets all connections", refusing_bucket),
+    "silent": of_bucket("all packets of the bucket are dropped", functools.partial(silent_bucket, "", "")),
+    "no-bucket": Fault(
+        "the packets between one member and the bucket are dropped",
+        Layer.WITNESS,
+        functools.partial(silent_bucket, OUTGOING, INCOMING),
+    ),
+}
+FAULTS = MEMBER_FAULTS | WITNESS_FAULTS

@@ -1,4 +1,4 @@
-"""Three hosts on one switch, each with a name, a network namespace and a volume. The clients run on the switch.
+"""Hosts on one switch, each with a name, a network namespace and a volume. The clients and the bucket run on it.
 
 The caller must have network and mount namespaces of its own, so that nothing here changes the machine or outlives it.
 """
@@ -9,7 +9,7 @@ import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
-HOSTS = range(3)
+SWITCH_ADDRESS = "10.89.0.1"
 ROOT = Path("/run")
 # The volumes are in memory, so that trials which run side by side do not wait for each other's syncs.
 VOLUME_MIB = 256
@@ -36,16 +36,17 @@ def run(line: str, host: int | None = None) -> None:
 
 
 class Network:
-    def __init__(self) -> None:
+    def __init__(self, size: int) -> None:
         assert os.getpid() == 1, "a trial has namespaces of its own"
+        self.hosts = range(size)
         self._unused_addresses = (f"10.89.0.{number}" for number in itertools.count(10))
         self._tables = itertools.count()
-        self.addresses = [next(self._unused_addresses) for _ in HOSTS]
+        self.addresses = [next(self._unused_addresses) for _ in self.hosts]
         run(f"mount -t tmpfs tmpfs {ROOT}")
         run("ip link set lo up")
         run("ip link add name switch up type bridge")
-        run("ip address add 10.89.0.1/24 dev switch")
-        for host in HOSTS:
+        run(f"ip address add {SWITCH_ADDRESS}/24 dev switch")
+        for host in self.hosts:
             self._add(host)
         self._publish_names()
         run(f"mount --bind {ROOT}/hosts /etc/hosts")
@@ -63,7 +64,7 @@ class Network:
 
     def _publish_names(self) -> None:
         # The file keeps its length and is not truncated, so no lookup finds it empty.
-        lines = ["127.0.0.1 localhost", *(f"{self.addresses[host]:15} {name(host)}" for host in HOSTS)]
+        lines = ["127.0.0.1 localhost", *(f"{self.addresses[host]:15} {name(host)}" for host in self.hosts)]
         with open(os.open(ROOT / "hosts", os.O_WRONLY | os.O_CREAT, 0o644), "w") as file:
             file.write("\n".join(lines) + "\n")
 
@@ -88,11 +89,11 @@ class Network:
         run(f"nft delete table {table}")
 
     @contextlib.contextmanager
-    def refusing(self, host: int, sender: int) -> Iterator[None]:
-        """Lets the host reset the connections of the sender, so that what was sent is not delivered later."""
-        run("nft add table ip refusal", host)
-        run("nft add chain ip refusal at_input { type filter hook input priority 0 ; }", host)
-        match = f"ip saddr {self.addresses[sender]} ip protocol tcp"
-        run(f"nft add rule ip refusal at_input {match} reject with tcp reset", host)
+    def refusing(self, host: int | None, match: str) -> Iterator[None]:
+        """Lets the host, or else the switch, reset the matching connections, so that nothing is delivered later."""
+        table = f"ip fault{next(self._tables)}"
+        run(f"nft add table {table}", host)
+        run(f"nft add chain {table} at_input {{ type filter hook input priority 0 ; }}", host)
+        run(f"nft add rule {table} at_input ip protocol tcp {match} reject with tcp reset", host)
         yield
-        run("nft delete table ip refusal", host)
+        run(f"nft delete table {table}", host)

@@ -20,6 +20,8 @@ class Place(enum.Enum):
     PREFERRED_FOLLOWER = "preferred-follower"
     # This is the member that the first fault has struck, unless that fault excludes the second one.
     SAME = "same"
+    # The fault strikes the bucket of a pair, and no member.
+    BUCKET = "bucket"
 
 
 @dataclass(frozen=True)
@@ -40,18 +42,26 @@ class Plan:
     second: Step | None = None
     delay_s: float = 0
     priorities: tuple[int, ...] = (50, 50, 50)
+    # The cluster is two voters and a witness, and not three voters.
+    is_pair: bool = False
+
+    @property
+    def row(self) -> str:
+        return f"pair/{self.first}" if self.is_pair else str(self.first)
 
 
 @dataclass(frozen=True)
 class Programs:
     raftkv: str
     writer: str
+    # Only a pair needs this one.
+    minio: str | None
 
 
 @dataclass(frozen=True)
 class Target:
     victim: int
-    # This member is at the other end of a cut link. It is a follower.
+    # This member is at the other end of a cut link. Among three, it is a follower.
     neighbour: int
 
 
@@ -59,6 +69,8 @@ class Target:
 class Strike:
     step: Step
     target: Target
+    # The victim has a higher priority than its neighbour.
+    is_preferred: bool
     began: float
     ended: float = math.inf
 
@@ -102,6 +114,7 @@ class Client:
 
 @dataclass
 class Record:
+    is_pair: bool = False
     strikes: list[Strike] = field(default_factory=list)
     clients: list[Client] = field(default_factory=list)
     # Each entry has the time at which a member was first seen to lead after another one, and that member.

@@ -2,7 +2,7 @@
 import math
 from collections.abc import Callable
 
-from record import Client, Record
+from record import Client, Place, Record, Strike
 from rules import is_spared
 
 # The latency afterwards is the median in this last part of the first fault, when the cluster has adapted to it.
@@ -21,12 +21,16 @@ def milliseconds(latency: float) -> str:
     return "never" if latency == math.inf else f"{latency:.0f}"
 
 
+def place_of(strike: Strike) -> str:
+    return "the bucket" if strike.step.place == Place.BUCKET else str(strike.target.victim)
+
+
 def details(record: Record) -> list[str]:
     """Returns the figures of each client, from the first fault until all are served again."""
     if not record.strikes:
         return []
     began = record.strikes[0].began
-    faults = ", ".join(f"{strike.step.fault} at {strike.target.victim}" for strike in record.strikes)
+    faults = ", ".join(f"{strike.step.fault} at {place_of(strike)}" for strike in record.strikes)
     leaders = ", then ".join(map(str, record.leaders_during(began, math.inf)))
     figures: dict[str, Callable[[Client], str]] = {
         "client@member": str,
@@ -43,7 +47,7 @@ def summary(record: Record | None, *kinds: str) -> str:
     if record is None or not record.strikes:
         return f"{'-':>9}".ljust(len(SUMMARY_HEADING))
     strike = record.strikes[0]
-    clients = [client for client in record.clients if client.kind in kinds and is_spared(client, strike)]
+    clients = [client for client in record.clients if client.kind in kinds and is_spared(record, client, strike)]
     pause = max(client.longest_pause(strike.began, math.inf) for client in clients)
     failed = max(len(client.errors(strike.began)) for client in clients)
     latency = max(latency_afterwards(record, client) for client in clients)

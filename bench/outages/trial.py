@@ -13,17 +13,21 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from clients import ERRORS, Load, Observer, stored_keys
-from cluster import Cluster, Etcd, Failure, Production, Raftkv
+import bucket
+from clients import Load, Observer, stored_keys
+from cluster import ERRORS, Cluster, Etcd, Failure, Production, Raftkv
 from faults import FAULTS
-from hosts import HOSTS, Network, name
+from hosts import ROOT, SWITCH_ADDRESS, Network, name
+from locks import Contest
 from record import Place, Plan, Programs, Record, Step, Strike, System, Target
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 LOGS = REPOSITORY / "target/checks/outages"
-TOOLS = ["ip", "nft", "strace", "setpriv"]
+TOOLS = ["ip", "nft", "strace", "setpriv", "curl"]
 TRIAL_S_MAX = 300
 PREFERRED = 90
+# The members of a pair report their priorities to each other at every heartbeat.
+PRIORITY_SPREADS_S = 0.5
 
 
 def can_run(*more_tools: str) -> bool:
@@ -39,6 +43,13 @@ def build_writer() -> str:
     command = "cargo build --quiet --locked --workspace --example outage-writer"
     subprocess.run(command.split(), cwd=REPOSITORY, check=True)
     return str(REPOSITORY / os.environ.get("CARGO_TARGET_DIR", "target") / "debug/examples/outage-writer")
+
+
+def provide_minio() -> str | None:
+    minio = bucket.install_minio()
+    if minio is None:
+        print("SKIPPED outages of a pair: MinIO needs micromamba")
+    return minio
 
 
 def run(plan: Plan, programs: Programs, logs: Path) -> Record:
@@ -66,44 +77,61 @@ class Trial:
     def __init__(self, plan: Plan, programs: Programs, record: Record) -> None:
         self.plan = plan
         self.record = record
-        self.cluster = self._new_cluster(programs.raftkv)
-        for host in HOSTS:
+        self.cluster = self._new_cluster(programs)
+        for host in self.cluster.hosts:
             self.cluster.start(host)
         self.observer = Observer(self.cluster, record.leaders)
         if isinstance(self.cluster, Production):
             self.cluster.add_users()
             self.cluster.start_archiver()
-        self.load = Load(self.cluster, programs.writer, self._choose(plan.first).victim)
+        if isinstance(self.cluster, Raftkv) and plan.is_pair:
+            self.cluster.set_witness()
+        victim = self._choose(plan.first).victim
+        self.contest = Contest(self.cluster, victim) if isinstance(self.cluster, Raftkv) else None
+        self.load = Load(self.cluster, programs.writer, victim)
         record.clients = self.load.clients
 
-    def _new_cluster(self, program: str) -> Cluster:
+    def _new_cluster(self, programs: Programs) -> Cluster:
+        network = Network(2 if self.plan.is_pair else 3)
         if self.plan.system == System.ETCD:
-            return Etcd(Network())
-        cluster = (Production if self.plan.system == System.PRODUCTION else Raftkv)(Network(), program)
+            return Etcd(network)
+        witness = None
+        if self.plan.is_pair:
+            assert programs.minio
+            witness = bucket.Bucket(programs.minio, ROOT, SWITCH_ADDRESS)
+        cluster = (Production if self.plan.system == System.PRODUCTION else Raftkv)(network, programs.raftkv, witness)
         cluster.priorities = list(self.plan.priorities)
         return cluster
 
     def _choose(self, step: Step) -> Target:
         leader = self.observer.leader
         struck = self.record.strikes[0].target.victim if self.record.strikes else None
-        followers = sorted(set(HOSTS) - {leader}, key=lambda host: host == struck)
+        followers = sorted(set(self.cluster.hosts) - {leader}, key=lambda host: host == struck)
+        followers_first = [*followers, leader]
         victim = leader if step.place in (Place.LEADER, Place.PREFERRED_LEADER) else followers[0]
         if struck is not None and (step.place == Place.SAME or victim == struck):
-            victim = struck if FAULTS[self.plan.first.fault].admits(FAULTS[step.fault]) else followers[0]
-        return Target(victim, next(host for host in followers if host != victim))
+            other = next(host for host in followers_first if host != struck)
+            victim = struck if FAULTS[self.plan.first.fault].admits(FAULTS[step.fault]) else other
+        return Target(victim, next(host for host in followers_first if host != victim))
 
     @contextlib.contextmanager
     def _struck(self, step: Step, target: Target) -> Iterator[None]:
         if step.place in (Place.PREFERRED_LEADER, Place.PREFERRED_FOLLOWER):
             assert isinstance(self.cluster, Raftkv)
             self.cluster.set_priority(target.victim, PREFERRED)
+            if self.plan.is_pair:
+                time.sleep(PRIORITY_SPREADS_S)
         with FAULTS[step.fault].inject(self.cluster, target):
-            strike = Strike(step, target, time.monotonic())
+            strike = Strike(step, target, self._is_preferred(target), time.monotonic())
             self.record.strikes.append(strike)
             self.load.wake()
             yield
             time.sleep(step.seconds)
             strike.ended = time.monotonic()
+
+    def _is_preferred(self, target: Target) -> bool:
+        cluster = self.cluster
+        return isinstance(cluster, Raftkv) and cluster.priorities[target.victim] > cluster.priorities[target.neighbour]
 
     def run(self) -> None:
         plan = self.plan
@@ -118,9 +146,25 @@ class Trial:
             self.load.await_service()
         finally:
             self.load.stop()
-        self._check_writes()
+            if self.contest:
+                self.record.problems += self.contest.overlaps()
+        self._check_writes(*self.cluster.hosts)
         if isinstance(self.cluster, Production):
             self.cluster.check_archive()
+        if isinstance(self.cluster, Raftkv) and plan.is_pair:
+            self._check_next_failover(self.cluster)
+
+    def _check_next_failover(self, pair: Raftkv) -> None:
+        """The healed pair must report that it can fail over, and must then survive the loss of its leader."""
+        pair.await_armed()
+        leader = self.observer.leader
+        (follower,) = set(pair.hosts) - {leader}
+        # This failover is no part of the figures.
+        self.record.leaders = list(self.record.leaders)
+        pair.members[leader].kill()
+        pair.members[leader].wait()
+        pair.administer("update", "after-the-next-failover", "value", "--timeout=10s")
+        self._check_writes(follower)
 
     def _restart_ended_members(self) -> None:
         for host, member in self.cluster.members.items():
@@ -128,16 +172,16 @@ class Trial:
                 self.record.problems.append(f"{name(host)} has exited with {member.returncode}")
                 self.cluster.start(host)
 
-    def _check_writes(self) -> None:
+    def _check_writes(self, *hosts: int) -> None:
         acknowledged = {write.key for client in self.load.clients for write in client.writes if write.error is None}
-        for host in HOSTS:
+        for host in hosts:
             if lost := acknowledged - stored_keys(self.cluster, host):
                 self.record.problems.append(f"{name(host)} lacks {len(lost)} acknowledged writes, such as {min(lost)}")
 
 
 def main() -> None:
     plan, programs = pickle.load(sys.stdin.buffer)
-    record = Record()
+    record = Record(plan.is_pair)
     try:
         Trial(plan, programs, record).run()
     except (Failure, subprocess.SubprocessError, *ERRORS) as error:
