@@ -13,6 +13,9 @@ use crate::roster::Membership;
 /// The feature level that a [`Pairing`] and a [`PairReport`] need.
 pub const WITNESS_LEVEL: u32 = 10;
 
+/// The last epoch. No cluster counts that far, but a forged entry or file may claim it.
+const EPOCH_MAX: u64 = u64::MAX - 1;
+
 /// The whole body of a configuration entry. Below [`WITNESS_LEVEL`] the pairing is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -90,6 +93,7 @@ impl Composition {
         let Pairing { witness, epoch, is_armed, demoted } = &self.pairing;
         self.membership.is_sound()
             && (self.level >= WITNESS_LEVEL || self.pairing == Pairing::default())
+            && *epoch <= EPOCH_MAX
             && (!is_armed || witness.is_some() && *epoch > 0 && self.voters.len() == 2)
             && demoted.is_none_or(|node| self.learners.iter().any(|learner| learner.member.id == node))
     }
@@ -102,10 +106,17 @@ impl Pairing {
         Some(Ticket { witness: witness.id, epoch: self.epoch })
     }
 
-    /// Begins the next epoch.
+    /// Returns whether there is a witness, and a further epoch.
+    pub fn can_arm(&self) -> bool {
+        self.witness.is_some() && self.epoch < EPOCH_MAX
+    }
+
+    /// Begins the next epoch, if [`Pairing::can_arm`].
     pub fn arm(&mut self) {
-        self.epoch = self.epoch.checked_add(1).expect("epochs do not run out");
-        self.is_armed = true;
+        if self.can_arm() {
+            self.epoch += 1;
+            self.is_armed = true;
+        }
     }
 }
 

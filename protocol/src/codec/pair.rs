@@ -184,11 +184,12 @@ mod tests {
     #[test]
     fn a_pairing_that_does_not_fit_the_members_is_unsound() {
         assert!(armed().is_sound());
-        let spoilers: [fn(&mut Composition); 5] = [
+        let spoilers: [fn(&mut Composition); 6] = [
             |it| it.level = WITNESS_LEVEL - 1,
             |it| it.voters.truncate(1),
             |it| it.pairing.witness = None,
             |it| it.pairing.epoch = 0,
+            |it| it.pairing.epoch = u64::MAX,
             |it| it.pairing.demoted = Some(NodeId(1)),
         ];
         for spoil in spoilers {

@@ -79,7 +79,7 @@ impl Arming {
         let is_new = marked.is_some();
         let next = match marked {
             Some(witness) => with_witness(witness, appender),
-            None if may_arm && !current.pairing.is_armed && current.pairing.witness.is_some() => {
+            None if may_arm && !current.pairing.is_armed && current.pairing.can_arm() => {
                 Ok(Composition::clone(current))
             }
             None => return false,
@@ -89,7 +89,7 @@ impl Arming {
             self.new_witness = None;
             return false;
         };
-        if may_arm && next.pairing.witness.is_some() {
+        if may_arm {
             next.pairing.arm();
         }
         let has_changed = appender.raft.change(now, next).is_ok();
