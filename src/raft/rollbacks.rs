@@ -21,7 +21,7 @@ use super::{Raft, Role};
 use crate::limits;
 
 /// The round of the reply to a leader that lacks settled entries. Earlier versions ignore a round that they never
-/// began.
+/// began. The reply's field `digest` has the sender's epoch (C-387).
 pub const REFUTED: Round = Round(u64::MAX);
 
 /// Whether the configuration `later` can have come from `settled` by membership changes. Entries cannot be compared
@@ -109,7 +109,11 @@ impl Raft {
         if self.leader() == Some(leader) {
             self.follow(now, self.hard_state.term, None);
         }
-        self.send(leader, Message::AppendReply(AppendReply { round: REFUTED, ..AppendReply::default() }));
+        let epoch = self.configuration().pairing.epoch;
+        self.send(
+            leader,
+            Message::AppendReply(AppendReply { round: REFUTED, digest: epoch, ..AppendReply::default() }),
+        );
     }
 
     /// Leader: whether an entry that adds or demotes the second voter is not durable yet. No entries are sent until it

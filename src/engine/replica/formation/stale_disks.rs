@@ -114,12 +114,14 @@ pub fn intercept_other_history(
     let is_alone = |members: &Membership| matches!(&members.voters[..], [only] if (only.id, only.incarnation) == own);
     let leads = matches!(envelope.message, Message::AppendEntries(_) | Message::InstallSnapshot(_));
     let stop = |proof: String| Some(stop_as_rolled_back(&proof, formation, settings));
+    // A sole voter votes for nobody else, so no other node can lead.
+    let rivals_sole_voter = leads && is_alone(raft.configuration()) && term >= raft.term();
     match &envelope.message {
-        // A sole voter votes for nobody else, so no other node can lead.
-        _ if leads && is_alone(raft.configuration()) && term >= raft.term() => {
+        // If this node has gone on alone, the rival may be the copy. The refutations then compare the epochs (C-387).
+        _ if rivals_sole_voter && raft.configuration().pairing.demoted.is_none() => {
             return stop(format!("node {from} leads this cluster"));
         }
-        _ if leads && raft.refutes(envelope) => {
+        _ if rivals_sole_voter || leads && raft.refutes(envelope) => {
             raft.refute(now, from, term);
             return Some(Intercepted::OtherHistory);
         }
@@ -130,7 +132,11 @@ pub fn intercept_other_history(
         // A leader of several voters trusts their majority more than one follower. The configuration in force
         // decides, because the committed one is the founder's own again after a restart.
         Message::AppendReply(reply) if reply.round == raft::REFUTED => {
-            if is_alone(raft.configuration()) {
+            let epoch_of_sender = reply.digest;
+            if epoch_of_sender < raft.configuration().pairing.epoch {
+                // The sender lacks the entry that began this epoch, so it is the copy.
+                raft.refute(now, from, term);
+            } else if is_alone(raft.configuration()) {
                 return stop(format!("node {from} holds committed entries that this node lacks"));
             }
         }
