@@ -88,19 +88,29 @@ impl Raft {
     /// Takes the word of an operator, or of the witness, that the data directory is no older copy. A short copy knows
     /// better, and returns false (C-280).
     pub fn assume_current(&mut self, now: Time) -> bool {
-        if self.short_copy.is_some() {
-            return false;
+        let is_whole = self.short_copy.is_none();
+        if is_whole {
+            self.become_current(now);
         }
+        is_whole
+    }
+
+    fn become_current(&mut self, now: Time) {
         let has_waited = self.ticket_to_check().is_some();
         self.pair.is_current = true;
         if has_waited {
             self.start_early(now, None);
         }
-        true
     }
 
-    /// The ticket of the next epoch, if this node is a sole voter that must not lead yet. If that ticket exists, the
-    /// cluster has moved on, and the data directory is a copy (C-388).
+    /// The ticket of the epoch whose notice this node may write (C-388). The arming must be committed, so that every
+    /// later sole voter has it. A notice would otherwise stop one that is no copy.
+    pub fn ticket_to_announce(&self) -> Option<Ticket> {
+        self.claimable_ticket().filter(|ticket| self.committed_configuration().pairing.ticket() == Some(*ticket))
+    }
+
+    /// The ticket of the next epoch, if this node is a sole voter that must not lead yet. If that epoch has a notice
+    /// or a ticket, the cluster has moved on, and the data directory is a copy (C-388).
     pub fn ticket_to_check(&self) -> Option<Ticket> {
         let configuration = self.configuration();
         let witness = configuration.pairing.witness.as_ref()?;
@@ -117,9 +127,16 @@ impl Raft {
         if !self.pair.learners_behind.contains(&from) {
             self.pair.learners_behind.push(from);
         }
-        if self.configuration().learners.iter().all(|learner| self.pair.learners_behind.contains(&learner.member.id)) {
-            self.assume_current(now);
+        // This suffices for a short copy too, because no member has what it lacks (C-280).
+        if self.awaited_learners().next().is_none() {
+            self.become_current(now);
         }
+    }
+
+    /// The learners that may have entries which this sole voter lacks, while it must not lead (C-388).
+    pub(super) fn awaited_learners(&self) -> impl Iterator<Item = NodeId> + '_ {
+        let learners = self.configuration().learners.iter().map(|learner| learner.member.id);
+        learners.filter(|learner| self.ticket_to_check().is_some() && !self.pair.learners_behind.contains(learner))
     }
 
     /// Whether a change of the voters was refused since the last call, and so waits for the pair to be disarmed.
@@ -215,7 +232,7 @@ impl Raft {
         let is_same_learner = |node: &NodeId| !next.is_voter(*node) && has_same_disk(current, next, *node);
         next.pairing.demoted = before.demoted.filter(is_same_learner);
         if !before.is_armed {
-            if next.pairing.witness.is_some() && current.voters.len() == 1 && next.voters.len() == 2 {
+            if current.voters.len() == 1 && next.voters.len() == 2 {
                 next.pairing.arm();
             }
             assert_eq!(next.pairing.epoch, before.epoch + u64::from(next.pairing.is_armed), "arming begins an epoch");

@@ -25,7 +25,7 @@ pub(super) struct ShortCopy {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WithheldVote {
     pub mark: EntryId,
-    /// The voters whose last entries are unknown.
+    /// The voters whose last entries are unknown, or the learners that a sole voter with a witness waits for (C-388).
     pub awaited: Vec<NodeId>,
 }
 
@@ -61,8 +61,8 @@ impl Raft {
     /// Returns `None` unless this node is a short copy.
     pub fn withheld_vote(&self) -> Option<WithheldVote> {
         let copy = self.short_copy.as_ref()?;
-        let awaited = self.other_voters().into_iter().filter(|voter| copy.last_of(*voter).is_none()).collect();
-        Some(WithheldVote { mark: copy.mark, awaited })
+        let voters = self.other_voters().into_iter().filter(|voter| copy.last_of(*voter).is_none());
+        Some(WithheldVote { mark: copy.mark, awaited: voters.chain(self.awaited_learners()).collect() })
     }
 
     /// The worst log for which this node votes.

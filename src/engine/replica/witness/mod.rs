@@ -11,6 +11,8 @@
 //! passes the ticket to Raft, which goes on alone
 //! ```
 //!
+//! While both members work, each writes the notice of a new epoch, and checks that its ticket can still be won.
+//!
 //! Each batch derives the one [`Task`] that the state calls for, and sends its next request. A task that is no longer
 //! called for is simply left, and the answer to its request is ignored. No read or write of a client waits for this.
 
@@ -362,10 +364,7 @@ impl WitnessClient {
         if let Some(new) = &self.arming.new_witness {
             return (!new.is_marked).then_some(Task::Mark);
         }
-        // A notice must never stand for an epoch that may yet be undone, or it would stop a rightful sole voter.
-        let committed = raft.committed_configuration().pairing.ticket();
-        let begun = committed.filter(|_| committed == raft.claimable_ticket());
-        let announce = begun.filter(|_| begun != self.announced).map(Task::Announce);
+        let announce = raft.ticket_to_announce().filter(|begun| Some(*begun) != self.announced).map(Task::Announce);
         let is_due =
             |ticket: &Ticket| now >= self.next_inspection || self.inspected.is_none_or(|(of, _)| of != *ticket);
         announce.or(ticket_of_interest(raft).filter(is_due).map(Task::Inspect))
