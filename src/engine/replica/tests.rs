@@ -28,6 +28,7 @@ mod freeze;
 mod late_renewals;
 mod members;
 mod memory;
+mod pair;
 mod priority;
 mod read_lease;
 mod relay;
@@ -59,6 +60,10 @@ struct Rig {
     /// Requests to take or fetch a snapshot, each with its node.
     takes: Vec<(usize, TakeSnapshot)>,
     fetches: Vec<(usize, FetchSnapshot)>,
+    /// Unanswered requests to the witness, each with its node.
+    bucket_requests: Vec<(usize, BucketRequest)>,
+    /// The node that may exit, and whether it has. It is cut off from then on.
+    may_stop: Option<(usize, bool)>,
     retired: Vec<Retired>,
     /// States that were fetched and not needed.
     discarded: usize,
@@ -128,6 +133,8 @@ impl Rig {
             handed: Vec::new(),
             takes: Vec::new(),
             fetches: Vec::new(),
+            bucket_requests: Vec::new(),
+            may_stop: None,
             retired: Vec::new(),
             discarded: 0,
             warnings: Vec::new(),
@@ -214,6 +221,10 @@ impl Rig {
 
     fn handle(&mut self, node: usize, effect: Effect<'_>) {
         match effect {
+            Effect::Stop(..) if self.may_stop.is_some_and(|(which, _)| which == node) => {
+                self.may_stop = Some((node, true));
+                self.cut.insert(node);
+            }
             Effect::Stop(stop, _) => {
                 panic!("no node stops, also not for lack of memory (C-21, C-94, C-95, C-96, C-97): {stop:?}")
             }
@@ -226,9 +237,10 @@ impl Rig {
             Effect::Retired(state) => self.retired.push(state),
             Effect::Discarded(_) => self.discarded += 1,
             Effect::FetchSnapshot(fetch) => self.fetches.push((node, fetch)),
+            Effect::Bucket(request) => self.bucket_requests.push((node, request)),
             // The rig has no files, and each test opens and closes the connections itself.
             Effect::ReadLog(_) | Effect::Seen(_) | Effect::Enrolment(_) => {}
-            Effect::Members(_) | Effect::Disconnect(_) | Effect::Bucket(_) => {}
+            Effect::Members(_) | Effect::Disconnect(_) => {}
         }
     }
 

@@ -7,7 +7,7 @@ use super::*;
 use crate::replica::{Change, MemberChange, NotChanged, NotLed};
 
 /// The member record of node `id` with the disk id `disk`.
-fn member(id: u32, disk: u64) -> Member {
+pub(super) fn member(id: u32, disk: u64) -> Member {
     Member {
         id: NodeId(id),
         incarnation: Incarnation(disk),
@@ -17,14 +17,14 @@ fn member(id: u32, disk: u64) -> Member {
 }
 
 impl Rig {
-    fn change(&mut self, node: usize, change: MemberChange) -> Vec<Completion> {
+    pub(super) fn change(&mut self, node: usize, change: MemberChange) -> Vec<Completion> {
         let change = Change { change, is_rehearsal: false };
         self.ask(node, Request::Change { reply_to: reply_to(1), change });
         self.take_done()
     }
 
     /// Adds an unconnected replica that waits for admission.
-    fn waiting(&mut self, id: u32, disk: u64) {
+    pub(super) fn waiting(&mut self, id: u32, disk: u64) {
         self.waiting_at(member(id, disk));
     }
 
@@ -58,7 +58,7 @@ impl Rig {
     }
 
     /// Exchanges HELLOs between two nodes. An error is the text with which the first refuses the second.
-    fn connect(&mut self, a: usize, b: usize) -> Result<(), String> {
+    pub(super) fn connect(&mut self, a: usize, b: usize) -> Result<(), String> {
         let (to_b, to_a) = (self.replicas[a].hello(), self.replicas[b].hello());
         if let Err(refusal) = self.replicas[a].admit(&to_a) {
             let text = refusal.to_string();
@@ -73,7 +73,7 @@ impl Rig {
         Ok(())
     }
 
-    fn voters(&self, node: usize) -> Vec<(u32, u64)> {
+    pub(super) fn voters(&self, node: usize) -> Vec<(u32, u64)> {
         let configuration = self.replicas[node].raft().expect("formed").configuration();
         configuration.voters.iter().map(|voter| (voter.id.0, voter.incarnation.0)).collect()
     }
