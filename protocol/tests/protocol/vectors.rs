@@ -207,6 +207,47 @@ fn the_roster_and_its_calls_are_encoded_as_committed() {
 }
 
 #[test]
+fn the_pairing_and_the_report_of_a_pair_are_encoded_as_committed() {
+    use raftkv_protocol::configuration::{Configuration, Learner};
+    use raftkv_protocol::pair::{Composition, PairReport, Witness, WITNESS_LEVEL};
+    let member = |id| Member { id: NodeId(id), incarnation: Incarnation(7), ..Member::default() };
+    let voters = vec![member(0), member(1)];
+    let mut armed = Composition::from(Configuration { level: WITNESS_LEVEL, voters, ..Configuration::default() });
+    let [endpoint, region, bucket, prefix] = ["https://s3", "eu", "example", "pair"].map(String::from);
+    armed.pairing.witness = Some(Witness { endpoint, region, bucket, prefix, id: 0xab });
+    armed.pairing.arm();
+    let mut alone = armed.clone();
+    let member = alone.voters.remove(1);
+    alone.learners.push(Learner { member, is_to_vote: true });
+    alone.pairing.is_armed = false;
+    alone.pairing.demoted = Some(NodeId(1));
+    let of_armed =
+        "The body of a configuration entry. Nodes 0 and 1, each with disk 7, are armed in epoch 1. The witness \
+                    has the id 0xab, and is example/pair at https://s3 in the region eu.";
+    let compositions = [("armed", of_armed, armed), ("alone", "The same, after node 0 has demoted node 1.", alone)];
+    let mut vectors = Vec::new();
+    for (name, note, composition) in compositions {
+        let mut bytes = Vec::new();
+        composition.encode(&mut bytes);
+        assert!(composition.is_sound());
+        assert_eq!(Composition::decode(&bytes), Ok(composition));
+        vectors.push(Vector { name, note, bytes });
+    }
+
+    let mut report = PairReport::default();
+    report.last = EntryId { term: Term(3), index: Index(8) };
+    report.priority = 60;
+    report.is_stalled = true;
+    report.is_leaving = true;
+    let mut bytes = Vec::new();
+    report.encode(&mut bytes);
+    assert_eq!(PairReport::decode(&split(&bytes, 100).unwrap().unwrap().0), Ok(report));
+    let note = "The sender's log ends at index 8 of term 3. It has priority 60, its syncs are overdue, and it is about to exit.";
+    vectors.push(Vector { name: "pair_report", note, bytes });
+    check("pair.txt", "Two voters and a witness.", &vectors);
+}
+
+#[test]
 fn commands_are_encoded_as_committed() {
     let lock_if_free = Operation::CompareAndSet { key: b"lock", expected: Index(0), value: b"me" };
     let batch = batch(&[lock_if_free, Operation::Increment { key: b"hits", by: -2 }]);
