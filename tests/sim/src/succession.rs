@@ -22,10 +22,23 @@ const SLOW_SYNC: Span = Span::millis(400);
 /// A node that seldom runs does so for a fifth of this time.
 const RUN_PERIOD: Span = Span::millis(500);
 
-/// A lasting fault. The *first leader* leads when it begins, and the *subject* is one of its followers. The subject is
-/// the preferred node, unless the trouble says otherwise.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Trouble {
+/// Declares [`Trouble`] together with the list of its variants.
+macro_rules! troubles {
+    ($($(#[$doc:meta])* $name:ident $(= $number:literal)?,)*) => {
+        /// A lasting fault. The *first leader* leads when it begins, and the *subject* is one of its followers. The
+        /// subject is the preferred node, unless the trouble says otherwise.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Trouble {
+            $($(#[$doc])* $name $(= $number)?,)*
+        }
+
+        impl Trouble {
+            pub const ALL: &[Trouble] = &[$(Trouble::$name),*];
+        }
+    };
+}
+
+troubles! {
     Nothing = 1,
     /// The subject crashes whenever it has led for a moment, and is soon back.
     Flaps,
@@ -62,26 +75,6 @@ pub struct Troubled {
 }
 
 impl Trouble {
-    pub const ALL: [Trouble; 14] = {
-        use Trouble::*;
-        [
-            Nothing,
-            Flaps,
-            SlowWhileLeading,
-            ReachesOnlyLeader,
-            SlowDisk,
-            SeldomRuns,
-            Unreachable,
-            LeaderUnreachable,
-            CutLink,
-            CutFollowsLeader,
-            Dead,
-            Hung,
-            LeftFrozen,
-            ThawedCopy,
-        ]
-    };
-
     fn follows_the_role(self) -> bool {
         use Trouble::*;
         matches!(self, Flaps | SlowWhileLeading | LeaderUnreachable | CutFollowsLeader)
