@@ -42,7 +42,7 @@ pub enum Step {
     Reconnect(u8),
     /// The node learns that it has won the ticket of this epoch.
     Hold(u8),
-    /// An operator declares that the data directory is no copy, or a sole voter finds the next ticket unused.
+    /// An operator declares that the data directory is no copy, or a sole voter finds no trace of the next epoch.
     Vouch,
     /// The other member of a pair reports the last entry of its log.
     OtherEnds {

@@ -5,7 +5,7 @@
 
 use super::members::{Change, Topology};
 use super::node::Step;
-use super::world::{Bounds, Budget, Event, Model, Slot, World};
+use super::world::{Bounds, Budget, Event, Model, World};
 use super::{holds, starts, QUIET};
 
 const BOTH: &[usize] = &[0, 1];
@@ -65,30 +65,36 @@ fn copy_of_member(model: &mut Model) -> World {
     world
 }
 
-/// Node 1 runs on a copy from its time alone, although the pair has been armed in epoch 2 since.
-fn early_copy_of_sole_voter(model: &mut Model) -> World {
+/// Node 1 runs on a copy from its time alone, although the pair has made these changes since.
+fn copy_from_before(model: &mut Model, changes: &[Change]) -> World {
     let mut world = alone(model);
     let copy = starts::restarted(model, &world, 1);
-    commit(model, &mut world, 1, Change::Promote(0));
+    changes.iter().for_each(|change| commit(model, &mut world, 1, *change));
     model.put_back(&mut world, 1, copy);
     world
 }
 
-/// Like [`early_copy_of_sole_voter`], but node 0 has won the ticket of epoch 2.
+/// Node 1 runs on a copy from its time alone. The pair has been armed in epoch 2 since, which has its notice.
 fn copy_of_sole_voter(model: &mut Model) -> World {
-    let mut world = early_copy_of_sole_voter(model);
-    starts::take(model, &mut world, Event::Claim { node: 0 });
+    copy_from_before(model, &[Change::Promote(0)])
+}
+
+/// Like [`copy_of_sole_voter`], but epoch 2 has been disarmed, so it never gets a ticket.
+fn copy_before_ended_epoch(model: &mut Model) -> World {
+    copy_from_before(model, &[Change::Promote(0), Change::Disarm])
+}
+
+/// Like [`copy_of_sole_voter`], but the notice has not landed.
+fn copy_without_notice(model: &mut Model) -> World {
+    let mut world = copy_of_sole_voter(model);
+    model.lose_notices(&mut world);
     world
 }
 
-/// Like [`early_copy_of_sole_voter`], but epoch 2 was disarmed and closed.
-fn copy_before_closed_epoch(model: &mut Model) -> World {
-    let mut world = alone(model);
-    let copy = starts::restarted(model, &world, 1);
-    commit(model, &mut world, 1, Change::Promote(0));
-    commit(model, &mut world, 1, Change::Disarm);
-    model.set_ticket(&mut world, 2, Slot::Closed);
-    model.put_back(&mut world, 1, copy);
+/// Like [`copy_without_notice`], but node 0 has won the ticket of epoch 2.
+fn copy_before_ticket(model: &mut Model) -> World {
+    let mut world = copy_without_notice(model);
+    starts::take(model, &mut world, Event::Claim { node: 0 });
     world
 }
 
@@ -140,15 +146,15 @@ fn a_copy_does_not_lead_without_committed_entries_c383_c388() {
     let crash = Bounds { left: Budget { crashes: 1, ..narrow.left }, ..narrow };
     holds("a copy of a member", copy_of_member, narrow, &[longer, crash]);
     holds("a copy of a sole voter", copy_of_sole_voter, narrow, &[longer, crash]);
-    holds("a copy from before a closed epoch", copy_before_closed_epoch, narrow, &[longer, crash]);
+    holds("a copy from before a ticket", copy_before_ticket, narrow, &[longer, crash]);
+    holds("a copy from before an ended epoch", copy_before_ended_epoch, narrow, &[longer, crash]);
 }
 
-/// The witness learns nothing of a promotion, so it cannot tell this copy from the original.
+/// Without the notice, the witness knows nothing of the promotion, so it cannot tell this copy from the original.
 #[test]
-fn a_copy_of_a_sole_voter_is_not_covered_until_the_next_epoch_has_ended_c388() {
+fn a_copy_of_a_sole_voter_is_not_covered_until_the_next_epoch_has_a_notice_c388() {
     let bounds = Bounds { term: 3, left: Budget { timeouts: 1, ..QUIET }, ..PROMPT };
-    let violation =
-        super::search(early_copy_of_sole_voter, bounds, base::time::Span::ZERO).expect_err("the copy leads");
+    let violation = super::search(copy_without_notice, bounds, base::time::Span::ZERO).expect_err("the copy leads");
     println!("{violation}");
     assert!(violation.to_string().contains("node 1: Vouch"), "{violation}");
 }
@@ -160,6 +166,9 @@ mod sabotage {
 
     use super::*;
     use crate::sabotage::counterexample;
+
+    /// One member is alone, and the other has the ticket of the next epoch, with which it would lead too.
+    const STOPS_SOLE_VOTER: &str = "which is a rightful sole voter";
 
     const fn changes(changes: u8) -> Bounds {
         Bounds { left: Budget { changes, ..QUIET }, ..PROMPT }
@@ -176,12 +185,12 @@ mod sabotage {
         let left = Budget { crashes: 1, ..QUIET };
         counterexample(Bug::DemotionSentEarly, armed, Bounds { writes: 1, left, ..PROMPT }, "nobody can be elected");
         let left = Budget { changes: 1, timeouts: 1, ..left };
-        counterexample(Bug::GrowthSentEarly, alone, Bounds { term: 3, writes: 1, left, ..PROMPT }, "both lead term 3");
+        counterexample(Bug::GrowthSentEarly, alone, Bounds { term: 3, writes: 1, left, ..PROMPT }, STOPS_SOLE_VOTER);
     }
 
     #[test]
     fn sabotage_changes_of_an_armed_pair_are_found() {
-        counterexample(Bug::ArmsWhileArmed, armed, changes(1), "both lead term 2");
+        counterexample(Bug::ArmsWhileArmed, armed, changes(1), STOPS_SOLE_VOTER);
         counterexample(Bug::ArmedVotersChange, armed, changes(1), "committed twice");
     }
 
@@ -190,6 +199,7 @@ mod sabotage {
         let bounds = Bounds { term: 3, left: Budget { timeouts: 1, ..QUIET }, ..PROMPT };
         counterexample(Bug::CopyClaims, copy_of_member, bounds, "without the committed entry");
         counterexample(Bug::CopyLeadsAlone, copy_of_sole_voter, bounds, "without the committed entry");
+        counterexample(Bug::NoticeUnread, copy_of_sole_voter, bounds, "without the committed entry");
         counterexample(Bug::AnyDemotionFollows, alone, changes(1), "would take a snapshot from before");
     }
 }

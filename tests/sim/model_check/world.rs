@@ -3,6 +3,7 @@
 use std::fmt;
 
 use base::time::{Span, Time};
+use engine::replica::{BucketAnswer, BucketObject, EpochState, Holder, Inspection};
 use protocol::message::{Envelope, Message};
 use protocol::pair::Ticket;
 use protocol::EntryId;
@@ -52,18 +53,17 @@ pub enum Event {
 
 /// The state of a ticket in the bucket.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Slot {
+enum Slot {
     #[default]
     Free,
-    Closed,
     /// The ticket names this disk, and its present process accepts that.
     Held(u8),
     /// The ticket names an earlier process on this disk.
     Orphaned(u8),
 }
 
-/// The number of epochs in a search, including epoch 0, which has no ticket.
-const EPOCHS_MAX: usize = 5;
+/// The number of epochs in a search, including epoch 0, which has no ticket, and the one after the last.
+const EPOCHS_MAX: usize = 6;
 
 /// The state of a cluster, expressed in numbers that [`Model`] has interned.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -85,8 +85,29 @@ struct History {
     committed: Vec<(Held, u64)>,
     /// The ticket of each epoch.
     tickets: [Slot; EPOCHS_MAX],
+    /// Whether each epoch has a notice. A notice lands as soon as a node may write it, which is the worst case for a
+    /// rightful sole voter. None lands after a copy is put back, which is the worst case for that.
+    notices: [bool; EPOCHS_MAX],
     /// The disk that was replaced by an older copy at the start.
     copy: Option<usize>,
+}
+
+impl History {
+    /// Runs a sole voter's real inspection of the next epoch. Objects only appear, so one moment stands for all reads.
+    fn lets_lead(&self, next_epoch: u64) -> bool {
+        let mut inspection = Inspection::of_next(next_epoch);
+        loop {
+            let exists = match inspection.object() {
+                BucketObject::Marker => true,
+                BucketObject::Notice(epoch) => self.notices[epoch as usize],
+                BucketObject::Ticket(epoch) => self.tickets[epoch as usize] != Slot::Free,
+            };
+            let answer = if exists { BucketAnswer::Found(Holder::NOBODY) } else { BucketAnswer::Absent };
+            if let Some(state) = inspection.answered(answer) {
+                return state == EpochState::Open;
+            }
+        }
+    }
 }
 
 /// The transitions and invariants of the model, and its interned states.
@@ -127,7 +148,12 @@ impl Model {
         world.history = self.number_history(History { copy: Some(id), ..self.history(world).clone() });
     }
 
-    pub fn set_ticket(&mut self, world: &mut World, epoch: u64, slot: Slot) {
+    /// Makes the bucket as it would be if no write of a notice had landed.
+    pub fn lose_notices(&mut self, world: &mut World) {
+        world.history = self.number_history(History { notices: Default::default(), ..self.history(world).clone() });
+    }
+
+    fn set_ticket(&mut self, world: &mut World, epoch: u64, slot: Slot) {
         let mut history = self.history(world).clone();
         history.tickets[epoch as usize] = slot;
         world.history = self.number_history(history);
@@ -206,7 +232,7 @@ impl Model {
         } else if let Some(ticket) = raft.ticket_to_check() {
             let last = self.known.node(world.nodes[usize::from(1 - node)]).raft().last();
             push(Step::OtherEnds { term: last.term.0 as u8, index: last.index.0 as u8 });
-            if is_free(ticket) {
+            if self.history(world).lets_lead(ticket.epoch) {
                 push(Step::Vouch);
             }
         }
@@ -259,7 +285,7 @@ impl Model {
                 let ticket = self.known.node(before.nodes[usize::from(node)]).raft().claimable_ticket();
                 *after = *before;
                 self.set_ticket(after, ticket.expect("the event is possible").epoch, Slot::Held(node));
-                return Ok(true);
+                return self.check_sole_voters(after, self.history(after)).map(|()| true);
             }
         };
         let outcome = self.known.outcome(before.nodes[id], node_input)?;
@@ -329,6 +355,13 @@ impl Model {
         self.check_logs(world, id)?;
         self.check_electable(world)?;
         self.check_commit(world, id, &mut history)?;
+        if self.known.topology.is_pair() {
+            let announced = self.known.node(world.nodes[id]).raft().ticket_to_announce();
+            if let (Some(ticket), None) = (announced, history.copy) {
+                history.notices[ticket.epoch as usize] = true;
+            }
+            self.check_sole_voters(world, &history)?;
+        }
         if history != *self.history(world) {
             world.history = self.number_history(history);
         }
@@ -352,6 +385,18 @@ impl Model {
             }
         }
         Ok(())
+    }
+
+    /// Checks that the witness would let each sole voter lead after a restart, unless it is a copy (C-388).
+    fn check_sole_voters(&self, world: &World, history: &History) -> Result<(), String> {
+        let is_stopped = |(id, node): &(usize, &Known)| {
+            let is_rightful = node.voters == [*id] && history.copy != Some(*id);
+            is_rightful && !history.lets_lead(node.raft().configuration().pairing.epoch + 1)
+        };
+        match self.nodes(world).enumerate().find(is_stopped) {
+            Some((id, _)) => Err(format!("the witness stops node {id}, which is a rightful sole voter")),
+            None => Ok(()),
+        }
     }
 
     /// Checks that a pair whose members both run can elect a leader without its witness (C-384).
@@ -427,12 +472,11 @@ impl Model {
                 history.committed.iter().flat_map(|(held, term)| [Digest::from(*held), Digest::from(*term)]);
             let tickets = history.tickets.iter().map(|slot| match *slot {
                 Slot::Free => 0,
-                Slot::Closed => 1,
-                Slot::Held(disk) => 2 + 2 * Digest::from(disk),
-                Slot::Orphaned(disk) => 3 + 2 * Digest::from(disk),
+                Slot::Held(disk) => 1 + 2 * Digest::from(disk),
+                Slot::Orphaned(disk) => 2 + 2 * Digest::from(disk),
             });
             let copy = history.copy.map_or(0, |disk| disk as Digest + 1);
-            led.chain(committed).chain(tickets).chain([copy]).fold(9, fold)
+            led.chain(committed).chain(tickets).chain(history.notices.map(Digest::from)).chain([copy]).fold(9, fold)
         };
         let own = under(&OWN_NAMES);
         if let Some(number) = self.histories_by_digest.get(&own) {
