@@ -67,6 +67,16 @@ pub enum Out {
 }
 
 impl Damage {
+    /// The state of a disk that has been replaced by a copy, which may have only one snapshot.
+    pub fn of_copy() -> Damage {
+        Damage { out: Some(Out::Forgetful), is_covered_once: true, ..Damage::default() }
+    }
+
+    /// Whether a start has repaired or dropped every damaged file.
+    pub fn is_repaired(&self) -> bool {
+        self.files.is_empty() && !self.astray
+    }
+
     /// Whether the disk counts as one of the failures that the cluster must tolerate.
     pub fn is_harmed(&self) -> bool {
         self.harmed || self.out.is_some()
@@ -108,6 +118,9 @@ impl Damage {
 impl World {
     /// Whether a node's disk may be damaged, or damaged further.
     pub fn may_harm(&self, id: u32) -> bool {
+        if self.profile.pair {
+            return self.can_spare(id);
+        }
         if self.profile.changes {
             return self.may_lose(id);
         }
@@ -353,6 +366,10 @@ impl World {
         base::mark!("simulation: the last write of a log is lost");
         if keeps_vote && self.others_hold(id) {
             self.forgets(id);
+        } else if self.profile.pair {
+            // The other member has every committed entry, and no vote counts without its own.
+            self.forgets(id);
+            self.oracle.forgets_votes(id);
         } else {
             self.nodes[id as usize].damage.out = Some(Out::Off);
         }
@@ -361,6 +378,9 @@ impl World {
     /// Handles a node that refused to start on its damaged disk.
     pub fn refused(&mut self, id: u32) {
         base::mark!("simulation: damage refused");
+        if self.profile.pair {
+            return self.renew_member(id);
+        }
         self.nodes[id as usize].damage.out = Some(Out::Off);
         let is_forming = self.oracle.formed.is_none();
         if self.may_replace(id) && (is_forming || self.random.chance(500)) {

@@ -44,8 +44,8 @@ impl World {
         }
     }
 
-    fn put_copy_back(&mut self, id: u32) {
-        let early = self.nodes[id as usize].damage.backup.take().expect("the copying has begun");
+    /// Returns a copy of a stopped node's directory whose log and snapshots were read from `early`.
+    pub fn complete_copy(&mut self, id: u32, early: &VirtualDisk) -> VirtualDisk {
         let late = self.nodes[id as usize].disk.duplicate();
         self.open_stopped(id, late.clone()).wal.mark_end().expect("the disk works");
         let has_early_meta = self.random.chance(300);
@@ -53,14 +53,19 @@ impl World {
             name.starts_with("log-0") || name.starts_with("snapshot-") || has_early_meta && name.starts_with("meta-")
         };
         let copy = VirtualDisk::new();
-        copy_files(&early, &copy, is_early);
+        copy_files(early, &copy, is_early);
         copy_files(&late, &copy, |name| !is_early(name) && name != END_MARK);
         // A virtual disk tells files apart only by their numbers, so this one must not get the original's.
         let original =
             Disk::virtual_(late.clone()).open_to_read(&Path::new(DATA).join(END_MARK)).and_then(|file| file.id());
         let original = original.expect("the mark was just written");
         while copy_files(&late, &copy, |name| name == END_MARK) == Some(original.inode) {}
+        copy
+    }
 
+    fn put_copy_back(&mut self, id: u32) {
+        let early = self.nodes[id as usize].damage.backup.take().expect("the copying has begun");
+        let copy = self.complete_copy(id, &early);
         let Storage { recovered, .. } = self.open_stopped(id, copy.duplicate());
         let log = recovered.log;
         // Terms and votes after the mark are not covered.

@@ -141,6 +141,16 @@ impl Nemesis {
         }
     }
 
+    /// Damages a disk in one of the enabled ways. A replayed schedule has that fault already.
+    pub fn strike_disk(&mut self, world: &mut World) {
+        let damages = |fault: &Fault| matches!(fault, Fault::Rot | Fault::Misdirect) && self.schedule.is_none();
+        let faults: Vec<Fault> = self.faults.iter().copied().filter(damages).collect();
+        if !faults.is_empty() {
+            let fault = self.random.pick(&faults);
+            self.inject(fault, 0, world);
+        }
+    }
+
     fn inject(&mut self, fault: Fault, node: u32, world: &mut World) {
         let at = world.elapsed();
         for (node, action) in self.actions(fault, node, world) {

@@ -66,6 +66,7 @@ impl World {
             return;
         }
         self.oracle.sent(envelope);
+        self.check_demotion_is_durable(id, message);
         if let Message::AppendReply(reply) = message {
             self.oracle.acknowledged(id, to.0, term.0, reply.matched.0);
         }

@@ -179,6 +179,11 @@ impl Profile {
         }
     }
 
+    /// The same profile, in which the nemesis neither damages, wipes nor copies a disk.
+    pub fn without_damage(self) -> Self {
+        Self { rot: false, misdirected: false, wipes: false, old_disks: false, reverts: false, drills: false, ..self }
+    }
+
     fn shortened(self) -> Self {
         let tenth = |span: Span| Span(span.0 / 10);
         let awake = if self.sleeper { Span(self.turmoil.0 - SLEEPER.0) } else { self.turmoil };
@@ -218,17 +223,11 @@ impl Profile {
 
     /// A short profile in which nodes are replaced by copies that were taken file by file (C-280).
     pub fn file_copies(seed: u64) -> Self {
-        let drawn = Self::short(seed);
+        let drawn = Self::short(seed).without_damage();
         Self {
             file_copies: true,
             founders: drawn.nodes,
             changes: false,
-            rot: false,
-            misdirected: false,
-            wipes: false,
-            old_disks: false,
-            reverts: false,
-            drills: false,
             failed_syncs: false,
             full_disks: false,
             turmoil: drawn.turmoil.times(3),
@@ -309,13 +308,7 @@ impl Profile {
             hung_disks: false,
             full_disks: false,
             scarce_memory: false,
-            rot: false,
-            misdirected: false,
-            wipes: false,
-            old_disks: false,
-            reverts: false,
-            drills: false,
-            ..Self::short(seed)
+            ..Self::short(seed).without_damage()
         }
     }
 
@@ -330,16 +323,10 @@ impl Profile {
             redis: false,
             etcd: false,
             changes: false,
-            rot: false,
-            misdirected: false,
-            wipes: false,
-            old_disks: false,
-            reverts: false,
-            drills: false,
             // A step has faults for a few seconds only.
             fault_every: Span::millis(Random::of(seed, "deployment").pick(&[300, 700])),
             scarce_memory: Random::of(seed, "scarce memory").chance(400),
-            ..Self::draw(seed)
+            ..Self::draw(seed).without_damage()
         }
     }
 

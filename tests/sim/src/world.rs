@@ -277,6 +277,10 @@ impl World {
     /// Submits an operator's membership change to the leader.
     pub fn change_members(&mut self, id: u32, operation: MemberOperation) {
         let now = self.queue.now();
+        // A change of the voters disarms a pair, which then depends on both disks (C-386).
+        if self.profile.pair && self.nodes.iter().any(|node| node.damage.harmed) {
+            return;
+        }
         // Removing a node just after another has lost its disk would lose the majority.
         let others_are_whole = (0..self.profile.nodes).all(|other| other == id || !self.has_lost_disk(other));
         let Some(leader) = self.nodes.iter_mut().find(|node| node.leads()) else { return };
@@ -323,10 +327,15 @@ impl World {
         if self.phase != Phase::Safety {
             return self.queue.last_after(self.profile.fault_every, Event::Fault);
         }
-        let mut nemesis = self.nemesis.take().expect("it is only away while it acts");
-        let pause = nemesis.strike(self);
-        self.nemesis = Some(nemesis);
+        let pause = self.with_nemesis(Nemesis::strike);
         self.queue.last_after(pause, Event::Fault);
+    }
+
+    pub fn with_nemesis<T>(&mut self, act: impl FnOnce(&mut Nemesis, &mut World) -> T) -> T {
+        let mut nemesis = self.nemesis.take().expect("it is only away while it acts");
+        let result = act(&mut nemesis, self);
+        self.nemesis = Some(nemesis);
+        result
     }
 
     /// Lets the nemesis hit a node that has just been elected.
@@ -337,12 +346,9 @@ impl World {
     }
 
     fn strike_elected(&mut self, node: u32) {
-        if self.phase != Phase::Safety {
-            return;
+        if self.phase == Phase::Safety {
+            self.with_nemesis(|nemesis, world| nemesis.strike_elected(node, world));
         }
-        let mut nemesis = self.nemesis.take().expect("it is only away while it acts");
-        nemesis.strike_elected(node, self);
-        self.nemesis = Some(nemesis);
     }
 
     /// Virtual time since the start.

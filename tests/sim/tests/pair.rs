@@ -11,18 +11,29 @@ fn a_pair_loses_nothing_and_survives_any_single_failure_c380() {
     assert!(totals.failures.is_empty(), "the first: {}", totals.failures[0]);
 }
 
-/// The model checker finds the other bugs of a pair. Each search begins at a seed that has found its bug before.
+/// Each search begins at a seed that has found its bug before. Only the model checker finds `alone-in-any-epoch`,
+/// because the replica leaves a claim when its epoch ends, and so never passes such a ticket to Raft.
 #[test]
 #[cfg(debug_assertions)]
 fn sabotage_of_a_pair_is_found() {
     use base::sabotage::Bug;
 
+    const TWO_LEADERS: &str = "one leader per term";
+    const LOST_ENTRY: &str = "a leader holds all that is committed";
     for (bug, invariant, first) in [
+        (Bug::ClaimWithoutRefusal, TWO_LEADERS, 119),
+        (Bug::MarkerUnread, LOST_ENTRY, 7),
+        (Bug::MarkerReadFirst, TWO_LEADERS, 21),
+        (Bug::AloneInSameTerm, TWO_LEADERS, 1),
         (Bug::AloneAsAfterTransfer, "C-381", 0),
-        (Bug::AloneInSameTerm, "one leader per term", 0),
-        (Bug::CopyClaims, "a leader holds all that is committed", 49),
-        (Bug::ArmsWhileArmed, "one leader per term", 18),
-        (Bug::CopyLeadsAlone, "a leader holds all that is committed", 20),
+        (Bug::AloneDespitePromise, "C-14: only the newest leader has a lease", 16),
+        (Bug::CopyClaims, LOST_ENTRY, 162),
+        (Bug::DemotionSentEarly, "C-384", 0),
+        (Bug::ArmsWhileArmed, TWO_LEADERS, 15),
+        (Bug::ArmedVotersChange, LOST_ENTRY, 39),
+        (Bug::AnyDemotionFollows, "C-387", 0),
+        (Bug::NoticeUnread, LOST_ENTRY, 76),
+        (Bug::CopyLeadsAlone, LOST_ENTRY, 14),
     ] {
         raftkv_sim::hunt::find(bug, invariant, (first..1_000).map(Profile::pair))
             .unwrap_or_else(|line| panic!("{line}"));

@@ -17,6 +17,8 @@ enum Failure {
     Pause,
     Stop,
     HungDisk,
+    /// Each sync takes longer than an election timeout, which is no reason to claim.
+    SlowDisk,
     Link,
     /// The node reaches neither the other member nor the bucket.
     Site,
@@ -35,12 +37,16 @@ pub struct Failing {
 impl World {
     pub(super) fn poll_failures(&mut self) {
         let now = self.queue.now();
+        // The clients wait for their writes during a failure. Other readers would keep the read lease alive (C-382).
+        if self.profile.read_leases {
+            (0..self.profile.nodes).for_each(|id| self.operate(id, |replica, _| replica.published().read_lease.want()));
+        }
         if let Some(failing) = self.pair.failing.take_if(|failing| now >= failing.judged_at) {
             self.judge_failure(failing);
             self.network.partition(&mut self.queue, BTreeSet::new());
         } else if let (None, Some(voters)) = (self.pair.failing, self.tolerant_pair()) {
             use Failure::*;
-            let failure = self.random.pick(&[Kill, PowerCut, Pause, Stop, HungDisk, Link, Site, Bucket]);
+            let failure = self.random.pick(&[Kill, PowerCut, Pause, Stop, HungDisk, SlowDisk, Link, Site, Bucket]);
             let node = self.random.pick(&voters);
             self.begin_failure(failure, node);
         }
@@ -59,6 +65,7 @@ impl World {
             Failure::Pause => self.nodes[node as usize].paused_until = until,
             Failure::Stop => self.stop(node, lasts),
             Failure::HungDisk => self.nodes[node as usize].disk_hangs_until = until,
+            Failure::SlowDisk => self.nodes[node as usize].slow_disk = self.profile.election_timeout().times(3).half(),
             Failure::Link => self.isolate(node),
             Failure::Site => {
                 self.isolate(node);
@@ -72,11 +79,12 @@ impl World {
 
     fn judge_failure(&mut self, failing: Failing) {
         let Failing { failure, node, commit_before, .. } = failing;
-        let may_lead = |id: u32| id != node || matches!(failure, Failure::Link | Failure::Bucket);
-        let voters = if failure == Failure::Bucket { 2 } else { 1 };
+        let keeps_both = matches!(failure, Failure::Bucket | Failure::SlowDisk);
+        let may_lead = |id: u32| id != node || keeps_both || failure == Failure::Link;
+        let voters = if keeps_both { 2 } else { 1 };
         let serves = |raft: &raft::Raft| {
             let has_started = raft.leads_from().is_some_and(|first| raft.commit_index() >= first);
-            let has_committed = failure == Failure::Bucket || raft.commit_index().0 > commit_before;
+            let has_committed = keeps_both || raft.commit_index().0 > commit_before;
             has_started && has_committed && raft.committed_configuration().voters.len() == voters
         };
         if !self.nodes.iter().any(|node| may_lead(node.id) && node.raft().is_some_and(serves)) {
@@ -85,5 +93,6 @@ impl World {
         base::mark!("pair: a single failure is survived");
         // The next failure must be the only one.
         self.pair.bucket.fails_until.clear();
+        self.nodes[node as usize].slow_disk = Span::ZERO;
     }
 }

@@ -1,131 +1,97 @@
 //! The faults that only a pair has. They follow from the seed, and are not part of a schedule.
 
 use base::time::Span;
-use protocol::pair::{Composition, Ticket};
-use protocol::{Incarnation, NodeId};
 
 use super::{configuration, PairEvent};
-use crate::damage::{Damage, Out};
-use crate::nemesis::links_of;
+use crate::nemesis::{links_of, Nemesis};
+use crate::network::SlowLink;
+use crate::random::Random;
+use crate::schedule::MemberOperation;
 use crate::world::{Event, World};
 
 /// The rate (per mille) of polls with a fault.
-const FAULTS: u64 = 120;
-/// The rate (per mille) of changes of the configuration whose leader is hit at once.
+const FAULTS: u64 = 150;
+/// The rate (per mille) of polls that harm a disk, among the few at which the pair can spare one.
+const HARMS: u64 = 100;
+/// The rate (per mille) of changes of the configuration at which a member is hit at once.
 const STRUCK_CHANGES: u64 = 200;
-/// The time after which a node is back with another disk.
-const SWAP: Span = Span::millis(400);
+/// The rate (per mille) at which a fault with two states is turned on, and not off.
+const TURNED_ON: u64 = 300;
 
-/// A copy of a data directory.
-pub struct Backup {
-    node: u32,
-    incarnation: Incarnation,
-    configuration: Composition,
-    disk: base::disk::VirtualDisk,
+#[derive(Clone, Copy)]
+pub struct Fault {
+    name: &'static str,
+    /// Hits the node with this id.
+    strike: fn(&mut World, u32),
 }
 
-#[derive(Clone, Copy, Debug)]
-enum Fault {
-    ErraticBucket,
-    BucketFails,
-    BucketEmptied,
-    NewWitness,
-    Vouch,
-    Stop,
-    Freeze,
-    Unreachable,
-    Priority,
-    CutLink,
-    HealLink,
-    LoseDisk,
-    BackUp,
-    Restore,
+/// Draws the faults of a seed. A fault that is in the list twice is twice as frequent.
+pub fn draw(seed: u64) -> Vec<Fault> {
+    let mut random = Random::of(seed, "faults of a pair");
+    let mut faults = Vec::new();
+    let mut add = |seeds_per_mille, weight, name, strike| {
+        if random.chance(seeds_per_mille) {
+            faults.extend(std::iter::repeat_n(Fault { name, strike }, weight));
+        }
+    };
+    add(1_000, 2, "cut link", World::isolate as fn(&mut World, u32));
+    add(1_000, 4, "heal link", |world, _| world.network.partition(&mut world.queue, Default::default()));
+    add(800, 1, "erratic bucket", |world, _| world.pair.bucket.is_erratic ^= true);
+    add(800, 1, "bucket fails", World::cut_off_from_bucket);
+    add(500, 1, "bucket emptied", |world, _| world.empty_bucket());
+    add(400, 2, "cut link, and bucket emptied before the second claim", |world, id| {
+        world.pair.bucket.empties_before_rival = true;
+        world.isolate(id);
+    });
+    add(700, 2, "new witness", |world, _| world.pair.wants_new_witness = true);
+    add(200, 1, "mistyped witness", |world, _| world.mistype_witness());
+    add(400, 1, "witness removed", |world, _| world.remove_witness());
+    add(800, 1, "vouch", World::vouch);
+    add(800, 1, "stop", |world, id| world.stop(id, Span::millis(400)));
+    add(800, 1, "freeze", World::freeze);
+    add(800, 1, "unreachable", |world, id| {
+        let is_on = world.random.chance(TURNED_ON);
+        world.operate(id, |replica, _| replica.set_reachable(!is_on));
+    });
+    add(800, 1, "priority", |world, id| {
+        let is_on = world.random.chance(TURNED_ON);
+        world.operate(id, |replica, _| replica.set_leader_priority(50 + u8::from(is_on)));
+    });
+    add(200, 2, "slowness", World::slow_down);
+    add(500, 2, "third member", |world, _| world.change_members(2, MemberOperation::Admit));
+    add(1_000, 2, "back up", World::copy_directory);
+    faults
 }
-
-const ALL: [Fault; 19] = {
-    use Fault::*;
-    [
-        ErraticBucket,
-        BucketFails,
-        BucketEmptied,
-        NewWitness,
-        NewWitness,
-        Vouch,
-        Stop,
-        Freeze,
-        Unreachable,
-        Priority,
-        CutLink,
-        CutLink,
-        HealLink,
-        HealLink,
-        HealLink,
-        LoseDisk,
-        BackUp,
-        Restore,
-        Restore,
-    ]
-};
 
 impl World {
     pub(super) fn strike_pair(&mut self) {
         let id = self.random.below(self.profile.nodes.into()) as u32;
-        // A time alone is short, and a random fault would seldom take a copy of it.
-        if configuration(&self.nodes[id as usize]).is_some_and(|it| it.voters.len() == 1 && it.is_voter(NodeId(id))) {
-            self.copy_directory(id);
-        }
-        if !self.random.chance(FAULTS) {
-            return;
-        }
-        let fault = self.random.pick(&ALL);
-        self.log(|| format!("fault of the pair: {fault:?} at node {id}"));
-        let is_on = self.random.chance(300);
-        match fault {
-            Fault::ErraticBucket => self.pair.bucket.is_erratic = !self.pair.bucket.is_erratic,
-            Fault::BucketFails => {
-                let until = self.queue.now() + Span::millis(self.random.pick(&[300, 3_000]));
-                self.pair.bucket.fails_until.insert(id, until);
+        self.copy_if_alone(id);
+        if self.can_spare(id) && self.random.chance(HARMS) {
+            match self.random.below(8) {
+                0 => self.lose_voter(id),
+                1..=3 => self.with_nemesis(Nemesis::strike_disk),
+                _ => self.restore_voter(),
             }
-            // The survivor of a lost disk depends on the ticket.
-            Fault::BucketEmptied | Fault::NewWitness if self.is_any_disk_harmed() => {}
-            Fault::BucketEmptied => {
-                base::mark!("pair: bucket emptied");
-                self.pair.bucket.empty();
-            }
-            Fault::NewWitness => (0..self.profile.nodes).for_each(|id| self.set_witness(id)),
-            Fault::Vouch => self.vouch(id),
-            Fault::Stop => self.stop(id, Span::millis(400)),
-            // The simulated Redis client does not know the answer of a frozen node.
-            Fault::Freeze if self.profile.redis => {}
-            Fault::Freeze => self.operate(id, |replica, _| replica.set_frozen(is_on)),
-            Fault::Unreachable => self.operate(id, |replica, _| replica.set_reachable(!is_on)),
-            Fault::Priority => self.operate(id, |replica, _| replica.set_leader_priority(50 + u8::from(is_on))),
-            Fault::CutLink => self.isolate(id),
-            Fault::HealLink => self.network.partition(&mut self.queue, Default::default()),
-            Fault::LoseDisk => self.lose_voter(id),
-            Fault::BackUp => self.copy_directory(id),
-            Fault::Restore => self.restore_voter(),
+        } else if self.random.chance(FAULTS) {
+            let Fault { name, strike } = self.random.pick(&self.pair.faults);
+            self.log(|| format!("fault of the pair at node {id}: {name}"));
+            strike(self, id);
         }
     }
 
-    /// Hits a leader that has just appended a configuration, so that only one of the members may get it.
-    pub(super) fn strike_change(&mut self, id: u32) {
-        if !self.random.chance(STRUCK_CHANGES) {
+    /// Hits a member when a leader has just appended a configuration, so that only some of the members may get it.
+    pub(super) fn strike_change(&mut self, leader: u32) {
+        // A third voter is rare, and lets the leader commit without the other member.
+        let has_third_voter = configuration(&self.nodes[leader as usize]).is_some_and(|it| it.voters.len() > 2);
+        if !has_third_voter && !self.random.chance(STRUCK_CHANGES) {
             return;
         }
-        match self.random.chance(500) {
-            true => self.isolate(id),
-            false => self.nodes[id as usize].power_goes_in_sync = Some(Span::millis(self.random.pick(&[1, 700]))),
-        }
-    }
-
-    /// A copy that has caught up is like any other disk.
-    pub(super) fn forget_harmless_copies(&mut self) {
-        for node in self.nodes.iter_mut().filter(|node| node.damage.out == Some(Out::Forgetful)) {
-            if node.raft().is_some_and(raft::Raft::is_current) {
-                base::mark!("pair: a copy has caught up");
-                node.damage = Damage::default();
-            }
+        if self.random.chance(600) {
+            let id = self.random.below(self.profile.founders.into()) as u32;
+            self.isolate(id);
+        } else {
+            self.nodes[leader as usize].power_goes_in_sync = Some(Span::millis(self.random.pick(&[1, 700])));
         }
     }
 
@@ -139,65 +105,46 @@ impl World {
         self.queue.after(span, Event::Pair(PairEvent::Exit { node, life: self.nodes[node as usize].life }));
     }
 
-    fn lose_voter(&mut self, id: u32) {
-        if self.tolerant_pair().is_some_and(|voters| voters.contains(&id)) {
-            base::mark!("pair: disk lost");
-            let former = self.former(id).filter(|_| self.random.chance(500));
-            self.start_anew(id, SWAP);
-            self.nodes[id as usize].former = former;
+    pub(super) fn end_slowness(&mut self, id: u32) {
+        self.nodes[id as usize].slow_disk = Span::ZERO;
+        self.network.set_slow(id, None);
+    }
+
+    /// Makes the node's disk slow, or its links narrow or long, until this fault hits it again.
+    fn slow_down(&mut self, id: u32) {
+        self.end_slowness(id);
+        let span = Span::millis(self.random.pick(&[150, 700]));
+        match self.random.below(6) {
+            0 => self.nodes[id as usize].slow_disk = span,
+            1 => self.network.set_slow(id, Some(SlowLink { rate: 0, delay: span })),
+            2 => self.network.set_slow(id, Some(SlowLink { rate: 16_000, delay: Span::ZERO })),
+            _ => {}
         }
     }
 
-    fn copy_directory(&mut self, id: u32) {
-        let node = &self.nodes[id as usize];
-        // The configuration in force is that of the copy only while nothing waits for the disk.
-        let Some(raft) = node.raft().filter(|raft| raft.waiting_since().is_none()) else { return };
-        if raft.durable_index() < raft.last().index || node.damage.is_harmed() {
-            return;
-        }
-        let disk = node.disk.duplicate();
-        disk.power_cut(self.random.next());
-        disk.set_free_space(None);
-        let incarnation = node.incarnation().expect("it runs");
-        let configuration = Composition::clone(raft.configuration());
-        self.pair.backups.retain(|old| (old.node, &old.configuration) != (id, &configuration));
-        self.pair.backups.push(Backup { node: id, incarnation, configuration, disk });
+    fn cut_off_from_bucket(&mut self, id: u32) {
+        let until = self.queue.now() + Span::millis(self.random.pick(&[300, 3_000]));
+        self.pair.bucket.fails_until.insert(id, until);
     }
 
-    /// Restarts a voter from a copy that the rules cover. A copy of a sole voter is covered only once the epoch after
-    /// it has ended (C-388).
-    fn restore_voter(&mut self) {
-        let Some(voters) = self.tolerant_pair().filter(|_| self.profile.nodes == 2) else { return };
-        let is_alone = |backup: &Backup| {
-            backup.configuration.voters.len() == 1 && backup.configuration.is_voter(NodeId(backup.node))
-        };
-        let has_next_epoch_ended = |Backup { configuration, .. }: &Backup| {
-            let next = |witness| Ticket { witness, epoch: configuration.pairing.epoch + 1 };
-            configuration.pairing.witness.as_ref().is_some_and(|witness| !self.pair.bucket.can_be_won(next(witness.id)))
-        };
-        let is_covered = |backup: &Backup| {
-            let is_of_voter = voters.contains(&backup.node)
-                && self.nodes[backup.node as usize].incarnation() == Some(backup.incarnation);
-            is_of_voter && (!is_alone(backup) || has_next_epoch_ended(backup))
-        };
-        let Some(position) = self.pair.backups.iter().position(is_covered) else { return };
-        if is_alone(&self.pair.backups[position]) {
-            base::mark!("pair: a copy of a sole voter is put back");
-        } else {
-            base::mark!("pair: a copy of a member is put back");
+    fn freeze(&mut self, id: u32) {
+        // The simulated Redis client does not know the answer of a frozen node.
+        let is_on = self.random.chance(TURNED_ON) && !self.profile.redis;
+        self.operate(id, |replica, _| replica.set_frozen(is_on));
+    }
+
+    /// Names a bucket that does not exist. The operator then repeats the right name until a leader accepts it.
+    fn mistype_witness(&mut self) {
+        if self.set_witness(Some("mistyped")) {
+            base::mark!("pair: witness mistyped");
+            self.pair.wants_new_witness = true;
         }
-        let Backup { node: id, disk, .. } = self.pair.backups.remove(position);
-        // The other copies are of a history that this disk no longer has.
-        self.pair.backups.retain(|backup| backup.node != id);
-        self.crash(id, true, Span::millis(1));
-        let node = &mut self.nodes[id as usize];
-        node.disk = disk;
-        node.empty_disk();
-        node.damage.out = Some(Out::Forgetful);
-        self.oracle.forgets(id);
-        self.oracle.forgets_votes(id);
-        if self.random.chance(500) {
-            self.isolate(id);
+    }
+
+    fn remove_witness(&mut self) {
+        if self.set_witness(None) {
+            base::mark!("pair: witness removed");
+            self.pair.sets_witness_from = self.queue.now() + Span::millis(self.random.pick(&[0, 500, 2_000]));
         }
     }
 }

@@ -1,24 +1,25 @@
 //! Two voters and a witness (C-380 to C-388). An operator sets the witness, and helps only where the design needs one.
 //!
-//! Most seeds add the [`faults`] of a pair to those of the nemesis, and the oracle judges them as in any run. The
-//! others have one of the single [`failures`] at a time, and demand that writes resume. After healing, two voters must
-//! be armed, with a ticket that can be won.
+//! Most seeds add the [`faults`] and [`copies`] of a pair to those of the nemesis, and the oracle judges them as in any
+//! run. The others have one of the single [`failures`] at a time, and demand that writes resume. After healing, both
+//! voters must be able to claim a ticket that can be won ([`checks`]).
 
 mod bucket;
+mod checks;
+mod copies;
 mod failures;
 mod faults;
 
 use base::time::{Span, Time};
 use engine::replica::{BucketAction, BucketAnswer, Replica};
-use protocol::pair::{Composition, Witness};
-use protocol::{EntryKind, Sequence};
-use raft::Append;
+use protocol::pair::{Composition, Ticket, Witness};
+use protocol::{EntryId, NodeId};
 
 use self::bucket::{Bucket, Caller};
+use self::copies::Backup;
 use self::failures::Failing;
-use self::faults::Backup;
+use self::faults::Fault;
 use crate::node::Node;
-use crate::oracle::violated;
 use crate::phases::Phase;
 use crate::profile::Profile;
 use crate::random::Random;
@@ -33,6 +34,8 @@ pub enum PairEvent {
         caller: Caller,
         witness: u64,
         action: BucketAction,
+        /// The request has been held up once.
+        is_late: bool,
     },
     Answer {
         caller: Caller,
@@ -49,7 +52,18 @@ pub enum PairEvent {
 pub struct Pair {
     bucket: Bucket,
     backups: Vec<Backup>,
+    faults: Vec<Fault>,
     failing: Option<Failing>,
+    /// The operator sets the witness again as soon as a leader accepts that.
+    wants_new_witness: bool,
+    /// Until this time, the operator leaves the cluster without a witness.
+    sets_witness_from: Time,
+    /// The newest entry by which a member has gone on alone.
+    demotion: Option<EntryId>,
+    /// The follower that was restarted after the last write, and the last time at which it had no leader.
+    idle_restart: Option<(u32, Time)>,
+    /// That follower has become current.
+    has_restarted_idle: bool,
 }
 
 impl Profile {
@@ -60,19 +74,23 @@ impl Profile {
             let think = Span::millis(200);
             return Self { pair: true, single_failures: true, slow_nodes: 0, think, turmoil: Span::secs(25), ..calm };
         }
-        let drawn = Self::short(seed);
+        let mut random = Random::of(seed, "pair");
+        let nodes = random.pick(&[2, 2, 3]);
+        // The pair's own faults lose and copy disks, because only they know which copies the rules cover.
+        let drawn = match seed % 4 {
+            // Without the nemesis's outages, the pair is mostly armed when one of its own faults hits it.
+            2 => Self { partitions: false, resets: false, ..Self::calm(seed) },
+            _ => Self::short(seed).without_damage(),
+        };
         Self {
             pair: true,
-            nodes: Random::of(seed, "pair").pick(&[2, 2, 3]),
+            nodes,
             founders: 2,
             changes: true,
-            // The pair's own faults lose and copy disks, because only they know when the other member can go on.
-            rot: false,
-            misdirected: false,
-            wipes: false,
-            old_disks: false,
-            reverts: false,
-            drills: false,
+            rot: random.chance(500),
+            misdirected: random.chance(200),
+            // With a third node, a member may not know the address of the one that was copied.
+            drills: random.chance(400) && nodes == 2,
             late_renewals: drawn.ends,
             // A pair needs a few quiet seconds to form again.
             turmoil: drawn.turmoil.times(2),
@@ -85,8 +103,8 @@ impl Profile {
 
 impl Pair {
     pub fn new(profile: &Profile) -> Pair {
-        let mut pair = Pair::default();
-        let ignores_condition = Random::of(profile.seed, "bucket").chance(100);
+        let mut pair = Pair { faults: faults::draw(profile.seed), ..Pair::default() };
+        let ignores_condition = Random::of(profile.seed, "bucket").chance(150);
         pair.bucket.ignores_condition = ignores_condition && !profile.single_failures;
         pair
     }
@@ -96,43 +114,24 @@ impl World {
     pub fn handle_pair(&mut self, event: PairEvent) {
         match event {
             PairEvent::Poll => self.poll_pair(),
-            PairEvent::Lands { caller, witness, action } => self.land(caller, witness, action),
+            PairEvent::Lands { caller, witness, action, is_late } => self.land(caller, witness, action, is_late),
             PairEvent::Answer { caller, answer } => self.answer_caller(caller, answer),
             PairEvent::Exit { node, life } if self.runs(node, life) => self.crash(node, false, Span::secs(1)),
             PairEvent::Exit { .. } => {}
         }
     }
 
-    /// Checks an append of a node. A leader that has changed the configuration may be hit before it sends that.
-    pub fn observe_pair(&mut self, id: u32, append: &Append) {
-        let Some(term_start) = self.nodes[id as usize].raft().and_then(raft::Raft::leads_from) else { return };
-        let changes = append.entries.iter().any(|entry| entry.header.kind == EntryKind::Configuration);
-        let first = append.entries.iter().find(|entry| entry.header.id.index == term_start);
-        // Only a member that goes on alone changes the configuration before it has committed an entry.
-        if changes && first.is_some_and(|noop| noop.header.sequence != Sequence(0)) {
-            violated("C-381: going on alone extends the leases", id, format!("{first:?}"));
-        }
-        if changes && self.phase == Phase::Safety && !self.profile.single_failures {
-            self.strike_change(id);
-        }
-    }
-
-    /// Finds the reason why a healed cluster does not tolerate a failure yet.
-    pub fn unsettled_pair(&self) -> Option<(u32, &'static str)> {
-        let members = self.oracle.configuration().filter(|_| self.profile.pair)?;
-        let is_armed = members.pairing.ticket().is_some_and(|ticket| self.pair.bucket.can_be_won(ticket));
-        let is_settled = is_armed || members.voters.len() > 2;
-        (!is_settled).then_some((u32::MAX, "C-385: a healed pair is armed, with a ticket that can be won"))
-    }
-
     fn poll_pair(&mut self) {
         self.queue.after(POLL_INTERVAL, Event::Pair(PairEvent::Poll));
+        self.forget_past_harm();
+        self.check_notices();
         let lacks_witness =
-            |node: &&Node| node.leads() && configuration(node).is_some_and(|it| it.pairing.witness.is_none());
-        if let Some(leader) = self.nodes.iter().find(lacks_witness) {
-            self.set_witness(leader.id);
+            |node: &Node| node.leads() && configuration(node).is_some_and(|it| it.pairing.witness.is_none());
+        let is_missed = self.queue.now() >= self.pair.sets_witness_from && self.nodes.iter().any(lacks_witness);
+        if is_missed || self.pair.wants_new_witness {
+            let is_set = self.set_witness(Some(bucket::NAME));
+            self.pair.wants_new_witness &= !is_set && !self.is_any_disk_harmed();
         }
-        self.forget_harmless_copies();
         match self.phase {
             Phase::Safety if self.profile.single_failures => self.poll_failures(),
             Phase::Safety => self.strike_pair(),
@@ -142,12 +141,14 @@ impl World {
 
     fn heal_pair(&mut self) {
         self.pair.bucket.is_erratic = false;
+        self.pair.bucket.empties_before_rival = false;
         self.pair.bucket.fails_until.clear();
         let mut witnesses = self.nodes.iter().filter_map(|node| configuration(node)?.pairing.witness.as_ref());
         let was_emptied = witnesses.any(|witness| !self.pair.bucket.has_marker(witness.id));
         // A member that has restarted may have no other evidence that it is current.
         let needs_operator = was_emptied || self.is_any_disk_harmed();
         for id in 0..self.profile.nodes {
+            self.end_slowness(id);
             self.operate(id, |replica, _| {
                 replica.set_reachable(true);
                 if replica.raft().is_some_and(raft::Raft::is_frozen) {
@@ -158,12 +159,18 @@ impl World {
                 self.vouch(id);
             }
         }
+        self.check_idle_restart();
     }
 
-    fn set_witness(&mut self, id: u32) {
-        let witness = Witness { bucket: "example".to_owned(), ..Witness::default() };
-        // A refusal is no fault: the node may not lead, or may be setting a witness already.
-        self.operate(id, |replica, now| _ = replica.set_witness(now, Some(witness)));
+    /// Asks the leader to use this bucket, or none. Returns whether it has begun to.
+    fn set_witness(&mut self, bucket: Option<&str>) -> bool {
+        // A change of the witness disarms the pair, which then depends on both disks (C-386).
+        let leader = self.nodes.iter().find(|node| node.leads()).filter(|_| !self.is_any_disk_harmed());
+        let Some(id) = leader.map(|node| node.id) else { return false };
+        let witness = bucket.map(|bucket| Witness { bucket: bucket.to_owned(), ..Witness::default() });
+        let mut has_begun = false;
+        self.operate(id, |replica, now| has_begun = replica.set_witness(now, witness).is_ok());
+        has_begun
     }
 
     /// Declares that the node's data directory is no copy, if that is true.
@@ -188,22 +195,35 @@ impl World {
         self.nodes.iter().any(|node| node.damage.is_harmed())
     }
 
-    /// The two voters, if the cluster would survive the loss of either now.
-    fn tolerant_pair(&self) -> Option<[u32; 2]> {
-        let members = self.oracle.configuration().filter(|members| members.learners.is_empty())?;
+    /// The two voters, if each of them would claim the present ticket, and no change is under way.
+    fn able_voters(&self) -> Option<[u32; 2]> {
+        let members = self.oracle.configuration()?;
         let ticket = members.pairing.ticket()?;
-        let bucket = &self.pair.bucket;
         let voters = [0, 1].map(|position| members.voters[position].id.0);
-        let is_ready = |id: &u32| {
+        let is_able = |id: &u32| {
             let node = &self.nodes[*id as usize];
             let can_claim = node.raft().is_some_and(|raft| raft.claimable_ticket() == Some(ticket));
             can_claim && configuration(node) == Some(&members) && !node.running().replica.is_setting_witness()
         };
+        voters.iter().all(is_able).then_some(voters)
+    }
+
+    /// The two voters, if the cluster would survive the loss of either now.
+    fn tolerant_pair(&self) -> Option<[u32; 2]> {
+        let ticket = self.oracle.configuration().filter(|members| members.learners.is_empty())?.pairing.ticket()?;
+        let bucket = &self.pair.bucket;
         let is_bucket_ready = bucket.can_be_won(ticket) && bucket.in_flight == 0 && !bucket.ignores_condition;
-        (is_bucket_ready && voters.iter().all(is_ready) && !self.is_any_disk_harmed()).then_some(voters)
+        self.able_voters().filter(|_| is_bucket_ready && !self.is_any_disk_harmed())
     }
 }
 
 fn configuration(node: &Node) -> Option<&Composition> {
     node.raft().map(|raft| &**raft.configuration())
+}
+
+/// The epoch that this node checks at a start, if it is a sole voter with a witness and a learner (C-388).
+fn next_ticket_of_sole_voter(configuration: &Composition, id: u32) -> Option<Ticket> {
+    let is_alone = configuration.voters.len() == 1 && configuration.is_voter(NodeId(id));
+    let witness = configuration.pairing.witness.as_ref().filter(|_| is_alone && !configuration.learners.is_empty())?;
+    Some(Ticket { witness: witness.id, epoch: configuration.pairing.epoch + 1 })
 }
