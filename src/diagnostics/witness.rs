@@ -75,6 +75,8 @@ pub enum WitnessRefusal {
     HasLeader,
     /// The node is not one of at most two voters.
     NotOfPair,
+    /// The node is frozen for a move back to etcd, and so never claims.
+    Frozen,
     /// The node knows that its data directory lacks entries.
     ShortCopy,
 }

@@ -120,3 +120,27 @@ fn the_most_detailed_log_has_no_bytes_of_the_requests_to_the_witness() {
     let log = pair.log(0);
     assert!(!log.contains("ureq_proto::util") && !log.contains("secret-of") && !log.contains("Credential="));
 }
+
+#[test]
+fn a_pair_moves_back_to_etcd_and_claims_nothing_while_it_is_frozen_c314() {
+    let mut pair = Pair::start("pair-move-back");
+    pair.succeed("put before 1");
+    let file = pair.dir.join("restore.db");
+    pair.succeed(&format!("move back {} --yes", file.display()));
+    assert!(std::fs::metadata(&file).is_ok_and(|file| file.len() > 0));
+
+    let tickets = pair.tickets();
+    pair.kill(1);
+    wait_until(LONG, "node 0 knows no leader", || pair.status_of(0).is_some_and(|status| status["leader"].is_null()));
+    assert_refused(&pair.claim(0), 4, "raftkv move cancel");
+    pair.start_node(1);
+    pair.wait_for_leader();
+    assert_eq!(pair.tickets(), tickets);
+    pair.retry(LONG, &["move", "cancel"]);
+
+    pair.wait_until_armed();
+    pair.kill(0);
+    pair.succeed("put alone 2");
+    let file = pair.dir.join("alone.db").display().to_string();
+    assert_refused(&pair.cli(&["move", "back", &file, "--yes"]), 5, "node 0");
+}

@@ -102,6 +102,8 @@ fn claim(process: &Process) -> Result<Option<WitnessRefusal>, Refusal> {
         Some(WitnessRefusal::HasLeader)
     } else if !is_in_epoch || !configuration.is_voter(process.config.id) {
         Some(WitnessRefusal::NotOfPair)
+    } else if configuration.pairing.is_armed && process.freeze.id().is_some() {
+        Some(WitnessRefusal::Frozen)
     } else if on_replica(process, |replica| replica.vouch_for_directory(system::now()))? {
         warn!("an administrator has declared that this node's data directory is no older copy");
         None

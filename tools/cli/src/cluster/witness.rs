@@ -327,6 +327,12 @@ fn accepted(report: WitnessReport) -> Result<WitnessReport, Report> {
             format!("node {node} cannot go on alone, because the cluster may have writes that it lacks. The voters are {}", named(&report.voters)),
             "start the voters; if they are lost for good, see `raftkv recover --help`",
         ),
+        (WitnessRefusal::Frozen, _) => (
+            "FROZEN",
+            exit_code::CONFLICT,
+            format!("node {node} is frozen for a move back to etcd, so it does not go on alone"),
+            "start the other node, or first end the freeze with `raftkv move cancel`",
+        ),
         (WitnessRefusal::ShortCopy, _) => (
             "SHORT_COPY",
             exit_code::CONFLICT,
