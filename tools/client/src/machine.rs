@@ -752,9 +752,7 @@ impl Machine {
         if operation.origin == Origin::Own(Own::OpenSession) {
             self.unnumbered.iter_mut().for_each(|waiting| waiting.forget_redirect_to(target));
         }
-        operation.attempts += 1;
-        operation.endpoint = Some(target);
-        operation.attempt = Some((connection, now));
+        operation.begin_attempt(now, connection);
         self.alarm = self.alarm.min(operation.attempt_deadline(now, self.settings.read_attempt_timeout));
         let left_ms = operation.deadline.0.saturating_sub(now.0) / 1_000_000;
         let deadline_ms = u32::try_from(left_ms).unwrap_or(u32::MAX).max(1);

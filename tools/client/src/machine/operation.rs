@@ -42,6 +42,9 @@ pub(super) struct Operation {
     pub(super) timeouts: u32,
     /// The number of attempts that were redirected.
     pub(super) redirects: u32,
+    /// One bit for each endpoint that has had an attempt, and whether the latest attempt is its first.
+    pub(super) asked: u64,
+    pub(super) is_first_at_endpoint: bool,
     pub(super) pace: Pace,
     /// The number of redirects and refusals so far, which determines the backoff.
     pub(super) refusals: u32,
@@ -73,6 +76,8 @@ impl Operation {
             attempts: 0,
             timeouts: 0,
             redirects: 0,
+            asked: 0,
+            is_first_at_endpoint: false,
             pace: if matches!(origin, Origin::Own(_)) { Pace::Timed } else { Pace::Usual },
             refusals: 0,
             uncertain: false,
@@ -92,6 +97,16 @@ impl Operation {
         if self.reason == Reason::NotLeader && self.leader == Some(target) {
             (self.reason, self.cause, self.endpoint) = (Reason::None, Cause::Deadline, Some(target));
         }
+    }
+
+    /// Records an attempt that leaves now.
+    pub(super) fn begin_attempt(&mut self, now: Time, connection: ConnectionId) {
+        let bit = 1 << (connection.endpoint.0 as u32 % u64::BITS);
+        self.is_first_at_endpoint = self.asked & bit == 0;
+        self.asked |= bit;
+        self.attempts += 1;
+        self.endpoint = Some(connection.endpoint);
+        self.attempt = Some((connection, now));
     }
 
     /// Returns whether an attempt is in flight on this connection.
@@ -124,6 +139,8 @@ impl Operation {
             _ if !self.has_attempt_timeout() => Time(u64::MAX),
             // Only timeouts count here, so that repeated redirects to a hung leader do not lengthen the timeout.
             (_, None) => since.plus(Span(doubled(timeout, self.timeouts, ATTEMPT_MAX))),
+            // This node has no earlier attempt in its queue, and what has happened at others says nothing about it.
+            _ if self.is_first_at_endpoint => since.plus(timeout),
             // Each retry of a write joins the leader's queue. Timeouts therefore double without a limit, or the retries
             // would keep that queue longer than any attempt. A redirect joins no queue, and may lead back to a hung leader.
             _ => {

@@ -146,6 +146,20 @@ fn a_write_waits_for_the_successor_of_a_silent_leader_at_a_follower_c360() {
     assert!(answered(&rig.reply(asked, Status::Ok, Reason::None)) && rig.now.0 - began.0 <= 1400 * MS);
 }
 
+/// The leader of a pair steps down when its follower hangs, and then leads alone.
+#[test]
+fn a_write_that_was_turned_away_waits_only_the_first_timeout_at_a_silent_node_c360() {
+    let (mut rig, sent) = Rig::open();
+    assert_eq!(rig.reply(sent, Status::Unknown, Reason::LeaderChanged), []);
+    let repeated = one(&rig.wait());
+    assert_eq!(rig.reply(repeated, Status::NotExecuted, Reason::NoLeader), []);
+    let silent = at_the_follower(&mut rig);
+    let began = rig.now;
+    let back = one(&rig.wait());
+    assert_ne!(silent.connection, back.connection);
+    assert_eq!((back.connection, rig.now.0 - began.0), (sent.connection, 1000 * MS));
+}
+
 #[test]
 fn a_silent_leader_is_reached_over_a_new_connection_c360() {
     let (mut rig, sent) = Rig::open();
