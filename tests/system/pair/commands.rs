@@ -1,5 +1,7 @@
 //! `witness set` and `witness remove`, and changes of a pair's members.
 
+use std::time::Duration;
+
 use support::bucket::Mode;
 
 use super::{key_of, Pair, LOCATION};
@@ -41,6 +43,21 @@ fn a_wrong_bucket_key_endpoint_or_store_is_named_and_changes_nothing() {
     let set = succeeded(&pair.set(LOCATION));
     assert!(set.contains("has risen to 10 for good") && set.contains("1 further failure is tolerated"), "{set}");
     assert_eq!(level(&pair), 10);
+}
+
+#[test]
+fn the_leader_may_change_while_the_store_is_tested() {
+    let pair = Pair::without_witness("pair-hand-over", 2, &[]);
+    let follower = 1 - pair.wait_for_leader();
+    pair.store.set_delay(Duration::from_millis(50));
+    std::thread::scope(|scope| {
+        let setting = scope.spawn(|| pair.set(LOCATION));
+        wait_until(LONG, "the test has begun", || !pair.store.objects().is_empty());
+        pair.succeed(&format!("member lead {follower}"));
+        pair.store.set_delay(Duration::ZERO);
+        succeeded(&setting.join().expect("it does not panic"));
+    });
+    pair.wait_until_armed();
 }
 
 #[test]

@@ -49,8 +49,8 @@ pub enum WitnessVerb {
 }
 
 pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &WitnessVerb) -> Result<ExitCode, Report> {
-    let source = choose(client, verb)?;
-    let mut steps = Steps { source, globals };
+    let address = choose(client, matches!(verb, WitnessVerb::Claim))?;
+    let mut steps = Steps { source: Source { client, address }, globals };
     match verb {
         WitnessVerb::Set { location, s3_endpoint, region, dry_run } => {
             let given =
@@ -65,12 +65,12 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &WitnessVerb) ->
 }
 
 /// Chooses the leader. Without one, a claim goes to the only voter that answers, since it is about one data directory.
-fn choose<'c>(client: &'c mut Client, verb: &WitnessVerb) -> Result<Source<'c>, Report> {
+fn choose(client: &mut Client, is_claim: bool) -> Result<String, Report> {
     let given = client.pipeline().settings().endpoints.clone();
     let reports = status::ask_all(client, "witness")?;
     let mut answers = Vec::from_iter(reports.iter().filter_map(|it| Some((&it.address, it.status.as_ref().ok()?))));
     answers.sort_by_key(|(_, status)| std::cmp::Reverse((status.role == Role::Leader, status.term)));
-    if matches!(verb, WitnessVerb::Claim) && answers[0].1.role != Role::Leader {
+    if is_claim && answers[0].1.role != Role::Leader {
         answers.retain(|(address, _)| given.contains(address));
         let mut nodes = Vec::from_iter(answers.iter().map(|(_, status)| status.id.0));
         nodes.sort_unstable();
@@ -81,7 +81,7 @@ fn choose<'c>(client: &'c mut Client, verb: &WitnessVerb) -> Result<Source<'c>, 
             return Err(Report::new("USAGE", exit_code::USAGE, what, hint));
         }
     }
-    Ok(Source { address: answers[0].0.clone(), client })
+    Ok(answers[0].0.clone())
 }
 
 struct Steps<'c> {
@@ -236,7 +236,25 @@ impl Steps<'_> {
 
     /// Sends a step that changes nothing.
     fn carry_out(&mut self, step: WitnessStep) -> Result<WitnessReport, Report> {
-        self.source.ask(&Query::Witness(step)).and_then(accepted)
+        self.ask(step).and_then(accepted)
+    }
+
+    /// Follows the leader, which may change during the test of a store.
+    fn ask(&mut self, step: WitnessStep) -> Result<WitnessReport, Report> {
+        let query = Query::Witness(step);
+        let deadline = Instant::now() + self.globals.timeout();
+        loop {
+            let report: WitnessReport = self.source.ask(&query)?;
+            if report.refusal != Some(WitnessRefusal::NotLeader) || Instant::now() >= deadline {
+                return Ok(report);
+            }
+            std::thread::sleep(POLL_INTERVAL);
+            let asked = std::mem::replace(&mut self.source.address, choose(self.source.client, false)?);
+            // There is a leader, but this client has no access to it.
+            if asked == self.source.address && report.leader.is_some() && self.source.address.starts_with("unix:") {
+                return Ok(report);
+            }
+        }
     }
 
     fn order(&mut self, step: WitnessStep) -> Result<WitnessReport, Report> {
@@ -245,7 +263,7 @@ impl Steps<'_> {
 
     /// A step whose answer is missing may still have been carried out.
     fn ask_to_change(&mut self, step: WitnessStep) -> Result<WitnessReport, Report> {
-        self.source.ask(&Query::Witness(step)).map_err(|report| match report.exit {
+        self.ask(step).map_err(|report| match report.exit {
             exit_code::NOT_APPLIED | exit_code::UNKNOWN | exit_code::LIMIT => as_unknown(report),
             _ => report,
         })
