@@ -28,8 +28,6 @@ BAR_FROM_LEADING = {"cut-link", "flapping", "slow-syncs", "hung-disk", "full-dis
 PAIR_PAUSES_S_MAX = {"stopped": 0.5, "killed": 1.0}
 # No write waits for the witness. This limit is below the latency of the slow bucket, and allows for a busy machine.
 WITNESS_PAUSE_S_MAX = 0.5
-# A member of a pair claims one election timeout later if the other one has the higher priority.
-HEAD_START_S = 1.0
 # Each write of a pair needs both members, so these faults pause every client, whichever member leads.
 PAIR_ALLOWANCES = {
     "lossy": Allowance(LONG_PAUSE_S_MAX, "a member is not demoted for slow links, and TCP backs off after each loss"),
@@ -64,8 +62,6 @@ def pause_s_max_of_pair(strike: Strike, client: Client) -> float:
     if fault == "slow-syncs" and client.kind == "rust-0.5":
         # Each write waits for the slow member's sync, which alone takes this client's whole timeout.
         return math.inf
-    if fault == "killed" and strike.is_preferred:
-        return PAIR_PAUSES_S_MAX[fault] + HEAD_START_S
     return PAIR_PAUSES_S_MAX.get(fault, PAUSE_S_MAX)
 
 

@@ -19,6 +19,8 @@ const BUCKET: &str = "example";
 struct Pair {
     rig: Rig,
     objects: BTreeMap<(u64, BucketObject), Holder>,
+    /// The node whose requests land, although it gets no answers.
+    deaf: Option<usize>,
 }
 
 /// A copy of a data directory.
@@ -38,7 +40,7 @@ impl Pair {
     fn armed() -> Pair {
         let mut rig = Rig::unformed_with(2, |settings| settings.replace_lost_after = Some(Span::secs(5)));
         rig.lead();
-        let mut pair = Pair { rig, objects: BTreeMap::new() };
+        let mut pair = Pair { rig, objects: BTreeMap::new(), deaf: None };
         pair.arm();
         pair
     }
@@ -84,7 +86,9 @@ impl Pair {
                     BucketAnswer::Created
                 }
             };
-            self.rig.replicas[node].step(self.rig.now, Input::Bucket { number, answer });
+            if self.deaf != Some(node) {
+                self.rig.replicas[node].step(self.rig.now, Input::Bucket { number, answer });
+            }
         }
         self.rig.pass(STEP);
     }
@@ -192,7 +196,7 @@ impl Image {
 #[test]
 fn a_copy_from_before_the_witness_does_not_end_the_member_that_has_gone_on_alone_c387() {
     for starts in [0, 1, 5] {
-        let mut pair = Pair { rig: Rig::led(1), objects: BTreeMap::new() };
+        let mut pair = Pair { rig: Rig::led(1), objects: BTreeMap::new(), deaf: None };
         pair.rig.waiting(1, 101);
         pair.rig.change(0, MemberChange::Admit { member: member(1, 101), is_to_vote: true });
         let copy = pair.image(0);
@@ -327,6 +331,16 @@ fn the_member_with_the_higher_priority_wins_when_the_link_fails() {
         pair.run(ELECTION_TIMEOUT.times(4));
         assert_eq!([preferred, 1 - preferred].map(|node| pair.leads_alone(node)), [true, false]);
     }
+}
+
+#[test]
+fn a_member_that_receives_nothing_leaves_the_ticket_to_the_other_c380() {
+    let mut pair = Pair::armed();
+    pair.rig.replicas[0].set_leader_priority(60);
+    pair.run(ELECTION_TIMEOUT);
+    pair.deaf = Some(0);
+    pair.rig.cut_links.push([0, 1]);
+    pair.run_until("the other node leads alone", |pair| pair.leads_alone(1));
 }
 
 #[test]

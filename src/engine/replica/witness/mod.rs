@@ -4,6 +4,7 @@
 //! node 1                                               bucket
 //! no byte from node 0 for an election timeout
 //! syncs its log, to see that its own disk works
+//! reads the marker, to see that answers arrive   -->   any answer
 //! creates the ticket of epoch 4                  -->   created
 //! creates it again                               -->   412, so the store checks the condition
 //! reads the ticket                               -->   it names this process
@@ -85,6 +86,8 @@ struct Work {
     task: Task,
     /// The append that must complete before a claim, because a winner with a hung disk would block both members.
     probe: Option<AppendSequence>,
+    /// A claim has had no answer yet. A node that only sends would take the ticket, and never learn of it.
+    is_unanswered: bool,
     /// The progress of [`Task::Inspect`].
     inspection: Option<Inspection>,
     /// The number of the request whose answer is awaited.
@@ -213,6 +216,7 @@ impl WitnessClient {
         work.awaited = None;
         work.due = now;
         match (work.task, answer) {
+            (Task::Claim(_), _) if answer != BucketAnswer::Failed && work.is_unanswered => work.is_unanswered = false,
             (Task::Claim(ticket), _) if answer != BucketAnswer::Failed => {
                 let (_, claim) = self.claim.as_mut().expect("a claim outlasts its task");
                 claim.answered(answer);
@@ -280,7 +284,7 @@ impl WitnessClient {
         let is_in_use = raft.configuration().pairing.witness.is_some() || self.is_setting_witness();
         let times = [self.next_report, claims_at, of_work].into_iter().filter(|time| is_in_use && *time > now);
         self.next_deadline = times.min().unwrap_or(Time::NEVER);
-        self.update_condition(raft)
+        self.update_condition(raft, effects)
     }
 
     fn watch_partner(&mut self, now: Time, timeout: Span, raft: &Raft, formation: &Formation) {
@@ -340,8 +344,8 @@ impl WitnessClient {
         }
     }
 
-    /// Returns whether the condition has changed.
-    fn update_condition(&mut self, raft: &Raft) -> bool {
+    /// Logs the steps of a failover, and returns whether the condition has changed.
+    fn update_condition(&mut self, raft: &Raft, effects: &mut Effects) -> bool {
         let inspected = self.inspected.filter(|(ticket, _)| Some(*ticket) == ticket_of_interest(raft));
         let condition = raft.configuration().pairing.witness.is_some().then(|| PairCondition {
             is_current: raft.is_current(),
@@ -352,7 +356,11 @@ impl WitnessClient {
             demoted_since: self.probation.demoted,
         });
         let condition = condition.unwrap_or_default();
-        std::mem::replace(&mut self.condition, condition) != condition
+        let before = std::mem::replace(&mut self.condition, condition);
+        if before != condition {
+            effects.notices.extend(describe_change(before, condition, raft));
+        }
+        before != condition
     }
 
     fn task(&self, now: Time, has_partner_failed: bool, raft: &Raft) -> Option<Task> {
@@ -371,7 +379,8 @@ impl WitnessClient {
     }
 
     fn begin(&mut self, now: Time, task: Task, raft: &mut Raft) -> Work {
-        let mut work = Work { task, probe: None, inspection: None, awaited: None, due: now, failures: 0 };
+        let mut work =
+            Work { task, probe: None, is_unanswered: false, inspection: None, awaited: None, due: now, failures: 0 };
         match task {
             Task::Claim(ticket) => {
                 self.claim.take_if(|(of, _)| *of != ticket);
@@ -379,6 +388,7 @@ impl WitnessClient {
                 // A claim that is left may have used the ticket up, and one that is lost does not say to whom.
                 self.inspected = None;
                 work.probe = Some(raft.begin_probe());
+                work.is_unanswered = true;
             }
             Task::Inspect(ticket) if raft.ticket_to_check().is_some() => {
                 work.inspection = Some(Inspection::of_next(ticket.epoch));
@@ -391,9 +401,11 @@ impl WitnessClient {
 
     /// Sends the task's next request, or repeats one that has timed out.
     fn send_if_due(&mut self, now: Time, raft: &Raft, effects: &mut Effects) {
-        let Some(mut work) = self.work.take_if(|work| work.probe.is_none() && now >= work.due) else { return };
+        let may_send = |work: &mut Work| now >= work.due && (work.probe.is_none() || work.is_unanswered);
+        let Some(mut work) = self.work.take_if(may_send) else { return };
         let present = || raft.configuration().pairing.witness.clone().expect("a ticket has a witness");
         let (witness, action) = match work.task {
+            Task::Claim(_) if work.is_unanswered => (present(), BucketAction::Read(BucketObject::Marker)),
             Task::Claim(_) => (present(), self.claim.and_then(|(_, claim)| claim.action()).expect("it is undecided")),
             Task::Inspect(_) => (present(), BucketAction::Read(work.inspection.expect("it has begun").object())),
             Task::Announce(ticket) => {
@@ -423,6 +435,25 @@ impl WitnessClient {
             raft.assume_current(now);
         }
     }
+}
+
+/// The line for the server log, if the change of the condition deserves one.
+fn describe_change(before: PairCondition, after: PairCondition, raft: &Raft) -> Option<String> {
+    let pairing = &raft.configuration().pairing;
+    let epoch = pairing.epoch;
+    Some(match pairing.demoted {
+        Some(node) if before.demoted_since.is_none() => {
+            format!("node {node} has no vote until it has caught up, so new writes are on one disk")
+        }
+        _ if after.is_claiming && !before.is_claiming => {
+            format!("the other voter has failed, so this node claims the ticket of epoch {epoch}")
+        }
+        _ if after.has_lost && !before.has_lost => format!("this node has not won the ticket of epoch {epoch}"),
+        _ if after.awaits_proof && !before.awaits_proof => {
+            "this node was alone, and leads once the witness or the other node confirms that".to_owned()
+        }
+        _ => return None,
+    })
 }
 
 /// The epoch that this node inspects: the next one for a sole voter's start, or else the armed one for a voter.

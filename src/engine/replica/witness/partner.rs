@@ -56,12 +56,13 @@ impl Partner {
         if self.report.is_some_and(|report| report.is_leaving || report.is_hung) {
             return self.heard;
         }
-        let silent_at = self.heard + election_timeout;
-        let gone_at = self.disconnected_since.map(|since| since + Span::millis(limits::PARTNER_DISCONNECTED_MS));
-        // If only the link has failed, both members claim. The one that would serve worse gives the other a head start.
+        // If only the link has failed, both members claim. The one that would serve worse waits twice as long.
         let rank = |report: &PairReport| (Reverse(report.is_stalled), report.priority);
         let is_outranked = self.report.is_some_and(|report| rank(&report) > rank(own));
-        silent_at.min(gone_at.unwrap_or(Time::NEVER)) + if is_outranked { election_timeout } else { Span::ZERO }
+        let factor = 1 + u64::from(is_outranked);
+        let silent_at = self.heard + election_timeout.times(factor);
+        let disconnected = Span::millis(limits::PARTNER_DISCONNECTED_MS).times(factor);
+        silent_at.min(self.disconnected_since.map_or(Time::NEVER, |since| since + disconnected))
     }
 
     /// Whether the partner would store an entry now. A pair that has begun to disarm tolerates no failure.
@@ -97,6 +98,13 @@ mod tests {
         let wait = |own| partner.fails_at(&own, TIMEOUT).since(Time(0));
         assert_eq!([report(50, false), report(60, false)].map(wait), [TIMEOUT; 2]);
         assert_eq!([report(40, false), report(60, true)].map(wait), [TIMEOUT.times(2); 2]);
+    }
+
+    #[test]
+    fn the_head_start_of_a_preferred_member_is_short_if_its_process_is_gone() {
+        let mut partner = heard_at_zero(report(60, false));
+        partner.set_connected(Time(0), false);
+        assert_eq!(partner.fails_at(&report(50, false), TIMEOUT), Time(0) + Span::millis(500));
     }
 
     #[test]
