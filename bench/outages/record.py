@@ -69,8 +69,6 @@ class Target:
 class Strike:
     step: Step
     target: Target
-    # The victim has a higher priority than its neighbour.
-    is_preferred: bool
     began: float
     ended: float = math.inf
 

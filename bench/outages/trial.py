@@ -126,16 +126,12 @@ class Trial:
             if self.plan.is_pair:
                 time.sleep(PRIORITY_SPREADS_S)
         with FAULTS[step.fault].inject(self.cluster, target):
-            strike = Strike(step, target, self._is_preferred(target), time.monotonic())
+            strike = Strike(step, target, time.monotonic())
             self.record.strikes.append(strike)
             self.load.wake()
             yield
             time.sleep(step.seconds)
             strike.ended = time.monotonic()
-
-    def _is_preferred(self, target: Target) -> bool:
-        cluster = self.cluster
-        return isinstance(cluster, Raftkv) and cluster.priorities[target.victim] > cluster.priorities[target.neighbour]
 
     def run(self) -> None:
         plan = self.plan
