@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use base::time::{Span, Time};
 use engine::replica::{Effect, Effects, Input};
 
+use crate::damage::Out;
 use crate::network::ConnectionNumber;
 use crate::node::Node;
 use crate::oracle::violated;
@@ -63,7 +64,9 @@ impl World {
     /// Starts a copy of node `id`. The copy is configured with its own address if `has_own_address`, and otherwise with the original's.
     pub fn begin_drill(&mut self, id: u32, has_own_address: bool, seed: u64) {
         let original = &self.nodes[id as usize];
-        if self.drills.running.is_some() || !original.has_cluster() || original.damage.is_harmed() {
+        // A backup of a pair's member may predate the original's disk, and then has no address at which to look for it.
+        let meets_backup = self.profile.pair && self.nodes.iter().any(|node| node.damage.out == Some(Out::Forgetful));
+        if self.drills.running.is_some() || !original.has_cluster() || original.damage.is_harmed() || meets_backup {
             return;
         }
         let mut copy = Node::new(&self.profile, id);

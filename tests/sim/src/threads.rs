@@ -157,7 +157,7 @@ impl World {
             match process.join_group() {
                 Ok(()) => {}
                 // The append replaces entries, and the data before them is corrupt. The process exits when this sync completes.
-                Err(error) if node.damage.harmed && error.exit_code() == exit::REFUSED => {
+                Err(error) if node.damage.harmed && follows_from_damage(&error) => {
                     base::mark!("simulation: rot found by a read");
                 }
                 Err(error) => violated("what is queued fits the log", id, error),
@@ -204,10 +204,7 @@ impl World {
                 return self.crash(id, false, Span::millis(100));
             }
             // The wal read corrupt data, during this commit or earlier.
-            Err(error)
-                if node.damage.harmed
-                    && (error.exit_code() == exit::REFUSED || matches!(error, WalError::Poisoned)) =>
-            {
+            Err(error) if node.damage.harmed && follows_from_damage(&error) => {
                 return self.crash(id, false, Span::millis(100));
             }
             Err(error) => violated("a healthy disk takes what it is given", id, error),
@@ -234,4 +231,9 @@ impl World {
             Err(error) => violated("a healthy disk can be read", id, error),
         }
     }
+}
+
+/// Whether the wal has read corrupt data, now or in an earlier call.
+fn follows_from_damage(error: &WalError) -> bool {
+    error.exit_code() == exit::REFUSED || matches!(error, WalError::Poisoned)
 }
