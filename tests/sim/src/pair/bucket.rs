@@ -7,6 +7,7 @@ use engine::replica::{BucketAction, BucketAnswer, BucketObject, BucketRequest, H
 use protocol::pair::Ticket;
 
 use super::PairEvent;
+use crate::phases::Phase;
 use crate::world::{Event, World};
 
 /// The rate (per mille) of each fault of a request, while the bucket is erratic.
@@ -84,7 +85,10 @@ impl World {
         // Damage to the disk of a member that is alone loses writes by design, so a damaged member must not win.
         let is_claim = matches!(action, BucketAction::Create(BucketObject::Ticket(_), _));
         let must_lose = is_claim && self.nodes[node as usize].damage.harmed;
-        let fails = is_cut_off || must_lose || witness.bucket != NAME;
+        // A new marker lets the leader disarm, and the pair then depends on both disks (C-386).
+        let is_marker = matches!(action, BucketAction::Create(BucketObject::Marker, _));
+        let must_stay_armed = is_marker && self.phase == Phase::Safety && self.is_any_disk_harmed();
+        let fails = is_cut_off || must_lose || must_stay_armed || witness.bucket != NAME;
         if !fails && !self.is_erratic() {
             self.pass_on(PairEvent::Lands { caller, witness: witness.id, action: *action, is_late: false });
         } else if self.random.chance(500) {
