@@ -86,8 +86,6 @@ class Trial:
             self.cluster.start_archiver()
         if isinstance(self.cluster, Raftkv) and plan.is_pair:
             self.cluster.set_witness()
-            for host, priority in enumerate(plan.priorities):
-                self.cluster.set_priority(host, priority)
         victim = self._choose(plan.first).victim
         self.contest = Contest(self.cluster, victim) if isinstance(self.cluster, Raftkv) else None
         self.load = Load(self.cluster, programs.writer, victim)
@@ -102,9 +100,7 @@ class Trial:
             assert programs.minio
             witness = bucket.Bucket(programs.minio, ROOT, SWITCH_ADDRESS)
         cluster = (Production if self.plan.system == System.PRODUCTION else Raftkv)(network, programs.raftkv, witness)
-        # A pair gets its priorities later, so that no hand-over interrupts `witness set`.
-        if not self.plan.is_pair:
-            cluster.priorities = list(self.plan.priorities)
+        cluster.priorities = list(self.plan.priorities)
         return cluster
 
     def _choose(self, step: Step) -> Target:
