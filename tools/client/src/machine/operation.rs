@@ -101,7 +101,7 @@ impl Operation {
 
     /// Records an attempt that leaves now.
     pub(super) fn begin_attempt(&mut self, now: Time, connection: ConnectionId) {
-        let bit = 1 << (connection.endpoint.0 as u32 % u64::BITS);
+        let bit = 1 << (connection.endpoint.0 % u64::BITS);
         self.is_first_at_endpoint = self.asked & bit == 0;
         self.asked |= bit;
         self.attempts += 1;
