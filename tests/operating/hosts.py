@@ -48,10 +48,10 @@ def on_each(hosts: Iterable["Host"], action: Callable[["Host"], object]) -> None
 class Host:
     booted: list["Host"] = []
 
-    def __init__(self, name: str):
+    def __init__(self, name: str, address: str = ""):
         """As in the manual, the host dbN runs node N, and has the address 10.0.0.1N."""
         self.name = name
-        self.address = "10.0.0.7" if name == "laptop" else f"10.0.0.1{name[2:]}"
+        self.address = address or ("10.0.0.7" if name == "laptop" else f"10.0.0.1{name[2:]}")
 
     def boot(self) -> None:
         subprocess.run([SYSTEMD, "host", self.name, self.address], check=True)

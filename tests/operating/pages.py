@@ -7,7 +7,7 @@ from pathlib import Path
 
 FOLDER = Path(__file__).resolve().parents[2] / "docs/operating"
 PAGES = ["install", "cluster", "members", "tls", "users", "backup", "upgrade", "inspection"]
-PAGES += ["production", "monitoring", "sites", "etcd-unit"]
+PAGES += ["production", "monitoring", "sites", "etcd-unit", "pair"]
 
 # The parts of an output that differ between runs: ids and serial numbers, quantities, numbers, and who leads.
 VARYING = [

@@ -13,6 +13,7 @@ from pathlib import Path
 import backups
 import etcd_unit
 import membership
+import pair
 import security
 import sequence
 import sites
@@ -31,6 +32,7 @@ SCENARIOS = {
         security.tls_and_users,
         security.inspection,
         sites.sites,
+        pair.pair,
         etcd_unit.etcd_unit,
         backups.lost_majority,
         backups.damaged_file,
