@@ -181,7 +181,7 @@ impl Kind {
     fn remedy(self) -> Option<&'static str> {
         Some(match self {
             Kind::Frozen => "finish `raftkv move back`, or end the freeze with `raftkv move cancel`",
-            Kind::Alone => "keep both running, and that node gets its vote back once it has stayed in sync",
+            Kind::Alone => "it gets its vote back once it runs and has stayed in sync",
             Kind::WitnessUnusable => {
                 "repair the key or the store, as its server log says, or choose another with `raftkv witness set`"
             }

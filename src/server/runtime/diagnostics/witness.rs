@@ -113,14 +113,14 @@ fn claim(process: &Process) -> Result<Option<WitnessRefusal>, Refusal> {
 }
 
 fn describe(process: &Process, report: &mut WitnessReport) -> Result<(), Refusal> {
-    // One errand reads both, because the intent ends in the batch that appends the configuration.
-    let (configuration, is_settled) = on_replica(process, |replica| {
+    // One errand reads these, because the batch that appends a configuration also ends an intent or begins a term.
+    let (configuration, leader, is_settled) = on_replica(process, |replica| {
         let is_committed = replica.raft().is_some_and(|raft| raft.is_configuration_committed());
         let configuration = replica.raft().map(|raft| raft.configuration().clone()).unwrap_or_default();
-        (configuration, is_committed && !replica.is_setting_witness())
+        (configuration, replica.raft().and_then(|raft| raft.leader()), is_committed && !replica.is_setting_witness())
     })?;
     report.node = process.config.id.0;
-    report.leader = process.published.leader().map(|leader| leader.0);
+    report.leader = leader.map(|leader| leader.0);
     report.witness = configuration.pairing.witness.as_ref().map(place_of);
     report.voters = configuration.voters.iter().map(|voter| voter.id.0).collect();
     report.level = configuration.level;

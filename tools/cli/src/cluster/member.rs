@@ -270,7 +270,7 @@ fn list(client: &mut Client, globals: &Globals, only_known: bool) -> Result<(), 
                     Some(_) if !row.has_cluster() => "waits",
                     Some(status) => role(status.role),
                 };
-                let role = match state(row).filter(|state| state.vote != Vote::Has) {
+                let role = match state(row).filter(|state| state.vote != Vote::Has && row.status.is_some()) {
                     Some(state) => {
                         part(state, members.commit.0).map_or(role.to_owned(), |part| format!("{role} {part} %"))
                     }
@@ -316,7 +316,10 @@ fn admission(cluster: &Cluster, node: &WaitingNode) -> String {
             format!("another machine also claims to be node {id}: give it an unused id")
         }
         Some(_) if cluster.tolerated().is_none() && cluster.pair().is_some_and(|pair| pair.voters <= 2) => {
-            format!("node {id} has a new data directory, which can be admitted once the other node leads")
+            format!(
+                "node {id} has a new data directory, which can be admitted once the other node leads\n\
+                 if node {id} was alone when its data was lost, see `raftkv recover --help`"
+            )
         }
         Some(_) if cluster.tolerated().is_none() => {
             format!(
