@@ -60,7 +60,7 @@ pub struct WitnessReport {
 #[serde(rename_all = "kebab-case")]
 pub enum WitnessRefusal {
     NotLeader,
-    /// Another change of the witness is in progress.
+    /// Another change of the witness, or another trial, is in progress.
     Busy,
     /// This member's version cannot store a witness.
     OldVersion(u32),
@@ -77,6 +77,10 @@ pub enum WitnessRefusal {
     NotOfPair,
     /// The node is frozen for a move back to etcd, and so never claims.
     Frozen,
+    /// The node has not had the witness's answer about its data directory yet.
+    Unchecked,
+    /// That answer is that the data directory is a copy from an earlier time.
+    OutdatedCopy,
     /// The node knows that its data directory lacks entries.
     ShortCopy,
 }
@@ -128,6 +132,11 @@ impl WitnessPlace {
 }
 
 impl WitnessReport {
+    /// A voter whose trial has failed, and the reason.
+    pub fn failure(&self) -> Option<(u32, String)> {
+        self.nodes.iter().find_map(|(node, state)| Some((*node, state.trial.as_ref()?.result.clone()?.err()?)))
+    }
+
     pub fn have_all_passed(&self) -> bool {
         let trial = |voter| self.nodes.get(voter)?.trial.as_ref();
         self.voters.iter().all(|voter| trial(voter).is_some_and(|trial| trial.result == Some(Ok(()))))

@@ -113,11 +113,13 @@ pub const COMPLAINTS_MAX: usize = 256;
 
 /// How often a member checks that it could use the witness, and how often while that fails.
 pub const WITNESS_CHECK_MS: u64 = 60_000;
-pub const WITNESS_RECHECK_MS: u64 = 2_000;
-/// The shortest pause between two checks, of which each failed request asks for one.
+pub const WITNESS_RECHECK_MS: u64 = 10_000;
+/// The shortest pause between two checks, for which a request of the replica may ask.
 pub const WITNESS_CHECK_GAP_MS: u64 = 250;
 /// The races between two conditional writes that a store must pass, counted over all voters.
 pub const WITNESS_RACES: u32 = 200;
+/// How long a `witness set` that has stopped polling keeps another from testing a store.
+pub const WITNESS_TURN_MS: u64 = 2_000;
 /// How long a voter that has ended its races looks for the other voters' objects.
 pub const WITNESS_MEETING_MS: u64 = 5_000;
 

@@ -505,6 +505,9 @@ impl RaftLoop {
         self.process.witness.checks.follow(after, self.process.config.id);
         if let Some(before) = seen.configuration.replace(after.clone()) {
             self.process.events.add_member_changes(&before, after);
+            if before.pairing.witness != after.pairing.witness {
+                info!("{}", super::witness::describe(after.pairing.witness.as_ref()));
+            }
         }
     }
 

@@ -46,13 +46,14 @@ fn a_wrong_bucket_key_endpoint_or_store_is_named_and_changes_nothing() {
 }
 
 #[test]
-fn the_leader_may_change_while_the_store_is_tested() {
+fn a_test_of_the_store_keeps_another_out_and_outlasts_a_change_of_the_leader() {
     let pair = Pair::without_witness("pair-hand-over", 2, &[]);
     let follower = 1 - pair.wait_for_leader();
     pair.store.set_delay(Duration::from_millis(50));
     std::thread::scope(|scope| {
         let setting = scope.spawn(|| pair.set(LOCATION));
         wait_until(LONG, "the test has begun", || !pair.store.objects().is_empty());
+        assert_refused(&pair.set("s3://example/other"), 5, "BUSY");
         pair.succeed(&format!("member lead {follower}"));
         pair.store.set_delay(Duration::ZERO);
         succeeded(&setting.join().expect("it does not panic"));
@@ -123,7 +124,7 @@ fn only_an_administrator_changes_the_witness_and_that_is_audited_c141() {
     pair.client_flags = login("root");
     succeeded(&pair.set(LOCATION));
     pair.succeed("witness remove");
-    for action in ["witness set s3://example/pair", "witness remove"] {
+    for action in ["witness test s3://example/pair", "witness set s3://example/pair", "witness remove"] {
         let is_audited = |line: &str| line.contains(action) && line.contains("root");
         wait_until(LONG, action, || (0..2).any(|node| pair.log(node).lines().any(is_audited)));
     }

@@ -8,7 +8,7 @@ use support::bucket::Mode;
 
 use super::{key_of, Pair, LOCATION};
 use crate::harness::raw::http_get;
-use crate::harness::{succeeded, text, wait_until, LONG};
+use crate::harness::{assert_refused, succeeded, text, wait_until, LONG};
 
 const HEALTHY: &str = "witness s3://example/pair: both nodes reach it; 1 further failure is tolerated";
 
@@ -186,9 +186,27 @@ fn an_outdated_copy_of_a_sole_voter_is_not_told_to_claim_c388() {
     fs::rename(&data, &latest).and_then(|()| fs::rename(&copy, &data)).expect("the copy is put back");
     pair.start_node(0);
     assert!(!wait_for_problem(&pair, "the data directory of node 0 is an outdated copy").contains("witness claim"));
+    assert_refused(&pair.claim(0), 4, "OUTDATED_COPY");
     pair.kill(0);
     fs::remove_dir_all(&data).and_then(|()| fs::rename(&latest, &data)).expect("the latest directory is put back");
     pair.start_all();
+    wait_until_well(&pair);
+}
+
+#[test]
+fn a_sole_voter_whose_witness_a_recovery_has_closed_is_not_called_a_copy_c388() {
+    let mut pair = Pair::start("pair-closed");
+    pair.kill(0);
+    pair.succeed("put alone 1");
+    let [dir, file, key] = [pair.data(0), pair.dir.join("old.snap"), pair.key_file(0)];
+    let [dir, file, key] = [&dir, &file, &key].map(|path| path.display());
+    pair.succeed(&format!("recover save {dir} {file} --witness-credentials {key}"));
+    pair.restart(1);
+    let said = wait_for_problem(&pair, "a recovery has closed the witness");
+    assert!(said.contains("witness claim") && !said.contains("outdated"), "{said}");
+    succeeded(&pair.claim(1));
+    assert_eq!(pair.succeed("get alone").trim(), "1");
+    pair.start_node(0);
     wait_until_well(&pair);
 }
 

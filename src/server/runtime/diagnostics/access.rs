@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use diagnostics::{Order, Query, WitnessStep};
+use diagnostics::{Order, Query};
 use engine::audit::{AuditResult, Audited};
 use engine::service::{Caller, Keys, Refusal};
 use kv::Users;
@@ -53,6 +53,12 @@ impl Asker {
         [pinned, &self.users].into_iter().try_for_each(|users| self.caller.check_read(users, Keys::Range(from, to)))
     }
 
+    /// Writes the audit line of an action of this client.
+    pub(super) fn audit(&self, process: &Process, action: String, result: AuditResult) {
+        let audited = Audited::begin(self.users.name_of(self.user), self.caller.address, action);
+        process.live.logs.audit.write(system::now(), audited, result, process.published.applied());
+    }
+
     /// Hides the author from a user who is no longer an administrator in the newest users (C-152).
     pub(super) fn shown(&self, mut stamp: Stamp) -> Stamp {
         stamp.author = stamp.author.filter(|_| self.users.is_admin(self.user));
@@ -81,15 +87,4 @@ pub(in crate::runtime) fn audit(process: &Process, query: &Query, mut caller: Ca
     let users = process.published.users.known().users;
     let audited = Audited::begin(users.name_of(caller.user(&users)), caller.address, action);
     process.live.logs.audit.write(system::now(), audited, result, process.published.applied());
-}
-
-/// Writes the audit line of a step that was accepted, if it can change something.
-pub(super) fn audit_witness(process: &Process, step: &WitnessStep, asker: &Asker) {
-    let action = match step {
-        WitnessStep::Set(place) => format!("witness set {} at {}", place.location(), place.endpoint),
-        WitnessStep::Remove | WitnessStep::Claim => format!("witness {}", step.name()),
-        WitnessStep::Locate { .. } | WitnessStep::Try(_) | WitnessStep::Look => return,
-    };
-    let audited = Audited::begin(asker.users.name_of(asker.user), asker.caller.address, action);
-    process.live.logs.audit.write(system::now(), audited, AuditResult::Done, process.published.applied());
 }

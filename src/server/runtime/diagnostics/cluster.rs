@@ -20,7 +20,7 @@ use protocol::reply::{Reason, ReplyBody, Role, Status};
 use protocol::users::DEFAULT_NAME;
 use protocol::NodeId;
 
-use super::access::{audit_witness, Asker};
+use super::access::Asker;
 use super::peers::{encoded_reply, Answered, NoAnswer, PeerThreads};
 use super::{freeze, leases, orders, thread_is_busy, timeline, witness, Reported};
 use crate::runtime::shared::process::Process;
@@ -83,12 +83,8 @@ impl Survey {
             Query::Witness(step) => {
                 asker.check_admin()?;
                 let process = self.process.clone();
-                let report =
-                    witness::carry_out(&process, step, &mut |trial| self.gather(&Query::NodeWitness { trial }))?;
-                if report.refusal.is_none() {
-                    audit_witness(&process, step, &asker);
-                }
-                report.to_json()
+                witness::carry_out(&process, step, &asker, &mut |trial| self.gather(&Query::NodeWitness { trial }))?
+                    .to_json()
             }
             Query::Statuses => asker.check_admin().and_then(|()| self.statuses())?.to_json(),
             Query::Stalled => self.stalled()?.to_json(),

@@ -3,15 +3,17 @@
 use std::sync::Arc;
 
 use diagnostics::{NodeWitness, WitnessPlace, WitnessRefusal, WitnessReport, WitnessStep};
+use engine::audit::AuditResult;
 use engine::replica::{NotChanged, Replica};
 use engine::service::Refusal;
 use log::warn;
 use protocol::pair::Witness;
 use protocol::reply::Reason;
 
+use super::access::Asker;
 use super::thread_is_busy;
 use crate::runtime::shared::process::Process;
-use crate::runtime::witness::{place_of, PairFacts};
+use crate::runtime::witness::{place_of, PairFacts, Taken};
 use crate::system;
 
 /// The voters' answers to [`Query::NodeWitness`](diagnostics::Query::NodeWitness) with this trial.
@@ -19,15 +21,15 @@ pub(super) type Gather<'a> =
     &'a mut dyn FnMut(Option<WitnessPlace>) -> Result<(Vec<(u32, NodeWitness)>, Vec<diagnostics::Missing>), Refusal>;
 
 /// A follower accepts no step that changes the cluster, so its admin socket gives no rights beyond its own node.
-pub(super) fn carry_out(process: &Process, step: &WitnessStep, gather: Gather<'_>) -> Result<WitnessReport, Refusal> {
+pub(super) fn carry_out(
+    process: &Process,
+    step: &WitnessStep,
+    asker: &Asker,
+    gather: Gather<'_>,
+) -> Result<WitnessReport, Refusal> {
     let mut report = WitnessReport::default();
-    let mut ask_voters = |report: &mut WitnessReport, trial: Option<&WitnessPlace>| {
-        describe(process, report)?;
-        let (nodes, missing) = gather(trial.cloned())?;
-        report.nodes = nodes.into_iter().filter(|(node, _)| report.voters.contains(node)).collect();
-        report.missing = missing.into_iter().filter(|missing| report.voters.contains(&missing.node)).collect();
-        Ok::<(), Refusal>(())
-    };
+    let audit = |action: String, result| asker.audit(process, action, result);
+    let naming = |verb, place: &WitnessPlace| format!("witness {verb} {} at {}", place.location(), place.endpoint);
     report.refusal = match step {
         WitnessStep::Locate { location, endpoint, region } => {
             let located = s3::witness::locate(location, endpoint.as_deref(), region.as_deref());
@@ -39,15 +41,25 @@ pub(super) fn carry_out(process: &Process, step: &WitnessStep, gather: Gather<'_
         WitnessStep::Try(_) | WitnessStep::Set(_) if process.published.leader() != Some(process.config.id) => {
             Some(WitnessRefusal::NotLeader)
         }
-        WitnessStep::Try(place) => ask_voters(&mut report, Some(place)).map(|()| None)?,
-        WitnessStep::Set(place) => {
-            ask_voters(&mut report, Some(place))?;
-            let witness = witness_at(place);
-            match report.have_all_passed() {
-                true => change(process, move |replica| replica.set_witness(system::now(), Some(witness)))?,
-                false => Some(WitnessRefusal::NotTried),
+        WitnessStep::Try(place) | WitnessStep::Set(place) => match process.witness.turn.take(place.id) {
+            Taken::ByAnother => Some(WitnessRefusal::Busy),
+            taken => {
+                // A trial sends the ids of the nodes' keys to the endpoint, even if it changes nothing.
+                if taken == Taken::Anew {
+                    audit(naming("test", place), AuditResult::Permitted);
+                }
+                ask_voters(process, &mut report, Some(place), gather)?;
+                if report.have_all_passed() || report.failure().is_some() {
+                    process.witness.turn.end();
+                }
+                let witness = witness_at(place);
+                match step {
+                    WitnessStep::Try(_) => None,
+                    _ if !report.have_all_passed() => Some(WitnessRefusal::NotTried),
+                    _ => change(process, move |replica| replica.set_witness(system::now(), Some(witness)))?,
+                }
             }
-        }
+        },
         WitnessStep::Remove if process.published.pair().0.pairing.witness.is_none() => {
             change(process, |replica| replica.may_set_witness(None))?.or(Some(WitnessRefusal::NoWitness))
         }
@@ -55,10 +67,30 @@ pub(super) fn carry_out(process: &Process, step: &WitnessStep, gather: Gather<'_
         WitnessStep::Claim => claim(process)?,
         // Without a leader, the other voter is likely to be silent, and waiting for it would slow the polling.
         WitnessStep::Look if process.published.leader().is_none() => None,
-        WitnessStep::Look => ask_voters(&mut report, None).map(|()| None)?,
+        WitnessStep::Look => ask_voters(process, &mut report, None, gather).map(|()| None)?,
     };
+    // A change has only begun here. Each node logs the configuration that completes it.
+    match (step, report.refusal) {
+        (WitnessStep::Set(place), None) => audit(naming("set", place), AuditResult::Permitted),
+        (WitnessStep::Remove, None) => audit("witness remove".to_owned(), AuditResult::Permitted),
+        (WitnessStep::Claim, None) => audit("witness claim".to_owned(), AuditResult::Done),
+        _ => {}
+    }
     describe(process, &mut report)?;
     Ok(report)
+}
+
+fn ask_voters(
+    process: &Process,
+    report: &mut WitnessReport,
+    trial: Option<&WitnessPlace>,
+    gather: Gather<'_>,
+) -> Result<(), Refusal> {
+    describe(process, report)?;
+    let (nodes, missing) = gather(trial.cloned())?;
+    report.nodes = nodes.into_iter().filter(|(node, _)| report.voters.contains(node)).collect();
+    report.missing = missing.into_iter().filter(|missing| report.voters.contains(&missing.node)).collect();
+    Ok(())
 }
 
 /// This node's answer to [`Query::NodeWitness`](diagnostics::Query::NodeWitness).
@@ -96,14 +128,17 @@ fn change(
 fn claim(process: &Process) -> Result<Option<WitnessRefusal>, Refusal> {
     let (configuration, _) = process.published.pair();
     let is_in_epoch = configuration.pairing.is_armed || configuration.voters.len() == 1;
-    Ok(if configuration.pairing.witness.is_none() {
-        Some(WitnessRefusal::NoWitness)
-    } else if process.published.leader().is_some() {
+    let Some(facts) = PairFacts::of(process, system::now()) else { return Ok(Some(WitnessRefusal::NoWitness)) };
+    Ok(if process.published.leader().is_some() {
         Some(WitnessRefusal::HasLeader)
     } else if !is_in_epoch || !configuration.is_voter(process.config.id) {
         Some(WitnessRefusal::NotOfPair)
     } else if configuration.pairing.is_armed && process.freeze.id().is_some() {
         Some(WitnessRefusal::Frozen)
+    } else if facts.awaits_witness() {
+        Some(WitnessRefusal::Unchecked)
+    } else if facts.is_outdated_copy() {
+        Some(WitnessRefusal::OutdatedCopy)
     } else if on_replica(process, |replica| replica.vouch_for_directory(system::now()))? {
         warn!("an administrator has declared that this node's data directory is no older copy");
         None

@@ -57,8 +57,14 @@ impl Checks {
         }
     }
 
-    /// Makes the next check come early.
-    pub(super) fn hurry(&self) {
+    /// Makes the next check come early if a request of the replica contradicts the last one.
+    pub(super) fn note_request(&self, has_succeeded: bool) {
+        if has_succeeded == matches!(lock(&self.state).1, Reach::Fails { .. }) {
+            self.hurry();
+        }
+    }
+
+    fn hurry(&self) {
         let _ = self.wake.0.try_send(());
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use base::time::{Span, Time};
-use engine::replica::{EpochState, PairCondition};
+use engine::replica::{EpochState, Holder, PairCondition};
 use health::{named, Finding, Kind, Side, NO_LEADER_IN_PAIR};
 use protocol::pair::Composition;
 use protocol::{Incarnation, NodeId};
@@ -69,6 +69,21 @@ impl PairFacts {
 
     pub(in crate::runtime) fn reaches_witness(&self) -> bool {
         self.reach == Reach::Works
+    }
+
+    /// Whether the witness shows that this sole voter lacks a later epoch. A ticket for nobody shows only a recovery.
+    pub(in crate::runtime) fn is_outdated_copy(&self) -> bool {
+        let has_moved_on = match self.condition.epoch {
+            Some(EpochState::Begun) => true,
+            Some(EpochState::Decided(disk)) => disk != Holder::NOBODY.disk,
+            Some(EpochState::Open | EpochState::NoMarker) | None => false,
+        };
+        self.condition.awaits_proof && has_moved_on
+    }
+
+    /// Whether this sole voter is about to learn that from the witness.
+    pub(in crate::runtime) fn awaits_witness(&self) -> bool {
+        self.condition.awaits_proof && self.condition.epoch.is_none() && !matches!(self.reach, Reach::Fails { .. })
     }
 
     /// Whether this node is one of two voters, or was until one of them went on alone.
@@ -197,9 +212,15 @@ impl PairFacts {
             )
         };
         match (self.condition.epoch, &self.reach) {
-            (Some(EpochState::Begun | EpochState::Decided(_)), _) => format!(
+            _ if self.is_outdated_copy() => format!(
                 "the data directory of node {own} is an outdated copy, because the witness shows a later state of the \
                  cluster. Stop node {own}, and put its latest directory back. If that is lost, start only {learners}"
+            ),
+            (Some(EpochState::Decided(_)), _) => format!(
+                "a recovery has closed the witness, so another cluster may have taken the place of node {own}. That \
+                 cluster lacks the writes that node {own} has acknowledged alone. If no such cluster runs, start \
+                 {learners}. {}",
+                claim_at(own)
             ),
             (Some(EpochState::NoMarker), _) => without_proof(Obstacle::NoMarker.cause()),
             (_, Reach::Fails { .. }) => without_proof(Obstacle::Unreachable.cause()),

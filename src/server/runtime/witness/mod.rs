@@ -25,7 +25,8 @@ use s3::witness::{Access, Store};
 use self::check::{Checks, Reach};
 pub use self::closing::close_epochs;
 pub(super) use self::findings::PairFacts;
-use self::trial::Trials;
+pub(super) use self::trial::Taken;
+use self::trial::{Trials, Turn};
 use crate::logging::lock;
 use crate::runtime::plumbing::errands::Errands;
 use crate::runtime::shared::process::Process;
@@ -43,6 +44,7 @@ pub(super) struct WitnessThreads {
     stores: Mutex<Vec<(Witness, Arc<Store>)>>,
     pub(super) checks: Checks,
     pub(super) trials: Trials,
+    pub(super) turn: Turn,
 }
 
 pub(super) fn spawn(process: &Arc<Process>, raft: Errands<Replica>) -> io::Result<()> {
@@ -54,6 +56,12 @@ pub(super) fn spawn(process: &Arc<Process>, raft: Errands<Replica>) -> io::Resul
 pub(super) fn place_of(witness: &Witness) -> WitnessPlace {
     let Witness { endpoint, region, bucket, prefix, id } = witness.clone();
     WitnessPlace { endpoint, region, bucket, prefix, id }
+}
+
+/// The line for the server log about the witness of a new configuration.
+pub(super) fn describe(witness: Option<&Witness>) -> String {
+    let Some(place) = witness.map(place_of) else { return "the cluster has no witness from now on".to_owned() };
+    format!("the witness is {} at {} from now on, with the id {:016x}", place.location(), place.endpoint, place.id)
 }
 
 fn thread(name: &str, run: impl FnOnce() + Send + 'static) -> io::Result<()> {
@@ -68,6 +76,7 @@ impl WitnessThreads {
             stores: Mutex::default(),
             checks: Checks::new(),
             trials: Trials::default(),
+            turn: Turn::default(),
         }
     }
 
@@ -82,9 +91,9 @@ impl WitnessThreads {
         for BucketRequest { number, witness, action } in &self.requests.1 {
             let answer = self.attempt(&witness, action).unwrap_or_else(|error| {
                 debug!("a request to the witness has failed: {error}");
-                self.checks.hurry();
                 BucketAnswer::Failed
             });
+            self.checks.note_request(answer != BucketAnswer::Failed);
             // If the raft thread is too busy to take the answer, the request times out there.
             raft.run(move |replica| replica.step(system::now(), Input::Bucket { number, answer }));
         }

@@ -12,13 +12,43 @@ use protocol::NodeId;
 use s3::witness::Store;
 
 use super::thread;
-use crate::limits::{WITNESS_CHECK_GAP_MS, WITNESS_MEETING_MS, WITNESS_RACES};
+use crate::limits::{WITNESS_CHECK_GAP_MS, WITNESS_MEETING_MS, WITNESS_RACES, WITNESS_TURN_MS};
 use crate::logging::lock;
 use crate::runtime::shared::process::Process;
 
 /// The latest trial. An earlier one ends when it finds itself replaced.
 #[derive(Default)]
 pub(in crate::runtime) struct Trials(Mutex<Option<(Witness, Trial)>>);
+
+/// The leader's record of the command whose trial runs: its id, and its last poll while the trial has not ended. Two
+/// commands would otherwise replace each other's trials for ever.
+#[derive(Default)]
+pub(in crate::runtime) struct Turn(Mutex<(u64, Option<Instant>)>);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::runtime) enum Taken {
+    Anew,
+    Again,
+    ByAnother,
+}
+
+impl Turn {
+    pub(in crate::runtime) fn take(&self, id: u64) -> Taken {
+        let mut turn = lock(&self.0);
+        let is_polled = turn.1.is_some_and(|at| at.elapsed() < Duration::from_millis(WITNESS_TURN_MS));
+        let taken = match turn.0 == id {
+            true => Taken::Again,
+            false if is_polled => return Taken::ByAnother,
+            false => Taken::Anew,
+        };
+        *turn = (id, Some(Instant::now()));
+        taken
+    }
+
+    pub(in crate::runtime) fn end(&self) {
+        lock(&self.0).1 = None;
+    }
+}
 
 impl Trials {
     /// Returns the progress of the trial of this place and id, which begins if it is not the latest.

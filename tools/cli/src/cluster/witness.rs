@@ -133,9 +133,8 @@ impl Steps<'_> {
                 Ok(report) => report,
                 Err(failed) => break Err(failed),
             };
-            let trials = || report.nodes.iter().filter_map(|(node, state)| Some((node, state.trial.as_ref()?)));
-            let failure = trials().find_map(|(node, trial)| Some((node, trial.result.clone()?.err()?)));
-            if let Some((node, why)) = failure {
+            let trials = || report.nodes.iter().filter_map(|(_, state)| state.trial.as_ref());
+            if let Some((node, why)) = report.failure() {
                 let what = format!("node {node} cannot use {shown}: {why}");
                 let hint = "each node uses its own credentials; correct the cause, and run the command again";
                 break Err(Report::new("WITNESS_UNUSABLE", exit_code::PROBLEMS, what, hint));
@@ -149,8 +148,8 @@ impl Steps<'_> {
                 }
                 Some(_) => {}
             }
-            let done: u32 = trials().map(|(_, trial)| trial.races).sum();
-            let planned: u32 = trials().map(|(_, trial)| trial.races_planned).sum();
+            let done: u32 = trials().map(|trial| trial.races).sum();
+            let planned: u32 = trials().map(|trial| trial.races_planned).sum();
             progress.update(|_| format!("testing conditional writes: {done} of {planned} races"));
             std::thread::sleep(POLL_INTERVAL);
         };
@@ -171,7 +170,12 @@ impl Steps<'_> {
     }
 
     fn claim(&mut self) -> Result<ExitCode, Report> {
-        let before = self.ask_to_change(WitnessStep::Claim)?;
+        let deadline = Instant::now() + PATIENCE;
+        let mut before = self.ask_to_change(WitnessStep::Claim)?;
+        while before.refusal == Some(WitnessRefusal::Unchecked) && Instant::now() < deadline {
+            std::thread::sleep(POLL_INTERVAL);
+            before = self.ask_to_change(WitnessStep::Claim)?;
+        }
         let result = |leader, is_claimed| json!({ "ok": true, "leader": leader, "claimed": is_claimed });
         if let (Some(WitnessRefusal::HasLeader), Some(leader)) = (before.refusal, before.leader) {
             let text = format!("node {leader} leads, so there is nothing to claim");
@@ -236,7 +240,12 @@ impl Steps<'_> {
 
     /// Sends a step that changes nothing.
     fn carry_out(&mut self, step: WitnessStep) -> Result<WitnessReport, Report> {
-        self.ask(step).and_then(accepted)
+        let hint = "`raftkv status` shows which nodes answer; then run the command again";
+        let harmless = |report: Report| match report.effect {
+            Effect::Unknown => Report { effect: Effect::None, exit: exit_code::NOT_APPLIED, ..report.with_hint(hint) },
+            _ => report,
+        };
+        self.ask(step).map_err(harmless).and_then(accepted)
     }
 
     /// Follows the leader, which may change during the test of a store.
@@ -350,6 +359,18 @@ fn accepted(report: WitnessReport) -> Result<WitnessReport, Report> {
             exit_code::CONFLICT,
             format!("node {node} is frozen for a move back to etcd, so it does not go on alone"),
             "start the other node, or first end the freeze with `raftkv move cancel`",
+        ),
+        (WitnessRefusal::Unchecked, _) => (
+            "BUSY",
+            exit_code::NOT_APPLIED,
+            format!("node {node} still waits for the witness, which may show that its data directory is outdated"),
+            "try again in a few seconds",
+        ),
+        (WitnessRefusal::OutdatedCopy, _) => (
+            "OUTDATED_COPY",
+            exit_code::CONFLICT,
+            format!("the witness shows that the data directory of node {node} is an outdated copy, which lacks writes"),
+            "follow the remedy that `raftkv status` shows; if no later directory is left, see `raftkv recover --help`",
         ),
         (WitnessRefusal::ShortCopy, _) => (
             "SHORT_COPY",
