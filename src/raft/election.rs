@@ -294,7 +294,8 @@ impl Raft {
     /// Counts a vote of the current term.
     pub(super) fn vote_answered(&mut self, now: Time, from: NodeId, granted: bool) {
         // No request is sent before this node's own vote is durable, so an earlier reply cannot be valid.
-        if self.durable_hard_state != self.hard_state {
+        // The holder of a ticket needs no vote. As an ordinary leader, it would only campaign again (C-381).
+        if self.durable_hard_state != self.hard_state || self.pair.ticket.is_some() {
             return;
         }
         match &mut self.role {

@@ -117,8 +117,8 @@ pub fn intercept_other_history(
     // A sole voter votes for nobody else, so no other node can lead.
     let rivals_sole_voter = leads && is_alone(raft.configuration()) && term >= raft.term();
     match &envelope.message {
-        // If this node has gone on alone, the rival may be the copy. The refutations then compare the epochs (C-387).
-        _ if rivals_sole_voter && raft.configuration().pairing.demoted.is_none() => {
+        // If this node has been in a pair, the rival may be the copy. The refutations then compare the epochs (C-387).
+        _ if rivals_sole_voter && raft.configuration().pairing.epoch == 0 => {
             return stop(format!("node {from} leads this cluster"));
         }
         _ if rivals_sole_voter || leads && raft.refutes(envelope) => {

@@ -93,6 +93,35 @@ impl Pair {
         self.rig.pass(STEP);
     }
 
+    /// Runs while the bucket refuses all writes.
+    fn run_read_only(&mut self, span: Span) {
+        for _ in 0..span.0 / STEP.0 {
+            for (_, request) in &mut self.rig.bucket_requests {
+                if matches!(request.action, BucketAction::Create(..)) {
+                    request.witness.bucket = "refused".to_owned();
+                }
+            }
+            self.step();
+        }
+    }
+
+    fn link(&mut self, a: usize, b: usize) {
+        if self.rig.cut_links.contains(&[a, b]) {
+            self.rig.cut_links.retain(|link| *link != [a, b]);
+            if self.rig.connect(a, b).is_err() {
+                self.rig.cut_links.push([a, b]);
+            }
+        }
+    }
+
+    fn add_third(&mut self, is_to_vote: bool) {
+        let leader = usize::from(self.rig.leads(1));
+        self.rig.waiting(2, 102);
+        self.rig.change(leader, MemberChange::Admit { member: member(2, 102), is_to_vote });
+        self.rig.connect(leader, 2).expect("admitted");
+        self.run(ELECTION_TIMEOUT);
+    }
+
     fn run(&mut self, span: Span) {
         (0..span.0 / STEP.0).for_each(|_| self.step());
     }
@@ -384,4 +413,66 @@ fn a_pair_whose_epochs_have_run_out_stays_unarmed_c385() {
     let last = pair.raft(0).last();
     pair.run(ELECTION_TIMEOUT.times(4));
     assert_eq!((pair.raft(0).last(), pair.pairing(1).is_armed), (last, false));
+}
+
+#[test]
+fn an_old_copy_does_not_end_a_sole_voter_whose_demoted_member_was_removed_c387() {
+    let mut pair = Pair { rig: Rig::led(1), objects: BTreeMap::new(), deaf: None };
+    pair.rig.waiting(1, 101);
+    pair.rig.change(0, MemberChange::Admit { member: member(1, 101), is_to_vote: true });
+    let copy = pair.image(0);
+    pair.reconnect();
+    pair.run_until("node 1 votes", |pair| pair.rig.voters(0).len() == 2);
+    pair.arm();
+    pair.fail(0);
+    pair.add_third(true);
+    pair.run_until("node 2 votes", |pair| pair.pairing(1).epoch == 2);
+    pair.run(ELECTION_TIMEOUT);
+    pair.rig.cut.insert(2);
+    pair.rig.cut_off(2);
+    pair.run_until("node 1 is alone", |pair| pair.leads_alone(1));
+    pair.rig.change(1, MemberChange::Remove { node: NodeId(2), incarnation: Incarnation(102) });
+    pair.restart(0, copy.after_starts(5));
+    pair.rig.cut.insert(2);
+    pair.run_until("the copy leads", |pair| pair.leads_alone(0));
+    pair.rig.may_stop = Some((0, false));
+    pair.link(0, 1);
+    pair.run(Span::secs(3));
+    assert!(pair.leads_alone(1));
+}
+
+#[test]
+fn a_holder_that_gets_the_others_vote_does_not_campaign_again_c381() {
+    let mut pair = Pair::armed();
+    pair.rig.cut.extend([0, 1]);
+    pair.run(Span::secs(1));
+    pair.rig.cut.clear();
+    let (term, ticket) = (pair.raft(0).term(), pair.raft(0).claimable_ticket().expect("armed"));
+    pair.rig.turns_max = Some(200);
+    pair.rig.appender(0).raft.hold_ticket(ticket);
+    pair.rig.settle();
+    assert!(pair.raft(0).term().0 <= term.0 + 2, "{term:?} -> {:?}", pair.raft(0).term());
+}
+
+#[test]
+fn a_witness_whose_marker_cannot_be_written_again_can_be_removed_c386() {
+    let mut pair = Pair::armed();
+    pair.objects.clear();
+    pair.run_read_only(Span::secs(11));
+    pair.set_witness(None).expect("the renewal gives way");
+    pair.run_read_only(ELECTION_TIMEOUT);
+    assert_eq!(pair.pairing(1).witness, None);
+}
+
+/// Nothing tells this from a crash just after the claim, so the writes of the time alone are lost.
+#[test]
+fn the_leader_warns_of_the_used_ticket_if_a_sole_voter_is_rolled_back_into_its_pair_c383() {
+    let mut pair = Pair::armed();
+    let copy = pair.image(1);
+    pair.fail(0);
+    pair.restart(1, copy);
+    pair.reconnect();
+    pair.run_until("the pair is armed again", |pair| pair.pairing(0).epoch == 2);
+    let is_warning = |text: &&String| text.contains("node 1 has taken the ticket of epoch 1");
+    assert_eq!(pair.rig.warnings.iter().filter(is_warning).count(), 1, "{:?}", pair.rig.warnings);
 }

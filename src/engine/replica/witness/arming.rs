@@ -24,6 +24,8 @@ pub struct NewWitness {
     pub witness: Option<Witness>,
     /// The marker exists under the witness's id, or none is needed, so a configuration may name it.
     pub is_marked: bool,
+    /// The leader itself moves to a new id. An operator's change takes the place of that.
+    pub is_renewal: bool,
     /// When the leader gives up.
     pub expires: Time,
 }
@@ -40,7 +42,12 @@ pub struct Probation {
 
 impl NewWitness {
     pub fn new(now: Time, witness: Option<Witness>) -> NewWitness {
-        NewWitness { is_marked: witness.is_none(), witness, expires: now + Span::millis(limits::WITNESS_CHANGE_MS) }
+        NewWitness {
+            is_marked: witness.is_none(),
+            is_renewal: false,
+            witness,
+            expires: now + Span::millis(limits::WITNESS_CHANGE_MS),
+        }
     }
 }
 

@@ -151,7 +151,7 @@ impl WitnessClient {
         if !appender.raft.is_leader() {
             return Err(NotChanged::NotLeader(appender.raft.leader()));
         }
-        if self.is_setting_witness() {
+        if self.arming.new_witness.as_ref().is_some_and(|new| !new.is_renewal) {
             return Err(NotChanged::Busy);
         }
         with_witness(witness, appender).map(drop)
@@ -260,10 +260,13 @@ impl WitnessClient {
         self.watch_partner(now, timeout, appender.raft, appender.formation);
         self.report_if_due(now, disk, appender, settings.tuning.heartbeat, effects);
         let do_both_work = !disk.is_stalled && self.partner.as_ref().is_some_and(|partner| partner.works(now, timeout));
-        self.arming.new_witness.take_if(|new| now >= new.expires);
+        if self.arming.new_witness.take_if(|new| now >= new.expires).is_some() {
+            // A marker that cannot be written has kept the inspections waiting.
+            self.inspected = None;
+        }
         if appender.raft.is_leader() && !disk.is_stopping {
             if do_both_work {
-                self.renew_used_ticket(now, appender.raft);
+                self.renew_used_ticket(now, appender.raft, effects);
             }
             effects.more |= self.arming.change_if_due(now, do_both_work, timeout, appender);
         } else {
@@ -334,14 +337,26 @@ impl WitnessClient {
     }
 
     /// Leader: moves to a new id if the ticket cannot be won any more (C-385).
-    fn renew_used_ticket(&mut self, now: Time, raft: &Raft) {
-        let pairing = &raft.configuration().pairing;
-        let is_used = |(ticket, state)| pairing.ticket() == Some(ticket) && state != EpochState::Open;
-        if self.inspected.is_some_and(is_used) && !self.is_setting_witness() {
-            base::mark!("replica: a used ticket is replaced");
-            self.arming.new_witness = Some(NewWitness::new(now, pairing.witness.clone()));
-            self.work.take_if(|work| work.task == Task::Mark);
+    fn renew_used_ticket(&mut self, now: Time, raft: &Raft, effects: &mut Effects) {
+        let configuration = raft.configuration();
+        let pairing = &configuration.pairing;
+        let is_used = |(ticket, state): &(Ticket, _)| pairing.ticket() == Some(*ticket) && *state != EpochState::Open;
+        let Some((ticket, state)) = self.inspected.filter(is_used).filter(|_| !self.is_setting_witness()) else {
+            return;
+        };
+        base::mark!("replica: a used ticket is replaced");
+        if let Some(holder) = configuration.voters.iter().find(|voter| state == EpochState::Decided(voter.incarnation))
+        {
+            effects.warnings.push(format!(
+                "node {} has taken the ticket of epoch {}, but its log shows no time alone. After a crash or a short \
+                 failure of the link, that is harmless. If its data directory was restored, the writes that it has \
+                 acknowledged alone are lost",
+                holder.id, ticket.epoch
+            ));
         }
+        self.arming.new_witness =
+            Some(NewWitness { is_renewal: true, ..NewWitness::new(now, pairing.witness.clone()) });
+        self.work.take_if(|work| work.task == Task::Mark);
     }
 
     /// Logs the steps of a failover, and returns whether the condition has changed.
