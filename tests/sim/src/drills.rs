@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use base::time::{Span, Time};
 use engine::replica::{Effect, Effects, Input};
+use protocol::NodeId;
 
-use crate::damage::Out;
 use crate::network::ConnectionNumber;
 use crate::node::Node;
 use crate::oracle::violated;
@@ -64,9 +64,7 @@ impl World {
     /// Starts a copy of node `id`. The copy is configured with its own address if `has_own_address`, and otherwise with the original's.
     pub fn begin_drill(&mut self, id: u32, has_own_address: bool, seed: u64) {
         let original = &self.nodes[id as usize];
-        // A backup of a pair's member may predate the original's disk, and then has no address at which to look for it.
-        let meets_backup = self.profile.pair && self.nodes.iter().any(|node| node.damage.out == Some(Out::Forgetful));
-        if self.drills.running.is_some() || !original.has_cluster() || original.damage.is_harmed() || meets_backup {
+        if self.drills.running.is_some() || !original.has_cluster() || original.damage.is_harmed() {
             return;
         }
         let mut copy = Node::new(&self.profile, id);
@@ -87,6 +85,9 @@ impl World {
 
     /// Runs one iteration of the copy's raft thread. The copy has no peers, so its writes and messages are discarded.
     pub fn drill_turn(&mut self, life: u32) {
+        if let Some(id) = self.drills.copy().filter(|copy| !self.is_address_known(copy)).map(|copy| copy.id) {
+            return self.end_drill_of(id);
+        }
         let (machine, now) = (self.drill_machine(), self.queue.now());
         let Some((copy, ends)) = self.drills.running.as_mut().filter(|(copy, _)| copy.life == life) else { return };
         let (id, local, is_over) = (copy.id, copy.local(now), now >= *ends);
@@ -108,6 +109,16 @@ impl World {
             true => self.end_drill_of(id),
             false => self.queue.after(TURN_EVERY, Event::DrillTurn { life }),
         }
+    }
+
+    /// Whether the other nodes have an address at which to look for the original. A pair's other member is often a backup
+    /// or a new disk, whose log may not name the copied disk (C-77).
+    fn is_address_known(&self, copy: &Node) -> bool {
+        let names = |raft: &raft::Raft| {
+            copy.incarnation().is_some_and(|disk| raft.configuration().names(NodeId(copy.id), disk))
+        };
+        let knows = |node: &Node| node.raft().map_or(!node.damage.is_harmed(), names);
+        !self.profile.pair || self.nodes.iter().all(knows)
     }
 
     /// Stops the copy of node `id`, if one is running. The other nodes notice at once.

@@ -21,19 +21,19 @@ fn sabotage_of_a_pair_is_found() {
     const TWO_LEADERS: &str = "one leader per term";
     const LOST_ENTRY: &str = "a leader holds all that is committed";
     for (bug, invariant, first) in [
-        (Bug::ClaimWithoutRefusal, TWO_LEADERS, 119),
+        (Bug::ClaimWithoutRefusal, TWO_LEADERS, 141),
         (Bug::MarkerUnread, LOST_ENTRY, 7),
         (Bug::MarkerReadFirst, TWO_LEADERS, 21),
-        (Bug::AloneInSameTerm, TWO_LEADERS, 1),
+        (Bug::AloneInSameTerm, TWO_LEADERS, 2),
         (Bug::AloneAsAfterTransfer, "C-381", 0),
-        (Bug::AloneDespitePromise, "C-14: only the newest leader has a lease", 16),
+        (Bug::AloneDespitePromise, "C-14: only the newest leader has a lease", 232),
         (Bug::CopyClaims, LOST_ENTRY, 162),
         (Bug::DemotionSentEarly, "C-384", 0),
-        (Bug::ArmsWhileArmed, TWO_LEADERS, 15),
-        (Bug::ArmedVotersChange, LOST_ENTRY, 39),
+        (Bug::ArmsWhileArmed, TWO_LEADERS, 95),
+        (Bug::ArmedVotersChange, LOST_ENTRY, 154),
         (Bug::AnyDemotionFollows, "C-387", 0),
-        (Bug::NoticeUnread, LOST_ENTRY, 76),
-        (Bug::CopyLeadsAlone, LOST_ENTRY, 14),
+        (Bug::NoticeUnread, LOST_ENTRY, 122),
+        (Bug::CopyLeadsAlone, LOST_ENTRY, 20),
     ] {
         raftkv_sim::hunt::find(bug, invariant, (first..1_000).map(Profile::pair))
             .unwrap_or_else(|line| panic!("{line}"));

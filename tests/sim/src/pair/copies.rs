@@ -113,8 +113,6 @@ impl World {
     fn put_back(&mut self, Backup { node: id, life, mut disk, .. }: Backup) {
         // The other copies are of a history that this disk no longer has.
         self.pair.backups.retain(|backup| backup.node != id);
-        // The backup may not know the disk that a drill has copied, and could then not tell it from the original (C-77).
-        (0..self.profile.nodes).for_each(|original| self.end_drill_of(original));
         self.crash(id, true, Span::millis(1));
         self.nodes[id as usize].empty_disk();
         match self.random.below(3) {
