@@ -72,7 +72,7 @@ impl Store {
                 ErrorKind::ConnectionRefused => (Kind::Unanswered, "connection refused", REACH),
                 ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable => (Kind::Unanswered, "no route", REACH),
                 ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => {
-                    (Kind::Unanswered, "connection closed", REACH)
+                    (Kind::Unanswered, super::CLOSED, REACH)
                 }
                 // The standard library has no kind for this.
                 _ if cause.to_string().contains("lookup address") => unresolved(),

@@ -3,6 +3,7 @@
 //! A claim counts its own successful writes, so [`Store::create`] sends one request and reports what became of it. The
 //! HTTP library repeats nothing, not even on a kept-alive connection that turns out to be closed, and follows no
 //! redirect. If a gateway repeats a write, the caller sees a refusal and then reads its own ticket, as after a lost reply.
+//! Only a read is repeated here, because MinIO closes the connection after a 412, and that news takes time to arrive.
 
 mod checks;
 mod explain;
@@ -33,6 +34,9 @@ pub const ATTEMPT_TIME: Duration = Duration::from_secs(2);
 /// The witness's objects have one line.
 const OBJECT_BYTES_MAX: u64 = 4 << 10;
 const REFUSAL_BYTES_MAX: u64 = 64 << 10;
+/// Each of the two threads that share a store may have left a connection that the store is closing.
+const STALE_CONNECTIONS_MAX: u32 = 2;
+const CLOSED: &str = "connection closed";
 
 /// The sources of a node's credentials.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -84,7 +88,7 @@ impl Store {
         self.create_over(&self.http, name, contents)
     }
 
-    /// Makes one attempt to read an object. Returns `None` only if the store says that the bucket lacks it.
+    /// Reads an object. Returns `None` only if the store says that the bucket lacks it.
     pub fn read(&self, name: &str) -> Result<Option<Vec<u8>>, Error> {
         self.read_over(&self.http, name)
     }
@@ -111,7 +115,15 @@ impl Store {
 
     fn read_over(&self, http: &Http, name: &str) -> Result<Option<Vec<u8>>, Error> {
         let call = Call { method: "GET", name: Some(name), ..Call::default() };
-        match self.attempt(http, call)? {
+        let began = Instant::now();
+        let mut answer = self.attempt(http, call);
+        for _ in 0..STALE_CONNECTIONS_MAX {
+            if !answer.as_ref().is_err_and(|error| error.brief() == CLOSED) || began.elapsed() > ATTEMPT_TIME / 2 {
+                break;
+            }
+            answer = self.attempt(http, call);
+        }
+        match answer? {
             Ok(contents) => Ok(Some(contents)),
             Err(refusal) if refusal.status == 404 && refusal.code == "NoSuchKey" => Ok(None),
             Err(refusal) => Err(self.refused(call, &refusal)),

@@ -62,6 +62,14 @@ fn a_write_whose_reply_is_lost_on_a_used_connection_is_not_repeated_c380() {
 }
 
 #[test]
+fn a_read_is_repeated_on_a_connection_that_the_store_was_closing() {
+    let rig = Rig::new();
+    rig.fake.set_mode(Mode::ClosesAfterRefusal);
+    assert_eq!(rig.store.probe("probe"), Ok(()));
+    assert_eq!(rig.store.race("race"), Ok(()));
+}
+
+#[test]
 fn only_412_means_exists_and_only_no_such_key_means_absent_c380() {
     let rig = Rig::new();
     for (status, code, remedy) in [

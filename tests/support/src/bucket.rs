@@ -37,6 +37,9 @@ pub enum Mode {
     LacksList,
     /// Carries out each request, and then closes its connection.
     LosesReplies,
+    /// Closes the connection after a 412, as MinIO does. As over a slow link, the client notices that only when it has
+    /// sent its next request.
+    ClosesAfterRefusal,
     /// Answers 412 for an object that exists, but overwrites it.
     StoresRefusedWrites,
     /// Refuses a write without a checksum, as a bucket with object lock does.
@@ -186,6 +189,9 @@ impl Shared {
                 head += &format!("x-amz-bucket-region: elsewhere\r\nlocation: {}\r\n", request.path);
             }
             stream.write_all(&[head.as_bytes(), b"\r\n", &body].concat())?;
+            if (mode, status) == (Mode::ClosesAfterRefusal, 412) {
+                return Request::read(&mut reader).map(drop);
+            }
         }
     }
 
