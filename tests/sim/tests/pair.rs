@@ -11,6 +11,12 @@ fn a_pair_loses_nothing_and_survives_any_single_failure_c380() {
     assert!(totals.failures.is_empty(), "the first: {}", totals.failures[0]);
 }
 
+/// The leader's snapshot was from a time in which the restored node had been alone, and the next epoch had no notice.
+#[test]
+fn a_copy_that_catches_up_into_its_own_time_alone_does_not_lead_c388() {
+    raftkv_sim::runs::run(Profile::pair(1_799_143_424_865_825_661)).unwrap_or_else(|line| panic!("{line}"));
+}
+
 /// Each search begins at a seed that has found its bug before. Only the model checker finds `alone-in-any-epoch`,
 /// because the replica leaves a claim when its epoch ends, and so never passes such a ticket to Raft.
 #[test]

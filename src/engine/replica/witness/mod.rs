@@ -55,6 +55,9 @@ pub struct WitnessClient {
     claim: Option<(Ticket, Claim)>,
     /// An operator has declared that the data directory is no copy.
     is_vouched_for: bool,
+    /// The process has followed another leader. If it is a sole voter without having gone on alone, it is thus a copy
+    /// that has caught up into its own past, whatever the witness shows (C-388).
+    has_followed: bool,
     arming: Arming,
     probation: Probation,
     /// The epoch that was inspected last, and the result.
@@ -109,6 +112,7 @@ impl WitnessClient {
             next_report: Time(0),
             claim: None,
             is_vouched_for: false,
+            has_followed: false,
             arming: Arming::default(),
             probation: Probation::default(),
             inspected: None,
@@ -257,6 +261,7 @@ impl WitnessClient {
         effects: &mut Effects,
     ) -> bool {
         let timeout = settings.tuning.election_timeout_min;
+        self.has_followed |= appender.raft.leader().is_some() && !appender.raft.is_leader();
         self.watch_partner(now, timeout, appender.raft, appender.formation);
         self.report_if_due(now, disk, appender, settings.tuning.heartbeat, effects);
         let do_both_work = !disk.is_stalled && self.partner.as_ref().is_some_and(|partner| partner.works(now, timeout));
@@ -445,7 +450,7 @@ impl WitnessClient {
         self.work = None;
         self.inspected = Some((ticket, state));
         self.next_inspection = now + Span::millis(limits::WITNESS_INSPECTION_MS);
-        if state == EpochState::Open && raft.ticket_to_check() == Some(ticket) {
+        if state == EpochState::Open && raft.ticket_to_check() == Some(ticket) && !self.has_followed {
             base::mark!("replica: the witness lets a sole voter lead");
             raft.assume_current(now);
         }

@@ -79,9 +79,11 @@ impl World {
 
     fn judge_failure(&mut self, failing: Failing) {
         let Failing { failure, node, commit_before, .. } = failing;
+        // A leader whose follower has just been slow may keep its role, and serves until its process exits.
+        let still_leads = failure == Failure::Stop && self.nodes[node as usize].leads();
         let keeps_both = matches!(failure, Failure::Bucket | Failure::SlowDisk);
-        let may_lead = |id: u32| id != node || keeps_both || failure == Failure::Link;
-        let voters = if keeps_both { 2 } else { 1 };
+        let may_lead = |id: u32| id != node || keeps_both || still_leads || failure == Failure::Link;
+        let voters = if keeps_both || still_leads { 2 } else { 1 };
         let serves = |raft: &raft::Raft| {
             let has_started = raft.leads_from().is_some_and(|first| raft.commit_index() >= first);
             let has_committed = keeps_both || raft.commit_index().0 > commit_before;
