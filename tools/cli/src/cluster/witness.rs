@@ -133,7 +133,7 @@ impl Steps<'_> {
                 Ok(report) => report,
                 Err(failed) => break Err(failed),
             };
-            let trials = || report.nodes.iter().filter_map(|(_, state)| state.trial.as_ref());
+            let trials = || report.nodes.values().filter_map(|state| state.trial.as_ref());
             if let Some((node, why)) = report.failure() {
                 let what = format!("node {node} cannot use {shown}: {why}");
                 let hint = "each node uses its own credentials; correct the cause, and run the command again";
