@@ -62,7 +62,7 @@ impl World {
             return;
         }
         // The start may have found earlier rot. The node then needs a new disk, and is restarted again later.
-        self.pair.idle_restart.take_if(|(id, _)| self.nodes[*id as usize].damage.is_harmed());
+        self.pair.idle_restart = self.pair.idle_restart.filter(|(id, _)| !self.has_lost_disk(*id));
         if let Some((id, without_leader_at)) = self.pair.idle_restart {
             let raft = self.nodes[id as usize].raft();
             self.pair.has_restarted_idle = raft.is_some_and(Raft::is_current);
