@@ -1,4 +1,4 @@
-//! What the reports say about a pair. Each test applies the remedy of its finding (C-242).
+//! The reports about a pair. Each test applies the remedy of its finding (C-242).
 
 use std::fs;
 use std::process::Command;

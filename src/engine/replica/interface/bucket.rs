@@ -53,7 +53,7 @@ pub enum BucketAnswer {
     Failed,
 }
 
-/// What the bucket has shown about an epoch.
+/// The state of an epoch, as the bucket has shown it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EpochState {
     /// The marker exists, and the ticket can be won.
