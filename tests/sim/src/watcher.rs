@@ -251,7 +251,10 @@ impl Watcher {
         }
         told.retain(|(revision, key), value| value.is_some() || model.at(key, revision - 1).is_some());
         let expected = self.expected(model, after, events.revision.0);
-        if told != expected {
+        // C-88: a history that began in an empty store serves a watch from the cluster's start with its own changes.
+        let whole_history = model.history.at(events.revision.0).filter(|bounds| after <= 1 && bounds.compacted == 0);
+        let from_history = whole_history.map(|bounds| self.expected(model, bounds.enabled_at - 1, events.revision.0));
+        if told != expected && from_history.as_ref() != Some(&told) {
             let text = format!("after {after} up to {}: {told:?}, not {expected:?}", events.revision);
             violated("C-45: every change is told once", u32::MAX, text);
         }

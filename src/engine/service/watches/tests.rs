@@ -320,6 +320,19 @@ fn a_watch_catches_up_from_the_history_until_that_is_compacted_c88() {
 }
 
 #[test]
+fn only_a_watch_from_the_start_skips_the_time_before_a_history_of_an_empty_store_c88() {
+    let mut rig = Rig::new();
+    rig.write(&["-nothing", "a", "-a"]);
+    rig.execute(&Command::History(HistoryAction::On));
+    rig.write(&["b"]);
+    rig.restart();
+    rig.watch(1, b"", b"", Start::After(Index(1)));
+    assert_eq!(rig.delivered(1), changes(5, &["b"]));
+    rig.watch(2, b"", b"", Start::After(Index(2)));
+    assert_eq!(rig.delivered(2)[0].0, Part::First, "this client knows a key that is gone");
+}
+
+#[test]
 fn values_that_were_not_recorded_come_from_the_history_c88() {
     let mut rig = Rig::new();
     rig.execute(&Command::History(HistoryAction::On));
