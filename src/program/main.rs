@@ -476,7 +476,9 @@ mod tests {
                     let arguments = arguments
                         .map(|argument| format!("{} {argument}", if argument.is_last_set() { " --" } else { "" }));
                     let about = command.get_about().expect("every command has a purpose");
-                    wanted += &format!("| `{words}{}` | {about} |\n", String::from_iter(arguments));
+                    // A bar ends a cell even within backticks.
+                    let arguments = String::from_iter(arguments).replace('|', "\\|");
+                    wanted += &format!("| `{words}{arguments}` | {about} |\n");
                 }
             }
         }
