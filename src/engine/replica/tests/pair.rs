@@ -158,6 +158,18 @@ impl Pair {
         wait
     }
 
+    /// Returns an armed pair, and a copy of node 0 from the time when it was the only voter.
+    fn grown_from_a_copied_node() -> (Pair, Image) {
+        let mut pair = Pair { rig: Rig::led(1), objects: BTreeMap::new(), deaf: None };
+        pair.rig.waiting(1, 101);
+        pair.rig.change(0, MemberChange::Admit { member: member(1, 101), is_to_vote: true });
+        let copy = pair.image(0);
+        pair.reconnect();
+        pair.run_until("node 1 votes", |pair| pair.rig.voters(0).len() == 2);
+        pair.arm();
+        (pair, copy)
+    }
+
     fn image(&self, node: usize) -> Image {
         let raft = self.raft(node);
         let entry = |index| {
@@ -225,13 +237,7 @@ impl Image {
 #[test]
 fn a_copy_from_before_the_witness_does_not_end_the_member_that_has_gone_on_alone_c387() {
     for starts in [0, 1, 5] {
-        let mut pair = Pair { rig: Rig::led(1), objects: BTreeMap::new(), deaf: None };
-        pair.rig.waiting(1, 101);
-        pair.rig.change(0, MemberChange::Admit { member: member(1, 101), is_to_vote: true });
-        let copy = pair.image(0);
-        pair.reconnect();
-        pair.run_until("node 1 votes", |pair| pair.rig.voters(0).len() == 2);
-        pair.arm();
+        let (mut pair, copy) = Pair::grown_from_a_copied_node();
         pair.fail(0);
         pair.restart(0, copy.after_starts(starts));
         pair.run_until("the copy leads", |pair| pair.leads_alone(0));
@@ -417,13 +423,7 @@ fn a_pair_whose_epochs_have_run_out_stays_unarmed_c385() {
 
 #[test]
 fn an_old_copy_does_not_end_a_sole_voter_whose_demoted_member_was_removed_c387() {
-    let mut pair = Pair { rig: Rig::led(1), objects: BTreeMap::new(), deaf: None };
-    pair.rig.waiting(1, 101);
-    pair.rig.change(0, MemberChange::Admit { member: member(1, 101), is_to_vote: true });
-    let copy = pair.image(0);
-    pair.reconnect();
-    pair.run_until("node 1 votes", |pair| pair.rig.voters(0).len() == 2);
-    pair.arm();
+    let (mut pair, copy) = Pair::grown_from_a_copied_node();
     pair.fail(0);
     pair.add_third(true);
     pair.run_until("node 2 votes", |pair| pair.pairing(1).epoch == 2);
