@@ -218,9 +218,9 @@ impl Raft {
         }
     }
 
-    /// The election restriction (paper section 5.4.1): a vote goes only to a log that is at least as new as this node's,
-    /// by its last term and then by its length. Every majority has a node with each committed entry, so the winner has
-    /// them all. A short copy compares with the end that its log once had (C-280).
+    /// The election restriction (paper section 5.4.1): a vote goes only to a log that is at least as new as this
+    /// node's, by its last term and then by its length. Every majority has a node with each committed entry, so the
+    /// winner has them all. A short copy compares with the end that its log once had (C-280).
     fn up_to_date(&self, last: EntryId) -> bool {
         sabotage!(VoteForShorterLog, last >= self.worst_electable(), true)
     }
@@ -283,7 +283,8 @@ impl Raft {
         if granted && !again {
             self.hard_state.vote = Some(from);
             self.role = Role::Follower(Follower::of(None, now));
-            // Only a granted vote restarts the timer. Otherwise a candidate that cannot win could hold off one that can.
+            // Only a granted vote restarts the timer. Otherwise a candidate that cannot win could hold off one that
+            // can.
             self.timers.early = None;
             self.draw_election_timeout(now);
         }

@@ -475,8 +475,8 @@ impl Raft {
     /// Checks the previous entry, verifies the chain of all entries, and appends those that the log lacks. All checks run before the log is
     /// changed.
     fn accept(&mut self, now: Time, append: &AppendEntries) -> Accepted {
-        // Log Matching (paper section 5.3): if two logs have an entry with the same index and term, they are equal up to
-        // it. One comparison therefore vouches for the whole log before the new entries.
+        // Log Matching (paper section 5.3): if two logs have an entry with the same index and term, they are equal up
+        // to it. One comparison therefore vouches for the whole log before the new entries.
         let previous = append.previous;
         match self.log.term_at(previous.index) {
             Some(term) if term == previous.term => {}

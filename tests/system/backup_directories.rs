@@ -1,4 +1,5 @@
-//! The directories that hold backups: shares that lack locks or syncs, files from a wrong clock, and simultaneous saves.
+//! The directories that hold backups: shares that lack locks or syncs, files from a wrong clock, and simultaneous
+//! saves.
 //! `strace` makes the system calls fail.
 
 use std::fs;

@@ -212,8 +212,9 @@ fn transcript_of_refusals(name: &str, cluster: &Cluster, order: &[usize]) {
     });
 }
 
-/// Checks a transcript that shows revisions, on a fresh single node. A client repeats a write that has no answer after a
-/// second, and the further log entry would shift all later revisions. A [`Relay`] keeps such repetitions from the node.
+/// Checks a transcript that shows revisions, on a fresh single node. A client repeats a write that has no answer after
+/// a second, and the further log entry would shift all later revisions. A [`Relay`] keeps such repetitions from the
+/// node.
 fn transcript_with_revisions(name: &str, flags: &[&str]) {
     let mut cluster = Cluster::prepare(&format!("transcripts-{name}"), 1, Setup::with_flags(flags));
     let hidden = cluster.ports.client(1);

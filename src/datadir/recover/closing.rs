@@ -1,8 +1,8 @@
 //! Closes the epochs of a pair whose member is forced into a new cluster.
 //!
-//! The other member does not know of the new cluster. If it still runs, it may win the ticket of the present epoch. If it
-//! has won that already, it leads at each start for as long as the next epoch has no ticket (C-388). Tickets that name
-//! nobody prevent both. Nothing can stop a member that has gone on alone and still runs.
+//! The other member does not know of the new cluster. If it still runs, it may win the ticket of the present epoch. If
+//! it has won that already, it leads at each start for as long as the next epoch has no ticket (C-388). Tickets that
+//! name nobody prevent both. Nothing can stop a member that has gone on alone and still runs.
 
 use std::fmt;
 
@@ -42,8 +42,8 @@ impl Epochs {
         Some(Epochs { witness: pairing.witness?, present: pairing.epoch, own_disk: survivor.meta().incarnation })
     }
 
-    /// Closes the present epoch and the next, and a further one for each later ticket that was won. It ends at the first
-    /// request that fails, and can be repeated.
+    /// Closes the present epoch and the next, and a further one for each later ticket that was won. It ends at the
+    /// first request that fails, and can be repeated.
     pub fn close(&self, request: &mut Request<'_>) -> Closing {
         let mut other_has_ticket = false;
         let mut close_all = || {

@@ -68,8 +68,8 @@ impl Replica {
         self.local.witness.set_priority(priority);
     }
 
-    /// Leader only: begins to set the witness under a new id, or to remove it. The attempt ends with the leadership, and
-    /// after [`WITNESS_CHANGE_MS`](crate::limits::WITNESS_CHANGE_MS).
+    /// Leader only: begins to set the witness under a new id, or to remove it. The attempt ends with the leadership,
+    /// and after [`WITNESS_CHANGE_MS`](crate::limits::WITNESS_CHANGE_MS).
     pub fn set_witness(&mut self, now: Time, witness: Option<Witness>) -> Result<(), NotChanged> {
         let Phase::Member(member) = &mut self.phase else { return Err(NotChanged::Forming) };
         let Local { rules, store, formation, witness: client, .. } = &mut self.local;

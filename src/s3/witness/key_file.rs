@@ -1,5 +1,5 @@
-//! The file that the setting `witness-credentials` names. It has the format of AWS's `credentials`, or that of a file of
-//! environment variables. No message quotes its contents.
+//! The file that the setting `witness-credentials` names. It has the format of AWS's `credentials`, or that of a file
+//! of environment variables. No message quotes its contents.
 
 use std::fs::File;
 use std::io::Read as _;

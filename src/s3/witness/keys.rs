@@ -1,8 +1,8 @@
 //! A node's key for the witness.
 //!
-//! A login can take a minute, and a file can be on a disk that hangs. A thread therefore looks for the key, and a request
-//! waits for it only until its own deadline. The last key stays in use until another one is found, so that a failover
-//! does not depend on the login's service.
+//! A login can take a minute, and a file can be on a disk that hangs. A thread therefore looks for the key, and a
+//! request waits for it only until its own deadline. The last key stays in use until another one is found, so that a
+//! failover does not depend on the login's service.
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;

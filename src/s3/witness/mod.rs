@@ -2,8 +2,9 @@
 //!
 //! A claim counts its own successful writes, so [`Store::create`] sends one request and reports what became of it. The
 //! HTTP library repeats nothing, not even on a kept-alive connection that turns out to be closed, and follows no
-//! redirect. If a gateway repeats a write, the caller sees a refusal and then reads its own ticket, as after a lost reply.
-//! Only a read is repeated here, because MinIO closes the connection after a 412, and that news takes time to arrive.
+//! redirect. If a gateway repeats a write, the caller sees a refusal and then reads its own ticket, as after a lost
+//! reply. Only a read is repeated here, because MinIO closes the connection after a 412, and that news takes time to
+//! arrive.
 
 mod checks;
 mod explain;

@@ -25,7 +25,8 @@ pub(super) fn kept_mark(disk: &Disk, dir: &Path, owner: Owner) -> Result<Option<
 }
 
 impl Wal {
-    /// Reads the kept mark. A damaged one refuses the start, because nothing else knows what the node must not vote for.
+    /// Reads the kept mark. A damaged one refuses the start, because nothing else knows what the node must not vote
+    /// for.
     pub(super) fn read_kept_mark(&mut self, owner: Owner) -> Result<(), WalError> {
         self.kept_mark = kept_mark(&self.disk, &self.dir, owner)?;
         let path = self.dir.join(KEPT_MARK);

@@ -111,8 +111,8 @@ impl World {
         }
     }
 
-    /// Whether the other nodes have an address at which to look for the original. A pair's other member is often a backup
-    /// or a new disk, whose log may not name the copied disk (C-77).
+    /// Whether the other nodes have an address at which to look for the original. A pair's other member is often a
+    /// backup or a new disk, whose log may not name the copied disk (C-77).
     fn is_address_known(&self, copy: &Node) -> bool {
         let names = |raft: &raft::Raft| {
             copy.incarnation().is_some_and(|disk| raft.configuration().names(NodeId(copy.id), disk))

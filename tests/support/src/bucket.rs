@@ -1,7 +1,7 @@
 //! A store like S3 in this process, with one bucket and the faults that a witness must survive.
 //!
-//! It listens on loopback, takes the bucket from the path, and keeps connections alive. It checks no signature, and
-//! accepts each key whose id begins with `test`.
+//! The store listens on loopback, takes the bucket from the path, and keeps connections alive. It checks no signature,
+//! and accepts each key whose id begins with `test`.
 #![allow(clippy::disallowed_methods, reason = "each connection has a thread")]
 
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! Decides when a leader yields to a voter that outranks it (C-313). `raft/succession.rs` has the ranks.
 //!
-//! A claim must last for ten election timeouts. That wait doubles whenever a hand-over may have been in vain, so that no
-//! fault makes the role flap:
+//! A claim must last for ten election timeouts. That wait doubles whenever a hand-over may have been in vain, so that
+//! no fault makes the role flap:
 //!
 //! - For priority, the doubt falls on the preferred node. Any node may be the next leader, so each one counts how often
 //!   that node has not kept the role.
@@ -69,7 +69,8 @@ impl Yielding {
         *setbacks = doubled(*setbacks);
     }
 
-    /// Follows the leaders. One that is soon succeeded by a node of lower priority has a setback, unless it was stopped.
+    /// Follows the leaders. One that is soon succeeded by a node of lower priority has a setback, unless it was
+    /// stopped.
     fn observe(&mut self, now: Time, raft: &Raft, disks: &Disks, timeout: Span) {
         let Some(leader) = raft.leader() else { return };
         let mut reign = Reign { leader, term: raft.term(), since: now, priority: raft.suitability_of(leader).priority };

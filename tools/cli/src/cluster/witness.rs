@@ -23,7 +23,7 @@ use crate::{output, text};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a change or a claim may take, unless `--timeout` is longer. The leader gives a change up after 8 s.
-const PATIENCE: Duration = Duration::from_secs(12);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(12);
 
 #[derive(Subcommand, Clone, Debug)]
 pub enum WitnessVerb {
@@ -170,7 +170,7 @@ impl Steps<'_> {
     }
 
     fn claim(&mut self) -> Result<ExitCode, Report> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + SETTLE_TIMEOUT;
         let mut before = self.ask_to_change(WitnessStep::Claim)?;
         while before.refusal == Some(WitnessRefusal::Unchecked) && Instant::now() < deadline {
             std::thread::sleep(POLL_INTERVAL);
@@ -183,7 +183,7 @@ impl Steps<'_> {
         }
         let node = accepted(before)?.node;
         let has_ended = |report: &WitnessReport| report.leader.is_some() || report.has_lost;
-        let last = self.look_until(PATIENCE, has_ended).map_err(as_unknown)?;
+        let last = self.look_until(SETTLE_TIMEOUT, has_ended).map_err(as_unknown)?;
         if let Some(leader) = last.leader {
             let text = match last.voters.len() {
                 1 => {
@@ -211,7 +211,7 @@ impl Steps<'_> {
 
     /// Waits for the end of a change that the leader has begun, and fails unless it `is_made`.
     fn await_change(&mut self, is_made: impl Fn(&WitnessReport) -> bool) -> Result<WitnessReport, Report> {
-        let last = self.look_until(PATIENCE, |report| report.is_settled).map_err(as_unknown)?;
+        let last = self.look_until(SETTLE_TIMEOUT, |report| report.is_settled).map_err(as_unknown)?;
         if last.is_settled && is_made(&last) {
             return Ok(last);
         }

@@ -109,8 +109,8 @@ impl Signals {
         false
     }
 
-    /// Terminates this process by SIGINT if that signal has arrived. A shell that has got Ctrl-C goes on with its script
-    /// if the command exits in any other way, even with the code 130.
+    /// Terminates this process by SIGINT if that signal has arrived. A shell that has got Ctrl-C goes on with its
+    /// script if the command exits in any other way, even with the code 130.
     pub(crate) fn die_if_interrupted(&self) {
         while self.wait_for(Duration::ZERO).is_some() {}
         if self.has_received_interrupt.load(Ordering::Relaxed) {

@@ -252,7 +252,8 @@ impl Endpoints {
     }
 
     /// Makes `named` the preferred endpoint, after `by` reported it as the leader. Returns `false` instead if `named` is known not to reach
-    /// the leader: the last connection attempt failed or is hanging, the node is silent, or a different node answers at that address.
+    /// the leader: the last connection attempt failed or is hanging, the node is silent, or a different node answers at
+    /// that address.
     pub(super) fn follow(&mut self, now: Time, by: EndpointId, named: EndpointId) -> bool {
         self.of_mut(by).is_mistaken = named == by;
         self.of_mut(by).useless = Some(now);

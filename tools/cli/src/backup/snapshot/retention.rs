@@ -53,11 +53,11 @@ pub(super) struct Pruned {
     pub(super) future: Vec<PathBuf>,
 }
 
-/// Removes the cluster's oldest backups until `keep` are left up to `saved`, which stays. Also removes what killed saves
-/// have left. No file with another name is touched.
+/// Removes the cluster's oldest backups until `keep` are left up to `saved`, which stays. Also removes what killed
+/// saves have left. No file with another name is touched.
 ///
-/// Backups with later dates are neither counted nor removed. They come from a wrong clock, and nothing shows which clock
-/// that is, or from a simultaneous save, which may be about to remove `saved`.
+/// Backups with later dates are neither counted nor removed. They come from a wrong clock, and nothing shows which
+/// clock that is, or from a simultaneous save, which may be about to remove `saved`.
 pub(super) fn prune(saved: &Path, cluster: ClusterId, keep: usize) -> io::Result<Pruned> {
     let dir = saved.parent().expect("it is in a directory");
     let mut backups = Vec::new();

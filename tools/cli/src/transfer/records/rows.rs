@@ -24,7 +24,8 @@ pub(crate) fn write(key: &[u8], value: &[u8]) -> String {
     format!("{}{key}\t{}{value}", form(is_key_ambiguous), form(is_quoted(&value)))
 }
 
-/// Formats the row with which a file begins. It must look neither like a title nor like the signature of another format.
+/// Formats the row with which a file begins. It must look neither like a title nor like the signature of another
+/// format.
 pub(crate) fn write_first(key: &[u8], value: &[u8]) -> String {
     let row = write(key, value);
     let is_title = plain_cells(&row, key).is_some_and(|(key, value)| is_title(key, value));
