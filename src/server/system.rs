@@ -5,12 +5,14 @@ use std::ffi::{CStr, OsStr};
 use std::io;
 use std::mem::MaybeUninit;
 use std::net::{IpAddr, SocketAddr};
-use std::os::fd::{AsRawFd as _, BorrowedFd};
+use std::os::fd::{AsRawFd as _, BorrowedFd, FromRawFd as _, OwnedFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 
 use base::time::{Span, Time};
+use rustix::event::{poll, PollFd, PollFlags};
+use rustix::io::retry_on_intr;
 use rustix::process::{getrlimit, setrlimit, Resource, Rlimit};
 use rustix::rand::{getrandom, GetRandomFlags};
 use rustix::time::{clock_gettime, ClockId};
@@ -170,62 +172,94 @@ pub fn fail_beyond_file_size_limit() {
     unsafe { libc::signal(libc::SIGXFSZ, libc::SIG_IGN) };
 }
 
-/// The signals that control the server. They are blocked in every thread, so that only [`Signals::wait_for_shutdown`] receives them.
+/// The signals that stop the server.
+const STOP_SIGNALS: [libc::c_int; 2] = [libc::SIGTERM, libc::SIGINT];
+/// The signals that stop the server or reload its settings.
+const CONTROL_SIGNALS: [libc::c_int; 3] = [libc::SIGTERM, libc::SIGINT, libc::SIGHUP];
+
+/// The signals that control the server. They are blocked in every thread, and [`Signals::wait_for_shutdown`] reports
+/// them.
+///
+/// A stop signal is never dequeued: it stays pending until the process exits. A [`restart`] can end all other threads
+/// at any moment, and a signal that one of them had dequeued would be lost. A pending signal outlasts the restart, and
+/// [`exit_on_signals`] then acts on it.
 pub struct Signals {
-    set: libc::sigset_t,
+    /// A `signalfd`, which is readable while one of the signals is pending. It is only polled.
+    arrivals: OwnedFd,
 }
 
 impl Signals {
     /// Blocks SIGTERM, SIGINT and SIGHUP for this thread and those that it starts, and ignores SIGPIPE. Call before any thread
     /// is started.
-    pub fn block() -> Signals {
-        let signals = Signals::new();
-        change_mask(libc::SIG_BLOCK, &signals.set);
+    pub fn block() -> io::Result<Signals> {
+        let set = set_of(&CONTROL_SIGNALS);
+        // SAFETY: the set is initialised, and -1 asks for a new descriptor.
+        let descriptor = unsafe { libc::signalfd(-1, &set, libc::SFD_CLOEXEC) };
+        if descriptor < 0 {
+            return Err(io::Error::last_os_error());
+        }
+        // SAFETY: the descriptor is open, and nothing else owns it.
+        let arrivals = unsafe { OwnedFd::from_raw_fd(descriptor) };
+        change_mask(libc::SIG_BLOCK, &set);
         // SAFETY: the call takes no pointers, and no handler is installed for this signal.
         unsafe { libc::signal(libc::SIGPIPE, libc::SIG_IGN) };
-        signals
+        Ok(Signals { arrivals })
     }
 
     /// Starts a thread that never receives these signals. A thread that starts before [`Signals::block`] and may
     /// outlive that call needs this, because it would otherwise run the handlers of [`exit_on_signals`] for a running
     /// server.
     pub fn spawn_blocked(run: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
-        let before = change_mask(libc::SIG_BLOCK, &Signals::new().set);
+        let before = change_mask(libc::SIG_BLOCK, &set_of(&CONTROL_SIGNALS));
         let started = std::thread::Builder::new().spawn(run);
         change_mask(libc::SIG_SETMASK, &before);
         started.map(drop)
     }
 
-    fn new() -> Signals {
-        let mut set = MaybeUninit::<libc::sigset_t>::uninit();
-        // SAFETY: `sigemptyset` initialises the set before anything reads it; all pointers are valid for their calls.
-        let set = unsafe {
-            libc::sigemptyset(set.as_mut_ptr());
-            libc::sigaddset(set.as_mut_ptr(), libc::SIGTERM);
-            libc::sigaddset(set.as_mut_ptr(), libc::SIGINT);
-            libc::sigaddset(set.as_mut_ptr(), libc::SIGHUP);
-            set.assume_init()
-        };
-        Signals { set }
-    }
-
     /// Blocks until SIGTERM or SIGINT arrives, and returns that signal. Calls `on_hangup` for each SIGHUP in the meantime.
     pub fn wait_for_shutdown(&self, mut on_hangup: impl FnMut()) -> i32 {
         loop {
-            match self.wait() {
-                libc::SIGHUP => on_hangup(),
-                signal => return signal,
+            let mut polled = [PollFd::new(&self.arrivals, PollFlags::IN)];
+            retry_on_intr(|| poll(&mut polled, None)).expect("one open descriptor can be polled");
+            // A restart cannot lose the effect of SIGHUP, because it also reads the settings and opens the server log.
+            if is_pending(libc::SIGHUP) {
+                dequeue(libc::SIGHUP);
+                on_hangup();
+            }
+            if let Some(signal) = STOP_SIGNALS.into_iter().find(|signal| is_pending(*signal)) {
+                return signal;
             }
         }
     }
+}
 
-    fn wait(&self) -> i32 {
-        let mut signal = 0;
-        // SAFETY: the set is initialised, and `signal` is valid for one integer.
-        let error = unsafe { libc::sigwait(&self.set, &mut signal) };
-        assert_eq!(error, 0, "sigwait fails only for an invalid set");
-        signal
+fn set_of(signals: &[libc::c_int]) -> libc::sigset_t {
+    let mut set = MaybeUninit::<libc::sigset_t>::zeroed();
+    // SAFETY: `sigemptyset` initialises the set before anything reads it; all pointers are valid for their calls.
+    unsafe {
+        libc::sigemptyset(set.as_mut_ptr());
+        for signal in signals {
+            libc::sigaddset(set.as_mut_ptr(), *signal);
+        }
+        set.assume_init()
     }
+}
+
+fn is_pending(signal: libc::c_int) -> bool {
+    let mut pending = set_of(&[]);
+    // SAFETY: the set is initialised, and valid for both calls.
+    unsafe {
+        libc::sigpending(&mut pending);
+        libc::sigismember(&pending, signal) == 1
+    }
+}
+
+/// Dequeues a signal that is blocked and pending.
+fn dequeue(signal: libc::c_int) {
+    let mut received = 0;
+    // SAFETY: the set is initialised, and `received` is valid for one integer.
+    let error = unsafe { libc::sigwait(&set_of(&[signal]), &mut received) };
+    assert_eq!(error, 0, "sigwait fails only for an invalid set");
 }
 
 /// Changes this thread's signal mask, and returns the previous one.
@@ -262,7 +296,7 @@ pub fn exit_on_signals() {
         unsafe { libc::signal(signal, libc::SIG_IGN) };
     }
     // After a `restart`, the signals are still blocked, and one of them may be pending.
-    change_mask(libc::SIG_UNBLOCK, &Signals::new().set);
+    change_mask(libc::SIG_UNBLOCK, &set_of(&CONTROL_SIGNALS));
 }
 
 /// Makes SIGBUS exit with code 74. The signal means that a page of the mapped log is unreadable, because of a bad sector or because

@@ -26,21 +26,42 @@ pub fn pause_log(cluster: &Cluster, node: usize) -> Killed {
 }
 
 pub fn pause_thread(cluster: &Cluster, node: usize, name: &str, calls: &str) -> Killed {
+    pause_calls(cluster, calls, &["-p", &thread_id(cluster, node, name)])
+}
+
+/// Sends a signal, and holds up the node's `signals` thread at the end of its wait, as a busy machine may.
+pub fn signal_and_pause(cluster: &Cluster, node: usize, signal: i32) -> Killed {
+    let tracer = trace(cluster, "all", "delay_exit", &["-p", &thread_id(cluster, node, "signals")]);
+    cluster.signal(node, signal);
+    wait_for_strace(cluster, "DELAYED");
+    tracer
+}
+
+fn thread_id(cluster: &Cluster, node: usize, name: &str) -> String {
     let threads = fs::read_dir(format!("/proc/{}/task", cluster.pid(node))).expect("the node runs");
     let has_name =
         |thread: &fs::DirEntry| fs::read_to_string(thread.path().join("comm")).is_ok_and(|own| own.trim_end() == name);
     let thread = threads.flatten().find(has_name).expect("the thread runs");
-    pause_calls(cluster, calls, &["-p", &thread.file_name().to_string_lossy()])
+    thread.file_name().to_string_lossy().into_owned()
 }
 
 fn pause_calls(cluster: &Cluster, calls: &str, targets: &[&str]) -> Killed {
-    let said = cluster.dir.join("strace.err");
+    trace(cluster, calls, "delay_enter", targets)
+}
+
+fn trace(cluster: &Cluster, calls: &str, delay: &str, targets: &[&str]) -> Killed {
+    let output = fs::File::create(cluster.dir.join("strace.err")).expect("a file");
     let mut strace = Command::new("strace");
-    strace.args(["-o", "/dev/null", "-e", &format!("trace={calls}"), "-e", &format!("inject={calls}:delay_enter=60s")]);
+    strace.args(["-e", &format!("trace={calls}"), "-e", &format!("inject={calls}:{delay}=60s")]);
     strace.args(targets).stdin(Stdio::null());
-    let tracer = Killed(strace.stderr(fs::File::create(&said).expect("a file")).spawn().expect("strace starts"));
-    wait_until(LONG, "strace attaches", || fs::read_to_string(&said).unwrap_or_default().contains("attached"));
+    let tracer = Killed(strace.stderr(output).spawn().expect("strace starts"));
+    wait_for_strace(cluster, "attached");
     tracer
+}
+
+fn wait_for_strace(cluster: &Cluster, words: &str) {
+    let output = cluster.dir.join("strace.err");
+    wait_until(LONG, words, || fs::read_to_string(&output).unwrap_or_default().contains(words));
 }
 
 #[test]

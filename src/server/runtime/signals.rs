@@ -22,13 +22,11 @@ pub(super) struct Signals {
 impl Signals {
     /// Takes over SIGTERM, SIGINT and SIGHUP. Call this before any other thread starts.
     pub(super) fn watch() -> io::Result<Signals> {
-        let blocked = system::Signals::block();
+        let blocked = system::Signals::block()?;
         let (sender, received) = mpsc::channel();
         let run = move || {
             // A failed start has dropped the receiver, and is about to exit.
             let signal = blocked.wait_for_shutdown(|| _ = sender.send(None));
-            // The raft thread may be about to re-execute the program. A pending signal outlasts that, unlike this thread.
-            system::ask_for_shutdown();
             let _ = sender.send(Some(signal));
             std::thread::sleep(Duration::from_millis(limits::STOP_MS_MAX));
             exit_without_waiting();

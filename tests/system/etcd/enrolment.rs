@@ -7,7 +7,7 @@ use serde_json::json;
 use super::deployed::Deployed;
 use super::{b64, pairs, Gateway, LONG};
 use crate::harness::wait_until;
-use crate::stalls::{have_strace, pause_disk};
+use crate::stalls::{have_strace, pause_disk, signal_and_pause};
 use crate::tls::pki::{self, Identity};
 
 fn stop(deployed: &mut Deployed, node: usize) {
@@ -228,24 +228,54 @@ fn a_founder_that_gives_up_the_writes_since_its_rollback_says_so_in_its_status_c
     });
 }
 
+/// Starts node 0 as a founder, and node 1 as a joiner that waits to be added.
+fn start_with_waiting_joiner(name: &str) -> Deployed {
+    let mut deployed = Deployed::prepare(name, 2);
+    let founder = format!("http://{}", deployed.cluster.ports.peer(0));
+    let flags = [0, 1].map(|node| deployed.flags(node, ["http"; 2]));
+    deployed.start(0, &format!("{} --initial-cluster=m0={founder}", flags[0]));
+    deployed.start(1, &format!("{} --initial-cluster-state=existing", flags[1]));
+    deployed.wait_until_ready(0);
+    deployed.wait_for_line(1, "no cluster yet");
+    deployed
+}
+
+/// Adds node 1, which then stores its id and re-executes the program.
+fn add_joiner(deployed: &Deployed) {
+    let url = format!("http://{}", deployed.cluster.ports.peer(1));
+    let learner = json!({ "peerURLs": [url], "isLearner": true });
+    Gateway::connect(&deployed.cluster, 0).call("cluster/member/add", learner);
+    deployed.wait_for_line(1, "joining as node");
+}
+
 #[test]
 fn a_joiner_that_is_stopped_while_it_stores_its_id_does_not_restart_c130() {
     if !have_strace() {
         return;
     }
-    let mut deployed = Deployed::prepare("enrolment-stop", 2);
-    let urls = [0, 1].map(|node| format!("http://{}", deployed.cluster.ports.peer(node)));
-    let flags = [0, 1].map(|node| deployed.flags(node, ["http"; 2]));
-    deployed.start(0, &format!("{} --initial-cluster=m0={}", flags[0], urls[0]));
-    deployed.start(1, &format!("{} --initial-cluster-state=existing", flags[1]));
-    deployed.wait_until_ready(0);
-    deployed.wait_for_line(1, "no cluster yet");
+    let mut deployed = start_with_waiting_joiner("enrolment-stop");
     let pause = pause_disk(&deployed.cluster, 1);
-    let learner = json!({ "peerURLs": [urls[1]], "isLearner": true });
-    Gateway::connect(&deployed.cluster, 0).call("cluster/member/add", learner);
-    deployed.wait_for_line(1, "joining as node");
+    add_joiner(&deployed);
     deployed.cluster.signal(1, libc::SIGTERM);
     deployed.wait_for_line(1, "stopping on SIGTERM");
     drop(pause);
     assert_eq!(deployed.cluster.wait_exit(1, LONG), Some(0));
+}
+
+#[test]
+fn a_joiner_that_restarts_before_it_has_acted_on_a_signal_still_stops_c130() {
+    if !have_strace() {
+        return;
+    }
+    for signal in [libc::SIGTERM, libc::SIGINT] {
+        let mut deployed = start_with_waiting_joiner("enrolment-late-stop");
+        let pause = signal_and_pause(&deployed.cluster, 1, signal);
+        add_joiner(&deployed);
+        // `execve` kills the other threads, and then waits until `strace` releases the paused one.
+        let status = format!("/proc/{}/status", deployed.cluster.pid(1));
+        let is_zombie = || std::fs::read_to_string(&status).is_ok_and(|status| status.contains("(zombie)"));
+        wait_until(LONG, "the restart kills the main thread", is_zombie);
+        drop(pause);
+        assert_eq!(deployed.cluster.wait_exit(1, LONG), Some(0));
+    }
 }
