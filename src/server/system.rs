@@ -276,18 +276,19 @@ pub fn ask_for_shutdown() {
         .expect("a process may signal itself");
 }
 
-/// Installs handlers that apply until [`Signals::block`] is called: SIGTERM and SIGINT exit the process immediately, and SIGHUP is ignored.
+/// Installs handlers that apply until [`Signals::block`] is called: SIGTERM and SIGINT exit the process immediately.
 /// The handlers are needed because the kernel does not apply default signal actions to PID 1 of a container.
+/// SIGHUP stays pending until the server runs, because the settings may change after the start has read them.
 /// SIGUSR1 and SIGUSR2, which scripts send after rotating a log, stay ignored for good, as in etcd.
+/// Call this before any thread is started.
 pub fn exit_on_signals() {
-    extern "C" fn handler(signal: libc::c_int) {
-        if signal != libc::SIGHUP {
-            // SAFETY: `_exit` is async-signal-safe, and nothing that needs a clean shutdown has been started.
-            unsafe { libc::_exit(base::exit::OK) }
-        }
+    extern "C" fn handler(_: libc::c_int) {
+        // SAFETY: `_exit` is async-signal-safe, and nothing that needs a clean shutdown has been started.
+        unsafe { libc::_exit(base::exit::OK) }
     }
+    change_mask(libc::SIG_BLOCK, &set_of(&[libc::SIGHUP]));
     let handler: extern "C" fn(libc::c_int) = handler;
-    for signal in [libc::SIGTERM, libc::SIGINT, libc::SIGHUP] {
+    for signal in STOP_SIGNALS {
         // SAFETY: the handler is a static function with the signature that `signal` requires, and makes only async-signal-safe calls.
         unsafe { libc::signal(signal, handler as libc::sighandler_t) };
     }
@@ -296,7 +297,7 @@ pub fn exit_on_signals() {
         unsafe { libc::signal(signal, libc::SIG_IGN) };
     }
     // After a `restart`, the signals are still blocked, and one of them may be pending.
-    change_mask(libc::SIG_UNBLOCK, &set_of(&CONTROL_SIGNALS));
+    change_mask(libc::SIG_UNBLOCK, &set_of(&STOP_SIGNALS));
 }
 
 /// Makes SIGBUS exit with code 74. The signal means that a page of the mapped log is unreadable, because of a bad sector or because

@@ -346,6 +346,23 @@ fn a_busy_admin_port_is_fatal_only_if_set_explicitly() {
     assert_refused(&refused, 73, "cannot listen for admin requests on");
 }
 
+/// The settings file is a pipe at first, so that the signal arrives while the node reads the old settings.
+#[test]
+fn hangup_during_the_start_reloads_afterwards() {
+    let mut cluster = Cluster::prepare("admin-early-reload", 1, Setup::default());
+    let file = cluster.dir.join("raftkv.toml");
+    assert!(Command::new("mkfifo").arg(&file).status().expect("mkfifo runs").success());
+    cluster.start_node_with(0, &["--config", file.to_str().expect("UTF-8")]);
+    let open = || std::fs::File::options().write(true).custom_flags(libc::O_NONBLOCK).open(&file).ok();
+    let mut pipe = wait_for(LONG, "the node opens its settings", open);
+    pipe.write_all(b"value-bytes-max = 10\n").expect("the node reads");
+    std::fs::remove_file(&file).expect("the pipe exists");
+    std::fs::write(&file, "value-bytes-max = 100\n").expect("a file");
+    cluster.signal(0, libc::SIGHUP);
+    drop(pipe);
+    cluster.wait_for_log(0, LONG, "SIGHUP: reloaded: value-bytes-max; needs a restart: nothing");
+}
+
 /// SIGHUP applies the reloadable settings and lists those that need a restart. An invalid file changes nothing.
 #[test]
 fn hangup_reloads_what_can_be_reloaded() {
