@@ -257,8 +257,10 @@ impl Cluster {
 
     /// Waits for the process to exit by itself, and returns its exit code.
     pub fn wait_exit(&mut self, node: usize, limit: Duration) -> Option<i32> {
-        let mut child = self.children[node].take().expect("the node runs");
+        // The cluster keeps the child meanwhile, so that it kills a node that does not exit.
+        let child = self.children[node].as_mut().expect("the node runs");
         let status = wait_for(limit, "the server ends", || child.try_wait().expect("a child can be asked"));
+        self.children[node] = None;
         status.code()
     }
 
