@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use base::disk::Disk;
+use base::limits::MEMBERS_MAX;
 use base::sabotage;
 use bytes::Bytes;
 use protocol::command::Command;
@@ -335,6 +336,10 @@ impl Replay<'_> {
         if header.kind == EntryKind::Configuration {
             let configuration =
                 Composition::decode(body).map_err(|error| segment.damaged(offset, error.to_string()))?;
+            // Raft relies on this, and checks it only for the entries that it gets from peers.
+            if !configuration.is_sound() || configuration.places() > MEMBERS_MAX {
+                return Err(segment.damaged(offset, format!("entry {index} has an invalid configuration")));
+            }
             self.configurations.push((index, configuration));
         }
         if header.is_growth() {

@@ -190,6 +190,8 @@ fn an_interrupted_formation_is_started_over() {
 fn change(rig: &mut Rig, after: u64, term: u64, level: u32) -> Composition {
     let mut configuration = Composition::of(&identity());
     configuration.level = level;
+    // A sound configuration has no disk id 0.
+    configuration.voters[0].incarnation = Incarnation(9);
     let mut body = Vec::new();
     configuration.encode(&mut body);
     let next = rig.next(after, term, b"");
