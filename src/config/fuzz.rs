@@ -2,8 +2,11 @@
 
 use std::path::Path;
 
+use notation::Notation as _;
+
 use crate::etcd::yaml;
-use crate::{source, CommandLine};
+use crate::value::Locations;
+use crate::{paths, source, CommandLine};
 
 const FILE: &str = "settings";
 
@@ -16,7 +19,33 @@ pub fn settings(data: &[u8]) {
     if let Err(why) = source::parse(Path::new(FILE), &text) {
         assert_names_a_line(&why);
     }
+    has_archives(data);
+    check_path(&text);
     let _ = CommandLine::judge(&Vec::from_iter(text.lines().map(str::to_owned)));
+}
+
+/// Reads the input as a file, or else as the value of `--archives`. The names of the archives must come back from their
+/// printed form. Returns whether there are several.
+fn has_archives(data: &[u8]) -> bool {
+    let Ok(text) = notation::decode(data) else { return false };
+    let archives = match source::parse(Path::new(FILE), &text) {
+        Ok(file) => file.settings.archives,
+        Err(_) => Locations::read(&text).ok(),
+    };
+    let Some(archives) = archives else { return false };
+    assert!(archives.names.iter().all(|name| !name.is_empty() && !name.contains(',')), "{archives:?}");
+    // The name `[]` is printed as it is, and so reads as an empty list.
+    let may_read_as_list = archives.names.first().is_some_and(|name| name.starts_with('['));
+    if !may_read_as_list {
+        assert_eq!(Locations::read(&archives.show()).map(|again| again.names).as_ref(), Ok(&archives.names));
+    }
+    archives.names.len() > 1
+}
+
+/// Reads the text as a path. An exact `{id}` must not change whether it gets a warning, and `${id}` must cause one.
+fn check_path(text: &str) {
+    assert_eq!(paths::has_mistyped_id(&format!("{text}/{{id}}")), paths::has_mistyped_id(text));
+    assert!(paths::has_mistyped_id(&format!("{text}${{id}}")));
 }
 
 fn assert_names_a_line(message: &str) {
@@ -30,5 +59,6 @@ mod tests {
     #[test]
     fn the_corpus_and_random_inputs_pass() {
         support::fuzz::replay("settings", super::settings, testkit::amount(500, 20_000));
+        support::fuzz::assert_accepts_valid_seeds("settings", super::has_archives);
     }
 }

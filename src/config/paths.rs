@@ -55,7 +55,7 @@ pub(super) fn path(
 
 /// Whether the text has another tool's spelling of `{id}`, such as `${id}`, `{{id}}` or `{ID}`. Earlier versions have
 /// created such paths, so they keep their meaning.
-fn has_mistyped_id(text: &str) -> bool {
+pub(super) fn has_mistyped_id(text: &str) -> bool {
     text.match_indices('{').any(|(at, _)| {
         let Some((name, _)) = text[at + 1..].split_once('}') else { return false };
         let is_exact = name == "id" && !text[..at].ends_with(['$', '%', '{']);

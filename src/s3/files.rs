@@ -58,7 +58,7 @@ impl FileRead for Files {
 }
 
 /// `[NAME]` and `[profile NAME]` are one section. Lines that are no settings of a section are skipped.
-fn sections(text: &str) -> Sections {
+pub(crate) fn sections(text: &str) -> Sections {
     let is_key = |key: &str| !key.is_empty() && key.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
     let mut sections = Sections::new();
     let mut name = "";

@@ -106,7 +106,7 @@ fn proxy(url: &str) -> Option<Proxy> {
 /// An exception stands for its subdomains too, of which the name of a bucket is one. As for AWS's tools, it may have a
 /// port, which the library's own list does not allow. As for curl, it may be a range of addresses, which covers only a
 /// host that is given as an address.
-fn uses_proxy(uri: &Uri, exceptions: &str) -> bool {
+pub(crate) fn uses_proxy(uri: &Uri, exceptions: &str) -> bool {
     let host = uri.host().unwrap_or_default().to_lowercase();
     let names = [format!(".{}", host.trim_matches(['[', ']'])), format!(".{host}:{}", uri.port_u16().unwrap_or(443))];
     let address = host.trim_matches(['[', ']']).parse().ok();

@@ -30,7 +30,7 @@ pub(super) fn read(path: &Path) -> Result<Credential, Error> {
     })
 }
 
-fn parse(text: &str) -> Result<Credential, &'static str> {
+pub(super) fn parse(text: &str) -> Result<Credential, &'static str> {
     let mut settings = Vec::new();
     let mut is_in_default = true;
     for line in text.trim_start_matches('\u{feff}').lines().map(str::trim) {

@@ -8,6 +8,8 @@
 
 mod checks;
 mod explain;
+#[cfg(any(test, feature = "fuzz"))]
+pub mod fuzz;
 mod key_file;
 mod keys;
 mod location;

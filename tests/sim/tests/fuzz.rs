@@ -25,3 +25,9 @@ targets! {
     hpack: 20_000,
     values: 1_000,
 }
+
+#[test]
+fn valid_seeds_get_through_their_parsers() {
+    support::fuzz::assert_accepts_valid_seeds("peer_frame", support::fuzz::decodes_from_peer);
+    support::fuzz::assert_accepts_valid_seeds("log_recovery", support::fuzz::recovers_forged_log);
+}

@@ -8,15 +8,21 @@ use protocol::format::{ClusterIdentity, HardState, Member};
 use protocol::{Chain, ClusterId, Entry, EntryId, EntryKind, Incarnation, Index, LogTime, NodeId, Position, Term};
 use storage::wal::{Options, Wal};
 
+use super::forged_log::{recovers_forged_log, FORGED};
 use super::Input;
 
-const DIR: &str = "/node";
+pub(super) const DIR: &str = "/node";
 const CLUSTER: ClusterId = ClusterId(77);
 /// The maximum number of byte ranges that one input overwrites.
 const PATCHES_MAX: usize = 16;
 
 /// Overwrites parts of a log as the input directs, and opens it. The result must be an error, or a writable log whose entries are intact.
+/// An input that begins with [`FORGED`] describes a log with valid checksums instead.
 pub fn log_recovery(data: &[u8]) {
+    if data.first() == Some(&FORGED) {
+        recovers_forged_log(data);
+        return;
+    }
     open_patched(data, |name| name.starts_with("log-"));
 }
 
@@ -88,7 +94,7 @@ fn body(index: Index) -> [u8; 300] {
     [index.0 as u8; 300]
 }
 
-fn options(random: u64) -> Options {
+pub(super) fn options(random: u64) -> Options {
     Options { segment_bytes: 2 * 4096, ..Options::new(NodeId(0), random) }
 }
 

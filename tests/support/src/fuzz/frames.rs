@@ -6,10 +6,12 @@ use protocol::command::Command;
 use protocol::format::{Hello, HelloReply};
 use protocol::kind::Kind;
 use protocol::log_fetch::{LogFetch, LogPage};
-use protocol::message::Envelope;
+use protocol::member_list::SenderFlags;
+use protocol::message::{AppendReply, Envelope, Message};
 use protocol::pair::Composition;
 use protocol::reply::Reply;
 use protocol::request::Request;
+use protocol::roster::Membership;
 use protocol::snapshot::Transfer;
 use protocol::watch::Events;
 use protocol::{split, Frame};
@@ -33,23 +35,93 @@ pub fn client_frame(data: &[u8]) {
 
 /// Decodes the input as frames between nodes, and as the bodies of the entries that they carry.
 pub fn peer_frame(data: &[u8]) {
-    let _ = Command::decode(data);
-    let _ = Composition::decode(data);
-    each_frame(data, |frame| {
-        let _ = Control::decode(frame);
-        let _ = Hello::decode(frame);
-        let _ = HelloReply::decode(frame);
-        let _ = Transfer::decode(frame);
-        let Ok(envelope) = Envelope::decode(frame, Bytes::copy_from_slice) else { return };
-        // A decoded message must survive a round trip.
-        let mut again = Vec::new();
-        envelope.encode(&mut again);
-        let (frame, _) = split(&again, usize::MAX).expect("it was encoded").expect("it is whole");
-        assert_eq!(Envelope::decode(&frame, Bytes::copy_from_slice).as_ref(), Ok(&envelope));
-    });
+    decodes_from_peer(data);
 }
 
-fn each_frame(data: &[u8], decode: impl Fn(&Frame<'_>)) {
+/// Runs [`peer_frame`]. Returns whether the input has a sound configuration, a control message, a hello or an envelope.
+pub fn decodes_from_peer(data: &[u8]) -> bool {
+    let _ = Command::decode(data);
+    let mut is_accepted = is_sound_configuration(data);
+    each_frame(data, |frame| {
+        let _ = HelloReply::decode(frame);
+        let _ = Transfer::decode(frame);
+        if let Some(Ok(control)) = Control::decode(frame) {
+            check_control(control);
+            is_accepted = true;
+        }
+        if let Ok(hello) = Hello::decode(frame) {
+            check_member_list(&hello);
+            is_accepted = true;
+        }
+        if let Ok(envelope) = Envelope::decode(frame, Bytes::copy_from_slice) {
+            check_envelope(&envelope);
+            is_accepted = true;
+        }
+    });
+    is_accepted
+}
+
+/// Decodes the body of a configuration entry, which must survive a round trip.
+fn is_sound_configuration(body: &[u8]) -> bool {
+    let decoded = Composition::decode(body);
+    if let Ok(membership) = Membership::decode(body) {
+        assert_eq!(decoded, Ok(membership.into()), "the two decoders differ on an entry without a pairing");
+    }
+    let Ok(mut composition) = decoded else { return false };
+    let mut again = Vec::new();
+    composition.encode(&mut again);
+    assert_eq!(again.len(), composition.encoded_len());
+    assert_eq!(Composition::decode(&again).as_ref(), Ok(&composition));
+    if !composition.is_sound() {
+        return false;
+    }
+    assert_eq!(composition.pairing.ticket().is_some(), composition.pairing.is_armed);
+    if composition.voters.len() == 2 {
+        composition.pairing.arm();
+        assert!(composition.is_sound(), "the next epoch is unsound: {composition:?}");
+    }
+    true
+}
+
+fn check_control(control: Control) {
+    let mut again = Vec::new();
+    control.encode(&mut again);
+    assert_eq!(Control::decode(&whole_frame(&again)), Some(Ok(control)));
+}
+
+/// Reads the facts that a hello's member list carries by position.
+fn check_member_list(hello: &Hello) {
+    assert!(hello.others().all(|member| member.id != hello.node));
+    if let Some(leader) = hello.leader() {
+        let is_listed = leader == hello.node || hello.others().any(|member| member.id == leader);
+        assert!(is_listed, "the leader is no member: {hello:?}");
+    }
+    let flags = hello.sender_flags();
+    if hello.backup_mark().is_some() {
+        assert_eq!(flags, SenderFlags::default(), "a founder's mark is read as flags");
+    }
+    if let Some(sender) = hello.advertised() {
+        let mut answer = hello.clone();
+        answer.list_sender(sender.clone(), flags);
+        assert_eq!(answer.sender_flags(), flags);
+    }
+}
+
+fn check_envelope(envelope: &Envelope) {
+    let mut again = Vec::new();
+    envelope.encode(&mut again);
+    assert_eq!(Envelope::decode(&whole_frame(&again), Bytes::copy_from_slice).as_ref(), Ok(envelope));
+    if let Message::AppendReply(reply) = &envelope.message {
+        let attachment = reply.attachment();
+        assert_eq!(AppendReply::default().with_attachment(attachment).attachment(), attachment);
+    }
+}
+
+fn whole_frame(encoded: &[u8]) -> Frame<'_> {
+    split(encoded, usize::MAX).expect("it was encoded").expect("it is whole").0
+}
+
+fn each_frame(data: &[u8], mut decode: impl FnMut(&Frame<'_>)) {
     let mut input = Input(data);
     let kind = input.byte();
     let framed;

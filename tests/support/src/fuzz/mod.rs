@@ -4,6 +4,7 @@
 mod disk;
 mod etcd;
 mod etcd_snapshot;
+mod forged_log;
 mod frames;
 mod go_chain;
 mod hpack;
@@ -12,18 +13,21 @@ mod redis;
 mod replay;
 mod snapshot;
 mod values;
+mod witness;
 
 pub use disk::{log_recovery, meta};
 pub use etcd::{etcd_calls, etcd_frames, etcd_http, etcd_json};
 pub use etcd_snapshot::etcd_snapshot;
-pub use frames::{client_frame, peer_frame};
+pub use forged_log::recovers_forged_log;
+pub use frames::{client_frame, decodes_from_peer, peer_frame};
 pub use go_chain::go_chain;
 pub use hpack::hpack;
 pub use raft::raft_step;
 pub use redis::{redis_commands, resp_parser};
-pub use replay::replay;
+pub use replay::{assert_accepts_valid_seeds, replay};
 pub use snapshot::snapshot;
 pub use values::values;
+pub use witness::reads_object_or_query;
 
 /// A cursor over the fuzzer's input. Reading a byte past the end yields zero.
 struct Input<'a>(&'a [u8]);

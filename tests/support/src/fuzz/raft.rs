@@ -4,6 +4,7 @@
 use base::time::{Span, Time};
 use protocol::format::{ClusterIdentity, Member};
 use protocol::message::{AppendEntries, AppendReply, Envelope, Message, RejectHint, SnapshotOffer};
+use protocol::pair::Composition;
 use protocol::{
     Chain, ClusterId, Entry, EntryId, EntryKind, Incarnation, Index, LogTime, NodeId, Position, Round, Term,
 };
@@ -11,21 +12,29 @@ use raft::{AppendSequence, Input as RaftInput, Proposal, Raft, Ready, Recovered,
 
 use super::Input;
 
-const CLUSTER: ClusterId = ClusterId(5);
+pub(super) const CLUSTER: ClusterId = ClusterId(5);
 
 /// Drives one node with arbitrary messages, timers, completions and proposals. The node may stop with an error, but must not panic.
 pub fn raft_step(data: &[u8]) {
+    drive(Recovered::empty(&identity()), None, Input(data));
+}
+
+/// Drives a node that starts from `recovered`. With the body of a `configuration` entry, the node also gets variants of
+/// that entry from its peers, and takes the steps of a pair.
+pub(super) fn drive(recovered: Recovered, configuration: Option<&[u8]>, mut input: Input<'_>) {
     // Half of the inputs delay commit notices. The input's length selects this, because consuming a byte would invalidate the corpus.
-    let commit_notice = if data.len() & 1 == 0 { Span::ZERO } else { Span::millis(5) };
-    let mut input = Input(data);
+    let commit_notice = if input.0.len() & 1 == 0 { Span::ZERO } else { Span::millis(5) };
+    let chain = recovered.last.chain;
     let mut node = Node {
-        raft: Raft::new(Time(0), settings(commit_notice), Recovered::empty(&identity())),
+        raft: Raft::new(Time(0), settings(commit_notice), recovered),
         now: Time(0),
         appends: Vec::new(),
-        chain: Chain::origin(CLUSTER),
+        chain,
+        configuration: configuration.map(<[u8]>::to_vec),
     };
+    let step_kinds = if configuration.is_some() { 9 } else { 8 };
     while !input.is_empty() {
-        match input.below(8) {
+        match input.below(step_kinds) {
             0 => node.step(Span::millis(u64::from(input.byte()) * 10), RaftInput::Tick),
             1 => {
                 if !node.appends.is_empty() {
@@ -40,6 +49,7 @@ pub fn raft_step(data: &[u8]) {
                 let _ = node.raft.propose(node.now, proposal);
             }
             5 => node.step(Span::ZERO, RaftInput::Read { token: input.number() }),
+            8 => node.step_as_pair(&mut input),
             _ => {
                 let envelope = node.envelope(&mut input);
                 node.step(Span::millis(1), RaftInput::Message(envelope));
@@ -58,12 +68,51 @@ struct Node {
     appends: Vec<AppendSequence>,
     /// The chain hash of the last entry that was sent to the node.
     chain: Chain,
+    /// The body from which configuration entries are made, if the node gets any.
+    configuration: Option<Vec<u8>>,
 }
 
 impl Node {
     fn step(&mut self, later: Span, input: RaftInput) {
         self.now += later;
         self.raft.step(self.now, input);
+    }
+
+    /// Makes one of the calls by which the replica of a pair acts on its configuration.
+    fn step_as_pair(&mut self, input: &mut Input<'_>) {
+        match input.below(4) {
+            0 => {
+                self.raft.assume_current(self.now);
+            }
+            1 => {
+                if let Some(ticket) = self.raft.claimable_ticket() {
+                    self.raft.hold_ticket(ticket);
+                }
+            }
+            2 => {
+                let learner = NodeId(u32::from(input.below(5)));
+                let last = self.id(input);
+                self.raft.note_end_of_learner(self.now, learner, Incarnation(1), last);
+            }
+            _ => {
+                let mut promoted = Composition::clone(self.raft.configuration());
+                let Some(learner) = promoted.learners.pop() else { return };
+                promoted.voters.push(learner.member);
+                promoted.voters.sort_by_key(|voter| voter.id);
+                let _ = self.raft.change(self.now, promoted);
+            }
+        }
+    }
+
+    /// Draws the kind and the body of an entry. A configuration differs from the previous one in one byte at most.
+    fn contents(&mut self, input: &mut Input<'_>) -> (EntryKind, Vec<u8>) {
+        let Some(body) = self.configuration.as_mut().filter(|_| input.below(2) == 1) else {
+            return (EntryKind::Noop, Vec::new());
+        };
+        if let Some(byte) = body.get_mut(usize::from(input.byte())) {
+            *byte = input.byte();
+        }
+        (EntryKind::Configuration, body.clone())
     }
 
     /// Processes the node's output. Returns true if the node has stopped.
@@ -129,7 +178,8 @@ impl Node {
         for ahead in 1..=u64::from(input.below(4)) {
             let index = Index(previous.index.0.saturating_add(ahead));
             let term = if input.below(8) == 0 { input.number() } else { term };
-            let entry = entry(EntryId { term: Term(term), index }, chain);
+            let (kind, body) = self.contents(input);
+            let entry = entry(EntryId { term: Term(term), index }, chain, kind, body);
             chain = entry.header.chain;
             entries.push(entry);
         }
@@ -166,13 +216,13 @@ impl Node {
     }
 }
 
-fn entry(id: EntryId, before: Chain) -> Entry {
+fn entry(id: EntryId, before: Chain, kind: EntryKind, body: Vec<u8>) -> Entry {
     let last = EntryId { index: id.index.previous(), ..id };
     let previous = Position { id: last, chain: before, log_time: LogTime(last.index.0) };
-    Entry::after(&previous, id.term, EntryKind::Noop, "")
+    Entry::after(&previous, id.term, kind, body)
 }
 
-fn identity() -> ClusterIdentity {
+pub(super) fn identity() -> ClusterIdentity {
     let member = |id| Member {
         id: NodeId(id),
         incarnation: Incarnation(1),

@@ -1,6 +1,7 @@
 //! Runs a fuzz target without libFuzzer, so that the bugs that it has found stay fixed.
 #![allow(clippy::disallowed_methods, reason = "the corpus is files")]
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use base::random::SplitMix64;
@@ -19,12 +20,31 @@ fn input(random: &mut SplitMix64) -> Vec<u8> {
 
 /// Runs a target on its corpus, and on `cases` random inputs.
 pub fn replay(name: &str, target: fn(&[u8]), cases: usize) {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/corpus").join(name);
-    let files = std::fs::read_dir(&folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
-    let corpus: Vec<_> = files.map(|file| std::fs::read(file.expect("a file").path()).expect("an input")).collect();
-    assert!(!corpus.is_empty(), "{name} has a corpus");
     let mut random = SplitMix64::new(testkit::seed());
-    for input in corpus.into_iter().chain((0..cases).map(|_| input(&mut random))) {
+    for input in corpus(name, "").into_values().chain((0..cases).map(|_| input(&mut random))) {
         assert!(std::panic::catch_unwind(|| target(&input)).is_ok(), "{name} fails on {input:?}");
     }
+}
+
+/// Checks that the seeds whose names begin with `valid-` get through a parser. A seed that a new format has outdated
+/// would otherwise pass unnoticed, and leave the fuzzer at the parser's first check.
+pub fn assert_accepts_valid_seeds(name: &str, accepts: fn(&[u8]) -> bool) {
+    for (file, seed) in corpus(name, "valid-") {
+        assert!(accepts(&seed), "{name} refuses its seed {file}");
+    }
+}
+
+/// Reads a target's inputs whose file names begin with `prefix`.
+fn corpus(name: &str, prefix: &str) -> BTreeMap<String, Vec<u8>> {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/corpus").join(name);
+    let files = std::fs::read_dir(&folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
+    let mut corpus = BTreeMap::new();
+    for file in files.map(|file| file.expect("a file")) {
+        let file_name = file.file_name().to_string_lossy().into_owned();
+        if file_name.starts_with(prefix) {
+            corpus.insert(file_name, std::fs::read(file.path()).expect("an input"));
+        }
+    }
+    assert!(!corpus.is_empty(), "{name} has no input {prefix}*");
+    corpus
 }
