@@ -37,6 +37,7 @@ fn join(deployed: &mut Deployed, node: usize) -> Value {
 }
 
 #[test]
+#[ignore = "it waits for seconds: `.ci/release system` runs it"]
 fn a_deployer_adds_and_removes_members_and_two_of_them_fail_over_c386() {
     let store = FakeStore::start(BUCKET);
     let mut deployed = Deployed::prepare("etcd-pair", 3);

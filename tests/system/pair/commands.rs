@@ -14,6 +14,7 @@ fn level(pair: &Pair) -> u64 {
 }
 
 #[test]
+#[ignore = "it waits for seconds: `.ci/release system` runs it"]
 fn a_wrong_bucket_key_endpoint_or_store_is_named_and_changes_nothing() {
     let pair = Pair::without_witness("pair-refusals", 2, &[]);
     let before = level(&pair);
@@ -69,6 +70,7 @@ fn a_held_level_keeps_the_witness_out() {
 }
 
 #[test]
+#[ignore = "it waits for seconds: `.ci/release system` runs it"]
 fn a_witness_is_replaced_and_removed_even_while_its_store_is_down() {
     let mut pair = Pair::start("pair-removal");
     let old = std::mem::replace(&mut pair.store, support::bucket::FakeStore::start(super::BUCKET));
@@ -87,6 +89,7 @@ fn a_witness_is_replaced_and_removed_even_while_its_store_is_down() {
 }
 
 #[test]
+#[ignore = "it waits for seconds: `.ci/release system` runs it"]
 fn members_come_and_go_without_a_step_for_the_witness_c386() {
     let mut pair = Pair::without_witness("pair-members", 3, &[]).with_witness();
     pair.succeed("put before 1");
@@ -140,6 +143,7 @@ fn the_most_detailed_log_has_no_bytes_of_the_requests_to_the_witness() {
 }
 
 #[test]
+#[ignore = "it waits for seconds: `.ci/release system` runs it"]
 fn a_pair_moves_back_to_etcd_and_claims_nothing_while_it_is_frozen_c314() {
     let mut pair = Pair::start("pair-move-back");
     pair.succeed("put before 1");

@@ -53,6 +53,7 @@ fn a_member_claims_once_its_key_works_again() {
 }
 
 #[test]
+#[ignore = "it waits for seconds: `.ci/release system` runs it"]
 fn after_a_power_failure_one_member_goes_on_only_by_a_claim_c383() {
     let mut pair = Pair::start("pair-claim");
     pair.succeed("put before 1");
@@ -82,6 +83,7 @@ fn after_a_power_failure_one_member_goes_on_only_by_a_claim_c383() {
 }
 
 #[test]
+#[ignore = "it waits for seconds: `.ci/release system` runs it"]
 fn a_sole_voter_starts_by_the_witness_or_else_by_a_claim_c388() {
     let mut pair = Pair::start("pair-sole-start");
     pair.kill(1);
@@ -97,6 +99,7 @@ fn a_sole_voter_starts_by_the_witness_or_else_by_a_claim_c388() {
 }
 
 #[test]
+#[ignore = "it waits for seconds: `.ci/release system` runs it"]
 fn a_lost_disk_is_replaced_after_the_other_member_has_gone_on_alone() {
     let mut pair = Pair::start("pair-lost-disk");
     pair.succeed("put before 1");
@@ -111,6 +114,7 @@ fn a_lost_disk_is_replaced_after_the_other_member_has_gone_on_alone() {
 }
 
 #[test]
+#[ignore = "it waits for seconds: `.ci/release system` runs it"]
 fn an_emptied_bucket_lets_nobody_win_until_the_witness_is_set_again_c380() {
     let mut pair = Pair::start("pair-emptied");
     pair.store.empty();

@@ -54,6 +54,7 @@ fn restore_without_witness(pair: &mut Pair, source: &str) {
 }
 
 #[test]
+#[ignore = "it waits for seconds: `.ci/release system` runs it"]
 fn a_backup_shows_its_witness_and_restores_without_it_and_its_level_c42() {
     let mut pair = Pair::start("pair-backup");
     pair.succeed("put before 1");
@@ -72,6 +73,7 @@ fn a_backup_shows_its_witness_and_restores_without_it_and_its_level_c42() {
 }
 
 #[test]
+#[ignore = "it waits for seconds: `.ci/release system` runs it"]
 fn saving_an_armed_member_closes_the_witness_so_that_the_other_cannot_claim() {
     let mut pair = Pair::start("pair-save");
     pair.succeed("put before 1");
@@ -100,6 +102,7 @@ fn saving_an_armed_member_closes_the_witness_so_that_the_other_cannot_claim() {
 }
 
 #[test]
+#[ignore = "it waits for seconds: `.ci/release system` runs it"]
 fn saving_the_member_that_was_left_behind_warns_and_stops_the_next_start_of_the_other_c388() {
     let mut pair = Pair::start("pair-save-behind");
     pair.kill(0);
@@ -120,6 +123,7 @@ fn saving_the_member_that_was_left_behind_warns_and_stops_the_next_start_of_the_
 }
 
 #[test]
+#[ignore = "it waits for seconds: `.ci/release system` runs it"]
 fn the_archive_goes_on_through_a_failover_and_a_promotion_c190() {
     let pair = Pair::without_witness("pair-archive", 2, &[]);
     let archive = word(&pair.dir.join("archive"));

@@ -78,6 +78,7 @@ fn every_report_counts_the_witness_of_a_healthy_pair_c175() {
 }
 
 #[test]
+#[ignore = "it waits for seconds: `.ci/release system` runs it"]
 fn a_witness_that_only_the_follower_cannot_use_is_a_problem_until_its_key_is_repaired() {
     let pair = Pair::start("pair-unusable");
     let leader = pair.wait_for_leader();
@@ -101,6 +102,7 @@ fn a_witness_that_only_the_follower_cannot_use_is_a_problem_until_its_key_is_rep
 }
 
 #[test]
+#[ignore = "it waits for seconds: `.ci/release system` runs it"]
 fn running_alone_is_a_problem_and_the_other_is_not_ready_before_it_has_its_vote_c177() {
     let mut pair = Pair::start("pair-alone");
     // The second failure puts the node on probation.
@@ -122,6 +124,7 @@ fn running_alone_is_a_problem_and_the_other_is_not_ready_before_it_has_its_vote_
 }
 
 #[test]
+#[ignore = "it waits for seconds: `.ci/release system` runs it"]
 fn a_restarted_member_is_told_to_claim_unless_the_other_has_the_ticket_c383() {
     let mut pair = Pair::start("pair-advice");
     lose_power(&mut pair);
@@ -140,6 +143,7 @@ fn a_restarted_member_is_told_to_claim_unless_the_other_has_the_ticket_c383() {
 }
 
 #[test]
+#[ignore = "it waits for seconds: `.ci/release system` runs it"]
 fn a_lost_disk_is_no_lost_majority_while_a_claim_would_help() {
     let mut pair = Pair::start("pair-no-majority");
     lose_power(&mut pair);
@@ -154,6 +158,7 @@ fn a_lost_disk_is_no_lost_majority_while_a_claim_would_help() {
 }
 
 #[test]
+#[ignore = "it waits for seconds: `.ci/release system` runs it"]
 fn a_claim_that_waits_for_the_bucket_says_so_and_so_does_a_sole_voter_c388() {
     let mut pair = Pair::start("pair-waits");
     pair.store.set_mode(Mode::Denies);
@@ -172,6 +177,7 @@ fn a_claim_that_waits_for_the_bucket_says_so_and_so_does_a_sole_voter_c388() {
 }
 
 #[test]
+#[ignore = "it waits for seconds: `.ci/release system` runs it"]
 fn an_outdated_copy_of_a_sole_voter_is_not_told_to_claim_c388() {
     let mut pair = Pair::start("pair-outdated");
     let [data, copy, latest] = [pair.data(0), pair.dir.join("copy"), pair.dir.join("latest")];
@@ -194,6 +200,7 @@ fn an_outdated_copy_of_a_sole_voter_is_not_told_to_claim_c388() {
 }
 
 #[test]
+#[ignore = "it waits for seconds: `.ci/release system` runs it"]
 fn a_sole_voter_whose_witness_a_recovery_has_closed_is_not_called_a_copy_c388() {
     let mut pair = Pair::start("pair-closed");
     pair.kill(0);
@@ -211,6 +218,7 @@ fn a_sole_voter_whose_witness_a_recovery_has_closed_is_not_called_a_copy_c388() 
 }
 
 #[test]
+#[ignore = "it waits for seconds: `.ci/release system` runs it"]
 fn an_emptied_bucket_is_named_and_the_other_node_helps() {
     let mut pair = Pair::start("pair-no-marker");
     // A running node finds out by its claim, and a restarted one by a look at the bucket.
@@ -258,6 +266,7 @@ fn a_frozen_pair_tolerates_no_failure_c314() {
 }
 
 #[test]
+#[ignore = "it waits for seconds: `.ci/release system` runs it"]
 fn changes_of_the_members_say_what_the_witness_then_does_c386() {
     let mut pair = Pair::without_witness("pair-results", 3, &[]).with_witness();
     assert!(run(&pair, "member remove 0 --dry-run").1.contains("now: voters 0, 1; 1 further failure is tolerated"));
