@@ -259,3 +259,25 @@ impl Raft {
 fn has_same_disk(current: &Composition, next: &Composition, node: NodeId) -> bool {
     current.member(node).is_some_and(|member| next.names(node, member.incarnation))
 }
+
+#[cfg(test)]
+mod tests {
+    use protocol::configuration::Configuration;
+    use protocol::roster::Membership;
+
+    use super::*;
+
+    fn in_epoch(epoch: u64, is_armed: bool) -> Composition {
+        let mut composition = Composition::from(Membership::from(Configuration::default()));
+        composition.pairing.epoch = epoch;
+        composition.pairing.is_armed = is_armed;
+        composition
+    }
+
+    #[test]
+    fn only_an_epoch_that_was_armed_or_has_begun_since_explains_a_demotion_c387() {
+        let follows = |settled| [3, 4, 5].map(|epoch| may_have_demoted(&settled, &in_epoch(epoch, false)));
+        assert_eq!(follows(in_epoch(4, true)), [false, true, true]);
+        assert_eq!(follows(in_epoch(4, false)), [false, false, true]);
+    }
+}

@@ -229,6 +229,20 @@ fn the_compacted_revision_moves_with_its_writes_but_without_its_removals_c215() 
 }
 
 #[test]
+fn a_write_that_its_own_compacted_revision_has_replaced_stays_behind_c215() {
+    let mut model = Model::new();
+    model.change(&[(b"gone", Some((b"first", 0))), (b"kept", Some((b"", 0))), (b"gone", None)]);
+    model.events.retain(|event| event.key != b"gone");
+    let of_members = [0, 2].map(|progress| {
+        model.compact(2, progress);
+        let mark = model.assert_moves_from(2);
+        fs::remove_dir_all(model.etcd.node()).expect("removed");
+        mark
+    });
+    assert_eq!(of_members[0], of_members[1], "all members form one cluster");
+}
+
+#[test]
 fn founders_that_differ_only_in_an_old_value_form_no_cluster_c215() {
     // The old value is in the history, or is only replaced there.
     for compacted in [1, 2] {

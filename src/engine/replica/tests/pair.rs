@@ -71,6 +71,10 @@ impl Pair {
         self.rig.leads(node) && self.raft(node).committed_configuration().voters.len() == 1
     }
 
+    fn tickets(&self) -> usize {
+        self.objects.keys().filter(|(_, object)| matches!(object, BucketObject::Ticket(_))).count()
+    }
+
     fn step(&mut self) {
         for (node, BucketRequest { number, witness, action }) in std::mem::take(&mut self.rig.bucket_requests) {
             let answer = match action {
@@ -475,4 +479,49 @@ fn the_leader_warns_of_the_used_ticket_if_a_sole_voter_is_rolled_back_into_its_p
     pair.run_until("the pair is armed again", |pair| pair.pairing(0).epoch == 2);
     let is_warning = |text: &&String| text.contains("node 1 has taken the ticket of epoch 1");
     assert_eq!(pair.rig.warnings.iter().filter(is_warning).count(), 1, "{:?}", pair.rig.warnings);
+}
+
+#[test]
+fn a_restarted_member_claims_nothing_before_it_has_met_the_other_c383() {
+    let mut pair = Pair::armed();
+    let copy = pair.image(1);
+    pair.rig.write(0, 1, TIMEOUT);
+    pair.rig.settle();
+    pair.restart(1, copy);
+    pair.rig.cut.insert(0);
+    pair.run(ELECTION_TIMEOUT.times(10));
+    assert!(!pair.rig.leads(1), "it lacks a committed write");
+    assert_eq!(pair.tickets(), 0);
+}
+
+#[test]
+fn a_member_whose_disk_hangs_leaves_the_ticket_to_the_other_c380() {
+    let mut pair = Pair::armed();
+    pair.rig.cut.insert(1);
+    pair.rig.disk_held.insert(0);
+    pair.run(ELECTION_TIMEOUT.times(10));
+    assert_eq!(pair.tickets(), 0);
+    pair.rig.cut_links.push([0, 1]);
+    pair.rig.cut.clear();
+    pair.run_until("the other node leads alone", |pair| pair.leads_alone(1));
+}
+
+#[test]
+fn a_member_whose_disk_hangs_is_demoted_although_it_answers() {
+    let mut pair = Pair::armed();
+    pair.rig.disk_held.insert(1);
+    pair.rig.write(0, 1, TIMEOUT);
+    let wait = pair.run_until("the leader goes on alone", |pair| pair.leads_alone(0));
+    assert!(wait >= Span::millis(raft::limits::SYNC_HUNG_MS), "{wait:?}");
+}
+
+#[test]
+fn a_pair_moves_to_a_new_id_when_it_finds_its_bucket_emptied_c385() {
+    let mut pair = Pair::armed();
+    let before = pair.pairing(0).witness;
+    pair.objects.clear();
+    pair.run_until("the next epoch begins", |pair| pair.pairing(1).epoch == 2);
+    assert_ne!(pair.pairing(1).witness, before);
+    pair.run(ELECTION_TIMEOUT);
+    pair.fail(0);
 }

@@ -108,6 +108,19 @@ mod tests {
     }
 
     #[test]
+    fn a_partner_that_is_stalled_hung_or_leaving_does_not_work() {
+        let works = |change: fn(&mut PairReport)| {
+            let mut report = report(50, false);
+            change(&mut report);
+            heard_at_zero(report).works(Time(0), TIMEOUT)
+        };
+        assert!(works(|_| {}));
+        assert!(!works(|report| report.is_stalled = true));
+        assert!(!works(|report| report.is_hung = true));
+        assert!(!works(|report| report.is_leaving = true));
+    }
+
+    #[test]
     fn bytes_of_another_disk_do_not_postpone_a_claim() {
         let own = report(50, false);
         let mut partner = heard_at_zero(own);
