@@ -13,7 +13,7 @@ const ALL: [&str; 4] = ["RAFTKV_HEARTBEAT", "RAFTKV_INSECURE", "RAFTKV_LOG", "RA
 
 /// Runs the binary with only these `RAFTKV_` variables.
 fn raftkv(line: &str, variables: &[(&str, &str)]) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_raftkv"));
+    let mut command = Command::new(crate::harness::raftkv());
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("RAFTKV_")) {
         command.env_remove(name);
     }
