@@ -15,6 +15,7 @@ NOT_RUN = {
     "it needs a write that was interrupted": "outcome",
     "they need an archiver's pod": "archive",
     "they need a cluster of etcd": "move",
+    "they need a pair and a bucket, which `.ci/operating pair` has": "witness",
 }
 # These must succeed in this order. What follows `<` is the standard input.
 LINES = """
