@@ -91,7 +91,8 @@ def one_job_is_pushed_through_an_outage(stage):
     producer = stage.start()
     producer.goes_on_for(7)  # An ordinary call fails after five seconds.
     stage.raftkv("dev", "start")
-    assert stage.raftkv("scan", "reports/jobs/") == producer.exits().split()[-1] + "\tdaily"
+    pushed = producer.exits().split()[-1]
+    assert stage.raftkv("scan", "reports/jobs/") == f"{pushed}\tdaily"
 
 
 @example(RUST, "json_values()")
