@@ -162,18 +162,6 @@ impl Pair {
         wait
     }
 
-    /// Returns an armed pair, and a copy of node 0 from the time when it was the only voter.
-    fn grown_from_a_copied_node() -> (Pair, Image) {
-        let mut pair = Pair { rig: Rig::led(1), objects: BTreeMap::new(), deaf: None };
-        pair.rig.waiting(1, 101);
-        pair.rig.change(0, MemberChange::Admit { member: member(1, 101), is_to_vote: true });
-        let copy = pair.image(0);
-        pair.reconnect();
-        pair.run_until("node 1 votes", |pair| pair.rig.voters(0).len() == 2);
-        pair.arm();
-        (pair, copy)
-    }
-
     fn image(&self, node: usize) -> Image {
         let raft = self.raft(node);
         let entry = |index| {
@@ -241,7 +229,13 @@ impl Image {
 #[test]
 fn a_copy_from_before_the_witness_does_not_end_the_member_that_has_gone_on_alone_c387() {
     for starts in [0, 1, 5] {
-        let (mut pair, copy) = Pair::grown_from_a_copied_node();
+        let mut pair = Pair { rig: Rig::led(1), objects: BTreeMap::new(), deaf: None };
+        pair.rig.waiting(1, 101);
+        pair.rig.change(0, MemberChange::Admit { member: member(1, 101), is_to_vote: true });
+        let copy = pair.image(0);
+        pair.reconnect();
+        pair.run_until("node 1 votes", |pair| pair.rig.voters(0).len() == 2);
+        pair.arm();
         pair.fail(0);
         pair.restart(0, copy.after_starts(starts));
         pair.run_until("the copy leads", |pair| pair.leads_alone(0));
@@ -427,7 +421,13 @@ fn a_pair_whose_epochs_have_run_out_stays_unarmed_c385() {
 
 #[test]
 fn an_old_copy_does_not_end_a_sole_voter_whose_demoted_member_was_removed_c387() {
-    let (mut pair, copy) = Pair::grown_from_a_copied_node();
+    let mut pair = Pair { rig: Rig::led(1), objects: BTreeMap::new(), deaf: None };
+    pair.rig.waiting(1, 101);
+    pair.rig.change(0, MemberChange::Admit { member: member(1, 101), is_to_vote: true });
+    let copy = pair.image(0);
+    pair.reconnect();
+    pair.run_until("node 1 votes", |pair| pair.rig.voters(0).len() == 2);
+    pair.arm();
     pair.fail(0);
     pair.add_third(true);
     pair.run_until("node 2 votes", |pair| pair.pairing(1).epoch == 2);
@@ -483,15 +483,21 @@ fn the_leader_warns_of_the_used_ticket_if_a_sole_voter_is_rolled_back_into_its_p
 
 #[test]
 fn a_restarted_member_claims_nothing_before_it_has_met_the_other_c383() {
-    let mut pair = Pair::armed();
-    let copy = pair.image(1);
-    pair.rig.write(0, 1, TIMEOUT);
-    pair.rig.settle();
-    pair.restart(1, copy);
-    pair.rig.cut.insert(0);
-    pair.run(ELECTION_TIMEOUT.times(10));
-    assert!(!pair.rig.leads(1), "it lacks a committed write");
-    assert_eq!(pair.tickets(), 0);
+    // A learner must not make it look like a sole voter, for whom the witness can vouch (C-388).
+    for has_learner in [false, true] {
+        let mut pair = Pair::armed();
+        if has_learner {
+            pair.add_third(false);
+        }
+        let copy = pair.image(1);
+        pair.rig.write(0, 1, TIMEOUT);
+        pair.rig.settle();
+        pair.restart(1, copy);
+        pair.rig.cut.extend([0, 2]);
+        pair.run(ELECTION_TIMEOUT.times(10));
+        assert!(!pair.rig.leads(1), "it lacks a committed write");
+        assert_eq!(pair.tickets(), 0);
+    }
 }
 
 #[test]
