@@ -165,7 +165,11 @@ impl World {
     /// Asks the leader to use this bucket, or none. Returns whether it has begun to.
     fn set_witness(&mut self, bucket: Option<&str>) -> bool {
         // A change of the witness disarms the pair, which then depends on both disks (C-386).
-        let leader = self.nodes.iter().find(|node| node.leads()).filter(|_| !self.is_any_disk_harmed());
+        // The disk of a removed node does not count, because nothing would ever repair it.
+        let members = self.oracle.configuration();
+        let is_member = |node: &&Node| members.as_ref().is_none_or(|it| it.member(NodeId(node.id)).is_some());
+        let is_harmed = self.nodes.iter().filter(is_member).any(|node| node.damage.is_harmed());
+        let leader = self.nodes.iter().find(|node| node.leads()).filter(|_| !is_harmed);
         let Some(id) = leader.map(|node| node.id) else { return false };
         let witness = bucket.map(|bucket| Witness { bucket: bucket.to_owned(), ..Witness::default() });
         let mut has_begun = false;
