@@ -110,6 +110,7 @@ fn only_an_unsupported_sync_of_the_directory_is_tolerated() {
 }
 
 #[test]
+#[ignore = "it waits for seconds: `.ci/release system` runs it"]
 fn other_commands_also_write_to_a_directory_that_cannot_be_synced() {
     if !have_strace() {
         return;

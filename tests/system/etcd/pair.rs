@@ -73,6 +73,7 @@ fn a_deployer_adds_and_removes_members_and_two_of_them_fail_over_c386() {
 }
 
 #[test]
+#[ignore = "it waits for seconds: `.ci/release system` runs it"]
 fn a_forced_member_closes_the_witness_and_has_none_afterwards_c137() {
     let store = FakeStore::start(BUCKET);
     let mut deployed = Deployed::prepare("etcd-pair-forced", 2);

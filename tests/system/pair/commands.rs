@@ -47,6 +47,7 @@ fn a_wrong_bucket_key_endpoint_or_store_is_named_and_changes_nothing() {
 }
 
 #[test]
+#[ignore = "it waits for seconds: `.ci/release system` runs it"]
 fn a_test_of_the_store_keeps_another_out_and_outlasts_a_change_of_the_leader() {
     let pair = Pair::without_witness("pair-hand-over", 2, &[]);
     let follower = 1 - pair.wait_for_leader();

@@ -29,6 +29,7 @@ fn either_member_is_killed_stopped_or_hung_and_no_write_is_lost_c381() {
 }
 
 #[test]
+#[ignore = "it waits for seconds: `.ci/release system` runs it"]
 fn a_store_that_hangs_delays_no_write_no_start_and_no_stop() {
     let mut pair = Pair::start("pair-hung-store");
     pair.store.set_mode(Mode::Hangs);
@@ -41,6 +42,7 @@ fn a_store_that_hangs_delays_no_write_no_start_and_no_stop() {
 }
 
 #[test]
+#[ignore = "it waits for seconds: `.ci/release system` runs it"]
 fn a_member_claims_once_its_key_works_again() {
     let mut pair = Pair::start("pair-new-key");
     pair.store.set_mode_for_key(&key_of(0), Mode::Denies);

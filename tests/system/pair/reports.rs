@@ -238,6 +238,7 @@ fn an_emptied_bucket_is_named_and_the_other_node_helps() {
 }
 
 #[test]
+#[ignore = "it waits for seconds: `.ci/release system` runs it"]
 fn a_follower_that_restarts_without_a_failover_can_take_over_again_while_idle() {
     let mut pair = Pair::start("pair-quick-restart");
     let follower = 1 - pair.wait_for_leader();
@@ -249,6 +250,7 @@ fn a_follower_that_restarts_without_a_failover_can_take_over_again_while_idle() 
 }
 
 #[test]
+#[ignore = "it waits for seconds: `.ci/release system` runs it"]
 fn a_frozen_pair_tolerates_no_failure_c314() {
     let mut pair = Pair::start("pair-frozen");
     lose_power(&mut pair);
