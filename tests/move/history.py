@@ -155,10 +155,11 @@ def watch_once(endpoint: str, first: int, last: int) -> list[Json]:
     return events
 
 
-def observe(load: Load, watch: Watch, first: int, last: int) -> History:
-    """Skips the inside of a jump, in which all revisions are alike."""
-    if first > 1:
-        assert not call(load.endpoint, "kv/range", {**ALL, "revision": first - 1}), "it must be compacted"
+def observe(load: Load, watch: Watch, first: int, last: int, compacted: int | None = None) -> History:
+    """Skips the inside of a jump, in which all revisions are alike. By default, the store is compacted at `first`."""
+    compacted = compacted or first
+    if compacted > 1:
+        assert not call(load.endpoint, "kv/range", {**ALL, "revision": compacted - 1}), "it must be compacted"
     changed = {int(event["kv"]["mod_revision"]) for event in watch(load.endpoint, first, last)}
     near = {revision + step for revision in changed for step in (-1, 0, 1)}
     revisions = sorted(revision for revision in near | {first} if first <= revision <= last)
@@ -263,12 +264,16 @@ def check_seed(raftkv: str, work: Path, port: int, seed: int) -> None:
             load.of_etcd()
         load.finish()
         members.move_in()
-        move_back(members, load, 1)
+        returned = move_back(members, load, 1)
+        compacted = min(returned.ranges)
 
         same([warning["kind"] for warning in members.move("check")["warnings"]].count("no_write_since_restore"), 1)
         put_every_key(load)
         first, last = members.move("check")["history"]["first_revision"], load.revision()
-        theirs = observe(load, watch_etcd, first, last)
+        # The compaction revision moves only if it has left a key (C-215).
+        has_left_key = any(int(item["mod_revision"]) == compacted for item in returned.ranges[compacted])
+        same(first, compacted if has_left_key or compacted == 1 else compacted + 1)
+        theirs = observe(load, watch_etcd, first, last, compacted)
         members.move_in()
         # A takeover leaves out the removals of the compaction revision (C-215).
         for history in (ours := observe(load, watch_once, first, last), theirs):
