@@ -188,8 +188,8 @@ impl OwnCapacity {
         self.of_shared_limit = if is_limit_shared { self.of_state } else { Fullness::Below };
         let of_own_limit = if is_limit_shared { Fullness::Below } else { self.of_state };
         raft.set_capacity(self.disk.lower(of_own_limit.capacity()));
-        if self.is_disk_short() || self.is_full() {
-            // The writes of this batch must know whether the others have more.
+        if !self.is_unrestricted(raft) {
+            // The writes and the report of this batch must know whether the others have more, or a shortage has ended.
             raft.update_capacities(now);
         }
         self.history_yield = match self.history_yield {

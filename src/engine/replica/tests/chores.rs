@@ -1,5 +1,7 @@
 //! The work that a batch skips, and the batch that does not follow (C-270, C-271).
 
+use protocol::message::Capacity;
+
 use super::*;
 
 /// Runs one batch of node 0, and delivers its effects. Returns whether it has asked for a further one.
@@ -94,6 +96,24 @@ fn the_batch_that_fills_the_store_has_the_next_write_refused_c271() {
     rig.settle();
     let no_space = WriteResult::NotExecuted { reason: Reason::NoSpace, leader: None };
     assert!(matches!(rig.take_done()[..], [Completion::Write { result, .. }] if result == no_space));
+}
+
+/// In a sole member or a pair, the leader's own capacity is part of every majority's.
+#[test]
+fn the_batch_after_the_one_that_makes_room_reports_it_c271() {
+    let mut rig = at_rest();
+    rig.write(0, 1, TIMEOUT);
+    rig.settle();
+    let keys = rig.replicas[0].store().memory().keys;
+    rig.replicas[0].set_state_bytes_max(keys);
+    rig.replicas[0].local.settings.budgets.state = keys;
+    rig.propose(0, 2, &Command::Remove { key: &1u64.to_le_bytes() }, TIMEOUT);
+    run_batch(&mut rig);
+    assert!(rig.replicas[0].local.capacity.is_full());
+    rig.sync(0);
+    assert!(run_batch(&mut rig));
+    run_batch(&mut rig);
+    assert_eq!(rig.replicas[0].local.disks.condition().own.leader_capacity, Capacity::Enough);
 }
 
 #[test]
