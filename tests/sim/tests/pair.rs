@@ -17,6 +17,12 @@ fn a_copy_that_catches_up_into_its_own_time_alone_does_not_lead_c388() {
     raftkv_sim::runs::run(Profile::pair(1_799_143_424_865_825_661)).unwrap_or_else(|line| panic!("{line}"));
 }
 
+/// A leader that stops keeps its role, and its process exits only after that failure has been judged.
+#[test]
+fn single_failures_do_not_overlap_c380() {
+    raftkv_sim::runs::run(Profile::pair(1_799_054_872_267_283_504)).unwrap_or_else(|line| panic!("{line}"));
+}
+
 /// Each search begins at a seed that has found its bug before. Only the model checker finds `alone-in-any-epoch`,
 /// because the replica leaves a claim when its epoch ends, and so never passes such a ticket to Raft.
 #[test]

@@ -44,7 +44,7 @@ impl World {
         if let Some(failing) = self.pair.failing.take_if(|failing| now >= failing.judged_at) {
             self.judge_failure(failing);
             self.network.partition(&mut self.queue, BTreeSet::new());
-        } else if let (None, Some(voters)) = (self.pair.failing, self.tolerant_pair()) {
+        } else if let Some(voters) = self.tolerant_pair().filter(|_| now > self.pair.fails_until) {
             use Failure::*;
             let failure = self.random.pick(&[Kill, PowerCut, Pause, Stop, HungDisk, SlowDisk, Link, Site, Bucket]);
             let node = self.random.pick(&voters);
@@ -60,6 +60,7 @@ impl World {
         // The failure outlasts the poll that judges it.
         let lasts = limit + super::POLL_INTERVAL.times(2);
         let until = self.queue.now() + lasts;
+        self.pair.fails_until = until;
         match failure {
             Failure::Kill | Failure::PowerCut => self.crash(node, failure == Failure::PowerCut, lasts),
             Failure::Pause => self.nodes[node as usize].paused_until = until,

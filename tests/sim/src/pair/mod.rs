@@ -54,6 +54,8 @@ pub struct Pair {
     backups: Vec<Backup>,
     faults: Vec<Fault>,
     failing: Option<Failing>,
+    /// The end of the last single failure, which comes after its judgement. No other begins until then.
+    fails_until: Time,
     /// The operator sets the witness again as soon as a leader accepts that.
     wants_new_witness: bool,
     /// Until this time, the operator leaves the cluster without a witness.
