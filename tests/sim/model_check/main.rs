@@ -37,8 +37,8 @@ use explore::{explore, Explored, Violation};
 use members::Topology;
 use world::{Bounds, Budget, Model, World, ANY};
 
-/// Maximum number of states in one search. That many states take about 3 GB of memory.
-const STATES_MAX: usize = 10_000_000;
+/// Maximum number of states in one search. That many states take about 5 GB of memory.
+const STATES_MAX: usize = 15_000_000;
 
 /// All renamings of three nodes.
 const ALL_NAMES: [Names; 6] = [OWN_NAMES, [0, 2, 1, 3], [1, 0, 2, 3], [1, 2, 0, 3], [2, 0, 1, 3], [2, 1, 0, 3]];
