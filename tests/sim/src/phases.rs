@@ -229,7 +229,7 @@ impl World {
         let led = self.nodes.iter().any(Node::leads);
         let same = ends.iter().all(|end| end.is_some() && *end == ends[0]);
         let idle = self.clients.iter().all(|client| client.is_idle(&self.oracle)) && self.works();
-        let unsettled = self.unsettled_disk().or_else(|| self.unsettled_pair());
+        let unsettled = self.unsettled_disk().or_else(|| self.unsettled_pair()).or_else(|| self.unsettled_history());
         if self.queue.now() > since + CONVERGE_WITHIN {
             if crate::verbose() {
                 self.nodes.iter().for_each(|node| println!("{}", node.describe()));
@@ -244,6 +244,13 @@ impl World {
             );
         }
         led && same && idle && unsettled.is_none()
+    }
+
+    /// Finds a node that has discarded more history than the cluster. Its digest differs until the leader has compacted that far.
+    fn unsettled_history(&self) -> Option<(u32, &'static str)> {
+        let has_shed = |node: &&Node| node.process.as_ref().is_some_and(|own| own.replica.store().has_shed_history());
+        let node = self.nodes.iter().filter(|node| self.can_run(node.id)).find(has_shed)?;
+        Some((node.id, "C-99: the cluster compacts what a node has discarded"))
     }
 
     /// Finds a running node that was removed from the cluster, or whose new disk has not yet replaced its lost disk in the configuration.
