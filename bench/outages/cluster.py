@@ -177,7 +177,8 @@ class Production(Raftkv):
         return self._contexts[user].wrap_socket(plain, server_hostname=name(host))
 
     def add_users(self) -> None:
-        for user, permissions in ("admin", "admin"), ("app", "read,write"):
+        # The fault `frozen` runs `move back`, which refuses a cluster with users unless etcd will find its `root`.
+        for user, permissions in ("admin", "admin"), ("root", "admin"), ("app", "read,write"):
             self.administer("user", "add", user, "--no-password")
             self.administer("user", "grant", user, permissions, "")
         self.administer("user", "revoke", "default", "read,write", "")
