@@ -55,13 +55,14 @@ def is_spared(record: Record, client: Client, strike: Strike) -> bool:
     return client.member != strike.target.victim or strikes_witness(strike)
 
 
-def in_every_quorum_s_max(record: Record, strike: Strike) -> float:
-    """Returns how long every write may need the victim: always in a pair, and until it hands over behind a cut link."""
-    if record.is_pair:
+def pause_s_max_of_pair(strike: Strike, client: Client) -> float:
+    fault = strike.step.fault
+    if strikes_witness(strike):
+        return WITNESS_PAUSE_S_MAX
+    if fault == "slow-syncs" and client.kind == "rust-0.5":
+        # Each write waits for the slow member's sync, which alone takes this client's whole timeout.
         return math.inf
-    victim = strike.target.victim
-    is_cut = any(one.step.fault == "cut-link" and one.target.victim == victim for one in record.strikes)
-    return LONG_PAUSE_S_MAX if is_cut and victim in record.leaders_during(strike.began, strike.ended) else 0
+    return PAIR_PAUSES_S_MAX.get(fault, PAUSE_S_MAX)
 
 
 def pause_s_max(record: Record, strike: Strike, client: Client) -> float:
@@ -71,11 +72,8 @@ def pause_s_max(record: Record, strike: Strike, client: Client) -> float:
         return LONG_PAUSE_S_MAX if fault == "new-address" else math.inf
     if granted := allowance(record, strike):
         return granted.pause_s_max
-    if fault == "slow-syncs" and client.kind == "rust-0.5":
-        # One slow sync takes this client's whole timeout.
-        return max(PAUSE_S_MAX, in_every_quorum_s_max(record, strike))
     if record.is_pair:
-        return WITNESS_PAUSE_S_MAX if strikes_witness(strike) else PAIR_PAUSES_S_MAX.get(fault, PAUSE_S_MAX)
+        return pause_s_max_of_pair(strike, client)
     if fault == "cut-link" and client.member in (strike.target.victim, strike.target.neighbour):
         return LONG_PAUSE_S_MAX
     return PAUSE_S_MAX
