@@ -72,15 +72,20 @@ impl Raft {
         }
         self.timers.departures =
             Departures { count: DOUBLINGS_MAX.min(self.timers.departures.count + 1), overdue_at: now };
-        // A transfer needs the whole log committed, which only the followers can bring about now.
-        let do_followers_commit = self.commit > self.log.durable();
         let successor = self.successors(now).next();
-        let has_begun = successor.is_some_and(|id| do_followers_commit && self.transfer(now, id));
+        let has_begun = successor.is_some_and(|id| self.do_followers_commit(now) && self.transfer(now, id));
         if let (true, Role::Leader(leader)) = (has_begun, &mut self.role) {
             base::mark!("raft: hands over because the disk is slow");
             leader.is_leaving = true;
         }
         !has_begun
+    }
+
+    /// Leader: whether the other voters have committed entries without it, and are still enough to do so. A transfer
+    /// needs the whole log committed, which only they can bring about while its disk hangs.
+    fn do_followers_commit(&self, now: Time) -> bool {
+        let in_contact = self.configuration().voters.iter().filter(|voter| self.is_in_contact(now, voter.id));
+        self.commit > self.log.durable() && in_contact.count() >= self.majority()
     }
 
     /// Leader: whether its sync has timed out, and a majority without it is faster or may be.

@@ -81,6 +81,19 @@ fn a_hung_leader_steps_down_if_a_voter_that_it_cannot_hear_could_complete_a_majo
     net.run_until(ET.times(5), "a commit without node 0", |net| net.commit(2) >= 3);
 }
 
+/// Counterexample: the followers have committed entries before the cut, so the leader begins a transfer. That cannot
+/// end, and delays the election by its timeout.
+#[test]
+fn a_hung_leader_begins_no_transfer_if_the_followers_have_ceased_to_commit_c13() {
+    let mut net = Net::led(3);
+    net.node_mut(0).disk_held = true;
+    net.replicate(0, "only on the followers");
+    net.run(HB.times(3));
+    net.fail_link(0, 2, false);
+    net.propose(0, "waits").expect("it leads");
+    net.run_until(ET + HB.times(2), "the step down", |net| !net.raft(0).is_leader());
+}
+
 /// Counterexample: on a narrow link, the copies delay the replies to the new leader until it has lost its quorum.
 #[test]
 fn requests_that_are_repeated_during_the_sync_of_a_vote_get_one_reply_c16() {
