@@ -13,7 +13,8 @@
 //!
 //! The leader also ranks itself, and a voter that outranks it has a [`Claim`]. The replica hands over when a claim has
 //! lasted. The leader's own rank leaves out point 3, because slowness often follows the load, and so the role. Slowness
-//! therefore bars a claim, but never causes one: only `slow_leader` unseats a leader for that.
+//! therefore bars a claim, but never causes one: only `slow_leader` unseats a leader for that. It can make a claim
+//! urgent, though, because a cut link may leave the leader no majority that avoids a slow or full disk.
 //!
 //! For example, node 0 leads, and its link with node 1 is cut. Node 1 keeps asking node 2 for a PreVote, and node 2
 //! reports that. The leader now knows of a running voter that it cuts off and node 2 would not, so node 2 has a claim.
@@ -61,6 +62,8 @@ pub enum LeaderFault {
     Frozen,
     Unreachable,
     CutLink,
+    /// A link is cut, and each write therefore needs a voter that delays or refuses it. That may be the leader.
+    CutLinkHoldsUpWrites,
 }
 
 /// The reason why a voter of higher priority has no claim.
@@ -147,7 +150,7 @@ impl Raft {
     }
 
     /// Leader: the claims of the voters that outrank it, best first. It allocates only if there are any.
-    pub fn claims(&self, now: Time) -> impl Iterator<Item = Claim> {
+    pub fn claims(&self, now: Time) -> impl Iterator<Item = Claim> + '_ {
         let own @ (service, priority) = self.own_rank(now);
         // The seal of a freeze needs a leader that stays.
         let may_move = !self.stays_frozen(now);
@@ -156,7 +159,8 @@ impl Raft {
                 _ if other >= service => None,
                 _ if other.may_be_across_freeze != service.may_be_across_freeze => Some(LeaderFault::Frozen),
                 _ if other.is_unreachable != service.is_unreachable => Some(LeaderFault::Unreachable),
-                _ => Some(LeaderFault::CutLink),
+                _ if self.has_prompt_majority(now) => Some(LeaderFault::CutLink),
+                _ => Some(LeaderFault::CutLinkHoldsUpWrites),
             };
             Claim { node, relieves, has_higher_priority: other_priority < priority }
         })
@@ -240,6 +244,15 @@ impl Raft {
             cut_off: self.cut_off_by(now, self.settings.id).count(),
         };
         (service, Reverse(report.priority))
+    }
+
+    /// Leader: whether a majority of the voters stores its writes without delay.
+    fn has_prompt_majority(&self, now: Time) -> bool {
+        let is_sound = |id| self.fitness(now, id).is_some_and(|fitness| fitness.disk == Disk::Sound);
+        let is_prompt =
+            |peer: &&Progress| is_sound(peer.id) && self.slowness(now, peer, &self.suitability_of(peer.id)).is_none();
+        let is_own_prompt = is_sound(self.settings.id) && !self.suitability_of(self.settings.id).has_slow_disk;
+        self.voting_peers().filter(is_prompt).count() + usize::from(is_own_prompt) >= self.majority()
     }
 
     fn slowness(&self, now: Time, peer: &Progress, report: &Suitability) -> Option<Slowness> {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use base::time::{Span, Time};
 use protocol::disk::Candidacy;
+use protocol::message::Capacity;
 
 use crate::oracle::violated;
 use crate::profile::Profile;
@@ -17,6 +18,9 @@ const RECURRING_TIMEOUTS: u64 = 300;
 const HAND_OVERS_MAX: u64 = 4;
 /// The length of any other trouble, in which several first waits would end.
 const STANDING_TIMEOUTS: u64 = 50;
+/// A leader that holds up all writes has lost its role after this time. A cut-off voter calls within two timeouts, and
+/// the hand-over needs two slow syncs.
+const RELIEF_TIMEOUTS: u64 = 5;
 const POLL_INTERVAL: Span = Span::millis(50);
 const SLOW_SYNC: Span = Span::millis(400);
 /// A node that seldom runs does so for a fifth of this time.
@@ -61,6 +65,12 @@ troubles! {
     LeftFrozen,
     /// All nodes but the subject are frozen.
     ThawedCopy,
+    /// The first leader is preferred and has a slow disk. It is cut off from so many followers that each write needs it.
+    CutLinksAndSlowDisk,
+    /// The same, but its disk has no space for new keys.
+    CutLinksAndFullDisk,
+    /// Whoever leads has a slow disk, and its link with the subject is cut. No node is preferred.
+    CutAndSlowDiskFollowLeader,
 }
 
 /// The state of a trouble that has begun.
@@ -77,7 +87,12 @@ pub struct Troubled {
 impl Trouble {
     fn follows_the_role(self) -> bool {
         use Trouble::*;
-        matches!(self, Flaps | SlowWhileLeading | LeaderUnreachable | CutFollowsLeader)
+        matches!(self, Flaps | SlowWhileLeading | LeaderUnreachable | CutFollowsLeader | CutAndSlowDiskFollowLeader)
+    }
+
+    /// Whether the first leader delays or refuses every write, and another would not.
+    fn holds_up_writes(self) -> bool {
+        matches!(self, Trouble::CutLinksAndSlowDisk | Trouble::CutLinksAndFullDisk)
     }
 
     fn lasts_timeouts(self) -> u64 {
@@ -92,6 +107,7 @@ impl Trouble {
     fn terms_max(self) -> u64 {
         match self {
             _ if self.follows_the_role() => 3 * (HAND_OVERS_MAX + 1),
+            _ if self.holds_up_writes() => 1,
             Trouble::Nothing | Trouble::CutLink | Trouble::LeftFrozen => 1,
             _ => 0,
         }
@@ -99,8 +115,9 @@ impl Trouble {
 
     fn preferred(self, troubled: &Troubled) -> Option<u32> {
         match self {
+            _ if self.holds_up_writes() => Some(troubled.first_leader),
             Trouble::CutLink | Trouble::LeftFrozen => Some(troubled.first_leader),
-            Trouble::CutFollowsLeader => None,
+            Trouble::CutFollowsLeader | Trouble::CutAndSlowDiskFollowLeader => None,
             _ => Some(troubled.subject),
         }
     }
@@ -108,6 +125,7 @@ impl Trouble {
     /// Whether this node may lead when the trouble ends.
     fn may_end_with(self, leader: u32, troubled: &Troubled) -> bool {
         match self {
+            _ if self.holds_up_writes() => leader != troubled.first_leader,
             Trouble::Nothing => leader == troubled.subject,
             Trouble::CutLink => leader != troubled.subject && leader != troubled.first_leader,
             Trouble::LeftFrozen => leader != troubled.first_leader,
@@ -119,8 +137,11 @@ impl Trouble {
 impl Profile {
     /// A profile whose only fault is a [`Trouble`].
     pub fn priorities(seed: u64) -> Self {
+        Self::with_trouble(seed, Trouble::ALL[seed as usize % Trouble::ALL.len()])
+    }
+
+    pub fn with_trouble(seed: u64, trouble: Trouble) -> Self {
         let nodes = Random::of(seed, "priorities").pick(&[3, 3, 5]);
-        let trouble = Trouble::ALL[seed as usize % Trouble::ALL.len()];
         let base =
             Self { preferred: trouble as u32, slow_nodes: 0, value_bytes: 10, ..Self::before_slowness(seed, nodes) };
         Self { turmoil: BEGINS + base.election_timeout().times(trouble.lasts_timeouts() + 20), ..base }
@@ -154,7 +175,12 @@ impl World {
                 format!("{terms} terms with {trouble:?}"),
             );
         }
-        if now.since(troubled.since) < self.profile.election_timeout().times(trouble.lasts_timeouts()) {
+        let has_lasted = |timeouts| now.since(troubled.since) >= self.profile.election_timeout().times(timeouts);
+        if trouble.holds_up_writes() && has_lasted(RELIEF_TIMEOUTS) && leader == Some(troubled.first_leader) {
+            let text = format!("it still leads with {trouble:?}");
+            violated("C-313: a leader that holds up all writes yields at once", troubled.first_leader, text);
+        }
+        if !has_lasted(trouble.lasts_timeouts()) {
             self.inflict(trouble, &troubled, leader);
             return self.queue.after(POLL_INTERVAL, Event::Trouble);
         }
@@ -190,12 +216,23 @@ impl World {
             }
         }
 
+        for id in 0..self.profile.nodes {
+            let node = &mut self.nodes[id as usize];
+            node.slow_disk = match trouble {
+                Trouble::SlowDisk if id == subject => SLOW_SYNC,
+                Trouble::SlowWhileLeading if id == subject && leads_since.is_some() => timeout.times(40),
+                Trouble::CutLinksAndSlowDisk if id == first_leader => SLOW_SYNC,
+                Trouble::CutAndSlowDiskFollowLeader if Some(id) == leader => SLOW_SYNC,
+                _ => Span::ZERO,
+            };
+            let is_full = trouble == Trouble::CutLinksAndFullDisk && id == first_leader;
+            let capacity = if is_full { Capacity::NoGrowth } else { Capacity::Enough };
+            if std::mem::replace(&mut node.capacity, capacity) != capacity {
+                self.report_free_space(id);
+            }
+        }
+
         let node = &mut self.nodes[subject as usize];
-        node.slow_disk = match trouble {
-            Trouble::SlowDisk => SLOW_SYNC,
-            Trouble::SlowWhileLeading if leads_since.is_some() => timeout.times(40),
-            _ => Span::ZERO,
-        };
         let is_resting = now.since(since).0 % RUN_PERIOD.0 >= RUN_PERIOD.0 / 5;
         if trouble == Trouble::Hung || trouble == Trouble::SeldomRuns && is_resting {
             node.paused_until = now + POLL_INTERVAL + Span(1);
@@ -209,14 +246,19 @@ impl World {
             _ => {}
         }
 
-        let is_cut_from = |other: &u32| match trouble {
-            Trouble::ReachesOnlyLeader => *other != first_leader,
-            Trouble::CutLink => *other == first_leader,
-            Trouble::CutFollowsLeader => Some(*other) == leader,
-            _ => false,
+        let nodes = self.profile.nodes;
+        // The largest minority begins at the subject.
+        let is_in_minority = |node: u32| (node + nodes - subject) % nodes < nodes / 2;
+        let is_cut = |(one, other): &(u32, u32)| match trouble {
+            Trouble::ReachesOnlyLeader => *one == subject && *other != first_leader,
+            Trouble::CutLink => *one == subject && *other == first_leader,
+            Trouble::CutFollowsLeader | Trouble::CutAndSlowDiskFollowLeader => {
+                *one == subject && Some(*other) == leader
+            }
+            _ => trouble.holds_up_writes() && *one == first_leader && is_in_minority(*other),
         };
-        let others = (0..self.profile.nodes).filter(|other| *other != subject).filter(is_cut_from);
-        let cut = BTreeSet::from_iter(others.flat_map(|other| [(subject, other), (other, subject)]));
+        let links = (0..nodes).flat_map(|one| (0..nodes).map(move |other| (one, other))).filter(|(a, b)| a != b);
+        let cut = BTreeSet::from_iter(links.filter(is_cut).flat_map(|(one, other)| [(one, other), (other, one)]));
         if cut != *self.network.blocked() {
             self.network.partition(&mut self.queue, cut);
         }

@@ -16,7 +16,7 @@ fn no_trouble_makes_the_leadership_flap_or_leaves_it_with_the_wrong_node_c313() 
 #[test]
 fn a_preferred_node_gets_the_role_in_a_cluster_that_has_just_formed_c313() {
     for seed in [1_799_114_401_015_654_142, 1_799_150_506_917_110_900] {
-        raftkv_sim::runs::run(Profile::priorities(seed)).expect("the preferred node leads");
+        raftkv_sim::runs::run(Profile::with_trouble(seed, Trouble::Nothing)).expect("the preferred node leads");
     }
 }
 
@@ -29,12 +29,13 @@ fn without_its_guards_the_leadership_moves_too_often_c313() {
         (Bug::YieldWaitStays, Trouble::Flaps),
         (Bug::YieldWaitStays, Trouble::LeaderUnreachable),
         (Bug::YieldWaitStays, Trouble::CutFollowsLeader),
+        (Bug::YieldWaitStays, Trouble::CutAndSlowDiskFollowLeader),
         (Bug::PriorityIgnoresReach, Trouble::ReachesOnlyLeader),
         (Bug::SlownessIgnored, Trouble::SlowDisk),
         (Bug::SilenceIsCutLink, Trouble::Hung),
         (Bug::ThawedMinorityLeads, Trouble::ThawedCopy),
     ] {
-        let profiles = (0..70).map(Profile::priorities).filter(|profile| profile.preferred == trouble as u32);
+        let profiles = (0..5).map(|seed| Profile::with_trouble(seed, trouble));
         raftkv_sim::hunt::find(bug, "C-313", profiles).unwrap_or_else(|line| panic!("{trouble:?}: {line}"));
     }
 }

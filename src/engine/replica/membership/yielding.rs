@@ -7,6 +7,9 @@
 //!   that node has not kept the role.
 //! - For a fault of the leader, the doubt falls on the fault, which may follow the role. Each node counts how often it
 //!   has yielded for one.
+//!
+//! The wait for a cut link that holds up all writes is ten timeouts shorter, so the first such hand-over begins at once.
+//! That link has already failed for an election timeout, or the voter at its other end would not be calling.
 
 use std::collections::BTreeMap;
 
@@ -104,26 +107,27 @@ impl Yielding {
             for ground in grounds(&claim, raft) {
                 let since = before.get(&(claim.node, ground)).copied().unwrap_or(now);
                 self.claimed.insert((claim.node, ground), since);
-                let has_lasted = now >= since + self.wait(claim.node, ground, timeout);
+                let has_lasted = now >= since + self.wait(&claim, ground, timeout);
                 steady = steady.or(has_lasted.then_some((claim, ground)));
             }
         }
         steady
     }
 
-    fn wait(&self, node: NodeId, ground: Ground, timeout: Span) -> Span {
-        let doublings = match ground {
-            Ground::Fault => self.reliefs.0,
-            Ground::Priority => self.setbacks.get(&node).copied().unwrap_or(0),
-        };
-        timeout.times(STEADY_TIMEOUTS << doublings)
+    fn wait(&self, claim: &Claim, ground: Ground, timeout: Span) -> Span {
+        let is_urgent = claim.relieves == Some(LeaderFault::CutLinkHoldsUpWrites);
+        timeout.times(match ground {
+            Ground::Fault if is_urgent => (STEADY_TIMEOUTS << self.reliefs.0) - STEADY_TIMEOUTS,
+            Ground::Fault => STEADY_TIMEOUTS << self.reliefs.0,
+            Ground::Priority => STEADY_TIMEOUTS << self.setbacks.get(&claim.node).copied().unwrap_or(0),
+        })
     }
 
     /// Leader only: what each voter of higher priority waits for. Call this after a review.
     fn list_preferred(&self, now: Time, raft: &Raft, timeout: Span) -> Vec<PreferredVoter> {
-        let claimant = |Claim { node, .. }| {
+        let claimant = |claim @ Claim { node, .. }| {
             let due = |since: &Time| Awaited::Time {
-                due: *since + self.wait(node, Ground::Priority, timeout),
+                due: *since + self.wait(&claim, Ground::Priority, timeout),
                 is_doubled: self.setbacks.get(&node).is_some_and(|setbacks| *setbacks > 0),
             };
             let awaits = self.claimed.get(&(node, Ground::Priority)).map_or(Awaited::ChangeOfMembers, due);
@@ -194,6 +198,9 @@ impl Members {
             Some(LeaderFault::Frozen) => "because this node is frozen, and a majority is not",
             Some(LeaderFault::Unreachable) => "because this node does not listen at its client address",
             Some(LeaderFault::CutLink) => "which reaches a running voter that this node does not",
+            Some(LeaderFault::CutLinkHoldsUpWrites) => {
+                "which reaches a running voter that this node does not, and without which writes are slow or refused"
+            }
         };
         effects.notices.push(format!("handing over leadership to node {node}, {why}"));
         if ground == Ground::Fault && relieves == Some(LeaderFault::Frozen) {

@@ -1,6 +1,7 @@
 //! The choice of the next leader, and the faults that move the role (C-313). The simulator shows that none flaps.
 
 use protocol::disk::{Candidacy, DiskReport, Probing};
+use protocol::message::Capacity;
 
 use super::priority::timeouts_until_it_leads;
 use super::*;
@@ -187,6 +188,33 @@ fn a_cut_link_moves_the_role_to_the_node_that_reaches_both_ends_c313() {
     assert!(rig.stays_with(2));
     let notes = rig.replicas[2].local.published.notes(rig.now).join("\n");
     assert!(notes.contains("node 0 has a higher leader-priority, but it does not reach node 1"), "{notes}");
+}
+
+#[test]
+fn a_cut_link_moves_the_role_at_once_only_if_it_holds_up_all_writes_c313() {
+    let slow: fn(&mut Rig, usize) = |rig, node| _ = rig.sync_times.insert(node, SLOW_SYNC);
+    let full: fn(&mut Rig, usize) = |rig, node| rig.replicas[node].step(rig.now, Input::Capacity(Capacity::NoGrowth));
+    let dead: fn(&mut Rig, usize) = |rig, node| _ = rig.cut.insert(node);
+    for (case, (nodes, faults, timeouts)) in [
+        (3, vec![(slow, 0)], 1..=2),
+        (3, vec![(full, 0)], 1..=2),
+        (5, vec![(slow, 0), (dead, 4)], 1..=2),
+        (5, vec![(slow, 3), (full, 4)], 1..=2),
+        // Three followers commit without the leader, or two with it.
+        (5, vec![(slow, 0)], 10..=12),
+        (5, vec![(dead, 4)], 10..=12),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let mut rig = Rig::with_priorities(&[90, 50, 60, 0, 0][..nodes]);
+        rig.disconnect([0, 1]);
+        faults.into_iter().for_each(|(fault, node)| fault(&mut rig, node));
+        rig.write(0, 1, TIMEOUT);
+        let waited = timeouts_until_it_leads(&mut rig, 2);
+        assert!(waited.is_some_and(|waited| timeouts.contains(&waited)), "case {case}: {waited:?}");
+        assert!(rig.stays_with(2), "case {case}");
+    }
 }
 
 #[test]
