@@ -391,7 +391,10 @@ impl Machine {
             return;
         }
         let mut operation = self.sent.remove(&request).expect("just looked up");
-        operation.attempt = None;
+        let (_, sent) = operation.attempt.take().expect("a sent operation has an attempt");
+        if answer.reason == Reason::LeaderChanged {
+            self.record_unanswered(&operation, connection, sent);
+        }
         if operation.kind == Kind::Read {
             self.last_read = Some((connection, request, now));
         }

@@ -8,9 +8,10 @@
 //! | the timeout of a first attempt | leaves it, follows no redirect to it, and sends it a probe |
 //! | as long again | closes the connection, so that the next one resolves the name and shows whether the node answers |
 //!
-//! Any reply ends the silence. A node that is only slow answers the probe at once, and so keeps its connection and its
-//! longer attempts. A node answers each request by its deadline at the latest, so the late reply of a healthy node
-//! comes before the first step, however short the deadline was.
+//! Any reply ends the silence, unless it says that the node has lost its role or its leader. A node that is only slow
+//! answers the probe at once, and so keeps its connection and its longer attempts. A node answers each request by its
+//! deadline at the latest, so the late reply of a healthy node comes before the first step, however short the deadline
+//! was.
 
 use protocol::reply::Reason;
 use protocol::RequestId;
@@ -61,9 +62,8 @@ impl Silence {
     }
 
     pub(super) fn replied(&mut self, now: Time, reason: Reason) {
-        // A node that is cut off from the others says so only at a read's deadline, which may be too late to be acted
-        // on. Such a reply shows that the connection works, but is no reason to stay.
-        if reason != Reason::NoLeader || self.is_left() {
+        // A node that hears nobody sends these replies when its timers expire, so they are no reason to stay or return.
+        if !matches!(reason, Reason::NoLeader | Reason::LeaderChanged) {
             self.last_reply = now;
             self.stage = Stage::Answering;
         }
@@ -107,7 +107,7 @@ impl Machine {
         None
     }
 
-    /// Records that the attempt that was `sent` on `connection` has been given up without a reply.
+    /// Records that the attempt that was `sent` on `connection` has been given up without a result.
     pub(super) fn record_unanswered(&mut self, operation: &Operation, connection: ConnectionId, sent: Time) {
         // Such a request may wait by design, as for a snapshot, so its reply is not due before its deadline.
         let may_wait = operation.kind == Kind::Repeatable && !operation.has_attempt_timeout();

@@ -113,7 +113,7 @@ fn a_redirect_an_unknown_outcome_and_a_silent_node_keep_the_number() {
     let connection = connect(&rig.redirect(sent, "b:1"));
     let redirected = one(&rig.step(Input::Connected(connection)));
     assert_eq!(redirected.number, sent.number);
-    assert_eq!(rig.reply(redirected, Status::Unknown, Reason::LeaderChanged), [], "after a pause");
+    assert_eq!(rig.reply(redirected, Status::Unknown, Reason::Deadline), [], "after a pause");
     let repeated = one(&rig.wait());
     assert_eq!(repeated.number, sent.number);
     // No reply arrives: the client tries another node, at growing intervals.
@@ -451,4 +451,26 @@ fn at_the_bound_on_sessions_writes_go_on_in_the_newest_until_an_older_one_expire
     let kept = own(&rig.step(Input::Tick), Own::KeepAlive(SessionId(16)));
     assert_eq!(rig.reply(kept, Status::Ok, Reason::None), []);
     assert_eq!(write(&mut rig, 17).number, number(17, 1));
+}
+
+/// Such a leader steps down after an election timeout, which is also the timeout of a first attempt.
+#[test]
+fn a_write_does_not_wait_twice_at_a_leader_that_can_send_but_hears_nothing_c360() {
+    for step_down_ms in [990, 1010] {
+        let (mut rig, first) = Rig::open();
+        let began = rig.now;
+        rig.now.0 += step_down_ms * MS;
+        let mut actions = rig.step(Input::Tick);
+        actions.extend(rig.reply(first, Status::Unknown, Reason::LeaderChanged));
+        while !matches!(actions[..], [Action::Connect(_)]) {
+            actions = rig.wait();
+        }
+        assert!(rig.now.0 - began.0 <= 1010 * MS, "{step_down_ms} ms");
+        let follower = send(&rig.step(Input::Connected(connect(&actions))));
+        let mut actions = rig.redirect(follower, "a:1");
+        if actions.is_empty() {
+            actions = rig.wait();
+        }
+        assert_eq!(send(&actions).connection, follower.connection, "{step_down_ms} ms");
+    }
 }
