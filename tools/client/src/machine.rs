@@ -391,10 +391,9 @@ impl Machine {
             return;
         }
         let mut operation = self.sent.remove(&request).expect("just looked up");
-        let (_, sent) = operation.attempt.take().expect("a sent operation has an attempt");
-        if answer.reason == Reason::LeaderChanged {
-            self.record_unanswered(&operation, connection, sent);
-        }
+        operation.attempt = None;
+        operation.at_non_leaders +=
+            u32::from(answer.status == Status::Redirect || answer.reason == Reason::LeaderChanged);
         if operation.kind == Kind::Read {
             self.last_read = Some((connection, request, now));
         }
@@ -419,10 +418,7 @@ impl Machine {
             Status::NotExecuted if operation.number.is_some() && is_session_lost(reason) => {
                 self.session_lost(operation);
             }
-            Status::Redirect if may_redirect => {
-                operation.redirects += 1;
-                self.redirected(operation, now, connection.endpoint, leader);
-            }
+            Status::Redirect if may_redirect => self.redirected(operation, now, connection.endpoint, leader),
             Status::NotExecuted if may_redirect && is_transient(reason) => {
                 self.redirected(operation, now, connection.endpoint, leader);
             }

@@ -40,8 +40,8 @@ pub(super) struct Operation {
     pub(super) attempts: u32,
     /// Attempts that got no answer in time.
     pub(super) timeouts: u32,
-    /// The number of attempts that were redirected.
-    pub(super) redirects: u32,
+    /// The number of attempts that were redirected, or whose leader has stepped down.
+    pub(super) at_non_leaders: u32,
     /// One bit for each endpoint that has had an attempt, and whether the latest attempt is its first.
     pub(super) asked: u64,
     pub(super) is_first_at_endpoint: bool,
@@ -75,7 +75,7 @@ impl Operation {
             only,
             attempts: 0,
             timeouts: 0,
-            redirects: 0,
+            at_non_leaders: 0,
             asked: 0,
             is_first_at_endpoint: false,
             pace: if matches!(origin, Origin::Own(_)) { Pace::Timed } else { Pace::Usual },
@@ -142,10 +142,13 @@ impl Operation {
             // This node has no earlier attempt in its queue, and what has happened at others says nothing about it.
             _ if self.is_first_at_endpoint => since.plus(timeout),
             // Each retry of a write joins the leader's queue. Timeouts therefore double without a limit, or the retries
-            // would keep that queue longer than any attempt. A redirect joins no queue, and may lead back to a hung leader.
+            // would keep that queue longer than any attempt. A node that does not lead has no such queue, and a
+            // redirect may lead back to a hung leader.
             _ => {
                 let after_timeouts = doubled(timeout, self.timeouts, Span(u64::MAX));
-                since.plus(Span(doubled(timeout, self.attempts - 1 - self.redirects, ATTEMPT_MAX).max(after_timeouts)))
+                since.plus(Span(
+                    doubled(timeout, self.attempts - 1 - self.at_non_leaders, ATTEMPT_MAX).max(after_timeouts),
+                ))
             }
         }
     }

@@ -107,7 +107,7 @@ impl Machine {
         None
     }
 
-    /// Records that the attempt that was `sent` on `connection` has been given up without a result.
+    /// Records that the attempt that was `sent` on `connection` has been given up without a reply.
     pub(super) fn record_unanswered(&mut self, operation: &Operation, connection: ConnectionId, sent: Time) {
         // Such a request may wait by design, as for a snapshot, so its reply is not due before its deadline.
         let may_wait = operation.kind == Kind::Repeatable && !operation.has_attempt_timeout();

@@ -455,8 +455,8 @@ fn at_the_bound_on_sessions_writes_go_on_in_the_newest_until_an_older_one_expire
 
 /// Such a leader steps down after an election timeout, which is also the timeout of a first attempt.
 #[test]
-fn a_write_does_not_wait_twice_at_a_leader_that_can_send_but_hears_nothing_c360() {
-    for step_down_ms in [990, 1010] {
+fn a_write_gets_no_longer_attempt_at_a_leader_that_can_send_but_hears_nothing_c360() {
+    for (step_down_ms, left_by_ms) in [(990, 2010), (1010, 1010)] {
         let (mut rig, first) = Rig::open();
         let began = rig.now;
         rig.now.0 += step_down_ms * MS;
@@ -465,7 +465,7 @@ fn a_write_does_not_wait_twice_at_a_leader_that_can_send_but_hears_nothing_c360(
         while !matches!(actions[..], [Action::Connect(_)]) {
             actions = rig.wait();
         }
-        assert!(rig.now.0 - began.0 <= 1010 * MS, "{step_down_ms} ms");
+        assert!(rig.now.0 - began.0 <= left_by_ms * MS, "{step_down_ms} ms");
         let follower = send(&rig.step(Input::Connected(connect(&actions))));
         let mut actions = rig.redirect(follower, "a:1");
         if actions.is_empty() {
@@ -473,4 +473,17 @@ fn a_write_does_not_wait_twice_at_a_leader_that_can_send_but_hears_nothing_c360(
         }
         assert_eq!(send(&actions).connection, follower.connection, "{step_down_ms} ms");
     }
+}
+
+/// Counterexample: the step down counts as silence. The client then leaves a node that refuses each write at once, and
+/// gives up an attempt there whose refusal is on its way.
+#[test]
+fn a_write_that_a_former_leader_refuses_keeps_its_definite_outcome_c360() {
+    let (mut rig, first) = Rig::open();
+    rig.now.0 += 999 * MS;
+    rig.reply(first, Status::Unknown, Reason::LeaderChanged);
+    one(&rig.submit(2, Kind::Write));
+    rig.now.0 += 2 * MS;
+    let retry = one(&rig.step(Input::Tick));
+    assert_eq!((retry.number, retry.connection, rig.machine.next_probe()), (first.number, first.connection, None));
 }
