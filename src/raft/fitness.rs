@@ -207,6 +207,12 @@ impl Raft {
         self.progress_of(member).is_some_and(answers) && self.links.contains(&member)
     }
 
+    /// Leader: whether the other voters that are in contact are no majority without it.
+    pub(super) fn is_in_every_quorum(&self, now: Time) -> bool {
+        let in_contact = self.configuration().voters.iter().filter(|voter| self.is_in_contact(now, voter.id));
+        in_contact.count() < self.majority()
+    }
+
     fn follows(&self, now: Time, peer: &Progress) -> bool {
         peer.follows_closely() && self.is_current_within(now, peer, LAG_MAX)
     }

@@ -60,10 +60,10 @@ impl Raft {
     /// Leader: starts a transfer if another node would lead better. Returns true if this node must step down instead,
     /// because no transfer is possible, or because the transfer has failed.
     pub(super) fn leave_for_disk(&mut self, now: Time) -> bool {
-        let Role::Leader(leader) = &mut self.role else { return false };
-        if leader.transfer.is_some() {
+        if self.transferring().is_some() && self.can_transfer_without_disk(now) {
             return false;
         }
+        let Role::Leader(leader) = &mut self.role else { return false };
         if std::mem::take(&mut leader.is_leaving) {
             return self.is_sync_overdue(now);
         }
@@ -73,7 +73,7 @@ impl Raft {
         self.timers.departures =
             Departures { count: DOUBLINGS_MAX.min(self.timers.departures.count + 1), overdue_at: now };
         let successor = self.successors(now).next();
-        let has_begun = successor.is_some_and(|id| self.do_followers_commit(now) && self.transfer(now, id));
+        let has_begun = successor.is_some_and(|id| self.can_transfer_without_disk(now) && self.transfer(now, id));
         if let (true, Role::Leader(leader)) = (has_begun, &mut self.role) {
             base::mark!("raft: hands over because the disk is slow");
             leader.is_leaving = true;
@@ -81,11 +81,9 @@ impl Raft {
         !has_begun
     }
 
-    /// Leader: whether the other voters have committed entries without it, and are still enough to do so. A transfer
-    /// needs the whole log committed, which only they can bring about while its disk hangs.
-    fn do_followers_commit(&self, now: Time) -> bool {
-        let in_contact = self.configuration().voters.iter().filter(|voter| self.is_in_contact(now, voter.id));
-        self.commit > self.log.durable() && in_contact.count() >= self.majority()
+    /// Leader: whether the whole log is committed, as a transfer needs it, or the followers are bringing that about.
+    fn can_transfer_without_disk(&self, now: Time) -> bool {
+        self.commit == self.log.last().index || self.commit > self.log.durable() && !self.is_in_every_quorum(now)
     }
 
     /// Leader: whether its sync has timed out, and a majority without it is faster or may be.

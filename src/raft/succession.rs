@@ -52,6 +52,8 @@ pub struct Claim {
     pub node: NodeId,
     /// The leader's fault that the voter does not have.
     pub relieves: Option<LeaderFault>,
+    /// That fault is a cut link, and each write therefore needs a voter that delays or refuses it.
+    pub is_urgent: bool,
     pub has_higher_priority: bool,
 }
 
@@ -62,8 +64,6 @@ pub enum LeaderFault {
     Frozen,
     Unreachable,
     CutLink,
-    /// A link is cut, and each write therefore needs a voter that delays or refuses it. That may be the leader.
-    CutLinkHoldsUpWrites,
 }
 
 /// The reason why a voter of higher priority has no claim.
@@ -120,12 +120,15 @@ impl Raft {
     /// This node's links with the other voters, for its report. Raft's own `links` would not do: they lack a peer that
     /// has connected before the cluster formed until it sends something, which one follower never does to another.
     pub fn reach(&self, now: Time, is_connected: impl Fn(&Member) -> bool) -> Reach {
-        let window = self.settings.tuning.election_timeout_min.times(CALLING_TIMEOUTS);
-        let has_called = |id| self.succession.callers.iter().any(|(it, at)| *it == id && now.since(*at) < window);
         Reach::Listed {
             unconnected: self.voters_where(|voter| voter.id != self.settings.id && !is_connected(voter)),
-            calling: self.voters_where(|voter| is_connected(voter) && has_called(voter.id)),
+            calling: self.voters_where(|voter| is_connected(voter) && self.has_called(now, voter.id)),
         }
+    }
+
+    fn has_called(&self, now: Time, voter: NodeId) -> bool {
+        let window = self.settings.tuning.election_timeout_min.times(CALLING_TIMEOUTS);
+        self.succession.callers.iter().any(|(id, at)| *id == voter && now.since(*at) < window)
     }
 
     /// Records a member's PreVote, which shows that it runs and has no leader.
@@ -159,10 +162,11 @@ impl Raft {
                 _ if other >= service => None,
                 _ if other.may_be_across_freeze != service.may_be_across_freeze => Some(LeaderFault::Frozen),
                 _ if other.is_unreachable != service.is_unreachable => Some(LeaderFault::Unreachable),
-                _ if self.has_prompt_majority(now) => Some(LeaderFault::CutLink),
-                _ => Some(LeaderFault::CutLinkHoldsUpWrites),
+                _ => Some(LeaderFault::CutLink),
             };
-            Claim { node, relieves, has_higher_priority: other_priority < priority }
+            let is_urgent =
+                relieves == Some(LeaderFault::CutLink) && self.is_cut_proven(now) && !self.has_prompt_majority(now);
+            Claim { node, relieves, is_urgent, has_higher_priority: other_priority < priority }
         })
     }
 
@@ -244,6 +248,14 @@ impl Raft {
             cut_off: self.cut_off_by(now, self.settings.id).count(),
         };
         (service, Reverse(report.priority))
+    }
+
+    /// Leader: whether a voter that it cuts off has been silent for an election timeout, and has called only others.
+    /// A call that has arrived here too is from before the silence, so that voter may have hung since.
+    fn is_cut_proven(&self, now: Time) -> bool {
+        let is_silent = |peer: &Progress| now.since(peer.contacted) >= self.settings.tuning.election_timeout_min;
+        let mut cut_off = self.cut_off_by(now, self.settings.id);
+        cut_off.any(|voter| self.progress_of(voter).is_some_and(is_silent) && !self.has_called(now, voter))
     }
 
     /// Leader: whether a majority of the voters stores its writes without delay.

@@ -10,7 +10,9 @@ use super::{Raft, Role};
 
 /// The target of a transfer needs two syncs for the last entries and two for its vote. Two more cover the variance.
 const SYNCS_PER_TRANSFER: u64 = 6;
-/// Writes wait during a transfer, so a slow target gets at most this many further election timeouts.
+/// A leader that each commit needs has a sync in flight, and one for the last entries. One more covers the variance.
+const OWN_SYNCS_PER_TRANSFER: u64 = 3;
+/// Writes wait during a transfer, so slow disks get at most this many further election timeouts.
 const EXTRA_TIMEOUTS_MAX: u64 = 8;
 
 #[derive(Clone, Copy, Debug)]
@@ -26,7 +28,7 @@ impl Raft {
     /// Leader: starts transferring leadership to `to`, for at most [`Raft::transfer_timeout`]. Returns false if this
     /// node is not the leader, `to` is not a connected peer, or another transfer is in progress.
     pub fn transfer(&mut self, now: Time, to: NodeId) -> bool {
-        let until = now + self.transfer_timeout(to);
+        let until = now + self.transfer_timeout(now, to);
         let is_linked = self.links.contains(&to);
         match &mut self.role {
             Role::Leader(leader) if leader.transfer.is_none() && is_linked => {
@@ -37,11 +39,14 @@ impl Raft {
         }
     }
 
-    /// Leader: how long a transfer to `to` may take. This is an election timeout plus the time for the target's syncs.
-    pub fn transfer_timeout(&self, to: NodeId) -> Span {
+    /// Leader: how long a transfer to `to` may take. This is an election timeout plus the syncs that it needs.
+    pub fn transfer_timeout(&self, now: Time, to: NodeId) -> Span {
         let timeout = self.settings.tuning.election_timeout_min;
         let sync_time = self.progress_of(to).map_or(Span::ZERO, |peer| peer.sync_time);
-        timeout + sync_time.times(SYNCS_PER_TRANSFER).min(timeout.times(EXTRA_TIMEOUTS_MAX))
+        let (_, own_sync_us) = self.disk_us;
+        let own_sync_time = if self.is_in_every_quorum(now) { Span::micros(own_sync_us.into()) } else { Span::ZERO };
+        let syncs = sync_time.times(SYNCS_PER_TRANSFER) + own_sync_time.times(OWN_SYNCS_PER_TRANSFER);
+        timeout + syncs.min(timeout.times(EXTRA_TIMEOUTS_MAX))
     }
 
     /// Leader: the target of the leadership transfer in progress.

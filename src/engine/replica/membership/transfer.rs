@@ -146,7 +146,7 @@ impl Members {
 
 impl Transfer {
     fn new(now: Time, raft: &Raft, to: NodeId) -> Self {
-        Self { to, until: now + raft.transfer_timeout(to).times(2), asker: None, is_for_priority: false }
+        Self { to, until: now + raft.transfer_timeout(now, to).times(2), asker: None, is_for_priority: false }
     }
 
     /// The result of the transfer, or `None` while it is in progress. `is_there` is whether the target is connected.

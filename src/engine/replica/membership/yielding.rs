@@ -8,8 +8,7 @@
 //! - For a fault of the leader, the doubt falls on the fault, which may follow the role. Each node counts how often it
 //!   has yielded for one.
 //!
-//! The wait for a cut link that holds up all writes is ten timeouts shorter, so the first such hand-over begins at once.
-//! That link has already failed for an election timeout, or the voter at its other end would not be calling.
+//! An urgent claim skips the first ten timeouts of its wait, so its first hand-over begins at once.
 
 use std::collections::BTreeMap;
 
@@ -115,9 +114,8 @@ impl Yielding {
     }
 
     fn wait(&self, claim: &Claim, ground: Ground, timeout: Span) -> Span {
-        let is_urgent = claim.relieves == Some(LeaderFault::CutLinkHoldsUpWrites);
         timeout.times(match ground {
-            Ground::Fault if is_urgent => (STEADY_TIMEOUTS << self.reliefs.0) - STEADY_TIMEOUTS,
+            Ground::Fault if claim.is_urgent => (STEADY_TIMEOUTS << self.reliefs.0) - STEADY_TIMEOUTS,
             Ground::Fault => STEADY_TIMEOUTS << self.reliefs.0,
             Ground::Priority => STEADY_TIMEOUTS << self.setbacks.get(&claim.node).copied().unwrap_or(0),
         })
@@ -198,9 +196,6 @@ impl Members {
             Some(LeaderFault::Frozen) => "because this node is frozen, and a majority is not",
             Some(LeaderFault::Unreachable) => "because this node does not listen at its client address",
             Some(LeaderFault::CutLink) => "which reaches a running voter that this node does not",
-            Some(LeaderFault::CutLinkHoldsUpWrites) => {
-                "which reaches a running voter that this node does not, and without which writes are slow or refused"
-            }
         };
         effects.notices.push(format!("handing over leadership to node {node}, {why}"));
         if ground == Ground::Fault && relieves == Some(LeaderFault::Frozen) {

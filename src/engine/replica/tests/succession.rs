@@ -218,6 +218,44 @@ fn a_cut_link_moves_the_role_at_once_only_if_it_holds_up_all_writes_c313() {
 }
 
 #[test]
+fn a_slow_leader_stays_if_a_link_soon_returns_or_a_follower_hangs_after_it_has_called_c313() {
+    let timeout = Settings::for_tests().tuning.election_timeout_min;
+    let faults: [fn(&mut Rig, Span); 2] = [
+        |rig, timeout| {
+            rig.disconnect([0, 1]);
+            rig.pass_ms(timeout.as_millis() / 10 * 8);
+            rig.cut_links.clear();
+            for (from, to) in [(0, 1), (1, 0)] {
+                let hello = rig.replicas[from].hello();
+                rig.replicas[to].step(rig.now, Input::Connected(hello));
+            }
+        },
+        |rig, timeout| {
+            rig.cut.insert(1);
+            rig.pass_ms(timeout.times(2).as_millis());
+            // The follower wakes up, and calls before it reads the leader's heartbeats.
+            let term = rig.replicas[1].raft().expect("a member").term().next();
+            for to in [0, 2] {
+                let (cluster, incarnation) = (ClusterId(7), Incarnation(101));
+                let message = Message::PreVote { last: EntryId::default() };
+                let envelope = Envelope { cluster, incarnation, from: NodeId(1), to: NodeId(to), term, message };
+                rig.replicas[to as usize].step(rig.now, Input::Peer(envelope));
+            }
+            rig.cut.clear();
+            rig.pass_ms(timeout.as_millis() / 10 * 3);
+            rig.cut.insert(1);
+        },
+    ];
+    for (number, fault) in faults.into_iter().enumerate() {
+        let mut rig = Rig::with_priorities(&[50, 50, 50]);
+        rig.sync_times.insert(0, SLOW_SYNC);
+        rig.write(0, 1, TIMEOUT);
+        fault(&mut rig, timeout);
+        assert!(rig.stays_with(0), "fault {number}");
+    }
+}
+
+#[test]
 fn a_hung_or_dead_follower_moves_nothing_c313() {
     let mut rig = Rig::led(3);
     rig.cut.insert(1);

@@ -81,17 +81,54 @@ fn a_hung_leader_steps_down_if_a_voter_that_it_cannot_hear_could_complete_a_majo
     net.run_until(ET.times(5), "a commit without node 0", |net| net.commit(2) >= 3);
 }
 
-/// Counterexample: the followers have committed entries before the cut, so the leader begins a transfer. That cannot
-/// end, and delays the election by its timeout.
-#[test]
-fn a_hung_leader_begins_no_transfer_if_the_followers_have_ceased_to_commit_c13() {
+/// Returns a cluster whose leader's disk has just hung. Its followers have committed an entry without it.
+fn with_hung_leader() -> Net {
     let mut net = Net::led(3);
     net.node_mut(0).disk_held = true;
     net.replicate(0, "only on the followers");
-    net.run(HB.times(3));
-    net.fail_link(0, 2, false);
-    net.propose(0, "waits").expect("it leads");
-    net.run_until(ET + HB.times(2), "the step down", |net| !net.raft(0).is_leader());
+    net
+}
+
+/// Counterexample: the leader waits for a transfer that needs its disk, which delays the election by that timeout.
+#[test]
+fn a_hung_leader_waits_for_no_transfer_once_the_followers_have_ceased_to_commit_c13() {
+    for has_begun_one in [false, true] {
+        let mut net = with_hung_leader();
+        net.run(HB.times(3));
+        net.fail_link(0, 2, false);
+        net.propose(0, "waits").expect("it leads");
+        net.run(HB.times(6));
+        assert!(!has_begun_one || net.call(0, |raft, now| raft.transfer(now, NodeId(1))));
+        net.run_until(HB.times(6), "the step down", |net| !net.raft(0).is_leader());
+    }
+}
+
+#[test]
+fn a_hung_leader_hands_over_to_its_last_follower_if_its_whole_log_is_committed_c13() {
+    let mut net = with_hung_leader();
+    net.cut(0, 2);
+    net.run_until(ET + HB.times(2), "a successor", |net| net.raft(1).is_leader());
+}
+
+#[test]
+fn a_transfer_outlasts_the_syncs_of_a_leader_that_each_commit_needs_c39() {
+    let mut net = Net::led(3);
+    net.cut(0, 2);
+    net.node_mut(0).disk_held = true;
+    let sync = |net: &mut Net| {
+        net.run(Span::millis(900));
+        let Some(Input::Persisted { sequence, .. }) = net.complete(0) else { panic!("an append is in flight") };
+        net.input(0, Input::Persisted { sequence, queue_us: 0, sync_us: 900_000 });
+        net.settle();
+    };
+    for body in ["synced before", "first", "second"] {
+        net.propose(0, body).expect("it leads");
+        net.settle();
+    }
+    sync(&mut net);
+    assert!(net.call(0, |raft, now| raft.transfer(now, NodeId(1))));
+    (0..2).for_each(|_| sync(&mut net));
+    net.run_until(HB, "the successor", |net| net.raft(1).is_leader());
 }
 
 /// Counterexample: on a narrow link, the copies delay the replies to the new leader until it has lost its quorum.
