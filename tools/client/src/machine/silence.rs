@@ -43,8 +43,9 @@ pub(super) enum Stage {
     Answering,
     /// Since this time, the node owes a reply to an attempt that was given up, and has sent no other reply either.
     Owing(Time),
-    /// The node has been left and probed. Its connection is closed at this time.
-    Left(Time),
+    /// The node has been left and probed. Its connection is closed when that is `due`, or at the latest deadline of the
+    /// operations that needed it then, if any still does.
+    Left { due: Time, needed_until: Time },
 }
 
 impl Silence {
@@ -53,7 +54,7 @@ impl Silence {
     }
 
     pub(super) fn is_left(&self) -> bool {
-        matches!(self.stage, Stage::Left(_))
+        matches!(self.stage, Stage::Left { .. })
     }
 
     /// Begins the record of a new connection.
@@ -74,18 +75,18 @@ impl Silence {
         self.stage = match self.stage {
             Stage::Answering => Stage::Owing(since),
             Stage::Owing(earlier) => Stage::Owing(earlier.min(since)),
-            left @ Stage::Left(_) => left,
+            left @ Stage::Left { .. } => left,
         };
     }
 
-    /// Returns the time at which the connection is closed, which is `earliest` or later.
-    fn leave(&mut self, now: Time, timeout: Span, earliest: Time) -> Time {
+    /// Returns the earliest time at which the connection is closed.
+    fn leave(&mut self, now: Time, timeout: Span, needed_until: Time) -> Time {
         if now >= self.last_closing.plus(CLOSING_COUNTS_FOR) {
             self.closings = 0;
         }
-        let closing = now.plus(Span(doubled(timeout, self.closings, PROBE_MAX))).max(earliest);
-        self.stage = Stage::Left(closing);
-        closing
+        let due = now.plus(Span(doubled(timeout, self.closings, PROBE_MAX)));
+        self.stage = Stage::Left { due, needed_until };
+        due
     }
 
     fn closed(&mut self, now: Time) {
@@ -126,8 +127,11 @@ impl Machine {
                     due if now < due => self.alarm = self.alarm.min(due),
                     _ => self.leave(now, connection),
                 },
-                Stage::Left(due) if now < due => self.alarm = self.alarm.min(due),
-                Stage::Left(_) => {
+                Stage::Left { due, .. } if now < due => self.alarm = self.alarm.min(due),
+                Stage::Left { needed_until, .. } if now < needed_until && self.needed_until(connection).is_some() => {
+                    self.alarm = self.alarm.min(needed_until);
+                }
+                Stage::Left { .. } => {
                     self.endpoints.silence(connection).expect("it is open").closed(now);
                     self.disconnect(now, connection);
                 }
@@ -135,12 +139,16 @@ impl Machine {
         }
     }
 
-    fn leave(&mut self, now: Time, connection: ConnectionId) {
-        // An operation that cannot go to another node keeps its chance that this one wakes up.
+    /// The latest deadline of the operations that cannot go to another node. They keep their chance that this one wakes.
+    fn needed_until(&self, connection: ConnectionId) -> Option<Time> {
         let needs_it = |operation: &&Operation| {
             operation.only == Some(connection.endpoint) || operation.is_on(connection) && !operation.may_move()
         };
-        let needed_until = self.sent.values().chain(&self.waiting).filter(needs_it).map(|one| one.deadline).max();
+        self.sent.values().chain(&self.waiting).filter(needs_it).map(|one| one.deadline).max()
+    }
+
+    fn leave(&mut self, now: Time, connection: ConnectionId) {
+        let needed_until = self.needed_until(connection);
         let silence = self.endpoints.silence(connection).expect("it is open");
         let closing = silence.leave(now, self.settings.read_attempt_timeout, needed_until.unwrap_or(now));
         self.alarm = self.alarm.min(closing);

@@ -128,3 +128,17 @@ fn a_slow_leader_that_answers_its_probe_keeps_its_connection_and_gets_longer_att
     assert_eq!(rig.step(Input::Tick), []);
     assert!(answered(&rig.reply(second, Status::Ok, Reason::None)));
 }
+
+/// A driver need not send probes. Only a new connection then shows that the node answers, and may lead again.
+#[test]
+fn a_silent_connection_is_not_kept_for_a_write_that_has_ended_c360() {
+    let mut rig = connected();
+    let began = rig.now;
+    let write = send(&submit(&mut rig, Kind::Write, 60_000));
+    send(&submit(&mut rig, Kind::Read, 5000));
+    let other = connect(&rig.wait());
+    let read = send(&rig.step(Input::Connected(other)));
+    assert!(answered(&rig.reply(read, Status::Ok, Reason::None)));
+    assert!(answered(&rig.reply(write, Status::Unknown, Reason::LeaderChanged)));
+    assert_eq!((rig.wait(), rig.now.0 - began.0), (vec![Action::Disconnect(write.connection)], 2000 * MS));
+}
