@@ -425,7 +425,20 @@ impl Client {
                 }
             }
         }
+        self.probe(wires);
         self.close_session(now, wires);
+    }
+
+    /// Sends the probes that tell a slow node from a hung one (C-360). Without lasting slowness, the client must do
+    /// without them, like a driver that was written for version 0.8.0.
+    fn probe(&mut self, wires: &mut Vec<Wire>) {
+        while let Some((connection, request)) = self.machine.next_probe() {
+            if self.profile.has_slowness() {
+                let mut frame = Vec::new();
+                Request::Status.encode(&RequestHeader { request, ..RequestHeader::default() }, &mut frame);
+                self.send(connection, request, frame, wires);
+            }
+        }
     }
 
     /// Notes a send attempt. If the cluster may execute a retry in addition to the earlier attempt, the retry is recorded as a separate
