@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use base::time::{Span, Time};
 use protocol::disk::Candidacy;
 use protocol::message::Capacity;
+use raft::Raft;
 
 use crate::oracle::violated;
 use crate::profile::Profile;
@@ -18,8 +19,8 @@ const RECURRING_TIMEOUTS: u64 = 300;
 const HAND_OVERS_MAX: u64 = 4;
 /// The length of any other trouble, in which several first waits would end.
 const STANDING_TIMEOUTS: u64 = 50;
-/// A leader that holds up all writes has lost its role after this time. A cut-off voter calls within two timeouts, and
-/// the hand-over needs two slow syncs.
+/// A leader has lost its role this long after it has first held up a write. A cut-off voter calls within two timeouts,
+/// and the hand-over needs two slow syncs.
 const RELIEF_TIMEOUTS: u64 = 5;
 const POLL_INTERVAL: Span = Span::millis(50);
 const SLOW_SYNC: Span = Span::millis(400);
@@ -82,6 +83,8 @@ pub struct Troubled {
     subject: u32,
     /// Since when the subject has led.
     leads_since: Option<Time>,
+    /// When the first leader's disk has first been full, or has had a slow sync to do.
+    held_up_since: Option<Time>,
 }
 
 impl Trouble {
@@ -160,11 +163,16 @@ impl World {
             first_leader,
             subject: (first_leader + 1) % self.profile.nodes,
             leads_since: None,
+            held_up_since: None,
         };
         let Some(mut troubled) = self.troubled.or(leader.map(begin)) else {
             return self.queue.after(POLL_INTERVAL, Event::Trouble);
         };
         troubled.leads_since = (leader == Some(troubled.subject)).then(|| troubled.leads_since.unwrap_or(now));
+        let first = &self.nodes[troubled.first_leader as usize];
+        let is_syncing_slowly = first.raft().and_then(Raft::waiting_since).is_some() && first.slow_disk > Span::ZERO;
+        let holds_up = is_syncing_slowly || first.capacity != Capacity::Enough;
+        troubled.held_up_since = troubled.held_up_since.or(holds_up.then_some(now));
         self.troubled = Some(troubled);
 
         let terms = self.newest_term().saturating_sub(troubled.first_term);
@@ -175,12 +183,14 @@ impl World {
                 format!("{terms} terms with {trouble:?}"),
             );
         }
-        let has_lasted = |timeouts| now.since(troubled.since) >= self.profile.election_timeout().times(timeouts);
-        if trouble.holds_up_writes() && has_lasted(RELIEF_TIMEOUTS) && leader == Some(troubled.first_leader) {
+        let timeout = self.profile.election_timeout();
+        let is_relief_due =
+            troubled.held_up_since.is_some_and(|since| now.since(since) >= timeout.times(RELIEF_TIMEOUTS));
+        if trouble.holds_up_writes() && is_relief_due && leader == Some(troubled.first_leader) {
             let text = format!("it still leads with {trouble:?}");
             violated("C-313: a leader that holds up all writes yields at once", troubled.first_leader, text);
         }
-        if !has_lasted(trouble.lasts_timeouts()) {
+        if now.since(troubled.since) < timeout.times(trouble.lasts_timeouts()) {
             self.inflict(trouble, &troubled, leader);
             return self.queue.after(POLL_INTERVAL, Event::Trouble);
         }
