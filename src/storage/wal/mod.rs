@@ -187,6 +187,8 @@ pub struct Wal {
     has_running_mark: bool,
     /// The last entry in the mark that a short copy keeps, until the log reaches it (C-280).
     kept_mark: Option<EntryId>,
+    /// The cut and [`View::newest_marked`] at the last release. Only a change of one of them frees another segment.
+    released_for: (Index, Option<u64>),
     poisoned: bool,
     view: Arc<View>,
     preparer: Preparer,
@@ -292,6 +294,7 @@ impl Wal {
             marked: None,
             has_running_mark: false,
             kept_mark: None,
+            released_for: (Index(0), None),
             poisoned: false,
             view: Arc::default(),
             preparer,
@@ -446,7 +449,11 @@ impl Wal {
 
     /// Hands the segments whose entries are all compacted to the [`Preparer`], which recycles or deletes their files (C-5). Does no I/O.
     pub fn release_covered(&mut self) {
-        while let Some(oldest) = self.view.remove_covered(self.view.cut()) {
+        let state @ (cut, _) = (self.view.cut(), self.view.newest_marked());
+        if std::mem::replace(&mut self.released_for, state) == state {
+            return;
+        }
+        while let Some(oldest) = self.view.remove_covered(cut) {
             self.preparer.recycler().release(oldest, self.view.segment_count());
         }
     }

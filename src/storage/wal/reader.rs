@@ -62,9 +62,19 @@ impl View {
         self.segments.write().expect("no panic holds it").clear();
     }
 
-    /// Removes the oldest segment from the view, if the log does not need it for any entry after `cut`.
+    /// Removes the oldest segment from the view, if the log does not need it for any entry after `cut`. Any later
+    /// segment can show that, because the next one may begin with entries that have been overwritten since.
     pub(super) fn remove_covered(&self, cut: Index) -> Option<Arc<Segment>> {
-        self.mark_after_oldest().filter(|next| next.follows_only(cut)).and_then(|_| self.remove_oldest())
+        let segments = self.segments.read().expect("no panic holds it");
+        let is_covered = segments.iter().skip(1).any(|later| supersedes_earlier(later, cut));
+        drop(segments);
+        is_covered.then(|| self.remove_oldest()).flatten()
+    }
+
+    /// The sequence number of the newest segment that has an entry or a Base.
+    pub(super) fn newest_marked(&self) -> Option<u64> {
+        let segments = self.segments.read().expect("no panic holds it");
+        segments.iter().rfind(|segment| segment.marks.first().is_some()).map(|segment| segment.header.sequence)
     }
 
     /// Removes the oldest segment from the view.
@@ -78,6 +88,7 @@ impl View {
     }
 
     /// The first mark in any segment after the oldest.
+    #[cfg(test)]
     pub(super) fn mark_after_oldest(&self) -> Option<Mark> {
         self.segments.read().expect("no panic holds it").iter().skip(1).find_map(|segment| segment.marks.first())
     }
@@ -198,12 +209,8 @@ impl LogReader {
     /// The bytes of the segments that a compaction up to `index` releases, and of the later ones except the last.
     pub fn bytes_around(&self, index: Index) -> (u64, u64) {
         let segments = self.view.segments.read().expect("no panic holds it");
-        let covered = |at: &usize| {
-            let next = segments.range(at + 1..).find_map(|segment| segment.marks.first());
-            next.is_some_and(|next| next.follows_only(index))
-        };
         let closed = segments.len().saturating_sub(1);
-        let released = (0..closed).take_while(covered).count();
+        let released = segments.iter().rposition(|segment| supersedes_earlier(segment, index)).unwrap_or(0);
         let bytes = |range: Range<usize>| segments.range(range).map(|segment| segment.header.bytes).sum();
         (bytes(0..released), bytes(released..closed))
     }
@@ -294,4 +301,9 @@ impl LogReader {
         }
         Ok(entries)
     }
+}
+
+/// Whether a compaction up to `cut` leaves no entry in the segments before this one.
+fn supersedes_earlier(segment: &Segment, cut: Index) -> bool {
+    segment.marks.first().is_some_and(|first| first.follows_only(cut))
 }

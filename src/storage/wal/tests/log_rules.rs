@@ -309,6 +309,30 @@ fn overwritten_entries_stay_gone_when_a_snapshot_covers_the_overwrite_c5() {
     assert_eq!(recovered.last.id.index, Index(501));
 }
 
+/// Counterexample: a deposed leader's overwritten entries begin a segment above the snapshot. It keeps all later ones,
+/// until the log has passed that index again.
+#[test]
+fn overwritten_entries_beyond_the_snapshot_keep_no_segment_c5() {
+    let (mut rig, _) = rig_of_c5();
+    (500..520).for_each(|_| rig.append(3, &[3; 1000]));
+    let snapshot = rig.position(515);
+    rig.options.snapshot = Some(snapshot);
+    rig.wal().compact(snapshot).unwrap();
+    let (released, _) = rig.wal().reader().bytes_around(Index(515));
+    let mut removed = 0;
+    while rig.remove_oldest() {
+        removed += rig.options.segment_bytes;
+        let mut crashed = rig.copy();
+        crashed.disk.power_cut(removed);
+        let recovered = crashed.open().unwrap();
+        assert_eq!(recovered.last, rig.position(520));
+        assert_eq!(read_after(&mut crashed, snapshot), ReadResult::Entries(rig.entries[515..].to_vec()));
+    }
+    let first = rig.wal().view.oldest().unwrap().marks.first().unwrap().index;
+    assert!((501..=516).contains(&first.0), "{first}");
+    assert_eq!(removed, released);
+}
+
 #[test]
 fn segments_are_deleted_when_a_snapshot_covers_them_c5() {
     let (mut rig, snapshot) = rig_of_c5();
