@@ -49,7 +49,7 @@ pub use meta::VERSION as META_VERSION;
 pub use offline::{CopyMark, Damage, OfflineDirectory, OfflineLog};
 pub use prepare::Preparer;
 pub use reader::{LogReader, ReadResult};
-pub use record::VERSION as LOG_VERSION;
+pub use record::{RECORDS_AT, VERSION as LOG_VERSION};
 pub use recovery::Segments;
 pub use salvage::Missing;
 

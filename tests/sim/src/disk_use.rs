@@ -8,6 +8,7 @@ use engine::limits;
 use protocol::Index;
 use storage::snapshot::verify_stream;
 use storage::space::Sizes;
+use storage::wal::RECORDS_AT;
 
 use crate::node::{Node, DATA};
 use crate::oracle::violated;
@@ -126,7 +127,9 @@ impl World {
         let state = newer_states.fold(process.replica.published().state().snapshot_bytes, u64::max);
         let seen = &mut process.disk_use;
         let growth = written - std::mem::replace(&mut seen.written, written);
-        let outrun = seen.outrun(&files, growth, state);
+        // The bound is on files, and the header takes a good part of a simulated segment.
+        let growth_of_files = growth * self.profile.segment_bytes / (self.profile.segment_bytes - RECORDS_AT);
+        let outrun = seen.outrun(&files, growth_of_files, state);
         seen.checks_at_rest = if growth == 0 { seen.checks_at_rest + 1 } else { 0 };
         let is_at_rest = seen.checks_at_rest > 0;
         let bound = fixed_allowance(&self.profile) + if is_at_rest { 3 * state } else { 4 * state + outrun };
