@@ -704,6 +704,7 @@ impl Settings {
             initial_members: Vec::new(),
             cluster_if_formed: ClusterId(1),
             joins: false,
+            join_addresses: Vec::new(),
             life: Default::default(),
             seen: Vec::new(),
             replace_lost_after: None,

@@ -390,6 +390,7 @@ impl Node {
             initial_members,
             cluster_if_formed: former.0,
             joins: self.joins,
+            join_addresses: self.addresses_to_join(profile),
             life: Life { former: former.1, ..starts.own().clone() },
             seen: starts.seen().to_vec(),
             replace_lost_after: profile.changes.then_some(Span::secs(5)),

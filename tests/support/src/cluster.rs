@@ -262,6 +262,7 @@ fn replica_settings(id: u32, size: u32) -> replica::Settings {
         initial_members: (0..size).map(member).collect(),
         cluster_if_formed: ClusterId(7),
         joins: false,
+        join_addresses: Vec::new(),
         life: Default::default(),
         seen: Vec::new(),
         replace_lost_after: None,

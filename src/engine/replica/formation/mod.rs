@@ -64,6 +64,7 @@ pub(super) struct Formation {
     cluster_if_formed: ClusterId,
     /// The node waits to be admitted to a cluster, and never forms one (C-32).
     joins: bool,
+    join_addresses: Vec<String>,
     /// `None` unless the node runs under etcd's flags.
     enrolled: Option<Enrolled>,
     start_records: StartRecords,
@@ -135,6 +136,7 @@ impl Formation {
             initial_members,
             cluster_if_formed: settings.cluster_if_formed,
             joins,
+            join_addresses: settings.join_addresses.clone(),
             enrolled,
             start_records: StartRecords::new(settings.life.clone(), settings.seen.clone()),
             identity: None,
@@ -390,7 +392,8 @@ impl Formation {
 
     /// A node's peer address, from the configuration or, for a node that is not listed there yet, from a HELLO (C-31).
     /// The address in its own HELLO is unverified (C-37), so after `failures` those in the other HELLOs get a turn.
-    /// So does the address that this node has dialled, which may be the only one that works.
+    /// So does the address that this node has dialled, which may be the only one that works, and so do those in its
+    /// settings, because the peer may have called first.
     pub(super) fn peer_address(&self, id: NodeId, failures: usize) -> Option<&String> {
         let link = self.links.get(&id);
         let is_its =
@@ -398,9 +401,11 @@ impl Formation {
         let known = self.members.iter().find(is_its);
         let others = self.links.values().filter(|other| other.hello.node != id);
         let listed = link.into_iter().chain(others).flat_map(|link| &link.hello.initial_members);
+        let listed = listed.chain(&self.initial_members);
         let members = known.into_iter().chain(listed.filter(|member| known.is_none() && member.id == id));
         let dialled = link.and_then(|link| link.dialled.as_ref());
-        let addresses = Vec::from_iter(members.map(|member| &member.peer_address).chain(dialled));
+        let to_join = self.join_addresses.iter().filter(|_| known.is_none());
+        let addresses = Vec::from_iter(members.map(|member| &member.peer_address).chain(dialled).chain(to_join));
         addresses.get(failures.checked_rem(addresses.len())?).copied()
     }
 

@@ -89,6 +89,12 @@ fn a_node_that_advertises_a_wrong_address_is_tried_at_the_one_that_others_know_c
     zero.dialled(NodeId(3), "joined:7401".to_owned());
     let tried = [0, 1].map(|failures| zero.peer_address(NodeId(3), failures).expect("it is connected").as_str());
     assert_eq!(tried, ["localhost:7401", "joined:7401"], "no other node names it, but this one has reached it");
+
+    zero.disconnected(NodeId(3));
+    zero.connected(NOW, &of_three);
+    zero.join_addresses.push("given:7401".to_owned());
+    let tried = [0, 1].map(|failures| zero.peer_address(NodeId(3), failures).expect("it is connected").as_str());
+    assert_eq!(tried, ["localhost:7401", "given:7401"], "it has called first, so only the settings name it");
 }
 
 #[test]

@@ -28,6 +28,8 @@ pub struct Settings {
     pub cluster_if_formed: ClusterId,
     /// The node never forms a cluster, and waits until an existing cluster admits it (C-32).
     pub joins: bool,
+    /// The peer addresses of members, from `--join`. They do not say which member is where.
+    pub join_addresses: Vec<String>,
     /// The history of this node's data directory. If the directory replaces a damaged one, the node still belongs to
     /// its old cluster, `cluster_if_formed`, and may join no other (C-34).
     pub life: Life,

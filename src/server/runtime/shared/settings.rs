@@ -238,6 +238,7 @@ impl Config {
             initial_members: members,
             cluster_if_formed: former.cluster,
             joins: place.as_ref().map_or(!self.join.is_empty(), |place| place.joins),
+            join_addresses: self.join.clone(),
             life: Life { former: former.incarnation, ..starts.own().clone() },
             seen: starts.seen().to_vec(),
             replace_lost_after: self.replace_lost_after,
