@@ -409,9 +409,13 @@ impl Cluster {
         client.status_all().into_iter().map(|report| report.status.ok().map(of_status)).collect()
     }
 
-    /// Returns a node's local state, as `export --local` prints it.
+    /// Returns a node's local state, as `export --local` prints it. A hand-over can leave the node without a leader
+    /// for a moment, and the export is then repeated.
     pub fn local_export(&self, node: usize) -> Vec<u8> {
-        let output = self.cli_at(&self.ports.client(node), &["export", "--local"]);
+        let output = wait_for(Duration::from_secs(20), "the node has a leader", || {
+            let output = self.cli_at(&self.ports.client(node), &["export", "--local"]);
+            (!String::from_utf8_lossy(&output.stderr).contains("the node has no leader")).then_some(output)
+        });
         assert!(output.status.success(), "export of node {node}: {}", String::from_utf8_lossy(&output.stderr));
         output.stdout
     }
