@@ -115,6 +115,10 @@ fn a_stopped_second_cluster_says_no_leader_after_a_restart_too_c135() {
     deployed.wait_until_ready(0);
     deployed.start(1, &flags[1]);
     wait_until_stopped(&deployed);
+    let record = deployed.path("node-0/member/raftkv/members");
+    wait_until(LONG, "the stop is stored", || {
+        std::fs::read_to_string(&record).is_ok_and(|text| text.contains("second-cluster"))
+    });
 
     (0..2).for_each(|node| stop(&mut deployed, node));
     deployed.start(0, &alone);
