@@ -52,7 +52,7 @@ pub struct Claim {
     pub node: NodeId,
     /// The leader's fault that the voter does not have.
     pub relieves: Option<LeaderFault>,
-    /// That fault is a cut link, and each write therefore needs a voter that delays or refuses it.
+    /// The leader's fault is a cut link, and each write therefore needs a voter that delays or refuses it.
     pub is_urgent: bool,
     pub has_higher_priority: bool,
 }

@@ -68,9 +68,9 @@ troubles! {
     ThawedCopy,
     /// The first leader is preferred and has a slow disk. It is cut off from so many followers that each write needs it.
     CutLinksAndSlowDisk,
-    /// The same, but its disk has no space for new keys.
+    /// The first leader is preferred and has such cut links, and its disk has no space for new keys.
     CutLinksAndFullDisk,
-    /// Whoever leads has a slow disk, and its link with the subject is cut. No node is preferred.
+    /// The leader of the moment has a slow disk, and its link with the subject is cut. No node is preferred.
     CutAndSlowDiskFollowLeader,
 }
 
