@@ -82,7 +82,7 @@ def upgrade(host: Host) -> None:
 
 
 def downgrade(host: Host) -> None:
-    change_package(host, "former", lambda: host.follow(DOWNGRADE[2], swap={"0.8.0": os.environ["FORMER"]}))
+    change_package(host, "former", lambda: host.follow(DOWNGRADE[2], swap={"0.9.0": os.environ["FORMER"]}))
 
 
 def change_package(host: Host, which: str, install) -> None:

@@ -64,6 +64,7 @@ later_releases! {
     release_0_6_0: "0.6.0",
     release_0_7_0: "0.7.0",
     release_0_8_0: "0.8.0",
+    release_0_9_0: "0.9.0",
 }
 
 #[test]
