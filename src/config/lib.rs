@@ -293,7 +293,7 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
         admits_new_nodes: settings.admit_new_nodes == Some(true),
         is_level_held: settings.cluster_level == Some(ClusterLevel::Hold),
         leader_priority: bounded(typed, "leader-priority", priority, priority.into())? as u8,
-        reads_by: settings.reads.map_or(ReadsBy::Auto, |reads| reads.0),
+        reads_by: settings.reads.map_or(ReadsBy::Round, |reads| reads.0),
         open_access: open_access::among(&warnings),
         warnings,
     };

@@ -246,8 +246,8 @@ settings! {
     /// Interval between the leader's heartbeats [default: 100ms]
     #[arg(long, env = "RAFTKV_HEARTBEAT", value_parser = reader::<Millis>("heartbeat"), value_name = "TIME")]
     heartbeat: Millis = FIXED.millis(1, limits::ELECTION_TIMEOUT_MS_MAX),
-    /// How the leader confirms reads. `round`: by asking a majority; `lease`: by a read lease, which relies on clock rates; `auto`: by a
-    /// read lease if the cluster was formed with read leases or has used them [default: auto]
+    /// How the leader confirms reads. `round` (or `auto`): by asking a majority; `lease`: by a read lease, which is faster, but can return
+    /// an old value after the leader's virtual machine was paused [default: round]
     #[arg(long, env = "RAFTKV_READS", value_parser = reader::<Reads>("reads"), value_name = "MODE")]
     reads: Reads = RELOADS,
 

@@ -117,16 +117,14 @@ pub struct Reads(pub ReadsBy);
 impl Notation for Reads {
     fn read(text: &str) -> Result<Self, ParseError> {
         match plain(text).to_ascii_lowercase().as_str() {
-            "auto" => Ok(Reads(ReadsBy::Auto)),
-            "round" => Ok(Reads(ReadsBy::Round)),
+            "auto" | "round" => Ok(Reads(ReadsBy::Round)),
             "lease" => Ok(Reads(ReadsBy::Lease)),
-            other => Err(ParseError::Shape(format!("`{other}` is none of `auto`, `round` and `lease`"))),
+            other => Err(ParseError::Shape(format!("`{other}` is neither `round` nor `lease`"))),
         }
     }
 
     fn show(&self) -> String {
         match self.0 {
-            ReadsBy::Auto => "auto".to_owned(),
             ReadsBy::Round => "round".to_owned(),
             ReadsBy::Lease => "lease".to_owned(),
         }

@@ -68,6 +68,19 @@ fn a_leader_uses_its_read_lease_but_not_after_a_pause_c14() {
     assert_eq!(reader.get(b"k").expect("an answer").expect("the key").value, b"new");
 }
 
+/// A paused virtual machine omits the pause from all its clocks, so no default may rest on them.
+#[test]
+fn a_leader_confirms_every_read_with_a_majority_unless_told_otherwise_c14() {
+    for flags in [&[][..], &["--reads", "auto"]] {
+        let cluster = Cluster::start_with("read-round", 3, Setup::with_flags(flags));
+        let mut reader = cluster.client_at(cluster.wait_for_leader(), LONG);
+        (0..200).for_each(|_| drop(reader.get(b"k").expect("an answer")));
+        for node in 0..3 {
+            assert_eq!(sample(&metrics(&cluster, node), "raftkv_reads_by_lease_total"), Some(0.0), "{flags:?}");
+        }
+    }
+}
+
 #[test]
 fn the_pages_report_a_healthy_cluster() {
     let cluster = Cluster::start("admin", 3);

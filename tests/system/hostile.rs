@@ -648,8 +648,7 @@ fn replication_continues_while_the_client_pools_are_exhausted_c27() {
 /// All reads of one iteration share a single leadership check, but each keeps its own deadline (C-26).
 #[test]
 fn a_short_deadline_beside_a_long_one_is_kept_c26() {
-    // A read lease would outlast the followers, and answer both reads.
-    let mut cluster = Cluster::start_with("read-deadlines", 3, Setup::with_flags(&["--reads", "round"]));
+    let mut cluster = Cluster::start("read-deadlines", 3);
     cluster.wait_caught_up();
     let leader = cluster.wait_for_leader();
     for node in (0..3).filter(|node| *node != leader) {

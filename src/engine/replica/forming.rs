@@ -111,7 +111,7 @@ impl Forming {
             None => (raft::Recovered::empty(&identity), None),
         };
         let mut member = Member::new(now, &identity, log, newest, self.space, local);
-        member.meet_peers(now, &identity, local);
+        member.meet_peers(now, local);
         member
     }
 }

@@ -191,8 +191,8 @@ impl Node {
         replica.set_history_bytes_max(profile.history_bytes());
         if profile.read_leases {
             // The setting may differ between nodes and between restarts.
-            use ReadsBy::{Auto, Lease, Round};
-            replica.set_reads_by(self.random.pick(&[Auto, Auto, Auto, Lease, Lease, Lease, Lease, Round]));
+            use ReadsBy::{Lease, Round};
+            replica.set_reads_by(self.random.pick(&[Lease, Lease, Lease, Lease, Lease, Lease, Lease, Round]));
         }
         let random = |thread| Random::of(profile.seed, &format!("connections {} {} {thread}", self.id, self.life));
         let own = |client| Random::of(profile.seed, &format!("{client} {} {}", self.id, self.life));

@@ -55,7 +55,6 @@ fn a_survivor_sends_its_snapshot_and_its_whole_log_c42() {
     let before = all_keys(&cluster, 0);
     cluster.wait_caught_up();
     (1..3).for_each(|node| cluster.kill(node));
-    // A leader sends an ordinary snapshot for as long as its read lease lasts.
     let has_no_leader = || etcd.call("maintenance/status", json!({})).get("leader").is_none().then_some(());
     wait_for(LONG, "the survivor has no leader", has_no_leader);
 

@@ -97,9 +97,7 @@ impl Member {
     }
 
     /// Takes over the connections of a node that has just stored its cluster identity.
-    pub fn meet_peers(&mut self, now: Time, identity: &ClusterIdentity, local: &mut Local) {
-        let mut appender = local.rules.appender(&mut self.raft, &local.store, &local.formation);
-        local.lease.enable_founder_leases(identity, &mut appender, &local.settings);
+    pub fn meet_peers(&mut self, now: Time, local: &Local) {
         for id in local.formation.connected_ids().filter(|id| local.formation.has_member(*id)) {
             self.raft.step(now, raft::Input::Connected(id));
         }
@@ -183,10 +181,6 @@ impl Member {
             Sender::NewMember => {
                 local.chores.note_change();
                 raft.step(now, raft::Input::Connected(from));
-                // A request for a promise shows the new member that this cluster uses read leases.
-                if raft.is_leader() {
-                    local.published.read_lease.want();
-                }
             }
             Sender::Member => {}
         }

@@ -91,19 +91,6 @@ fn done(result: Result<(), NotChanged>) -> [Completion; 1] {
 }
 
 #[test]
-fn a_new_member_learns_without_a_read_whether_its_cluster_uses_leases_c14() {
-    for (leader, uses_leases) in [(ReadsBy::Auto, false), (ReadsBy::Lease, true)] {
-        let mut rig = Rig::led(3);
-        rig.waiting(3, 103);
-        rig.replicas[0].set_reads_by(leader);
-        rig.replicas[3].set_reads_by(ReadsBy::Auto);
-        assert_eq!(rig.change(0, MemberChange::Admit { member: member(3, 103), is_to_vote: true }), done(Ok(())));
-        rig.connect(0, 3).expect("it is a member");
-        assert_eq!(rig.replicas[3].raft().expect("admitted").hard_state().lease_span_us > 0, uses_leases);
-    }
-}
-
-#[test]
 fn a_member_keeps_its_log_from_a_founder_that_was_rolled_back_to_before_its_promotion_c38() {
     // The founder leads the member's term with other entries, or a later term.
     for terms_ahead in [0, 1] {

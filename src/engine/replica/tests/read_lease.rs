@@ -34,38 +34,28 @@ impl Rig {
 }
 
 #[test]
-fn a_new_cluster_uses_leases_c14() {
-    let mut rig = Rig::unformed(3);
-    rig.set_reads_by(ReadsBy::Auto);
-    rig.lead();
+fn only_the_setting_makes_a_leader_use_a_read_lease_c14() {
+    let mut rig = Rig::led(3);
+    assert_eq!((rig.gets_lease(), rig.disks_with_span()), (false, 0));
+    rig.set_reads_by(ReadsBy::Lease);
     assert!(rig.gets_lease());
     assert!(!rig.has_lease(1) && !rig.has_lease(2));
+    rig.replicas[0].set_reads_by(ReadsBy::default());
+    rig.settle();
+    assert!(!rig.has_lease(0), "at once");
+    assert_eq!((rig.gets_lease(), rig.disks_with_span()), (false, 3), "the stored span enables nothing");
 }
 
 #[test]
-fn an_older_founder_keeps_a_new_cluster_at_rounds_c14() {
-    let mut rig = Rig::unformed(3);
-    for node in [0, 1] {
-        rig.replicas[node].set_reads_by(ReadsBy::Auto);
-        rig.meet_older(node, 2);
-    }
-    rig.lead();
+fn a_sole_voter_needs_no_round_until_a_second_node_votes_c14() {
+    let mut rig = Rig::led(1);
+    assert!(rig.has_lease(0));
+    rig.waiting(1, 101);
+    rig.change(0, MemberChange::Admit { member: members::member(1, 101), is_to_vote: true });
+    rig.connect(0, 1).expect("it is a member");
+    (0..20).for_each(|_| rig.pass(Span::millis(100)));
+    assert_eq!(rig.replicas[0].raft().expect("formed").configuration().voters().count(), 2);
     assert_eq!((rig.gets_lease(), rig.disks_with_span()), (false, 0));
-}
-
-#[test]
-fn a_founder_marks_its_disk_only_when_it_has_met_all_others_c36() {
-    for is_older in [false, true] {
-        let mut rig = Rig::unformed(3);
-        rig.replicas[1].set_reads_by(ReadsBy::Auto);
-        rig.replicas[1].step(rig.now, Input::Disconnected(NodeId(2)));
-        rig.lead();
-        assert_eq!(rig.disks_with_span(), 0);
-        let hello = Hello { feature_level: READ_LEASE_LEVEL - u32::from(is_older), ..rig.replicas[2].hello() };
-        rig.replicas[1].step(rig.now, Input::Connected(hello));
-        rig.settle();
-        assert_eq!(rig.disks_with_span(), usize::from(!is_older));
-    }
 }
 
 #[test]
@@ -74,27 +64,6 @@ fn no_first_promise_is_asked_for_beside_an_older_member_c36() {
     rig.set_reads_by(ReadsBy::Lease);
     rig.meet_older(0, 2);
     assert_eq!((rig.gets_lease(), rig.disks_with_span()), (false, 0));
-}
-
-#[test]
-fn an_upgraded_cluster_keeps_rounds_until_leases_are_enabled_c14() {
-    let mut rig = Rig::led(3);
-    rig.set_reads_by(ReadsBy::Auto);
-    assert_eq!((rig.gets_lease(), rig.disks_with_span()), (false, 0));
-    rig.replicas[0].set_reads_by(ReadsBy::Lease);
-    assert!(rig.gets_lease());
-    rig.replicas[0].set_reads_by(ReadsBy::Round);
-    rig.settle();
-    assert!(!rig.has_lease(0), "at once");
-}
-
-#[test]
-fn a_leader_that_has_used_leases_keeps_them_without_the_setting_c14() {
-    let mut rig = Rig::led(3);
-    rig.set_reads_by(ReadsBy::Lease);
-    assert!(rig.gets_lease());
-    rig.set_reads_by(ReadsBy::Auto);
-    assert_eq!((rig.gets_lease(), rig.disks_with_span()), (true, 3));
 }
 
 #[test]
