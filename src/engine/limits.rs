@@ -48,7 +48,7 @@ pub const OVERDUE_KEYS_PER_ENTRY: usize = 64;
 /// Bounds on the interval between entries that only record the log time, in milliseconds. An idle leader appends them because its
 /// successor resumes log time from the last entry (C-51). The interval is a tenth of the shortest TTL that this would extend.
 pub const LOG_TIME_SILENCE_MS: std::ops::RangeInclusive<u64> = 1_000..=60_000;
-/// How long a leader collects lease keep-alives for one entry, in milliseconds (C-44). Short compared with the shortest TTL.
+/// How long a leader collects lease keep-alives that nobody awaits, in milliseconds (C-44). Short compared with the shortest TTL.
 pub const LEASES_GATHERED_MS: u64 = 100;
 /// A renewal that has waited this many milliseconds for its entry is answered without it, if that is safe (C-179). With
 /// the shortest TTL, etcd's Go client can wait for 0.8 s.

@@ -78,6 +78,7 @@ pub use published::{
 pub(crate) use published::{Figures, Names, Numbers};
 pub use queue::Hold;
 pub use reads::ReadsBy;
+pub use renewals::AWAITED_RENEWAL;
 pub use snapshots::LastCopy;
 pub use witness::{Claim, Inspection};
 

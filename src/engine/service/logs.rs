@@ -74,6 +74,7 @@ pub(super) struct Submitted {
     pub(super) timer: Timer,
     /// The command, which shares its memory with the log entry.
     pub(super) body: Bytes,
+    pub(super) is_renewal: bool,
     pub(super) is_audited: bool,
     /// The write was reported as pending.
     pub(super) is_reported: bool,
@@ -81,6 +82,15 @@ pub(super) struct Submitted {
     pub(super) charged: usize,
     /// The write's part of the thread's window.
     pub(super) weight: Weight,
+}
+
+impl Submitted {
+    /// The time from which the write counts towards being slow. A renewal may wait for others on purpose (C-44).
+    #[inline]
+    fn counts_from(&self) -> Time {
+        let shared_wait = if self.is_renewal { Span::millis(crate::limits::LEASES_GATHERED_MS) } else { Span::ZERO };
+        self.timer.arrived() + shared_wait
+    }
 }
 
 /// The facts about a slow read that outlive its execution.
@@ -223,7 +233,7 @@ impl Service {
     pub fn report_unfinished(&mut self, connection: &mut Connection, ending: Ending) {
         let Some(mut oldest) = connection.writes.pop_front() else { return };
         let is_repeated = ending == Ending::Pending && oldest.is_reported;
-        if !is_repeated && self.is_unfinished_slow(oldest.timer.arrived(), ending) {
+        if !is_repeated && self.is_unfinished_slow(oldest.counts_from(), ending) {
             oldest.is_reported = true;
             self.report_write(connection, &oldest, ending, 0);
         }
@@ -276,7 +286,9 @@ impl Service {
         let Some(mut write) = write else { return };
         self.holder(connection).count(Share::Replies, &mut write.charged, 0);
         self.window.release(write.weight);
-        if self.logs.sampled_write.is_none() && finished.ending() != Ending::Failed {
+        if write.is_renewal {
+            connection.renewals.answer(self.now);
+        } else if self.logs.sampled_write.is_none() && finished.ending() != Ending::Failed {
             self.logs.sampled_write = Some(write.timer.entered());
         }
         let is_denied = matches!(
@@ -289,7 +301,7 @@ impl Service {
         if is_denied && !write.is_audited {
             self.audit_denied_write(connection, &write);
         }
-        if self.is_slow(write.timer.arrived()) {
+        if self.is_slow(write.counts_from()) {
             self.report_write(connection, &write, finished.ending(), finished.result_bytes());
         }
     }

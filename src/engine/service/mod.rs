@@ -29,6 +29,7 @@ mod logs;
 mod overdue;
 pub mod ranges;
 mod reads;
+mod renewals;
 mod response;
 mod scans;
 #[cfg(test)]
@@ -80,6 +81,8 @@ pub struct Call {
     /// The name under which the request is reported if it is slow. It is `None` if the front end times the request
     /// itself, or if the request may wait for any time.
     pub operation: Option<&'static str>,
+    /// The request is the first of a stream that the client has just opened.
+    pub opens_stream: bool,
 }
 
 /// The service's state for one client connection. The front end owns it, and passes it to [`Service::close`] at the end.
@@ -110,6 +113,7 @@ pub struct Connection {
     postponed: VecDeque<Answer>,
     /// The last few leases that the client has opened or renewed.
     leases: Vec<SessionId>,
+    renewals: renewals::RenewalPace,
     allowance: scans::ScanAllowance,
     report_allowance: scans::ScanAllowance,
 }
@@ -385,7 +389,7 @@ impl Call {
     /// A call without a receipt, which the service does not time.
     #[inline]
     pub fn new(tag: Tag, deadline: Time) -> Call {
-        Call { tag, deadline, explain: false, operation: None }
+        Call { tag, deadline, explain: false, operation: None, opens_stream: false }
     }
 }
 
@@ -407,6 +411,7 @@ impl Connection {
             in_flight: 0,
             postponed: VecDeque::new(),
             leases: Vec::new(),
+            renewals: Default::default(),
             allowance: Default::default(),
             report_allowance: Default::default(),
         }

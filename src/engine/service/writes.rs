@@ -9,7 +9,7 @@ use super::{Call, Connection, Keys, Refusal, Service};
 use crate::audit::{self, Audited};
 use crate::limits;
 use crate::node::receipt::What;
-use crate::replica::{Credential, ReplyTo, Request};
+use crate::replica::{Credential, ReplyTo, Request, AWAITED_RENEWAL};
 
 /// An encoded command.
 #[derive(Clone, Copy, Debug)]
@@ -137,8 +137,11 @@ impl Service {
     ) -> ReplyTo {
         let Write { body, checksum: body_checksum, session, sequence, route } = write;
         let login = connection.caller.login();
+        let is_renewal = Command::keeps_leases(body);
+        let is_awaited = is_renewal && connection.renewals.submit(self.now, call.opens_stream);
+        let sequence = if is_awaited { AWAITED_RENEWAL } else { sequence };
         // A change of the password must not make the leases of open connections and streams expire.
-        let credential = if Command::keeps_leases(body) { Credential::NONE } else { login.credential_as(user) };
+        let credential = if is_renewal { Credential::NONE } else { login.credential_as(user) };
         let (sent, body) = if credential == Credential::NONE || route == Route::Redirect {
             let body = self.commands.keep(body);
             (body.clone(), body)
@@ -157,6 +160,7 @@ impl Service {
             login,
             timer,
             body,
+            is_renewal,
             is_audited: audited.is_some(),
             is_reported: false,
             charged: 0,

@@ -113,12 +113,8 @@ impl Context<'_> {
     #[inline]
     fn start(&mut self, incoming: &Incoming<'_>) -> Result<Option<Answer>, Refusal> {
         let RequestHeader { request: tag, session, sequence, explain, read_mode, deadline_ms, .. } = incoming.header;
-        let call = Call {
-            tag,
-            deadline: self.service.now() + timeout(deadline_ms),
-            explain,
-            operation: operation_of(&incoming.request),
-        };
+        let deadline = self.service.now() + timeout(deadline_ms);
+        let call = Call { explain, operation: operation_of(&incoming.request), ..Call::new(tag, deadline) };
         let query = match incoming.request {
             Request::Write(ref command) => {
                 let (body, checksum) = (incoming.command, incoming.command_checksum);

@@ -1,7 +1,7 @@
-//! Batches lease renewals (C-44). A request is proposed at once if the last renewal entry is a tenth of a second old.
-//! Otherwise it waits until then and shares an entry, so that thousands of leases cost at most ten syncs a second. Each
-//! request gets the result for its own leases, from the entry. It gets an earlier answer if that entry is [`late`], or
-//! is [`committed`] behind a long one.
+//! Batches lease renewals (C-44). A request is proposed at once if its client awaits it (`service/renewals.rs`), or if the
+//! last renewal entry is a tenth of a second old. Otherwise it waits until then and shares an entry, so that thousands of
+//! leases cost ten syncs a second. Each request gets the result for its own leases, from the entry. It gets an earlier
+//! answer if that entry is [`late`], or is [`committed`] behind a long one.
 //!
 //! Invariant: the leases of an entry, and those that wait for one, are exactly the leases of its requests.
 
@@ -26,6 +26,14 @@ use super::reads::Reads;
 use super::{Effects, Requester, WriteResult};
 use crate::limits;
 
+/// The sequence number of a renewal whose client awaits the answer before it renews its next lease. Renewals have no
+/// session, so the field is free, and it never reaches the log.
+pub const AWAITED_RENEWAL: Sequence = Sequence(1);
+
+/// After this many entries that were proposed early, one waits as usual. A client with a fast timer looks like one that
+/// renews in turn for as long as it gets every answer at once, and only a wait shows the difference.
+const EARLY_ENTRIES_MAX: u32 = 1024;
+
 /// Pending lease renewals.
 #[derive(Debug)]
 pub struct LeaseRenewals {
@@ -37,6 +45,8 @@ pub struct LeaseRenewals {
     due: Time,
     /// The earliest time for the next entry that is not full.
     not_before: Time,
+    /// The entries that were proposed before that time, since the last one that was not.
+    early_entries: u32,
     /// The entries that are in the log but not applied, in log order.
     in_flight: VecDeque<InFlight>,
     /// The number of the next request.
@@ -72,6 +82,7 @@ impl Default for LeaseRenewals {
             leases: Vec::new(),
             due: Time::NEVER,
             not_before: Time(0),
+            early_entries: 0,
             in_flight: VecDeque::new(),
             next_number: 0,
             late: late::Late::default(),
@@ -123,6 +134,10 @@ impl LeaseRenewals {
         }
         if self.gathered.is_empty() {
             self.due = now.max(self.not_before);
+        }
+        let is_postponed = self.due > now.max(self.not_before);
+        if proposal.sequence == AWAITED_RENEWAL && !is_postponed && self.early_entries < EARLY_ENTRIES_MAX {
+            self.due = now;
         }
         self.leases.extend(leases);
         let leases = self.leases.len() - before;
@@ -179,6 +194,7 @@ impl LeaseRenewals {
         let requests = self.gathered.drain(..askers).collect();
         let leases = self.leases.drain(..leases).collect();
         self.due = if self.gathered.is_empty() { Time::NEVER } else { now };
+        self.early_entries = if now < self.not_before { self.early_entries.saturating_add(1) } else { 0 };
         self.not_before = now + Span::millis(limits::LEASES_GATHERED_MS);
         self.in_flight.push_back(InFlight { id, log_time, requests, leases });
         true

@@ -412,7 +412,8 @@ impl<'a> Context<'a> {
         (may_submit && self.service.admits_write(self.connection, weight)).then_some(()).ok_or(Halt::Paused)?;
         let user = user.or_else(|| self.service.writer(self.connection)).ok_or(Status::NO_LEADER)?;
         // A call times its own operation. The others are the renewals of a stream, which is not timed.
-        let call = Call { operation: (number > 0).then_some("LeaseKeepAlive"), ..self.call(number) };
+        let operation = (number > 0).then_some("LeaseKeepAlive");
+        let call = Call { operation, opens_stream: number == 1, ..self.call(number) };
         let body = &self.scratch.command[..];
         let write =
             Write { body, checksum: Entry::checksum(body), session: SessionId(0), sequence: Sequence(0), route };
