@@ -6,7 +6,7 @@
 //! `ClusterIdentity` alone:
 //!
 //! ```text
-//! id XOR provisional id:  | 16 zero bits | 10 random bits, not all zero | 38 bits: ticks from the backup's log time to the formation |
+//! id XOR provisional id:  | 16 zero bits | 10 random bits, not all zero | 38 bits: the further revisions to skip, in ticks |
 //! ```
 //!
 //! A provisional id that ends with 38 zero bits means that the restore has fixed the jump of the revisions. Those bits
@@ -26,12 +26,19 @@ const TICK_MS: u64 = 10;
 const TICK_BITS: u32 = 38;
 const TICKS_MAX: u64 = (1 << TICK_BITS) - 1;
 const RANDOM_BITS: u32 = 10;
+/// The start of 2020, from which the date is counted.
+const EPOCH_MS: u64 = 1_577_836_800_000;
 
-/// Draws the id of a cluster that forms at `wall_clock` from a backup taken at `log_time`.
-pub fn draw(provisional: ClusterId, log_time: LogTime, wall_clock: LogTime, random: u64) -> ClusterId {
+/// Draws the id of a cluster that forms at `wall_clock` from a backup with the provisional position `at`.
+///
+/// The log begins no lower than the date allows. A restore therefore has higher revisions than an earlier one also if
+/// that was of an older backup, and so has skipped more for the backup's age.
+pub fn draw(provisional: ClusterId, at: Position, wall_clock: LogTime, random: u64) -> ClusterId {
+    let age_ms = wall_clock.0.saturating_sub(at.log_time.0);
+    let to_date_ms = wall_clock.0.saturating_sub(EPOCH_MS).saturating_sub(at.id.index.0 / RESTORE_REVISIONS_PER_MS);
     let ticks = match has_fixed_jump(provisional) {
         true => random >> RANDOM_BITS & TICKS_MAX,
-        false => (wall_clock.0.saturating_sub(log_time.0) / TICK_MS).min(TICKS_MAX),
+        false => (age_ms.max(to_date_ms) / TICK_MS).min(TICKS_MAX),
     };
     let random = 1 + random % ((1 << RANDOM_BITS) - 1);
     let drawn = Some(provisional.0 ^ (random << TICK_BITS | ticks)).filter(|id| *id != 0);
@@ -72,7 +79,7 @@ mod tests {
     #[test]
     fn a_later_formation_begins_a_hundred_revisions_further_for_each_millisecond_c42() {
         let at = Position { log_time: LogTime(5_000), ..Position::origin(PROVISIONAL) };
-        let formed = |ms| draw(PROVISIONAL, at.log_time, LogTime(ms), 7);
+        let formed = |ms| draw(PROVISIONAL, at, LogTime(ms), 7);
         let first_revision = |ms| position((PROVISIONAL, at), formed(ms)).id.index.0;
         assert_eq!(
             [0, 5_000, 6_000, 5_000 + 86_400_000].map(first_revision),
@@ -85,10 +92,26 @@ mod tests {
     }
 
     #[test]
+    fn a_later_restore_has_later_revisions_whichever_backup_it_uses_c42() {
+        const DAY_MS: u64 = 86_400_000;
+        let today = EPOCH_MS + 2_500 * DAY_MS;
+        let first_revision = |(index, saved), restored| {
+            let origin = Position::origin(PROVISIONAL);
+            let id = EntryId { index: Index(1_000_000_000_000 + index), ..origin.id };
+            let at = Position { id, log_time: LogTime(saved), ..origin };
+            position((PROVISIONAL, at), draw(PROVISIONAL, at, LogTime(restored), 7)).id.index.0
+        };
+        let backups = [(1_000, today - 7 * DAY_MS), (900_000_000, today)];
+        for (first, second) in [(backups[0], backups[1]), (backups[1], backups[0])] {
+            assert!(first_revision(second, today + 60_000) > first_revision(first, today) + 5_000_000);
+        }
+    }
+
+    #[test]
     fn a_fixed_jump_does_not_grow_and_each_formation_has_its_own_id_c42() {
         let fixed = with_fixed_jump(PROVISIONAL);
         let at = Position::origin(fixed);
-        let [first, second] = [7, 7 << 20].map(|random| draw(fixed, at.log_time, LogTime(86_400_000), random));
+        let [first, second] = [7, 7 << 20].map(|random| draw(fixed, at, LogTime(86_400_000), random));
         assert!(first != second && becomes(fixed, first) && becomes(fixed, second));
         assert_eq!([first, second].map(|cluster| position((fixed, at), cluster).id), [at.id; 2]);
     }

@@ -71,7 +71,7 @@ impl Forming {
     fn try_to_form(&mut self, now: Time, local: &mut Local) {
         let Settings { cluster_if_formed, seed, .. } = local.settings;
         let draw = |file: &SnapshotFile| {
-            provisional::draw(cluster_if_formed, file.position.log_time, local.rules.clock().wall(now), seed)
+            provisional::draw(cluster_if_formed, file.position, local.rules.clock().wall(now), seed)
         };
         let drawn = self.beginning.as_ref().map(|(_, file)| draw(file));
         if let Some(identity) = local.formation.create(drawn) {
