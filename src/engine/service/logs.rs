@@ -429,6 +429,7 @@ mod tests {
     fn a_busy_connection_keeps_the_memory_of_a_deep_pipeline_only_while_it_has_one_c140() {
         let mut connection = Connection::new(Default::default(), Default::default());
         let write = || Submitted {
+            is_renewal: false,
             charged: 0,
             weight: Weight::default(),
             tag: Tag::default(),

@@ -54,7 +54,7 @@ fn a_sole_voter_needs_no_round_until_a_second_node_votes_c14() {
     rig.change(0, MemberChange::Admit { member: members::member(1, 101), is_to_vote: true });
     rig.connect(0, 1).expect("it is a member");
     (0..20).for_each(|_| rig.pass(Span::millis(100)));
-    assert_eq!(rig.replicas[0].raft().expect("formed").configuration().voters().count(), 2);
+    assert_eq!(rig.replicas[0].raft().expect("formed").configuration().voters.len(), 2);
     assert_eq!((rig.gets_lease(), rig.disks_with_span()), (false, 0));
 }
 
@@ -82,6 +82,7 @@ fn the_echo_of_an_older_version_is_no_promise_c14() {
     let mut rig = Rig::unformed(3);
     rig.set_reads_by(ReadsBy::Lease);
     rig.lead();
+    assert!(rig.gets_lease());
     rig.meet_older(0, 1);
     assert!(rig.gets_lease(), "by node 2");
     rig.meet_older(0, 2);

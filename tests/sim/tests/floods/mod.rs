@@ -2,6 +2,7 @@
 
 mod audit;
 mod rates;
+mod renewals;
 mod slow;
 
 use std::cell::RefCell;
