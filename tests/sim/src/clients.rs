@@ -382,6 +382,8 @@ impl Client {
                 ReplyBody::Session(terms) => Some(terms),
                 _ => None,
             },
+            // A run has only one cluster.
+            cluster: protocol::ClusterId(0),
         };
         self.machine.step(now, input);
         self.act(now, Some(&reply), oracle, wires);
@@ -540,7 +542,7 @@ impl Client {
             return;
         }
         if let Some((connection, request, session)) = self.machine.close_session() {
-            let header = RequestHeader { request, session, deadline_ms: 1_000, ..RequestHeader::default() };
+            let header = RequestHeader { request, session: session.id, deadline_ms: 1_000, ..RequestHeader::default() };
             let mut frame = Vec::new();
             Request::Write(Command::CloseSession).encode(&header, &mut frame);
             self.send(connection, request, frame, wires);

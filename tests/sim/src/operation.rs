@@ -113,7 +113,7 @@ impl Operation {
             Ask::Page { from, view } => scan(Some(*view), from).encode(&header, &mut frame),
             Ask::Keys(write) => with_command(write, |command| Request::Write(command).encode(&header, &mut frame)),
             Ask::Encoded(encoded_command) => Request::Write(encoded_command.command()).encode(&header, &mut frame),
-            Ask::Outcome(IndeterminateWrite { number: Number { session, sequence }, .. }) => {
+            Ask::Outcome(IndeterminateWrite { number: Number { session, sequence, .. }, .. }) => {
                 let (session, sequence) = (*session, *sequence);
                 Request::Write(Command::QueryOutcome { session, sequence }).encode(&header, &mut frame);
             }

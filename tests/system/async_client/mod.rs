@@ -9,6 +9,7 @@ mod coordination;
 mod errors;
 mod health;
 mod mirrors;
+mod recreated;
 mod registration;
 mod settling;
 mod short_scans;

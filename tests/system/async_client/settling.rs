@@ -89,7 +89,11 @@ impl Shared {
             aside.write_all(&frame).expect("the node reads");
             raw::read_frame(&mut aside).expect("the node answers");
         }
-        self.attempts.lock().expect("no panic").push(Number { session: header.session, sequence: header.sequence });
+        self.attempts.lock().expect("no panic").push(Number {
+            cluster: client::ClusterId(0),
+            session: header.session,
+            sequence: header.sequence,
+        });
         refusal.is_none() && !loses_reply
     }
 }
@@ -146,7 +150,7 @@ fn a_write_whose_session_has_ended_is_unknown_and_never_sent_anew_c362() -> Resu
     outage.refuse(Some(Reason::SessionExpired));
     let error = wait(write).expect_err("the session has ended");
     assert_eq!((error.effect, error.reason), (Effect::Unknown, Reason::SessionExpired));
-    assert!(outage.attempts().into_iter().all(|number| More::Number(number) == error.more));
+    assert!(outage.attempts().into_iter().all(|sent| is_number_of(sent, &error)));
     assert_eq!(wait(connect(&cluster).get_json("sum"))?, Some(1));
     Ok(())
 }
@@ -275,7 +279,13 @@ fn calls_and_queries_leave_a_silent_node_c360() -> Result<(), Error> {
     })
     .expect("a client");
     wait_until(LONG, "a blocking call reaches the other node", || blocking.get(b"key").is_ok());
-    let number = Number { session: client::SessionId(1 << 40), sequence: client::Sequence(1) };
+    let number =
+        Number { cluster: client::ClusterId(0), session: client::SessionId(1 << 40), sequence: client::Sequence(1) };
     assert_eq!(wait(connect_with(&cluster, &endpoints, LONG).0.outcome(number))?, Fate::SessionExpired);
     Ok(())
+}
+
+/// Whether the error names the write that was sent under this number. A request does not name its cluster.
+fn is_number_of(sent: Number, error: &Error) -> bool {
+    matches!(error.more, More::Number(number) if number == Number { cluster: number.cluster, ..sent })
 }

@@ -343,8 +343,11 @@ fn client_of(globals: &Globals, endpoints: Vec<String>) -> Result<Client, Report
 }
 
 fn client_with(globals: &Globals, settings: Settings) -> Result<Client, Report> {
-    Client::with_access(settings, globals.access.load()?)
-        .map_err(|error| Report::local(format!("cannot create a socket: {error}"), Effect::None))
+    let mut client = Client::with_access(settings, globals.access.load()?)
+        .map_err(|error| Report::local(format!("cannot create a socket: {error}"), Effect::None))?;
+    // A command is one task. It must not carry on with the ids and revisions of one cluster in another.
+    client.pipeline().keep_data_in_one_cluster();
+    Ok(client)
 }
 
 fn settings_of(globals: &Globals, endpoints: Vec<String>) -> Settings {

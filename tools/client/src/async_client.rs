@@ -34,6 +34,7 @@ use crate::background::{unless, Background, ConnectionState};
 use crate::caller::{Call, Caller, Read};
 use crate::clock::uptime;
 use crate::driver::random;
+use crate::driver::Origin;
 use crate::error::Error;
 use crate::machine::EndpointId;
 use crate::pipeline::Settings;
@@ -190,7 +191,7 @@ impl AsyncClient {
         request: Request<'_>,
         call: Call,
         read: Read<T>,
-    ) -> Result<(T, EndpointId), Error> {
+    ) -> Result<(T, Origin), Error> {
         // A request for one node, such as a scan's next page, cannot outlast that node.
         if self.persists && call.only.is_none() {
             // The box keeps the futures of all other calls small.
@@ -205,11 +206,10 @@ impl AsyncClient {
         request: Request<'_>,
         call: Call,
         read: Read<T>,
-    ) -> Result<(T, EndpointId), Error> {
+    ) -> Result<(T, Origin), Error> {
         let background = self.background();
         let turn = background.turn(&request).await?;
-        let (value, origin) = background.submit(turn, self.cluster, request, call, read).await?;
-        Ok((value, origin.endpoint))
+        background.submit(turn, self.cluster, request, call, read).await
     }
 }
 
@@ -219,7 +219,7 @@ impl Caller for AsyncClient {
         request: Request<'_>,
         call: Call,
         read: Read<T>,
-    ) -> impl Future<Output = Result<(T, EndpointId), Error>> + Send {
+    ) -> impl Future<Output = Result<(T, Origin), Error>> + Send {
         self.call_with(request, call, read)
     }
 

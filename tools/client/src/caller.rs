@@ -9,11 +9,13 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use protocol::command::{Command, Operation};
-use protocol::reply::{Fate, Reply, ReplyBody, Status};
+use protocol::reply::{Fate, Reason, Reply, ReplyBody, Status};
 use protocol::request::{ReadMode, Request, ViewId};
 use protocol::transaction::Action;
+use protocol::ClusterId;
 
 use crate::client::{owned, written, Client, Entry, Written};
+use crate::driver::Origin;
 use crate::error::Error;
 use crate::machine::{EndpointId, Number, Token};
 use crate::pipeline::Submission;
@@ -25,13 +27,13 @@ const CLOSE_VIEW_TIMEOUT: Duration = Duration::from_millis(200);
 pub(crate) type Read<T> = fn(&Reply<'_>) -> T;
 
 pub(crate) trait Caller: Send {
-    /// Executes one request. Returns what `read` made of the reply, and the endpoint that answered.
+    /// Executes one request. Returns what `read` made of the reply, and the node that answered.
     fn ask<T: Send + 'static>(
         &mut self,
         request: Request<'_>,
         call: Call,
         read: Read<T>,
-    ) -> impl Future<Output = Result<(T, EndpointId), Error>> + Send;
+    ) -> impl Future<Output = Result<(T, Origin), Error>> + Send;
 
     /// Releases the view of an unfinished scan.
     fn close_view(&mut self, view: ViewId, holder: EndpointId);
@@ -47,6 +49,44 @@ pub(crate) struct Call {
     pub(crate) explain: bool,
     /// The number under which this write has failed with an unknown outcome before. Only the async client sets it.
     pub(crate) resumes: Option<Number>,
+    /// The cluster that has given the ids or revisions in the request, or 0 if it has none (C-365).
+    pub(crate) cluster: ClusterId,
+}
+
+/// The caller of a procedure that carries ids or revisions from one request to the next. All its requests go to the
+/// cluster that has answered the first.
+#[derive(Debug)]
+pub(crate) struct InOneCluster<C> {
+    caller: C,
+    pub(crate) cluster: ClusterId,
+}
+
+impl<C: Caller> InOneCluster<C> {
+    pub(crate) fn new(caller: C) -> Self {
+        Self { caller, cluster: ClusterId(0) }
+    }
+
+    /// Executes one request with the default options.
+    pub(crate) async fn call<T: Send + 'static>(&mut self, request: Request<'_>, read: Read<T>) -> Result<T, Error> {
+        Ok(self.ask(request, Call::default(), read).await?.0)
+    }
+}
+
+impl<C: Caller> Caller for InOneCluster<C> {
+    async fn ask<T: Send + 'static>(
+        &mut self,
+        request: Request<'_>,
+        call: Call,
+        read: Read<T>,
+    ) -> Result<(T, Origin), Error> {
+        let (value, origin) = self.caller.ask(request, Call { cluster: self.cluster, ..call }, read).await?;
+        self.cluster = origin.cluster;
+        Ok((value, origin))
+    }
+
+    fn close_view(&mut self, view: ViewId, holder: EndpointId) {
+        self.caller.close_view(view, holder);
+    }
 }
 
 impl Call {
@@ -61,7 +101,7 @@ impl Call {
     }
 
     pub(crate) fn submission(self, token: Token, request: Request<'_>) -> Submission<'_> {
-        let Self { read_mode, repeatable, only, timeout, explain, resumes: _ } = self;
+        let Self { read_mode, repeatable, only, timeout, explain, resumes: _, cluster: _ } = self;
         Submission { token, request, read_mode, repeatable, only, timeout, explain }
     }
 }
@@ -72,8 +112,8 @@ impl Caller for Client {
         request: Request<'_>,
         call: Call,
         read: Read<T>,
-    ) -> impl Future<Output = Result<(T, EndpointId), Error>> + Send {
-        ready(self.call(request, call, read).map(|value| (value, self.pipeline().last_answered())))
+    ) -> impl Future<Output = Result<(T, Origin), Error>> + Send {
+        ready(self.call(request, call, read).map(|value| (value, self.pipeline().last_origin())))
     }
 
     fn close_view(&mut self, view: ViewId, holder: EndpointId) {
@@ -87,7 +127,7 @@ impl<C: Caller> Caller for &mut C {
         request: Request<'_>,
         call: Call,
         read: Read<T>,
-    ) -> impl Future<Output = Result<(T, EndpointId), Error>> + Send {
+    ) -> impl Future<Output = Result<(T, Origin), Error>> + Send {
         C::ask(self, request, call, read)
     }
 
@@ -114,7 +154,7 @@ pub(crate) async fn get(caller: &mut impl Caller, key: &[u8]) -> Result<Option<E
 }
 
 /// Turns the error for a missing key into `None`.
-pub(crate) fn if_found<T>(answer: Result<(Option<T>, EndpointId), Error>) -> Result<Option<T>, Error> {
+pub(crate) fn if_found<T>(answer: Result<(Option<T>, Origin), Error>) -> Result<Option<T>, Error> {
     match answer {
         Ok((found, _)) => Ok(found),
         Err(error) if error.status == Status::NotFound => Ok(None),
@@ -123,8 +163,15 @@ pub(crate) fn if_found<T>(answer: Result<(Option<T>, EndpointId), Error>) -> Res
 }
 
 /// Queries the outcome of an earlier write.
-pub(crate) async fn outcome(caller: &mut impl Caller, Number { session, sequence }: Number) -> Result<Fate, Error> {
-    caller.ask(Request::Write(Command::QueryOutcome { session, sequence }), Call::default(), fate).await?.0
+pub(crate) async fn outcome(caller: &mut impl Caller, number: Number) -> Result<Fate, Error> {
+    let Number { cluster, session, sequence } = number;
+    let query = Request::Write(Command::QueryOutcome { session, sequence });
+    match caller.ask(query, Call { cluster, ..Call::default() }, fate).await {
+        Ok((fate, _)) => fate,
+        // The session has ended with its cluster.
+        Err(error) if error.reason == Reason::WrongCluster => Ok(Fate::SessionExpired),
+        Err(error) => Err(error),
+    }
 }
 
 pub(crate) fn fate(reply: &Reply<'_>) -> Result<Fate, Error> {

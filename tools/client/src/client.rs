@@ -15,6 +15,7 @@ use crate::access::Access;
 use crate::caller::{self, run, Call};
 use crate::error::Error;
 use crate::machine::{EndpointId, Number, Token};
+use crate::opened_leases::OpenedLeases;
 use crate::pipeline::{Completion, Pipeline, Settings, Submission};
 use crate::text::debug_with_text;
 
@@ -23,6 +24,7 @@ use crate::text::debug_with_text;
 pub struct Client {
     pipeline: Pipeline,
     last_token: u64,
+    pub(crate) opened_leases: OpenedLeases,
 }
 
 /// The result of a successful write.
@@ -86,7 +88,11 @@ impl Client {
 
     /// Like [`Client::new`], but with TLS or a login.
     pub fn with_access(settings: Settings, access: Access) -> std::io::Result<Self> {
-        Ok(Self { pipeline: Pipeline::with_access(settings, access)?, last_token: 0 })
+        Ok(Self {
+            pipeline: Pipeline::with_access(settings, access)?,
+            last_token: 0,
+            opened_leases: OpenedLeases::default(),
+        })
     }
 
     /// Returns the underlying pipeline.
@@ -285,7 +291,8 @@ impl Client {
     ) -> Result<T, Error> {
         self.last_token += 1;
         let token = Token(self.last_token);
-        self.pipeline.submit(call.submission(token, request));
+        let cluster = self.opened_leases.cluster_of(&request).unwrap_or(call.cluster);
+        self.pipeline.submit_to(cluster, call.submission(token, request));
         let mut end = None;
         while end.is_none() {
             let mut done = |completion: Completion<'_>| {

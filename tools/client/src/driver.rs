@@ -6,6 +6,8 @@
     reason = "the driver has the clock that the machine has not"
 )]
 
+mod clusters;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
 use std::io;
@@ -18,7 +20,7 @@ use protocol::command::Command;
 use protocol::frame;
 use protocol::reply::{Effect, NodeStatus, Reason, Reply, ReplyBody};
 use protocol::request::{ReadMode, Request, RequestHeader};
-use protocol::{ClusterId, RequestId, SessionId};
+use protocol::{ClusterId, RequestId};
 
 use crate::access::{Access, LOGIN_EXTRA_TIME};
 use crate::address::{check_address, host_of, socket_path};
@@ -27,12 +29,13 @@ use crate::error::{Cause, Error, More};
 use crate::limits::FRAME_BYTES_MAX;
 use crate::link::{Arrived, CloseReason, Link, Route};
 use crate::machine::{
-    self, Action, ConnectionId, EndpointId, Failure, Input, Kind, Machine, Number, OperationResult, Own, Pace, Span,
-    Time, Token,
+    self, Action, ConnectionId, EndpointId, Failure, Input, Kind, Machine, Number, OperationResult, Own, Pace,
+    SessionName, Span, Time, Token,
 };
 use crate::names::Names;
 use crate::pipeline::{Completion, Settings, Submission};
 use crate::reachability::{self, Reachability};
+use clusters::Scope;
 
 /// The connections and operations of one client.
 #[derive(Debug)]
@@ -49,8 +52,6 @@ pub(crate) struct Driver {
     started: Instant,
     /// The connection to each endpoint.
     links: BTreeMap<EndpointId, Link>,
-    /// The connections that the next flush closes.
-    outdated: Vec<ConnectionId>,
     /// The size of the replies that are read from one connection at a time. An owner that lowers it must call
     /// [`Self::read_on`] in each turn.
     pub(crate) read_bytes_max: u64,
@@ -64,6 +65,9 @@ pub(crate) struct Driver {
     pub(crate) cluster: ClusterId,
     /// Whether the configured endpoints must also belong to the cluster that answered first.
     pub(crate) stays_in_cluster: bool,
+    /// Whether all reads and writes must go to the cluster that has got the first of them, which is `data_cluster`.
+    pub(crate) keeps_data_in_one_cluster: bool,
+    data_cluster: Option<ClusterId>,
     operations: BTreeMap<Token, Operation>,
     /// Buffers of completed operations, kept for reuse.
     /// This is `None` unless the owner asks for such buffers.
@@ -76,7 +80,7 @@ pub(crate) struct Driver {
     last_refusal_message: String,
     /// The leader address that a node reported most recently.
     named_leader: String,
-    pub(crate) last_answered: EndpointId,
+    pub(crate) last_answered: Origin,
 }
 
 /// An operation that is ready for [`Driver::submit`]. Any thread can prepare it.
@@ -97,15 +101,14 @@ struct Operation {
     frame: Vec<u8>,
     read_mode: ReadMode,
     explain: bool,
-    /// The only cluster to which the operation may be sent, or 0 for any.
-    cluster: ClusterId,
+    scope: Scope,
 }
 
 /// The node from which a reply has come.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Origin {
     pub(crate) endpoint: EndpointId,
-    /// The node's cluster, or 0 if it had none when the connection was opened.
+    /// The node's cluster, or 0 if it is not known to have one.
     pub(crate) cluster: ClusterId,
 }
 
@@ -169,7 +172,9 @@ impl Encoded {
             Request::Write(Command::QueryOutcome { .. }) => Pace::Timed,
             _ => Pace::Usual,
         };
-        let operation = Operation { frame, read_mode, explain, cluster: ClusterId(0) };
+        let is_cluster_read = kind == Kind::Read && request != Request::Status && read_mode != ReadMode::Local;
+        let scope = if is_cluster_read || matches!(request, Request::Write(_)) { Scope::Data } else { Scope::Node };
+        let operation = Operation { frame, read_mode, explain, scope };
         Self { operation, kind, pace, resumes: None, only, timeout }
     }
 
@@ -180,7 +185,9 @@ impl Encoded {
 
     /// Keeps the operation from being sent to any other cluster. The id 0 allows all.
     pub(crate) fn bound_to(mut self, cluster: ClusterId) -> Self {
-        self.operation.cluster = cluster;
+        if cluster != ClusterId(0) {
+            self.operation.scope = Scope::Cluster(cluster);
+        }
         self
     }
 }
@@ -206,20 +213,21 @@ impl Driver {
             first_token,
             started: Instant::now(),
             links: BTreeMap::new(),
-            outdated: Vec::new(),
             read_bytes_max: u64::MAX,
             unread: BTreeSet::new(),
             reachability: Reachability::default(),
             names,
             cluster: ClusterId(0),
             stays_in_cluster: false,
+            keeps_data_in_one_cluster: false,
+            data_cluster: None,
             operations: BTreeMap::new(),
             spare: None,
             failed: Vec::new(),
             last_refusal: None,
             last_refusal_message: String::new(),
             named_leader: String::new(),
-            last_answered: EndpointId(0),
+            last_answered: Origin { endpoint: EndpointId(0), cluster: ClusterId(0) },
         }
     }
 
@@ -293,8 +301,7 @@ impl Driver {
             self.send_closing(closing);
         }
         // Closing a connection may queue retries on another one.
-        let outdated = |connection| (connection, CloseReason::Lost);
-        while let Some((connection, reason)) = self.outdated.pop().map(outdated).or_else(|| self.flush_until_broken()) {
+        while let Some((connection, reason)) = self.flush_until_broken() {
             // A node that refuses an oversized request closes the connection, and its reply is still there to be read.
             if self.links.get(&connection.endpoint).is_some_and(Link::is_open) {
                 count += self.take_arrived(connection.endpoint, registry, done);
@@ -467,15 +474,6 @@ impl Driver {
         self.keep(connection, link);
     }
 
-    /// Returns the cluster id that an endpoint must report, or 0 for any.
-    fn cluster_at(&self, endpoint: EndpointId) -> ClusterId {
-        if self.stays_in_cluster || self.machine.is_named_only(endpoint) {
-            self.cluster
-        } else {
-            ClusterId(0)
-        }
-    }
-
     fn keep(&mut self, connection: ConnectionId, link: io::Result<Link>) {
         match link {
             Ok(link) => {
@@ -507,15 +505,19 @@ impl Driver {
     /// Queues the closing of a session, and returns the connection that it is queued on.
     fn send_closing(
         &mut self,
-        (connection, request, session): (ConnectionId, RequestId, SessionId),
+        (connection, request, session): (ConnectionId, RequestId, SessionName),
     ) -> Option<&mut Link> {
-        let link = self.links.get_mut(&connection.endpoint)?;
-        let header = RequestHeader { request, session, ..RequestHeader::default() };
+        let link = self.links.get_mut(&connection.endpoint).filter(|link| link.reported == session.cluster)?;
+        let header = RequestHeader { request, session: session.id, ..RequestHeader::default() };
         link.push(request, |out| Request::Write(Command::CloseSession).encode(&header, out));
         Some(link)
     }
 
     fn send_own(&mut self, connection: ConnectionId, request: RequestId, own: Own, deadline_ms: u32) {
+        let kept = if let Own::KeepAlive(session) = own { Some(session) } else { None };
+        if !self.may_send(connection, request, Scope::Data, kept) {
+            return;
+        }
         let (command, session) = self.machine.own_request(own);
         let header = RequestHeader { request, deadline_ms, session, ..RequestHeader::default() };
         let link = self.links.get_mut(&connection.endpoint).expect("what is sent goes to an open connection");
@@ -530,13 +532,11 @@ impl Driver {
         number: Option<Number>,
         deadline_ms: u32,
     ) {
-        let operation = self.operations.get(&token).expect("what is sent was submitted");
-        let link = self.links.get_mut(&connection.endpoint).expect("what is sent goes to an open connection");
-        if ![ClusterId(0), link.reported].contains(&operation.cluster) {
-            // A node that had no cluster may have joined one since, which only a new connection can show.
-            self.outdated.extend((link.reported == ClusterId(0)).then_some(connection));
-            return self.machine.withhold(self.now(), connection, request);
+        if !self.may_send(connection, request, self.operations[&token].scope, number.map(Number::session_name)) {
+            return;
         }
+        let operation = &self.operations[&token];
+        let link = self.links.get_mut(&connection.endpoint).expect("what is sent goes to an open connection");
         let (frame, _) = frame::split(&operation.frame, FRAME_BYTES_MAX).expect("encoded here").expect("whole");
         let incoming = Request::decode(&frame).expect("encoded here");
         let Operation { read_mode, explain, .. } = *operation;
@@ -590,19 +590,21 @@ impl Driver {
                 self.unread.insert(endpoint);
                 break None;
             }
-            let cluster = link.reported;
+            let (cluster, cluster_query) = (link.reported, link.cluster_query);
             match link.next(FRAME_BYTES_MAX) {
                 Ok(Arrived::Nothing) => break None,
                 Ok(Arrived::LoggingIn) => self.machine.logging_in(connection, span(LOGIN_EXTRA_TIME)),
                 Ok(Arrived::Welcome(cluster)) => {
-                    if cluster != ClusterId(0) && !self.machine.is_named_only(endpoint) {
-                        self.cluster = cluster;
-                    }
+                    self.learn_cluster(endpoint, cluster);
                     self.reachability.connected(self.machine.address(endpoint));
                     self.links.insert(endpoint, link);
                     self.machine.step(now, Input::Connected(connection));
                     self.act(registry);
                     link = self.links.remove(&endpoint).expect("just put back");
+                }
+                Ok(Arrived::Reply(reply)) if cluster_query == Some(reply.header.request) => {
+                    let Some(cluster) = self.take_cluster(endpoint, &reply) else { break Some(CloseReason::Lost) };
+                    (link.reported, link.cluster_query) = (cluster, None);
                 }
                 Ok(Arrived::Reply(reply)) => count += self.take_reply(connection, cluster, reply, now, done),
                 Ok(Arrived::Events(_)) => break Some(CloseReason::Incompatible),
@@ -651,16 +653,17 @@ impl Driver {
                     ReplyBody::Session(terms) => Some(terms),
                     _ => None,
                 },
+                cluster,
             },
         );
         // Other actions stay queued, because they may use the connection that is being read.
         let Some((token, endpoint, attempts)) = self.machine.take_answered() else { return 0 };
-        self.last_answered = endpoint;
+        self.last_answered = Origin { endpoint, cluster };
         self.forget(token);
         let good = (header.status as u16) < 300;
         let result =
             if good { Ok(reply) } else { Err(self.beyond_socket(self.answer_error(&reply, endpoint, attempts))) };
-        done(Completion { token, result }, Origin { endpoint, cluster });
+        done(Completion { token, result }, self.last_answered);
         1
     }
 
@@ -756,8 +759,7 @@ impl Driver {
                 Some(denied) if failure.cause == Cause::Denied => error.denied(denied),
                 _ => error,
             };
-            let origin = Origin { endpoint: self.last_answered, cluster: self.cluster };
-            done(Completion { token, result: Err(self.beyond_socket(error)) }, origin);
+            done(Completion { token, result: Err(self.beyond_socket(error)) }, self.last_answered);
         }
         count
     }

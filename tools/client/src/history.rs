@@ -10,7 +10,7 @@ use protocol::timeline::Stamp;
 use protocol::watch::Happened;
 use protocol::Index;
 
-use crate::caller::{run, Call, Caller};
+use crate::caller::{run, Call, Caller, InOneCluster};
 use crate::client::{owned, Client, Entry};
 use crate::error::Error;
 use crate::scan::{key_after, scan_all, ScanOptions};
@@ -34,7 +34,7 @@ pub enum Version {
 /// An iterator over the versions of a key, newest first. Iteration stops after the first error.
 #[derive(Debug)]
 pub struct Versions<'a> {
-    client: &'a mut Client,
+    client: InOneCluster<&'a mut Client>,
     key: Vec<u8>,
     page: VecDeque<Version>,
     /// The revision at which the next page starts, or `None` after the last page.
@@ -88,7 +88,7 @@ impl Versions<'_> {
             Some(_) => Request::VersionsWithStamps { key, revision },
             None => Request::Versions { key, revision },
         };
-        let page = self.client.call(request, Call::default(), version_page);
+        let page = run(self.client.call(request, version_page));
         let is_unsupported = page.as_ref().is_err_and(|error| error.reason == Reason::Unsupported);
         if is_unsupported && self.stamps.take().is_some() {
             return self.fetch(revision);
@@ -128,7 +128,7 @@ impl Client {
     /// Lists the versions of a key that the history has, newest first. If one entry changed the key several times, only its last change is listed.
     pub fn versions(&mut self, key: &[u8]) -> Versions<'_> {
         Versions {
-            client: self,
+            client: InOneCluster::new(self),
             key: key.to_vec(),
             page: VecDeque::new(),
             resume: Some(Index(0)),

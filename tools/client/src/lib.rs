@@ -72,6 +72,7 @@ mod link;
 mod lock;
 pub mod machine;
 mod names;
+mod opened_leases;
 #[doc(hidden)]
 pub mod pem;
 mod pipeline;

@@ -35,3 +35,6 @@ pub(crate) const UNREAD_BYTES_MAX: usize = 1024 * 1024;
 pub(crate) const READ_BYTES_PER_TURN_MAX: u64 = 256 * 1024;
 /// The default size of a mirror.
 pub(crate) const MIRROR_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// The number of leases whose cluster a blocking client remembers.
+pub(crate) const OPENED_LEASES_MAX: usize = 65_536;

@@ -35,8 +35,10 @@ pub(crate) struct Link {
     others: Route,
     /// The cluster id that the node must report, or 0 for any. A node without a cluster is always accepted.
     cluster: ClusterId,
-    /// The cluster id that the node has reported in its HELLO, or 0.
+    /// The cluster id that the node has reported in its HELLO or since, or 0.
     pub(crate) reported: ClusterId,
+    /// The STATUS in flight that asks a node which had no cluster whether it has one now.
+    pub(crate) cluster_query: Option<RequestId>,
     stage: Stage,
     out: Outbox,
     input: Vec<u8>,
@@ -168,6 +170,7 @@ impl Link {
             others,
             cluster,
             reported: ClusterId(0),
+            cluster_query: None,
             stage: Stage::Hello,
             out,
             input: vec![0; READ_BYTES],

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use protocol::command::Command;
 use protocol::reply::{Effect, Reason, SessionTerms, Status};
-use protocol::{RequestId, Sequence, SessionId};
+use protocol::{ClusterId, RequestId, Sequence, SessionId};
 
 use crate::denial::Denial;
 use crate::error::Cause;
@@ -25,7 +25,7 @@ pub use contract::{
     Action, ConnectionId, EndpointId, Failure, Input, Kind, OperationResult, Own, Settings, Span, Time, Token,
 };
 use endpoints::{Endpoints, Link};
-pub use numbering::Number;
+pub use numbering::{Number, SessionName};
 use numbering::{Numbering, Spent, Trace};
 pub(crate) use operation::Pace;
 use operation::{doubled, Operation, Origin};
@@ -66,6 +66,7 @@ struct Answer<'a> {
     reason: Reason,
     leader: Option<&'a str>,
     session: Option<SessionTerms>,
+    cluster: ClusterId,
 }
 
 /// The initial delay before retrying an operation that was definitely refused. The delay doubles up to `RETRY_MAX`.
@@ -114,8 +115,8 @@ impl Machine {
             }
             Input::Connected(connection) => self.connected(connection),
             Input::Closed { connection, sent, incompatible } => self.closed(now, connection, sent, incompatible),
-            Input::Reply { connection, request, status, reason, effect: _, leader, session } => {
-                let answer = Answer { status, reason, leader, session };
+            Input::Reply { connection, request, status, reason, effect: _, leader, session, cluster } => {
+                let answer = Answer { status, reason, leader, session, cluster };
                 self.replied(now, connection, request, &answer);
             }
         }
@@ -200,15 +201,33 @@ impl Machine {
         self.endpoints.hand_over(connection.endpoint);
     }
 
-    /// Takes back an attempt that the driver has not sent, because the node is not of the operation's cluster.
-    pub(crate) fn withhold(&mut self, now: Time, connection: ConnectionId, request: RequestId) {
+    /// Takes back an attempt that the driver has not sent, because the node has no cluster or is not of the operation's.
+    pub(crate) fn withhold(&mut self, now: Time, connection: ConnectionId, request: RequestId, reason: Reason) {
         let Some(mut operation) = self.sent.remove(&request) else { return };
         operation.attempt = None;
         operation.attempts -= 1;
-        operation.reason = Reason::WrongCluster;
+        operation.reason = reason;
         operation.cause = Cause::Answered;
+        if operation.origin == Origin::Own(Own::OpenSession) {
+            self.record_session_reply(reason, connection.endpoint);
+        }
         self.avoid(now, connection.endpoint);
         self.retry_with_backoff(operation, now);
+    }
+
+    /// Takes back an attempt that the driver has not sent, because the node is of another cluster than the attempt's
+    /// session. The client gives that session up. A write that may have been executed can only wait for its own cluster,
+    /// and any other begins again in a new session.
+    pub(crate) fn leave_session(&mut self, now: Time, connection: ConnectionId, request: RequestId, name: SessionName) {
+        self.numbering.lose(name);
+        if self.sent.get(&request).is_some_and(|operation| operation.uncertain) {
+            return self.withhold(now, connection, request, Reason::WrongCluster);
+        }
+        let Some(operation) = self.sent.remove(&request) else { return };
+        if operation.number.is_some() {
+            self.session_lost(Operation { attempt: None, attempts: operation.attempts - 1, ..operation });
+        }
+        self.advance(now);
     }
 
     /// Prefers another endpoint if this one is preferred.
@@ -235,7 +254,7 @@ impl Machine {
         match own {
             Own::OpenSession if self.single.is_some() => (Command::OfferSession, SessionId(0)),
             Own::OpenSession => (Command::OpenSession, SessionId(0)),
-            Own::KeepAlive(session) => (Command::KeepAlive, session),
+            Own::KeepAlive(session) => (Command::KeepAlive, session.id),
         }
     }
 
@@ -244,24 +263,24 @@ impl Machine {
         self.waiting.len() + self.sent.len() + self.unnumbered.len()
     }
 
-    /// Gives up the session if it is no longer needed. Returns the connection, request id and session id for a `CloseSession` command.
+    /// Gives up the session if it is no longer needed. Returns the connection, request id and session for a `CloseSession` command.
     /// The command needs no retry, because an unused session expires anyway.
-    pub fn close_session(&mut self) -> Option<(ConnectionId, RequestId, SessionId)> {
-        let id = self.numbering.id().filter(|_| self.numbering.is_settled())?;
+    pub fn close_session(&mut self) -> Option<(ConnectionId, RequestId, SessionName)> {
+        let id = self.numbering.name().filter(|_| self.numbering.is_settled())?;
         let closing = self.closing_of(id)?;
         self.numbering.lose(id);
         Some(closing)
     }
 
     /// Like [`Self::close_session`], for a session that has been replaced. Its successor shows that a leader is known.
-    pub(crate) fn close_spent_session(&mut self) -> Option<(ConnectionId, RequestId, SessionId)> {
-        let id = self.spent.to_close.filter(|_| self.numbering.id().is_some())?;
+    pub(crate) fn close_spent_session(&mut self) -> Option<(ConnectionId, RequestId, SessionName)> {
+        let id = self.spent.to_close.filter(|_| self.numbering.name().is_some())?;
         let closing = self.closing_of(id)?;
         self.spent.to_close = None;
         Some(closing)
     }
 
-    fn closing_of(&mut self, session: SessionId) -> Option<(ConnectionId, RequestId, SessionId)> {
+    fn closing_of(&mut self, session: SessionName) -> Option<(ConnectionId, RequestId, SessionName)> {
         let endpoint = self.endpoints.preferred();
         if self.endpoints.link(endpoint) != Link::Open {
             return None;
@@ -441,7 +460,7 @@ impl Machine {
     /// restarts in a new session. Otherwise it fails with an unknown outcome.
     fn session_lost(&mut self, operation: Operation) {
         if let Some(number) = operation.number {
-            self.numbering.lose(number.session);
+            self.numbering.lose(number.session_name());
         }
         if operation.is_cancelled || operation.uncertain && !forgets() {
             self.fail(operation);
@@ -541,10 +560,10 @@ impl Machine {
         match (&answer.session, self.single.take()) {
             (Some(terms), Some(sequence)) if terms.id.is_single() => {
                 self.numbering = Numbering::Closed;
-                let number = Some(Number { session: terms.id, sequence });
+                let number = Some(Number { cluster: answer.cluster, session: terms.id, sequence });
                 self.waiting.extend(self.unnumbered.pop_front().map(|write| Operation { number, ..write }));
             }
-            (Some(terms), _) => self.numbering.open(now, terms),
+            (Some(terms), _) => self.numbering.open(now, answer.cluster, terms),
             // The node does not support single-write sessions: request an ordinary session.
             (None, Some(_)) if is_unknown => {
                 self.numbering = Numbering::Closed;

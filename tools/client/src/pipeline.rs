@@ -11,7 +11,7 @@ use protocol::ClusterId;
 
 use crate::access::Access;
 use crate::address::check_some_endpoint;
-use crate::driver::{deadline, Driver, Encoded};
+use crate::driver::{deadline, Driver, Encoded, Origin};
 use crate::error::Error;
 use crate::machine::{EndpointId, Token};
 use crate::names::{Names, NAMES};
@@ -134,9 +134,14 @@ impl Pipeline {
     ///
     /// Panics if an operation with the same token is in flight.
     pub fn submit(&mut self, submission: Submission<'_>) {
+        self.submit_to(ClusterId(0), submission);
+    }
+
+    /// Like [`Self::submit`], for an operation that only this cluster may get. The id 0 allows all.
+    pub(crate) fn submit_to(&mut self, cluster: ClusterId, submission: Submission<'_>) {
         match Encoded::measure(&submission.request) {
             Ok(_) => {
-                let encoded = Encoded::new(&submission, self.driver.spare_buffer());
+                let encoded = Encoded::new(&submission, self.driver.spare_buffer()).bound_to(cluster);
                 self.driver.submit(submission.token, encoded, self.poll.registry());
             }
             Err(error) => self.unsent.push((submission.token, error)),
@@ -189,6 +194,12 @@ impl Pipeline {
         self.driver.stays_in_cluster = true;
     }
 
+    /// Sends all reads and writes to the cluster that gets the first of them. If another cluster takes its place, they fail with
+    /// [`Reason::WrongCluster`](crate::Reason::WrongCluster). Use this if the operations are parts of one task.
+    pub fn keep_data_in_one_cluster(&mut self) {
+        self.driver.keeps_data_in_one_cluster = true;
+    }
+
     /// Returns the id of the cluster that has answered, or 0 before the first answer.
     pub fn cluster(&self) -> ClusterId {
         self.driver.cluster
@@ -216,6 +227,10 @@ impl Pipeline {
 
     /// Returns the endpoint whose reply was most recently returned to the caller.
     pub fn last_answered(&self) -> EndpointId {
+        self.driver.last_answered.endpoint
+    }
+
+    pub(crate) fn last_origin(&self) -> Origin {
         self.driver.last_answered
     }
 

@@ -6,8 +6,9 @@ use protocol::reply::{KeyExpiry, Reason, Reply, ReplyBody};
 use protocol::request::{self, ReadMode, Request, ViewId};
 use protocol::Index;
 
-use crate::caller::{run, Call, Caller};
+use crate::caller::{run, Call, Caller, InOneCluster};
 use crate::client::{owned, Client, Entry};
+use crate::driver::Origin;
 use crate::error::{Cause, Error};
 use crate::machine::EndpointId;
 use crate::text::debug_with_text;
@@ -55,7 +56,7 @@ pub struct Scan<'a> {
 /// The position of a scan or a count between its pages. Dropping it releases the node's view.
 #[derive(Debug)]
 pub(crate) struct Pager<C: Caller> {
-    caller: C,
+    caller: InOneCluster<C>,
     /// The scan's options, in which `from` is the first key of the next page.
     options: ScanOptions,
     /// The past revision to read, if any.
@@ -163,7 +164,7 @@ impl<C: Caller> Pager<C> {
     /// Begins a scan that any node may serve.
     pub(crate) fn new(caller: C, options: ScanOptions, at: Option<Index>) -> Self {
         Self {
-            caller,
+            caller: InOneCluster::new(caller),
             ends_at_limit: options.limit != 0,
             options,
             at,
@@ -188,10 +189,10 @@ impl<C: Caller> Pager<C> {
         }
         let had_view = self.view.take().is_some();
         self.has_ended = true;
-        let (mut page, endpoint) = answer.map_err(|error| if had_view { error.of_next_page() } else { error })?;
+        let (mut page, origin) = answer.map_err(|error| if had_view { error.of_next_page() } else { error })?;
         self.revision = Some(page.revision);
         self.view = page.view;
-        self.holder = page.view.map(|_| endpoint).or(self.holder);
+        self.holder = page.view.map(|_| origin.endpoint).or(self.holder);
         self.options.from = std::mem::take(&mut page.resume);
         self.received += page.items.len() as u64;
         let is_last = self.options.from.is_empty() && self.view.is_none();
@@ -225,7 +226,7 @@ impl<C: Caller> Pager<C> {
         Ok((items, self.revision.unwrap_or_default()))
     }
 
-    async fn fetch(&mut self) -> Result<(Page, EndpointId), Error> {
+    async fn fetch(&mut self) -> Result<(Page, Origin), Error> {
         let left = self.options.limit.saturating_sub(self.received);
         let scan = request::Scan {
             view: self.view,

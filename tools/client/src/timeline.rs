@@ -8,7 +8,7 @@ use protocol::request::Request;
 use protocol::timeline::{KeyState, RevisionAt, RevisionSummary, Span};
 use protocol::Index;
 
-use crate::caller::{run, Call, Caller, Read};
+use crate::caller::{run, Call, Caller, InOneCluster, Read};
 use crate::client::{owned, Client, Entry};
 use crate::error::Error;
 use crate::text::debug_with_text;
@@ -42,7 +42,7 @@ debug_with_text!(Difference { key as Text, before, after, latest });
 /// An iterator over the revisions of a span, newest first. Iteration stops after the first error.
 #[derive(Debug)]
 pub struct Revisions<'a> {
-    client: &'a mut Client,
+    client: InOneCluster<&'a mut Client>,
     /// The span of the next page, or `None` after the last page.
     next: Option<Span<'a>>,
     page: VecDeque<RevisionSummary>,
@@ -52,7 +52,7 @@ pub struct Revisions<'a> {
 /// first error.
 #[derive(Debug)]
 pub struct Differences<'a> {
-    client: &'a mut Client,
+    client: InOneCluster<&'a mut Client>,
     /// The span of the next page, or `None` after the last page.
     next: Option<Span<'a>>,
     page: VecDeque<Difference>,
@@ -75,13 +75,13 @@ impl Client {
 
     /// Lists the revisions of a span that have changed its range, as far as the history has them.
     pub fn revisions<'a>(&'a mut self, span: Span<'a>) -> Revisions<'a> {
-        Revisions { client: self, next: Some(span), page: VecDeque::new() }
+        Revisions { client: InOneCluster::new(self), next: Some(span), page: VecDeque::new() }
     }
 
     /// Lists the keys that a span has changed. Fails with [`Reason::Compacted`](crate::Reason::Compacted) as soon as
     /// the history no longer has the revision before the span.
     pub fn differences<'a>(&'a mut self, span: Span<'a>) -> Differences<'a> {
-        Differences { client: self, next: Some(span), page: VecDeque::new(), has_hidden: false }
+        Differences { client: InOneCluster::new(self), next: Some(span), page: VecDeque::new(), has_hidden: false }
     }
 }
 
@@ -90,7 +90,7 @@ impl Iterator for Revisions<'_> {
 
     fn next(&mut self) -> Option<Self::Item> {
         while self.page.is_empty() {
-            match run(next_revisions(self.client, self.next.take()?)) {
+            match run(next_revisions(&mut self.client, self.next.take()?)) {
                 Ok((page, next)) => {
                     self.page = page.into();
                     self.next = next;
@@ -110,7 +110,7 @@ impl<'a> Differences<'a> {
 
     fn fetch(&mut self, span: Span<'a>) -> Result<(), Error> {
         let DifferencePage { differences, skip, has_hidden } =
-            self.client.call(Request::Differences(span), Call::default(), difference_page)??;
+            run(self.client.call(Request::Differences(span), difference_page))??;
         self.next = (skip > 0).then_some(Span { skip, ..span });
         self.has_hidden |= has_hidden;
         self.page = differences.into();

@@ -10,7 +10,7 @@ use protocol::request::Request;
 use protocol::transaction::{Action, Condition, Results, Step, StepResult, Transaction, TransactionBuilder};
 use protocol::{Index, SessionId};
 
-use crate::caller::{if_found, run, Call, Caller, Read};
+use crate::caller::{if_found, run, Call, Caller, InOneCluster, Read};
 use crate::client::{owned, Client};
 use crate::error::Error;
 
@@ -94,18 +94,24 @@ impl Client {
     }
 
     fn open(&mut self, command: Command<'_>) -> Result<SessionTerms, Error> {
-        self.call(Request::Write(command), Call::repeatable(), terms)?
+        let (terms, origin) = run(self.ask(Request::Write(command), Call::repeatable(), terms))?;
+        let terms = terms?;
+        self.opened_leases.add(terms.id, origin.cluster);
+        Ok(terms)
     }
 
     /// Returns all leases, sorted by id. Leases that open, close or expire during the call may or may not be included.
     pub fn leases(&mut self) -> Result<Vec<OpenLease>, Error> {
         let mut all: Vec<OpenLease> = Vec::new();
+        let mut caller = InOneCluster::new(self);
         loop {
             let after = all.last().map_or(SessionId(0), |lease| lease.id);
-            let page = self.call(Request::Leases { after }, Call::default(), |reply| match &reply.body {
-                ReplyBody::Leases(page) if page.iter().all(|lease| lease.id > after) => Some(page.clone()),
+            let read: Read<_> = |reply| match &reply.body {
+                ReplyBody::Leases(page) => Some(page.clone()),
                 _ => None,
-            })?;
+            };
+            let page = run(caller.call(Request::Leases { after }, read))?;
+            let page = page.filter(|page| page.iter().all(|lease| lease.id > after));
             match page.ok_or_else(|| Error::unexpected("the reply is not a valid page of leases"))? {
                 page if page.is_empty() => return Ok(all),
                 page => all.extend(page),
@@ -115,12 +121,12 @@ impl Client {
 
     /// Renews a lease. Fails with [`Reason::SessionExpired`] if the lease no longer exists.
     pub fn keep_lease(&mut self, lease: SessionId) -> Result<(), Error> {
-        run(keep_lease(self, lease))
+        run(keep_lease(self, lease)).map_err(gone_with_its_cluster)
     }
 
     /// Closes a lease and removes its keys. Fails with [`Reason::SessionExpired`] if the lease no longer exists.
     pub fn close_lease(&mut self, lease: SessionId) -> Result<(), Error> {
-        run(close_lease(self, lease))
+        run(close_lease(self, lease)).map_err(gone_with_its_cluster)
     }
 }
 
@@ -130,6 +136,15 @@ impl Client {
     pub fn end_of(&mut self, key: &[u8]) -> Result<Option<KeyExpiry>, Error> {
         self.expiry_of(key)
     }
+}
+
+/// Reports a lease whose cluster was replaced like any other that no longer exists.
+fn gone_with_its_cluster(error: Error) -> Error {
+    if error.reason != Reason::WrongCluster {
+        return error;
+    }
+    let message = "another cluster has taken the place of the one that has opened the lease".to_owned();
+    Error { reason: Reason::SessionExpired, message, ..error }
 }
 
 /// Builds a transaction of a few `steps` that run if all `conditions` hold.

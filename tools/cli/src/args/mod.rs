@@ -685,12 +685,14 @@ pub enum DevVerb {
     },
 }
 
-/// Parses `SESSION/SEQUENCE`, such as "40/7".
+/// Parses `SESSION/SEQUENCE`, such as "40/7". The cluster's id may follow after an `@`.
 fn parse_number(text: &str) -> Result<Number, String> {
     let wrong = || format!("`{text}` is not SESSION/SEQUENCE, such as 40/7");
-    let (session, sequence) = text.split_once('/').ok_or_else(wrong)?;
+    let (number, cluster) = text.split_once('@').unwrap_or((text, "0"));
+    let cluster = protocol::ClusterId(u64::from_str_radix(cluster, 16).map_err(|_| wrong())?);
+    let (session, sequence) = number.split_once('/').ok_or_else(wrong)?;
     let part = |digits: &str| digits.parse().ok().filter(|number| *number > 0).ok_or_else(wrong);
-    Ok(Number { session: SessionId(part(session)?), sequence: Sequence(part(sequence)?) })
+    Ok(Number { cluster, session: SessionId(part(session)?), sequence: Sequence(part(sequence)?) })
 }
 
 fn parse_ttl(text: &str) -> Result<TtlArg, String> {

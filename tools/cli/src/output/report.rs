@@ -240,7 +240,8 @@ fn condition(error: &Error, subject: &str) -> String {
 
 fn hint(error: &Error) -> String {
     if let (Status::Unknown, More::Number(number)) = (error.status, error.more) {
-        return format!("`raftkv outcome {}/{}` shows whether the write was applied", number.session, number.sequence);
+        let client::Number { cluster, session, sequence } = number;
+        return format!("`raftkv outcome {session}/{sequence}@{:016x}` shows whether the write was applied", cluster.0);
     }
     if let (Status::NotExecuted, Reason::NotLeader, Some(leader)) = (error.status, error.reason, &error.leader) {
         return format!(
@@ -263,6 +264,7 @@ fn hint(error: &Error) -> String {
         (Status::Unknown, _) => {
             "read the key to see whether it was applied; an update can be repeated, but a repeated put may fail because the first one created the key"
         }
+        (_, Reason::WrongCluster) => "another cluster has taken the place of the one in which the command began",
         (_, Reason::Forming) => "`raftkv status` shows which nodes the cluster waits for",
         (_, Reason::NoLeader | Reason::NotLeader | Reason::LeaderChanged) => {
             "`raftkv status` shows which nodes are up; a leader needs a majority; try again"
@@ -361,11 +363,18 @@ mod tests {
 
     #[test]
     fn an_unknown_outcome_says_how_to_ask_about_it_c24() {
-        let number = client::Number { session: protocol::SessionId(40), sequence: protocol::Sequence(7) };
+        let number = client::Number {
+            cluster: protocol::ClusterId(0xab),
+            session: protocol::SessionId(40),
+            sequence: protocol::Sequence(7),
+        };
         let mut unknown = error(Status::Unknown, Reason::None, Effect::Unknown, Cause::Deadline);
         unknown.more = More::Number(number);
         let text = Report::of(&unknown, "hello").text();
-        assert!(text.ends_with("\nhint: `raftkv outcome 40/7` shows whether the write was applied"), "{text}");
+        assert!(
+            text.ends_with("\nhint: `raftkv outcome 40/7@00000000000000ab` shows whether the write was applied"),
+            "{text}"
+        );
     }
 
     #[test]

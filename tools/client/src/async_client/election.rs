@@ -5,6 +5,7 @@ use std::time::Duration;
 use protocol::{locks, Index};
 
 use super::{AsyncClient, AsyncLock, Items};
+use crate::caller::{Caller, InOneCluster};
 use crate::coordination::{contenders, POLL_INTERVAL};
 use crate::error::Error;
 use crate::text::debug_with_text;
@@ -70,7 +71,7 @@ impl AsyncElection {
 
     /// Returns the leader, or `None` if there is no candidate.
     pub async fn leader(&self) -> Result<Option<Leader>, Error> {
-        Ok(self.read().await?.0)
+        Ok(self.read(&mut self.client.clone()).await?.0)
     }
 
     /// Delivers the current leader, and then the new one after each change. `None` means that there is no candidate. Like
@@ -89,17 +90,21 @@ impl AsyncElection {
 
     async fn other_than(&self, known: Option<&Option<Leader>>) -> Result<Option<Leader>, Error> {
         loop {
-            let (leader, revision) = self.read().await?;
+            let mut caller = InOneCluster::new(self.client.clone());
+            let (leader, revision) = self.read(&mut caller).await?;
             if known != Some(&leader) {
                 return Ok(leader);
             }
             let (from, to) = locks::range(&self.name);
-            self.client.wait_for_change(WatchOptions::of_keys_after(from, to, revision)).await?;
+            self.client
+                .bound_to(caller.cluster)
+                .wait_for_change(WatchOptions::of_keys_after(from, to, revision))
+                .await?;
         }
     }
 
-    async fn read(&self) -> Result<(Option<Leader>, Index), Error> {
-        let (holder, revision) = contenders::holder(&mut self.client.clone(), &self.name).await?;
+    async fn read(&self, caller: &mut impl Caller) -> Result<(Option<Leader>, Index), Error> {
+        let (holder, revision) = contenders::holder(caller, &self.name).await?;
         Ok((holder.map(|item| Leader { value: item.entry.value, token: item.entry.create_revision }), revision))
     }
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use protocol::transaction::StepResult;
-use protocol::Index;
+use protocol::{ClusterId, Index};
 
 use super::{AsyncClient, AsyncTransaction};
 use crate::client::{owned, Entry};
@@ -36,17 +36,17 @@ impl AsyncClient {
     /// Reads up to 4,096 keys at one revision, with one request. Their values may have 1 MiB in all.
     pub async fn get_many(&self, keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Result<Entries, Error> {
         let keys = shared_keys(keys);
-        self.read_keys(&keys).await
+        Ok(self.read_keys(&keys).await?.0)
     }
 
-    pub(super) async fn read_keys(&self, keys: &[Arc<[u8]>]) -> Result<Entries, Error> {
-        let decision = keys.iter().fold(self.transaction(), AsyncTransaction::get).await?;
+    pub(super) async fn read_keys(&self, keys: &[Arc<[u8]>]) -> Result<(Entries, ClusterId), Error> {
+        let (decision, cluster) = keys.iter().fold(self.transaction(), AsyncTransaction::get).execute().await?;
         let results = decision.results().ok_or_else(|| Error::unexpected("a read has no results"))?;
         let found = keys.iter().zip(results).filter_map(|(key, result)| match result {
             StepResult::Found { versioned, .. } => Some((Arc::clone(key), Arc::new(owned(&versioned)))),
             _ => None,
         });
-        Ok(Entries { keys: Arc::new(found.collect()), revision: decision.revision })
+        Ok((Entries { keys: Arc::new(found.collect()), revision: decision.revision }, cluster))
     }
 }
 

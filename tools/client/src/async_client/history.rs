@@ -7,6 +7,7 @@ use protocol::timeline::{RevisionAt, RevisionSummary, Span};
 use protocol::Index;
 
 use super::{AsyncClient, Items};
+use crate::caller::InOneCluster;
 use crate::client::Entry;
 use crate::error::Error;
 use crate::history::{get_at, history_status, version_page, Version};
@@ -14,7 +15,6 @@ use crate::timeline::{difference_page, next_revisions, revision_at, Difference};
 
 /// The [`Span`] of a stream's next page, with its own copy of the bounds.
 struct OwnedSpan {
-    client: AsyncClient,
     from: Vec<u8>,
     to: Vec<u8>,
     after: Index,
@@ -32,26 +32,29 @@ impl AsyncClient {
 
     /// Lists the versions of a key that the history has, newest first.
     pub fn versions(&self, key: impl AsRef<[u8]>) -> Items<Version> {
-        Items::new((self.clone(), key.as_ref().to_vec(), Index(0)), |(client, key, revision)| async move {
-            let page = client.call(Request::Versions { key: &key, revision }, version_page).await??;
-            Ok((page.versions, page.resume.map(|resume| (client, key, resume))))
-        })
+        Items::new(
+            (InOneCluster::new(self.clone()), key.as_ref().to_vec(), Index(0)),
+            |(mut client, key, revision)| async move {
+                let page = client.call(Request::Versions { key: &key, revision }, version_page).await??;
+                Ok((page.versions, page.resume.map(|resume| (client, key, resume))))
+            },
+        )
     }
 
     /// Lists the revisions of a span that have changed its range, newest first.
     pub fn revisions(&self, span: Span<'_>) -> Items<RevisionSummary> {
-        Items::new(OwnedSpan::new(self, span), |owned| async move {
-            let (page, next) = next_revisions(&mut owned.client.clone(), owned.span()).await?;
+        Items::new((InOneCluster::new(self.clone()), OwnedSpan::new(span)), |(mut client, owned)| async move {
+            let (page, next) = next_revisions(&mut client, owned.span()).await?;
             let next = next.map(|next| (next.up_to, next.skip));
-            Ok((page, next.map(|(up_to, skip)| OwnedSpan { up_to, skip, ..owned })))
+            Ok((page, next.map(|(up_to, skip)| (client, OwnedSpan { up_to, skip, ..owned }))))
         })
     }
 
     /// Lists the keys that a span has changed and that the user may read, in the order of their first changes.
     pub fn differences(&self, span: Span<'_>) -> Items<Difference> {
-        Items::new(OwnedSpan::new(self, span), |owned| async move {
-            let page = owned.client.call(Request::Differences(owned.span()), difference_page).await??;
-            Ok((page.differences, (page.skip > 0).then_some(OwnedSpan { skip: page.skip, ..owned })))
+        Items::new((InOneCluster::new(self.clone()), OwnedSpan::new(span)), |(mut client, owned)| async move {
+            let page = client.call(Request::Differences(owned.span()), difference_page).await??;
+            Ok((page.differences, (page.skip > 0).then_some((client, OwnedSpan { skip: page.skip, ..owned }))))
         })
     }
 
@@ -72,8 +75,8 @@ impl AsyncClient {
 }
 
 impl OwnedSpan {
-    fn new(client: &AsyncClient, Span { from, to, after, up_to, skip }: Span<'_>) -> Self {
-        Self { client: client.clone(), from: from.to_vec(), to: to.to_vec(), after, up_to, skip }
+    fn new(Span { from, to, after, up_to, skip }: Span<'_>) -> Self {
+        Self { from: from.to_vec(), to: to.to_vec(), after, up_to, skip }
     }
 
     fn span(&self) -> Span<'_> {

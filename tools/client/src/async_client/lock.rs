@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::{locks, Index};
+use protocol::{locks, ClusterId, Index};
 
 use super::leased_key::LeasedKey;
 use super::{AsyncClient, AsyncLease};
@@ -144,6 +144,11 @@ impl AsyncLock {
     /// The lease that owns the lock's key. Keys that are attached to it go away with a dead holder too.
     pub fn lease(&self) -> &AsyncLease {
         self.key.lease()
+    }
+
+    /// The cluster in which the token has a meaning.
+    pub(super) fn cluster(&self) -> ClusterId {
+        self.lease().client().cluster
     }
 
     /// Returns whether the lock is still held: the lease is alive ([`AsyncLease::is_alive`]) and no removal of the key has

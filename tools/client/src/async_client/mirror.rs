@@ -93,7 +93,7 @@ impl AsyncClient {
         let state = Arc::<Observed<State>>::default();
         let follower = Follower {
             state: Arc::clone(&state),
-            subscription: self.background().subscribe(options, Reader::Client),
+            subscription: self.background().subscribe(options, self.cluster, Reader::Client),
             staging: Staging::default(),
             prefix: prefix.clone(),
             bytes_max,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use protocol::command::Operation;
 use protocol::transaction::{Action, Step, Ttl};
-use protocol::Index;
+use protocol::{ClusterId, Index};
 
 use super::entries::shared_keys;
 use super::keys::after;
@@ -44,7 +44,7 @@ pub struct Draft {
     read: Entries,
     writes: BTreeMap<Vec<u8>, Write>,
     /// The keys and the tokens of the locks that must be held at the commit.
-    locks: Vec<(Vec<u8>, Index)>,
+    locks: Vec<(Vec<u8>, Index, ClusterId)>,
 }
 
 /// The sum of a closure's writes of one key.
@@ -79,16 +79,22 @@ impl AsyncClient {
             let mut turn = self.shared.turns.join(&named, &contended);
             turn.wait(self.background()).await;
             let began = uptime();
-            let mut draft = Draft::new(&named, self.read_keys(&named).await?);
+            let (read, cluster) = self.read_keys(&named).await?;
+            let mut draft = Draft::new(&named, read);
             let result = change(&mut draft)?;
+            if draft.locks.iter().any(|(_, _, of_lock)| ![ClusterId(0), cluster].contains(of_lock)) {
+                return Err(lock_lost().into());
+            }
+            // The revisions that were read mean nothing in another cluster.
+            let client = self.bound_to(cluster);
             turn.record_writes(|key| draft.writes.contains_key(key));
             // A closure that writes nothing has seen one revision, which needs no confirmation.
-            if draft.writes.is_empty() || draft.commit(self.transaction()).await?.held {
+            if draft.writes.is_empty() || draft.commit(client.transaction()).await?.held {
                 return Ok(result);
             }
             drop(turn);
             // A lock never returns to its holder, so a later read shows whether another round is of any use.
-            if !draft.locks.is_empty() && !draft.fence(self.transaction()).await?.held {
+            if !draft.locks.is_empty() && !draft.fence(client.transaction()).await?.held {
                 return Err(lock_lost().into());
             }
             let round = uptime() - began;
@@ -146,7 +152,7 @@ impl Draft {
     /// Commits the writes only if the lock or the leadership has not passed to another holder. Otherwise `modify` fails
     /// with [`Reason::SessionExpired`](crate::Reason::SessionExpired), and nothing is written.
     pub fn if_held(&mut self, lock: &AsyncLock) {
-        self.locks.push((lock.key().to_vec(), lock.token()));
+        self.locks.push((lock.key().to_vec(), lock.token(), lock.cluster()));
     }
 
     fn new(named: &Arc<[Arc<[u8]>]>, read: Entries) -> Self {
@@ -154,7 +160,7 @@ impl Draft {
     }
 
     fn fence(&self, transaction: AsyncTransaction) -> AsyncTransaction {
-        self.locks.iter().fold(transaction, |transaction, (key, token)| transaction.condition(is_held(key, *token)))
+        self.locks.iter().fold(transaction, |transaction, (key, token, _)| transaction.condition(is_held(key, *token)))
     }
 
     fn commit(&self, transaction: AsyncTransaction) -> AsyncTransaction {

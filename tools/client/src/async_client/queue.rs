@@ -139,7 +139,8 @@ impl AsyncQueue {
                     Round::Outrun => {}
                     Round::Idle(revision, next_due) => {
                         let until = next_due.map_or(end, |due| due.min(end));
-                        let change = self.client.wait_for_change(self.name.changes_after(revision));
+                        let client = self.client.bound_to(lease.client().cluster);
+                        let change = client.wait_for_change(self.name.changes_after(revision));
                         let changed = unless(self.client.background().sleep_until(until), change).await.transpose()?;
                         if changed.is_none() && uptime() >= end {
                             return Ok(None);

@@ -137,7 +137,7 @@ impl Registrar {
         let mut backoff = Backoff::new();
         loop {
             let revision = self.acquire(lease).await?;
-            self.changed_after(revision).await?;
+            self.changed_after(lease, revision).await?;
             // Another program may remove the key each time that it appears.
             backoff.pause(&self.client).await;
         }
@@ -155,7 +155,7 @@ impl Registrar {
                     if !std::mem::replace(&mut is_reported, true) {
                         log::warn!("the key {} exists, so its registration waits until it is gone", Text(&self.key));
                     }
-                    self.changed_after(read.revision).await?;
+                    self.changed_after(lease, read.revision).await?;
                 }
                 _ => {
                     let creation = client.transaction().if_missing(&self.key);
@@ -168,8 +168,8 @@ impl Registrar {
         }
     }
 
-    async fn changed_after(&self, revision: Index) -> Result<(), Error> {
+    async fn changed_after(&self, lease: &AsyncLease, revision: Index) -> Result<(), Error> {
         let options = WatchOptions::of_keys_after(self.key.clone(), key_after(&self.key), revision);
-        self.client.wait_for_change(options).await
+        lease.client().wait_for_change(options).await
     }
 }

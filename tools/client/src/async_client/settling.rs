@@ -10,8 +10,9 @@ use super::AsyncClient;
 use crate::caller::{self, Call, Read};
 use crate::clock::uptime;
 use crate::coordination::{OUTAGE_PAUSE_MAX, POLL_INTERVAL};
+use crate::driver::Origin;
 use crate::error::{Cause, Error, More};
-use crate::machine::{EndpointId, Number};
+use crate::machine::Number;
 
 /// The pauses between the rounds of a retry. Some errors come back at once, as from a frozen cluster. A round that has
 /// waited for its timeout needs no pause.
@@ -92,7 +93,7 @@ impl AsyncClient {
         request: Request<'_>,
         mut call: Call,
         read: Read<T>,
-    ) -> Result<(T, EndpointId), Error> {
+    ) -> Result<(T, Origin), Error> {
         let background = self.background();
         let mut backoff = Backoff::new();
         // The last error of a write that may have been executed. A round that was not sent does not replace it.
@@ -108,7 +109,7 @@ impl AsyncClient {
                 Err(error) => return Err(unknown.unwrap_or(error)),
             };
             let error = match background.submit(turn, self.cluster, request, call, read).await {
-                Ok((value, origin)) => return Ok((value, origin.endpoint)),
+                Ok(answer) => return Ok(answer),
                 Err(error) => error,
             };
             match (error.effect, error.more) {
@@ -135,7 +136,7 @@ impl AsyncClient {
 
     /// Queries the outcome of an uncertain write if a node has refused its last attempt for another reason than an
     /// outage. Such a refusal says nothing about the earlier attempts, and every further one may get it too.
-    async fn fate_if_refused(&self, error: &Error, Number { session, sequence }: Number) -> Option<Fate> {
+    async fn fate_if_refused(&self, error: &Error, Number { cluster, session, sequence }: Number) -> Option<Fate> {
         let is_outage = matches!(
             error.reason,
             Reason::NotLeader | Reason::NoLeader | Reason::LeaderChanged | Reason::Deadline | Reason::Frozen
@@ -144,7 +145,7 @@ impl AsyncClient {
             return None;
         }
         let query = Request::Write(Command::QueryOutcome { session, sequence });
-        let (fate, _) = self.call_once(query, Call::default(), caller::fate).await.ok()?;
+        let (fate, _) = self.call_once(query, Call { cluster, ..Call::default() }, caller::fate).await.ok()?;
         fate.ok()
     }
 }

@@ -6,9 +6,10 @@ use std::pin::Pin;
 use protocol::command::{Command, Operation};
 use protocol::request::Request;
 use protocol::transaction::{CompareTarget, Comparison, Condition, Step, Transaction, TransactionBuilder, STEPS_MAX};
-use protocol::Index;
+use protocol::{ClusterId, Index};
 
 use super::{AsyncClient, AsyncLock};
+use crate::caller::Call;
 use crate::coordination::keys::is_held;
 use crate::error::Error;
 use crate::transaction::{decision, Decision};
@@ -78,7 +79,7 @@ impl AsyncTransaction {
 
     /// Requires that the lock or the leadership has not passed to another holder.
     pub fn if_held(self, lock: &AsyncLock) -> Self {
-        self.condition(is_held(lock.key(), lock.token()))
+        Self { client: self.client.bound_to(lock.cluster()), ..self }.condition(is_held(lock.key(), lock.token()))
     }
 
     /// Adds any condition.
@@ -128,6 +129,19 @@ impl AsyncTransaction {
         Self { is_otherwise: true, ..self }
     }
 
+    /// Returns the result, and the cluster that has given it.
+    pub(super) async fn execute(mut self) -> Result<(Decision, ClusterId), Error> {
+        let client = self.client.clone();
+        let transaction = self.built()?;
+        let request = match transaction.writes() {
+            true => Request::Write(Command::Transaction(transaction)),
+            false => Request::ReadTransaction(transaction),
+        };
+        let answer = client.call_with(request, Call::default(), decision).await;
+        let (decision, origin) = answer.map_err(|error| error.about_step_of(transaction))?;
+        Ok((decision?, origin.cluster))
+    }
+
     pub(super) fn built(&mut self) -> Result<Transaction<'_>, Error> {
         if !self.is_valid {
             return Err(Error::invalid(format!(
@@ -143,15 +157,7 @@ impl IntoFuture for AsyncTransaction {
     type Output = Result<Decision, Error>;
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
-    fn into_future(mut self) -> Self::IntoFuture {
-        Box::pin(async move {
-            let client = self.client.clone();
-            let transaction = self.built()?;
-            let request = match transaction.writes() {
-                true => Request::Write(Command::Transaction(transaction)),
-                false => Request::ReadTransaction(transaction),
-            };
-            client.call(request, decision).await.map_err(|error| error.about_step_of(transaction))?
-        })
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async move { Ok(self.execute().await?.0) })
     }
 }

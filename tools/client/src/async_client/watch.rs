@@ -135,7 +135,8 @@ impl AsyncWatch {
     }
 
     fn subscription(&mut self) -> &Subscription {
-        self.subscription.get_or_insert_with(|| self.client.background().subscribe(self.options.clone(), self.reader))
+        let Self { subscription, client, options, reader } = self;
+        subscription.get_or_insert_with(|| client.background().subscribe(options.clone(), client.cluster, *reader))
     }
 }
 

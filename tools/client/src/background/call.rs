@@ -102,7 +102,7 @@ impl Background {
         Ok(Turn { class, bytes })
     }
 
-    /// Sends a request to a node of `cluster`, or of any cluster if that is 0.
+    /// Sends a request to a node of `cluster`, or of the call's own cluster if it has one. The id 0 allows all.
     pub(crate) fn submit<T: Send + 'static>(
         &self,
         turn: Turn,
@@ -113,6 +113,7 @@ impl Background {
     ) -> Pending<T> {
         let (pending, responder) = self.slot(read, Some(turn));
         let encoded = Encoded::new(&call.submission(Token(0), request), Vec::with_capacity(turn.bytes));
+        let cluster = if call.cluster == ClusterId(0) { cluster } else { call.cluster };
         let encoded = encoded.bound_to(cluster).resuming(call.resumes);
         self.inbox.send(Message::Call(Submitted { encoded, node: None, responder }));
         pending

@@ -183,7 +183,7 @@ impl EventLoop {
         responder.is_submitted = !is_cancelled;
         let token = Token(self.calls.responders.insert(responder) as u64);
         if is_cancelled {
-            let origin = Origin { endpoint: driver.last_answered, cluster: driver.cluster };
+            let origin = driver.last_answered;
             self.calls.complete(lane, Completion { token, result: Err(cancelled()) }, origin);
         } else {
             driver.submit(token, encoded, self.poll.registry());

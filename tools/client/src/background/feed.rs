@@ -6,13 +6,14 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
 use protocol::reply::Effect;
+use protocol::ClusterId;
 
 use super::inbox::{Inbox, Message};
 use super::watches::{Command, WatchId};
 use super::{lock, stopped, Background};
 use crate::error::Error;
 use crate::limits::{UNREAD_BYTES_MAX, WATCH_BOUNDS_BYTES_MAX};
-use crate::watch::{Event, WatchOptions};
+use crate::watch::{Cursor, Event, WatchOptions};
 
 /// The task's end of a watch. Dropping it ends the watch.
 pub(crate) struct Subscription {
@@ -53,7 +54,7 @@ struct Unread {
 }
 
 impl Background {
-    pub(crate) fn subscribe(&self, options: WatchOptions, reader: Reader) -> Subscription {
+    pub(crate) fn subscribe(&self, options: WatchOptions, cluster: ClusterId, reader: Reader) -> Subscription {
         static LAST_ID: AtomicU64 = AtomicU64::new(0);
         let id = WatchId(LAST_ID.fetch_add(1, Ordering::Relaxed));
         let unread = Arc::new(Mutex::new(Unread { wants_unreached: reader == Reader::Program, ..Unread::default() }));
@@ -62,7 +63,7 @@ impl Background {
         if options.from.len() + options.to.len() > WATCH_BOUNDS_BYTES_MAX {
             feed.fail(Error::invalid("the key, prefix or range of the watch is longer than any key"));
         } else {
-            self.inbox.send(Message::Watch(Command::Start(id, options, feed)));
+            self.inbox.send(Message::Watch(Command::Start(id, Cursor::in_cluster(options, cluster), feed)));
         }
         Subscription { id, unread, inbox: Arc::clone(&self.inbox) }
     }

@@ -26,7 +26,7 @@ use crate::error::Error;
 use crate::limits::{FRAME_BYTES_MAX, READ_BYTES_PER_TURN_MAX};
 use crate::link::{Arrived, Link};
 use crate::reachability;
-use crate::watch::{reconnect_pause, Cursor, Event, WatchOptions, SILENCE};
+use crate::watch::{reconnect_pause, Cursor, Event, SILENCE};
 use connection::{Connection, Sharing};
 use dialer::{Dialer, Dialled};
 
@@ -37,7 +37,7 @@ const REFUSALS_MAX: u32 = 20;
 pub(super) struct WatchId(pub(super) u64);
 
 pub(super) enum Command {
-    Start(WatchId, WatchOptions, Feed),
+    Start(WatchId, Cursor, Feed),
     /// The task has read enough of a full watch.
     Resume(WatchId),
     Stop(WatchId),
@@ -105,8 +105,7 @@ impl Watches {
     pub(super) fn take_command(&mut self, command: Command) {
         match command {
             Command::Start(.., feed) if self.is_closed => feed.fail(closed()),
-            Command::Start(id, options, feed) => {
-                let cursor = Cursor::new(options);
+            Command::Start(id, cursor, feed) => {
                 let place = Place::Paused;
                 let watch = Watch {
                     cursor,

@@ -1,9 +1,9 @@
 //! The interface of the state machine: its inputs, its actions and the results of operations.
 
 use protocol::reply::{Effect, Reason, SessionTerms, Status};
-use protocol::{RequestId, SessionId};
+use protocol::{ClusterId, RequestId};
 
-use super::numbering::Number;
+use super::numbering::{Number, SessionName};
 use crate::error::Cause;
 
 /// An instant on the caller's monotonic clock, in nanoseconds since any fixed point.
@@ -106,6 +106,8 @@ pub enum Input<'a> {
         leader: Option<&'a str>,
         /// The session that was opened.
         session: Option<SessionTerms>,
+        /// The cluster that the connection's HELLO_REPLY has named.
+        cluster: ClusterId,
     },
 }
 
@@ -155,7 +157,7 @@ pub enum Own {
     /// Opens a session.
     OpenSession,
     /// Renews the session so that it does not expire.
-    KeepAlive(SessionId),
+    KeepAlive(SessionName),
 }
 
 /// The result of an operation.

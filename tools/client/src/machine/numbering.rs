@@ -12,7 +12,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use protocol::reply::{SessionTerms, Status};
-use protocol::{Sequence, SessionId};
+use protocol::{ClusterId, Sequence, SessionId};
 
 use super::{Span, Time};
 use crate::limits::SESSIONS_MAX;
@@ -20,10 +20,28 @@ use crate::limits::SESSIONS_MAX;
 /// The session and sequence number that identify a write across all its retries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Number {
+    /// The cluster that has opened the session, or 0 if it is not known. Another cluster may give the same id to another
+    /// client.
+    pub cluster: ClusterId,
     /// The session.
     pub session: SessionId,
     /// The write's sequence number within the session.
     pub sequence: Sequence,
+}
+
+/// The id of a session, with the cluster in which it has a meaning.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SessionName {
+    /// The cluster that has opened the session, or 0 if it is not known.
+    pub cluster: ClusterId,
+    /// The session's id in that cluster.
+    pub id: SessionId,
+}
+
+impl Number {
+    pub(crate) fn session_name(self) -> SessionName {
+        SessionName { cluster: self.cluster, id: self.session }
+    }
 }
 
 /// The state of the client's session.
@@ -40,7 +58,7 @@ pub(super) enum Numbering {
 
 #[derive(Debug)]
 pub(super) struct Session {
-    id: SessionId,
+    name: SessionName,
     ttl: Span,
     window: u64,
     /// The lowest sequence number whose write has not completed.
@@ -60,7 +78,7 @@ pub(super) struct Spent {
     /// Those with an unknown outcome, each with the time at which it expires.
     unsettled: Vec<(Session, Time)>,
     /// The last one without an unknown outcome, until it is closed.
-    pub(super) to_close: Option<SessionId>,
+    pub(super) to_close: Option<SessionName>,
 }
 
 /// What the end of a write shows about its session.
@@ -74,9 +92,9 @@ pub(super) enum Trace {
 }
 
 impl Numbering {
-    pub(super) fn open(&mut self, now: Time, terms: &SessionTerms) {
+    pub(super) fn open(&mut self, now: Time, cluster: ClusterId, terms: &SessionTerms) {
         *self = Self::Open(Session {
-            id: terms.id,
+            name: SessionName { cluster, id: terms.id },
             ttl: Span(terms.ttl_ms.saturating_mul(1_000_000)),
             window: u64::from(terms.window.max(1)),
             first: 1,
@@ -105,28 +123,28 @@ impl Numbering {
         }
         session.ended.push_back(false);
         session.last_use = now;
-        Some(Number { session: session.id, sequence })
+        Some(Number { cluster: session.name.cluster, session: session.name.id, sequence })
     }
 
     /// Records that the write with this number has completed. If its outcome is unknown, it may be resumed and end
     /// again.
     pub(super) fn ended(&mut self, number: Number, trace: Trace, spent: &mut Spent) {
         match self {
-            Self::Open(session) if session.id == number.session => session.end(number.sequence.0, trace),
+            Self::Open(session) if session.name == number.session_name() => session.end(number.sequence.0, trace),
             _ => spent.ended(number, trace),
         }
     }
 
-    /// Discards the session if it has this id, because the session has expired or is being closed.
-    pub(super) fn lose(&mut self, id: SessionId) {
-        if self.id() == Some(id) {
+    /// Discards the session if it has this name, because it has expired, belongs to another cluster, or is being closed.
+    pub(super) fn lose(&mut self, name: SessionName) {
+        if self.name() == Some(name) {
             *self = Self::Closed;
         }
     }
 
-    pub(super) fn id(&self) -> Option<SessionId> {
+    pub(super) fn name(&self) -> Option<SessionName> {
         match self {
-            Self::Open(session) => Some(session.id),
+            Self::Open(session) => Some(session.name),
             Self::Off | Self::Closed | Self::Opening => None,
         }
     }
@@ -144,14 +162,14 @@ impl Numbering {
         }
     }
 
-    /// Returns the session's id if a keep-alive is due, and records the keep-alive as a use.
-    pub(super) fn keep(&mut self, now: Time) -> Option<SessionId> {
+    /// Returns the session's name if a keep-alive is due, and records the keep-alive as a use.
+    pub(super) fn keep(&mut self, now: Time) -> Option<SessionName> {
         if self.next_use().is_none_or(|due| now < due) {
             return None;
         }
         let Self::Open(session) = self else { return None };
         session.last_use = now;
-        Some(session.id)
+        Some(session.name)
     }
 }
 
@@ -194,7 +212,7 @@ impl Spent {
 
     fn add(&mut self, now: Time, session: Session) {
         if session.unknown.is_empty() {
-            self.to_close = Some(session.id);
+            self.to_close = Some(session.name);
         } else {
             let expiry = now.plus(session.ttl);
             self.unsettled.push((session, expiry));
@@ -203,13 +221,14 @@ impl Spent {
 
     /// Records the end of a resumed write. A query frees no session, because its caller may want to ask again.
     fn ended(&mut self, number: Number, trace: Trace) {
-        let Some(position) = self.unsettled.iter().position(|(session, _)| session.id == number.session) else {
+        let Some(position) = self.unsettled.iter().position(|(session, _)| session.name == number.session_name())
+        else {
             return;
         };
         let (session, _) = &mut self.unsettled[position];
         session.end(number.sequence.0, trace);
         if session.unknown.is_empty() {
-            self.to_close = Some(number.session);
+            self.to_close = Some(session.name);
             self.unsettled.swap_remove(position);
         }
     }

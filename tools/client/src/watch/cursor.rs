@@ -33,7 +33,12 @@ pub(crate) struct Cursor {
 
 impl Cursor {
     pub(crate) fn new(options: WatchOptions) -> Self {
-        Self { options, position: None, received: 0, repeated: 0, cluster: ClusterId(0) }
+        Self::in_cluster(options, ClusterId(0))
+    }
+
+    /// Like [`Self::new`], for a start revision that belongs to `cluster`.
+    pub(crate) fn in_cluster(options: WatchOptions, cluster: ClusterId) -> Self {
+        Self { options, position: None, received: 0, repeated: 0, cluster }
     }
 
     pub(crate) fn position(&self) -> Option<Index> {

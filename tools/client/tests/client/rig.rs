@@ -87,7 +87,16 @@ impl Rig {
     ) -> Vec<Action> {
         let Sent { connection, request, .. } = sent;
         let effect = if status == Status::Unknown { Effect::Unknown } else { Effect::None };
-        self.step(Input::Reply { connection, request, status, reason, effect, leader, session })
+        self.step(Input::Reply {
+            connection,
+            request,
+            status,
+            reason,
+            effect,
+            leader,
+            session,
+            cluster: protocol::ClusterId(0),
+        })
     }
 
     /// Closes a connection after the requests up to `sent` were passed to the kernel.

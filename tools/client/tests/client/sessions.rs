@@ -3,8 +3,8 @@
 
 use protocol::command::Command;
 use protocol::reply::{Effect, Reason, SessionTerms, Status};
-use protocol::{RequestId, Sequence, SessionId};
-use raftkv_client::machine::{Action, Input, Kind, Number, OperationResult, Own, Settings};
+use protocol::{ClusterId, RequestId, Sequence, SessionId};
+use raftkv_client::machine::{Action, Input, Kind, Number, OperationResult, Own, SessionName, Settings};
 use raftkv_client::Cause;
 
 use crate::rig::{answered, connect, failure, send, Rig, Sent, MS};
@@ -57,8 +57,12 @@ impl Rig {
     }
 }
 
+fn name(session: u64) -> SessionName {
+    SessionName { cluster: ClusterId(0), id: SessionId(session) }
+}
+
 fn number(session: u64, sequence: u64) -> Option<Number> {
-    Some(Number { session: SessionId(session), sequence: Sequence(sequence) })
+    Some(Number { cluster: ClusterId(0), session: SessionId(session), sequence: Sequence(sequence) })
 }
 
 fn sends(actions: &[Action]) -> Vec<Sent> {
@@ -283,11 +287,11 @@ fn writes_are_unnumbered_if_the_node_has_no_sessions() {
 fn a_session_is_kept_alive_while_it_is_waited_for_and_not_used() {
     let (mut rig, sent) = Rig::open();
     assert!(answered(&rig.reply(sent, Status::Created, Reason::None)));
-    let kept = own(&rig.wait(), Own::KeepAlive(SessionId(40)));
+    let kept = own(&rig.wait(), Own::KeepAlive(name(40)));
     assert!(rig.now.0 < 300_000 * MS, "in time");
     assert_eq!(rig.reply(kept, Status::Ok, Reason::None), []);
     assert_eq!(one(&rig.submit(2, Kind::Write)).number, number(40, 2));
-    let kept = own(&rig.wait_for_own(), Own::KeepAlive(SessionId(40)));
+    let kept = own(&rig.wait_for_own(), Own::KeepAlive(name(40)));
     assert_eq!(rig.reply(kept, Status::NotExecuted, Reason::SessionExpired), []);
     own(&rig.submit(3, Kind::Write), Own::OpenSession);
 }
@@ -297,7 +301,7 @@ fn a_session_is_closed_once_no_write_is_pending() {
     let (mut rig, sent) = Rig::open();
     assert_eq!(rig.machine.close_session(), None, "a write is under way");
     assert!(answered(&rig.reply(sent, Status::Created, Reason::None)));
-    let (connection, request, session) = rig.machine.close_session().expect("it is at rest");
+    let (connection, request, SessionName { id: session, .. }) = rig.machine.close_session().expect("it is at rest");
     assert_eq!((connection, session), (sent.connection, SessionId(40)));
     assert!(request > sent.request);
     assert_eq!(rig.machine.close_session(), None, "once");
@@ -422,7 +426,7 @@ fn no_later_write_displaces_an_unknown_outcome_c361() {
         assert_eq!(sent.number, expected);
         assert!(answered(&rig.reply(sent, Status::Ok, Reason::None)));
     }
-    assert_eq!(rig.machine.close_session().map(|(.., session)| session), Some(SessionId(50)));
+    assert_eq!(rig.machine.close_session().map(|(.., session)| session), Some(name(50)));
     assert_eq!(rig.machine.close_session(), None, "the first session expires");
 }
 
@@ -448,7 +452,7 @@ fn at_the_bound_on_sessions_writes_go_on_in_the_newest_until_an_older_one_expire
     }
     assert_eq!(session, 16);
     rig.now.0 += 300_000 * MS;
-    let kept = own(&rig.step(Input::Tick), Own::KeepAlive(SessionId(16)));
+    let kept = own(&rig.step(Input::Tick), Own::KeepAlive(name(16)));
     assert_eq!(rig.reply(kept, Status::Ok, Reason::None), []);
     assert_eq!(write(&mut rig, 17).number, number(17, 1));
 }

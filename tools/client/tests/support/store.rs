@@ -67,7 +67,7 @@ impl FakeStore {
                 if is_known {
                     self.answer(&Request::decode(&frame).expect("a request"), &mut out);
                 } else {
-                    HelloReply::Accepted(Hello::client()).encode(&mut out);
+                    HelloReply::Accepted(Hello { cluster: raftkv_client::ClusterId(1), ..Hello::client() }).encode(&mut out);
                     is_known = true;
                 }
             }

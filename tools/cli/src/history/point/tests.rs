@@ -49,7 +49,7 @@ fn serve(mut stream: TcpStream) -> std::io::Result<()> {
             };
             Reply { header, leader: None, body, trailer: &[] }.encode(&mut out);
         } else {
-            HelloReply::Accepted(Hello::client()).encode(&mut out);
+            HelloReply::Accepted(Hello { cluster: protocol::ClusterId(1), ..Hello::client() }).encode(&mut out);
             is_greeted = true;
         }
         input.clear();
