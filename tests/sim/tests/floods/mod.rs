@@ -131,8 +131,9 @@ fn cluster() -> MemoryCluster {
     }
     change("default", UserAction::Revoke(Rights::ALL, b""));
     cluster.pass(base::time::Span::millis(200));
-    // The first cluster of the process installs the logger.
-    let _ = log::set_logger(&ThreadLog).map(|()| log::set_max_level(log::LevelFilter::Info));
+    // The first cluster of the process installs the logger. Each sets the level, because that thread may not have yet.
+    let _ = log::set_logger(&ThreadLog);
+    log::set_max_level(log::LevelFilter::Info);
     LINES.set(Some(Vec::new()));
     cluster
 }
