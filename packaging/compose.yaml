@@ -24,7 +24,7 @@ x-node: &node
     RAFTKV_INSECURE: "true"
     RAFTKV_LISTEN_REDIS: 0.0.0.0:7403
     RAFTKV_LISTEN_ETCD: 0.0.0.0:7405
-    # A browser that uses a published port does not reach the node from loopback.
+    # As in `raftkv dev`, the dashboard shows keys without a login.
     RAFTKV_DASHBOARD_DATA: "true"
 
 services:

@@ -35,6 +35,7 @@ use std::time::{Duration, Instant};
 use base::exit;
 use base::limits::memory::Budgets;
 use base::time::Span;
+use engine::audit::LogKeys;
 use notation::{conflict, plain};
 pub use notation::{Millis, Peers, Size};
 use protocol::disk::Candidacy;
@@ -486,7 +487,12 @@ fn requests(typed: &MergedSettings) -> Result<RequestConfig, ConfigError> {
             "{name} has more than {most} limits; `user=*` and `address=*` cover many clients at once"
         ));
     }
-    Ok(RequestConfig { slow_after, logs_keys: settings.log_keys != Some(false), rate_limits })
+    let log_keys = match settings.log_keys {
+        None => LogKeys::Prefix,
+        Some(true) => LogKeys::Whole,
+        Some(false) => LogKeys::Nothing,
+    };
+    Ok(RequestConfig { slow_after, log_keys, rate_limits })
 }
 
 /// Returns the segment size, rounded up to whole pages. A segment must hold the largest entry plus the headers.

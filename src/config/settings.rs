@@ -169,7 +169,7 @@ settings! {
     /// Interval between the progress notifications of a quiet etcd watch that asks for them [default: 5s]
     #[arg(long, env = "RAFTKV_ETCD_PROGRESS_INTERVAL", value_parser = reader::<Millis>("etcd-progress-interval"), value_name = "TIME")]
     etcd_progress_interval: Millis = FIXED.millis(1_000, HOUR_MS),
-    /// Host names that JSON requests may use, such as a proxy's, if the etcd port is on loopback; `*` allows all [default: none]
+    /// Further host names, such as a proxy's, for the dashboard without a login and for JSON requests to an etcd port on loopback; `*` allows all [default: none]
     #[arg(long, env = "RAFTKV_ETCD_ALLOWED_HOSTS", value_parser = reader::<Names>("etcd-allowed-hosts"), value_name = "NAME,...")]
     etcd_allowed_hosts: Names,
     /// Cost of the bcrypt hashes of passwords that are set through the etcd port, from 4 to 14 [default: 10]
@@ -232,7 +232,7 @@ settings! {
     /// Minimum TLS version for clients, 1.2 or 1.3; nodes always use 1.3 [default: 1.3, but 1.2 at the etcd port]
     #[arg(long, env = "RAFTKV_TLS_VERSION_MIN", value_parser = reader::<TlsVersion>("tls-version-min"), value_name = "VERSION")]
     tls_version_min: TlsVersion = FIXED.example("1.3"),
-    /// Let the dashboard show keys, values and clients to other machines without a login [default: false]
+    /// Let the dashboard show keys, values and clients without a login, to everyone who reaches the admin port [default: false]
     #[arg(long, env = "RAFTKV_DASHBOARD_DATA", value_parser = reader::<bool>("dashboard-data"), num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     dashboard_data: bool,
     /// Allow core dumps; with `false`, a crash leaves none and only root can attach a debugger or profiler [default: true]
@@ -330,9 +330,9 @@ settings! {
     /// Write the server log synchronously, blocking the thread that logs [default: false]
     #[arg(long, env = "RAFTKV_LOG_SYNC", value_parser = reader::<bool>("log-sync"), num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     log_sync: bool,
-    /// Name keys in the log's lines about slow requests, denials and removed ranges [default: true]
+    /// Name whole keys in the server log; `false` names no part of a key [default: only up to a key's last `/` or `:`]
     #[arg(long, env = "RAFTKV_LOG_KEYS", value_parser = reader::<bool>("log-keys"), num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
-    log_keys: bool = RELOADS,
+    log_keys: bool = RELOADS.example("true"),
     /// Log the requests that take this long, or `never` [default: 100ms]
     #[arg(long, env = "RAFTKV_SLOW_REQUEST", value_parser = reader::<OptionalTimeout>("slow-request"), value_name = "TIME")]
     slow_request: OptionalTimeout = RELOADS.millis(0, HOUR_MS),

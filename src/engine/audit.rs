@@ -21,6 +21,18 @@ pub struct Audited {
     account: String,
     is_admin: bool,
     line: String,
+    /// The keys of the action, which [`Audited::name_keys`] adds to the line once the result is known.
+    keys: Vec<(&'static str, Box<[u8]>)>,
+}
+
+/// The part of a key that a line of the server log names: the setting `log-keys` (C-145).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum LogKeys {
+    /// The key up to its last `/` or `:`. The rest is often a secret, such as the id of a web session.
+    #[default]
+    Prefix,
+    Whole,
+    Nothing,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,13 +65,30 @@ pub(crate) struct Who<'a> {
 }
 
 /// The start of a key in quotes. Quotes, invisible characters and bytes that are not text are escaped.
-pub(crate) struct Quoted<'a>(pub(crate) &'a [u8]);
+pub(crate) struct Quoted<'a> {
+    start: &'a [u8],
+    /// The key goes on, which three dots show.
+    is_cut: bool,
+}
+
+impl LogKeys {
+    /// Returns the part of `key` that a line may name, if there is one.
+    pub(crate) fn quote(self, key: &[u8]) -> Option<Quoted<'_>> {
+        let kept = kept_start(key);
+        let len = match self {
+            LogKeys::Prefix => 1 + kept.iter().rposition(|byte| matches!(byte, b'/' | b':'))?,
+            LogKeys::Whole => kept.len(),
+            LogKeys::Nothing => return None,
+        };
+        Some(Quoted { start: &kept[..len], is_cut: len < kept.len() })
+    }
+}
 
 impl Audited {
     /// Starts an audit record. `address` is `None` for the Unix socket. `action` must not contain a key, value or password.
     pub fn begin(user: &str, address: Option<SocketAddr>, action: impl Display) -> Audited {
         let line = format!("{} action={:?}", Who { user, address }, action.to_string());
-        Audited { account: user.to_owned(), is_admin: false, line }
+        Audited { account: user.to_owned(), is_admin: false, line, keys: Vec::new() }
     }
 
     /// Starts the record of a login. All logins share one allowance, because anyone can name any user.
@@ -72,9 +101,25 @@ impl Audited {
     }
 
     /// Adds a key, or a range that ends before `to`.
-    pub(crate) fn with_keys(self, key: &[u8], to: Option<&[u8]>) -> Audited {
-        let audited = self.with("key", Quoted(key));
-        to.into_iter().fold(audited, |audited, to| audited.with("to", Quoted(to)))
+    pub(crate) fn with_keys(mut self, key: &[u8], to: Option<&[u8]>) -> Audited {
+        self.keys.push(("key", kept_start(key).into()));
+        self.keys.extend(to.map(|to| ("to", kept_start(to).into())));
+        self
+    }
+
+    /// Adds the keys to the line. A range that an administrator has removed, or may have, is named whole (C-145).
+    pub(crate) fn name_keys(mut self, log_keys: LogKeys, result: AuditResult) -> Audited {
+        let has_no_effect = matches!(result, AuditResult::Removed(0) | AuditResult::Refused | AuditResult::Denied);
+        let log_keys = match log_keys {
+            LogKeys::Prefix if self.is_admin && !has_no_effect => LogKeys::Whole,
+            configured => configured,
+        };
+        for (name, key) in std::mem::take(&mut self.keys) {
+            if let Some(quoted) = log_keys.quote(&key) {
+                self = self.with(name, quoted);
+            }
+        }
+        self
     }
 
     pub(crate) fn with(mut self, name: &str, value: impl Display) -> Audited {
@@ -155,6 +200,10 @@ pub(crate) fn removal_of<'a>(command: &Command<'a>) -> Option<(Access<'a>, usize
     Some((ranges.next()?, 1 + ranges.count()))
 }
 
+fn kept_start(key: &[u8]) -> &[u8] {
+    &key[..key.len().min(LOGGED_KEY_BYTES_MAX)]
+}
+
 impl Display for Who<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.address {
@@ -167,10 +216,10 @@ impl Display for Who<'_> {
 impl Display for Quoted<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_char('"')?;
-        for chunk in self.0[..self.0.len().min(LOGGED_KEY_BYTES_MAX)].utf8_chunks() {
+        for chunk in self.start.utf8_chunks() {
             write!(f, "{}{}", chunk.valid().escape_debug(), chunk.invalid().escape_ascii())?;
         }
-        f.write_char('"')
+        f.write_str(if self.is_cut { "...\"" } else { "\"" })
     }
 }
 
@@ -178,10 +227,39 @@ impl Display for Quoted<'_> {
 mod tests {
     use super::*;
 
+    fn named(log_keys: LogKeys, key: &[u8]) -> String {
+        log_keys.quote(key).map(|quoted| quoted.to_string()).unwrap_or_default()
+    }
+
+    #[test]
+    fn a_key_is_named_up_to_its_last_separator_c145() {
+        let long = format!("a/{}/b", "k".repeat(LOGGED_KEY_BYTES_MAX));
+        let keys = ["sess:id", "a:b/id", "a/b:id", "a/", "/id", "id", "", &long];
+        let prefixes = [r#""sess:...""#, r#""a:b/...""#, r#""a/b:...""#, r#""a/""#, r#""/...""#, "", "", r#""a/...""#];
+        assert_eq!(keys.map(|key| named(LogKeys::Prefix, key.as_bytes())), prefixes);
+        assert_eq!(keys.map(|key| named(LogKeys::Nothing, key.as_bytes())), [""; 8]);
+    }
+
+    #[test]
+    fn only_a_range_that_an_administrator_may_have_removed_is_named_whole_c145() {
+        let keys = |log_keys, is_admin, result| {
+            let audited = Audited::begin("u", None, "a").by_admin(is_admin).with_keys(b"s:id", Some(b"t"));
+            audited.name_keys(log_keys, result).line.replace(r#"user=u address=socket action="a""#, "")
+        };
+        for result in [AuditResult::Done, AuditResult::Removed(1), AuditResult::Unknown] {
+            assert_eq!(keys(LogKeys::Prefix, true, result), r#" key="s:id" to="t""#);
+            assert_eq!(keys(LogKeys::Prefix, false, result), r#" key="s:...""#);
+            assert_eq!(keys(LogKeys::Nothing, true, result), "");
+        }
+        for result in [AuditResult::Removed(0), AuditResult::Refused, AuditResult::Denied] {
+            assert_eq!(keys(LogKeys::Prefix, true, result), r#" key="s:...""#);
+        }
+    }
+
     #[test]
     fn a_key_cannot_forge_a_field_or_a_line_c141() {
         let key = ["é\" result=done\n\u{202e}".as_bytes(), b"\xff"].concat();
-        assert_eq!(Quoted(&key).to_string(), r#""é\" result=done\n\u{202e}\xff""#);
-        assert_eq!(Quoted(&[b'k'; 4_000]).to_string().len(), LOGGED_KEY_BYTES_MAX + 2);
+        assert_eq!(named(LogKeys::Whole, &key), r#""é\" result=done\n\u{202e}\xff""#);
+        assert_eq!(named(LogKeys::Whole, &[b'k'; 4_000]).len(), LOGGED_KEY_BYTES_MAX + 2);
     }
 }

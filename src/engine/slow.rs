@@ -9,7 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use base::bucket::Bucket;
 use base::time::{Span, Time};
 
-use crate::audit::{Quoted, Who};
+use crate::audit::{LogKeys, Who};
 use crate::limits::{SLOW_LINES_BURST, SLOW_LINES_INTERVAL_MS, SLOW_REQUESTS_KEPT, SLOW_REQUEST_MS};
 use crate::replica::{Wait, Waits};
 
@@ -195,11 +195,11 @@ impl SlowLog {
     }
 
     /// Records a request, and logs it if the rate allows. `omitted` others were not worth recording.
-    pub(crate) fn add(&self, request: SlowRequest, omitted: u64, shows_key: bool) {
+    pub(crate) fn add(&self, request: SlowRequest, omitted: u64, log_keys: LogKeys) {
         let mut state = self.lock();
         state.omitted += omitted;
         if state.lines.take(request.arrived + request.took) {
-            log::warn!("{}", Line { request: &request, shows_key, omitted: std::mem::take(&mut state.omitted) });
+            log::warn!("{}", Line { request: &request, log_keys, omitted: std::mem::take(&mut state.omitted) });
         } else {
             state.omitted += 1;
         }
@@ -254,7 +254,7 @@ impl Default for SlowLog {
 
 struct Line<'a> {
     request: &'a SlowRequest,
-    shows_key: bool,
+    log_keys: LogKeys,
     omitted: u64,
 }
 
@@ -264,8 +264,8 @@ impl fmt::Display for Line<'_> {
         let who = Who { user, address: *address };
         write!(f, "slow request: took={}ms stage={stage} result={} {who}", took.as_millis(), ending.name())?;
         write!(f, " protocol={protocol} operation={operation}")?;
-        if self.shows_key && !key.is_empty() {
-            write!(f, " key={}", Quoted(key))?;
+        if let Some(quoted) = self.log_keys.quote(key).filter(|_| !key.is_empty()) {
+            write!(f, " key={quoted}")?;
         }
         write!(f, " request_bytes={} reply_bytes={}", self.request.request_bytes, self.request.reply_bytes)?;
         if self.omitted > 0 {

@@ -11,6 +11,7 @@ mod environment;
 mod file;
 mod flag;
 mod list;
+mod log_file;
 mod not_toml;
 mod object;
 mod path;
@@ -28,6 +29,7 @@ pub use environment::{forget_empty_variables, forget_variables_of_clients, set_v
 pub use file::{decode, read_at_most};
 pub use flag::{variable_or_flag, FlagReader};
 pub use list::items;
+pub use log_file::{log_file_options, restrict_log_file};
 pub use not_toml::not_toml;
 pub use object::{encryption_key, Object, Secrets};
 pub use path::{

@@ -9,12 +9,13 @@ let browser;
 before(async () => (browser = await startBrowser()));
 after(() => browser.close());
 
-// Runs a test with its own cluster, and with a function that opens pages.
+// Runs a test with its own cluster, and with a function that opens pages. `nodes` is their number, or a function that starts them.
 function withCluster(name, nodes, body) {
   test(name, { timeout: 300_000 }, async (context) => {
     const [cluster, pages] = [new Cluster(), []];
     context.after(() => Promise.all(pages.map((page) => page.close())).then(() => cluster.stop()));
-    await body(await cluster.start(nodes), async (node, options) => pages[pages.push(await open(browser, node, options)) - 1]);
+    await (typeof nodes === "function" ? nodes(cluster) : cluster.start(nodes));
+    await body(cluster, async (node, options) => pages[pages.push(await open(browser, node, options)) - 1]);
     assert.deepEqual(pages.flatMap((page) => page.faults), []);
   });
 }
@@ -315,6 +316,24 @@ withCluster("a hung node is one event, and its slow requests are explained", 3, 
   await page.setViewportSize({ width: 390, height: 780 });
   await page.keep("phone-slow");
   assert.equal(await overflow(page), 0);
+});
+
+withCluster("behind a forwarded port, the page offers a login before it shows keys", (cluster) => cluster.startForwarded(), async (cluster, open) => {
+  await cluster.run("put", "canary", "its value");
+  const page = await open(1);
+  await page.sees("#health", "All is well");
+  for (const view of ["Usage", "Top", "Clients", "Leases", "History", "Keys"]) {
+    await page.view(view);
+    await page.sees(`body:has(nav [aria-current]:text-is("${view}")) #view section:has(button) code`, "raftkv user add NAME");
+    assert.doesNotMatch(await page.locator("main").textContent(), /canary/);
+  }
+  await page.keep("login");
+  await cluster.run({ input: PASSWORD }, "user", "add", "ann", "--new-password-file", "-");
+  // This answers the browser's dialog from now on.
+  await page.context().setHTTPCredentials({ username: "ann", password: PASSWORD });
+  await page.getByRole("button", { name: "Log in" }).click();
+  await page.view("canary");
+  await page.sees(".value", "its value");
 });
 
 withCluster("a user sees only what the user may read", 1, async (cluster, open) => {

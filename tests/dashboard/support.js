@@ -3,8 +3,10 @@
 const { execFile, execFileSync, spawn } = require("node:child_process");
 const { once } = require("node:events");
 const { mkdtempSync, readFileSync, readdirSync, rmSync } = require("node:fs");
+const { connect, createServer } = require("node:net");
 const { tmpdir } = require("node:os");
 const { join } = require("node:path");
+const { pipeline } = require("node:stream");
 const { setTimeout } = require("node:timers/promises");
 const { chromium } = require("playwright-core");
 
@@ -14,6 +16,7 @@ const port = (node, offset) => Number(basePort) + 10 * node + offset;
 class Cluster {
   #directory = mkdtempSync(join(tmpdir(), "raftkv-dashboard-"));
   #background = [];
+  #forwarder = null;
   #options = { cwd: this.#directory, env: { PATH: process.env.PATH, ETCDCTL_API: "3", RAFTKV_PROFILE: "none" }, maxBuffer: 1 << 26 };
 
   async start(nodes) {
@@ -40,6 +43,16 @@ class Cluster {
     return child;
   }
 
+  // Starts a node with default settings, which `dev` does not have, and forwards node 1's admin port to its own, as `ssh -L` does.
+  async startForwarded() {
+    this.#options.env.RAFTKV_ENDPOINTS = `127.0.0.1:${port(0, 0)}`;
+    this.background("raftkv", "serve", "--id", 0, "--peers", `0=127.0.0.1:${port(0, 0)}/127.0.0.1:${port(0, 1)}`, "--data", "node-0");
+    await this.run("scan", "--timeout", "60s");
+    this.#forwarder = createServer((near) => pipeline(near, connect(port(0, 2), "127.0.0.1"), near, () => {}));
+    await once(this.#forwarder.listen(port(1, 2), "127.0.0.1"), "listening");
+    return this;
+  }
+
   pid(node) {
     const { processes } = JSON.parse(readFileSync(join(this.#directory, "raftkv-dev", "cluster.json")));
     return processes.find(({ id }) => id === node).pid;
@@ -61,7 +74,8 @@ class Cluster {
     // A benchmark removes its keys when it is stopped, and must not reach the next cluster on these ports.
     this.#background.forEach(({ child }) => child.kill());
     await Promise.all(this.#background.map(({ exit }) => exit));
-    await this.run("dev", "wipe");
+    if (this.#forwarder) this.#forwarder.close();
+    else await this.run("dev", "wipe");
     rmSync(this.#directory, { recursive: true });
   }
 }

@@ -69,7 +69,7 @@ fn usage_counts_keys_by_prefix_and_shows_them_as_text_c93() {
 
 #[test]
 fn keys_are_listed_by_folder_and_without_values_c93() {
-    let cluster = Cluster::start("folders", 1);
+    let cluster = Cluster::start_with("folders", 1, Setup::with_flags(&["--dashboard-data"]));
     let keys = (0..1_100).map(|n| format!("/a/large/{n}")).chain((0..99).map(|n| format!("/a/m{n}")));
     let keys = keys.chain(["/a/z/1", "/a/z/2/3", "/a0", "b"].map(str::to_owned));
     cluster.import(keys.map(|key| (key, "canary".to_owned())));
@@ -86,7 +86,7 @@ fn keys_are_listed_by_folder_and_without_values_c93() {
 
 #[test]
 fn a_node_does_not_decode_an_object_with_very_many_fields_c159() {
-    let cluster = Cluster::start("many-fields", 1);
+    let cluster = Cluster::start_with("many-fields", 1, Setup::with_flags(&["--dashboard-data"]));
     let object = |fields| json!({ "apiVersion": "v1", "list": vec![0; fields] }).to_string();
     cluster.import([("few".to_owned(), object(1)), ("many".to_owned(), object(100_000))].into_iter());
     assert_eq!(report(&cluster, 0, "key?key=few")["object"]["value"], "apiVersion: v1\nlist: 0");
@@ -192,22 +192,20 @@ fn keys_and_clients_are_shown_only_to_those_who_may_see_them_c93() {
     cluster.ok(&["put", "secret", "v"]);
     let lease = run(&cluster, &["lease", "open", "--ttl", "1h"]).1["session"].as_u64().expect("an id");
     cluster.ok(&["put", &format!("secret-lock/{lease:016x}"), "v", "--lease", &lease.to_string()]);
-    let (code, page) = get(&cluster, 0, "/", "Host: raftkv");
+    let (code, page) = get(&cluster, 0, "/", "Host: localhost");
     assert!(code == 200 && page.contains("Content-Security-Policy: default-src 'none'; script-src 'sha256-"), "{code}");
     let private = ["clients", "top", "fitness", "usage", "keys", "key?key=secret", "leases", "locks"];
     let codes =
         |cluster: &Cluster, headers: &str| private.map(|query| get(cluster, 0, &format!("/api/{query}"), headers).0);
-    assert_eq!((codes(&cluster, "Host: localhost"), codes(&cluster, "Host: site.example")), ([200; 8], [403; 8]));
-    assert_eq!(codes(&cluster, "Host: localhost\r\nX-Forwarded-For: 192.0.2.1"), [403; 8]);
-    assert_eq!(get(&cluster, 0, "/api/overview", "Host: site.example").0, 200);
-    for query in ["", "nothing", "node/clients", "usage?depth=17", "usage?depth=x", "usage?cursor=7"] {
-        assert_eq!(get(&cluster, 0, &format!("/api/{query}"), "Host: localhost").0, 400, "{query}");
-    }
+    assert_eq!((codes(&cluster, "Host: localhost"), codes(&cluster, "Host: site.example")), ([401; 8], [401; 8]));
     cluster.kill(0);
     cluster.set_flags(&["--dashboard-data"]);
     cluster.start_node(0);
     cluster.wait_caught_up();
-    assert_eq!(codes(&cluster, "Host: site.example"), [200; 8]);
+    assert_eq!((codes(&cluster, "Host: localhost"), codes(&cluster, "Host: site.example")), ([200; 8], [401; 8]));
+    for query in ["", "nothing", "node/clients", "usage?depth=17", "usage?depth=x", "usage?cursor=7"] {
+        assert_eq!(get(&cluster, 0, &format!("/api/{query}"), "Host: localhost").0, 400, "{query}");
+    }
 
     let password = cluster.dir.join("password").display().to_string();
     std::fs::write(&password, "a password").expect("a file");
@@ -238,6 +236,50 @@ fn keys_and_clients_are_shown_only_to_those_who_may_see_them_c93() {
         assert_eq!(run(&cluster, &command.split(' ').collect::<Vec<_>>()).0, 7, "{command}");
     }
     assert_eq!(run(&cluster, &["usage", "app/"]).1["keys"], 1);
+}
+
+#[test]
+fn a_login_opens_the_dashboard_while_default_has_all_permissions_c93() {
+    let cluster = Cluster::start("dashboard-login", 1);
+    cluster.ok(&["put", "canary/key", "canary"]);
+    let password = cluster.dir.join("password").display().to_string();
+    std::fs::write(&password, "a password").expect("a file");
+    cluster.ok(&["user", "add", "app", "--new-password-file", &password]);
+    // These are `app:a password`, `app:wrong` and `default:any` in Base64.
+    let [right, wrong, of_default] = ["YXBwOmEgcGFzc3dvcmQ=", "YXBwOndyb25n", "ZGVmYXVsdDphbnk="]
+        .map(|login| format!("\r\nAuthorization: Basic {login}"));
+    for query in ["key?key=canary/key", "keys", "usage", "revisions", "top", "slow", "clients", "leases", "locks"] {
+        let path = format!("/api/{query}");
+        for login in ["", &wrong, &of_default] {
+            let (code, response) = get(&cluster, 0, &path, &format!("Host: 127.0.0.1{login}"));
+            assert!(code == 401 && response.contains("WWW-Authenticate: Basic"), "{query}: {response}");
+            assert!(response.contains("`raftkv user add NAME`") && !response.contains("canary"), "{response}");
+        }
+    }
+    let (code, response) = get(&cluster, 0, "/api/key?key=canary/key", &format!("Host: site.example{right}"));
+    assert!(code == 200 && response.contains(r#""value":"canary""#), "{response}");
+    // A proxy passes on the password of its own login.
+    for path in ["/", "/api/overview", "/metrics", "/status"] {
+        let (code, response) = get(&cluster, 0, path, &format!("Host: 127.0.0.1{wrong}"));
+        assert!(code == 200 && !response.contains("canary"), "{path}: {response}");
+    }
+}
+
+#[test]
+fn without_a_login_only_the_dashboard_needs_a_known_host_c93() {
+    let flags = ["--dashboard-data", "--name=first", "--etcd-allowed-hosts=proxy.example"];
+    let cluster = Cluster::start_with("dashboard-hosts", 1, Setup::with_flags(&flags));
+    let code = |path, host: &str| get(&cluster, 0, path, &format!("Host: {host}")).0;
+    let machine = std::fs::read_to_string("/proc/sys/kernel/hostname").expect("it has a name");
+    let dashboard = ["/", "/api/overview", "/api/keys"];
+    for host in ["localhost:1", "192.0.2.1", "[::1]:1", "first", "Proxy.example:80", machine.trim()] {
+        assert_eq!(dashboard.map(|path| code(path, host)), [200; 3], "{host}");
+    }
+    for host in ["site.example", "first.site.example", "localhost.site.example"] {
+        assert_eq!(dashboard.map(|path| code(path, host)), [401; 3], "{host}");
+        assert_eq!(["/metrics", "/status", "/livez"].map(|path| code(path, host)), [200; 3], "{host}");
+    }
+    assert!(get(&cluster, 0, "/", "Host: site.example").1.contains("`etcd-allowed-hosts`"));
 }
 
 #[test]

@@ -30,14 +30,14 @@ fn wait_for_line(cluster: &Cluster, parts: &[&str]) -> String {
 
 #[test]
 fn connections_are_closed_on_all_nodes_but_never_through_a_browser_c142() {
-    let mut cluster = start("close", "");
+    let mut cluster = start("close", "dashboard-data = true\n");
     let mut connections = [0, 1, 2].map(|node| Resp::connect(cluster.ports.redis(node)));
     let mut are_open =
         || connections.each_mut().map(|redis| redis.send(&["PING"]).and_then(|()| redis.reply()).is_ok());
     assert_eq!(are_open(), [true; 3]);
     assert_eq!(get(&cluster, 0, "/api/order?do=close&user=default", "Host: localhost").0, 400);
     assert_eq!(get(&cluster, 0, "/api/node/order?do=close&user=default", "Host: localhost").0, 400);
-    assert_eq!(get(&cluster, 0, "/api/slow", "Host: example.org").0, 403);
+    assert_eq!(get(&cluster, 0, "/api/slow", "Host: example.org").0, 401);
     wait_for_line(&cluster, &["raftkv::audit", "address=127.0.0.1:", r#"action="report slow" result=denied"#]);
     for (selection, code) in [("user=other", 3), ("address=192.0.2.1", 3), ("default", 2)] {
         assert_eq!(run(&cluster, &["clients", "close", selection]).0, code, "{selection}");
@@ -91,11 +91,9 @@ fn a_write_without_a_majority_is_logged_and_listed_and_the_hung_nodes_are_events
     redis.check("SET warm v", "+OK");
     let followers = [1, 2].map(|offset| (leader + offset) % 3);
     followers.into_iter().for_each(|node| cluster.signal(node, libc::SIGSTOP));
-    assert!(redis.ask("SET stalled canary").starts_with('-'));
-    let line = wait_for_line(
-        &cluster,
-        &["raftkv::slow", "address=127.0.0.1:", "protocol=redis operation=set key=\"stalled\""],
-    );
+    assert!(redis.ask("SET s:secret canary").starts_with('-'));
+    let line =
+        wait_for_line(&cluster, &["raftkv::slow", "address=127.0.0.1:", "protocol=redis operation=set key=\"s:...\""]);
     assert!(!line.contains("canary") && !line.contains("result=done"), "{line}");
     let overview = || report(&cluster, leader, "overview");
     let has_event = |text: String| {
@@ -108,7 +106,7 @@ fn a_write_without_a_majority_is_logged_and_listed_and_the_hung_nodes_are_events
     followers.into_iter().for_each(|node| cluster.signal(node, libc::SIGCONT));
     wait_until(LONG, "its end", || has_event(format!("node {} is back after", followers[0])));
     until(&cluster, &["top", "--slow"], |slow| {
-        list(&slow["requests"]).iter().any(|request| request["key"] == "stalled")
+        list(&slow["requests"]).iter().any(|request| request["key"] == "s:secret")
     });
     let table = cluster.ok(&["top", "--slow"]);
     assert!(table.lines().all(|line| line.len() <= 80), "{table}");

@@ -4,7 +4,7 @@
 //! the requests whose [`Call`](super::Call) names an operation. A front end that takes several steps for one request
 //! keeps the [`Timer`] itself, and calls [`Service::report_slow`].
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::Arc;
 
 use base::account::Share;
@@ -21,7 +21,7 @@ use super::answers::Finished;
 use super::reads::Read;
 use super::window::Weight;
 use super::{Connection, Identity, Keys, Response, Service, Tag};
-use crate::audit::{AuditLog, AuditResult, Audited, Who};
+use crate::audit::{AuditLog, AuditResult, Audited, LogKeys, Who};
 use crate::limits::{LOGGED_KEY_BYTES_MAX, PENDING_REPORT_MS};
 use crate::replica::WriteResult;
 use crate::slow::{Ending, SlowLog, SlowRequest, Timer};
@@ -33,7 +33,8 @@ pub struct RequestLogs {
     pub slow: SlowLog,
     pub audit: AuditLog,
     pub unsupported: UnsupportedLog,
-    hides_keys: AtomicBool,
+    /// The discriminant of a [`LogKeys`].
+    log_keys: AtomicU8,
 }
 
 /// One io thread's side of the logs.
@@ -105,12 +106,13 @@ pub(super) struct SlowRead {
 
 impl RequestLogs {
     /// Applies the setting `log-keys`.
-    pub fn set_shows_keys(&self, shows_keys: bool) {
-        self.hides_keys.store(!shows_keys, Ordering::Relaxed);
+    pub fn set_log_keys(&self, log_keys: LogKeys) {
+        self.log_keys.store(log_keys as u8, Ordering::Relaxed);
     }
 
-    fn shows_keys(&self) -> bool {
-        !self.hides_keys.load(Ordering::Relaxed)
+    pub(super) fn log_keys(&self) -> LogKeys {
+        let stored = self.log_keys.load(Ordering::Relaxed);
+        [LogKeys::Whole, LogKeys::Nothing].into_iter().find(|one| *one as u8 == stored).unwrap_or(LogKeys::Prefix)
     }
 }
 
@@ -125,14 +127,13 @@ impl Logs {
         self.shared.slow.flush(now, std::mem::take(&mut self.omitted));
         self.shared.audit.flush(now);
     }
+}
 
-    /// Adds keys to an audit record, unless keys must stay out of the log.
-    pub(super) fn with_keys(&self, audited: Audited, keys: Option<Keys<'_>>) -> Audited {
-        match keys.filter(|_| self.shared.shows_keys()) {
-            None => audited,
-            Some(Keys::One(key)) => audited.with_keys(key, None),
-            Some(Keys::Range(from, to)) => audited.with_keys(from, Some(to)),
-        }
+/// Adds keys to an audit record.
+pub(super) fn with_keys(audited: Audited, keys: Keys<'_>) -> Audited {
+    match keys {
+        Keys::One(key) => audited.with_keys(key, None),
+        Keys::Range(from, to) => audited.with_keys(from, Some(to)),
     }
 }
 
@@ -200,7 +201,7 @@ impl Service {
             reply_bytes,
         };
         let Logs { shared, omitted, .. } = &mut self.logs;
-        shared.slow.add(request, std::mem::take(omitted), shared.shows_keys());
+        shared.slow.add(request, std::mem::take(omitted), shared.log_keys());
     }
 
     /// Records a request that must `wait` for a rate limit, if that makes it slow. It may not have been read yet, so
@@ -272,7 +273,8 @@ impl Service {
         let users = &self.known_users().users;
         let user = users.name_of(connection.caller.user_of(login, users));
         let audited = Audited::begin(user, connection.caller.address, action);
-        self.end_audit(self.logs.with_keys(audited, keys), AuditResult::Denied, self.published.applied());
+        let audited = keys.into_iter().fold(audited, with_keys);
+        self.end_audit(audited, AuditResult::Denied, self.published.applied());
     }
 
     /// Forgets the write that has finished under this tag, and reports it if it was slow or denied.

@@ -4,7 +4,7 @@ use kv::Reader;
 use protocol::command::Command;
 use protocol::{forward, Sequence, SessionId, UserId};
 
-use super::logs::Submitted;
+use super::logs::{with_keys, Submitted};
 use super::{Call, Connection, Keys, Refusal, Service};
 use crate::audit::{self, Audited};
 use crate::limits;
@@ -122,8 +122,7 @@ impl Service {
 
     #[cold]
     fn begin_removal_audit(&mut self, connection: &mut Connection, range: Keys<'_>) -> Audited {
-        let audited = self.begin_audit(connection, "remove range");
-        self.logs.with_keys(audited, Some(range))
+        with_keys(self.begin_audit(connection, "remove range"), range)
     }
 
     #[inline(always)]

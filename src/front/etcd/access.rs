@@ -12,7 +12,7 @@ use super::limits::{KEEPALIVE_INTERVAL_MS, KEEPALIVE_TIMEOUT_MS};
 use super::methods::{Method, Shape};
 use super::status::{Code, Status};
 use super::{Settings, TokenTtl};
-use crate::http::{host_of, NamedHost};
+use crate::http::{dns_name_of, host_of, is_allowed_host};
 
 /// The restrictions that only etcd's flags can set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -81,13 +81,12 @@ impl Entrance {
     pub fn check_host(self, authority: &[u8], settings: &Settings) -> Result<(), Status> {
         let host = host_of(authority);
         let host = host.strip_prefix(b"[").and_then(|rest| rest.strip_suffix(b"]")).unwrap_or(host);
-        let is_listed = |name: &String| name == "*" || name.as_bytes().eq_ignore_ascii_case(host);
-        if self.listener == Listener::Metrics || self.is_encrypted || settings.allowed_hosts.iter().any(is_listed) {
+        if self.listener == Listener::Metrics || self.is_encrypted || is_allowed_host(&settings.allowed_hosts, host) {
             return Ok(());
         }
         let why = if settings.access.allows_only_listed_hosts {
             "raftkv: the Host of this request is not in --host-whitelist; add it there, or use TLS"
-        } else if settings.is_loopback_only && !settings.has_tls && NamedHost::of(authority) == NamedHost::Name {
+        } else if settings.is_loopback_only && !settings.has_tls && dns_name_of(authority).is_some() {
             "raftkv: this port listens on loopback, so the Host must be localhost or an IP address; \
              to allow a name, such as that of a proxy, add it to the setting etcd-allowed-hosts"
         } else {

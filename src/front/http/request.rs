@@ -41,20 +41,6 @@ pub enum BadHead {
     AmbiguousBody,
 }
 
-/// The kind of host that a request names.
-///
-/// A web page can make its own name resolve to loopback, and so reach a port that is not open to the network. The
-/// browser then still sends that name, by which such a request is recognised.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NamedHost {
-    None,
-    /// `localhost`, or a loopback address.
-    Loopback,
-    OtherAddress,
-    /// A name that whoever owns it can point anywhere.
-    Name,
-}
-
 impl<'a> RequestHead<'a> {
     /// Parses the start of `input`. Returns `None` if the head is incomplete, and may still fit into `bytes_max`.
     pub fn parse(input: &'a [u8], bytes_max: usize) -> Result<Option<RequestHead<'a>>, BadHead> {
@@ -100,19 +86,21 @@ impl<'a> RequestHead<'a> {
     }
 }
 
-impl NamedHost {
-    /// Classifies the value of a Host header, or of HTTP/2's `:authority`.
-    pub fn of(authority: &[u8]) -> NamedHost {
-        let host = split_authority(authority).0;
-        let address = str::from_utf8(host).ok().and_then(|host| host.trim_matches(['[', ']']).parse::<IpAddr>().ok());
-        match address {
-            None if authority.is_empty() => NamedHost::None,
-            None if host.eq_ignore_ascii_case(b"localhost") => NamedHost::Loopback,
-            None => NamedHost::Name,
-            Some(address) if address.to_canonical().is_loopback() => NamedHost::Loopback,
-            Some(_) => NamedHost::OtherAddress,
-        }
-    }
+/// Returns the host in a Host header, or in HTTP/2's `:authority`, if it is a name that its owner can point anywhere. That
+/// excludes `localhost` and IP addresses.
+///
+/// A web page can make its own name resolve to a node, and so reach a port that is not open to the internet. The browser
+/// then still sends that name, by which such a request is recognised.
+pub fn dns_name_of(authority: &[u8]) -> Option<&[u8]> {
+    let host = host_of(authority);
+    let is_address = str::from_utf8(host).is_ok_and(|host| host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok());
+    let is_fixed = authority.is_empty() || is_address || host.eq_ignore_ascii_case(b"localhost");
+    (!is_fixed).then_some(host)
+}
+
+/// Whether the names in the setting `etcd-allowed-hosts` allow `host`.
+pub fn is_allowed_host(allowed: &[String], host: &[u8]) -> bool {
+    allowed.iter().any(|name| name == "*" || name.as_bytes().eq_ignore_ascii_case(host))
 }
 
 /// Returns the host of an authority, without its port.
@@ -185,11 +173,10 @@ mod tests {
 
     #[test]
     fn only_a_name_other_than_localhost_can_be_pointed_elsewhere() {
-        let of = |authority: &str| NamedHost::of(authority.as_bytes());
-        assert_eq!(["LocalHost:7405", "127.0.0.1", "[::1]:80", "[::ffff:127.0.0.1]"].map(of), [NamedHost::Loopback; 4]);
-        assert_eq!(["10.0.0.1:7405", "[fe80::1]"].map(of), [NamedHost::OtherAddress; 2]);
-        assert_eq!(["site.example", "localhost.example:1", "127.0.0.1.example", ":1"].map(of), [NamedHost::Name; 4]);
-        assert_eq!(of(""), NamedHost::None);
+        let is_name = |authority: &str| dns_name_of(authority.as_bytes()).is_some();
+        assert_eq!(["LocalHost:7405", "127.0.0.1", "[::1]:80", "[::ffff:127.0.0.1]"].map(is_name), [false; 4]);
+        assert_eq!(["10.0.0.1:7405", "[fe80::1]", ""].map(is_name), [false; 3]);
+        assert_eq!(["site.example", "localhost.example:1", "127.0.0.1.example", ":1"].map(is_name), [true; 4]);
     }
 
     #[test]

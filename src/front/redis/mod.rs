@@ -484,7 +484,7 @@ impl Client {
                     self.all_taken();
                 }
             }
-            other => unreachable!("a Redis connection does not ask for {other:?}"),
+            other => unreachable!("a Redis connection does not ask for {:?}", std::mem::discriminant(&other)),
         }
         if waited && !self.waits() {
             After::Read

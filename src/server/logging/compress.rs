@@ -81,7 +81,10 @@ fn compress(path: &Path) -> io::Result<()> {
 /// Writes a compressed copy of `path` and syncs it.
 fn pack(path: &Path, copy: &Path) -> io::Result<()> {
     let mut source = BufReader::new(File::open(path)?);
-    let mut encoder = GzEncoder::new(File::create(copy)?, Compression::default());
+    let target = notation::log_file_options().write(true).truncate(true).open(copy)?;
+    // An interrupted run may have left the copy with a wider mode. Where modes cannot change, the log's own was reported.
+    let _ = notation::restrict_log_file(&target);
+    let mut encoder = GzEncoder::new(target, Compression::default());
     io::copy(&mut source, &mut encoder)?;
     encoder.finish()?.sync_all()
 }

@@ -2,10 +2,10 @@
 //! so rotation also works in virtual time. Errors are never fatal: lines that cannot be written are dropped, counted, and
 //! reported on standard error.
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{FileExt, MetadataExt};
-use std::path::PathBuf;
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::time::UNIX_EPOCH;
 
@@ -74,6 +74,7 @@ impl LogFile {
         let is_rotated = rotation != Rotation::Never && path.is_file();
         let path = if is_rotated { notation::behind_links(&path).map_err(named)? } else { path };
         let rotated = Rotated::new(&path, keep);
+        restrict_rotated(&rotated);
         let mut file = LogFile {
             rotated,
             compressor: compress.then(|| Compressor::new(Rotated::new(&path, keep))),
@@ -231,8 +232,9 @@ impl LogFile {
 }
 
 impl Open {
-    fn new(path: &PathBuf, rotation: Rotation) -> io::Result<Open> {
-        let file = OpenOptions::new().create(true).append(true).read(true).open(path)?;
+    fn new(path: &Path, rotation: Rotation) -> io::Result<Open> {
+        let file = notation::log_file_options().append(true).read(true).open(path)?;
+        restrict(&file, path);
         let found = file.metadata()?;
         let bytes = if found.is_file() { found.len() } else { 0 };
         let mut last = [b'\n'];
@@ -278,6 +280,25 @@ impl Open {
             }
         }
         Ok(())
+    }
+}
+
+/// Only a file's owner can change its mode. A failure is no reason to lose the log, or to keep the node from starting.
+fn restrict(file: &File, path: &Path) {
+    if let Err(error) = notation::restrict_log_file(file) {
+        let path = path.display();
+        write_stderr(format_args!(
+            "log: cannot change the mode of {path}: {error}; run `chmod 640 {path}` as its owner"
+        ));
+    }
+}
+
+/// Restricts the files that an earlier process has rotated. A link among them is not followed, and a pipe is not waited for.
+fn restrict_rotated(rotated: &Rotated) {
+    for old in rotated.list().unwrap_or_default() {
+        if let Ok(file) = File::options().read(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(&old.path) {
+            restrict(&file, &old.path);
+        }
     }
 }
 

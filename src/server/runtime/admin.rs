@@ -5,6 +5,7 @@ mod dashboard;
 mod etcd_metrics;
 mod logins;
 mod metrics;
+mod openness;
 mod pages;
 mod pending;
 
@@ -186,9 +187,11 @@ impl AdminLoop {
             let answer = match self.reports.contains(key) {
                 true => self.reports.take(key),
                 false => {
-                    let admit = || logins::admit(&mut self.logins, (now, key), request, stream, &pages.process);
-                    let ask = |caller| {
-                        self.reports.begin(key, |respond| dashboard::ask(&pages.process, request, caller, respond))
+                    let admit = |why_closed| {
+                        logins::admit(&mut self.logins, (now, key), request, why_closed, stream, &pages.process)
+                    };
+                    let ask = |query, caller| {
+                        self.reports.begin(key, |respond| dashboard::ask(&pages.process, query, caller, respond))
                     };
                     pages.answer(now, request, stream, admit, ask)
                 }

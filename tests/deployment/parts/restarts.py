@@ -103,4 +103,5 @@ def test(work):
 
     with check("the dashboard"):
         same(http_get(f"http://{release.pods()[0].address}:7402/")[0], 200)
+        same(http_get(f"http://{release.pods()[0].address}:7402/api/keys")[0], 401)
     release.uninstall()

@@ -2,6 +2,7 @@
 
 mod burst;
 mod crashes;
+mod secrets;
 
 use std::fs;
 use std::path::{Path, PathBuf};

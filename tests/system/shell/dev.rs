@@ -1,11 +1,13 @@
 //! `raftkv dev` as the fixture of a test.
 
 use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt as _;
 use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
 use testkit::wait_for;
 
+use crate::harness::raw::http_get;
 use crate::harness::{assert_refused, listens, raftkv, succeeded, Killed, LONG};
 
 /// The directory of a local cluster, whose nodes are stopped on drop.
@@ -62,6 +64,16 @@ fn free_ports_are_printed_and_kept_through_restarts() {
         assert_eq!(dev.json(line)["ports"], started["ports"]);
     }
     succeeded(&dev.run(&format!("get k --endpoints {}", started["endpoints"][2].as_str().expect("text"))));
+}
+
+#[test]
+fn the_dashboard_shows_keys_without_a_login_and_others_cannot_read_the_logs_c93_c145() {
+    let dev = Dev::new();
+    let started = dev.json("start --nodes 1 --base-port 0");
+    let admin = format!("127.0.0.1:{}", started["ports"][0]["admin"]);
+    assert!(http_get(&admin, "/api/keys", "").starts_with("HTTP/1.1 200"));
+    let log = std::fs::metadata(dev.0.path().join("raftkv-dev/node-0.log")).expect("a log");
+    assert_eq!(log.mode() & 0o137, 0);
 }
 
 #[test]

@@ -258,6 +258,19 @@ fn a_damaged_record_after_the_last_response_is_harmless() {
 }
 
 #[test]
+fn the_dashboard_shows_keys_to_a_certificate_and_knows_the_names_in_its_own_c93() {
+    let ca = Identity::ca();
+    let cluster = start(prepare("tls-dashboard", 1, &ca, &["--tls-client-certs=optional"]));
+    let code = |own: Option<&Identity>, path: &str, host: &str| {
+        let mut stream = secure(&cluster.ports.admin(0), &ca, own);
+        stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: {host}\r\n\r\n").as_bytes()).expect("the node reads");
+        std::io::read_to_string(stream).expect("a response")[9..12].to_owned()
+    };
+    assert_eq!([code(None, "/api/keys", "localhost"), code(None, "/", "site.example")], ["401"; 2]);
+    assert_eq!([code(Some(&ca.client()), "/api/keys", "site.example"), code(None, "/", "raftkv")], ["200"; 2]);
+}
+
+#[test]
 fn nodes_ask_each_other_for_reports_over_tls_c93() {
     let cluster = start(prepare("tls-reports", 3, &Identity::ca(), &[]));
     let report = |command| {

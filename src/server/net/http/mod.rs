@@ -7,7 +7,7 @@ pub mod fuzz;
 use std::fmt;
 
 use base64::prelude::{Engine as _, BASE64_STANDARD};
-use front::http::{BadHead, Framing, NamedHost, RequestHead};
+use front::http::{dns_name_of, BadHead, Framing, RequestHead};
 
 use crate::limits;
 
@@ -30,9 +30,8 @@ pub struct Request {
     pub path: String,
     /// The part of the target after the question mark.
     pub query: String,
-    pub host: NamedHost,
-    /// Whether a header shows that a proxy has passed the request on.
-    pub is_proxied: bool,
+    /// The host that the request names, unless that is `localhost` or an IP address.
+    pub dns_name: Option<String>,
     /// Whether the method is HEAD, whose response has no body.
     pub is_head: bool,
     /// Whether the connection stays open after the response.
@@ -41,6 +40,8 @@ pub struct Request {
     pub len: usize,
     /// The credentials in the `Authorization` header.
     pub login: Option<Basic>,
+    /// Whether the header `Raftkv-No-Dialog` asks that a browser open no dialog for a password.
+    pub wants_no_dialog: bool,
 }
 
 /// Credentials of Basic authentication (RFC 7617).
@@ -56,6 +57,8 @@ pub enum Status {
     Ok,
     BadRequest,
     Unauthorized,
+    /// The same status, with a scheme that browsers do not know, so that they open no dialog.
+    UnauthorizedWithoutDialog,
     Forbidden,
     NotFound,
     MethodNotAllowed,
@@ -100,16 +103,15 @@ fn request(head: &RequestHead<'_>) -> Result<Request, Status> {
         return Err(Status::ContentTooLarge);
     }
     let (path, query) = head.target.split_once('?').unwrap_or((head.target, ""));
-    let proxy_headers = ["forwarded", "via", "x-forwarded-for", "x-real-ip"];
     Ok(Request {
         path: path.to_owned(),
         query: query.to_owned(),
-        host: NamedHost::of(head.authority.unwrap_or_default()),
-        is_proxied: proxy_headers.into_iter().any(|name| head.values(name).next().is_some()),
+        dns_name: head.authority.and_then(dns_name_of).map(|name| String::from_utf8_lossy(name).into_owned()),
         is_head: head.method == "HEAD",
         keep_alive: head.keep_alive,
         len: head.len,
         login: head.values("authorization").find_map(Basic::parse),
+        wants_no_dialog: head.values("raftkv-no-dialog").next().is_some(),
     })
 }
 
@@ -135,7 +137,7 @@ impl Status {
             Status::Ok => "200 OK",
             Status::BadRequest => "400 Bad Request",
             Status::Forbidden => "403 Forbidden",
-            Status::Unauthorized => "401 Unauthorized",
+            Status::Unauthorized | Status::UnauthorizedWithoutDialog => "401 Unauthorized",
             Status::NotFound => "404 Not Found",
             Status::MethodNotAllowed => "405 Method Not Allowed",
             Status::ContentTooLarge => "413 Content Too Large",
@@ -148,7 +150,9 @@ impl Status {
     /// Returns the body of an error response with this status.
     fn explanation(self) -> &'static str {
         match self {
-            Status::Unauthorized | Status::Forbidden => "this page requires authorization",
+            Status::Unauthorized | Status::UnauthorizedWithoutDialog | Status::Forbidden => {
+                "this page requires authorization"
+            }
             Status::NotFound => "there is no such page",
             Status::MethodNotAllowed => "only GET, HEAD and OPTIONS are supported",
             Status::ContentTooLarge => "a request must not have a body",
@@ -182,6 +186,7 @@ impl Answer {
         let field = match status {
             Status::MethodNotAllowed => "Allow: GET, HEAD, OPTIONS\r\n",
             Status::Unauthorized => "WWW-Authenticate: Basic realm=\"raftkv\"\r\n",
+            Status::UnauthorizedWithoutDialog => "WWW-Authenticate: X-Basic realm=\"raftkv\"\r\n",
             _ => "",
         };
         let head = format!(
@@ -217,12 +222,12 @@ mod tests {
         let request = Request {
             path: "/metrics".to_owned(),
             query: "x=1".to_owned(),
-            host: NamedHost::Name,
-            is_proxied: false,
+            dns_name: Some("h".to_owned()),
             is_head: false,
             keep_alive: true,
             len: text.len(),
             login: None,
+            wants_no_dialog: false,
         };
         assert_eq!(parse(text.as_bytes()), Parsed::Request(request.clone()));
         assert_eq!(

@@ -3,15 +3,18 @@
 use std::sync::Arc;
 
 use base::time::Time;
-use engine::service::Caller;
+use diagnostics::Query;
+use engine::service::{Caller, Refusal};
 use health::{Finding, Kind, Question};
-use protocol::reply::NodeStatus;
+use protocol::reply::{NodeStatus, Reason};
 
-use super::{dashboard, metrics};
+use super::{dashboard, metrics, openness};
 use crate::net::http::{Answer, Request, Status};
 use crate::net::port::Port;
 use crate::net::stream::{Origin, Stream};
 use crate::net::tls::{Mode, Policy};
+use crate::runtime::diagnostics::audit;
+use crate::runtime::passwords::caller_of;
 use crate::runtime::shared::process::Process;
 
 /// The data sources of the admin pages.
@@ -29,8 +32,8 @@ impl Pages {
         now: Time,
         request: &Request,
         stream: &Stream,
-        admit: impl FnOnce() -> Option<Result<Caller, Answer>>,
-        ask: impl FnOnce(Caller) -> Option<Answer>,
+        admit: impl FnOnce(Option<&'static str>) -> Option<Result<Caller, Answer>>,
+        ask: impl FnOnce(Query, Caller) -> Option<Answer>,
     ) -> Option<Answer> {
         let (path, policy) = (request.path.as_str(), self.process.config.admin_policy());
         if let Some(refusal) = refusal(path, stream.port(), stream.origin(), policy) {
@@ -41,10 +44,20 @@ impl Pages {
             let result = self.process.vitals(now).answer_question(question);
             return Some(if question.is_json { health_answer(result) } else { probe_answer(result) });
         }
-        match admit()? {
-            Ok(caller) if path.starts_with("/api/") => ask(caller),
-            Ok(_) => Some(self.page(now, path)),
-            Err(refusal) => Some(refusal),
+        let query = match dashboard::query_of(request) {
+            Ok(query) => query,
+            Err(refusal) => return Some(refusal),
+        };
+        match (admit(openness::why_closed(&self.process, request, query.as_ref()))?, query) {
+            (Ok(caller), Some(query)) => ask(query, caller),
+            (Ok(_), None) => Some(self.page(now, path)),
+            (Err(refusal), Some(query)) if refusal.status == Status::Unauthorized => {
+                let denied = Err(Refusal::invalid(Reason::Denied, refusal.body.clone()));
+                audit(&self.process, &query, caller_of(stream), &denied);
+                let status = if request.wants_no_dialog { Status::UnauthorizedWithoutDialog } else { refusal.status };
+                Some(Answer { status, ..refusal })
+            }
+            (Err(refusal), _) => Some(refusal),
         }
     }
 

@@ -127,9 +127,9 @@ impl Live {
         self.state().rejected_reload = why;
     }
 
-    fn set_requests(&self, RequestConfig { slow_after, logs_keys, rate_limits }: &RequestConfig) {
+    fn set_requests(&self, RequestConfig { slow_after, log_keys, rate_limits }: &RequestConfig) {
         self.logs.slow.set_threshold(*slow_after);
-        self.logs.set_shows_keys(*logs_keys);
+        self.logs.set_log_keys(*log_keys);
         self.rates.configure(rate_limits);
     }
 

@@ -12,6 +12,7 @@ use base::time::Span;
 use datadir::data_directory::FormerIdentity;
 use datadir::enrol::Place;
 use diagnostics::Limit;
+use engine::audit::LogKeys;
 use engine::node::start_history::Starts;
 use engine::replica::{self, ReadsBy, Retention};
 use front::{etcd, redis};
@@ -359,7 +360,7 @@ pub struct CertifiedHosts {
 #[derive(Clone, Debug)]
 pub struct RequestConfig {
     pub slow_after: Option<Span>,
-    pub logs_keys: bool,
+    pub log_keys: LogKeys,
     pub rate_limits: Vec<Limit>,
 }
 

@@ -1,6 +1,7 @@
 //! Denials and removals of ranges in the audit log.
 
 use base::time::Span;
+use engine::audit::LogKeys;
 use engine::limits::AUDIT_LINES_BURST;
 use protocol::transaction::{Action, Condition, Step, TransactionBuilder};
 
@@ -37,26 +38,30 @@ fn a_denied_read_or_write_is_one_line_on_every_port_c141() {
         client.get(&mut cluster, "app/own");
         client.put(&mut cluster, "app/own", b"v");
         assert_eq!(audited(&mut cluster), [""; 0]);
-        client.get(&mut cluster, "secret");
+        client.get(&mut cluster, "sess:secret");
         assert_eq!(
             audited(&mut cluster),
-            [r#"user=app address=10.0.0.7:5000 action="read" key="secret" result=denied"#]
+            [r#"user=app address=10.0.0.7:5000 action="read" key="sess:..." result=denied"#]
         );
-        client.put(&mut cluster, "secret", b"canary");
+        client.put(&mut cluster, "sess:secret", b"canary");
         assert_eq!(
             audited(&mut cluster),
-            [r#"user=app address=10.0.0.7:5000 action="write" key="secret" result=denied"#]
+            [r#"user=app address=10.0.0.7:5000 action="write" key="sess:..." result=denied"#]
         );
         let mut unauthenticated = Client::connect(&mut cluster, 0, protocol, "nobody", 8);
-        unauthenticated.get(&mut cluster, "secret");
-        unauthenticated.put(&mut cluster, "secret", b"v");
+        unauthenticated.get(&mut cluster, "sess:secret");
+        unauthenticated.put(&mut cluster, "sess:secret", b"v");
         let lines = audited(&mut cluster);
         assert!(
             lines.len() == 2 && lines.iter().all(|line| line.starts_with("user=default address=10.0.0.8:")),
             "{protocol:?}: {lines:?}"
         );
-        cluster.logs.set_shows_keys(false);
-        client.get(&mut cluster, "secret");
+        cluster.logs.set_log_keys(LogKeys::Whole);
+        client.get(&mut cluster, "sess:secret");
+        let whole = r#"user=app address=10.0.0.7:5000 action="read" key="sess:secret" result=denied"#;
+        assert_eq!(audited(&mut cluster), [whole]);
+        cluster.logs.set_log_keys(LogKeys::Nothing);
+        client.get(&mut cluster, "sess:secret");
         assert_eq!(audited(&mut cluster), [r#"user=app address=10.0.0.7:5000 action="read" result=denied"#]);
     }
 }
@@ -74,7 +79,7 @@ fn the_removal_of_a_range_is_one_line_on_every_port_c141() {
         let range = r#"key="@db1/" to="@db10""#;
         assert_eq!(
             audited(&mut cluster),
-            [format!("user=app address=10.0.0.7:5000 action={denied:?} {range} result=denied")]
+            [format!("user=app address=10.0.0.7:5000 action={denied:?} key=\"@db1/\" result=denied")]
         );
         remove_range(&mut cluster, &mut root);
         assert_eq!(
@@ -101,8 +106,8 @@ pub fn a_flood_of_denials_gets_few_lines_and_hides_no_other_user_c141() {
     for (host, protocol) in (0..30).zip(PORTS.into_iter().cycle()) {
         let mut unauthenticated = Client::connect(&mut cluster, 0, protocol, "nobody", host);
         for _ in 0..10 {
-            unauthenticated.get(&mut cluster, "secret");
-            unauthenticated.put(&mut cluster, "secret", b"v");
+            unauthenticated.get(&mut cluster, "sess:secret");
+            unauthenticated.put(&mut cluster, "sess:secret", b"v");
         }
     }
     let lines = audited(&mut cluster);
@@ -110,7 +115,7 @@ pub fn a_flood_of_denials_gets_few_lines_and_hides_no_other_user_c141() {
         lines.len() as u64 == AUDIT_LINES_BURST && lines.iter().all(|line| line.starts_with("user=default")),
         "C-141: {lines:?}"
     );
-    Client::connect(&mut cluster, 0, REDIS, "app", 7).get(&mut cluster, "secret");
+    Client::connect(&mut cluster, 0, REDIS, "app", 7).get(&mut cluster, "sess:secret");
     assert_eq!(audited(&mut cluster).len(), 1);
     cluster.pass(Span::secs(22));
     assert_eq!(audited(&mut cluster), [format!("user=default omitted={}", 30 * 20 - AUDIT_LINES_BURST)]);

@@ -3,6 +3,7 @@
 use base::account::{Ledger, Share};
 use base::time::Span;
 use diagnostics::{SlowRequest, SlowRequests};
+use engine::audit::LogKeys;
 use engine::limits::{SLOW_BURST_PER_CONNECTION, SLOW_LINES_BURST, SLOW_REQUESTS_KEPT};
 use engine::replica::Wait;
 use engine::slow::{cluster_stage, Ending};
@@ -37,7 +38,7 @@ fn a_slow_write_names_its_client_its_key_and_the_disk_that_held_it_c140() {
             let lines = logged("slow");
             let start = format!(
                 "slow request: took=300ms stage={stage} result=done user=app address=10.0.0.7:5000 protocol={} \
-                 operation={operation} key=\"app/k\" request_bytes=30",
+                 operation={operation} key=\"app/...\" request_bytes=30",
                 protocol.name()
             );
             assert!(matches!(&lines[..], [line] if line.starts_with(&start) && !line.contains("canary")), "{lines:?}");
@@ -210,7 +211,7 @@ fn waiting_watches_and_locks_are_not_slow_c140() {
 #[test]
 fn a_stall_of_many_requests_gets_few_lines_that_count_the_rest_c140() {
     let mut cluster = cluster();
-    cluster.logs.set_shows_keys(false);
+    cluster.logs.set_log_keys(LogKeys::Nothing);
     let mut clients: Vec<_> =
         (0..40).map(|host| Client::connect(&mut cluster, 0, Protocol::Native, "app", host)).collect();
     clients.iter_mut().for_each(|client| (0..20).for_each(|_| client.put(&mut cluster, "app/canary", b"v")));
@@ -219,7 +220,7 @@ fn a_stall_of_many_requests_gets_few_lines_that_count_the_rest_c140() {
     let lines = logged("slow");
     let omitted: usize = lines.iter().filter_map(|line| line.split_once("omitted=")?.1.parse::<usize>().ok()).sum();
     assert_eq!((lines.len() as u64, SLOW_LINES_BURST as usize + omitted), (SLOW_LINES_BURST + 1, 40 * 20));
-    assert!(!lines.concat().contains("canary"), "{lines:?}");
+    assert!(!lines.concat().contains("key="), "{lines:?}");
     let recent = cluster.logs.slow.recent();
     let of_last = recent.iter().filter(|one| one.connection == recent[SLOW_REQUESTS_KEPT - 1].connection).count();
     assert_eq!((recent.len(), of_last as u64), (SLOW_REQUESTS_KEPT, SLOW_BURST_PER_CONNECTION));

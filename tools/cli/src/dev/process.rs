@@ -1,6 +1,6 @@
 //! Starts, identifies and signals server processes.
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -104,11 +104,13 @@ pub(super) fn log_tail(dir: &Path, node: u32) -> String {
 
 /// Starts a node by running this executable with `serve`.
 pub(super) fn spawn(dir: &Path, state: &State, node: u32, outlives: Outlives) -> io::Result<Child> {
-    let log = OpenOptions::new().create(true).append(true).open(log_path(dir, node))?;
+    let log = notation::log_file_options().append(true).open(log_path(dir, node))?;
+    notation::restrict_log_file(&log)?;
     let mut command = Command::new(std::env::current_exe()?);
     command.args(["serve", "--id", &node.to_string(), "--peers", &state.peers(), "--data"]);
     command.arg(dir.join(format!("node-{node}")));
     command.arg("--cluster-name").arg(&*dir.file_name().unwrap_or_default().to_string_lossy());
+    command.arg("--dashboard-data");
     super::tls::configure(dir, &mut command);
     let listeners = [
         ("--listen-redis", Port::Redis),

@@ -4,13 +4,16 @@ const [STALE_MS, REPORT_TIMEOUT_MS] = [3000, 10_000];
 // For a while after a node's role or the health has changed, the page asks more often, so that an election can be followed.
 const [CALM_MS, EVENTFUL_MS, EVENTFUL_FOR_MS] = [1000, 250, 10_000];
 
-async function report(query, signal = new AbortController().signal) {
+class LoginNeeded extends Error {}
+
+async function report(query, signal, headers = {}) {
   // `location.origin` leaves out a user and password in the page's address, which `fetch` would refuse.
   const address = new URL(`api/${query}`, location.origin + location.pathname);
-  const response = await fetch(address, { signal: AbortSignal.any([signal, AbortSignal.timeout(REPORT_TIMEOUT_MS)]) }).catch(() => null);
+  const response = await fetch(address, { signal, headers }).catch(() => null);
   if (!response) throw new Error("The node does not answer.");
-  if (!response.ok) throw new Error(capitalized((await response.text()).trim()));
-  return response.json();
+  if (response.ok) return response.json();
+  const why = capitalized((await response.text()).trim());
+  throw response.status === 401 ? new LoginNeeded(why) : new Error(why);
 }
 
 // A page in a hidden tab asks for nothing.
@@ -47,7 +50,7 @@ async function followCluster() {
   for (let [state, changedAt] = [null, 0]; ; await pause(Date.now() - changedAt < EVENTFUL_FOR_MS ? EVENTFUL_MS : CALM_MS)) {
     const seconds = timeline.secondsMissing();
     const timer = setTimeout(showUnknown, STALE_MS, "The node does not answer.");
-    const answer = await report(`overview?seconds=${seconds}`).catch((error) => showUnknown(error.message));
+    const answer = await report(`overview?seconds=${seconds}`, AbortSignal.timeout(REPORT_TIMEOUT_MS)).catch((error) => showUnknown(error.message));
     clearTimeout(timer);
     if (!answer) continue;
     document.body.classList.remove("stale");
@@ -61,7 +64,18 @@ async function followCluster() {
   }
 }
 
-// Ends the requests of the view that is open.
+// The browser opens its dialog for a password only after the page has said why, and the user has pressed the button.
+let viewHeaders = { "Raftkv-No-Dialog": "1" };
+
+function loginCard(why) {
+  const onclick = () => {
+    viewHeaders = {};
+    openView();
+  };
+  return card("Login needed", note(message(why)), html("p", {}, html("button", { type: "submit", onclick }, "Log in")));
+}
+
+// Ends the requests of the view that is open. They have no timeout, which would close the browser's dialog for the password.
 let viewRequests = new AbortController();
 
 async function openView() {
@@ -80,7 +94,12 @@ async function openView() {
   if (wasTyping) view.form?.elements.prefix.focus();
   do {
     const show = (...children) => update(content, children);
-    await view.load((query) => report(query, signal), show).catch((error) => show(html("p", { class: "card error", role: "alert" }, message(error.message))));
+    try {
+      await view.load((query) => report(query, signal, viewHeaders), show);
+    } catch (error) {
+      if (error instanceof LoginNeeded) return show(loginCard(error.message));
+      show(html("p", { class: "card error", role: "alert" }, message(error.message)));
+    }
     await pause(view.everyMs);
   } while (view.everyMs && !signal.aborted);
 }
