@@ -1,5 +1,6 @@
 //! AUTH, and permission checks for reads. Writes are authorised when they are applied (C-59).
 
+use kv::Users;
 use protocol::reply::Reason;
 use protocol::users::{is_name, DEFAULT_NAME};
 use protocol::{RequestId, UserId};
@@ -9,7 +10,11 @@ use super::errors::{self, Done, Halt};
 use super::table::Command;
 use super::{Context, Step};
 use crate::resp::Arguments;
-use engine::service::Keys;
+use engine::service::{Identity, Keys};
+
+/// The words of Redis, by which some libraries recognise this error.
+const NO_PASSWORD: &str = "ERR AUTH <password> called without any password configured for the default user. \
+                           Are you sure your configuration is correct?";
 
 /// The state of the login attempt made by the command at the front of the read buffer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -22,14 +27,36 @@ pub(super) enum Login {
 
 pub(super) fn auth(call: &mut Call<'_, '_>, mut arguments: Arguments<'_>) -> Done {
     match (arguments.next(), arguments.next(), arguments.next()) {
-        (Some(password), None, _) => call.log_in(DEFAULT_NAME.as_bytes(), password)?,
+        (Some(password), None, _) => call.log_in_as_default(password)?,
         (Some(name), Some(password), None) => call.log_in(name, password)?,
         _ => return Err(errors::SYNTAX),
     }
     call.ok()
 }
 
+fn default_has_password(users: &Users) -> bool {
+    users.named(DEFAULT_NAME).is_some_and(|account| account.password.is_some())
+}
+
 impl Call<'_, '_> {
+    /// Logs in with a password alone, which fails while `default` has none (C-74).
+    fn log_in_as_default(&mut self, password: &[u8]) -> Done {
+        let has_begun = self.client.login != Login::None;
+        if !has_begun && !default_has_password(&self.turn.service.known_users().users) {
+            // This node may not have applied the entry that sets the password.
+            self.permitted()?;
+            if !default_has_password(self.turn.pinned.users()) {
+                return Err(Halt::failed(NO_PASSWORD));
+            }
+        }
+        self.log_in(DEFAULT_NAME.as_bytes(), password)?;
+        // The node may have learned only during the login that the password was removed.
+        if self.turn.connection.caller.login() == Identity::NONE {
+            return Err(Halt::failed(NO_PASSWORD));
+        }
+        Ok(())
+    }
+
     /// Suspends the command until the password is verified, so that later commands in the same packet run as the new user (C-62).
     pub(super) fn log_in(&mut self, name: &[u8], password: &[u8]) -> Done {
         let name = std::str::from_utf8(name).ok().filter(|name| is_name(name));

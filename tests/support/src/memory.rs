@@ -17,6 +17,7 @@ use protocol::members::Members;
 use protocol::password::{PasswordHash, BCRYPT_COSTS};
 use protocol::reply::{NodeStatus, Reason};
 use protocol::request::LogLevel;
+use protocol::users::DEFAULT_NAME;
 use protocol::NodeId;
 
 /// The settings of a single io thread without memory limits and timeouts.
@@ -146,6 +147,9 @@ impl Host for MemoryHost {
     fn verify(&mut self, Login { name, password, .. }: Login) -> Option<Verification> {
         let Some(published) = &self.published else { return Some(Verification::Wrong) };
         let users = published.users.known().users;
+        if name == DEFAULT_NAME && users.named(&name).is_some_and(|account| account.password.is_none()) {
+            return Some(Verification::Accepted(Identity::NONE));
+        }
         let account = users.named(&name).filter(|account| account.password.is_some_and(|hash| hash.verify(&password)));
         let login = account.and_then(|account| Some(Identity::new(account, &users).only_with(&account.password?)));
         Some(login.map_or(Verification::Wrong, Verification::Accepted))

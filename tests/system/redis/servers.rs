@@ -8,7 +8,7 @@ use protocol::users::Rights;
 use support::resp::{assert_replies, Resp};
 use testkit::wait_for;
 
-use crate::harness::{wait_until, Cluster, Setup};
+use crate::harness::{succeeded, wait_until, Cluster, Setup};
 
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 /// Flags with timeouts long enough that a busy machine causes neither failed commands nor elections.
@@ -224,6 +224,35 @@ fn a_forwarded_write_has_its_users_permissions_c69() {
         "...-NOPERM...; v; +RESET; -NOAUTH...",
     );
     Resp::connect(port).check("AUTH default-password; GET secret", "+OK; s");
+}
+
+/// The replies are those of Redis 7.0.
+#[test]
+fn a_password_alone_fails_while_default_has_none_c74() {
+    const REFUSED: &str = "-ERR AUTH <password> called without any password configured for the default user. \
+                           Are you sure your configuration is correct?";
+    let cluster = start("redis-no-password", 3, CALM);
+    let port = cluster.ports.redis((cluster.wait_for_leader() + 1) % 3);
+    let mut client = Resp::connect(port);
+    assert_eq!(client.ask("AUTH any"), REFUSED);
+    client.check("SET k v; AUTH any; GET k", "+OK; -ERR AUTH <password>...; v");
+    client.check("AUTH default any; HELLO 2 AUTH default any; AUTH nobody any", "+OK; [server...; -WRONGPASS...");
+
+    let mut admin = cluster.client(TIMEOUT);
+    admin.add_user("root", Some(b"root-password")).expect("added");
+    admin.grant("root", Rights::ALL, b"").expect("granted");
+    admin.set_password("default", Some(b"default-password")).expect("restricted");
+    client.check("AUTH any; AUTH default-password; GET k", "-WRONGPASS...; +OK; v");
+
+    // A refusal leaves the connection's user as it was, also if `default` is restricted in the other way.
+    let as_root = |line: &[&str]| {
+        let mut command = cluster.client_command(&[&["--user", "root", "user"], line].concat());
+        succeeded(&command.env("RAFTKV_PASSWORD", "root-password").output().expect("it runs"))
+    };
+    as_root(&["password", "default", "--no-password"]);
+    as_root(&["revoke", "default", "read,write", ""]);
+    Resp::connect(port).check("AUTH default-password; GET k", "-ERR AUTH <password>...; -NO...");
+    client.check("AUTH root root-password; AUTH default-password; GET k", "+OK; -ERR AUTH <password>...; v");
 }
 
 #[test]

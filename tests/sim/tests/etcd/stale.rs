@@ -12,6 +12,7 @@ use raft::limits::SYNC_HUNG_MS;
 use support::cluster::{MemoryCluster, Socket};
 use support::resp;
 
+use super::logins::change;
 use super::script::Player;
 use super::servers::Raftkv;
 
@@ -106,6 +107,29 @@ fn the_leader_refuses_a_write_of_a_login_whose_password_was_removed_c62() {
         let reply = String::from_utf8(cluster.receive(socket)).expect("text");
         assert!(reply.starts_with(if is_removed { "-NOAUTH" } else { "+OK" }), "{reply}");
         assert_eq!(has_key(cluster, "app/key"), !is_removed);
+    }
+}
+
+#[test]
+fn a_password_alone_is_judged_by_the_current_users_c74() {
+    for is_removed in [false, true] {
+        let mut client = restricted();
+        if is_removed {
+            client.play("password default");
+        }
+        client.server.cluster.nodes[1].is_cut_off = true;
+        if is_removed {
+            change(&mut client, "default", UserAction::SetPassword(None));
+        } else {
+            client.play("password default");
+        }
+        let cluster = &mut client.server.cluster;
+        let known = cluster.nodes[1].replica.published().users.known().users;
+        assert_eq!(known.named("default").expect("it exists").password.is_some(), is_removed, "node 1 lags");
+        cluster.nodes[1].is_cut_off = false;
+        let socket = cluster.connect(1, Protocol::Redis(Mode::Plain));
+        let reply = ask(cluster, socket, "AUTH changed");
+        assert!(reply.starts_with(if is_removed { "-ERR AUTH <password> called" } else { "+OK" }), "{reply}");
     }
 }
 
