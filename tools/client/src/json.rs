@@ -13,6 +13,10 @@ use crate::queue::Job;
 use crate::scan::ScanItem;
 use crate::text::Text;
 
+/// The words with which serde begins a message about data that does not fit a type.
+const MISMATCHES: [&str; 6] =
+    ["invalid type", "invalid value", "invalid length", "unknown variant", "unknown field", "duplicate field"];
+
 /// Encodes a value as JSON, for any call that writes a value. Needs the feature `json`.
 ///
 /// ```no_run
@@ -31,16 +35,43 @@ use crate::text::Text;
 /// ```
 pub fn to_json<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, Error> {
     serde_json::to_vec(value)
-        .map_err(|error| failed(format!("a `{}` cannot be written as JSON: {error}", type_name::<T>())))
+        .map_err(|error| failed(format!("a `{}` cannot be written as JSON: {}", type_name::<T>(), cause(&error))))
 }
 
-/// Decodes the value of `key` from JSON. An error names the key. Needs the feature `json`.
+/// Decodes the value of `key` from JSON. Needs the feature `json`.
+///
+/// An error names the key, the line and the column. It quotes nothing of the value, so it is safe to log.
 pub fn from_json<T: DeserializeOwned>(key: impl AsRef<[u8]>, value: &[u8]) -> Result<T, Error> {
     serde_json::from_slice(value).map_err(|error| {
-        // serde quotes the names of unknown fields as they are stored.
-        let error = error.to_string().replace(char::is_control, "\u{fffd}");
-        failed(format!("the value of {} is not the JSON of a `{}`: {error}", Text(key.as_ref()), type_name::<T>()))
+        let (key, name) = (Text(key.as_ref()), type_name::<T>());
+        failed(format!("the value of {key} is not the JSON of a `{name}`: {}", cause(&error)))
     })
+}
+
+/// Describes an error without any part of the value, which may be a secret.
+fn cause(error: &serde_json::Error) -> String {
+    let message = error.to_string();
+    // The messages about syntax are fixed texts.
+    if !error.is_data() {
+        return message;
+    }
+    let place = match error.line() {
+        0 => String::new(),
+        line => format!(" at line {line} column {}", error.column()),
+    };
+    let words = message.strip_suffix(&place).unwrap_or(&message);
+    if is_missing_field(words) {
+        return message;
+    }
+    // Any other message can quote the value, and a type's own message can do so in any form.
+    let kind = MISMATCHES.into_iter().find(|kind| words.starts_with(kind));
+    format!("{}{place}", kind.unwrap_or("the type rejects the data"))
+}
+
+/// Whether this is serde's message for a missing field, whose name comes from the type.
+fn is_missing_field(words: &str) -> bool {
+    let name = words.strip_prefix("missing field `").and_then(|rest| rest.strip_suffix('`'));
+    name.is_some_and(|name| !name.contains('`'))
 }
 
 fn failed(message: String) -> Error {

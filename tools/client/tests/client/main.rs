@@ -2,6 +2,8 @@
 
 mod auto_traits;
 mod fetch;
+#[cfg(feature = "json")]
+mod json;
 mod logging;
 mod machine;
 mod pipeline;
