@@ -66,12 +66,12 @@ fn every_command_accepts_the_output_of_the_others() {
     }
     // Every output format that shows keys with their values can be imported.
     let export = cluster.ok(&["export"]);
-    for shown in [rows, cluster.ok(&["scan", "-o", "json"]), export.clone()] {
+    for (shown, option) in [(rows, "--scan-rows"), (cluster.ok(&["scan", "-o", "json"]), "-"), (export.clone(), "-")] {
         for key in keys.lines() {
             cluster.ok(&["remove", key]);
         }
         assert_eq!(cluster.ok(&["export"]), "");
-        assert!(succeeded(&piped(&cluster, &["import"], shown.as_bytes())).starts_with("imported 10 keys"));
+        assert!(succeeded(&piped(&cluster, &["import", option], shown.as_bytes())).starts_with("imported 10 keys"));
         assert_eq!(cluster.ok(&["export"]), export);
     }
     let got = cluster.ok(&["get", "-o", "json", "app.toml"]);
@@ -200,33 +200,83 @@ fn wait_until_leaderless(cluster: &Cluster) {
 }
 
 #[test]
-fn the_title_of_a_spreadsheet_is_refused_or_named() {
-    let cluster = Cluster::start("input-titles", 1);
-    for title in ["Settings of the shop\t\r\n\t", "Export\t", "Setting\tValue", "id\tvalue", "Schl\u{fc}ssel\tWert"] {
-        let table = format!("{title}\r\nshop/a\t1\r\n");
-        let path = file(&cluster, "table.tsv", table.as_bytes());
-        for refused in [cluster.cli(&["import", &path]), piped(&cluster, &["import"], table.as_bytes())] {
-            assert_refused(&refused, 2, "line 1: the row looks like a title");
+fn a_table_without_the_header_is_refused_with_the_way_to_save_it() {
+    let cluster = Cluster::start("input-tables", 1);
+    let tables: [&[u8]; 6] = [
+        b"Country\tCapital\nFrance\tParis\n",
+        b"app/city\t\"Old Town\"\n",
+        b"Settings of the shop;\r\nkey;value\r\na;1\r\n",
+        b"key,value,note\na,1,x\n",
+        b"PK\x03\x04\x14\0\0\0\x08\0",
+        b"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1\0\0",
+    ];
+    for table in tables {
+        let path = file(&cluster, "table", table);
+        for refused in [cluster.cli(&["import", &path]), piped(&cluster, &["import"], table)] {
+            assert_refused(&refused, 2, "save a table as CSV");
         }
     }
     assert_eq!(cluster.ok(&["export"]), "");
-    // Nothing tells this title from a key and its value.
-    let unsure = piped(&cluster, &["import"], b"Country\tCapital\nFrance\tParis\n");
-    assert!(succeeded(&unsure).starts_with("imported 2 keys"));
-    assert!(text(&unsure.stderr).contains("the first row was imported as the key `Country`"), "{unsure:?}");
 }
 
 #[test]
-fn a_scan_is_imported_whatever_its_first_key_resembles() {
+fn csv_loses_its_quotes_and_an_unclosed_one_stops_the_whole_file() {
+    let cluster = Cluster::start("input-csv", 1);
+    let table = "Key;Value\r\ncity;\"Old Town\"\r\nhosts;\"db0;db1\"\r\nmask;hex:ff\r\n";
+    let unclosed = file(&cluster, "unclosed.csv", format!("{table}a;\"1\r\nb;2\r\n").as_bytes());
+    assert_refused(&cluster.cli(&["import", &unclosed]), 2, "line 5: a quote is not closed");
+    assert_eq!(cluster.ok(&["export"]), "");
+    cluster.ok(&["import", &file(&cluster, "table.csv", table.as_bytes())]);
+    assert_eq!(cluster.ok(&["scan"]), "city\tOld Town\nhosts\tdb0;db1\nmask\ttext:hex:ff\n");
+}
+
+#[test]
+fn a_first_key_is_printed_and_imported_like_any_other() {
     let cluster = Cluster::start("input-first-keys", 1);
-    for (key, value) in [("BZh", "1"), ("BZh91AY&SY", "1"), ("RKVSNAP", "1"), ("Export", ""), ("Setting", "Value")] {
+    for (key, value) in [("BZh91AY&SY", "1"), ("Export", ""), ("Setting", "Value"), ("key", "value"), ("{a", "1")] {
         cluster.ok(&["put", key, value]);
         let rows = cluster.ok(&["scan"]);
+        assert_eq!(rows, format!("{key}\t{value}\n"));
         cluster.ok(&["remove", key]);
-        succeeded(&piped(&cluster, &["import"], rows.as_bytes()));
+        succeeded(&piped(&cluster, &["import", "--scan-rows"], rows.as_bytes()));
         assert_eq!(cluster.ok(&["scan"]), rows);
         cluster.ok(&["remove", key]);
     }
-    // Earlier versions have printed this row, too.
-    succeeded(&piped(&cluster, &["import"], b"BZh9\t1\n"));
+}
+
+#[test]
+fn a_key_with_a_lease_is_imported_only_as_an_option_says() {
+    let cluster = Cluster::start("input-leases", 1);
+    cluster.ok(&["history", "on"]);
+    let lease = cluster.ok(&["lease", "open", "--ttl", "1h"]);
+    cluster.ok(&["put", "a", "1"]);
+    cluster.ok(&["put", "lock", "2", "--lease", lease.trim()]);
+    let revision = cluster.json(&["put", "z", "3"])["revision"].to_string();
+    let [export, scan] = [&["export"][..], &["scan", "-o", "json"]].map(|line| cluster.ok(line));
+    cluster.ok(&["lease", "close", lease.trim()]);
+    for records in [export, scan] {
+        cluster.ok(&["remove", "a"]);
+        cluster.ok(&["remove", "z"]);
+        let path = file(&cluster, "keys.jsonl", records.as_bytes());
+        assert_refused(&cluster.cli(&["import", &path]), 2, "line 2: the key `lock` has a lease");
+        assert_eq!(cluster.ok(&["export"]), "");
+
+        let partly = piped(&cluster, &["import"], records.as_bytes());
+        for words in ["1 record was imported", "`--leased skip`", "import all of it again"] {
+            assert_refused(&partly, 2, words);
+        }
+        let finished = succeeded(&piped(&cluster, &["import", "--leased", "skip"], records.as_bytes()));
+        assert!(finished.ends_with("keys with a lease left out: 1\n"), "{finished}");
+        assert_eq!(cluster.ok(&["scan"]), "a\t1\nz\t3\n");
+
+        cluster.ok(&["put", "lock", "old", "--ttl", "1h"]);
+        cluster.ok(&["import", "--leased", "permanent", &path]);
+        assert_eq!(cluster.ok(&["export", "lock"]), "{\"key\":\"lock\",\"value\":\"2\"}\n");
+        cluster.ok(&["remove", "lock"]);
+    }
+    // A past version has the lease that it had then.
+    let past = cluster.ok(&["get", "lock", "-o", "json", "--at", &revision]);
+    assert_refused(&piped(&cluster, &["import"], past.as_bytes()), 2, "the key `lock` has a lease");
+    // Rows do not say which keys have a lease, so none could be skipped.
+    assert_refused(&piped(&cluster, &["import", "--scan-rows", "--leased", "skip"], b"lock\t2\n"), 2, "--leased");
 }

@@ -48,9 +48,6 @@ fn times_to_live_are_shown_and_survive_export_and_import() {
     for command in ["get k", "scan k", "export k"] {
         expect(dir, &format!("{kv} {command} -o json"), 0, "\"ttl_ms\":3");
     }
-    fs::write(dir.join("owned"), r#"{"key":"k","value":"v","owner":12}"#).expect("a file");
-    expect(dir, &format!("{kv} import owned"), 0, "as permanent keys");
-    expect(dir, &format!("{kv} export k"), 0, "{\"key\":\"k\",\"value\":\"v\"}\n");
 }
 
 #[test]

@@ -86,10 +86,11 @@ fn no_command_shows_a_direction_mark_and_each_form_can_be_imported() {
     assert_eq!(said(&cluster, &format!("get {key}")), value);
 
     let of_earlier_version = format!("{key}\t$'pay{MARK}0001\\n'\n");
-    for file in [said(&cluster, "scan bill"), said(&cluster, "export bill"), of_earlier_version] {
+    let [rows, export] = ["scan bill", "export bill"].map(|line| said(&cluster, line));
+    for (file, options) in [(rows, " --scan-rows"), (export, ""), (of_earlier_version, " --scan-rows")] {
         said(&cluster, &format!("remove {key}"));
         std::fs::write(cluster.dir.join("file"), file).expect("a file");
-        said(&cluster, "import file");
+        said(&cluster, &format!("import file{options}"));
         assert_eq!(said(&cluster, &format!("get {key}")), value);
     }
 }

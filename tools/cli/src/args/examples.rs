@@ -214,7 +214,8 @@ Examples:
                                      replaces existing keys
   raftkv import --create keys.jsonl  leaves existing keys alone, and exits with
                                      4 if there were any
-  raftkv export | raftkv --endpoints 127.0.0.1:7600 import -";
+  raftkv import settings.csv         a table with the header key,value
+  raftkv export | raftkv --endpoints 127.0.0.1:7600 import --leased skip -";
 
 pub(crate) const EXPORT: &str = "\
 Examples:

@@ -258,7 +258,7 @@ pub enum ClientCommand {
         #[arg(allow_negative_numbers = true)]
         prefix: Option<String>,
     },
-    /// Load keys from JSON lines
+    /// Load keys from JSON or CSV
     #[command(before_help = examples::IMPORT)]
     Import(ImportArgs),
     /// Write keys as JSON lines, sorted by key
@@ -533,11 +533,26 @@ pub struct ScanArgs {
 
 #[derive(Args, Clone, Debug)]
 pub struct ImportArgs {
-    /// File of JSON objects {"key":..,"value":..}, or the output of Consul, etcdctl or `raftkv scan`; `-` or omitted = standard input
+    /// File of JSON objects {"key":..,"value":..}, CSV with the header key,value, or the JSON of Consul or etcdctl; `-` or omitted = standard input
     pub file: Option<PathBuf>,
     /// Only create keys; existing keys are reported and not changed
     #[arg(long)]
     pub create: bool,
+    /// What to do with keys that have a lease, such as locks; without this option they are refused
+    #[arg(long, value_name = "ACTION")]
+    pub leased: Option<Leased>,
+    /// Read the rows that `raftkv scan` prints; they have no TTLs or leases, so new keys never expire
+    #[arg(long, conflicts_with = "leased")]
+    pub scan_rows: bool,
+}
+
+/// What `import` does with a key that has a lease, which it cannot restore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Leased {
+    /// Leave them out
+    Skip,
+    /// Import them as keys that never expire
+    Permanent,
 }
 
 #[derive(Args, Clone, Debug)]

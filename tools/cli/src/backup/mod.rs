@@ -121,8 +121,7 @@ fn scan(reader: &mut dyn BackupReader, globals: &Globals, arguments: &ScanArgs) 
         }
         count += 1;
         if !arguments.count {
-            let place = if count == 1 { scan::Place::First } else { scan::Place::Later };
-            let line = scan::line(globals, options.keys_only, place, key, &entry, Some(expiry));
+            let line = scan::line(globals, options.keys_only, key, &entry, Some(expiry));
             written = output::write_line(&mut out, &line);
         }
         written.is_ok()

@@ -1,7 +1,7 @@
 //! The place that `get` and `history` read from, so that they show a cluster and a backup in the same way.
 
 use backup_reader::{BackupReader, KeyDifference};
-use client::{Client, Difference, Entry, Index, KeyExpiry, Reason, RevisionSummary, Span, Stamp, Version};
+use client::{Client, Difference, Entry, Index, KeyExpiry, Reason, RevisionSummary, ScanOptions, Span, Stamp, Version};
 use notation::Point;
 
 use crate::args::Globals;
@@ -51,11 +51,12 @@ impl Source<'_> {
     }
 
     pub(crate) fn expiry(&mut self, key: &[u8], at: Option<Index>) -> Result<Option<KeyExpiry>, Report> {
-        match self {
-            Source::Backup(reader) => Ok(find(&mut **reader, key, at)?.map(|(_, expiry)| expiry)),
-            // The key's current expiry says nothing about a past version.
-            Source::Cluster(_) if at.is_some() => Ok(None),
-            Source::Cluster(client) => match client.expiry_of(key) {
+        match (self, at) {
+            (Source::Backup(reader), _) => Ok(find(&mut **reader, key, at)?.map(|(_, expiry)| expiry)),
+            (Source::Cluster(client), Some(revision)) => {
+                expiry_at(client, key, revision).map_err(|error| Report::of(&error, &text::name(key)))
+            }
+            (Source::Cluster(client), None) => match client.expiry_of(key) {
                 // The node's version does not support key expiry.
                 Err(error) if error.reason == Reason::UnknownKind => Ok(None),
                 expiry => expiry.map_err(|error| Report::of(&error, &text::name(key))),
@@ -136,6 +137,14 @@ pub(crate) fn find(
         false
     })?;
     Ok(found)
+}
+
+/// Returns the expiry of a past version, which only a scan reports.
+fn expiry_at(client: &mut Client, key: &[u8], revision: Index) -> Result<Option<KeyExpiry>, client::Error> {
+    let only_key = ScanOptions { from: key.to_vec(), to: [key, &[0]].concat(), ..ScanOptions::default() };
+    let mut scan = client.scan(only_key)?.with_expiry().at(revision);
+    scan.next().transpose()?;
+    Ok(scan.last_expiry())
 }
 
 fn failed(error: client::Error) -> Report {

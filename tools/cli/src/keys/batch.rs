@@ -14,7 +14,7 @@ use serde_json::json;
 use crate::args::Globals;
 use crate::output::report::Report;
 use crate::security::denied;
-use crate::transfer::records::{self, Fields, Form, Input};
+use crate::transfer::records::{self, Fields, Input};
 use crate::{output, text};
 
 /// A parsed input line that owns its key and value.
@@ -90,7 +90,7 @@ pub(crate) fn parse(input: impl Read) -> Result<Vec<Line>, String> {
         }
         Ok(())
     };
-    records::each(input, Form::Objects, &mut take).map_err(|fault| fault.to_string())?;
+    records::each_object(input, &mut take).map_err(|fault| fault.to_string())?;
     Ok(lines)
 }
 

@@ -75,7 +75,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ScanArgs) 
     }
     let mut is_empty = true;
     while let Some(item) = scan.next() {
-        let place = if std::mem::take(&mut is_empty) { Place::First } else { Place::Later };
+        is_empty = false;
         let item = match item {
             Ok(item) => item,
             Err(error) => {
@@ -84,7 +84,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ScanArgs) 
                 return Err(Report::of(&error, "scan"));
             }
         };
-        let line = line(globals, keys_only, place, &item.key, &item.entry, scan.last_expiry());
+        let line = line(globals, keys_only, &item.key, &item.entry, scan.last_expiry());
         output::check(output::write_line(&mut out, &line))?;
     }
     if is_empty {
@@ -98,25 +98,10 @@ pub(crate) fn show_count(globals: &Globals, count: u64, revision: Index) -> Resu
     output::show(globals, &count.to_string(), &json!({ "ok": true, "count": count, "revision": revision.0 }))
 }
 
-/// The place of a line in the output.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
-    First,
-    Later,
-}
-
 /// Formats one key of the list.
-pub(crate) fn line(
-    globals: &Globals,
-    keys_only: bool,
-    place: Place,
-    key: &[u8],
-    entry: &Entry,
-    expiry: Option<KeyExpiry>,
-) -> String {
+pub(crate) fn line(globals: &Globals, keys_only: bool, key: &[u8], entry: &Entry, expiry: Option<KeyExpiry>) -> String {
     match (globals.output, keys_only) {
         (Output::Text, true) => text::show(key),
-        (Output::Text, false) if place == Place::First => records::show_first_row(key, &entry.value),
         (Output::Text, false) => records::show_row(key, &entry.value),
         (Output::Json, true) => json!({ "key": json::from_bytes(key) }).to_string(),
         (Output::Json, false) => {

@@ -20,7 +20,7 @@ use crate::output;
 use crate::output::progress::bar;
 use crate::output::report::Report;
 use crate::security::denied;
-use crate::transfer::records::{self, Fault, Fields, Form, Input, Pair};
+use crate::transfer::records::{self, Fault, FaultKind, Form, Input, Pair, Record};
 use crate::{long_values, text};
 
 /// The maximum number of records in flight.
@@ -35,16 +35,14 @@ const CHUNK_BYTES: usize = 256 * 1024;
 const RECORD_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum number of duplicate keys named in the output.
 const NAMED_MAX: usize = 5;
-const HINT_FORM: &str = r#"a record is {"key":"..","value":".."}, with {"b64":".."} for data that is not UTF-8"#;
 
 /// The results of the records completed so far.
 #[derive(Debug, Default)]
 struct Tally {
     done: u64,
     duplicates: u64,
-    were_owned: u64,
-    /// The key of a first row that may be the title of a table.
-    possible_title: Option<Vec<u8>>,
+    /// The keys with a lease that were left out.
+    skipped: u64,
     named: Vec<String>,
     failed: Option<(Sent, Error)>,
 }
@@ -93,6 +91,7 @@ struct Import<'a> {
     /// The timeout per record.
     timeout: Duration,
     input: Input,
+    form: Form,
     progress: ProgressLine,
     /// Records sent so far.
     count: u64,
@@ -110,6 +109,7 @@ pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ImportArgs
         timeout: globals.timeout.unwrap_or(RECORD_TIMEOUT),
         progress: ProgressLine::default(),
         input,
+        form: if arguments.scan_rows { Form::ScanRows } else { Form::JsonOrCsv(arguments.leased) },
         count: 0,
         tally: Tally::default(),
         in_flight: InFlight::default(),
@@ -134,13 +134,13 @@ impl Import<'_> {
             return None;
         }
         let mut count = 0;
-        let mut take = |fields: Fields| {
+        let mut take = |_| {
             count += 1;
             self.progress.update(|took| bar(count, self.input.position(), self.input.size(), took));
-            Pair::of(&fields).map(|_| ())
+            Ok(())
         };
         let read = self.input.reader().map_err(|error| Fault::unread(&error));
-        let read = read.and_then(|reader| records::each(reader, Form::ObjectsOrRows, &mut take));
+        let read = read.and_then(|reader| records::each_record(reader, self.form, &mut take));
         read.and_then(|()| self.input.rewind().map_err(|error| Fault::unread(&error))).err()
     }
 
@@ -150,16 +150,17 @@ impl Import<'_> {
             Ok(reader) => chunks_of(reader),
             Err(error) => return Ok(Some(Fault::unread(&error))),
         };
+        let form = self.form;
         let import = RefCell::new(&mut *self);
         let ahead = Ahead { chunks, chunk: Cursor::default(), import: &import };
-        let mut take = |fields: Fields| {
-            let pair = Pair::of(&fields)?;
-            if fields.may_be_title {
-                import.borrow_mut().tally.possible_title = Some(pair.key.clone());
+        let mut take = |record| match record {
+            Record::Pair(pair) => import.borrow_mut().write(&pair).map_err(|error| error.to_string()),
+            Record::Skipped => {
+                import.borrow_mut().tally.skipped += 1;
+                Ok(())
             }
-            import.borrow_mut().write(&pair).map_err(|error| error.to_string())
         };
-        let fault = records::each(ahead, Form::ObjectsOrRows, &mut take).err();
+        let fault = records::each_record(ahead, form, &mut take).err();
         while self.client.pipeline().pending() > 0 && self.broken.is_none() {
             self.settle();
         }
@@ -194,7 +195,7 @@ impl Import<'_> {
         let operation = if self.creates { Operation::Put { key, value } } else { Operation::Update { key, value } };
         let mut builder = TransactionBuilder::default();
         // A TTL of 0 becomes 1 ms, so that a key that was about to expire still replaces any existing value.
-        let expiry = pair.ttl_ms.map(|ms| Ttl::For(ms.max(1))).or(pair.was_owned.then_some(Ttl::Forever));
+        let expiry = pair.ttl_ms.map(|ms| Ttl::For(ms.max(1))).or(pair.was_leased.then_some(Ttl::Forever));
         let step = Step::change(operation).with_ttl(expiry.unwrap_or(Ttl::AsBefore));
         let command = if value.len() > long_values::USUAL_BYTES_MAX || expiry.is_some() {
             long_values::add_step(&mut builder, step, value.len());
@@ -202,7 +203,6 @@ impl Import<'_> {
         } else {
             operation.into()
         };
-        self.tally.were_owned += u64::from(pair.was_owned);
         let submission = Submission::new(Token(number), Request::Write(command));
         self.client.pipeline().submit(Submission { timeout: Some(self.timeout), ..submission });
         self.in_flight.begin(number, pair.line, key, value.len());
@@ -230,22 +230,12 @@ impl Import<'_> {
 
     fn conclude(&self, globals: &Globals, fault: Option<Fault>) -> Result<ExitCode, Report> {
         let (tally, took) = (&self.tally, self.progress.elapsed().as_secs_f64());
-        if tally.were_owned > 0 {
-            let owned = tally.were_owned;
-            let text =
-                format!("records with a lease ({owned}) were imported as permanent keys: remove any that were locks");
-            output::note(globals, &text);
-        }
-        if let Some(key) = tally.possible_title.as_deref().filter(|_| tally.done > 1).map(text::name) {
-            let text = format!("the first row was imported as the key `{key}`; if it is a title, remove that key");
-            output::note(globals, &text);
-        }
         let code = if tally.duplicates > 0 { exit_code::CONFLICT } else { exit_code::DONE };
         let said = match globals.output {
             Output::Text => tally.as_text(took),
             Output::Json => json!({
                 "ok": tally.failed.is_none() && fault.is_none() && tally.duplicates == 0,
-                "imported": tally.done, "duplicates": tally.duplicates, "seconds": took,
+                "imported": tally.done, "duplicates": tally.duplicates, "skipped": tally.skipped, "seconds": took,
             })
             .to_string(),
         };
@@ -270,11 +260,32 @@ impl Import<'_> {
             return Some(self.tally.report(sent, error, again));
         }
         let there = self.tally.there("nothing");
-        let mut report = Report::usage(format!("{}; {there}", fault?));
-        report.hint = format!("{HINT_FORM}; fix the line, then {again}");
+        let fault = fault?;
+        let mut report = Report::usage(format!("{fault}; {there}"));
+        report.hint = format!("{}, then {again}", remedy(fault.kind));
         // The report is a usage error, but it must still state that earlier records were written.
         report.effect = if self.tally.done == 0 { Effect::None } else { Effect::Applied };
         Some(report)
+    }
+}
+
+fn remedy(kind: FaultKind) -> &'static str {
+    match kind {
+        FaultKind::Format => {
+            "import reads JSON, CSV, and with --scan-rows the output of `raftkv scan`; save a table as CSV in UTF-8, \
+             with two columns and `key` and `value` as its first row"
+        }
+        FaultKind::Object => {
+            r#"a record is {"key":"..","value":".."}, with {"b64":".."} for data that is not UTF-8; fix the line"#
+        }
+        FaultKind::Csv => {
+            r#"CSV is read as UTF-8, and a cell with a separator, a quote or a line break is written as "a, ""b"""; fix the line"#
+        }
+        FaultKind::ScanRow => "--scan-rows reads only what `raftkv scan` prints; fix the line or omit the option",
+        FaultKind::Lease => {
+            "add `--leased skip` to leave such keys out, or `--leased permanent` to keep them for good, even if they \
+             are locks"
+        }
     }
 }
 
@@ -317,6 +328,9 @@ impl Tally {
     fn as_text(&self, took: f64) -> String {
         let rate = self.done as f64 / took.max(1e-9);
         let mut said = format!("imported {} in {took:.1} s ({rate:.0}/s)", text::counted(self.done, "key"));
+        if self.skipped > 0 {
+            said.push_str(&format!("\nkeys with a lease left out: {}", self.skipped));
+        }
         if self.duplicates > 0 {
             let more = if self.duplicates > self.named.len() as u64 { ", ..." } else { "" };
             let names = self.named.join(", ");

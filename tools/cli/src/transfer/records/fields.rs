@@ -32,17 +32,10 @@ const EXPLAINED_BYTES_MAX: usize = 4096;
 pub(crate) struct Fields {
     /// The line on which the object starts, counted from 1.
     pub(crate) line: u64,
-    /// Whether this is the first row of a table, and has only words.
-    pub(crate) may_be_title: bool,
     list: Vec<(String, Value)>,
 }
 
 impl Fields {
-    pub(super) fn of_row(line: u64, key: &[u8], value: &[u8], may_be_title: bool) -> Self {
-        let field = |name: &str, bytes| (name.to_owned(), json::from_bytes(bytes));
-        Self { line, may_be_title, list: vec![field("key", key), field("value", value)] }
-    }
-
     pub(crate) fn find(&self, name: &str) -> Option<&Value> {
         self.list.iter().find(|(known, _)| known == name).map(|(_, value)| value)
     }
@@ -99,10 +92,10 @@ pub(super) fn read_plain(letters: &mut TextReader<impl Read>) -> Option<Fields> 
     let Plain(list) = objects.next()?.ok()?;
     let length = objects.byte_offset();
     letters.skip_all(length);
-    Some(Fields { line, may_be_title: false, list })
+    Some(Fields { line, list })
 }
 
-type Take<'a> = &'a mut dyn FnMut(Fields) -> Result<(), String>;
+pub(super) type Take<'a> = &'a mut dyn FnMut(Fields) -> Result<(), Fault>;
 
 /// Reads the next object and passes it to `take`. For etcdctl's output, passes each object in its list instead.
 pub(super) fn read(letters: &mut TextReader<impl Read>, take: Take<'_>) -> Result<(), Fault> {
@@ -111,10 +104,8 @@ pub(super) fn read(letters: &mut TextReader<impl Read>, take: Take<'_>) -> Resul
     let begins = letters.ahead();
     let begins = begins[..begins.len().min(EXPLAINED_BYTES_MAX)].to_vec();
     let refused = Cell::new(None);
-    let mut take = |fields: Fields| {
-        let line = fields.line;
-        take(fields).inspect_err(|what| refused.set(Some(Fault::new(line, what))))
-    };
+    // The parser passes on only the text of an error, so the fault itself goes around it.
+    let mut take = |fields: Fields| take(fields).inspect_err(|fault| refused.set(Some(fault.clone())));
     let object = Object { place: &place, take: &mut take, may_hold_list: true };
     let read = object.deserialize(&mut serde_json::Deserializer::from_reader(letters));
     read.map_err(|error| refused.take().unwrap_or_else(|| fault(&error, &place, &begins)))
@@ -167,7 +158,7 @@ impl<'de> Visitor<'de> for Object<'_> {
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
         self.place.begin_record();
-        let mut fields = Fields { line: self.place.line(), may_be_title: false, list: Vec::new() };
+        let mut fields = Fields { line: self.place.line(), list: Vec::new() };
         while let Some(name) = map.next_key::<String>()? {
             if fields.find(&name).is_some() {
                 return Err(A::Error::custom(format!("the field \"{}\" appears twice", text::excerpt(&name))));

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use flate2::read::MultiGzDecoder;
 
-use super::Fault;
+use super::{Fault, FaultKind};
 
 /// Unsupported formats: the magic bytes, a description, and the command that converts the format to text.
 const OTHERS: &[(&[u8], &str, &str)] = &[
@@ -15,12 +15,15 @@ const OTHERS: &[(&[u8], &str, &str)] = &[
     (&[0xfd, b'7', b'z', b'X', b'Z', 0], "compressed with xz", "xz -dc"),
     (&[0x04, 0x22, 0x4d, 0x18], "compressed with lz4", "lz4 -dc"),
     (&[0x1f, 0x9d], "compressed with compress", "gzip -dc"),
-    (b"PK\x03\x04", "a ZIP archive (or a spreadsheet)", "unzip -p"),
     (&[0xff, 0xfe, 0, 0], "text in UTF-32", "iconv -f UTF-32 -t UTF-8"),
     (&[0, 0, 0xfe, 0xff], "text in UTF-32", "iconv -f UTF-32 -t UTF-8"),
     (b"7z\xbc\xaf\x27\x1c", "a 7z archive", "7z x -so"),
 ];
 const GZIP: &[u8] = &[0x1f, 0x8b];
+/// Workbooks such as `.xlsx` and `.ods` are ZIP archives.
+const ZIP: &[u8] = b"PK\x03\x04";
+/// The container of `.xls` workbooks.
+const COMPOUND_FILE: &[u8] = &[0xd0, 0xcf, 0x11, 0xe0, 0xa1, 0xb1, 0x1a, 0xe1];
 /// The magic bytes of a raftkv snapshot.
 const SNAPSHOT: &[u8] = b"RKVSNAP\n";
 /// The length of the longest signature, which is that of bzip2.
@@ -79,13 +82,23 @@ impl Input {
     }
 }
 
+/// How the expected text can begin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Start {
+    /// With a bracket or a header.
+    Fixed,
+    /// With any printable key, even one that spells the signature of bzip2.
+    AnyKey,
+}
+
 /// Returns the text in `input`, decompressing gzip. Other known formats produce an error that names the format.
-pub(super) fn unpacked<'a>(mut input: impl Read + 'a) -> Result<Box<dyn Read + 'a>, Fault> {
+pub(super) fn unpacked<'a>(mut input: impl Read + 'a, start: Start) -> Result<Box<dyn Read + 'a>, Fault> {
     let mut head = Vec::new();
     let read = (&mut input).take(MAGIC_BYTES).read_to_end(&mut head);
     read.map_err(|error| Fault::unread(&error))?;
-    if let Some(what) = other_format(&head) {
-        return Err(Fault::new(1, what));
+    let is_key = start == Start::AnyKey && head.iter().all(u8::is_ascii_graphic);
+    if let (Some(what), false) = (other_format(&head), is_key) {
+        return Err(Fault::new(1, what).with_kind(FaultKind::Format));
     }
     let is_gzip = head.starts_with(GZIP);
     let whole = Cursor::new(head).chain(input);
@@ -93,10 +106,16 @@ pub(super) fn unpacked<'a>(mut input: impl Read + 'a) -> Result<Box<dyn Read + '
 }
 
 /// Describes an input that begins with `head`, if it has a format that is not supported.
-pub(super) fn other_format(head: &[u8]) -> Option<String> {
+fn other_format(head: &[u8]) -> Option<String> {
     let (what, program) = match head {
         _ if head.starts_with(SNAPSHOT) => {
             return Some("the input is a raftkv snapshot; see `raftkv snapshot --help`".to_owned());
+        }
+        _ if head.starts_with(COMPOUND_FILE) => return Some("the input is a workbook".to_owned()),
+        _ if head.starts_with(ZIP) => {
+            return Some(
+                "the input is a workbook, or a ZIP archive, which `unzip -p FILE | raftkv ...` reads".to_owned(),
+            );
         }
         // `BZh` and the block size are plain text. The signature of the first block, or of the end, follows them.
         [b'B', b'Z', b'h', b'1'..=b'9', rest @ ..]

@@ -10,14 +10,21 @@ use crate::text::json;
 
 type Pairs = Vec<(u64, String, Vec<u8>)>;
 
+const DEFAULT: Form = Form::JsonOrCsv(None);
+
 fn pairs(input: &[u8]) -> Result<Pairs, Fault> {
+    pairs_in(DEFAULT, input)
+}
+
+fn pairs_in(form: Form, input: impl Read) -> Result<Pairs, Fault> {
     let mut pairs = Vec::new();
-    let mut take = |fields: Fields| {
-        let Pair { line, key, value, .. } = Pair::of(&fields)?;
-        pairs.push((line, text::show(&key), value));
+    let mut take = |record| {
+        if let Record::Pair(Pair { line, key, value, .. }) = record {
+            pairs.push((line, text::show(&key), value));
+        }
         Ok(())
     };
-    each(input, Form::ObjectsOrRows, &mut take).map(|()| pairs)
+    each_record(input, form, &mut take).map(|()| pairs)
 }
 
 fn two(lines: [u64; 2]) -> Result<Pairs, Fault> {
@@ -79,14 +86,10 @@ fn input_may_come_byte_by_byte() {
         }
     }
     for input in [LINES.into(), utf16(LINES, u16::to_le_bytes)] {
-        let mut count = 0;
-        let mut take = |_| {
-            count += 1;
-            Ok(())
-        };
-        assert_eq!(each(Slow(&input), Form::Objects, &mut take), Ok(()));
-        assert_eq!(count, 2);
+        assert_eq!(pairs_in(DEFAULT, Slow(&input)), two([1, 2]));
     }
+    let table = "\u{feff}key,value\r\na,1\r\n\r\n\"b\",\"\u{20ac}\u{1f600}\"\r\n";
+    assert_eq!(pairs_in(DEFAULT, Slow(table.as_bytes())), two([2, 4]));
 }
 
 #[test]
@@ -106,7 +109,8 @@ fn gzip_is_read_and_other_compression_is_named() {
         (b"\xfd7zXZ\0..", "xz -dc"),
         (b"BZh91AY&SY....", "bzip2 -dc"),
         (b"BZh9\x17rE8P\x90\0\0\0\0", "bzip2 -dc"),
-        (b"PK\x03\x04....", "ZIP archive"),
+        (b"PK\x03\x04....", "a workbook, or a ZIP archive"),
+        (b"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1\0\0", "a workbook"),
         (b"\xff\xfe\0\0{\0\0\0", "UTF-32"),
         (b"RKVSNAP\n\x01\0\0\0", "`raftkv snapshot --help`"),
     ] {
@@ -146,9 +150,7 @@ fn a_fault_has_one_line_number_and_it_is_the_right_one() {
         ("{\"op\":\"put\",\"key\":\"a\",\"value\":\"1\"}", "`raftkv batch`"),
         ("key,value", "line 3: expected a JSON object, {..}, but found `key,value`"),
         ("\"a\"", "line 3: expected a JSON object"),
-        ("a\t\"say \"\"hi\"\"\"", "line 3: the row is a heading, has a quoted cell"),
-        ("\"a\"\t\"b\"", "line 3: the row is a heading, has a quoted cell"),
-        ("a\tb\t", "line 3: the row is a heading, has a quoted cell"),
+        ("a\tb", "line 3: expected a JSON object"),
     ] {
         for end in ["\n", "\r\n", "\r"] {
             let input = [first, first, third, first, ""].join(end);
@@ -163,15 +165,129 @@ fn a_fault_has_one_line_number_and_it_is_the_right_one() {
 }
 
 #[test]
-fn a_table_with_titles_is_not_taken_for_a_scan() {
-    assert_eq!(pairs(b"a\t1\nb\t2\n").map(|pairs| pairs.len()), Ok(2));
-    for (table, words) in [
-        ("Key\tValue\na\t1\n", "line 1: the row is a heading"),
-        ("a\t$'b\\n' \n", "line 1: the row is a heading"),
-        ("report\t\na\t1\n", "line 2: the key `a` is out of order after `report`"),
-        ("a\t1\na\t2\n", "line 2: the key `a` is out of order after `a`"),
+fn csv_is_read_with_each_separator_and_line_end() {
+    for header in ["key|value", "Key|VALUE", "\"key\"|\"value\"", "\u{feff}key|value"] {
+        for separator in [",", ";", "\t"] {
+            for end in ["\n", "\r\n", "\r"] {
+                let table = [header, "a|1", "  ", "|", "\"b\"|\"\u{20ac}\u{1f600}\""].join(end).replace('|', separator);
+                assert_eq!(pairs(table.as_bytes()), two([2, 5]), "{table:?}");
+                assert_eq!(pairs(&utf16(&(table + end), u16::to_le_bytes)), two([2, 5]));
+            }
+        }
+    }
+    assert_eq!(pairs(b"key,value"), Ok(Vec::new()));
+}
+
+#[test]
+fn the_cells_of_csv_are_literal() {
+    let long = "\"x,\n".repeat(100_000);
+    for (cell, value) in [
+        ("hex:00", "hex:00"),
+        ("text:a", "text:a"),
+        (r"$'a\n'", r"$'a\n'"),
+        (" a;b\t", " a;b\t"),
+        ("5\" disk", "5\" disk"),
+        ("", ""),
+        ("\"\"", ""),
+        ("\"\"\"\"", "\""),
+        ("\"say \"\"hi\"\", twice\"", "say \"hi\", twice"),
+        ("\"a\r\n\r\nkey,value\n\"", "a\r\n\r\nkey,value\n"),
+        (&format!("\"{}\"", long.replace('"', "\"\"")), &long),
     ] {
-        assert!(wrong(table).starts_with(words), "{}", wrong(table));
+        for end in ["", "\n"] {
+            let read = pairs(format!("key,value\nhex:6b,{cell}{end}").as_bytes());
+            assert_eq!(read, Ok(vec![(2, text::show(b"hex:6b"), value.into())]), "{cell:?}");
+        }
+    }
+}
+
+#[test]
+fn an_unclear_row_of_csv_is_refused_at_its_first_line() {
+    for (rows, words) in [
+        ("a,\"1", "a quote is not closed"),
+        ("a,\"", "a quote is not closed"),
+        ("a,\"1\"\"", "a quote is not closed"),
+        ("a,\"1\nb,2\n", "a quote is not closed"),
+        ("a,\"1\nb,\"2\n", "a quote is not closed"),
+        ("a,\"1\nb,\"2\"\n", "a quote is not closed"),
+        ("a,\"Old\" Town\n", "a quote is not closed"),
+        ("\"a\" ,1\n", "a quote is not closed"),
+        ("a\n", "the row has 1 cell, but"),
+        ("a;1\n", "the row has 1 cell, but"),
+        ("a,1,5\n", "the row has 3 cells, but"),
+        (",1\n", "the key is empty"),
+        ("Key,Value\n", "the header appears again"),
+        ("\u{feff}\"key\",\"value\"\n", "the header appears again"),
+    ] {
+        for end in ["\n", "\r\n", "\r"] {
+            let table = format!("key,value\nk,\"two\nlines\"\n\n{rows}").replace('\n', end);
+            let fault = pairs(table.as_bytes()).expect_err(rows);
+            assert!(fault.what.starts_with(words), "{table:?}: {fault}");
+            assert_eq!((fault.line, fault.kind), (5, FaultKind::Csv), "{table:?}");
+        }
+    }
+    let endless = pairs_in(DEFAULT, b"key,value\na,\"".chain(std::io::repeat(b'x'))).expect_err("it has no end");
+    assert!(endless.to_string().starts_with("line 2: the row is longer than"), "{endless}");
+}
+
+#[test]
+fn no_other_table_is_read() {
+    for first in ["a\t1", "Setting\tValue", "Export", "key", "key|value", "value,key", "key, value", "key,value,note"] {
+        let fault = pairs(format!("\n{first}\nkey,value\n").as_bytes()).expect_err(first);
+        assert_eq!((fault.line, fault.kind), (2, FaultKind::Format), "{fault}");
+    }
+}
+
+#[test]
+fn rows_are_read_as_scan_prints_or_has_printed_them() {
+    let rows = |text: &str| pairs_in(Form::ScanRows, text.as_bytes());
+    assert_eq!(rows("\u{feff}text:a\t1\r\n \r\nb\ttext:\u{20ac}\u{1f600}"), two([1, 3]));
+    assert_eq!(rows("b\t1\na\t2\n").map(|pairs| pairs.len()), Ok(2), "scans may be put together");
+    for row in [
+        "a",
+        " a\t1",
+        "a\t 1",
+        "a\t1\t",
+        "a\t$'b\\n' ",
+        "a\t\u{1b}",
+        "\"a\"\t1",
+        "a\t\"say \"\"hi\"\"\"",
+        "{\"key\":\"a\",\"value\":\"1\"}",
+    ] {
+        let fault = rows(&format!("k\tv\n{row}\n")).expect_err(row);
+        assert_eq!((fault.line, fault.kind), (2, FaultKind::ScanRow), "{fault}");
+    }
+}
+
+#[test]
+fn a_lease_is_treated_alike_in_every_format() {
+    let formats = [
+        r#"{"key":"a","value":"1","owner":ID}"#,
+        r#"{"key":"a","value":"1","owner":ID,"revision":2,"create_revision":2,"version":1}"#,
+        r#"{"header":{},"kvs":[{"key":"YQ==","mod_revision":2,"value":"MQ==","lease":ID}]}"#,
+        r#"[{"Key":"a","Flags":0,"Value":"MQ==","LockIndex":1,"Session":ID}]"#,
+    ];
+    let read = |input: &str, leased| pairs_in(Form::JsonOrCsv(leased), input.as_bytes());
+    let whole = Ok(vec![(1, "a".to_owned(), b"1".to_vec())]);
+    for format in formats {
+        for id in ["7", "-7", "\"adf4238a\""] {
+            let input = format.replace("ID", id);
+            let fault = read(&input, None).expect_err(&input);
+            assert!(fault.kind == FaultKind::Lease && fault.what.contains("the key `a` has a lease"), "{fault}");
+            assert_eq!(read(&input, Some(Leased::Skip)), Ok(Vec::new()));
+            assert_eq!(read(&input, Some(Leased::Permanent)), whole);
+        }
+        for none in ["null", "0", "\"0\"", "\"\""] {
+            assert_eq!(read(&format.replace("ID", none), None), whole);
+        }
+    }
+    // These are the keys of `etcdctl lock` and `consul lock`.
+    for lock in [
+        r#"{"key":"YQ==","mod_revision":2,"lease":7}"#,
+        r#"{"Key":"a","Flags":3304740253564472344,"Value":null,"Session":"adf4238a"}"#,
+    ] {
+        assert_eq!(read(lock, None).map_err(|fault| fault.kind), Err(FaultKind::Lease));
+        assert_eq!(read(lock, Some(Leased::Skip)), Ok(Vec::new()));
     }
 }
 
@@ -179,7 +295,8 @@ fn a_table_with_titles_is_not_taken_for_a_scan() {
 fn an_older_encoding_is_named_with_its_line() {
     let words = wrong(b"{\"key\":\"a\",\"value\":\"1\"}\n{\"key\":\"b\",\"value\":\"Caf\xe9\"}\n");
     assert!(words.starts_with("line 2: the byte e9 is not UTF-8") && words.contains("iconv"), "{words}");
-    assert!(wrong(b"a\t1\r\n\xe9\t2\r\n").starts_with("line 2: the byte e9"), "{}", wrong(b"a\t1\r\n\xe9\t2\r\n"));
+    let words = wrong(b"key;value\r\na;1\r\n\xe9;2\r\n");
+    assert!(words.starts_with("line 3: the byte e9"), "{words}");
 }
 
 #[test]
@@ -229,7 +346,6 @@ fn etcdctl_s_json_is_converted_or_its_field_refused() {
         two([1, 1]).map(|two| two[..1].to_vec())
     );
     for (kvs, word) in [
-        (r#""kvs":[{"key":"YQ==","mod_revision":2,"value":"MQ==","lease":7}],"#, "\"lease\""),
         (r#""kvs":[{"key":"YQ==","mod_revision":2}],"#, "no \"value\" of the key `a`"),
         (r#""kvs":[{"key":"YQ==","mod_revision":2,"value":"MQ=="}],"watch":1,"#, "\"watch\""),
     ] {
@@ -239,7 +355,9 @@ fn etcdctl_s_json_is_converted_or_its_field_refused() {
 
 #[test]
 fn what_raftkv_prints_can_be_imported() {
-    let table: [(&[u8], &[u8]); 8] = [
+    let table: [(&[u8], &[u8]); 10] = [
+        (b"BZh91AY&SY", b"1"),
+        (b"RKVSNAP", b""),
         (b"key", b"value"),
         (b"\"a\"", b"\"b\""),
         (b"a", b"\"say \"\"hi\"\"\""),
@@ -260,7 +378,7 @@ fn what_raftkv_prints_can_be_imported() {
         assert_eq!(pairs(object.to_string().as_bytes()), expected, "scan -o json");
         object["ok"] = true.into();
         assert_eq!(pairs(object.to_string().as_bytes()), expected, "get -o json");
-        assert_eq!(pairs(show_row(key, value).as_bytes()), expected, "scan");
+        assert_eq!(pairs_in(Form::ScanRows, show_row(key, value).as_bytes()), expected, "scan");
     }
 }
 
