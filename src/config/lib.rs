@@ -168,8 +168,8 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
     let settings = &typed.settings;
     let mut warnings = typed.warnings.clone();
     let Identity { id, data, node_dir, members } = Identity::of(*id, typed, &mut warnings)?;
-    let listen::ListenAddresses { client, peer, admin, probes } =
-        listen::listen_addresses(typed, id, &members, &mut warnings)?;
+    let mut ports = listen::Ports::new(typed, id, &members, &node_dir);
+    let listen::ListenAddresses { client, peer, admin, probes } = ports.listen_addresses(&members, &mut warnings)?;
     let (election_timeout_min, heartbeat) = timeouts(typed, &mut warnings)?;
     let key_bytes_max = size(typed, "key-bytes-max", settings.key_bytes_max, limits::KEY_BYTES)?;
     let value_bytes_max = size(typed, "value-bytes-max", settings.value_bytes_max, limits::VALUE_BYTES)?;
@@ -179,8 +179,8 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
     let io_threads = settings.io_threads.unwrap_or_else(|| base::limits::memory::default_io_threads(cores, memory));
     let snapshot_rate = settings.snapshot_bytes_per_second.and_then(|rate| rate.0);
     let tls = tls::load(typed, id, &members, &mut warnings)?;
-    let redis = listen::redis(typed, &mut warnings)?;
-    let listen_etcd = listen::etcd(typed, &mut warnings)?;
+    let redis = ports.redis(&mut warnings)?;
+    let listen_etcd = ports.etcd(&mut warnings)?;
     let progress = settings.etcd_progress_interval.unwrap_or(Millis(front::etcd::limits::PROGRESS_INTERVAL_MS));
     let priority = settings.leader_priority.unwrap_or(Candidacy::DEFAULT_PRIORITY.into());
     let bcrypt_cost = settings.bcrypt_cost.unwrap_or(front::etcd::limits::BCRYPT_COST);
@@ -245,7 +245,7 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
         redis,
         listen_etcd,
         etcd_allowed_hosts: settings.etcd_allowed_hosts.clone().map_or_else(Vec::new, |names| names.0),
-        listen_metrics: listen::metrics(typed, &mut warnings)?,
+        listen_metrics: ports.metrics(&mut warnings)?,
         etcd_quota_bytes: typed.etcd.as_ref().and_then(|etcd| etcd.quota_bytes),
         etcd_access: typed.etcd.as_ref().map(|etcd| etcd.access).unwrap_or_default(),
         etcd_operations_max: means.operations_max(typed, operations, &mut warnings),
@@ -253,6 +253,7 @@ fn check(typed: &MergedSettings) -> Result<Config, ConfigError> {
         etcd_progress_interval: Span::millis(bounded(typed, "etcd-progress-interval", progress, progress.0)?.0),
         bcrypt_cost: bounded(typed, "bcrypt-cost", bcrypt_cost, bcrypt_cost.into())?,
         listen_probes: probes,
+        routes: ports.routes,
         is_insecure: typed.settings.insecure == Some(true),
         tls,
         io_threads: bounded(typed, "io-threads", io_threads, io_threads.into())?,

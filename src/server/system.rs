@@ -64,9 +64,9 @@ pub fn set_window_clamp(socket: BorrowedFd<'_>, bytes: libc::c_int) -> io::Resul
     set_option(socket, libc::IPPROTO_TCP, libc::TCP_WINDOW_CLAMP, bytes)
 }
 
-/// Makes an IPv4 socket reach only the networks that this machine is directly connected to.
-pub fn forbid_gateways(socket: BorrowedFd<'_>) -> io::Result<()> {
-    set_option(socket, libc::SOL_SOCKET, libc::SO_DONTROUTE, 1)
+/// Makes an IPv6 socket prefer a stable source address to a temporary one, which no name leads to (RFC 5014).
+pub fn prefer_stable_source(socket: BorrowedFd<'_>) -> io::Result<()> {
+    set_option(socket, libc::IPPROTO_IPV6, libc::IPV6_ADDR_PREFERENCES, libc::IPV6_PREFER_SRC_PUBLIC)
 }
 
 fn set_option(socket: BorrowedFd<'_>, level: libc::c_int, name: libc::c_int, value: libc::c_int) -> io::Result<()> {

@@ -26,6 +26,7 @@ mod harness;
 mod history;
 mod hostile;
 mod input;
+mod interfaces;
 mod jobs;
 mod live_copies;
 mod locks;

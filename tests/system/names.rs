@@ -188,13 +188,13 @@ fn a_node_does_not_follow_the_default_route_into_another_network_c330() {
 
     change_address("del", "10.99.0.1");
     let is_exposed = || [7400, 7401].iter().any(|port| TcpStream::connect(("10.97.0.1", *port)).is_ok());
-    wait_until(LONG, "the reason", || node.log().contains("from 10.97.0.1 through a gateway") || is_exposed());
+    wait_until(LONG, "the reason", || node.log().contains("leaves from 10.97.0.1 on own") || is_exposed());
     assert!(!is_exposed(), "{}", node.log());
 
     change_address("add", "10.99.0.11");
     wait_until(LONG, "the new address in the old network", || TcpStream::connect("10.99.0.11:7400").is_ok());
 
-    // A start before the private network takes the default route, and must leave it when that network arrives.
+    // Without a record, a start before the private network takes the default route, and must leave it later.
     drop(node);
     change_address("del", "10.99.0.11");
     let _node = Named::spawn(&folder, FLAGS);
@@ -243,7 +243,7 @@ fn a_node_whose_name_is_a_loopback_address_listens_where_the_others_reach_it() {
     assert_eq!(refused.status.code(), Some(78), "{said}");
     assert!(said.contains("kv-0 is 127.0.1.1 on this machine") && said.contains("add --insecure"), "{said}");
     let said = text(&run(&folder, &format!("{check} --insecure")).stdout);
-    assert!(said.contains("warning: --peers: kv-0 is 127.0.1.1 on this machine"), "{said}");
+    assert!(said.starts_with("all is well"), "{said}");
     assert!(said.contains("peers    127.0.1.1:7401 and 10.99.0.1:7401"), "{said}");
     // A cluster that runs entirely on one machine needs no other address.
     let said = text(

@@ -12,11 +12,11 @@ use engine::limits::DESCRIPTION_BYTES_MAX;
 use engine::node::enrolment;
 use notation::Peers;
 use protocol::roster;
-use raftkv::runtime::{EtcdMember, InitialMember, Url};
+use raftkv::runtime::{look_up, EtcdMember, InitialMember, Url};
 
 use super::given::{EtcdArgs, Given, Place, Value};
 use super::go;
-use crate::machine::{is_local, look_up};
+use crate::machine::is_local;
 use crate::value::Id;
 use crate::{paths, refuse, ConfigError, Identity, Settings};
 

@@ -1,7 +1,6 @@
 //! Binds listening sockets, one for each configured address of a port.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
-use std::sync::Arc;
 use std::{fmt, io};
 
 use base::exit::{self, StartError};
@@ -30,34 +29,26 @@ pub struct Endpoint {
     /// The port that the endpoint serves. The endpoints of the etcd port may differ in this.
     pub port: Port,
     /// `None` if the addresses cannot change, because the host is an IP address or `localhost`.
-    pub resolver: Option<Resolver>,
+    pub host: Option<HostName>,
 }
 
-/// Resolves an endpoint's name again, with all checks of a start. It blocks while a name server does not respond.
-#[derive(Clone)]
-pub struct Resolver(pub Arc<dyn Fn() -> Resolution + Send + Sync>);
-
-/// The result that an endpoint's name would have if the node started now.
+/// A name in a listen address, with what a running node needs to follow it as a start would (C-330).
 #[derive(Clone, Debug)]
-pub enum Resolution {
-    /// The node would listen on those of the `addresses` that the machine has, with these warnings about open access.
-    /// `is_from_routes` means that the name leads to loopback, and the rest comes from the routes to the other members.
-    Allowed { addresses: Vec<SocketAddr>, is_from_routes: bool, open_access: Vec<String> },
-    /// The start would be refused, or a running node must not follow the name. The message says why.
-    Refused(String),
-    /// The lookup has failed, or there is no name to look up.
-    Unknown,
+pub struct HostName {
+    /// The `host:port` to resolve.
+    pub address: String,
+    /// The result of the last successful lookup.
+    pub found: Vec<SocketAddr>,
+    /// Whether clients or other members know the node by this name.
+    pub is_own: bool,
+    /// The warnings about open access if the endpoint listens beyond loopback, or why the settings forbid that.
+    pub beyond_loopback: Result<Vec<String>, String>,
 }
 
-impl Endpoint {
-    pub fn resolve_again(&self) -> Resolution {
-        self.resolver.as_ref().map_or(Resolution::Unknown, |Resolver(resolve)| resolve())
-    }
-}
-
-impl fmt::Debug for Resolver {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Resolver")
+impl HostName {
+    /// Whether others reach the node by this name, although it leads only to loopback on this machine.
+    pub fn is_masked(&self) -> bool {
+        self.is_own && !self.found.is_empty() && !self.found.iter().any(is_outside)
     }
 }
 
@@ -151,6 +142,11 @@ pub fn listen_too(bound: &Bound, address: SocketAddr) -> io::Result<()> {
     bound.add(bind(address)?)
 }
 
+/// Whether other machines can connect to a socket at this address. That includes a wildcard.
+pub fn is_outside(address: &SocketAddr) -> bool {
+    !address.ip().to_canonical().is_loopback()
+}
+
 /// Whether the machine has the IP address of `address`, which is tested by binding to it. Returns `None` if the test
 /// has failed for another reason, such as a lack of files.
 pub fn has_address(mut address: SocketAddr) -> Option<bool> {
@@ -186,7 +182,7 @@ impl ListenAt {
     pub(super) fn of_test(addresses: &[&str]) -> ListenAt {
         let addresses = Ok(addresses.iter().map(|address| address.parse().expect("an address")).collect());
         let name = "localhost:0".to_owned();
-        ListenAt(vec![Endpoint { name, addresses, is_plain: true, port: Port::Clients, resolver: None }])
+        ListenAt(vec![Endpoint { name, addresses, is_plain: true, port: Port::Clients, host: None }])
     }
 }
 

@@ -10,7 +10,7 @@
 //! wal              wal_loop      the log's files                   the only one that syncs the log
 //! bulk             bulk_worker   old entries, new segments         blocks on the disk
 //! names            names         host name resolution              blocks on name servers
-//! addresses        addresses     the machine's own addresses       adds listening sockets
+//! addresses        addresses     the machine's own addresses       adds listening sockets, records interfaces
 //! own-names        addresses     the node's own names              blocks on name servers
 //! passwords        passwords     logins                            computes slow hashes
 //! memory           memory        memory for the state's growth     takes the page faults, measures the process
@@ -81,6 +81,8 @@ use crate::net::local::{self, LocalListener};
 use crate::net::port::Port;
 use crate::supervisor::{Supervisor, Work};
 use crate::system;
+pub use addresses::lookup::{ask_each, look_up};
+pub use addresses::routes::{Choice, Routes};
 use bulk_worker::BulkWorker;
 use connections::peers::Peers;
 pub use connections::sources::is_inherited;

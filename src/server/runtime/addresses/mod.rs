@@ -1,45 +1,53 @@
 //! Follows the machine's addresses while the node runs (C-330).
 //!
 //! The thread `addresses` checks each second whether the machine still has the addresses that the node listens on. It
-//! listens on the new addresses of the node's names, and publishes what is still wrong ([`reach`]). A lookup is likely
-//! to hang just when an address is lost, so the thread `own-names` does the lookups. A node that listens only on
-//! wildcards and on loopback has neither thread.
+//! listens on the new addresses of the node's names and [`routes`], and publishes what is still wrong ([`reach`]). A
+//! lookup is likely to hang just when an address is lost, so the thread `own-names` does the lookups. A node that
+//! listens only on wildcards and on loopback has neither thread.
 
+pub(super) mod lookup;
 mod reach;
+mod record;
+pub(super) mod routes;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use client::Address;
+use crossbeam_channel::{bounded, select, Receiver, Sender};
 use health::{Finding, Kind};
 use log::{info, warn};
 
 use crate::limits;
 use crate::logging::lock;
 use crate::net::bound::Bound;
-use crate::net::listen::{has_address, listen_too, Endpoint, Resolution};
+use crate::net::listen::{has_address, is_outside, listen_too, Endpoint, HostName};
 use crate::net::timeout::timeout;
 use crate::net::tls::is_loopback;
 use crate::runtime::shared::process::Process;
 use crate::runtime::shared::settings::Config;
+use lookup::{look_up, look_up_members, Answer};
 use reach::{Advertised, Listening, Reach};
+use routes::{Choice, Routes};
 
 /// The state of the node's addresses, as the other threads see it.
-#[derive(Default)]
 pub(super) struct Addresses {
     /// A copy of [`Reach::is_unreachable`], which the raft thread reads without a lock. It publishes no other data.
     is_unreachable: AtomicBool,
     state: Mutex<State>,
+    /// The addresses of the members with which the raft thread has just connected.
+    reached: (Sender<IpAddr>, Receiver<IpAddr>),
 }
 
 #[derive(Default)]
 struct State {
     reach: Reach,
+    /// The reason why the record of the interfaces is not durable.
+    unstored: Option<String>,
     /// The warnings about open access that a start with the new addresses would have (C-281).
     open_access: BTreeSet<String>,
     /// [`Config::admits_any_host`] holds for one of the new addresses.
@@ -50,20 +58,30 @@ struct State {
 struct Lookups {
     /// The addresses of the advertised client address; `None` if its lookup has failed.
     advertised: Option<Vec<SocketAddr>>,
-    /// One result for each endpoint.
-    endpoints: Vec<Resolution>,
+    /// The name of each endpoint, if it has one.
+    hosts: Vec<Option<HostName>>,
+    /// The other members' addresses, which are looked up only if a name is masked.
+    members: BTreeMap<usize, Answer>,
 }
 
 struct AddressLoop {
     process: Arc<Process>,
     /// The threads that accept own the sockets, so that a stop closes them.
     endpoints: Vec<Weak<Bound>>,
-    /// The last successful lookup of each endpoint's name.
-    resolved: Vec<Resolution>,
+    /// The name of each endpoint, if it has one.
+    hosts: Vec<Option<HostName>>,
     advertised: Advertised,
+    routes: Routes,
     /// The sockets of the start, which stay open for as long as the machine has their addresses. One that a
     /// route has chosen does not, because the start may have come before the private network.
     started_with: Vec<SocketAddr>,
+}
+
+impl Default for Addresses {
+    fn default() -> Addresses {
+        let reached = bounded(base::limits::MEMBERS_MAX);
+        Addresses { is_unreachable: AtomicBool::new(false), state: Mutex::default(), reached }
+    }
 }
 
 impl Addresses {
@@ -73,13 +91,18 @@ impl Addresses {
         !self.is_unreachable.load(Ordering::Relaxed)
     }
 
+    /// Reports a new connection with the member at `ip`. It never blocks.
+    pub(super) fn reached(&self, ip: IpAddr) {
+        let _ = self.reached.0.try_send(ip); // no thread reads these if no address can change
+    }
+
     /// The reason for which the node is not ready, if it has lost an address.
     pub(super) fn loss(&self) -> Option<Finding> {
         lock(&self.state).reach.loss.clone().map(|text| Finding::new(Kind::TaskFailed, text))
     }
 
     pub(super) fn finding(&self) -> Option<Finding> {
-        lock(&self.state).reach.problem().map(|text| Finding::new(Kind::TaskFailed, text))
+        lock(&self.state).problem().map(|text| Finding::new(Kind::TaskFailed, text))
     }
 
     pub(super) fn open_access(&self) -> BTreeSet<String> {
@@ -91,27 +114,37 @@ impl Addresses {
     }
 }
 
+impl State {
+    fn problem(&self) -> Option<String> {
+        self.reach.problem().or(self.unstored.as_deref()).map(str::to_owned)
+    }
+}
+
 /// Starts the threads, if an address of `bound` can change. They have no work to finish, and are never joined.
 pub(super) fn spawn(process: Arc<Process>, bound: Vec<Arc<Bound>>) -> io::Result<()> {
     let can_change = |bound: &Arc<Bound>| {
-        let can_be_lost = |address: &SocketAddr| !address.ip().is_unspecified() && reach::is_outside(address);
-        bound.endpoint.resolver.is_some() || bound.addresses().iter().any(can_be_lost)
+        let can_be_lost = |address: &SocketAddr| !address.ip().is_unspecified() && is_outside(address);
+        bound.endpoint.host.is_some() || bound.addresses().iter().any(can_be_lost)
     };
     if !bound.iter().any(can_change) {
         return Ok(());
     }
     let name = advertised_address(&process.config);
-    let endpoints = Vec::from_iter(bound.iter().map(|bound| bound.endpoint.clone()));
+    let mut hosts = Vec::from_iter(bound.iter().map(|bound| bound.endpoint.host.clone()));
+    let routes = process.config.routes.after_start();
+    let others = routes.others.clone();
+    let sockets = bound.iter().flat_map(|bound| bound.addresses());
     let address_loop = AddressLoop {
         advertised: Advertised::new(name.clone(), process.config.native_port()),
-        resolved: vec![Resolution::Unknown; bound.len()],
+        hosts: hosts.clone(),
         endpoints: bound.iter().map(Arc::downgrade).collect(),
-        started_with: bound.iter().flat_map(|bound| bound.addresses()).collect(),
+        started_with: sockets.filter(|socket| !routes.in_use.contains(&socket.ip())).collect(),
+        routes,
         process: process.clone(),
     };
-    let (sender, lookups) = mpsc::sync_channel(1);
+    let (sender, lookups) = bounded(1);
     let look_up_again = move || {
-        while sender.send(look_up(&name, &endpoints)).is_ok() {
+        while sender.send(look_up_all(&name, &mut hosts, &others)).is_ok() {
             let is_well = process.addresses.is_reachable() && process.addresses.loss().is_none();
             std::thread::sleep(timeout(if is_well { limits::OWN_LOOKUP_MS } else { limits::ADDRESS_CHECK_MS }).into());
         }
@@ -132,23 +165,46 @@ fn advertised_address(config: &Config) -> String {
 
 /// The advertised name comes first. Otherwise a change between the two lookups would show a new address that the node
 /// has had no chance to listen on.
-fn look_up(advertised: &str, endpoints: &[Endpoint]) -> Lookups {
-    let advertised = advertised.to_socket_addrs().ok().map(Vec::from_iter);
-    Lookups { advertised, endpoints: endpoints.iter().map(Endpoint::resolve_again).collect() }
+fn look_up_all(advertised: &str, hosts: &mut [Option<HostName>], others: &[String]) -> Lookups {
+    let advertised = look_up(advertised).ok();
+    for host in hosts.iter_mut().flatten() {
+        if let Ok(found) = look_up(&host.address) {
+            host.found = found;
+        }
+    }
+    let members = if is_any_masked(hosts) { look_up_members(others) } else { BTreeMap::new() };
+    Lookups { advertised, hosts: hosts.to_vec(), members }
+}
+
+fn is_any_masked(hosts: &[Option<HostName>]) -> bool {
+    hosts.iter().flatten().any(HostName::is_masked)
 }
 
 impl AddressLoop {
     /// Runs until a thread that accepts has ended.
-    fn run(mut self, lookups: &mpsc::Receiver<Lookups>) {
+    fn run(mut self, lookups: &Receiver<Lookups>) {
         let interval = Duration::from(timeout(limits::ADDRESS_CHECK_MS));
+        let reached = self.process.addresses.reached.1.clone();
         loop {
-            match lookups.recv_timeout(interval) {
-                Ok(lookups) => self.take(lookups),
-                Err(RecvTimeoutError::Timeout) => {}
-                Err(RecvTimeoutError::Disconnected) => return,
+            select! {
+                recv(lookups) -> lookups => match lookups {
+                    Ok(lookups) => self.take(lookups),
+                    Err(_) => return,
+                },
+                recv(reached) -> member => {
+                    if is_any_masked(&self.hosts) {
+                        self.routes.reached(member.expect("the process has the sender"));
+                    }
+                },
+                default(interval) => {},
             }
+            let choice = if is_any_masked(&self.hosts) { self.routes.choose() } else { Choice::default() };
+            let unstored = self.routes.store(&self.process.disk).err();
+            let unstored =
+                unstored.map(|failed| format!("cannot record the interface that leads to the members: {failed}"));
             let Some(endpoints) = self.endpoints.iter().map(Weak::upgrade).collect::<Option<Vec<_>>>() else { return };
-            self.check(&endpoints);
+            let reach = self.check(&endpoints, &choice);
+            self.publish(reach, unstored);
         }
     }
 
@@ -156,17 +212,14 @@ impl AddressLoop {
         if let Some(addresses) = lookups.advertised {
             self.advertised.resolved(addresses);
         }
-        for (known, new) in self.resolved.iter_mut().zip(lookups.endpoints) {
-            if !matches!(new, Resolution::Unknown) {
-                *known = new;
-            }
-        }
+        self.hosts = lookups.hosts;
+        self.routes.resolved(lookups.members);
     }
 
-    fn check(&mut self, endpoints: &[Arc<Bound>]) {
+    fn check(&mut self, endpoints: &[Arc<Bound>], choice: &Choice) -> Reach {
         let mut listening = Vec::new();
-        for (bound, resolution) in endpoints.iter().zip(&self.resolved) {
-            let obstacle = self.follow(bound, resolution, endpoints).err();
+        for (bound, host) in endpoints.iter().zip(&self.hosts) {
+            let obstacle = host.as_ref().and_then(|host| self.follow(bound, host, choice, endpoints).err());
             listening.extend(bound.addresses().into_iter().map(|address| Listening {
                 port: bound.endpoint.port,
                 address,
@@ -176,24 +229,26 @@ impl AddressLoop {
         }
         // Accepting rotates the sockets, which must not change the text of a problem.
         listening.sort_by_key(|listening| listening.address);
-        let reach = self.advertised.judge(&listening, |address| has_address(address) == Some(true));
+        self.advertised.judge(&listening, |address| has_address(address) == Some(true))
+    }
+
+    fn publish(&self, reach: Reach, unstored: Option<String>) {
         let addresses = &self.process.addresses;
         addresses.is_unreachable.store(reach.is_unreachable, Ordering::Relaxed);
-        let before = std::mem::replace(&mut lock(&addresses.state).reach, reach.clone());
-        match reach.problem() {
-            problem if problem == before.problem() => {}
+        let mut state = lock(&addresses.state);
+        let before = state.problem();
+        state.reach = reach;
+        state.unstored = unstored;
+        match state.problem() {
+            problem if problem == before => {}
             Some(problem) => warn!("{problem}"),
-            None => info!("this node can be reached at its addresses again"),
+            None => info!("this node's addresses are in order again"),
         }
     }
 
     /// Listens on the machine's addresses that the endpoint's name has gained. An error says what prevents that.
-    fn follow(&self, bound: &Bound, resolution: &Resolution, all: &[Arc<Bound>]) -> Result<(), String> {
-        let (addresses, is_from_routes, open_access) = match resolution {
-            Resolution::Allowed { addresses, is_from_routes, open_access } => (addresses, *is_from_routes, open_access),
-            Resolution::Refused(why) => return Err(why.clone()),
-            Resolution::Unknown => return Ok(()),
-        };
+    fn follow(&self, bound: &Bound, host: &HostName, choice: &Choice, all: &[Arc<Bound>]) -> Result<(), String> {
+        let addresses = if host.is_masked() { choice.added_to(&host.found)? } else { host.found.clone() };
         let port = bound.endpoint.port;
         let before = bound.addresses();
         let mut local = Vec::from_iter(addresses.iter().copied().filter(|address| has_address(*address) == Some(true)));
@@ -205,6 +260,11 @@ impl AddressLoop {
         let is_bound = |address| all.iter().any(|it| it.endpoint.port == port && it.addresses().contains(address));
         let mut result = Ok(());
         for &address in local.iter().filter(|address| !is_bound(*address)) {
+            let open_access: &[String] = match &host.beyond_loopback {
+                _ if !is_outside(&address) => &[],
+                Ok(open_access) => open_access,
+                Err(why) => return Err(format!("{} leads to {address}, which {why}", host.address)),
+            };
             match listen_too(bound, address) {
                 Ok(()) => self.announce(&bound.endpoint, address, open_access),
                 Err(error) => result = Err(format!("cannot listen on {address}: {error}")),
@@ -214,9 +274,7 @@ impl AddressLoop {
         // new address every day. A name that was wrong for a moment must not leave a port open either.
         if local.iter().any(is_bound) {
             let is_named = |old: &SocketAddr| addresses.iter().any(|named| named.ip() == old.ip());
-            let is_kept = |old: &SocketAddr| {
-                !is_from_routes && self.started_with.contains(old) && has_address(*old) != Some(false)
-            };
+            let is_kept = |old: &SocketAddr| self.started_with.contains(old) && has_address(*old) != Some(false);
             let replaced = before.into_iter().filter(|old| !is_named(old) && !is_kept(old));
             replaced.for_each(|old| bound.close(old));
         }

@@ -3,6 +3,7 @@
 
 use std::net::SocketAddr;
 
+use crate::net::listen::is_outside;
 use crate::net::port::Port;
 
 /// A listening socket.
@@ -22,6 +23,8 @@ pub(super) struct Reach {
     pub(super) loss: Option<String>,
     /// Describes an advertised address that no longer leads to a listening socket.
     stray: Option<String>,
+    /// Describes any other reason why the node does not listen where its names lead.
+    obstacle: Option<String>,
     /// Native clients cannot reach the node at its advertised address.
     pub(super) is_unreachable: bool,
 }
@@ -39,7 +42,7 @@ pub(super) struct Advertised {
 
 impl Reach {
     pub(super) fn problem(&self) -> Option<&str> {
-        self.loss.as_deref().or(self.stray.as_deref())
+        self.loss.as_deref().or(self.stray.as_deref()).or(self.obstacle.as_deref())
     }
 }
 
@@ -59,10 +62,13 @@ impl Advertised {
         let serving = [self.port, Port::Peers, Port::Etcd, Port::EtcdHttp, Port::Redis, Port::RedisCluster];
         let for_clients = of(self.port);
         let stray = self.stray(&for_clients, is_local);
+        let has_obstacle = for_clients.iter().any(|socket| socket.obstacle.is_some());
+        let is_confined = has_obstacle && !for_clients.iter().any(|socket| is_outside(&socket.address));
         Reach {
             loss: serving.into_iter().find_map(|port| loss(&of(port))),
-            is_unreachable: stray.is_some() || loss(&for_clients).is_some(),
+            is_unreachable: stray.is_some() || loss(&for_clients).is_some() || is_confined,
             stray,
+            obstacle: all.iter().find_map(|socket| socket.obstacle.clone()),
         }
     }
 
@@ -85,11 +91,6 @@ impl Advertised {
         let remedy = remedy.map_or_else(String::new, |remedy| format!("; {remedy}"));
         Some(format!("clients cannot reach this node at {}: that leads to {address}, {why}{remedy}", self.name))
     }
-}
-
-/// Whether other machines can connect to a socket at this address. That includes a wildcard.
-pub(super) fn is_outside(address: &SocketAddr) -> bool {
-    !address.ip().to_canonical().is_loopback()
 }
 
 /// Describes the loss if the `sockets` of one port have lost an address, and have no other beyond loopback.
@@ -153,6 +154,18 @@ mod tests {
             let reach = judge(&mut advertised, Port::Clients, now);
             assert_eq!((reach.loss.is_none(), !reach.is_unreachable), (is_ready, is_reachable), "{case}");
             assert_eq!(reach.problem().is_none(), is_ready && is_reachable, "{case}");
+        }
+    }
+
+    #[test]
+    fn an_obstacle_is_reported_and_cuts_clients_off_if_only_loopback_is_left_c330() {
+        for (listening, is_unreachable) in [("loopback", true), ("loopback 1", false)] {
+            let obstacle = Some("no route".to_owned());
+            let socket =
+                |address| Listening { port: Port::Clients, address, is_lost: false, obstacle: obstacle.clone() };
+            let sockets = Vec::from_iter(addresses(listening).into_iter().map(socket));
+            let reach = Advertised::new("db:7400".to_owned(), Port::Clients).judge(&sockets, |_| true);
+            assert_eq!((reach.problem(), reach.is_unreachable), (Some("no route"), is_unreachable), "{listening}");
         }
     }
 

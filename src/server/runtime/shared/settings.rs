@@ -24,7 +24,7 @@ use raft::Tuning;
 use crate::net::listen::{Endpoint, ListenAt};
 use crate::net::port::Port;
 use crate::net::tls::{Credentials, Files, Mode, Policy};
-use crate::runtime::EtcdMember;
+use crate::runtime::{EtcdMember, Routes};
 use crate::{limits, logging, system};
 
 /// A validated configuration. The server does not check it again.
@@ -63,6 +63,8 @@ pub struct Config {
     /// Empty under etcd's flags, where the etcd port serves native clients too.
     pub listen_client: ListenAt,
     pub listen_peer: ListenAt,
+    /// The routes that have chosen listen addresses for a name that leads only to loopback (C-330).
+    pub routes: Routes,
     /// The listen address for the dashboard, `/metrics`, `/livez`, `/readyz` and `/status`; `None` disables it.
     pub listen_admin: Option<AdminListen>,
     /// The setting `dashboard-data`.
