@@ -54,7 +54,8 @@ class Host:
         self.address = address or ("10.0.0.7" if name == "laptop" else f"10.0.0.1{name[2:]}")
 
     def boot(self) -> None:
-        subprocess.run([SYSTEMD, "host", self.name, self.address], check=True)
+        """As on Debian, the host's own name leads to loopback there."""
+        subprocess.run([SYSTEMD, "host", self.name, self.address, "127.0.1.1"], check=True)
         Host.booted.append(self)
 
     def argv(self, *words: str) -> list[str]:

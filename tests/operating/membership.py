@@ -1,9 +1,8 @@
 """The scenarios for install.md, cluster.md and members.md."""
 
-import os
-from pathlib import Path
+import subprocess
 
-from hosts import SETTINGS, Host, eventually, on_each
+from hosts import SETTINGS, SYSTEMD, Host, eventually, on_each
 from pages import MANUAL
 from procedures import (
     INSTALL,
@@ -111,6 +110,7 @@ def start_joining(cluster: Cluster, node_id: int) -> Host:
 def add_node(cluster: Cluster) -> Host:
     node = start_joining(cluster, 3)
     cluster.laptop.follow(ADD[5])
+    cluster.laptop.sh(f"raftkv --endpoints {node.name}:7400 --no-redirect scan --count")
     cluster.nodes = [*cluster.nodes, node]
     await_healthy(cluster.laptop, len(cluster.nodes))
     check_states_are_equal(cluster.laptop)
@@ -128,8 +128,7 @@ def remove_node(cluster: Cluster, node: Host) -> None:
 
 def change_address(laptop: Host, nodes: list[Host]) -> None:
     steps = MEMBERS["Change an address"]
-    with (Path(os.environ["HOSTS"]) / "names").open("a") as names:
-        names.write("10.0.0.21 db1-new\n")
+    subprocess.run([SYSTEMD, "name", "db1-new", "10.0.0.21"], check=True)
     nodes[1].sh("ip address add 10.0.0.21/24 dev eth0")
     laptop.follow(steps[1])
     install_renewed(laptop, nodes[1])
