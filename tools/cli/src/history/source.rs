@@ -1,13 +1,15 @@
 //! The place that `get` and `history` read from, so that they show a cluster and a backup in the same way.
 
 use backup_reader::{BackupReader, KeyDifference};
-use client::{Client, Difference, Entry, Index, KeyExpiry, Reason, RevisionSummary, ScanOptions, Span, Stamp, Version};
+use client::{Client, Difference, Entry, Index, KeyExpiry, RevisionSummary, ScanOptions, Span, Stamp, Version};
 use notation::Point;
 
 use crate::args::Globals;
 use crate::history::point;
 use crate::output::report::Report;
 use crate::{output, text};
+
+type WithExpiry = (Entry, Option<KeyExpiry>);
 
 pub(crate) enum Source<'a> {
     Cluster(&'a mut Client),
@@ -50,17 +52,11 @@ impl Source<'_> {
         entry.map_err(|error| Report::of(&error, &text::name(key)))
     }
 
-    pub(crate) fn expiry(&mut self, key: &[u8], at: Option<Index>) -> Result<Option<KeyExpiry>, Report> {
-        match (self, at) {
-            (Source::Backup(reader), _) => Ok(find(&mut **reader, key, at)?.map(|(_, expiry)| expiry)),
-            (Source::Cluster(client), Some(revision)) => {
-                expiry_at(client, key, revision).map_err(|error| Report::of(&error, &text::name(key)))
-            }
-            (Source::Cluster(client), None) => match client.expiry_of(key) {
-                // The node's version does not support key expiry.
-                Err(error) if error.reason == Reason::UnknownKind => Ok(None),
-                expiry => expiry.map_err(|error| Report::of(&error, &text::name(key))),
-            },
+    /// Reads a key together with its expiry. Two reads could show a lock's value without its lease.
+    pub(crate) fn get_with_expiry(&mut self, key: &[u8], at: Option<Index>) -> Result<Option<WithExpiry>, Report> {
+        match self {
+            Source::Backup(reader) => Ok(find(&mut **reader, key, at)?.map(|(entry, expiry)| (entry, Some(expiry)))),
+            Source::Cluster(client) => scan_key(client, key, at).map_err(|error| Report::of(&error, &text::name(key))),
         }
     }
 
@@ -139,12 +135,15 @@ pub(crate) fn find(
     Ok(found)
 }
 
-/// Returns the expiry of a past version, which only a scan reports.
-fn expiry_at(client: &mut Client, key: &[u8], revision: Index) -> Result<Option<KeyExpiry>, client::Error> {
+/// Only a scan reports a value and its expiry at once.
+fn scan_key(client: &mut Client, key: &[u8], at: Option<Index>) -> Result<Option<WithExpiry>, client::Error> {
     let only_key = ScanOptions { from: key.to_vec(), to: [key, &[0]].concat(), ..ScanOptions::default() };
-    let mut scan = client.scan(only_key)?.with_expiry().at(revision);
-    scan.next().transpose()?;
-    Ok(scan.last_expiry())
+    let mut scan = client.scan(only_key)?.with_expiry();
+    if let Some(revision) = at {
+        scan = scan.at(revision);
+    }
+    let item = scan.next().transpose()?;
+    Ok(item.map(|item| (item.entry, scan.last_expiry())))
 }
 
 fn failed(error: client::Error) -> Report {

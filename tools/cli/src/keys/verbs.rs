@@ -165,14 +165,18 @@ pub(crate) fn get(
 ) -> Result<ExitCode, Report> {
     let Key { bytes: mut key, as_given } = text::parse_key(key)?;
     let at = at.map(|point| source.resolve(globals, point)).transpose()?;
-    let mut entry = source.get(&key, at)?;
+    let mut read = |key: &[u8]| match globals.output {
+        Output::Json if !key.is_empty() => source.get_with_expiry(key, at),
+        _ => Ok(source.get(key, at)?.map(|entry| (entry, None))),
+    };
+    let mut entry = read(&key)?;
     if let (None, Some(as_given)) = (&entry, as_given) {
-        entry = source.get(&as_given, at)?;
+        entry = read(&as_given)?;
         if entry.is_some() {
             key = as_given;
         }
     }
-    let Some(entry) = entry else {
+    let Some((entry, expiry)) = entry else {
         let (what, hint) = match at {
             None => (format!("there is no key `{}`", text::name(&key)), "`raftkv scan` lists keys"),
             Some(revision) => (
@@ -191,8 +195,7 @@ pub(crate) fn get(
         }
         Output::Json => {
             let object = json::with_entry(json!({ "ok": true, "key": json::from_bytes(&key) }), &entry);
-            let end = source.expiry(&key, at)?;
-            output::line(&ttl::with_expiry_fields(object, end).to_string())?;
+            output::line(&ttl::with_expiry_fields(object, expiry).to_string())?;
         }
     }
     Ok(ExitCode::from(exit_code::DONE))
