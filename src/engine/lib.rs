@@ -17,7 +17,7 @@
 //! # A read
 //!
 //! An io thread reads the store itself, so keys and values never pass through the raft thread. A linearizable read
-//! only needs a *permit*, which says that the local state is new enough. The leader usually has one from its read lease. A
+//! only needs a *permit*, which says that the local state is new enough. The leader confirms that with a majority. A
 //! follower's replica asks the leader for its commit index, and grants the permit when it has applied that index. One
 //! permit covers all reads that an io thread has collected.
 //!

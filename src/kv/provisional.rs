@@ -95,7 +95,7 @@ mod tests {
     fn a_later_restore_has_later_revisions_whichever_backup_it_uses_c42() {
         const DAY_MS: u64 = 86_400_000;
         let today = EPOCH_MS + 2_500 * DAY_MS;
-        let first_revision = |(index, saved), restored| {
+        let first_revision = |(index, saved): (u64, u64), restored| {
             let origin = Position::origin(PROVISIONAL);
             let id = EntryId { index: Index(1_000_000_000_000 + index), ..origin.id };
             let at = Position { id, log_time: LogTime(saved), ..origin };

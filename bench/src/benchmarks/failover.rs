@@ -35,7 +35,7 @@ pub(crate) struct Args {
     /// Connections that write during a leader change, and requests in flight on each
     #[arg(long, default_value = "16x1", value_name = "CxD")]
     load: Concurrency,
-    /// Share of linearizable reads in the load when the leader is killed or stopped; they keep its read lease active
+    /// Share of linearizable reads in the load when the leader is killed or stopped
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=100), value_name = "PERCENT")]
     read_percent: u8,
     /// Number of keys written beforehand (16 B keys, 256 B values)

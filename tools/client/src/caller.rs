@@ -49,7 +49,7 @@ pub(crate) struct Call {
     pub(crate) explain: bool,
     /// The number under which this write has failed with an unknown outcome before. Only the async client sets it.
     pub(crate) resumes: Option<Number>,
-    /// The cluster that has given the ids or revisions in the request, or 0 if it has none (C-365).
+    /// The cluster that has given the ids or revisions in the request, or 0 if it has none.
     pub(crate) cluster: ClusterId,
 }
 

@@ -1,4 +1,4 @@
-//! Remembers which cluster has opened the leases that a blocking client has returned as bare ids (C-365).
+//! Remembers which cluster has opened the leases that a blocking client has returned as bare ids.
 
 use std::collections::BTreeMap;
 

@@ -190,7 +190,8 @@ At most 128 lines; total size at most that of one maximum key and value:
 
 pub(crate) const OUTCOME: &str = "\
 Examples:
-  raftkv outcome 40/7                the number shown in the error
+  raftkv outcome 40/7@aa858ae79bc4aaee
+                                     the number shown in the error
                                      exit code 0: executed; 5: never executed
                                      and never will be; 6: unknown";
 

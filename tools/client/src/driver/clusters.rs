@@ -1,4 +1,4 @@
-//! Keeps each request in the cluster that has given its ids and revisions (C-365).
+//! Keeps each request in the cluster that has given its ids and revisions.
 
 use protocol::reply::{Reason, Reply, ReplyBody};
 use protocol::request::{Request, RequestHeader};
