@@ -11,9 +11,10 @@
 
 use base::time::{Span, Time};
 
+const SHARED_WAIT: Span = Span::millis(crate::limits::LEASES_GATHERED_MS);
 /// A renewal that arrives this soon after an answer may be a reaction to that answer. A client that needs longer loses
 /// at most half of its rate by waiting for the next shared entry.
-const REACTION: Span = Span::millis(crate::limits::LEASES_GATHERED_MS / 2);
+const REACTION: Span = Span(SHARED_WAIT.0 / 2);
 /// How long a connection counts as having a timer after it has last shown one.
 const TIMER_REMEMBERED: Span = Span::secs(1);
 
@@ -30,11 +31,17 @@ impl RenewalPace {
     /// Records a renewal, and returns whether its client awaits it. `opens_stream` says that the client has opened a
     /// stream for this renewal. That stream may share its connection with other programs, whose timers say nothing about it.
     pub(super) fn submit(&mut self, now: Time, opens_stream: bool) -> bool {
-        let follows_answer = now.since(*self.answered.get_or_insert(now)) <= REACTION;
-        if self.in_flight > 0 && !follows_answer {
+        self.in_flight += 1;
+        let Some(answered) = self.answered else {
+            // The connection may exist for this renewal alone. If more follow, one wait shows whether it has a timer.
+            self.answered = Some(now);
+            self.has_timer_until = now + SHARED_WAIT;
+            return true;
+        };
+        let follows_answer = now.since(answered) <= REACTION;
+        if self.in_flight > 1 && !follows_answer {
             self.has_timer_until = now + TIMER_REMEMBERED;
         }
-        self.in_flight += 1;
         let has_timer = now < self.has_timer_until;
         follows_answer && (opens_stream || !has_timer)
     }
@@ -57,7 +64,8 @@ mod tests {
     fn threads_that_renew_in_turn_on_one_connection_are_awaited_c44() {
         let mut pace = RenewalPace::default();
         for round in 0..100 {
-            assert!((0..4).all(|thread| pace.submit(at(40 * round + thread), false)));
+            let awaited = (0..4).filter(|thread| pace.submit(at(40 * round + thread), false)).count();
+            assert!(awaited == 4 || round < 3, "{round}");
             (0..4).for_each(|_| pace.answer(at(40 * round + 10)));
         }
     }
@@ -80,7 +88,7 @@ mod tests {
         let mut pace = RenewalPace::default();
         for window in 0..50 {
             let awaited = (0..10).filter(|tick| pace.submit(at(100 * window + 10 * tick), false)).count();
-            assert_eq!(awaited > 0, window == 0, "the first wait shows the timer");
+            assert_eq!(awaited, usize::from(window == 0), "the first wait shows the timer");
             (0..10).for_each(|_| pace.answer(at(100 * window + 99)));
         }
         assert!(pace.submit(at(5_000), true));

@@ -59,14 +59,20 @@ fn a_client_that_renews_in_turn_waits_for_no_timer_c44() {
         let mut scene = Scene::new();
         let mut other = scene.connect(WAYS[0]);
         let mut client = scene.connect(way);
-        for renewal in 0..150 {
+        let mut waits = 0;
+        for _ in 0..150 {
             scene.renew(&mut client);
-            scene.run_timer(&mut other, 1);
-            assert_eq!(client.replies(&mut scene.cluster), 1, "{way:?}, {reconnects}, {renewal}");
+            let ticks = (0..20).position(|_| {
+                scene.run_timer(&mut other, 1);
+                client.replies(&mut scene.cluster) == 1
+            });
+            waits += usize::from(ticks.expect("an answer") > 0);
             if reconnects {
                 client = scene.connect(way);
             }
         }
+        // A native connection that stays open waits once at its start, which shows that it has no timer.
+        assert!(waits <= usize::from(way.0 == Protocol::Native && !reconnects), "{way:?}, {reconnects}: {waits}");
     }
 }
 
@@ -75,7 +81,7 @@ fn renewals_on_a_fast_timer_share_entries_and_are_not_slow_requests_c44() {
     let mut scene = Scene::new();
     scene.cluster.logs.slow.set_threshold(Some(Span::millis(20)));
     let mut timer = scene.connect(WAYS[0]);
-    scene.run_timer(&mut timer, 1_500);
+    scene.run_timer(&mut timer, 11);
     let before = scene.entries();
     assert_eq!(scene.run_timer(&mut timer, 200), 200);
     assert_eq!(scene.entries() - before, 20);
@@ -98,4 +104,18 @@ fn clients_with_one_lease_each_share_entries_c44() {
         round(&mut scene);
         assert!(round(&mut scene) <= 11, "{way:?}");
     }
+}
+
+#[test]
+fn a_timer_that_has_got_every_answer_at_once_is_found_again_c44() {
+    let mut scene = Scene::new();
+    let (mut timer, mut in_turn) = (scene.connect(WAYS[0]), scene.connect(WAYS[1]));
+    for _ in 0..200 {
+        scene.renew(&mut in_turn);
+        scene.run_timer(&mut timer, 1);
+    }
+    scene.run_timer(&mut timer, 1_100);
+    let before = scene.entries();
+    scene.run_timer(&mut timer, 200);
+    assert_eq!(scene.entries() - before, 20);
 }
