@@ -44,6 +44,8 @@ fn every_write_of_an_old_and_a_new_client_is_executed_c365() -> Result<(), Error
 fn an_old_client_closes_no_lease_in_place_of_its_session_c365() -> Result<(), Error> {
     let mut cluster = Cluster::start("recreated-close", 1);
     let (old, _) = connect_with(&cluster, &cluster.endpoints(), LONG);
+    // The first lease raises the feature level, which takes an index in both clusters.
+    cluster.client(LONG).open_lease(HOUR)?;
     let written = wait(old.update("key", "old"))?;
     let mut new = recreate(&mut cluster);
     while new.open_lease(HOUR)?.id.0 < written.revision.0 {}
