@@ -188,6 +188,40 @@ fn a_node_waits_for_its_private_interface_c330() {
     outlast_private_address(machines, "10.80.0.10", commands);
 }
 
+/// A machine that has lost its private address for a moment dials from its public one.
+#[test]
+fn a_member_that_calls_from_its_public_address_opens_no_public_port_c330() {
+    let Some([mut db0, mut db1]) = neighbours() else { return };
+    db1.sh("echo 0 > /proc/sys/net/ipv4/conf/all/rp_filter; echo 0 > /proc/sys/net/ipv4/conf/eth1/rp_filter");
+    // Node 1 dials in vain, so its only connections are those of node 0.
+    let flags = format!("{PAIR} --listen-client 10.80.0.10:7400 --listen-peer 10.80.0.10:7411");
+    db1.serve(PAIR);
+    for source in ["10.77.0.10", "10.80.0.10"] {
+        db0.sh(&format!("ip route replace 10.80.0.11 dev eth1 src {source}"));
+        db0.serve(&flags);
+        db1.await_write();
+    }
+    wait_until(LONG, "the record", || fs::read_to_string(db1.record()).is_ok_and(|record| record.contains("eth1")));
+    db1.await_sockets("10.80.0.11", &[7400, 7401]);
+}
+
+/// The first start has no member to connect with, or a name that does not lead to loopback yet.
+#[test]
+fn a_node_has_a_record_after_any_start_with_its_private_network_c330() {
+    let Some([mut db0, mut db1]) = neighbours() else { return };
+    db0.serve(PAIR);
+    db0.await_record();
+    fs::write("hosts-1", "127.0.0.1 localhost\n10.80.0.10 db0\n10.80.0.11 db1\n").expect("a file");
+    db1.serve(PAIR);
+    db1.await_record();
+    db1.knows("10.80.0.10 db0");
+    for machine in [&mut db0, &mut db1] {
+        machine.sh("ip address flush dev eth1");
+        machine.serve(PAIR);
+        machine.await_log(WAITS);
+    }
+}
+
 /// The router also forwards from the public network, so node 0 can connect with its member from there.
 #[test]
 fn a_node_waits_for_its_routed_private_interface_c330() {

@@ -196,6 +196,7 @@ fn a_node_does_not_follow_the_default_route_into_another_network_c330() {
 
     // Without a record, a start before the private network takes the default route, and must leave it later.
     drop(node);
+    std::fs::remove_file(folder.join("d/interfaces")).expect("the node has recorded its private network");
     change_address("del", "10.99.0.11");
     let _node = Named::spawn(&folder, FLAGS);
     wait_until(LONG, "the socket of the default route", is_exposed);

@@ -21,6 +21,7 @@ use client::Address;
 use crossbeam_channel::{bounded, select, Receiver, Sender};
 use health::{Finding, Kind};
 use log::{info, warn};
+use mio::net::TcpStream;
 
 use crate::limits;
 use crate::logging::lock;
@@ -39,8 +40,8 @@ pub(super) struct Addresses {
     /// A copy of [`Reach::is_unreachable`], which the raft thread reads without a lock. It publishes no other data.
     is_unreachable: AtomicBool,
     state: Mutex<State>,
-    /// The addresses of the members with which the raft thread has just connected.
-    reached: (Sender<IpAddr>, Receiver<IpAddr>),
+    /// This node's and the member's address on each connection that the raft thread has just made or accepted.
+    reached: (Sender<[IpAddr; 2]>, Receiver<[IpAddr; 2]>),
 }
 
 #[derive(Default)]
@@ -91,9 +92,11 @@ impl Addresses {
         !self.is_unreachable.load(Ordering::Relaxed)
     }
 
-    /// Reports a new connection with the member at `ip`. It never blocks.
-    pub(super) fn reached(&self, ip: IpAddr) {
-        let _ = self.reached.0.try_send(ip); // no thread reads these if no address can change
+    /// Reports a new connection with a member. It never blocks.
+    pub(super) fn reached(&self, socket: &TcpStream) {
+        let (Ok(own), Ok(member)) = (socket.local_addr(), socket.peer_addr()) else { return };
+        // No thread reads these if no address can change.
+        let _ = self.reached.0.try_send([own, member].map(|address| address.ip().to_canonical()));
     }
 
     /// The reason for which the node is not ready, if it has lost an address.
@@ -191,9 +194,11 @@ impl AddressLoop {
                     Ok(lookups) => self.take(lookups),
                     Err(_) => return,
                 },
-                recv(reached) -> member => {
-                    if is_any_masked(&self.hosts) {
-                        self.routes.reached(member.expect("the process has the sender"));
+                recv(reached) -> ends => {
+                    let [own, member] = ends.expect("the process has the sender");
+                    // A name that is not masked now may be at the next start.
+                    if self.hosts.iter().flatten().any(|host| host.is_own) {
+                        self.routes.reached(own, member);
                     }
                 },
                 default(interval) => {},

@@ -105,9 +105,12 @@ impl Routes {
 
     /// Records the interface that leads to `member`, with which this node has just connected. Members may also be
     /// reached by a public interface while the private one is down, so a connection proves only the first interface.
-    pub(super) fn reached(&mut self, member: IpAddr) {
+    ///
+    /// `own` is this node's end of the connection. A member that has lost its private address calls from its public
+    /// one, and the route back to that says nothing about where the node has been reached.
+    pub(super) fn reached(&mut self, own: IpAddr, member: IpAddr) {
         let Ok(Some(route)) = Route::to((member, ANY_PORT).into(), &own_addresses()) else { return };
-        if self.record.is_empty() || self.admits(&route) {
+        if route.source == own && (self.record.is_empty() || self.admits(&route)) {
             self.note(route);
         }
     }
@@ -127,7 +130,9 @@ impl Routes {
                 Ok(Some(route)) if self.admits(&route) => {
                     ips.insert(route.source);
                     // The record follows its members, and notices when an interface gains a second network.
-                    if self.record.iter().any(|interface| interface.member == route.by.member) {
+                    let is_recorded = self.record.iter().any(|interface| interface.member == route.by.member);
+                    // No default route stands in for a member in the interface's own network, so that needs no proof.
+                    if is_recorded || self.record.is_empty() && route.is_direct {
                         self.note(route);
                     }
                 }

@@ -34,7 +34,7 @@ use crate::net::peer::{PeerConnection, Turn};
 use crate::net::port::Port;
 use crate::net::refusals::Cause;
 use crate::net::sockets::{Key, Ready, Socket, Sockets};
-use crate::net::stream::{Remote, Stream};
+use crate::net::stream::Stream;
 use crate::net::tls;
 use crate::runtime::handshakes::{self, Dialler};
 use crate::runtime::names::{self, Answer, LookUp};
@@ -507,8 +507,8 @@ impl Peers {
                 if let Some(old) = instead_of {
                     self.drop_connection(old);
                 }
-                if let Some(Remote::At(address)) = self.connections.get_mut(key).map(|up| up.stream().remote()) {
-                    self.process.addresses.reached(address.ip());
+                if let Some(socket) = self.connections.get_mut(key).and_then(|up| up.stream().tcp()) {
+                    self.process.addresses.reached(socket);
                 }
                 self.watch(node).lost();
                 self.recorder.count(Counter::PeerConnections);
