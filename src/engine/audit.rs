@@ -10,6 +10,7 @@ use base::bucket::Bucket;
 use base::time::{Span, Time};
 use protocol::accesses::{Access, AccessKind};
 use protocol::command::Command;
+use protocol::users::DEFAULT_NAME;
 use protocol::Index;
 
 use crate::limits::{AUDIT_LINES_BURST, AUDIT_LINES_INTERVAL_MS, LOGGED_KEY_BYTES_MAX};
@@ -20,6 +21,8 @@ pub struct Audited {
     /// The user whose allowance of lines the action uses.
     account: String,
     is_admin: bool,
+    /// The client is a named user, or has the Unix socket.
+    is_identified: bool,
     line: String,
     /// The keys of the action, which [`Audited::name_keys`] adds to the line once the result is known.
     keys: Vec<(&'static str, Box<[u8]>)>,
@@ -88,7 +91,8 @@ impl Audited {
     /// Starts an audit record. `address` is `None` for the Unix socket. `action` must not contain a key, value or password.
     pub fn begin(user: &str, address: Option<SocketAddr>, action: impl Display) -> Audited {
         let line = format!("{} action={:?}", Who { user, address }, action.to_string());
-        Audited { account: user.to_owned(), is_admin: false, line, keys: Vec::new() }
+        let is_identified = user != DEFAULT_NAME || address.is_none();
+        Audited { account: user.to_owned(), is_admin: false, is_identified, line, keys: Vec::new() }
     }
 
     /// Starts the record of a login. All logins share one allowance, because anyone can name any user.
@@ -107,14 +111,19 @@ impl Audited {
         self
     }
 
-    /// Adds the keys to the line. A range that an administrator has removed, or may have, is named whole (C-145).
+    /// Adds the keys to the line. A range that an administrator has removed, or may have, is named whole (C-145). That
+    /// leaves out anonymous clients, which all have an administrator's rights while `default` is unrestricted.
     pub(crate) fn name_keys(mut self, log_keys: LogKeys, result: AuditResult) -> Audited {
         let has_no_effect = matches!(result, AuditResult::Removed(0) | AuditResult::Refused | AuditResult::Denied);
         let log_keys = match log_keys {
-            LogKeys::Prefix if self.is_admin && !has_no_effect => LogKeys::Whole,
+            LogKeys::Prefix if self.is_admin && self.is_identified && !has_no_effect => LogKeys::Whole,
             configured => configured,
         };
-        for (name, key) in std::mem::take(&mut self.keys) {
+        for (name, mut key) in std::mem::take(&mut self.keys) {
+            // The end of a prefix has its last byte raised by one, so a separator there may stand for a `9` or a `.`.
+            if let (LogKeys::Prefix, "to", Some(last)) = (log_keys, name, key.last_mut()) {
+                *last = 0;
+            }
             if let Some(quoted) = log_keys.quote(&key) {
                 self = self.with(name, quoted);
             }
@@ -253,6 +262,27 @@ mod tests {
         }
         for result in [AuditResult::Removed(0), AuditResult::Refused, AuditResult::Denied] {
             assert_eq!(keys(LogKeys::Prefix, true, result), r#" key="s:...""#);
+        }
+    }
+
+    /// While `default` is unrestricted, every application has an administrator's rights.
+    #[test]
+    fn a_range_that_an_anonymous_client_has_removed_is_not_named_whole_c145() {
+        let line = |address| {
+            let audited = Audited::begin(DEFAULT_NAME, address, "a").by_admin(true).with_keys(b"s:id", None);
+            audited.name_keys(LogKeys::Prefix, AuditResult::Done).line
+        };
+        assert!(line(Some(([10, 0, 0, 1], 1).into())).ends_with(r#"key="s:...""#));
+        assert!(line(None).ends_with(r#"key="s:id""#), "only the node's operator has its socket");
+    }
+
+    /// The end of a prefix has its last byte raised by one, which turns `9` into `:`, and `.` into `/`.
+    #[test]
+    fn the_end_of_a_range_does_not_give_its_start_away_c145() {
+        for (from, to) in [("s:id9", "s:id:"), ("s:id.", "s:id/")] {
+            let audited = Audited::begin("u", None, "a").with_keys(from.as_bytes(), Some(to.as_bytes()));
+            let line = audited.name_keys(LogKeys::Prefix, AuditResult::Denied).line;
+            assert!(line.ends_with(r#" key="s:..." to="s:...""#), "{line}");
         }
     }
 
