@@ -64,6 +64,7 @@ pub use history::PastQuery;
 pub use logs::{Described, RequestLogs};
 pub use overdue::is_overdue;
 pub use reads::{Permitted, Query};
+pub use renewals::RenewalStream;
 pub use response::{Events, Refusal, Respond, Response};
 pub use writes::{Route, Write};
 
@@ -81,8 +82,8 @@ pub struct Call {
     /// The name under which the request is reported if it is slow. It is `None` if the front end times the request
     /// itself, or if the request may wait for any time.
     pub operation: Option<&'static str>,
-    /// The request is the first of a stream that the client has just opened.
-    pub opens_stream: bool,
+    /// Matters only if the request renews leases.
+    pub stream: RenewalStream,
 }
 
 /// The service's state for one client connection. The front end owns it, and passes it to [`Service::close`] at the end.
@@ -389,7 +390,7 @@ impl Call {
     /// A call without a receipt, which the service does not time.
     #[inline]
     pub fn new(tag: Tag, deadline: Time) -> Call {
-        Call { tag, deadline, explain: false, operation: None, opens_stream: false }
+        Call { tag, deadline, explain: false, operation: None, stream: RenewalStream::Shared }
     }
 }
 

@@ -137,7 +137,7 @@ impl Service {
         let Write { body, checksum: body_checksum, session, sequence, route } = write;
         let login = connection.caller.login();
         let is_renewal = Command::keeps_leases(body);
-        let is_awaited = is_renewal && connection.renewals.submit(self.now, call.opens_stream);
+        let is_awaited = is_renewal && connection.renewals.submit(self.now, body_checksum, call.stream);
         let sequence = if is_awaited { AWAITED_RENEWAL } else { sequence };
         // A change of the password must not make the leases of open connections and streams expire.
         let credential = if is_renewal { Credential::NONE } else { login.credential_as(user) };

@@ -10,7 +10,7 @@ use base::random::SplitMix64;
 use base::time::{Span, Time};
 use engine::node::download::BackupPart;
 use engine::replica::{Called, NotLed, WriteResult};
-use engine::service::{Call, Connection, Query, Refusal, Response, Route, Service, Tag, Write};
+use engine::service::{Call, Connection, Query, Refusal, RenewalStream, Response, Route, Service, Tag, Write};
 use kv::{History, NamedLeaseQuery, NamedLeases, Outcome, Pinned};
 use protocol::command::Command;
 use protocol::forward::ForwardResult;
@@ -404,16 +404,34 @@ impl<'a> Context<'a> {
         command: Option<&Command<'_>>,
     ) -> Result<(), Halt> {
         self.history()?;
-        let stored_weight = std::mem::take(&mut self.scratch.stored_weight);
-        let (may_submit, weight) = match Command::keeps_leases(&self.scratch.command) {
-            true => (self.service.may_renew(), 0),
-            false => (self.service.may_write(), self.scratch.command.len() + stored_weight),
-        };
-        (may_submit && self.service.admits_write(self.connection, weight)).then_some(()).ok_or(Halt::Paused)?;
+        let weight = self.scratch.command.len() + std::mem::take(&mut self.scratch.stored_weight);
+        (self.service.may_write() && self.service.admits_write(self.connection, weight))
+            .then_some(())
+            .ok_or(Halt::Paused)?;
+        self.submit_admitted(self.call(number), route, user, command)
+    }
+
+    /// Starts the renewal of a lease. The service times it, because its stream is not timed.
+    pub fn renew(&mut self, number: u32, lease: SessionId, stream: RenewalStream) -> Result<(), Halt> {
+        self.history()?;
+        (self.service.may_renew() && self.service.admits_write(self.connection, 0))
+            .then_some(())
+            .ok_or(Halt::Paused)?;
+        self.scratch.command.clear();
+        Command::encode_keep_leases(&[lease], &mut self.scratch.command);
+        let call = Call { operation: Some("LeaseKeepAlive"), stream, ..self.call(number) };
+        self.submit_admitted(call, Route::Forward, None, None)
+    }
+
+    #[inline]
+    fn submit_admitted(
+        &mut self,
+        call: Call,
+        route: Route,
+        user: Option<UserId>,
+        command: Option<&Command<'_>>,
+    ) -> Result<(), Halt> {
         let user = user.or_else(|| self.service.writer(self.connection)).ok_or(Status::NO_LEADER)?;
-        // A call times its own operation. The others are the renewals of a stream, which is not timed.
-        let operation = (number > 0).then_some("LeaseKeepAlive");
-        let call = Call { operation, opens_stream: number == 1, ..self.call(number) };
         let body = &self.scratch.command[..];
         let write =
             Write { body, checksum: Entry::checksum(body), session: SessionId(0), sequence: Sequence(0), route };

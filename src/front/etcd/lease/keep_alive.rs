@@ -4,9 +4,8 @@ use std::collections::VecDeque;
 
 use base::account::{Ledger, Share};
 use base::time::Time;
-use engine::service::{Response, Route};
+use engine::service::{RenewalStream, Response};
 use kv::NamedLeaseQuery;
-use protocol::command::Command;
 use protocol::forward::ForwardResult;
 use protocol::reply::{OpenLease, Reason};
 use protocol::request::ReadMode;
@@ -28,10 +27,13 @@ pub struct Renewals {
     answered: u32,
     /// The numbers of the renewals that can take their next step.
     due: VecDeque<u32>,
+    /// The name in the last request, and what the stream has been used for up to then.
+    last: Option<(u64, RenewalStream)>,
 }
 
 struct Renewal {
     name: u64,
+    stream: RenewalStream,
     deadline: Time,
     operation: Operation,
     /// How the name is looked up. A local read saves a trip to the leader and the wait for all committed entries, and
@@ -65,8 +67,15 @@ impl Renewals {
 
     pub fn request(&mut self, context: &Context<'_>, request: &[u8]) -> Result<(), Halt> {
         let name = LeaseId::decode(request)?.id.cast_unsigned();
+        let stream = match self.last {
+            None => RenewalStream::New,
+            Some((last, RenewalStream::New | RenewalStream::OfOneLease)) if last == name => RenewalStream::OfOneLease,
+            Some(_) => RenewalStream::Shared,
+        };
+        self.last = Some((name, stream));
         self.renewals.push_back(Renewal {
             name,
+            stream,
             deadline: context.deadline(),
             operation: Operation::None,
             lookup: ReadMode::Local,
@@ -130,12 +139,7 @@ impl Renewal {
         }
         while let Some(lease) = &mut self.lease {
             context.connection.note_lease(lease.id);
-            let start = || {
-                context.scratch.command.clear();
-                Command::encode_keep_leases(&[lease.id], &mut context.scratch.command);
-                context.submit(number, Route::Forward, None)
-            };
-            match self.operation.result(start)? {
+            match self.operation.result(|| context.renew(number, lease.id, self.stream))? {
                 Operation::Forwarded(ForwardResult::NotExecuted(Reason::SessionExpired)) => self.lease = None,
                 // A renewal can be repeated without harm.
                 Operation::Forwarded(ForwardResult::Unknown(_)) if context.service.now() < self.deadline => {}

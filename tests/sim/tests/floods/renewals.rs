@@ -10,7 +10,7 @@ use super::*;
 const WAYS: [(Protocol, usize); 3] = [(Protocol::Native, 0), (Protocol::Etcd, 0), (Protocol::Etcd, 1)];
 const TICK: Span = Span::millis(10);
 
-/// A cluster with one lease, whose name is 1.
+/// A cluster with leases that have the names 1 to 5. `lease` is the first.
 struct Scene {
     cluster: MemoryCluster,
     lease: SessionId,
@@ -22,6 +22,7 @@ impl Scene {
         cluster.execute(&Command::OpenNamedLease { name: 1, ttl_ms: 600_000 });
         let mut scene = Scene { cluster, lease: SessionId(0) };
         scene.lease = SessionId(scene.entries());
+        (2..=5).for_each(|name| scene.cluster.execute(&Command::OpenNamedLease { name, ttl_ms: 600_000 }));
         scene
     }
 
@@ -118,4 +119,19 @@ fn a_timer_that_has_got_every_answer_at_once_is_found_again_c44() {
     let before = scene.entries();
     scene.run_timer(&mut timer, 200);
     assert_eq!(scene.entries() - before, 20);
+}
+
+/// etcd's Go client sends each call to the next of its endpoints.
+#[test]
+fn a_client_that_renews_in_turn_at_rotating_nodes_waits_for_no_timer_c44() {
+    let mut scene = Scene::new();
+    let mut clients = [0, 1, 2].map(|node| scene.connect((Protocol::Etcd, node)));
+    for renewal in 0..150 {
+        let client = &mut clients[renewal % 3];
+        let name = Message::default().with_number(1, 1 + renewal as u64 % 5);
+        client.etcd(&mut scene.cluster, "Lease/LeaseKeepAlive", name);
+        scene.cluster.pass(TICK);
+        assert_eq!(client.replies(&mut scene.cluster), 1, "{renewal}");
+        scene.cluster.pass(TICK.times(2));
+    }
 }
