@@ -112,6 +112,19 @@ fn modify_commits_only_in_the_cluster_that_it_has_read_c365() -> Result<(), Erro
 }
 
 #[test]
+fn a_lock_of_the_old_cluster_is_not_held_beside_its_namesake_c365() -> Result<(), Error> {
+    let mut cluster = Cluster::start("recreated-lock", 1);
+    let old = wait(connect_with(&cluster, &cluster.endpoints(), LONG).0.lock("job", HOUR))?;
+    recreate(&mut cluster);
+    let (kv, _) = connect_with(&cluster, &cluster.endpoints(), LONG);
+    let new = wait(kv.lock("job", HOUR))?;
+    assert_eq!((old.key(), old.token()), (new.key(), new.token()));
+    let fenced = wait(kv.transaction().if_held(&old).if_held(&new).update("report", "done"));
+    assert_eq!(fenced.expect_err("one lock is lost").reason, Reason::SessionExpired);
+    Ok(())
+}
+
+#[test]
 fn a_scan_of_a_revision_does_not_go_on_in_another_cluster_c365() -> Result<(), Error> {
     fn fill(client: &mut Client, byte: u8) -> Result<Index, Error> {
         client.change_history(HistoryAction::On)?;

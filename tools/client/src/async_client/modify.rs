@@ -205,6 +205,6 @@ impl fmt::Debug for Write {
 }
 
 /// Returns the error for a commit whose lock is no longer held.
-fn lock_lost() -> Error {
+pub(super) fn lock_lost() -> Error {
     Error { message: "the lock was lost, so nothing was written; acquire it again first".to_owned(), ..lost() }
 }

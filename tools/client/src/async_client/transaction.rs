@@ -8,6 +8,7 @@ use protocol::request::Request;
 use protocol::transaction::{CompareTarget, Comparison, Condition, Step, Transaction, TransactionBuilder, STEPS_MAX};
 use protocol::{ClusterId, Index};
 
+use super::modify::lock_lost;
 use super::{AsyncClient, AsyncLock};
 use crate::caller::Call;
 use crate::coordination::keys::is_held;
@@ -38,6 +39,8 @@ pub struct AsyncTransaction {
     is_otherwise: bool,
     /// Whether the builder has accepted all conditions and steps.
     is_valid: bool,
+    /// Whether the transaction needs locks of two clusters, of which at least one is lost.
+    spans_clusters: bool,
 }
 
 impl AsyncClient {
@@ -48,6 +51,7 @@ impl AsyncClient {
             builder: TransactionBuilder::default(),
             is_otherwise: false,
             is_valid: true,
+            spans_clusters: false,
         }
     }
 }
@@ -78,8 +82,10 @@ impl AsyncTransaction {
     }
 
     /// Requires that the lock or the leadership has not passed to another holder.
-    pub fn if_held(self, lock: &AsyncLock) -> Self {
-        Self { client: self.client.bound_to(lock.cluster()), ..self }.condition(is_held(lock.key(), lock.token()))
+    pub fn if_held(mut self, lock: &AsyncLock) -> Self {
+        self.spans_clusters |= ![ClusterId(0), lock.cluster()].contains(&self.client.cluster);
+        self.client.cluster = lock.cluster();
+        self.condition(is_held(lock.key(), lock.token()))
     }
 
     /// Adds any condition.
@@ -143,6 +149,9 @@ impl AsyncTransaction {
     }
 
     pub(super) fn built(&mut self) -> Result<Transaction<'_>, Error> {
+        if self.spans_clusters {
+            return Err(lock_lost());
+        }
         if !self.is_valid {
             return Err(Error::invalid(format!(
                 "the transaction has more than {STEPS_MAX} conditions or steps, is nested too deeply, or has a step with \
