@@ -14,7 +14,7 @@ const FOR_DATA: &str =
                         `dashboard-data` shows them to everyone who reaches this port";
 const FOR_HOST: &str =
     "without a login, the dashboard's address must have localhost, an IP address or a name of this node. To \
-                        allow another name, such as that of a proxy, add it to the setting `etcd-allowed-hosts`";
+                        allow another name, such as that of a proxy, add it to the setting `etcd-allowed-hosts` and restart the node";
 
 /// Returns the reason why a request needs credentials, if it does. `query` is that of a request under `/api/`.
 pub(super) fn why_closed(process: &Process, request: &Request, query: Option<&Query>) -> Option<&'static str> {

@@ -45,7 +45,7 @@ fn words(fate: &Fate) -> String {
         Fate::Never => "never executed, and never will be".to_owned(),
         Fate::Forgotten => "no longer known: the session keeps only its newest results".to_owned(),
         Fate::SessionExpired => {
-            "no longer known: the session has expired; if it was not executed before, it never will be".to_owned()
+            "no longer known: the session has expired, or its cluster is gone; if it was not executed before, it never will be".to_owned()
         }
     }
 }

@@ -113,9 +113,7 @@ fn other_format(head: &[u8]) -> Option<String> {
         }
         _ if head.starts_with(COMPOUND_FILE) => return Some("the input is a workbook".to_owned()),
         _ if head.starts_with(ZIP) => {
-            return Some(
-                "the input is a workbook, or a ZIP archive, which `unzip -p FILE | raftkv ...` reads".to_owned(),
-            );
+            return Some("the input is a workbook, or a ZIP archive that must be unpacked first".to_owned());
         }
         // `BZh` and the block size are plain text. The signature of the first block, or of the end, follows them.
         [b'B', b'Z', b'h', b'1'..=b'9', rest @ ..]
