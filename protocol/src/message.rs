@@ -120,7 +120,7 @@ pub struct AppendEntries {
     pub round: Round,
     /// The requested duration of the read lease in microseconds, or 0 for none. The receiver must not vote during this time.
     pub lease_span_us: u64,
-    /// Whether this is a heartbeat, which has no entries and for which `previous` is not checked.
+    /// Whether this is a heartbeat, which has no entries. Its `previous` is 0, or any committed entry of the leader.
     pub heartbeat: bool,
     /// The entry before the first of `entries`.
     pub previous: EntryId,

@@ -99,6 +99,9 @@ mod switch {
         UnacceptedStartRecorded, "unaccepted-start-recorded", "a follower records a peer's restart before a leader has accepted the restarted process (C-38)";
         GrowthForgotten, "growth-forgotten", "a restarted member lets a leader replace the entry that added the second voter (C-38)";
         GrowthSentEarly, "growth-sent-early", "a sole voter sends the entry that adds the second voter before that entry is durable (C-38)";
+        CommitForgotten, "commit-forgotten", "a restarted member lets a leader replace entries that it knew to be committed (C-284)";
+        RefusalForgotten, "refusal-forgotten", "a member that has refused one leader takes the snapshot of the next (C-284)";
+        CompactedTermsUnnamed, "compacted-terms-unnamed", "a leader offers a snapshot without the entries with which its terms began (C-284)";
         ForkedSnapshotTaken, "forked-snapshot-taken", "a member takes a snapshot whose members cannot have come from its own (C-38)";
         FirstCallerIsOriginal, "first-caller-is-original", "a member is accepted at a new address although it may still run at its old one (C-77)";
         ShortCopyVotes, "short-copy-votes", "a copy that lacks the end of its log votes like any node (C-280)";

@@ -184,6 +184,7 @@ use pair::Pair;
 use progress::Progress;
 use random::Random;
 use read_lease::ReadLease;
+use rollbacks::Refusal;
 use rounds::{Forwarded, LogClock, Reads};
 use short_copy::ShortCopy;
 use snapshot::Snapshots;
@@ -239,7 +240,7 @@ pub struct Raft {
     /// The number of the newest append. Appends complete in the order of their numbers.
     sequence: AppendSequence,
     log: Log,
-    /// The highest index that is known to be durable on a majority. It is not stored, so it begins at the snapshot.
+    /// The highest index that is known to be durable on a majority. A start may find only an earlier one (C-284).
     ///
     /// Invariant: `applied <= delivered <= commit <= log.last()`, and no entry up to `commit` is ever replaced.
     /// `commit` may pass this node's durable index, because the other voters alone can be a majority.
@@ -266,8 +267,7 @@ pub struct Raft {
     /// Queue time and sync time of the last append that stored anything, in microseconds.
     disk_us: (u32, u32),
     campaigns: u64,
-    /// The last leader that lacked settled entries, and its term (C-38).
-    refuted: Option<(NodeId, Term)>,
+    refusal: Refusal,
     /// `None` unless this node lacks entries that it may have acknowledged (C-280).
     short_copy: Option<ShortCopy>,
     pair: Pair,
@@ -443,8 +443,11 @@ impl Raft {
         let hard_state = short_copy.as_ref().map_or(hard_state, |copy| copy.raise(hard_state, settings.id));
         let (configuration, changes) = (recovered.configuration.clone(), recovered.changes.clone());
         let growth = recovered.growth;
+        let commit = sabotage!(CommitForgotten, recovered.commit, Index(0)).max(applied.id.index);
+        let refusal = Refusal::new(recovered.is_refusing);
         let log = Log::new(recovered);
         assert_eq!(log.term_at(applied.id.index), Some(applied.id.term), "the state machine is at a place in the log");
+        assert!(commit <= log.last().index, "what is committed is in the log");
         let applied = applied.id.index;
         let membership = Configurations::new(applied, configuration, changes, growth);
         // The previous process may have made a read lease promise just before it stopped (C-14).
@@ -463,7 +466,7 @@ impl Raft {
             hard_states_in_flight: VecDeque::new(),
             sequence: AppendSequence(0),
             log,
-            commit: applied,
+            commit,
             heard_commit: Index(0),
             applied,
             delivered: applied,
@@ -478,7 +481,7 @@ impl Raft {
             context,
             disk_us: (0, 0),
             campaigns: 0,
-            refuted: None,
+            refusal,
             short_copy,
             pair: Pair::NEW,
             outbox: Vec::new(),
@@ -839,7 +842,9 @@ impl Raft {
         }
         let entries = self.log.has_entries_for_disk();
         let wants_probe = std::mem::take(&mut self.stalls.wants_probe);
-        if !changed && !entries && self.waiting.is_empty() && compacted.is_none() && !wants_probe {
+        let refusal = self.refusal.take_change();
+        let has_news = changed || entries || compacted.is_some() || refusal.is_some();
+        if !has_news && self.waiting.is_empty() && !wants_probe {
             return None;
         }
         self.sequence.0 += 1;
@@ -861,6 +866,7 @@ impl Raft {
             level: self.configuration().level,
             entries,
             compact: base.or(compacted),
+            refusal,
             waiting: std::mem::take(&mut self.waiting),
             ..Append::empty(sequence)
         };

@@ -79,3 +79,6 @@ pub const SYNC_HUNG_MS: u64 = 5_000;
 /// A sync, or the pause of a follower, is slow from this many milliseconds on (C-313). That is well above the syncs of
 /// a rotating disk, and above one retransmission by TCP.
 pub const SLOW_MS: u64 = 250;
+
+/// The compacted terms whose first entries a leader names before it offers a snapshot (C-284).
+pub const COMPACTED_TERMS_KEPT: usize = 32;

@@ -6,6 +6,7 @@ use base::time::Time;
 use protocol::{Chain, Entry, EntryId, Index, Position, Term};
 
 use super::ready::{AppendSequence, Recovered, TermRun};
+use crate::limits;
 
 /// Invariants: `tail` holds consecutive entries that end at `last`; `runs` covers `(base, last]` with ascending terms;
 /// `durable <= handed <= last`; every entry above both `durable` and `base` is in `tail`. After a snapshot has replaced the whole log
@@ -14,6 +15,8 @@ use super::ready::{AppendSequence, Recovered, TermRun};
 pub(super) struct Log {
     base: Position,
     runs: Vec<TermRun>,
+    /// The first entries of the last terms that this process has compacted, oldest first (C-284).
+    compacted_terms: VecDeque<EntryId>,
     tail: VecDeque<Entry>,
     tail_bytes: usize,
     last: Position,
@@ -60,6 +63,7 @@ impl Log {
         Self {
             base,
             runs,
+            compacted_terms: VecDeque::new(),
             tail,
             tail_bytes,
             last,
@@ -86,6 +90,10 @@ impl Log {
 
     pub(super) fn base(&self) -> Position {
         self.base
+    }
+
+    pub(super) fn compacted_terms(&self) -> impl Iterator<Item = EntryId> + '_ {
+        self.compacted_terms.iter().copied()
     }
 
     /// The index of the first entry in memory, or one past the last entry if none is in memory.
@@ -200,6 +208,12 @@ impl Log {
             let entry = self.tail.pop_front().expect("looked at");
             self.tail_bytes -= bytes_of(&entry);
         }
+        for run in self.runs.iter().take_while(|run| run.first <= to.id.index) {
+            if self.compacted_terms.back().is_none_or(|known| known.term < run.term) {
+                self.compacted_terms.push_back(EntryId { term: run.term, index: run.first });
+            }
+        }
+        self.compacted_terms.drain(..self.compacted_terms.len().saturating_sub(limits::COMPACTED_TERMS_KEPT));
         let first = to.id.index.next();
         let ended = self.runs.partition_point(|run| run.first <= first).saturating_sub(1);
         self.runs.drain(..ended);

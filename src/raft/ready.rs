@@ -101,6 +101,10 @@ pub struct Recovered {
     pub growth: Index,
     /// If this node runs on a copy of its files: the last entry that the original is known to have had (C-280).
     pub mark: Option<EntryId>,
+    /// An index that was known to be committed, or 0. It is no later than `last` (C-284).
+    pub commit: Index,
+    /// The last stored value of [`Append::refusal`].
+    pub is_refusing: bool,
 }
 
 impl Recovered {
@@ -118,6 +122,8 @@ impl Recovered {
             changes: Vec::new(),
             growth: Index(0),
             mark: None,
+            commit: Index(0),
+            is_refusing: false,
         }
     }
 }
@@ -210,7 +216,8 @@ pub enum ChangeRefused {
 pub struct Ready {
     /// The next append to write and sync. Appends must be written in sequence order.
     pub append: Option<Append>,
-    /// Messages that may be sent immediately. At most one AppendEntries and one AppendReply per peer.
+    /// Messages that may be sent immediately. At most one AppendReply per peer, and one AppendEntries besides the
+    /// heartbeats that precede the offer of a snapshot.
     pub messages: Vec<Envelope>,
     /// Committed entries to apply, in order. The batch is limited in bytes, so call `ready` again while it is not empty.
     pub committed: Vec<Entry>,
@@ -256,6 +263,8 @@ pub struct Append {
     /// The new base of the log once this append is durable. Segments that hold no later entry may then be deleted. A durable snapshot on
     /// this node ends at or after this position (C-5).
     pub compact: Option<Position>,
+    /// The value of [`Raft::is_refusing`](super::Raft::is_refusing), if it has changed (C-284).
+    pub refusal: Option<bool>,
     /// Messages to send once this append is durable.
     pub waiting: Vec<Envelope>,
 }
@@ -264,9 +273,9 @@ impl Append {
     /// Whether the append only tests the disk: it stores nothing, but must complete only after a write and a sync
     /// (C-175).
     pub fn is_probe(&self) -> bool {
-        let Append { sequence: _, hard_state, identity, base, level: _, entries, compact, waiting } = self;
+        let Append { sequence: _, hard_state, identity, base, level: _, entries, compact, refusal, waiting } = self;
         let stores = !entries.is_empty() || hard_state.is_some() || identity.is_some() || base.is_some();
-        !stores && compact.is_none() && waiting.is_empty()
+        !stores && compact.is_none() && refusal.is_none() && waiting.is_empty()
     }
 
     /// An append with the given sequence number and nothing to write.
@@ -279,6 +288,7 @@ impl Append {
             level: 0,
             entries: Vec::new(),
             compact: None,
+            refusal: None,
             waiting: Vec::new(),
         }
     }

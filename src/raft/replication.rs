@@ -178,7 +178,7 @@ impl Raft {
         AppendEntries { heartbeat: true, commit: self.commit.min(progress.matched), ..self.empty_append() }
     }
 
-    fn empty_append(&self) -> AppendEntries {
+    pub(super) fn empty_append(&self) -> AppendEntries {
         let Role::Leader(leader) = &self.role else { unreachable!("only a leader appends") };
         AppendEntries {
             round: leader.round,
@@ -371,6 +371,7 @@ impl Raft {
             "after the term's start, entries are of the term"
         );
         self.commit_up_to(on_majority);
+        self.refusal.end();
         self.note_own_commit();
     }
 
@@ -437,7 +438,10 @@ impl Raft {
         self.receive_digest(append);
         if !append.heartbeat {
             match self.accept(now, append) {
-                Accepted::Matched(index) => self.note_matched(index),
+                Accepted::Matched(index) => {
+                    self.note_matched(index);
+                    self.end_refusal_if_shared(append);
+                }
                 Accepted::Rejected(hint) => {
                     let Role::Follower(follower) = &mut self.role else { unreachable!("follows since above") };
                     follower.reject = Some(hint);

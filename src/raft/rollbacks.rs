@@ -1,17 +1,26 @@
-//! Detection of a log that has lost entries (C-38, C-78). The Raft core only collects the evidence, and the replica
+//! Detection of a log that has lost entries (C-38, C-78, C-284). The Raft core only collects the evidence, and the replica
 //! acts on it.
 //!
-//! Elections guarantee that a leader has all committed entries only while no voter forgets any. A node that was rolled
-//! back to when it was the only voter needs no other vote, so followers check the guarantee themselves, against the
-//! part of their log that is settled. The commit index is not stored, but the log shows enough: a sole voter's copy
-//! lacks at least the entry that added the second voter, and that entry is settled wherever it is found.
+//! Elections guarantee that a leader has all committed entries only while no voter forgets any. A majority that was
+//! rolled back elects a leader by itself, so followers check the guarantee, against the part of their log that is
+//! settled (C-284):
+//!
+//! ```text
+//! index        5    6    7    8    9
+//! node 2      t1   t1   t1   t1         has committed up to 8
+//! nodes 0, 1  t1   t2   t2   t2   t2    were rolled back to 5, and have elected node 0
+//! ```
+//!
+//! Any of the leader's entries from 6 to 8 shows node 2 that the histories differ. A snapshot at 9 does not, so the
+//! leader first names the entry 6, with which a term began. A later leader may not know that entry any more. Node 2
+//! therefore stores that it has refused a leader, and then takes no snapshot.
 
 use std::sync::Arc;
 
 use base::sabotage;
 use base::time::Time;
 use protocol::configuration::RemovedDisk;
-use protocol::message::{AppendReply, Envelope, Message};
+use protocol::message::{AppendEntries, AppendReply, Envelope, Message};
 use protocol::pair::Composition;
 use protocol::{Chain, EntryId, Index, NodeId, Round, Term};
 
@@ -23,6 +32,33 @@ use crate::limits;
 /// The round of the reply to a leader that lacks settled entries. Earlier versions ignore a round that they never
 /// began. The reply's field `digest` has the sender's epoch (C-387).
 pub const REFUTED: Round = Round(u64::MAX);
+
+/// What a node knows of leaders that lack its settled entries (C-284).
+#[derive(Clone, Debug)]
+pub(super) struct Refusal {
+    /// The last such leader, and its term.
+    refuted: Option<(NodeId, Term)>,
+    /// No leader has shown since that it has those entries.
+    is_in_force: bool,
+    /// The value of `is_in_force` that the log writer has.
+    was_in_force: bool,
+}
+
+impl Refusal {
+    pub(super) fn new(is_stored: bool) -> Refusal {
+        Refusal { refuted: None, is_in_force: is_stored, was_in_force: is_stored }
+    }
+
+    pub(super) fn end(&mut self) {
+        self.is_in_force = false;
+    }
+
+    /// The value to store, if it has changed since the last call.
+    pub(super) fn take_change(&mut self) -> Option<bool> {
+        let before = std::mem::replace(&mut self.was_in_force, self.is_in_force);
+        (before != self.is_in_force).then_some(self.is_in_force)
+    }
+}
 
 /// Whether the configuration `later` can have come from `settled` by membership changes. Entries cannot be compared
 /// with a snapshot, but its members can: a voter loses its vote only by a removal or a demotion, and a final removal
@@ -82,33 +118,80 @@ impl Raft {
         self.membership.committed(self.settled_index())
     }
 
-    /// Whether the message comes from a leader that has shown, now or earlier in its term, that it lacks settled
-    /// entries.
+    /// The commit index that a start may trust, or 0. A start also needs the entries, and the term from which on all
+    /// leaders have them.
+    pub fn durable_commit(&self) -> Index {
+        let is_term_durable = self.durable_hard_state.term == self.hard_state.term;
+        if is_term_durable {
+            self.commit.min(self.log.durable())
+        } else {
+            Index(0)
+        }
+    }
+
+    /// Whether this node has refused a leader that lacks settled entries, and has found none since that has them.
+    pub fn is_refusing(&self) -> bool {
+        self.refusal.is_in_force
+    }
+
+    /// Whether the message comes from a leader that this node must not follow: it has shown, now or earlier in its
+    /// term, that it lacks settled entries, or it offers a snapshot that may lack them.
     pub fn refutes(&self, Envelope { from, term, message, .. }: &Envelope) -> bool {
-        let differs = |id: EntryId, chain: Chain| match self.log.term_at(id.index) {
-            Some(own) if own == id.term => self.log.chain_at(id.index).is_some_and(|own| own != chain),
-            Some(_) => id.index <= self.settled_index(),
-            None => false,
-        };
+        // A deposed leader may have entries that were replaced, but it cannot have committed them.
+        let is_current = *term >= self.term();
         let contradicts = match message {
+            Message::AppendEntries(append) if append.heartbeat => self.excludes(append.previous, None),
             Message::AppendEntries(append) => {
-                let headers = append.entries.iter().map(|entry| &entry.header);
-                let mut overlap = headers.take_while(|header| header.id.index <= self.log.last().index);
-                !append.heartbeat && differs(append.previous, append.previous_chain)
-                    || overlap.any(|header| differs(header.id, header.chain))
+                let headers = append.entries.iter().map(|entry| (entry.header.id, entry.header.chain));
+                let overlap = headers.take_while(|(id, _)| id.index <= self.log.last().index);
+                let mut named = std::iter::once((append.previous, append.previous_chain)).chain(overlap);
+                named.any(|(id, chain)| (is_current || id.index <= append.commit) && self.excludes(id, Some(chain)))
             }
-            Message::InstallSnapshot(offer) => differs(offer.last, offer.chain),
+            Message::InstallSnapshot(offer) => {
+                let is_barred = sabotage!(RefusalForgotten, self.is_refusing() && is_current, false);
+                is_barred || self.excludes(offer.last, Some(offer.chain))
+            }
             _ => return false,
         };
-        self.refuted == Some((*from, *term)) || contradicts && *term >= self.term()
+        contradicts || self.refusal.refuted == Some((*from, *term))
+    }
+
+    /// Whether a log with the entry `id` cannot have this node's settled entries. Terms never fall along a log, so an
+    /// entry can show that even from outside this node's log.
+    fn excludes(&self, id: EntryId, chain: Option<Chain>) -> bool {
+        let settled = self.settled_index();
+        match self.log.term_at(id.index) {
+            Some(own) if own == id.term => self.log.chain_at(id.index).zip(chain).is_some_and(|(own, of)| own != of),
+            _ if id.index > settled => self.log.term_at(settled) > Some(id.term),
+            Some(_) => true,
+            None => id.term > self.log.base().id.term,
+        }
+    }
+
+    /// Leader: sends a heartbeat with the first entry of each compacted term, ahead of a snapshot's offer.
+    pub(super) fn name_compacted_terms(&mut self, follower: NodeId) {
+        for previous in sabotage!(CompactedTermsUnnamed, Vec::from_iter(self.log.compacted_terms()), Vec::new()) {
+            let heartbeat = AppendEntries { heartbeat: true, previous, commit: Index(0), ..self.empty_append() };
+            self.send(follower, Message::AppendEntries(heartbeat));
+        }
+    }
+
+    /// Follower: ends the refusal if `append`, which it has accepted, shows that the leader has the settled entries.
+    pub(super) fn end_refusal_if_shared(&mut self, append: &AppendEntries) {
+        let last = append.entries.last().map_or(append.previous, |entry| entry.header.id);
+        if self.is_refusing() && last.index >= self.settled_index() && self.log.id_at(last.index) == Some(last) {
+            self.refusal.end();
+        }
     }
 
     /// Stops following the leader of `term`, and reports to it that it lacks settled entries.
     pub fn refute(&mut self, now: Time, leader: NodeId, term: Term) {
-        self.refuted = Some((leader, term));
+        self.refusal.refuted = Some((leader, term));
         if self.leader() == Some(leader) {
             self.follow(now, self.hard_state.term, None);
         }
+        // A node that has another leader is in no danger from the next snapshot.
+        self.refusal.is_in_force |= self.leader().is_none();
         let epoch = self.configuration().pairing.epoch;
         self.send(
             leader,

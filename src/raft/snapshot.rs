@@ -252,6 +252,7 @@ impl Raft {
         }
         *offered = Some(leader.heartbeat_round);
         if let Some(offer) = self.snapshots.newest() {
+            self.name_compacted_terms(progress.id);
             self.send(progress.id, Message::InstallSnapshot(offer));
         }
     }

@@ -91,6 +91,16 @@ impl<'a> History<'a> {
         self.files.log.last
     }
 
+    /// The last entry that is known to be committed.
+    fn committed(&self) -> Position {
+        let of_snapshot = self.files.certain();
+        let id = self.files.log.commit.entry;
+        match self.chain_at(id.index) {
+            Some(chain) if id.index > of_snapshot.id.index => Position { id, chain, ..of_snapshot },
+            _ => of_snapshot,
+        }
+    }
+
     fn chain_at(&self, index: Index) -> Option<Chain> {
         let offset = index.0.checked_sub(self.files.log.base.id.index.0)?;
         self.chains.get(usize::try_from(offset).ok()?).copied()
@@ -166,7 +176,9 @@ pub(super) fn compare(best: &Survivor, survivors: &[Survivor]) -> Result<Compari
 /// in `best`.
 fn has_forked(best: &History<'_>, other: &History<'_>, all: &[History<'_>]) -> bool {
     let lacks = |position| best.contains(position) == Some(false);
-    let lacks_committed = lacks(other.files.certain()) || other.files.has_gone_alone() && lacks(other.last());
+    let lacks_committed = lacks(other.committed()) || other.files.has_gone_alone() && lacks(other.last());
+    // The logs may no longer overlap, but a node that refuses has compared them while they did (C-284).
+    let has_refused = other.files.log.commit.is_refusing;
     // The copy that has voted may not be among the directories, but those that have met it or its original are.
     let have_met_copies = best.files.starts.contradicts(&other.files.starts);
     let mut old_copies = all.iter().filter(|history| history.is_old_copy).map(|history| history.last().id);
@@ -178,5 +190,5 @@ fn has_forked(best: &History<'_>, other: &History<'_>, all: &[History<'_>]) -> b
         // Unless `other` is itself a copy, that is only a lagging node if no copy has reached a later term.
         None => !other.is_old_copy && old_copies.any(|last| last.term > other.last().id.term),
     };
-    lacks_committed || have_met_copies || has_copy_gone_on || other.repeats_a_term_of(best)
+    lacks_committed || has_refused || have_met_copies || has_copy_gone_on || other.repeats_a_term_of(best)
 }

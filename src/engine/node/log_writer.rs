@@ -2,7 +2,7 @@
 //! covered by durable snapshots are then released (C-5). On a full disk the writer waits (C-41); on any other error the process exits (C-6).
 
 use base::time::{Span, Time};
-use protocol::{Entry, Position, Term};
+use protocol::{Entry, Index, Position, Term};
 use raft::Append;
 use storage::wal::{Preparer, Synced, Wal, WalError, WriteStats};
 
@@ -25,6 +25,8 @@ pub struct LogWriter {
     restarts: bool,
     /// The group must reach the disk even if it stores nothing.
     has_probe: bool,
+    /// The group's last change of [`Append::refusal`].
+    refusal: Option<bool>,
     /// The time of the first commit that the end mark may not cover.
     unmarked_since: Option<Time>,
 }
@@ -32,7 +34,16 @@ pub struct LogWriter {
 impl LogWriter {
     pub fn new(wal: Wal) -> LogWriter {
         let bytes_max = base::limits::WAL_GROUP_BYTES_MAX;
-        LogWriter { wal, bytes: 0, bytes_max, compact: None, restarts: false, has_probe: false, unmarked_since: None }
+        LogWriter {
+            wal,
+            bytes: 0,
+            bytes_max,
+            compact: None,
+            restarts: false,
+            has_probe: false,
+            refusal: None,
+            unmarked_since: None,
+        }
     }
 
     /// Sets the size at which a group is full, within the fixed limit. An empty group is never full.
@@ -42,7 +53,7 @@ impl LogWriter {
 
     /// Adds an append to the group without writing it. An error means that an invariant of the log was violated.
     pub fn join(&mut self, append: &Append) -> Result<(), WalError> {
-        let Append { hard_state, identity, base, level, entries, compact, .. } = append;
+        let Append { hard_state, identity, base, level, entries, compact, refusal, .. } = append;
         self.wal.push(*hard_state, identity.as_ref(), &[])?;
         if let Some(base) = base {
             self.wal.push_level(*level);
@@ -53,6 +64,7 @@ impl LogWriter {
         self.restarts |= base.is_some();
         self.has_probe |= append.is_probe();
         self.compact = compact.or(self.compact);
+        self.refusal = refusal.or(self.refusal);
         Ok(())
     }
 
@@ -66,6 +78,9 @@ impl LogWriter {
         let synced = self.wal.commit()?;
         if self.has_probe && synced.syncs == 0 {
             self.wal.probe()?;
+        }
+        if let Some(is_refusing) = self.refusal.take() {
+            self.wal.store_refusal(is_refusing)?;
         }
         (self.bytes, self.restarts, self.has_probe) = (0, false, false);
         Ok(synced)
@@ -131,6 +146,11 @@ impl LogWriter {
         Ok(())
     }
 
+    /// See [`Wal::note_committed`].
+    pub fn note_committed(&mut self, index: Index) {
+        self.wal.note_committed(index);
+    }
+
     /// See [`Wal::begin_run`].
     pub fn begin_run(&mut self) -> Result<(), WalError> {
         self.wal.begin_run()
@@ -163,7 +183,7 @@ mod tests {
 
     use base::disk::{Disk, VirtualDisk};
     use protocol::format::{ClusterIdentity, Member};
-    use protocol::{ClusterId, EntryKind, Incarnation, Index, NodeId};
+    use protocol::{ClusterId, EntryKind, Incarnation, NodeId};
     use raft::AppendSequence;
     use storage::wal::Options;
 

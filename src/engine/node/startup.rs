@@ -224,6 +224,8 @@ fn for_replica(
         changes: found.configurations.into_iter().map(|(index, changed)| (index, Arc::new(changed))).collect(),
         growth: found.growth,
         mark: found.mark,
+        commit: found.commit.entry.index,
+        is_refusing: found.commit.is_refusing,
         tail: found.tail,
     };
     replica::Recovered { identity: found.meta.identity, log, snapshot, predicted_users: None }

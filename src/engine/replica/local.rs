@@ -192,8 +192,11 @@ impl Local {
         self.effects.warnings.extend(self.formation.replaced_cluster());
     }
 
-    pub fn report_other_history(&mut self, now: Time, node: NodeId) {
-        stale_disks::report_other_history(now, node, &mut self.formation, &mut self.effects);
+    /// Logs that `holder` has writes which a leader lacks, and shows it in the status.
+    pub fn report_fork(&mut self, now: Time, holder: NodeId) {
+        let text = stale_disks::explain_fork(holder);
+        self.formation.show_in_status(now, text.clone());
+        self.effects.warnings.push(text);
         self.names_changed = true;
     }
 

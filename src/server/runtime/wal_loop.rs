@@ -16,7 +16,7 @@ use engine::replica::Published;
 use log::{info, warn};
 use protocol::message::Envelope;
 use protocol::reply::Role;
-use protocol::Entry;
+use protocol::{Entry, Index};
 use raft::{Append, AppendSequence};
 use storage::wal::{Preparer, Wal, WalError, WriteStats, Writes};
 
@@ -135,7 +135,8 @@ impl WalLoop {
     ) -> io::Result<Running> {
         spawn("wal", self.place.stop.clone(), move || {
             self.writer.begin_run().unwrap_or_else(|error| fail(&error));
-            self.run();
+            self.run(|| published.durable_commit());
+            self.writer.note_committed(published.durable_commit());
             // The raft thread has ended, so the role and the term belong together.
             let led = (published.role() == Role::Leader).then(|| published.term());
             match self.writer.close(led) {
@@ -148,7 +149,7 @@ impl WalLoop {
     }
 
     /// Runs until the thread is asked to stop and has written all queued appends that it can.
-    fn run(&mut self) {
+    fn run(&mut self, committed: impl Fn() -> Index) {
         let mut written = WriteAmplification::new(self.writer.write_stats());
         let preparer = self.writer.preparer();
         let mut group = Vec::new();
@@ -158,6 +159,8 @@ impl WalLoop {
         loop {
             self.log_write_mode(&mut logged);
             self.take(&mut queue, &mut group);
+            // This follows the appends, because a refusal must be stored with the index that it protects (C-284).
+            self.writer.note_committed(committed());
             if group.is_empty() {
                 if self.place.stop.is_asked() {
                     return;
@@ -446,7 +449,7 @@ mod tests {
         }
         let metrics = Metrics::default();
         place.stop.ask(); // exits once the queue is empty
-        wal_loop(place, wal, (appends_in, persisted), &metrics).run();
+        wal_loop(place, wal, (appends_in, persisted), &metrics).run(Index::default);
 
         let batch = persisted_in.take().expect("all came back");
         let came_back: Vec<(u64, Term)> =

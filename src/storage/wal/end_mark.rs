@@ -20,8 +20,13 @@
 //! | 72 | 8 | CRC-32C of the above |
 //! | 80 | 16 | only from a running node: the inode number of this file, and the time of its creation |
 //! | 96 | 8 | only from a running node: CRC-32C of the above |
+//! | 104 | 16 | the last entry that the node knew to be committed: term, index (C-284) |
+//! | 120 | 8 | the node's term |
+//! | 128 | 8 | 1 if the node has refused a leader that lacks committed entries, or else 0 |
+//! | 136 | 8 | CRC-32C of the above |
 //!
-//! Zeroes fill the rest of the page. Version 0.6.0 reads 80 bytes, and writes zeroes after them.
+//! Zeroes fill the rest of the page. Version 0.6.0 reads 80 bytes and version 0.9.0 reads 104, and each writes zeroes
+//! after them.
 #![forbid(unsafe_code)]
 
 use std::io;
@@ -33,13 +38,15 @@ use byteorder::{ByteOrder, LittleEndian};
 use protocol::{Chain, EntryId, Index, Position, Term};
 
 use super::record::{FilePosition, Owner};
+use super::tip::Tip;
 use super::{segment, Meta, WalError};
 
 pub(super) const NAME: &str = "log-end.mark";
 const MAGIC: u64 = u64::from_le_bytes(*b"RKVEND\r\n");
 const WORDS: usize = 9;
 const FILE_ID_AT: usize = 8 * WORDS + CHECKSUM_BYTES;
-const BYTES: usize = FILE_ID_AT + 16 + CHECKSUM_BYTES;
+const COMMIT_AT: usize = FILE_ID_AT + 16 + CHECKSUM_BYTES;
+const BYTES: usize = COMMIT_AT + 32 + CHECKSUM_BYTES;
 const CHECKSUM_BYTES: usize = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +55,18 @@ pub(super) struct EndMark {
     pub(super) last: EntryId,
     pub(super) chain: Chain,
     pub(super) occasion: Occasion,
+    pub(super) commit: Commit,
+    /// The node's term. Only the leaders of this and later terms are sure to have the committed entry.
+    pub(super) term: Term,
+}
+
+/// What a node remembers of its commit index across a restart (C-284).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Commit {
+    /// The last entry that is known to be committed. Later ones may be committed too.
+    pub entry: EntryId,
+    /// The node has refused a leader that lacks committed entries, and has followed none since.
+    pub is_refusing: bool,
 }
 
 /// The state of the node that has written a mark.
@@ -91,6 +110,19 @@ impl Reach {
         match self.copied.filter(|copied| copied.index > last) {
             Some(copied) => Err(WalError::BehindSafetyCopy { dir: dir.to_owned(), last, copied: copied.index }),
             None => Ok(()),
+        }
+    }
+
+    /// The mark's commit, unless the log or the meta files contradict it. The files of a live copy may be older than
+    /// the mark, and an earlier version may have replaced entries and died before it wrote its own mark.
+    pub(super) fn commit(&self, tip: &Tip, meta: &Meta) -> Commit {
+        let Some(EndMark { commit, term, .. }) = self.mark else { return Commit::default() };
+        let is_compacted = commit.entry.index < tip.base.id.index;
+        let is_in_log = is_compacted || tip.term_at(commit.entry.index) == Some(commit.entry.term);
+        if is_in_log && term <= meta.hard_state.term {
+            commit
+        } else {
+            Commit::default()
         }
     }
 
@@ -185,6 +217,9 @@ impl EndMark {
         if self.occasion == Occasion::Running {
             append_with_checksum(&mut page, &[file.inode, file.born_ns]);
         }
+        page.resize(COMMIT_AT, 0);
+        let Commit { entry, is_refusing } = self.commit;
+        append_with_checksum(&mut page, &[entry.term.0, entry.index.0, self.term.0, is_refusing.into()]);
         page.resize(PAGE_BYTES as usize, 0);
         page
     }
@@ -195,13 +230,17 @@ impl EndMark {
         let words: [u64; WORDS] = last_words(&bytes[..FILE_ID_AT])?;
         let [magic, cluster, incarnation, segment, offset, term, index, chain, led] = words;
         let is_own = magic == MAGIC && cluster == owner.cluster.0 && incarnation == owner.incarnation.0;
-        let file = last_words(bytes).map(|[inode, born_ns]| FileId { inode, born_ns });
+        let file = last_words(&bytes[..COMMIT_AT]).map(|[inode, born_ns]| FileId { inode, born_ns });
         let stop = Occasion::Stop { led: (led > 0).then_some(Term(led)) };
+        let [commit_term, commit_index, own_term, is_refusing] = last_words(bytes).unwrap_or_default();
+        let committed = EntryId { term: Term(commit_term), index: Index(commit_index) };
         let mark = EndMark {
             synced_to: FilePosition { segment, offset },
             last: EntryId { term: Term(term), index: Index(index) },
             chain: Chain(chain),
             occasion: if file.is_some() { Occasion::Running } else { stop },
+            commit: Commit { entry: committed, is_refusing: is_refusing == 1 },
+            term: Term(own_term),
         };
         is_own.then_some((mark, file))
     }

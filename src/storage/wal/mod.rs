@@ -6,7 +6,7 @@
 //!   LOCK                      held while a server runs
 //!   meta-a, meta-b            term, vote, cluster and node identity; written one after the other
 //!   log-0000000000000001 ...  segments
-//!   log-end.mark              how far the segments reach
+//!   log-end.mark              how far the segments reach, and how far they are committed
 //!   log-original.mark         in a short copy: how far the original's segments reached
 //!   log-spare-*.tmp           former segments, whose files will be reused
 //! ```
@@ -43,6 +43,7 @@ mod tests;
 mod tip;
 mod writer;
 
+pub use end_mark::Commit;
 pub use error::WalError;
 pub use live_copy::KEPT_MARK;
 pub use meta::VERSION as META_VERSION;
@@ -133,6 +134,7 @@ pub struct Recovered {
     pub is_torn: bool,
     /// In a short copy: the last entry that the original had reached (C-280).
     pub mark: Option<EntryId>,
+    pub commit: Commit,
 }
 
 /// The result of one [`Wal::commit`].
@@ -187,6 +189,9 @@ pub struct Wal {
     has_running_mark: bool,
     /// The last entry in the mark that a short copy keeps, until the log reaches it (C-280).
     kept_mark: Option<EntryId>,
+    /// The commit index and the refusal for the next end mark (C-284).
+    committed: Index,
+    is_refusing: bool,
     /// The cut and [`View::newest_marked`] at the last release. Only a change of one of them frees another segment.
     released_for: (Index, Option<u64>),
     poisoned: bool,
@@ -294,6 +299,8 @@ impl Wal {
             marked: None,
             has_running_mark: false,
             kept_mark: None,
+            committed: Index(0),
+            is_refusing: false,
             released_for: (Index(0), None),
             poisoned: false,
             view: Arc::default(),
@@ -400,6 +407,17 @@ impl Wal {
         self.refuse_if_poisoned()?;
         let marked = self.write_mark(Occasion::Running);
         self.poison_on_error(marked)
+    }
+
+    /// Notes for the next end mark that the durable entries up to `index` are committed. Does no I/O.
+    pub fn note_committed(&mut self, index: Index) {
+        self.committed = self.committed.max(index);
+    }
+
+    /// Durably records whether the node refuses its leaders (C-284).
+    pub fn store_refusal(&mut self, is_refusing: bool) -> Result<(), WalError> {
+        self.is_refusing = is_refusing;
+        self.mark_end()
     }
 
     /// Records the end of the log at a clean stop. `led` is the node's term, if it is the leader.
@@ -515,7 +533,10 @@ impl Wal {
             );
             self.remove_file(lost)?;
         }
+        let commit = found.commit(&replayed.tip, &meta);
+        (self.committed, self.is_refusing) = (commit.entry.index, commit.is_refusing);
         let recovered = Recovered {
+            commit,
             last_user_change: replayed.last_user_change,
             meta,
             base: replayed.tip.base,
@@ -568,7 +589,8 @@ impl Wal {
         self.view.clear();
         segment::paths(&self.disk, &self.dir)?.iter().try_for_each(|path| self.remove_file(path))?;
         self.begin_log(owner, Start::empty(snapshot, mark.synced_to))?;
-        Ok(Recovered::empty(self.meta().clone(), snapshot))
+        self.is_refusing = mark.commit.is_refusing;
+        Ok(Recovered { commit: mark.commit, ..Recovered::empty(self.meta().clone(), snapshot) })
     }
 
     /// Deletes the empty segments left by a crash during cluster formation. The first segment, and possibly the second, is created before the
@@ -652,7 +674,9 @@ impl Wal {
         let Some((writer, owner)) = self.writer.as_ref().zip(owner(self.meta.meta())) else { return Ok(()) };
         let Position { id: last, chain, .. } = writer.last();
         self.marked = Some(writer.end());
-        EndMark { synced_to: writer.end(), last, chain, occasion }.write(&self.disk, &self.dir, owner)
+        let commit = Commit { entry: writer.id_at(self.committed), is_refusing: self.is_refusing };
+        let term = self.meta().hard_state.term;
+        EndMark { synced_to: writer.end(), last, chain, occasion, commit, term }.write(&self.disk, &self.dir, owner)
     }
 
     /// Creates the first segment of an empty log.
@@ -703,6 +727,7 @@ impl Recovered {
             last_user_change: Index(0),
             is_torn: false,
             mark: None,
+            commit: Commit::default(),
         }
     }
 }

@@ -8,7 +8,7 @@ use base::disk::{DirLock, Disk};
 use protocol::pair::Composition;
 use protocol::{Entry, EntryId, Index, Position};
 
-use super::end_mark::Reach;
+use super::end_mark::{Commit, Reach};
 use super::meta::MetaFiles;
 use super::reader::View;
 use super::record::Owner;
@@ -37,6 +37,8 @@ pub struct OfflineLog {
     /// The configurations in the log, in log order.
     pub configurations: Vec<(Index, Composition)>,
     pub damage: Option<Damage>,
+    /// As a start would find it. The default if the log is damaged.
+    pub commit: Commit,
     source: Source,
 }
 
@@ -115,6 +117,7 @@ impl OfflineDirectory {
             base,
             configurations: salvage.configurations.clone(),
             damage,
+            commit: Commit::default(),
             source: Source::Salvaged(salvage),
         }))
     }
@@ -170,7 +173,8 @@ impl OfflineDirectory {
         let recovery::Replayed { tip, configurations, .. } =
             segments.replay(&reader.view, owner, reach, snapshot, 0)?;
         let source = Source::Replayed { reader, unused: segments.lost };
-        Ok(OfflineLog { last: tip.last, base: tip.base, configurations, damage: None, source })
+        let commit = reach.commit(&tip, &self.meta);
+        Ok(OfflineLog { last: tip.last, base: tip.base, configurations, damage: None, commit, source })
     }
 
     /// Deletes the segments that a verified snapshot at `snapshot` covers (C-5). A damaged log stays as it is.

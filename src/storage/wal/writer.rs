@@ -114,6 +114,11 @@ impl Writer {
         self.tip.last
     }
 
+    /// The id of the durable entry at `index`, or the default if that is compacted.
+    pub(super) fn id_at(&self, index: Index) -> EntryId {
+        self.tip.term_at(index).map_or_else(EntryId::default, |term| EntryId { term, index })
+    }
+
     /// Makes the log begin after `base`, unless it already begins there or later.
     pub(super) fn compact(&mut self, base: Position) {
         if base.id.index > self.tip.base.id.index {

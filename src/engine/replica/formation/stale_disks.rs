@@ -96,8 +96,10 @@ pub enum Intercepted {
     Nothing,
     /// This node's data directory was rolled back.
     Stop(Stop),
-    /// The sender acts as the leader of another history.
-    OtherHistory,
+    /// This node, or the sender, has writes that the other one lacks although it acts as the leader.
+    Fork {
+        holder: NodeId,
+    },
 }
 
 /// Keeps a message from Raft if its sender and this node cannot have the same history (C-38). Returns `None` if Raft
@@ -123,11 +125,11 @@ pub fn intercept_other_history(
         }
         _ if rivals_sole_voter || leads && raft.refutes(envelope) => {
             raft.refute(now, from, term);
-            return Some(Intercepted::OtherHistory);
+            return Some(Intercepted::Fork { holder: formation.id() });
         }
         // Either of the two may be the rightful leader. The other one is refuted once it sends entries.
         _ if leads && term == raft.term() && raft.leader().is_some_and(|leader| leader != from) => {
-            return Some(Intercepted::OtherHistory);
+            return Some(Intercepted::Fork { holder: formation.id() });
         }
         // A leader of several voters trusts their majority more than one follower. The configuration in force
         // decides, because the committed one is the founder's own again after a restart.
@@ -138,6 +140,8 @@ pub fn intercept_other_history(
                 raft.refute(now, from, term);
             } else if is_alone(raft.configuration()) {
                 return stop(format!("node {from} holds committed entries that this node lacks"));
+            } else if raft.is_leader() {
+                return Some(Intercepted::Fork { holder: from });
             }
         }
         // A learner may hold a promotion that an older version lost, and a former member may not know yet.
@@ -162,17 +166,14 @@ fn stop_as_rolled_back(proof: &str, formation: &Formation, settings: &Settings) 
     Intercepted::Stop(stale_stop(text, Mark::Forked, formation, settings))
 }
 
-/// Logs that this node does not follow `node`, and shows it in the status.
-pub fn report_other_history(now: Time, node: NodeId, formation: &mut Formation, effects: &mut Effects) {
-    let own = formation.id();
-    let text = format!(
-        "node {node} acts as the leader, but contradicts the history that node {own} has, so node {node} may have \
-         been rolled back. If this lasts, choose: to keep the data of node {node}, stop the members that report this \
-         and add them again empty. To keep theirs, stop all members and recover from one of them, which loses the \
-         writes at node {node} since the rollback"
-    );
-    formation.show_in_status(now, text.clone());
-    effects.warnings.push(text);
+/// Names the node that has writes which a leader lacks, and the operator's two choices (C-284).
+pub fn explain_fork(holder: NodeId) -> String {
+    format!(
+        "node {holder} has writes that a leader lacks, so other nodes seem to run on copies or volume snapshots. It \
+         keeps those writes, and follows no leader without them. To keep them, stop all nodes, and run `raftkv \
+         recover plan` on their data directories. To give them up, stop node {holder}, move its data directory away, \
+         start it, and run `raftkv member replace {holder}`"
+    )
 }
 
 /// Handles a peer's report that a leader has accepted a process start, either the peer's own or another member's.

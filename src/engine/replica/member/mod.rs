@@ -187,7 +187,7 @@ impl Member {
         match stale_disks::intercept_other_history(now, &envelope, raft, &local.formation, &local.settings) {
             Some(Intercepted::Nothing) => {}
             Some(Intercepted::Stop(stop)) => local.effects.stop = Some(stop),
-            Some(Intercepted::OtherHistory) => local.report_other_history(now, from),
+            Some(Intercepted::Fork { holder }) => local.report_fork(now, holder),
             None => self.take_message(now, envelope, local),
         }
     }
@@ -284,7 +284,7 @@ impl Member {
     pub fn snapshot_refuted(&mut self, now: Time, from: NodeId, local: &mut Local) {
         if self.raft.leader() == Some(from) {
             self.raft.refute(now, from, self.raft.term());
-            local.report_other_history(now, from);
+            local.report_fork(now, local.formation.id());
         }
     }
 

@@ -31,6 +31,7 @@ impl Member {
             last_index: raft.last().index,
             last_term: raft.last().term,
             commit: raft.commit_index(),
+            durable_commit: raft.durable_commit(),
             applied: store.applied(),
             durable: raft.durable_index(),
             own_capacity: capacity.for_writes(raft.capacity()),

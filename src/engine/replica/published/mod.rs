@@ -178,6 +178,8 @@ numbers! {
     last_index: Index,
     last_term: Term,
     commit: Index,
+    /// See [`raft::Raft::durable_commit`].
+    durable_commit: Index,
     /// The index of the last applied entry.
     applied: Index,
     /// The index of the last durable entry.

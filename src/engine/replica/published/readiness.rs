@@ -57,7 +57,7 @@ pub enum Lag {
 
 /// Finds the first moment since the start at which the state has all that was committed before the start.
 ///
-/// The commit index is not stored, so a node begins with the state of its snapshot. The leader's commit index alone
+/// A node begins with the state of its snapshot, and its stored commit index may be old. The leader's commit index alone
 /// does not prove that this is over, because a leader that has restarted too begins with an old one.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::replica) struct Replay {

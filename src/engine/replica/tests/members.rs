@@ -124,7 +124,7 @@ fn a_member_keeps_its_log_from_a_founder_that_was_rolled_back_to_before_its_prom
             assert_eq!((raft.term(), raft.leader(), raft.last()), (last.term, None, last));
         }
         let notes = rig.replicas[1].published().notes(rig.now);
-        assert!(notes.iter().any(|note| note.contains("node 0 may have been rolled back")), "{notes:?}");
+        assert!(notes.iter().any(|note| note.contains("node 1 has writes that a leader lacks")), "{notes:?}");
     }
 }
 

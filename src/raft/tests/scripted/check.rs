@@ -132,6 +132,10 @@ impl Checker {
                     );
                 }
             }
+            Message::AppendEntries(append) if append.previous.index > Index(0) => {
+                let committed = self.committed.get(usize::try_from(append.previous.index.0).expect("small") - 1);
+                assert_eq!(committed.map(|(id, _)| *id), Some(append.previous), "a heartbeat names a committed entry");
+            }
             Message::AppendReply(reply) if reply.matched > Index(0) => {
                 let held = sender.durable.position(reply.matched).map(|(id, _)| id);
                 let covered = reply.matched <= sender.durable.base.id.index;

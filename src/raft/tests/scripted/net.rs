@@ -339,9 +339,11 @@ impl Net {
         }
         let messages = std::mem::take(&mut ready.messages);
         for to in self.ids() {
-            let appends =
-                |envelope: &&Envelope| envelope.to.0 == to && matches!(envelope.message, Message::AppendEntries(_));
-            assert!(messages.iter().filter(appends).count() <= 1, "one AppendEntries per peer");
+            let all = Vec::from_iter(messages.iter().filter(|envelope| envelope.to.0 == to).map(|it| &it.message));
+            let appends = all.iter().filter(|message| matches!(message, Message::AppendEntries(_))).count();
+            let before_offer = &all[..all.iter().position(|it| matches!(it, Message::InstallSnapshot(_))).unwrap_or(0)];
+            let names_term = |message: &&&Message| matches!(message, Message::AppendEntries(it) if it.heartbeat && it.previous.index.0 > 0);
+            assert!(appends - before_offer.iter().filter(names_term).count() <= 1, "one AppendEntries per peer");
         }
         for envelope in messages {
             self.post(envelope);

@@ -169,6 +169,8 @@ impl Image {
             tail: self.entries[self.entries.len().saturating_sub(tail)..].to_vec(),
             configuration: members.clone(),
             mark: self.mark,
+            commit: Index(0),
+            is_refusing: false,
             changes: configurations(&self.entries),
             growth: self
                 .entries

@@ -1,14 +1,15 @@
-//! C-38, C-78: the evidence that a log has lost entries.
+//! C-38, C-78, C-284: the evidence that a log has lost entries.
 
 use protocol::configuration::RemovedDisk;
+use protocol::message::{AppendEntries, Message, SnapshotOffer};
 use protocol::pair::Composition;
-use protocol::{Incarnation, NodeId};
-use raftkv_raft::can_follow;
+use protocol::{Chain, EntryId, Incarnation, NodeId, Term};
 use raftkv_raft::limits::REMOVED_DISKS_KEPT;
+use raftkv_raft::{can_follow, Input};
 
 use super::members::change;
-use super::net::Net;
-use super::node::{id, members, rejection, reply, Image, HB};
+use super::net::{message_input, Net};
+use super::node::{heartbeat, id, members, rejection, reply, Image, HB};
 
 /// A configuration with these voters, from which one disk of each of the `removed` nodes was removed for good.
 fn configuration(voters: &[u32], removed: impl IntoIterator<Item = u32>) -> Composition {
@@ -65,4 +66,68 @@ fn a_leader_names_the_follower_that_has_lost_an_acknowledged_entry_c78() {
     let later = last_round(&mut net);
     net.deliver(1, 0, term, rejection(later, 1, id(0, 0)));
     assert_eq!(Vec::from_iter(net.raft(0).rolled_back()), [NodeId(1)]);
+}
+
+const OWN: [u64; 5] = [1, 1, 3, 3, 3];
+
+/// A follower of node 1 in term 3 that has committed four of its five entries.
+fn with_commit() -> Net {
+    let own = Image::of_terms(&OWN);
+    let mut net = Net::lone(3, own.clone().in_term(3));
+    net.deliver(1, 0, 3, own.append(6, 5, 1, 4));
+    assert_eq!(net.commit(0), 4);
+    net
+}
+
+fn refutes(net: &Net, term: u64, message: Message) -> bool {
+    let Input::Message(envelope) = message_input(2, 0, term, message) else { unreachable!("it is a message") };
+    net.raft(0).refutes(&envelope)
+}
+
+fn naming(previous: EntryId) -> Message {
+    let Message::AppendEntries(bare) = heartbeat(1, 0) else { unreachable!("it is a heartbeat") };
+    Message::AppendEntries(AppendEntries { previous, ..bare })
+}
+
+fn offer(last: EntryId) -> Message {
+    Message::InstallSnapshot(SnapshotOffer { last, chain: Chain(1), bytes: 1 })
+}
+
+#[test]
+fn any_committed_entry_of_a_leader_can_show_that_it_lacks_committed_ones_c284() {
+    let mut net = with_commit();
+    for is_compacted in [false, true] {
+        for rightful in [id(0, 0), id(1, 1), id(3, 3), id(4, 5), id(3, 9), id(4, 9)] {
+            assert!(!refutes(&net, 4, naming(rightful)), "{rightful:?}, {is_compacted}");
+        }
+        for forked in [id(4, 2), id(4, 4), id(2, 4), id(2, 5), id(2, 9)] {
+            assert!(refutes(&net, 4, naming(forked)) && refutes(&net, 4, offer(forked)), "{forked:?}, {is_compacted}");
+        }
+        net.snapshot(0);
+        let verified = protocol::Index(4);
+        net.call(0, |raft, _| raft.set_retention(raftkv_raft::Retention { verified, ..Default::default() }));
+        assert_eq!(net.raft(0).term_at(protocol::Index(2)), None);
+    }
+}
+
+#[test]
+fn a_deposed_leader_is_refuted_only_by_entries_that_it_has_committed_c284() {
+    let (net, theirs) = (with_commit(), Image::of_terms(&[1, 1, 2, 2]));
+    assert!(!refutes(&net, 2, theirs.append(3, 4, 1, 2)));
+    assert!(refutes(&net, 2, theirs.append(3, 4, 1, 3)));
+    assert!(refutes(&net, 4, theirs.append(3, 4, 1, 2)));
+}
+
+#[test]
+fn a_refusal_bars_snapshots_until_a_leader_shows_that_it_has_the_settled_entries_c284() {
+    let (mut net, own) = (with_commit(), Image::of_terms(&OWN));
+    net.call(0, |raft, now| raft.refute(now, NodeId(2), Term(2)));
+    assert!(!net.raft(0).is_refusing(), "it has another leader");
+    net.call(0, |raft, now| raft.refute(now, NodeId(1), Term(3)));
+    for (message, is_barred) in
+        [(heartbeat(1, 0), true), (own.append(3, 3, 2, 4), true), (own.append(5, 4, 3, 4), false)]
+    {
+        net.deliver(2, 0, 4, message);
+        assert_eq!(refutes(&net, 4, offer(id(4, 9))), is_barred);
+    }
 }

@@ -254,3 +254,59 @@ fn the_remains_of_a_torn_write_replace_no_salvaged_entry_c202() {
     assert!(log.damage.is_some());
     assert_eq!(log.entries_after(log.base).unwrap(), rig.entries);
 }
+
+/// A running node that knows its entry 7 to be committed, and has refused a leader.
+fn refusing() -> (Rig, Commit) {
+    let mut rig = running();
+    rig.options.snapshot = None;
+    rig.wal().note_committed(Index(7));
+    rig.wal().store_refusal(true).unwrap();
+    let entry = rig.position(7).id;
+    (rig, Commit { entry, is_refusing: true })
+}
+
+#[test]
+fn the_commit_and_the_refusal_outlast_crashes_and_stops_c284() {
+    let (mut rig, stored) = refusing();
+    rig.disk.power_cut(1);
+    assert_eq!(rig.reopen().commit, stored);
+    rig.wal.take().unwrap().close(None).unwrap();
+    assert_eq!(rig.reopen().commit, stored);
+    rig.wal().begin_run().unwrap();
+    assert_eq!(rig.reopen().commit, stored);
+}
+
+#[test]
+fn a_mark_of_0_9_0_counts_without_a_commit_c284() {
+    let (mut rig, _) = refusing();
+    rig.disk.overwrite(&Rig::file(end_mark::NAME), 104, &[0; 40]);
+    assert_eq!(rig.copy().reopen().commit, Commit::default());
+    rig.files().unlink(&Rig::segment_path(2)).unwrap();
+    rig.assert_refused("log-0000000000000002 is missing");
+}
+
+/// An earlier version has replaced the entry, and has died before it wrote a mark.
+#[test]
+fn a_commit_that_the_log_contradicts_is_dropped_c284() {
+    let (mut rig, _) = refusing();
+    let mark = rig.disk.contents(&Rig::file(end_mark::NAME)).unwrap();
+    let replacement = Entry::after(&rig.position(6), Term(2), EntryKind::Noop, Vec::new());
+    rig.wal().push(Some(voted(2, None)), None, &[replacement]).unwrap();
+    rig.commit();
+    rig.disk.overwrite(&Rig::file(end_mark::NAME), 0, &mark);
+    assert_eq!(rig.open().unwrap().commit, Commit::default());
+}
+
+/// A leader of the earlier term may lack the entry, although no node was rolled back.
+#[test]
+fn a_commit_is_dropped_if_the_meta_files_were_copied_before_its_term_c284() {
+    let (mut rig, _) = refusing();
+    let earlier = rig.copy();
+    rig.wal().push(Some(voted(3, None)), None, &[]).unwrap();
+    rig.commit();
+    rig.wal().mark_end().unwrap();
+    for path in ["meta-a", "meta-b"].map(Rig::file) {
+        rig.disk.overwrite(&path, 0, &earlier.disk.contents(&path).unwrap());
+    }
+    assert_eq!(rig.reopen().commit, Commit::default());
+}

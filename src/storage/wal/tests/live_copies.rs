@@ -95,14 +95,14 @@ fn the_mark_of_a_start_stays_true_wherever_the_power_fails_c225() {
     }
 }
 
-/// A follower's stop has the same fields, and nothing after them.
+/// A follower's stop has the same fields, and nothing after them that 0.9.0 reads.
 #[test]
 fn the_mark_of_the_last_release_keeps_its_bytes_and_counts_in_any_copy_c225() {
     let (mut original, mut copy) = moved_on(4);
     let mut former = mark_of(&original);
     former[FORMER_BYTES as usize..].fill(0);
     original.wal.take().unwrap().close(None).unwrap();
-    assert_eq!(mark_of(&original), former);
+    assert_eq!(mark_of(&original)[..104], former[..104]);
     assert_eq!(former[72..80], u64::from(crc32c::crc32c(&former[..72])).to_le_bytes());
     put_mark(&copy, &former);
     copy.assert_refused("is missing or damaged at its end");
