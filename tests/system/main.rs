@@ -47,6 +47,7 @@ mod recover_copies;
 mod redis;
 mod remedies;
 mod restarts;
+mod rolled_back_majority;
 mod service;
 mod settings;
 mod shell;

@@ -161,7 +161,7 @@ impl Play {
 }
 
 /// Gives a node's files their former contents, so that they stay the same files.
-fn revert_volume(cluster: &Cluster, node: usize, files: &Files) {
+pub fn revert_volume(cluster: &Cluster, node: usize, files: &Files) {
     let data = cluster.data(node);
     for name in read(cluster, node, |name| !files.contains_key(name)).keys() {
         fs::remove_file(data.join(name)).expect("it is there");

@@ -46,7 +46,7 @@ fn names(dir: &Path) -> Vec<String> {
 }
 
 /// Whether the oldest files of a node's log are gone.
-fn is_cut_off(cluster: &Cluster, node: usize) -> bool {
+pub fn is_cut_off(cluster: &Cluster, node: usize) -> bool {
     !names(&cluster.data(node)).contains(&"log-0000000000000001".to_owned())
 }
 

@@ -326,6 +326,7 @@ impl Profile {
             // A step has faults for a few seconds only.
             fault_every: Span::millis(Random::of(seed, "deployment").pick(&[300, 700])),
             scarce_memory: Random::of(seed, "scarce memory").chance(400),
+            favoured: if seed % 8 == 7 { Action::set_of(&[Action::Add, Action::Fork]) } else { 0 },
             ..Self::draw(seed).without_damage()
         }
     }

@@ -18,10 +18,12 @@ pub enum Action {
     Restore,
     /// A rollback to a live copy of a sole voter. It occurs only where it is favoured.
     Revert,
+    /// A rollback of all voters but one. It occurs only where it is favoured.
+    Fork,
 }
 
 /// Each action with its weight.
-const WEIGHTS: [(Action, usize); 13] = [
+const WEIGHTS: [(Action, usize); 14] = [
     (Action::Add, 5),
     (Action::Promote, 1),
     (Action::Remove, 1),
@@ -35,6 +37,7 @@ const WEIGHTS: [(Action, usize); 13] = [
     (Action::Rebuild, 2),
     (Action::Restore, 1),
     (Action::Revert, 0),
+    (Action::Fork, 0),
 ];
 
 impl Action {

@@ -12,6 +12,7 @@ use protocol::member_calls::{CallError, MemberCall};
 use protocol::pair::Composition;
 use protocol::{Entry, NodeId, RequestId, UserId};
 
+use super::forks::Fork;
 use super::live_copies::LiveCopies;
 use super::startup::dir;
 use super::strangers::Strangers;
@@ -51,7 +52,7 @@ pub struct Deployer {
     /// The writes that the cluster has acknowledged, and the number of those that a forced cluster must keep.
     pub(super) acknowledged: Vec<RequestId>,
     pub(super) kept: usize,
-    has_written_since_faults: bool,
+    pub(super) has_written_since_faults: bool,
 }
 
 pub(super) enum Step {
@@ -77,6 +78,7 @@ pub(super) enum Step {
         best: u32,
         rolled_back: u32,
     },
+    Fork(Fork),
     /// The backup is restored on the last host too, once the faults are over.
     Restore {
         skipped: u32,
@@ -146,13 +148,14 @@ impl World {
                 self.install(member, flags.expect("a member has flags"));
             }
             Step::Restore { skipped, backup } => self.restore_host(skipped, &backup),
+            Step::Fork(fork) => return self.continue_fork(fork),
             // The limit of a stopped member still binds (C-98), so one that was short of memory would keep the
             // store full.
             Step::Add(host) if self.is_ready_voter_of_three(host) && !self.profile.scarce_memory => {
                 return self.stop_other_than(host);
             }
             Step::Outage(member, flags) if self.deployer.has_written_since_faults => self.install(member, flags),
-            Step::Stuck { best, rolled_back } if self.advises_force(best) => {
+            Step::Stuck { best, rolled_back } if self.has_finding(best, "--force-new-cluster") => {
                 base::mark!("deployment: a rollback cost the majority");
                 self.deployer.kept = self.deployer.acknowledged.len();
                 self.deployer.has_written_since_faults = false;
@@ -186,11 +189,11 @@ impl World {
         Step::Outage(member, self.uninstall(member).expect("a member has flags"))
     }
 
-    fn advises_force(&self, host: u32) -> bool {
+    pub(super) fn has_finding(&self, host: u32, text: &str) -> bool {
         let node = &self.nodes[host as usize];
         let now = node.local(self.queue.now());
         let mut findings = node.process.iter().flat_map(|process| process.replica.published().findings(now));
-        findings.any(|finding| finding.text.contains("--force-new-cluster"))
+        findings.any(|finding| finding.text.contains(text))
     }
 
     fn are_faults_on(&self) -> bool {
@@ -314,6 +317,7 @@ impl World {
                 self.deployer.steps = self.deployer.steps.max(STEPS - 2);
                 step
             }
+            Action::Fork => self.copy_majority(member, &membership)?,
             Action::StartStray if membership.voters.len() >= 3 => self.start_stray(other, &membership)?,
             Action::Force if self.has_all_writes(member) && !self.has_force_flag(member) => self.force(member),
             Action::Abandon => {
@@ -426,7 +430,7 @@ impl World {
     }
 
     /// Whether a member has stored all acknowledged writes. A follower may lag behind the last ones.
-    fn has_all_writes(&self, host: u32) -> bool {
+    pub(super) fn has_all_writes(&self, host: u32) -> bool {
         let node = &self.nodes[host as usize];
         let is_durable =
             node.raft().is_some_and(|raft| raft.durable_index() >= node.running().replica.store().applied());
@@ -514,7 +518,7 @@ impl World {
     }
 
     /// Starts a member with its present flags on an empty disk.
-    fn replace_directory(&mut self, host: u32) {
+    pub(super) fn replace_directory(&mut self, host: u32) {
         let flags = self.nodes[host as usize].flags.clone().expect("a member has flags");
         self.clear_host(host);
         self.install(host, flags);
@@ -640,6 +644,9 @@ impl World {
         match step {
             Some(Step::Outage(member, _)) => return Some(format!("no write is acknowledged without h{member}")),
             Some(Step::Stuck { best, .. }) => return Some(format!("h{best} names no way out of a rollback")),
+            Some(Step::Fork(_)) => {
+                return Some("C-284: the majority does not serve, or the fork is not named".to_owned())
+            }
             _ => {}
         }
         let Some(membership) = self.membership() else { return Some("there is no leader".to_owned()) };

@@ -47,8 +47,8 @@ impl World {
         }
     }
 
-    /// Puts the copy back, if its cluster has grown since. Most other members restart, and so forget their commit
-    /// index.
+    /// Puts the copy back, if its cluster has grown since. Most other members restart, and so find an earlier
+    /// commit index.
     pub(super) fn revert_to_live_copy(&mut self, membership: &Composition, can_be_forced: bool) -> Option<Step> {
         let (host, disk, _) = *self.deployer.live_copies.copy.as_ref()?;
         let others = membership.voters.iter().filter(|voter| voter.incarnation != disk);
@@ -64,7 +64,7 @@ impl World {
         base::mark!("deployment: a sole voter came back");
         // The copy does not know that its cluster has grown.
         self.stop_strangers_with_own_token();
-        self.note_held_writes(host);
+        self.note_held_writes(|member| member != host);
         for member in self.deployer.wanted.clone().into_keys() {
             if member == host || self.random.chance(700) {
                 self.restart(member);
@@ -88,10 +88,10 @@ impl World {
         rolled_back.is_some_and(|disk| self.deployer.live_copies.reverted.contains(&disk))
     }
 
-    fn note_held_writes(&mut self, rolled_back: u32) {
+    pub(super) fn note_held_writes(&mut self, is_intact: impl Fn(u32) -> bool) {
         self.deployer.live_copies.held.clear();
         self.deployer.live_copies.forked = None;
-        for host in self.deployer.wanted.keys().filter(|host| **host != rolled_back) {
+        for host in self.deployer.wanted.keys().filter(|host| is_intact(**host)) {
             let node = &self.nodes[*host as usize];
             let (Some(raft), Some(disk)) = (node.raft(), node.incarnation()) else { continue };
             let last_write = self.deployer.acknowledged.iter().rev().find(|write| node.has_applied(&[**write]));

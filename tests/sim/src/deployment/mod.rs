@@ -6,11 +6,13 @@
 //!
 //! The [`deployer`] takes one step at a time. Faults strike during the first part of each step. After them, the cluster
 //! must reach the state that the deployer wants, with every acknowledged write, whatever the [`strangers`] do.
-//! [`live_copies`] has the rollbacks that no start record reveals, and [`checks`] has the other invariants.
+//! [`live_copies`] and [`forks`] have the rollbacks that no start record reveals, and [`checks`] has the other
+//! invariants.
 
 mod action;
 mod checks;
 mod deployer;
+mod forks;
 mod live_copies;
 mod startup;
 mod strangers;
@@ -35,6 +37,7 @@ pub const MARKS: &[&str] = &[
     "deployment: a restore was skipped",
     "deployment: a rollback cost the majority",
     "deployment: a second cluster stopped serving",
+    "deployment: an intact member was given up",
     "deployment: a stale directory was set aside",
     "deployment: a stranger ran",
     "deployment: a stray had a member's rank",

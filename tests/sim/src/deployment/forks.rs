@@ -1,0 +1,107 @@
+//! Rollbacks of all voters but one to snapshots of their volumes (C-284).
+//!
+//! The others elect a leader, and serve without the later writes. The intact member must keep those writes, and say
+//! so, until the deployer gives it an empty disk.
+
+use base::disk::VirtualDisk;
+use base::time::{Span, Time};
+use protocol::pair::Composition;
+
+use super::deployer::Step;
+use crate::oracle::violated;
+use crate::world::World;
+
+pub(super) struct Fork {
+    intact: u32,
+    stage: Stage,
+    /// The earliest end of the stage.
+    until: Time,
+}
+
+enum Stage {
+    /// The cluster acknowledges writes that these copies lack.
+    Copied(Vec<(u32, VirtualDisk)>),
+    /// The intact member is cut off, and the others change their leader and compact their logs.
+    Apart,
+    /// It has met their leader. No fault has struck yet, so that leader knows where the histories part.
+    Met,
+    /// Faults have restarted any of the nodes.
+    Struck,
+}
+
+impl World {
+    /// Copies the disks of all members except `intact`, if those are a majority.
+    pub(super) fn copy_majority(&mut self, intact: u32, membership: &Composition) -> Option<Step> {
+        let members = Vec::from_iter(self.deployer.wanted.keys().map(|host| &self.nodes[*host as usize]));
+        let is_plain = members.iter().all(|node| node.has_cluster() && !node.has_files_aside());
+        if !is_plain || members.len() < 3 || membership.voters.len() < members.len() {
+            return None;
+        }
+        let others = members.into_iter().filter(|node| node.id != intact);
+        let copies = Vec::from_iter(others.map(|node| (node.id, node.disk.duplicate())));
+        self.stop_strangers();
+        // A restart would give a copy away by its start history.
+        self.deployer.faults_until = self.queue.now();
+        Some(Step::Fork(Fork { intact, stage: Stage::Copied(copies), until: self.queue.now() + Span::secs(2) }))
+    }
+
+    pub(super) fn continue_fork(&mut self, fork: Fork) -> Step {
+        let Fork { intact, stage, until } = fork;
+        let now = self.queue.now();
+        let (stage, lasts) = match stage {
+            Stage::Apart if now < until => {
+                if self.random.chance(20) {
+                    self.hand_over_in_majority(intact);
+                }
+                (Stage::Apart, until - now)
+            }
+            stage if now < until => (stage, until - now),
+            Stage::Copied(copies) if self.has_all_writes(intact) && self.deployer.has_written_since_faults => {
+                (Stage::Apart, self.put_majority_back(intact, copies))
+            }
+            Stage::Apart => (Stage::Met, Span::secs(8)),
+            Stage::Met => {
+                self.deployer.faults_until = now + Span::secs(self.random.pick(&[3, 30]));
+                self.deployer.has_written_since_faults = false;
+                (Stage::Struck, self.deployer.faults_until - now + Span::secs(5))
+            }
+            Stage::Struck if self.deployer.has_written_since_faults && self.names_fork(intact) => {
+                base::mark!("deployment: an intact member was given up");
+                self.deployer.acknowledged.truncate(self.deployer.kept);
+                self.replace_directory(intact);
+                return Step::Settle;
+            }
+            stage => (stage, Span::ZERO),
+        };
+        Step::Fork(Fork { intact, stage, until: now + lasts })
+    }
+
+    /// Returns how long the intact member is cut off.
+    fn put_majority_back(&mut self, intact: u32, copies: Vec<(u32, VirtualDisk)>) -> Span {
+        self.note_held_writes(|host| host == intact);
+        for (host, copy) in copies {
+            self.restart(host);
+            self.nodes[host as usize].disk = copy;
+        }
+        if self.random.chance(500) {
+            let mut process = self.nodes[intact as usize].process.take().expect("it has all writes");
+            process.writer.note_committed(process.replica.published().durable_commit());
+            process.writer.close(None).unwrap_or_else(|error| violated("a healthy disk is closed", intact, error));
+            self.restart(intact);
+        }
+        let apart_for = Span::secs(self.random.pick(&[5, 40]));
+        self.cut_off(intact, apart_for);
+        apart_for
+    }
+
+    fn hand_over_in_majority(&mut self, intact: u32) {
+        let leader = self.nodes.iter().find(|node| node.id != intact && node.leads());
+        if let Some(host) = leader.map(|node| node.id) {
+            self.hand_over(host);
+        }
+    }
+
+    fn names_fork(&self, host: u32) -> bool {
+        self.has_finding(host, "has writes that a leader lacks")
+    }
+}

@@ -1,0 +1,126 @@
+//! Nodes 0 and 1 come back from snapshots of their volumes, and node 2 has the later writes (C-284).
+
+use std::fs;
+
+use testkit::wait_for;
+
+use crate::harness::{Cluster, LONG};
+use crate::live_copies::{findings, read, Files};
+use crate::recover_copies::revert_volume;
+use crate::snapshots::{cluster, is_cut_off, BY_HAND};
+
+const INTACT: usize = 2;
+const FORK: &str = "node 2 has writes that a leader lacks";
+
+/// A running cluster with the key `late`, and the volumes of nodes 0 and 1 from before that write.
+fn with_late_write(name: &str) -> (Cluster, [Files; 2]) {
+    let cluster = cluster(name, 3, &BY_HAND);
+    cluster.succeed("put early value");
+    cluster.wait_caught_up();
+    let volumes = [0, 1].map(|node| read(&cluster, node, |_| true));
+    cluster.succeed("put late acknowledged");
+    cluster.wait_caught_up();
+    (cluster, volumes)
+}
+
+fn revert(cluster: &mut Cluster, volumes: &[Files; 2]) {
+    (0..2).for_each(|node| cluster.kill(node));
+    for (node, volume) in volumes.iter().enumerate() {
+        revert_volume(cluster, node, volume);
+        cluster.start_node(node);
+    }
+    cluster.retry(LONG, &["update", "forked", "acknowledged"]);
+}
+
+/// Compacts the logs of nodes 0 and 1 far beyond the end of the intact one.
+fn compact(cluster: &Cluster) {
+    let mut client = cluster.client(LONG);
+    wait_for(LONG, "the logs are compacted", || {
+        for _ in 0..45 {
+            client.update(b"filler", &[b'v'; 2_000]).expect("the majority serves");
+        }
+        (0..2).for_each(|node| cluster.retry(LONG, &["snapshot", "take", "--node", &node.to_string()]));
+        (0..2).all(|node| is_cut_off(cluster, node)).then_some(())
+    });
+}
+
+/// Waits until the intact node itself reports the fork, and checks that it has kept its own history.
+fn assert_refuses(cluster: &Cluster) {
+    let is_own = |text: &String| text.contains(FORK) && text.split(' ').next().is_some_and(|ids| ids.contains('2'));
+    wait_for(LONG, FORK, || findings(cluster, "refused").1.iter().any(is_own).then_some(()));
+    assert_eq!(findings(cluster, "refused").0, Some(9));
+    assert!(cluster.log(INTACT).contains(FORK));
+    let keys = String::from_utf8(cluster.local_export(INTACT)).expect("JSON");
+    assert!(keys.contains("\"late\"") && !keys.contains("\"forked\""), "{keys}");
+    cluster.retry(LONG, &["update", "majority", "serves"]);
+}
+
+#[test]
+fn a_restarted_member_keeps_its_writes_until_the_operator_gives_them_up_c284() {
+    let (mut cluster, volumes) = with_late_write("fork-given-up");
+    cluster.stop(INTACT, LONG);
+    revert(&mut cluster, &volumes);
+    cluster.start_node(INTACT);
+    assert_refuses(&cluster);
+
+    cluster.stop(INTACT, LONG);
+    fs::rename(cluster.data(INTACT), cluster.dir.join("given-up")).expect("it is there");
+    cluster.start_node(INTACT);
+    cluster.retry(LONG, &["member", "replace", "2"]);
+    cluster.assert_same_state();
+    wait_for(LONG, "all is well", || (findings(&cluster, "refused") == (Some(0), Vec::new())).then_some(()));
+}
+
+#[test]
+fn a_refusal_outlasts_a_crash_and_bars_the_snapshot_of_a_later_leader_c284() {
+    let (mut cluster, volumes) = with_late_write("fork-stored");
+    cluster.signal(INTACT, libc::SIGSTOP);
+    revert(&mut cluster, &volumes);
+    cluster.signal(INTACT, libc::SIGCONT);
+    assert_refuses(&cluster);
+    let mark = cluster.data(INTACT).join("log-end.mark");
+    wait_for(LONG, "the refusal is stored", || (fs::read(&mark).ok()?.get(128) == Some(&1)).then_some(()));
+    cluster.kill(INTACT);
+    compact(&cluster);
+    // The new processes do not know where the compacted terms began.
+    (0..2).for_each(|node| cluster.restart(node));
+    cluster.start_node(INTACT);
+    assert_refuses(&cluster);
+
+    cluster.kill_all();
+    let dirs = [0, 1, 2].map(|node| cluster.data(node).display().to_string());
+    let plan = cluster.ok(&[&["recover", "plan"], &dirs.each_ref().map(String::as_str)[..]].concat());
+    assert!(plan.contains(&format!("To keep the history of {}:", dirs[INTACT])), "{plan}");
+}
+
+#[test]
+fn a_member_that_first_meets_a_later_leader_after_a_compaction_keeps_its_writes_c284() {
+    let (mut cluster, volumes) = with_late_write("fork-compacted");
+    cluster.stop(INTACT, LONG);
+    revert(&mut cluster, &volumes);
+    compact(&cluster);
+    let successor = 1 - cluster.wait_for_leader();
+    cluster.retry(LONG, &["member", "lead", &successor.to_string()]);
+    compact(&cluster);
+    cluster.start_node(INTACT);
+    assert_refuses(&cluster);
+}
+
+#[test]
+fn a_refusal_ends_when_the_original_volumes_return_c284() {
+    let (mut cluster, volumes) = with_late_write("fork-undone");
+    let originals = [0, 1].map(|node| read(&cluster, node, |_| true));
+    cluster.stop(INTACT, LONG);
+    revert(&mut cluster, &volumes);
+    cluster.start_node(INTACT);
+    assert_refuses(&cluster);
+
+    revert(&mut cluster, &originals);
+    cluster.assert_same_state();
+    assert_eq!(cluster.succeed("get late").trim(), "acknowledged");
+    // The node takes snapshots again.
+    cluster.stop(INTACT, LONG);
+    compact(&cluster);
+    cluster.start_node(INTACT);
+    cluster.assert_same_state();
+}
