@@ -11,6 +11,7 @@ use crate::retry::Backoff;
 use crate::Error;
 
 const PROBE_CONTENTS: &[u8] = b"raftkv checks that this object cannot be created twice\n";
+const OVERWRITE_CONTENTS: &[u8] = b"raftkv checks that the store accepts writes\n";
 const RACER_CONTENTS: [&[u8]; 2] = [b"first racer\n", b"second racer\n"];
 const RACE_ATTEMPTS: u32 = 4;
 /// No further attempt of a race begins after this time.
@@ -46,6 +47,14 @@ impl Store {
             }
             Err(error) => Err(error),
         }
+    }
+
+    /// Checks that the store accepts a write, which a probe does not show: a store whose disk is full or read-only
+    /// still refuses an existing name with 412. Returns whether the bucket keeps each such write as a version.
+    pub fn overwrite(&self, name: &str) -> Result<bool, Error> {
+        let reply = self.put(&self.http, name, OVERWRITE_CONTENTS, &[])?;
+        // A bucket whose versioning is suspended replaces the version `null`.
+        Ok(reply.headers().get("x-amz-version-id").is_some_and(|version| version != "null"))
     }
 
     /// Lets two writers create the new object `name` at the same time, and fails unless exactly one of them wins. The

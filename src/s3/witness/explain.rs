@@ -46,6 +46,7 @@ impl Store {
             (401 | 403, _) => "the node's key needs s3:PutObject and s3:GetObject on the prefix, and s3:ListBucket",
             (409, _) => "another request for this object was in progress, so try again",
             (501, _) => "the store must support PUT with `If-None-Match: *`",
+            (507, _) => "free some space in the store",
             (408 | 429 | 500.., _) | (_, "RequestTimeout") => "the store is busy or down, so try again",
             (_, "") => "check that the endpoint is the S3 port of the store, and whether it needs https://",
             _ => "check the bucket's settings",

@@ -21,6 +21,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use protocol::pair::Witness;
+use ureq::http::Response;
 
 use self::keys::Keys;
 use crate::error::Kind;
@@ -62,8 +63,8 @@ pub struct Store {
     sends_checksums: AtomicBool,
 }
 
-/// The body of a successful reply, or the reason for another one.
-type Answer = Result<Vec<u8>, Refusal>;
+/// A successful reply, or the reason for another one.
+type Answer = Result<Response<Vec<u8>>, Refusal>;
 
 impl Store {
     /// Sends no request, and ignores the witness's id. The environment has no say in where requests go, so that two
@@ -97,14 +98,27 @@ impl Store {
     }
 
     fn create_over(&self, http: &Http, name: &str, contents: &[u8]) -> Result<bool, Error> {
+        match self.put(http, name, contents, &[("if-none-match", "*")]) {
+            Ok(_) => Ok(true),
+            Err(error) if error.kind == Kind::Status(412) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn put(
+        &self,
+        http: &Http,
+        name: &str,
+        contents: &[u8],
+        conditions: &[(&'static str, &str)],
+    ) -> Result<Response<Vec<u8>>, Error> {
         let has_checksum = self.sends_checksums.load(Ordering::Relaxed);
         let checksum = checksum(contents);
-        let mut headers = vec![("if-none-match", "*")];
+        let mut headers = conditions.to_vec();
         headers.extend(has_checksum.then_some((CHECKSUM_HEADER, checksum.as_str())));
         let call = Call { method: "PUT", name: Some(name), query: &[], headers: &headers, body: contents };
         match self.attempt(http, call)? {
-            Ok(_) => Ok(true),
-            Err(Refusal { status: 412, .. }) => Ok(false),
+            Ok(reply) => Ok(reply),
             Err(refusal) => {
                 if has_checksum && refusal.may_be_about_checksum() {
                     self.sends_checksums.store(false, Ordering::Relaxed);
@@ -127,7 +141,7 @@ impl Store {
             answer = self.attempt(http, call);
         }
         match answer? {
-            Ok(contents) => Ok(Some(contents)),
+            Ok(reply) => Ok(Some(reply.into_body())),
             Err(refusal) if refusal.status == 404 && refusal.code == "NoSuchKey" => Ok(None),
             Err(refusal) => Err(self.refused(call, &refusal)),
         }
@@ -144,7 +158,8 @@ impl Store {
         let bytes_max = if head.status.is_success() { OBJECT_BYTES_MAX } else { REFUSAL_BYTES_MAX };
         let body = body.into_with_config().limit(bytes_max).read_to_vec();
         if head.status.is_success() {
-            return body.map(Ok).map_err(|error| self.unanswered(call, &error));
+            let body = body.map_err(|error| self.unanswered(call, &error))?;
+            return Ok(Ok(Response::from_parts(head, body)));
         }
         let mut refusal = Refusal::new(&head, &String::from_utf8_lossy(&body.unwrap_or_default()));
         refusal.message = keys::without_key(&refusal.message, &key);

@@ -142,6 +142,19 @@ fn a_probe_finds_an_ignored_condition_and_a_key_that_cannot_list() {
 }
 
 #[test]
+fn only_an_overwrite_finds_a_full_store_and_it_tells_whether_versions_are_kept() {
+    let rig = Rig::new();
+    assert_eq!((rig.store.probe("probe"), rig.store.overwrite("own")), (Ok(()), Ok(false)));
+    for (version, is_kept) in [("null", false), ("3sL4kqtJ", true)] {
+        rig.fake.set_version_id(version);
+        assert_eq!(rig.store.overwrite("own"), Ok(is_kept));
+    }
+    rig.fake.set_mode(Mode::Full);
+    assert_eq!(rig.store.probe("probe"), Ok(()));
+    assert_fails(rig.store.overwrite("own"), "507 XMinioStorageFull", "free some space");
+}
+
+#[test]
 fn checksums_follow_what_the_store_demands() {
     let rig = Rig::new();
     rig.fake.set_mode(Mode::DemandsChecksums);

@@ -29,6 +29,12 @@ pub enum Mode {
     Hangs,
     /// Answers 403 `AccessDenied`.
     Denies,
+    /// Answers 403 `AccessDenied` to each write of a name that contains this text.
+    DeniesWritesOf(&'static str),
+    /// Refuses a write without `If-None-Match`, as a bucket's policy can.
+    DemandsCondition,
+    /// Stores nothing, but still answers 412 for an object that exists, as MinIO does on a full disk.
+    Full,
     /// Overwrites an object despite `If-None-Match`.
     IgnoresCondition,
     /// Checks the condition and stores the object in two steps, so that two simultaneous writers both win.
@@ -61,6 +67,9 @@ struct State {
     mode: Mode,
     modes_of_keys: BTreeMap<String, Mode>,
     delay: Duration,
+    version_id: Option<&'static str>,
+    /// The name of each write that was stored.
+    writes: Vec<String>,
     requests: usize,
     connections: usize,
     /// The open connections, by their number.
@@ -118,6 +127,16 @@ impl FakeStore {
     /// Delays each later request before it takes effect, which it does even if its client has given up.
     pub fn set_delay(&self, delay: Duration) {
         self.shared.state().delay = delay;
+    }
+
+    /// Names this version in each later reply, as a bucket with versioning does.
+    pub fn set_version_id(&self, id: &'static str) {
+        self.shared.state().version_id = Some(id);
+    }
+
+    /// The number of stored writes whose name ends with this text.
+    pub fn writes_of(&self, end: &str) -> usize {
+        self.shared.state().writes.iter().filter(|name| name.ends_with(end)).count()
     }
 
     /// The number of requests that have arrived.
@@ -188,6 +207,9 @@ impl Shared {
             if matches!(mode, Mode::Answers(300..=400, _)) {
                 head += &format!("x-amz-bucket-region: elsewhere\r\nlocation: {}\r\n", request.path);
             }
+            if let Some(id) = self.state().version_id {
+                head += &format!("x-amz-version-id: {id}\r\n");
+            }
             stream.write_all(&[head.as_bytes(), b"\r\n", &body].concat())?;
             if (mode, status) == (Mode::ClosesAfterRefusal, 412) {
                 return Request::read(&mut reader).map(drop);
@@ -204,6 +226,7 @@ impl Shared {
             _ if !request.key_id().starts_with("test") => error(403, "InvalidAccessKeyId", "The key does not exist."),
             _ if bucket != self.bucket => error(404, "NoSuchBucket", "The bucket does not exist."),
             (Mode::Denies, _) => error(403, "AccessDenied", "Access Denied"),
+            (Mode::DeniesWritesOf(part), "PUT") if name.contains(part) => error(403, "AccessDenied", "Access Denied"),
             (_, "PUT") => self.put(name, request, mode),
             (_, "GET") => match self.state().objects.get(name) {
                 Some(contents) => (200, contents.clone()),
@@ -225,8 +248,14 @@ impl Shared {
             _ => {}
         }
         let is_conditional = request.headers.get("if-none-match").is_some_and(|tag| tag == "*");
+        if mode == Mode::DemandsCondition && !is_conditional {
+            return error(403, "AccessDenied", "Access Denied");
+        }
         let mut state = self.state();
         let is_refused = is_conditional && mode != Mode::IgnoresCondition && state.objects.contains_key(name);
+        if mode == Mode::Full && !is_refused {
+            return error(507, "XMinioStorageFull", "Storage backend has reached its minimum free drive threshold.");
+        }
         if mode == Mode::Careless && !is_refused && state.unstored.take_if(|other| other == name).is_none() {
             state.unstored = Some(name.to_owned());
             let waited =
@@ -236,6 +265,7 @@ impl Shared {
         }
         if !is_refused || mode == Mode::StoresRefusedWrites {
             state.objects.insert(name.to_owned(), request.body.clone());
+            state.writes.push(name.to_owned());
             self.changed.notify_all();
         }
         match is_refused {

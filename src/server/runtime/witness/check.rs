@@ -1,18 +1,22 @@
-//! The periodic check that this node could use the witness. An expired key must show before the other member fails.
+//! The periodic check that this node could use the witness. An expired key or a full store must show before the other
+//! member fails.
 
-use std::sync::Mutex;
-use std::time::Duration;
+use std::sync::{Mutex, MutexGuard};
+use std::time::{Duration, Instant};
 
 use crossbeam_channel::{bounded, Receiver, Sender};
 use log::{info, warn};
 use protocol::pair::{Composition, Witness};
 use protocol::NodeId;
+use s3::witness::Store;
 
 use super::WitnessThreads;
-use crate::limits::{WITNESS_CHECK_GAP_MS, WITNESS_CHECK_MS, WITNESS_RECHECK_MS};
+use crate::limits::{
+    WITNESS_CHECK_GAP_MS, WITNESS_CHECK_MS, WITNESS_FAILURE_MS, WITNESS_RECHECK_MS, WITNESS_VERSION_MS,
+};
 use crate::logging::lock;
 
-/// The result of this node's last check.
+/// The result of this node's last check, or of the replica's requests while those fail.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::runtime) enum Reach {
     /// There is no witness, or this node has no use for it.
@@ -29,9 +33,21 @@ pub(in crate::runtime) enum Reach {
 }
 
 pub(in crate::runtime) struct Checks {
-    /// The lock is held only to copy or to replace these.
-    state: Mutex<(Option<Witness>, Reach)>,
+    /// The lock is never held during a request.
+    state: Mutex<State>,
     wake: (Sender<()>, Receiver<()>),
+}
+
+#[derive(Clone, Default)]
+struct State {
+    witness: Option<Witness>,
+    reach: Reach,
+    /// One member is demoted. The replica then sends no periodic requests, which would show a failure early.
+    is_alone: bool,
+    /// The end of the replica's last request, if that has failed.
+    failed_request: Option<Instant>,
+    /// The last write of a check, if the bucket keeps it as a version and nothing has failed since.
+    last_version: Option<Instant>,
 }
 
 impl Checks {
@@ -40,7 +56,7 @@ impl Checks {
     }
 
     pub(in crate::runtime) fn reach(&self) -> Reach {
-        lock(&self.state).1.clone()
+        lock(&self.state).reach.clone()
     }
 
     /// Takes the configuration in force. A node needs the witness if it is one of at most two voters, or will be.
@@ -49,57 +65,100 @@ impl Checks {
         let voters = configuration.voters.len() + usize::from(will_vote);
         let is_needed = voters <= 2 && (will_vote || configuration.is_voter(own));
         let witness = configuration.pairing.witness.clone().filter(|_| is_needed);
+        let is_alone = configuration.pairing.demoted.is_some();
         let mut state = lock(&self.state);
-        if state.0 != witness {
+        if state.witness != witness {
             let reach = if witness.is_some() { Reach::Unchecked } else { Reach::NotNeeded };
-            *state = (witness, reach);
+            *state = State { witness, reach, is_alone, ..State::default() };
+            self.hurry();
+        } else if state.is_alone != is_alone {
+            state.is_alone = is_alone;
             self.hurry();
         }
     }
 
-    /// Makes the next check come early if a request of the replica contradicts the last one.
-    pub(super) fn note_request(&self, has_succeeded: bool) {
-        if has_succeeded == matches!(lock(&self.state).1, Reach::Fails { .. }) {
+    /// Takes the result of a request of the replica. Two failures in a row count as a failed check, because a store
+    /// may refuse a claim although it passes the checks. A result that contradicts the last check hurries the next.
+    pub(super) fn note_request(&self, witness: &Witness, error: Option<&s3::Error>) {
+        let Some(mut state) = self.state_of(witness) else { return };
+        if error.is_some() == (state.reach == Reach::Works) {
             self.hurry();
         }
+        let is_repeated = state.do_requests_fail();
+        state.failed_request = error.map(|_| Instant::now());
+        if let Some(error) = error.filter(|_| is_repeated) {
+            state.fail(error);
+        }
+    }
+
+    fn note_check(&self, witness: &Witness, result: Result<Option<Instant>, s3::Error>) {
+        let Some(mut state) = self.state_of(witness) else { return };
+        match result {
+            Err(error) => state.fail(&error),
+            Ok(_) if state.do_requests_fail() => {}
+            Ok(last_version) => {
+                if matches!(state.reach, Reach::Fails { .. }) {
+                    info!("this node can use the witness again");
+                }
+                state.reach = Reach::Works;
+                state.last_version = last_version;
+            }
+        }
+    }
+
+    /// Returns `None` unless this is the witness in force.
+    fn state_of(&self, witness: &Witness) -> Option<MutexGuard<'_, State>> {
+        Some(lock(&self.state)).filter(|state| state.witness.as_ref() == Some(witness))
     }
 
     fn hurry(&self) {
         let _ = self.wake.0.try_send(());
     }
+}
 
-    fn record(&self, witness: &Witness, reach: Reach) {
-        let mut state = lock(&self.state);
-        if state.0.as_ref() != Some(witness) {
-            return;
+impl State {
+    fn do_requests_fail(&self) -> bool {
+        self.failed_request.is_some_and(|at| at.elapsed() < Duration::from_millis(WITNESS_FAILURE_MS))
+    }
+
+    fn fail(&mut self, error: &s3::Error) {
+        let is_known = matches!(&self.reach, Reach::Fails { brief, .. } if *brief == error.brief());
+        if !is_known {
+            warn!("this node cannot use the witness: {error}");
         }
-        let before = std::mem::replace(&mut state.1, reach.clone());
-        drop(state);
-        match (before, reach) {
-            (Reach::Fails { brief: old, .. }, Reach::Fails { brief, .. }) if old == brief => {}
-            (_, Reach::Fails { text, .. }) => warn!("this node cannot use the witness: {text}"),
-            (Reach::Fails { .. }, _) => info!("this node can use the witness again"),
-            _ => {}
-        }
+        self.reach = Reach::Fails { brief: error.brief(), text: error.to_string() };
+        self.last_version = None;
+    }
+
+    fn pause(&self) -> Duration {
+        let is_calm = self.reach == Reach::Works && !self.is_alone;
+        Duration::from_millis(if is_calm { WITNESS_CHECK_MS } else { WITNESS_RECHECK_MS })
     }
 }
 
-pub(super) fn run(threads: &WitnessThreads) {
+pub(super) fn run(threads: &WitnessThreads, own: NodeId) {
     let checks = &threads.checks;
     loop {
-        let witness = lock(&checks.state).0.clone();
+        let State { witness, last_version, .. } = lock(&checks.state).clone();
         let Some(witness) = witness else {
             let _ = checks.wake.1.recv();
             continue;
         };
-        let probe = || threads.store(&witness)?.probe(&format!("{:016x}/probe", witness.id));
+        let attempt = || check(&*threads.store(&witness)?, witness.id, own, last_version);
         // Stores fail a request now and then, and a claim repeats its requests too.
-        let (reach, pause_ms) = match probe().or_else(|_| probe()) {
-            Ok(()) => (Reach::Works, WITNESS_CHECK_MS),
-            Err(error) => (Reach::Fails { brief: error.brief(), text: error.to_string() }, WITNESS_RECHECK_MS),
-        };
-        checks.record(&witness, reach);
+        checks.note_check(&witness, attempt().or_else(|_| attempt()));
         std::thread::sleep(Duration::from_millis(WITNESS_CHECK_GAP_MS));
-        let _ = checks.wake.1.recv_timeout(Duration::from_millis(pause_ms));
+        let pause = lock(&checks.state).pause();
+        let _ = checks.wake.1.recv_timeout(pause);
     }
+}
+
+/// Returns the new [`State::last_version`]. The write comes last, so that a check that keeps failing adds no versions.
+fn check(store: &Store, id: u64, own: NodeId, last_version: Option<Instant>) -> Result<Option<Instant>, s3::Error> {
+    store.probe(&format!("{id:016x}/probe"))?;
+    if last_version.is_some_and(|at| at.elapsed() < Duration::from_millis(WITNESS_VERSION_MS)) {
+        return Ok(last_version);
+    }
+    let is_versioned = store.overwrite(&format!("{id:016x}/probe-node-{own}"))?;
+    Ok(is_versioned.then(Instant::now))
 }

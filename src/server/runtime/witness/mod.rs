@@ -50,7 +50,7 @@ pub(super) struct WitnessThreads {
 pub(super) fn spawn(process: &Arc<Process>, raft: Errands<Replica>) -> io::Result<()> {
     let [of_requests, of_checks] = [process.clone(), process.clone()];
     thread("witness", move || of_requests.witness.serve_requests(&raft))?;
-    thread("witness-check", move || check::run(&of_checks.witness))
+    thread("witness-check", move || check::run(&of_checks.witness, of_checks.config.id))
 }
 
 pub(super) fn place_of(witness: &Witness) -> WitnessPlace {
@@ -89,11 +89,12 @@ impl WitnessThreads {
 
     fn serve_requests(&self, raft: &Errands<Replica>) {
         for BucketRequest { number, witness, action } in &self.requests.1 {
-            let answer = self.attempt(&witness, action).unwrap_or_else(|error| {
+            let result = self.attempt(&witness, action);
+            self.checks.note_request(&witness, result.as_ref().err());
+            let answer = result.unwrap_or_else(|error| {
                 debug!("a request to the witness has failed: {error}");
                 BucketAnswer::Failed
             });
-            self.checks.note_request(answer != BucketAnswer::Failed);
             // If the raft thread is too busy to take the answer, the request times out there.
             raft.run(move |replica| replica.step(system::now(), Input::Bucket { number, answer }));
         }

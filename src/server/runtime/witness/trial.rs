@@ -82,7 +82,8 @@ fn run(process: &Process, witness: &Witness, voters: &[NodeId], races: u32) -> R
     let store = Store::open(witness, &process.witness.access).map_err(text)?;
     let name_of = |node: NodeId| format!("trial-{:016x}/node-{node}", witness.id);
     let own = name_of(process.config.id);
-    store.probe(&own).or_else(|_| store.probe(&own)).map_err(text)?;
+    let check = || store.probe(&own).and_then(|()| store.overwrite(&own));
+    check().or_else(|_| check()).map_err(text)?;
     for race in 1..=races {
         store.race(&format!("{own}-race-{race}")).map_err(text)?;
         if !process.witness.trials.update(witness, |trial| trial.races = race) {
