@@ -33,7 +33,9 @@ pub use keys::{Folder, KeyDetails, KeyEntry, KeyPage, ObjectText, Revision, Revi
 pub use leases::{Contender, Lease, LeasePage, Lock, Locks};
 pub use memory::{memory_limit, MemoryMeter};
 pub use outages::{judge_outages, Outage};
-pub use overview::{Event, EventKind, NodeDetails, NodeOverview, Overview, Percentiles, Problem, Sample, WriteStages};
+pub use overview::{
+    Event, EventKind, LogEnd, NodeDetails, NodeOverview, Overview, Percentiles, Problem, Sample, WriteStages,
+};
 pub use query::Query;
 pub use slow::{SlowRequest, SlowRequests};
 pub use text::Text;

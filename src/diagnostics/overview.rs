@@ -51,6 +51,7 @@ pub struct NodeOverview {
     /// The number of committed entries that the node has not applied. It is unknown until the node has applied one.
     pub behind: Option<u64>,
     pub keys: u64,
+    pub waiting_log: Option<LogEnd>,
     pub uptime_ms: u64,
     /// For a node that is down: the time at which another node first noticed that.
     pub down_since_ms: Option<u64>,
@@ -58,6 +59,13 @@ pub struct NodeOverview {
     /// The members with which the node has a connection.
     pub connected: Vec<u32>,
     pub details: Option<NodeDetails>,
+}
+
+/// The last entry of a node that has had no leader since its start, and so has not applied its log.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct LogEnd {
+    pub last_index: u64,
+    pub last_written_ms: Option<u64>,
 }
 
 /// The part of a node's overview that its status does not contain.

@@ -45,6 +45,18 @@ withCluster("a stalled node is the headline and an event", 3, async (cluster, op
   await page.sees("#health", "All is well.");
 });
 
+withCluster("a node that has had no leader since its start shows its log, and does not look empty", 3, async (cluster, open) => {
+  await cluster.run("update", "k", "v");
+  const leader = await cluster.leader();
+  for (const node of cluster.ids) await cluster.run("dev", "kill", node);
+  await cluster.run("dev", "restart", leader);
+  const page = await open(leader);
+  await page.sees("#nodes tr", /\?.*ends at \d+, last written \d\d:\d\d:\d\d/);
+  await page.sees("#nodes", "keys unknown");
+  await page.keep("waiting-log");
+  assert.equal(await overflow(page), 0);
+});
+
 withCluster("an election and the catching up can be watched", 5, async (cluster, open) => {
   await cluster.run("history", "on");
   const first = await cluster.leader();

@@ -35,6 +35,8 @@ pub struct Storage {
     pub beginning: Option<ClusterIdentity>,
     /// Whether this recovery truncated a torn tail of the log.
     pub is_torn: bool,
+    /// The Unix time of the log's last entry in milliseconds, if a leader has logged its clock.
+    pub written_ms: Option<u64>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -159,8 +161,17 @@ fn open_files(
     let predicted_users = predict_users(&store, &wal.reader(), applied.unwrap_or(found.base), found.last_user_change)
         .map_err(|cause| format!("cannot read the changes of users from the log in {}: {cause}", dir.display()))
         .map_err(|reason| StorageError::Wal(WalError::Refused { reason }))?;
+    let written_ms = time_of_last_entry(&found, &store);
     let recovered = replica::Recovered { predicted_users, ..for_replica(found, applied, file, configuration) };
-    Ok(Storage { wal, snapshots, store, recovered, incarnation, starts, beginning, is_torn })
+    Ok(Storage { wal, snapshots, store, recovered, incarnation, starts, beginning, is_torn, written_ms })
+}
+
+/// Dates the log by its contents (C-150), because a start or a copy changes the times of its files.
+fn time_of_last_entry(found: &wal::Recovered, store: &Store) -> Option<u64> {
+    let after_snapshot = found.time_entry.filter(|entry| entry.id.index > store.applied() && entry.sequence.0 != 0);
+    let logged = after_snapshot.map(|entry| entry.sequence.0.wrapping_sub(entry.log_time.0).cast_signed());
+    let offset = logged.or_else(|| store.capture_stamps().offset())?;
+    found.last.log_time.0.checked_add_signed(offset)
 }
 
 /// Loads the newest readable snapshot. A node without a cluster must have a snapshot if and only if it was restored.

@@ -95,7 +95,7 @@ use plumbing::threads::Place;
 use raft_loop::RaftLoop;
 pub use shared::build::build;
 pub use shared::etcd_member::{EtcdMember, InitialMember, Url};
-use shared::process::Process;
+use shared::process::{FoundLog, Process};
 pub use shared::settings::{
     AdminListen, CertifiedHosts, Config, RedisConfig, RequestConfig, Setting, TlsConfig, Written,
 };
@@ -149,7 +149,7 @@ fn start(mut config: Config, hooks: &Hooks) -> Result<Server, StartError> {
     let takeover = supervisor.while_loading(work_done, || takeover::begin(&config))?;
     let start::Opened { disk, storage, space, formation, former, place } =
         supervisor.while_loading(work_done, || start::open(&mut config))?;
-    let Storage { wal, snapshots, store, recovered, incarnation, mut starts, is_torn, .. } = storage;
+    let Storage { wal, snapshots, store, recovered, incarnation, mut starts, is_torn, written_ms, .. } = storage;
     // The ports open only now, so that clients try another node while this one loads its data.
     let for_clients = listen_clients(&config)?;
     let for_peers = listen(&config.listen_peer)?;
@@ -176,11 +176,12 @@ fn start(mut config: Config, hooks: &Hooks) -> Result<Server, StartError> {
         config.of_replica(incarnation, &starts, formation, former, place, system::random).map_err(cannot_start)?;
     settings.initial_flags.is_takeover = takeover.is_some();
     let outset = Outset::of(&settings).map(|outset| if takeover.is_some() { outset.in_takeover() } else { outset });
+    let found_log = FoundLog { applied: recovered.log.applied.id.index, last: recovered.log.last.id, written_ms };
     let mut replica = Replica::new(now, settings, recovered, store);
     if config.listen_etcd.is_some() {
         replica.serve_etcd();
     }
-    let process = Arc::new(Process::new(config, disk, build(hooks.commit), now, replica.published(), files));
+    let process = Arc::new(Process::new(config, disk, build(hooks.commit), now, replica.published(), files, found_log));
     // A stored freeze must be in force before the first batch, in which this node could already lead (C-314).
     replica.set_frozen(process.freeze.id().is_some());
     process.events.add(::diagnostics::EventKind::Other, format!("node {} started", process.config.id));

@@ -333,6 +333,8 @@ fn summary(node: &health::Node, all: &[health::Node], members: &Members) -> Node
         applied_index: status.applied_index.0,
         behind: health::behind(all, status),
         keys: status.keys,
+        waiting_log: health::WaitingLog::of(status)
+            .map(|log| diagnostics::LogEnd { last_index: log.last_index, last_written_ms: log.last_written_ms }),
         uptime_ms: status.uptime_ms,
         version: status.build.version.clone(),
         connected: status

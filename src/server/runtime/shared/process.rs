@@ -14,6 +14,7 @@ use front::{etcd, redis, Protocol};
 use health::{Finding, Kind, Probe, Vitals};
 use protocol::members::Members;
 use protocol::reply::{Build, NodeStatus};
+use protocol::{EntryId, Index};
 
 use super::client_limits::{Limit, ReachedLimits};
 use super::events::Events;
@@ -38,6 +39,13 @@ use crate::runtime::passwords::Passwords;
 use crate::runtime::plumbing::pinning::Cores;
 use crate::runtime::witness::{PairFacts, WitnessThreads};
 use crate::{limits, logging};
+
+/// The log as this process has found it.
+pub(in crate::runtime) struct FoundLog {
+    pub(in crate::runtime) applied: Index,
+    pub(in crate::runtime) last: EntryId,
+    pub(in crate::runtime) written_ms: Option<u64>,
+}
 
 /// Process-wide state, shared by all threads.
 pub(in crate::runtime) struct Process {
@@ -78,6 +86,7 @@ pub(in crate::runtime) struct Process {
     hosts: Option<Hosts>,
     etcd_copy: EtcdCopy,
     past_losses: PastLosses,
+    found_log: FoundLog,
     pub(in crate::runtime) freeze: StoredFreeze,
     pub(in crate::runtime) addresses: Addresses,
     pub(in crate::runtime) witness: WitnessThreads,
@@ -99,6 +108,7 @@ impl Process {
         started: Time,
         published: Arc<Published>,
         files: usize,
+        found_log: FoundLog,
     ) -> Process {
         // Clients must not use up the file descriptors that the log and the peers need.
         let for_tls = if config.tls.is_some() { limits::tls::OPEN_FILES_KEPT } else { 0 };
@@ -125,6 +135,7 @@ impl Process {
             hosts: Hosts::bounded(config.clients_per_address),
             etcd_copy: EtcdCopy::new(&config),
             past_losses: PastLosses::read(&disk, &config.data),
+            found_log,
             freeze: StoredFreeze::read(&disk, &config.data),
             addresses: Addresses::default(),
             witness: WitnessThreads::new(config.witness_access.clone()),
@@ -190,6 +201,7 @@ impl Process {
         counters.extend(health::Revoked::counters(&self.revoked()));
         counters.extend(PairFacts::of(self, now).map(|pair| pair.side().counter()));
         let of_replica = published.status(self.config.id);
+        counters.extend(self.waiting_log_counter(&of_replica));
         counters.extend(of_replica.counters);
         let mut status = NodeStatus {
             name: self.config.name.clone(),
@@ -200,6 +212,16 @@ impl Process {
         };
         Finding::report(self.findings(now), &mut status);
         status
+    }
+
+    /// The counter for [`health::WaitingLog`].
+    fn waiting_log_counter(&self, status: &NodeStatus) -> Option<(String, u64)> {
+        let found = &self.found_log;
+        let is_waiting = status.leader.is_none() && status.applied_index <= found.applied && found.last.index.0 > 0;
+        // A leader may have sent entries, and failed before it committed one.
+        let is_as_found = (self.published.last_term(), status.durable_index) == (found.last.term, found.last.index);
+        let written_ms = if is_as_found { found.written_ms } else { None };
+        is_waiting.then(|| (health::LOG_WRITTEN_COUNTER.to_owned(), written_ms.unwrap_or(0)))
     }
 
     /// The node's problems and warnings; empty if all is well.

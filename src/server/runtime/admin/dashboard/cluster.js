@@ -109,13 +109,19 @@ function lastBackup(nodes) {
 function drawNodes(nodes) {
   const ifUp = (cell) => (node) => (isUp(node) ? cell(node) : "–");
   const versions = new Set(nodes.filter(isUp).map((node) => node.version));
+  // A node that has had no leader since its start has not applied its log, so its keys are unknown.
+  const isUnapplied = (node) => node.waiting_log?.last_index > node.applied_index;
+  const ifApplied = (cell) => ifUp((node) => (isUnapplied(node) ? "?" : cell(node)));
+  const logOf = ({ last_index: last, last_written_ms: written }) => `ends at ${count(last)}${written == null ? "" : `, last written ${moment(written)}`}`;
+  const source = leaderOf(nodes) ?? nodes.find((node) => isUp(node) && !isUnapplied(node));
   update(byId("nodes"), table(nodes, {
     Node: (node) => [html("b", {}, String(node.id)), " ", html("span", { class: "muted", title: node.address }, node.address)],
     Role: (node) => html("span", { class: `tag ${node.role}` }, node.role, downSince(node) && html("small", {}, ` ${downSince(node)}`)),
     "#Term": ifUp((node) => count(node.term)),
-    "#Applied": ifUp((node) => count(node.applied_index)),
-    "#Lag": ifUp((node) => (node.behind === null ? "–" : count(node.behind))),
+    "#Applied": ifApplied((node) => count(node.applied_index)),
+    "#Lag": ifApplied((node) => (node.behind === null ? "–" : count(node.behind))),
     "#Up": ifUp((node) => duration(node.uptime_ms)),
+    ...(nodes.some((node) => node.waiting_log) && { Log: (node) => (node.waiting_log ? logOf(node.waiting_log) : "–") }),
     ...(versions.size > 1 && { Version: ifUp((node) => node.version) }),
-  }), note(`${plural((leaderOf(nodes) ?? nodes.find(isUp))?.keys ?? 0, "key")} · version ${[...versions].join(" and ")} · ${lastBackup(nodes)}`));
+  }), note(`${source ? plural(source.keys, "key") : "keys unknown"} · version ${[...versions].join(" and ")} · ${lastBackup(nodes)}`));
 }

@@ -5,7 +5,7 @@ pub(crate) mod repeat;
 mod view;
 
 pub(crate) use health::Node as Row;
-pub(crate) use view::uptime as span;
+pub(crate) use view::{uptime as span, waiting_log};
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -203,6 +203,7 @@ fn row_as_json(row: &Row) -> Value {
             "counters": counters.cloned().collect::<BTreeMap<String, u64>>(),
         });
         fields.extend(more.as_object().cloned().unwrap_or_default());
+        fields.extend(health::WaitingLog::of(status).map(|log| ("waiting_log".to_owned(), json!(log))));
         if let Some(side) = health::Side::of(status) {
             let witness = json!({ "location": side.location, "can_take_over": side.takeover_epoch.is_some() });
             fields.insert("witness".to_owned(), witness);

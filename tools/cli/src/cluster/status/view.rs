@@ -1,5 +1,6 @@
 //! Formats a cluster's status as text within 80 columns: any problems, then one line per node.
 
+use health::WaitingLog;
 use protocol::reply::{Build, NodeStatus};
 use terminal::table::{self, cut, COLUMNS};
 
@@ -87,7 +88,8 @@ fn nodes(rows: &[Row]) -> String {
         let address = (!fits).then(|| row.address.clone());
         let name = status.map(|status| status.name.clone()).filter(|name| !name.is_empty());
         let version = status.filter(|_| differ).map(|status| version(&status.build));
-        let parts: Vec<String> = [address, name, version].into_iter().flatten().collect();
+        let log = status.and_then(WaitingLog::of).map(waiting_log);
+        let parts: Vec<String> = [address, name, version, log].into_iter().flatten().collect();
         (!parts.is_empty()).then(|| wrap(&format!("node {}: {}", row.name(), parts.join(", "))) + "\n")
     });
     let more: String = more.collect();
@@ -98,15 +100,23 @@ fn nodes(rows: &[Row]) -> String {
     }
 }
 
+pub(crate) fn waiting_log(log: WaitingLog) -> String {
+    let time = log.last_written_ms.and_then(|ms| jiff::Timestamp::from_millisecond(ms.try_into().ok()?).ok());
+    let written = time.map(|time| format!(", and was last written at {}", time.strftime("%Y-%m-%d %H:%M:%S UTC")));
+    format!("its log ends at revision {} of term {}{}", log.last_index, log.last_term, written.unwrap_or_default())
+}
+
 fn cells(row: &Row, all: &[Row]) -> Vec<String> {
     let told = |tell: &dyn Fn(&NodeStatus) -> String| row.status.as_ref().map_or_else(|| "-".to_owned(), tell);
+    let is_unapplied = row.status.as_ref().and_then(WaitingLog::of).is_some_and(|log| log.unapplied > 0);
+    let if_applied = |tell: &dyn Fn(&NodeStatus) -> String| if is_unapplied { "?".to_owned() } else { told(tell) };
     vec![
         row.id.map_or_else(|| "?".to_owned(), |id| id.to_string()),
         row.role().to_owned(),
         told(&|status| short(status.term.0)),
-        told(&|status| revision(status.commit_index.0)),
-        told(&|status| health::behind(all, status).map_or_else(|| "-".to_owned(), short)),
-        told(&|status| short(status.keys)),
+        if_applied(&|status| revision(status.commit_index.0)),
+        if_applied(&|status| health::behind(all, status).map_or_else(|| "-".to_owned(), short)),
+        if_applied(&|status| short(status.keys)),
         told(&|status| uptime(status.uptime_ms)),
         row.address.clone(),
     ]
