@@ -12,6 +12,7 @@ mod probe;
 mod revocations;
 mod summary;
 mod voters;
+mod waiting_log;
 
 pub use advice::NO_CURRENT_MAJORITY;
 pub use cluster::{
@@ -26,3 +27,4 @@ pub use probe::{Probe, Question, Vitals, CANNOT_COMMIT, HEALTHY, NO_LEADER, NO_S
 pub use revocations::Revoked;
 pub use summary::summarise;
 pub use voters::{impaired_counter, learner_counter, Voters};
+pub use waiting_log::{WaitingLog, LOG_WRITTEN_COUNTER};

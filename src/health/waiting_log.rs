@@ -1,7 +1,7 @@
 //! The log of a node that has had no leader since its start.
 //!
 //! Only a leader tells a node which entries are committed. Until then, its commit index and its keys are those of its
-//! last snapshot, or 0. An operator who must judge the data directory needs the end of the log instead.
+//! last end mark or snapshot. An operator who must judge the data directory needs the end of the log instead.
 
 use protocol::reply::NodeStatus;
 use serde::Serialize;
@@ -22,7 +22,7 @@ pub struct WaitingLog {
 }
 
 impl WaitingLog {
-    /// Returns `None` if the node has a leader, or has applied an entry since its start.
+    /// Returns `None` if the node has a leader, or has learnt of a commit since its start.
     pub fn of(status: &NodeStatus) -> Option<WaitingLog> {
         let counter = |wanted| status.counters.iter().find(|(name, _)| name == wanted).map(|(_, value)| *value);
         Some(WaitingLog {

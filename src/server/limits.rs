@@ -111,9 +111,13 @@ pub const COMPLAINTS_MAX: usize = 256;
 
 // The witness of a pair.
 
-/// How often a member checks that it could use the witness, and how often while that fails.
+/// How often a member checks that it could use the witness, and how often while that fails or a member is alone.
 pub const WITNESS_CHECK_MS: u64 = 60_000;
 pub const WITNESS_RECHECK_MS: u64 = 10_000;
+/// How often that check writes to a bucket that keeps each write as a version.
+pub const WITNESS_VERSION_MS: u64 = 3_600_000;
+/// How long a failed request to the witness counts. The replica has repeated one that it still needs by then.
+pub const WITNESS_FAILURE_MS: u64 = 5_000;
 /// The shortest pause between two checks, for which a request of the replica may ask.
 pub const WITNESS_CHECK_GAP_MS: u64 = 250;
 /// The races between two conditional writes that a store must pass, counted over all voters.

@@ -62,6 +62,7 @@ mod undo;
 mod upgrade;
 mod users;
 mod versions;
+mod waiting_log;
 mod watch;
 
 // The client's example uses this crate name.

@@ -176,7 +176,8 @@ fn start(mut config: Config, hooks: &Hooks) -> Result<Server, StartError> {
         config.of_replica(incarnation, &starts, formation, former, place, system::random).map_err(cannot_start)?;
     settings.initial_flags.is_takeover = takeover.is_some();
     let outset = Outset::of(&settings).map(|outset| if takeover.is_some() { outset.in_takeover() } else { outset });
-    let found_log = FoundLog { applied: recovered.log.applied.id.index, last: recovered.log.last.id, written_ms };
+    let committed = recovered.log.commit.max(recovered.log.applied.id.index);
+    let found_log = FoundLog { committed, last: recovered.log.last.id, written_ms };
     let mut replica = Replica::new(now, settings, recovered, store);
     if config.listen_etcd.is_some() {
         replica.serve_etcd();

@@ -130,6 +130,8 @@ pub struct Recovered {
     pub growth: Index,
     /// No later entry changes users (C-59).
     pub last_user_change: Index,
+    /// The last entry that has logged a leader's wall clock (C-150).
+    pub time_entry: Option<protocol::EntryHeader>,
     /// A torn write was discarded from the end of the log (C-3).
     pub is_torn: bool,
     /// In a short copy: the last entry that the original had reached (C-280).
@@ -538,6 +540,7 @@ impl Wal {
         let recovered = Recovered {
             commit,
             last_user_change: replayed.last_user_change,
+            time_entry: replayed.time_entry,
             meta,
             base: replayed.tip.base,
             runs: replayed.tip.runs.clone(),
@@ -725,6 +728,7 @@ impl Recovered {
             configurations: Vec::new(),
             growth: Index(0),
             last_user_change: Index(0),
+            time_entry: None,
             is_torn: false,
             mark: None,
             commit: Commit::default(),

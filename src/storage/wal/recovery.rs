@@ -42,6 +42,7 @@ pub(super) struct Replayed {
     pub(super) growth: Index,
     /// No later entry changes users.
     pub(super) last_user_change: Index,
+    pub(super) time_entry: Option<EntryHeader>,
     /// The log conflicts with the snapshot or ends before it, and therefore restarts at the snapshot (C-5).
     pub(super) restart: bool,
     /// A torn write was found after the cut.
@@ -192,6 +193,7 @@ fn replay(
         configurations: Vec::new(),
         growth: Index(0),
         last_user_change: Index(0),
+        time_entry: None,
         snapshot,
         may_begin_lower: oldest.header.sequence > 1,
         at_snapshot: None,
@@ -223,6 +225,7 @@ struct Replay<'a> {
     configurations: Vec<(Index, Composition)>,
     growth: Index,
     last_user_change: Index,
+    time_entry: Option<EntryHeader>,
     snapshot: Option<Position>,
     /// Older segments have been deleted, so an entry may overwrite an index below the oldest segment's base.
     may_begin_lower: bool,
@@ -342,6 +345,11 @@ impl Replay<'_> {
             }
             self.configurations.push((index, configuration));
         }
+        // The length spares nearly all entries the decoding.
+        let may_log_time = header.kind == EntryKind::Command && body.len() == Command::RemoveEnded.encoded_len();
+        if may_log_time && matches!(Command::decode(body), Ok(Command::RemoveEnded)) {
+            self.time_entry = Some(header);
+        }
         if header.is_growth() {
             self.growth = index;
         }
@@ -382,6 +390,7 @@ impl Replay<'_> {
             configurations,
             growth: self.growth,
             last_user_change,
+            time_entry: self.time_entry,
             restart,
             is_torn: self.is_torn,
         })

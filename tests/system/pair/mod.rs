@@ -1,5 +1,6 @@
 //! Two voters and a witness, whose bucket is in this process.
 
+mod checks;
 mod commands;
 mod failover;
 mod recovery;

@@ -19,7 +19,7 @@ fn run(pair: &Pair, line: &str) -> (Option<i32>, String) {
 }
 
 /// Waits until `status` fails with these words, and returns its text.
-fn wait_for_problem(pair: &Pair, words: &str) -> String {
+pub(super) fn wait_for_problem(pair: &Pair, words: &str) -> String {
     let mut last = (None, String::new());
     wait_until(LONG, words, || {
         last = run(pair, "status");
@@ -29,7 +29,7 @@ fn wait_for_problem(pair: &Pair, words: &str) -> String {
     last.1
 }
 
-fn wait_until_well(pair: &Pair) {
+pub(super) fn wait_until_well(pair: &Pair) {
     wait_until(LONG, "all is well", || {
         let (code, said) = run(pair, "status");
         code == Some(0) && said.starts_with("all is well") && said.contains(HEALTHY)
@@ -48,7 +48,7 @@ fn overview(pair: &Pair, node: usize) -> Value {
 }
 
 /// Kills both nodes, so that neither claims in the moment between the two kills.
-fn lose_power(pair: &mut Pair) {
+pub(super) fn lose_power(pair: &mut Pair) {
     pair.store.set_mode(Mode::Denies);
     pair.kill_all();
     pair.store.set_mode(Mode::Works);

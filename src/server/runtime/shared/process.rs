@@ -42,7 +42,7 @@ use crate::{limits, logging};
 
 /// The log as this process has found it.
 pub(in crate::runtime) struct FoundLog {
-    pub(in crate::runtime) applied: Index,
+    pub(in crate::runtime) committed: Index,
     pub(in crate::runtime) last: EntryId,
     pub(in crate::runtime) written_ms: Option<u64>,
 }
@@ -217,7 +217,7 @@ impl Process {
     /// The counter for [`health::WaitingLog`].
     fn waiting_log_counter(&self, status: &NodeStatus) -> Option<(String, u64)> {
         let found = &self.found_log;
-        let is_waiting = status.leader.is_none() && status.applied_index <= found.applied && found.last.index.0 > 0;
+        let is_waiting = status.leader.is_none() && status.applied_index <= found.committed && found.last.index.0 > 0;
         // A leader may have sent entries, and failed before it committed one.
         let is_as_found = (self.published.last_term(), status.durable_index) == (found.last.term, found.last.index);
         let written_ms = if is_as_found { found.written_ms } else { None };
