@@ -4,7 +4,7 @@ use std::fs;
 
 use testkit::wait_for;
 
-use crate::harness::{Cluster, LONG};
+use crate::harness::{text, Cluster, LONG};
 use crate::live_copies::{findings, read, Files};
 use crate::recover_copies::revert_volume;
 use crate::snapshots::{cluster, is_cut_off, BY_HAND};
@@ -46,11 +46,12 @@ fn compact(cluster: &Cluster) {
 
 /// Waits until the intact node itself reports the fork, and checks that it has kept its own history.
 fn assert_refuses(cluster: &Cluster) {
-    let is_own = |text: &String| text.contains(FORK) && text.split(' ').next().is_some_and(|ids| ids.contains('2'));
+    let is_own = |said: &String| said.contains(FORK) && said.split(' ').next().is_some_and(|ids| ids.contains('2'));
     wait_for(LONG, FORK, || findings(cluster, "refused").1.iter().any(is_own).then_some(()));
     assert_eq!(findings(cluster, "refused").0, Some(9));
     assert!(cluster.log(INTACT).contains(FORK));
-    let keys = String::from_utf8(cluster.local_export(INTACT)).expect("JSON");
+    // The command fails at its end if the node has heard the other history's commit index.
+    let keys = text(&cluster.cli_at(&cluster.ports.client(INTACT), &["export", "--local"]).stdout);
     assert!(keys.contains("\"late\"") && !keys.contains("\"forked\""), "{keys}");
     cluster.retry(LONG, &["update", "majority", "serves"]);
 }

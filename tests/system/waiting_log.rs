@@ -19,9 +19,10 @@ fn in_one_line(output: &[u8]) -> String {
     Vec::from_iter(text(output).split_whitespace()).join(" ")
 }
 
-/// Restarts node 0 while no other runs, and returns its status.
+/// Restarts node 0 while no other runs, and returns its status. The node finds no commit index, whenever it was killed.
 fn restart_alone(cluster: &mut Cluster) -> Value {
     cluster.kill_all();
+    std::fs::write(cluster.data(0).join("log-end.mark"), "").expect("it can be written");
     cluster.start_node(0);
     wait_until(LONG, "node 0 answers", || cluster.status_of(0).is_some_and(|node| node["term"].is_u64()));
     cluster.status_of(0).expect("it answers")
@@ -41,6 +42,18 @@ fn a_node_without_a_leader_does_not_look_empty() {
         let said = in_one_line(&cluster.cli(command).stdout);
         assert!(said.ends_with(&line) && said.contains(" ? ? ? "), "{said}");
     }
+}
+
+#[test]
+fn a_node_that_has_stopped_cleanly_shows_its_keys_without_a_leader_c284() {
+    let mut cluster = Cluster::start("waiting-stopped", 3);
+    cluster.succeed("put key value");
+    cluster.wait_caught_up();
+    [1, 2].into_iter().for_each(|node| cluster.kill(node));
+    cluster.stop(0, LONG);
+    cluster.start_node(0);
+    let shows_all = |node: Value| node["keys"] == 1 && node["waiting_log"]["unapplied"] == 0;
+    wait_until(LONG, "node 0 has applied its log", || cluster.status_of(0).is_some_and(shows_all));
 }
 
 #[test]

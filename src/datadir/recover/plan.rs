@@ -227,7 +227,10 @@ impl Plan {
                         writeln!(f, "      it comes from a copy of a node that had not stopped cleanly")?;
                     }
                     if *is_retired {
-                        writeln!(f, "      it cannot vote: it was removed, or has set these files aside")?;
+                        writeln!(
+                            f,
+                            "      it cannot vote: it was removed, was refused as a copy, or has set these files aside"
+                        )?;
                     } else if let Some(other) = refused_by {
                         writeln!(
                             f,

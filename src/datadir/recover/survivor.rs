@@ -28,7 +28,7 @@ pub(crate) struct Survivor {
     /// The newest readable snapshot, which may be the safety copy.
     pub(super) snapshot: Option<Backup>,
     pub(crate) log: OfflineLog,
-    /// The node will never vote with these files again, even if they are intact: it was removed, or has given them up.
+    /// The node will never vote with these files again, even if they are intact: it was removed, is stale, or has given them up.
     pub(super) is_retired: bool,
     /// `None` unless the files were copied from a running node, and have not been started or are still short (C-280).
     pub(super) copy: Option<CopyMark>,
@@ -75,8 +75,8 @@ impl Survivor {
         let frozen = OfflineDirectory::open(disk, dir)?.ok_or_else(|| RecoverError::NoNode(dir.to_owned()))?;
         let directory = DataDirectory::new(disk, dir);
         let state = directory.state().map_err(RecoverError::Disk)?;
-        // A removed node must not vote again, but its log is as good as that of a node that was stopped at the time.
-        if state != State::Removed {
+        // A removed or stale node must not vote again, but its log may have writes that no other has.
+        if !matches!(state, State::Removed | State::Stale) {
             directory.check_usable().map_err(|error| RecoverError::Unfit(error.to_string()))?;
         }
         let empty = || RecoverError::Empty(dir.to_owned());
@@ -109,7 +109,7 @@ impl Survivor {
         if log.last.id.index.0 == 0 {
             return Err(empty());
         }
-        let is_retired = matches!(state, State::Removed | State::Damaged);
+        let is_retired = matches!(state, State::Removed | State::Stale | State::Damaged);
         let copy = frozen.copy_mark(snapshot.as_ref().and_then(|file| file.position_in(identity.cluster)))?;
         Ok(Survivor {
             dir: dir.to_owned(),

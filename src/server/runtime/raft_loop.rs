@@ -532,10 +532,6 @@ impl RaftLoop {
         let text = match mark {
             Some(Mark::Diverged) => directory.mark_unusable(State::Diverged, &text),
             Some(Mark::Replaced) => renew(&text),
-            Some(Mark::Forked) => {
-                crate::runtime::shared::past_losses::record_fork(&self.process);
-                renew(&text)
-            }
             Some(Mark::ShortLog) if self.is_torn => {
                 renew("the end of the log is damaged: it lacks entries that this node has acknowledged")
             }

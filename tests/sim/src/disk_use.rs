@@ -162,7 +162,9 @@ impl World {
         let applied = replica.store().applied();
         let snapshot = replica.published().state().snapshot;
         let is_waiting = applied < raft.last().index && node.running().disk_use.checks_at_rest > 0;
-        let is_stuck = is_waiting || applied == snapshot || replica.store().has_shed_history();
+        // Until a leader ends its replay, a node keeps the space for the state that it had before its start.
+        let awaits_leader = raft.leader().is_none() && replica.published().replayed_at().is_none();
+        let is_stuck = is_waiting || awaits_leader || applied == snapshot || replica.store().has_shed_history();
         let is_running = |follower: u32| self.profile.deploys || self.nodes[follower as usize].process.is_some();
         let holds_log = raft.followers().any(|(follower, matched)| matched < snapshot && is_running(follower.0));
         let failure = node.running().disk_use.failure;

@@ -102,7 +102,7 @@ impl World {
                 self.nodes[id as usize].former = former;
             }
             // A pair cannot spare a member, so its operator gives the node an empty disk.
-            Some(Mark::Stale | Mark::ShortLog | Mark::Forked)
+            Some(Mark::Stale | Mark::ShortLog)
                 if self.profile.pair && self.nodes[id as usize].damage.out == Some(Out::Forgetful) =>
             {
                 base::mark!("pair: a copy is refused");

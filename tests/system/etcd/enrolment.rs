@@ -204,7 +204,7 @@ fn after_a_rollback_of_one_of_two_status_names_the_member_to_force_c136() {
 }
 
 #[test]
-fn a_founder_that_gives_up_the_writes_since_its_rollback_says_so_in_its_status_c281() {
+fn a_founder_keeps_the_writes_since_its_rollback_for_the_operator_c136() {
     let mut deployed = Deployed::prepare("enrolment-fork", 2);
     let urls = [0, 1].map(|node| format!("http://{}", deployed.cluster.ports.peer(node)));
     let founder = format!("{} --initial-cluster=m0={}", deployed.flags(0, ["http"; 2]), urls[0]);
@@ -226,10 +226,11 @@ fn a_founder_that_gives_up_the_writes_since_its_rollback_says_so_in_its_status_c
     deployed.wait_until_ready(0);
     Gateway::connect(&deployed.cluster, 0).put("forked", "v");
     deployed.start(1, &joiner);
-    wait_until(LONG, "status reports the loss", || {
-        let status = deployed.cluster.cli_at(&deployed.cluster.ports.etcd(0), &["status", "-o", "json"]);
-        String::from_utf8_lossy(&status.stdout).contains("this node ran alone on a data directory that was rolled back")
-    });
+    assert_eq!(deployed.cluster.wait_exit(0, LONG), Some(78));
+    deployed.wait_for_line(0, "`raftkv recover save` can write them to a file");
+    let [data, file] = [data, deployed.path("forked.snap")].map(|path| path.display().to_string());
+    let saved = deployed.cluster.ok(&["recover", "save", &data, &file]);
+    assert!(saved.contains("saved 1 key"), "{saved}");
 }
 
 /// Starts node 0 as a founder, and node 1 as a joiner that waits to be added.

@@ -79,16 +79,11 @@ pub fn check_starts(effects: &mut Effects, raft: &Raft, formation: &mut Formatio
              directory, or its whole machine, was rolled back. This node exits",
             raft.term()
         );
-        effects.stop = Some(stale_stop(text, Mark::Replaced, formation, settings));
+        // Under etcd's flags, the node fetches the data anew (C-136).
+        let may_renew = settings.enrolment.is_some() && !formation.has_moved();
+        let mark = if may_renew { Mark::Replaced } else { Mark::Stale };
+        effects.stop = Some(Stop { exit_code: exit::REFUSED, text, mark: Some(mark) });
     }
-}
-
-/// The exit of a node that has found out itself that it is stale. Under etcd's flags, it fetches the data anew
-/// (C-136), with the mark `renewal`.
-fn stale_stop(text: String, renewal: Mark, formation: &Formation, settings: &Settings) -> Stop {
-    let may_renew = settings.enrolment.is_some() && !formation.has_moved();
-    let mark = if may_renew { renewal } else { Mark::Stale };
-    Stop { exit_code: exit::REFUSED, text, mark: Some(mark) }
 }
 
 /// What follows from a message that is kept from Raft.
@@ -115,7 +110,7 @@ pub fn intercept_other_history(
     let own = (formation.id(), settings.incarnation);
     let is_alone = |members: &Membership| matches!(&members.voters[..], [only] if (only.id, only.incarnation) == own);
     let leads = matches!(envelope.message, Message::AppendEntries(_) | Message::InstallSnapshot(_));
-    let stop = |proof: String| Some(stop_as_rolled_back(&proof, formation, settings));
+    let stop = |proof: String| Some(stop_as_rolled_back(&proof));
     // A sole voter votes for nobody else, so no other node can lead.
     let rivals_sole_voter = leads && is_alone(raft.configuration()) && term >= raft.term();
     match &envelope.message {
@@ -158,12 +153,14 @@ pub fn intercept_other_history(
     Some(Intercepted::Nothing)
 }
 
-fn stop_as_rolled_back(proof: &str, formation: &Formation, settings: &Settings) -> Intercepted {
+/// Only this directory has the writes of its time alone, so the node does not replace it, even under etcd's flags.
+fn stop_as_rolled_back(proof: &str) -> Intercepted {
     let text = format!(
         "{proof}, although this node knows of no other voter: its data directory was rolled back. The writes that it \
-         has acknowledged since then are not in the cluster"
+         has acknowledged since then are not in the cluster. `raftkv recover save` can write them to a file. To give \
+         them up, move the data directory away, and start the node again"
     );
-    Intercepted::Stop(stale_stop(text, Mark::Forked, formation, settings))
+    Intercepted::Stop(Stop { exit_code: exit::REFUSED, text, mark: Some(Mark::Stale) })
 }
 
 /// Names the node that has writes which a leader lacks, and the operator's two choices (C-284).

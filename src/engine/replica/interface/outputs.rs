@@ -141,8 +141,6 @@ pub enum Mark {
     Removed,
     /// The cluster has replaced this data directory, and the node continues with a new disk id (C-33).
     Replaced,
-    /// Like `Replaced`, for a node that has run alone after a rollback. The writes of that time are lost (C-281).
-    Forked,
     /// The data directory is a copy, or was rolled back (C-38).
     Stale,
     /// The log lacks acknowledged entries. The directory counts as damaged if a torn tail was truncated at this startup

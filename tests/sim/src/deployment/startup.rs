@@ -106,7 +106,12 @@ impl World {
                 base::mark!("deployment: a node was told its id");
                 enrolment::write(&files, dir(), record.expect("the record has changed")).map_err(Into::into)
             }
-            Some(Mark::Replaced | Mark::Forked) => {
+            // The deployer gives up the writes that the copy has acknowledged, as the message says.
+            Some(Mark::Stale) if self.runs_on_live_copy(host) => {
+                base::mark!("deployment: a copy of a sole voter was given up");
+                return self.replace_directory(host);
+            }
+            Some(Mark::Replaced) => {
                 self.check_outdated(host, stop);
                 let own = node.running().replica.hello();
                 let former = FormerIdentity { cluster: own.cluster, incarnation: own.incarnation };
