@@ -32,15 +32,15 @@ fn revert(cluster: &mut Cluster, volumes: &[Files; 2]) {
     cluster.retry(LONG, &["update", "forked", "acknowledged"]);
 }
 
-/// Compacts the logs of nodes 0 and 1 far beyond the end of the intact one.
-fn compact(cluster: &Cluster) {
+/// Compacts the logs of these nodes far beyond the end of the third one.
+fn compact(cluster: &Cluster, nodes: [usize; 2]) {
     let mut client = cluster.client(LONG);
     wait_for(LONG, "the logs are compacted", || {
         for _ in 0..45 {
             client.update(b"filler", &[b'v'; 2_000]).expect("the majority serves");
         }
-        (0..2).for_each(|node| cluster.retry(LONG, &["snapshot", "take", "--node", &node.to_string()]));
-        (0..2).all(|node| is_cut_off(cluster, node)).then_some(())
+        nodes.iter().for_each(|node| cluster.retry(LONG, &["snapshot", "take", "--node", &node.to_string()]));
+        nodes.iter().all(|node| is_cut_off(cluster, *node)).then_some(())
     });
 }
 
@@ -56,6 +56,15 @@ fn assert_refuses(cluster: &Cluster) {
     cluster.retry(LONG, &["update", "majority", "serves"]);
 }
 
+/// Does what the finding says.
+fn give_up(cluster: &mut Cluster) {
+    cluster.stop(INTACT, LONG);
+    fs::rename(cluster.data(INTACT), cluster.dir.join("given-up")).expect("it is there");
+    cluster.start_node(INTACT);
+    cluster.retry(LONG, &["member", "replace", "2"]);
+    cluster.assert_same_state();
+}
+
 #[test]
 fn a_restarted_member_keeps_its_writes_until_the_operator_gives_them_up_c284() {
     let (mut cluster, volumes) = with_late_write("fork-given-up");
@@ -63,12 +72,7 @@ fn a_restarted_member_keeps_its_writes_until_the_operator_gives_them_up_c284() {
     revert(&mut cluster, &volumes);
     cluster.start_node(INTACT);
     assert_refuses(&cluster);
-
-    cluster.stop(INTACT, LONG);
-    fs::rename(cluster.data(INTACT), cluster.dir.join("given-up")).expect("it is there");
-    cluster.start_node(INTACT);
-    cluster.retry(LONG, &["member", "replace", "2"]);
-    cluster.assert_same_state();
+    give_up(&mut cluster);
     wait_for(LONG, "all is well", || (findings(&cluster, "refused") == (Some(0), Vec::new())).then_some(()));
 }
 
@@ -82,7 +86,7 @@ fn a_refusal_outlasts_a_crash_and_bars_the_snapshot_of_a_later_leader_c284() {
     let mark = cluster.data(INTACT).join("log-end.mark");
     wait_for(LONG, "the refusal is stored", || (fs::read(&mark).ok()?.get(128) == Some(&1)).then_some(()));
     cluster.kill(INTACT);
-    compact(&cluster);
+    compact(&cluster, [0, 1]);
     // The new processes do not know where the compacted terms began.
     (0..2).for_each(|node| cluster.restart(node));
     cluster.start_node(INTACT);
@@ -99,29 +103,36 @@ fn a_member_that_first_meets_a_later_leader_after_a_compaction_keeps_its_writes_
     let (mut cluster, volumes) = with_late_write("fork-compacted");
     cluster.stop(INTACT, LONG);
     revert(&mut cluster, &volumes);
-    compact(&cluster);
+    compact(&cluster, [0, 1]);
     let successor = 1 - cluster.wait_for_leader();
     cluster.retry(LONG, &["member", "lead", &successor.to_string()]);
-    compact(&cluster);
+    compact(&cluster, [0, 1]);
     cluster.start_node(INTACT);
     assert_refuses(&cluster);
 }
 
+/// The intact node has the best log by its term, so it may win an election before the others elect one of their own.
 #[test]
-fn a_refusal_ends_when_the_original_volumes_return_c284() {
-    let (mut cluster, volumes) = with_late_write("fork-undone");
-    let originals = [0, 1].map(|node| read(&cluster, node, |_| true));
+fn the_majority_goes_on_serving_beside_a_member_with_a_later_term_c284() {
+    let (mut cluster, volumes) = with_late_write("fork-later-term");
+    for _ in 0..4 {
+        let successor = (cluster.wait_for_leader() + 1) % 3;
+        cluster.retry(LONG, &["member", "lead", &successor.to_string()]);
+    }
+    cluster.wait_caught_up();
     cluster.stop(INTACT, LONG);
     revert(&mut cluster, &volumes);
-    cluster.start_node(INTACT);
+    (0..2).for_each(|node| cluster.stop(node, LONG));
+    [INTACT, 0].into_iter().for_each(|node| cluster.start_node(node));
+    cluster.wait_for_log(0, LONG, "node 0 has writes that a leader lacks");
+    cluster.start_node(1);
     assert_refuses(&cluster);
+    cluster.retry(LONG, &["get", "forked"]);
 
-    revert(&mut cluster, &originals);
-    cluster.assert_same_state();
-    assert_eq!(cluster.succeed("get late").trim(), "acknowledged");
-    // The node takes snapshots again.
-    cluster.stop(INTACT, LONG);
-    compact(&cluster);
-    cluster.start_node(INTACT);
+    // The refusal of node 0 has ended, so it takes snapshots again.
+    give_up(&mut cluster);
+    cluster.stop(0, LONG);
+    compact(&cluster, [1, 2]);
+    cluster.start_node(0);
     cluster.assert_same_state();
 }
