@@ -81,7 +81,7 @@ fn every_command_accepts_the_output_of_the_others() {
 }
 
 #[test]
-fn a_key_from_a_pipe_or_a_file_loses_its_line_end_and_older_keys_stay_reachable() {
+fn a_key_from_a_pipe_or_a_file_loses_its_line_end_and_names_no_other_key() {
     let cluster = Cluster::start("input-line-end", 1);
     let named = format!("@{}", file(&cluster, "key", b"mykey\r\n"));
     succeeded(&piped(&cluster, &["put", "-", "one"], b"mykey\n"));
@@ -91,14 +91,12 @@ fn a_key_from_a_pipe_or_a_file_loses_its_line_end_and_older_keys_stay_reachable(
     // A value keeps its bytes.
     succeeded(&piped(&cluster, &["update", "mykey", "-"], b"two\n"));
     assert_eq!(cluster.ok(&["get", "mykey"]), "two\n");
-    // A key that ends with a newline, as older versions created.
     cluster.ok(&["put", "hex:6d796b65790a", "old"]);
-    assert_eq!(succeeded(&piped(&cluster, &["get", "-"], b"mykey\n")), "two\n", "the shorter one comes first");
     assert!(succeeded(&piped(&cluster, &["remove", "-"], b"mykey\n")).starts_with("removed mykey "));
-    assert_eq!(succeeded(&piped(&cluster, &["get", "-"], b"mykey\n")), "old");
-    assert!(succeeded(&piped(&cluster, &["remove", "-"], b"mykey\n")).starts_with(r"removed $'mykey\n' "));
-    let gone = piped(&cluster, &["remove", "-"], b"mykey\n");
-    assert_refused(&gone, 3, "there is no key `mykey`");
+    for verb in ["get", "remove"] {
+        assert_refused(&piped(&cluster, &[verb, "-"], b"mykey\n"), 3, "there is no key `mykey`");
+    }
+    assert_eq!(cluster.ok(&["get", "hex:6d796b65790a"]), "old");
 }
 
 #[test]

@@ -138,7 +138,7 @@ fn scan(reader: &mut dyn BackupReader, globals: &Globals, arguments: &ScanArgs) 
 
 fn export(reader: &mut dyn BackupReader, globals: &Globals, arguments: &ExportArgs) -> Result<ExitCode, Report> {
     let prefix = arguments.prefix.as_deref().map(text::parse_key).transpose()?;
-    let (from, to) = scan::range(&prefix.unwrap_or_default().bytes, None, None);
+    let (from, to) = scan::range(&prefix.unwrap_or_default(), None, None);
     let at = revision(reader, globals, arguments.at.as_ref())?;
     let mut out = BufWriter::with_capacity(1 << 20, export::whole(output::data::open())?);
     let mut written = Ok(());

@@ -22,7 +22,6 @@ use crate::text::{self, json};
 /// are opened beforehand and no session is used, so the timings include no redirect, connection setup or session setup.
 pub(crate) fn run(client: &mut Client, globals: &Globals, verb: &ExplainVerb) -> Result<ExitCode, Report> {
     let (key, value) = text::parse_both(verb.key(), verb.value().unwrap_or_default())?;
-    let key = key.bytes;
     let (request, did) = match verb {
         ExplainVerb::Put { .. } => (Request::Write(Command::Put { key: &key, value: &value }), "created"),
         ExplainVerb::Update { .. } => (Request::Write(Command::Update { key: &key, value: &value }), "updated"),

@@ -46,7 +46,7 @@ pub struct DiffArgs {
 
 pub(super) fn run(source: &mut Source<'_>, globals: &Globals, arguments: &DiffArgs) -> Result<ExitCode, Report> {
     let prefix = arguments.prefix.as_deref().map(text::parse_key).transpose()?;
-    let (from, to) = scan::range(&prefix.unwrap_or_default().bytes, None, None);
+    let (from, to) = scan::range(&prefix.unwrap_or_default(), None, None);
     let after = source.resolve(globals, &arguments.from)?;
     let up_to = match &arguments.to {
         Some(to) => source.resolve(globals, to)?,

@@ -43,7 +43,7 @@ pub struct LogArgs {
 
 pub(super) fn run(source: &mut Source<'_>, globals: &Globals, arguments: &LogArgs) -> Result<ExitCode, Report> {
     let prefix = arguments.prefix.as_deref().map(text::parse_key).transpose()?;
-    let (from, to) = scan::range(&prefix.unwrap_or_default().bytes, None, None);
+    let (from, to) = scan::range(&prefix.unwrap_or_default(), None, None);
     let after = arguments.since.as_ref().map_or(Ok(Index(0)), |since| before(source, globals, since))?;
     if let (Some(since), Source::Cluster(client)) = (&arguments.since, &mut *source) {
         point::note_skew(client, globals, since);

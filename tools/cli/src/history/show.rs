@@ -24,7 +24,7 @@ pub(super) fn run(
     secrets: Secrets,
 ) -> Result<ExitCode, Report> {
     let limit = limit.unwrap_or(usize::MAX);
-    let key = text::parse_key(key)?.bytes;
+    let key = text::parse_key(key)?;
     let mut versions = source.versions(&key);
     let mut listing = Listing::new(["", "change"]);
     let mut oldest = None;

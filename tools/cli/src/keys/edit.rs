@@ -37,7 +37,7 @@ struct Draft {
 }
 
 pub(crate) fn run(client: &mut Client, globals: &Globals, key: &str) -> Result<ExitCode, Report> {
-    let key = text::parse_key(key)?.bytes;
+    let key = text::parse_key(key)?;
     let entry = client.get(&key).map_err(|error| Report::of(&error, &text::name(&key)))?;
     let (old, revision) = entry.map_or((Vec::new(), Index(0)), |entry| (entry.value, entry.revision));
     // The terminal sends Ctrl-C to this process too, but it is meant for the editor.

@@ -40,7 +40,7 @@ struct Level {
 
 pub(crate) fn run(client: &mut Client, globals: &Globals, typed: Option<&str>) -> Result<ExitCode, Report> {
     let prefix = typed.map(text::parse_key).transpose()?.unwrap_or_default();
-    let mut level = Level::new(&prefix.bytes);
+    let mut level = Level::new(&prefix);
     let mut out = BufWriter::new(std::io::stdout().lock());
     while let Some(options) = level.next.clone() {
         let items = client.scan(options).and_then(Iterator::collect::<Result<Vec<ScanItem>, _>>);

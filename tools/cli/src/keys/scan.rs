@@ -40,8 +40,7 @@ pub(crate) fn options(arguments: &ScanArgs) -> Result<ScanOptions, Report> {
         return Err(Report::usage("only one of PREFIX, --from and --to can be standard input"));
     }
     let prefix = part(&arguments.prefix)?.unwrap_or_default();
-    let bound = |typed| Ok::<_, Report>(part(typed)?.map(|key| key.bytes));
-    let (from, to) = range(&prefix.bytes, bound(&arguments.from)?, bound(&arguments.to)?);
+    let (from, to) = range(&prefix, part(&arguments.from)?, part(&arguments.to)?);
     let limit = arguments.limit.unwrap_or(0);
     Ok(ScanOptions { from, to, limit, keys_only: arguments.keys_only, ..ScanOptions::default() })
 }

@@ -70,7 +70,7 @@ pub(crate) fn remove_unchanged(client: &mut Client, key: &[u8], revision: Index)
 
 /// Shows or changes a key's time to live.
 pub(crate) fn ttl(client: &mut Client, globals: &Globals, key: &str, ttl: Option<TtlArg>) -> Result<ExitCode, Report> {
-    let key = text::parse_key(key)?.bytes;
+    let key = text::parse_key(key)?;
     let failed = |error: Error| Report::of(&error, &text::name(&key));
     if let Some(ttl) = ttl {
         let lasts = ExpiryArgs { ttl: Some(ttl), owner: None }.resolve(client, globals)?;

@@ -17,7 +17,7 @@ use crate::keys::{scan, ttl};
 use crate::output;
 use crate::output::report::Report;
 use crate::security::denied;
-use crate::text::{self, json, Key};
+use crate::text::{self, json};
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Verb {
@@ -34,7 +34,7 @@ pub(crate) fn write(
     value: Option<&str>,
     lasts: Ttl,
 ) -> Result<ExitCode, Report> {
-    let (Key { bytes: key, as_given }, value) = text::parse_both(key, value.unwrap_or_default())?;
+    let (key, value) = text::parse_both(key, value.unwrap_or_default())?;
     let written = match verb {
         Verb::Put if lasts != Ttl::AsBefore => ttl::change(client, Operation::Put { key: &key, value: &value }, lasts),
         Verb::Update if lasts != Ttl::AsBefore => {
@@ -43,15 +43,6 @@ pub(crate) fn write(
         Verb::Put => client.put(&key, &value),
         Verb::Update => client.update(&key, &value),
         Verb::Remove => client.remove(&key),
-    };
-    let (key, written) = match (verb, written, as_given) {
-        (Verb::Remove, Err(error), Some(as_given)) if error.status == Status::NotFound => {
-            match client.remove(&as_given) {
-                Err(again) if again.status == Status::NotFound => (key, Err(error)),
-                removed => (as_given, removed),
-            }
-        }
-        (_, written, _) => (key, written),
     };
     let written = written.map_err(|error| denied::explain_write(client, error, &key));
     let written: Written = written.map_err(|error: Error| match Report::of(&error, &text::name(&key)) {
@@ -75,7 +66,7 @@ pub(crate) fn remove_unchanged(
     key: &str,
     revision: &Point,
 ) -> Result<ExitCode, Report> {
-    let key = text::parse_key(key)?.bytes;
+    let key = text::parse_key(key)?;
     let expected = point::expected(client, globals, &key, revision)?;
     let removed = ttl::remove_unchanged(client, &key, expected);
     let needs = [Rights::WRITE, Rights::READ].map(|right| (right, KeyRange::one(&key)));
@@ -91,7 +82,7 @@ pub(crate) fn remove_prefix(
     typed: &str,
     dry_run: bool,
 ) -> Result<ExitCode, Report> {
-    let prefix = text::parse_key(typed)?.bytes;
+    let prefix = text::parse_key(typed)?;
     if prefix.is_empty() {
         let hint = "to remove all keys on purpose, use a \"remove_range\" step in `raftkv transaction`";
         return Err(Report::usage("the prefix is empty, which would remove all keys").with_hint(hint));
@@ -129,7 +120,7 @@ pub(crate) fn cas(
     revision: &Point,
     value: &str,
 ) -> Result<ExitCode, Report> {
-    let (Key { bytes: key, .. }, value) = text::parse_both(key, value)?;
+    let (key, value) = text::parse_both(key, value)?;
     let expected = point::expected(client, globals, &key, revision)?;
     let command = Command::CompareAndSet { key: &key, expected, value: &value };
     let written =
@@ -139,7 +130,7 @@ pub(crate) fn cas(
 }
 
 pub(crate) fn increment(client: &mut Client, globals: &Globals, key: &str, by: i64) -> Result<ExitCode, Report> {
-    let key = text::parse_key(key)?.bytes;
+    let key = text::parse_key(key)?;
     let command = Command::Increment { key: &key, by };
     let added = client.increment(&key, by).map_err(|error| denied::explain(client, error, &command));
     let (sum, written) = added.map_err(|error| Report::of(&error, &text::name(&key)))?;
@@ -163,19 +154,12 @@ pub(crate) fn get(
     key: &str,
     at: Option<&Point>,
 ) -> Result<ExitCode, Report> {
-    let Key { bytes: mut key, as_given } = text::parse_key(key)?;
+    let key = text::parse_key(key)?;
     let at = at.map(|point| source.resolve(globals, point)).transpose()?;
-    let mut read = |key: &[u8]| match globals.output {
-        Output::Json if !key.is_empty() => source.get_with_expiry(key, at),
-        _ => Ok(source.get(key, at)?.map(|entry| (entry, None))),
+    let entry = match globals.output {
+        Output::Json if !key.is_empty() => source.get_with_expiry(&key, at)?,
+        _ => source.get(&key, at)?.map(|entry| (entry, None)),
     };
-    let mut entry = read(&key)?;
-    if let (None, Some(as_given)) = (&entry, as_given) {
-        entry = read(&as_given)?;
-        if entry.is_some() {
-            key = as_given;
-        }
-    }
     let Some((entry, expiry)) = entry else {
         let (what, hint) = match at {
             None => (format!("there is no key `{}`", text::name(&key)), "`raftkv scan` lists keys"),

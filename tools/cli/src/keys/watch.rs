@@ -35,7 +35,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 pub(crate) fn run(globals: &Globals, arguments: &WatchArgs) -> Result<ExitCode, Report> {
     let endpoints = endpoints_of_one_cluster(globals)?;
     let prefix = arguments.prefix.as_deref().map(text::parse_key).transpose()?;
-    let prefix = prefix.unwrap_or_default().bytes;
+    let prefix = prefix.unwrap_or_default();
     let (from, to) = match arguments.exact {
         true if prefix.is_empty() => return Err(Report::usage("--exact needs a key, and no key is empty")),
         true => (prefix.clone(), [&prefix[..], &[0]].concat()),

@@ -177,7 +177,7 @@ pub(crate) const NO_ROLE_HINT: &str = "`raftkv role list` shows the roles, `raft
 impl Keys {
     fn parse(&self) -> Result<KeyRange, Report> {
         let key = |typed: &Option<String>| match typed {
-            Some(typed) => text::parse_key(typed).map(|key| key.bytes),
+            Some(typed) => text::parse_key(typed),
             None => Ok(Vec::new()),
         };
         Ok(match &self.prefix {

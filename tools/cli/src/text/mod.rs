@@ -21,23 +21,11 @@ const EXCERPT_CHARS_MAX: usize = 80;
 /// No key or value is read beyond this many MiB. The server checks the exact limits, which depend on its settings.
 pub(crate) const READ_MIB_MAX: u64 = 2;
 
-/// A key parsed from the command line.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Key {
-    pub(crate) bytes: Vec<u8>,
-    /// The exact bytes of the file or pipe, if a line ending or byte-order mark was stripped. The store may also hold a key with these
-    /// unstripped bytes.
-    pub(crate) as_given: Option<Vec<u8>>,
-}
-
 /// Parses a key. For text from a file or pipe, strips the line ending and byte-order mark that `echo` and editors add.
-pub(crate) fn parse_key(typed: &str) -> Result<Key, Report> {
+pub(crate) fn parse_key(typed: &str) -> Result<Vec<u8>, Report> {
     let given = parse(typed)?;
     let line = if typed == "-" || typed.starts_with('@') { saved_line(&given) } else { None };
-    Ok(match line {
-        Some(line) => Key { bytes: line.into_bytes(), as_given: Some(given) },
-        None => Key { bytes: given, as_given: None },
-    })
+    Ok(line.map_or(given, String::into_bytes))
 }
 
 /// Strips the line ending and byte-order mark from a single line of text. Returns `None` if there is nothing to strip or the input
@@ -101,7 +89,7 @@ pub(crate) fn parse_line(typed: &str) -> Result<Vec<u8>, String> {
 }
 
 /// Parses a key and a value. Only one of them can come from standard input.
-pub(crate) fn parse_both(key: &str, value: &str) -> Result<(Key, Vec<u8>), Report> {
+pub(crate) fn parse_both(key: &str, value: &str) -> Result<(Vec<u8>, Vec<u8>), Report> {
     if key == "-" && value == "-" {
         return Err(Report::usage("key and value cannot both be standard input; `text:-` is the text `-`"));
     }
@@ -267,8 +255,7 @@ mod tests {
     #[test]
     fn standard_input_is_read_once() {
         assert!(parse_both("-", "-").expect_err("twice").what.contains("both"));
-        let key = Key { bytes: b"k".to_vec(), as_given: None };
-        assert_eq!(parse_both("k", "text:-").ok(), Some((key, b"-".to_vec())));
+        assert_eq!(parse_both("k", "text:-").ok(), Some((b"k".to_vec(), b"-".to_vec())));
     }
 
     #[test]
@@ -293,11 +280,10 @@ mod tests {
         ] {
             std::fs::write(&path, content).expect("written");
             let key = parse_key(&typed).expect("it can be read");
-            assert_eq!(key.bytes, expected.unwrap_or(content));
-            assert_eq!(key.as_given.as_deref(), expected.map(|_| content));
+            assert_eq!(key, expected.unwrap_or(content));
             assert_eq!(parse(&typed).ok().as_deref(), Some(content));
         }
-        assert_eq!(parse_key("a\n").ok().map(|key| key.bytes), Some(b"a\n".to_vec()), "typed, it is meant");
+        assert_eq!(parse_key("a\n").ok(), Some(b"a\n".to_vec()), "typed, it is meant");
     }
 
     #[test]

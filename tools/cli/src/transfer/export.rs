@@ -24,7 +24,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(crate) fn run(client: &mut Client, globals: &Globals, arguments: &ExportArgs) -> Result<ExitCode, Report> {
     let prefix = arguments.prefix.as_deref().map(text::parse_key).transpose()?;
-    let (from, to) = range(&prefix.unwrap_or_default().bytes, None, None);
+    let (from, to) = range(&prefix.unwrap_or_default(), None, None);
     let mut options = ScanOptions { from, to, ..ScanOptions::default() };
     let mut before = None;
     if arguments.local {

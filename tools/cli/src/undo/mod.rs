@@ -154,13 +154,13 @@ impl UndoArgs {
 impl Selection {
     fn of(arguments: &UndoArgs) -> Result<Selection, Report> {
         if let Some(key) = &arguments.key {
-            let key = text::parse_key(key)?.bytes;
+            let key = text::parse_key(key)?;
             if key.is_empty() {
                 return Err(Report::usage("the key is empty"));
             }
             return Ok(Selection { to: [&key[..], &[0]].concat(), from: key, namespace: None });
         }
-        let typed = arguments.prefix.as_deref().map(text::parse_key).transpose()?.map(|key| key.bytes);
+        let typed = arguments.prefix.as_deref().map(text::parse_key).transpose()?;
         let prefix = match (typed, &arguments.namespace) {
             (Some(prefix), _) if prefix.is_empty() => {
                 let hint = "to undo changes to all keys on purpose, write --all instead";

@@ -34,7 +34,7 @@ pub(crate) fn lock(globals: &Globals, arguments: &LockArgs) -> Result<ExitCode, 
         }
         false => {}
     }
-    let name = text::parse_key(&arguments.name)?.bytes;
+    let name = text::parse_key(&arguments.name)?;
     let who = format!("process {} of {}", std::process::id(), host());
     let wanted = LockRequest { name: &name, value: who.as_bytes(), ttl: arguments.ttl, wait: arguments.wait };
     let settings = settings_of(globals, endpoints_of_one_cluster(globals)?);
@@ -63,7 +63,7 @@ pub(crate) fn lock(globals: &Globals, arguments: &LockArgs) -> Result<ExitCode, 
 }
 
 pub(crate) fn elect(globals: &Globals, arguments: &ElectArgs) -> Result<ExitCode, Report> {
-    let name = text::parse_key(&arguments.name)?.bytes;
+    let name = text::parse_key(&arguments.name)?;
     let Some(value) = &arguments.value else {
         return if arguments.follow { leader::follow(globals, &name) } else { leader::show(globals, &name) };
     };

@@ -222,5 +222,5 @@ pub(crate) fn parse_prefix(typed: &str) -> Result<Vec<u8>, Report> {
         let hint = format!("write '{meant}'; 'text:{typed}' matches keys with a literal `*`");
         return Err(Report::usage("a prefix is not a pattern and needs no `*`").with_hint(&hint));
     }
-    Ok(text::parse_key(typed)?.bytes)
+    text::parse_key(typed)
 }
