@@ -118,7 +118,7 @@ impl Raft {
             return;
         }
         // The wait for this node's own sync does not count: the timer starts anew when the vote is durable (C-16).
-        if self.may_campaign(now) && !self.is_storing_vote() {
+        if self.may_campaign(now) && !self.is_storing_vote() && !self.awaits_inspection() {
             return self.pre_campaign(now);
         }
         self.timers.early = None;
@@ -225,15 +225,23 @@ impl Raft {
         sabotage!(VoteForShorterLog, last >= self.worst_electable(), true)
     }
 
-    /// Whether this node may vote for itself. Every node may, except a short copy (C-280).
+    /// Whether this node may vote for itself. Every node may, except a short copy (C-280), and the member of a pair
+    /// that has missed a time alone (C-389).
     pub(super) fn is_electable(&self) -> bool {
-        self.up_to_date(self.log.last())
+        self.up_to_date(self.log.last()) && sabotage!(OutdatedCampaigns, self.missed_time_alone().is_none(), true)
+    }
+
+    /// Whether this node may vote for another one, whose log ends at `last`. In a pair, that log must also have any
+    /// time alone that the witness shows (C-389).
+    fn may_vote_for(&self, last: EntryId, is_transfer: bool) -> bool {
+        let has_time_alone = sabotage!(OutdatedVotes, Some(last) >= self.missed_time_alone(), true);
+        self.up_to_date(last) && has_time_alone && (is_transfer || !self.awaits_inspection())
     }
 
     /// Says whether this node would vote for `from` in `term` (thesis 9.6). The answer promises nothing, so it changes
     /// neither the term nor the vote, and needs no sync.
     pub(super) fn asked_for_pre_vote(&mut self, now: Time, from: NodeId, term: Term, last: EntryId) {
-        let granted = !self.has_leader(now) && term > self.hard_state.term && self.up_to_date(last);
+        let granted = !self.has_leader(now) && term > self.hard_state.term && self.may_vote_for(last, false);
         if !granted {
             // Reply with this node's term, so that a node with an older term learns it (T-19).
             self.send(from, Message::PreVoteReply { granted });
@@ -279,7 +287,7 @@ impl Raft {
         // Paper section 5.2: one vote per term, to whoever asks first, so that two candidates cannot both have a
         // majority. The same candidate gets it again, because the first reply may have been lost.
         let free = self.hard_state.vote.is_none() && leaderless && (is_transfer || !self.has_promised(now));
-        let granted = (again || free) && self.up_to_date(last);
+        let granted = (again || free) && self.may_vote_for(last, is_transfer);
         if granted && !again {
             self.hard_state.vote = Some(from);
             self.role = Role::Follower(Follower::of(None, now));
@@ -336,7 +344,9 @@ impl Raft {
     /// Finishes the campaign if a majority has granted or refused the vote.
     fn conclude(&mut self, now: Time) {
         match &self.role {
-            Role::PreCandidate(_) if self.has_won() && self.is_electable() => self.campaign(now, false),
+            Role::PreCandidate(_) if self.has_won() && self.is_electable() && !self.awaits_inspection() => {
+                self.campaign(now, false)
+            }
             Role::Candidate(_) if self.has_won() => self.lead(now),
             Role::PreCandidate(campaign) | Role::Candidate(campaign)
                 if self.count(campaign, false) >= self.majority() =>

@@ -1,4 +1,4 @@
-//! Two voters, either of which can go on alone (C-380 to C-388).
+//! Two voters, either of which can go on alone (C-380 to C-389).
 //!
 //! With two voters, every committed entry is on both disks. Either could therefore continue without the other, if it
 //! knew that the other never will. A *witness* decides that: it gives one *ticket* for each *epoch*. The replica
@@ -21,14 +21,16 @@
 //! member cannot claim, or after both have stored the end of the previous one.
 //!
 //! All of this assumes that a disk has what it has acknowledged, which a copy does not. A process therefore claims, or
-//! leads alone, only once it has evidence that its log is *current*.
+//! leads alone, only once it has evidence that its log is *current*. Two members that meet need no such evidence,
+//! although the one that was alone may have been replaced by a copy from their time as a pair. The holder therefore
+//! announces its *time alone* to the witness, and both members look for that before they hold an election.
 
 use base::sabotage;
 use base::time::Time;
 use protocol::configuration::Learner;
 use protocol::message::AppendEntries;
 use protocol::pair::{Composition, Ticket};
-use protocol::{EntryId, Incarnation, NodeId};
+use protocol::{EntryId, Incarnation, NodeId, Round};
 
 use super::membership::voters_changed;
 use super::ready::{AppendSequence, ChangeRefused};
@@ -47,6 +49,19 @@ pub(super) struct Pair {
     learners_behind: Vec<NodeId>,
     /// A change of the voters was refused, because the configuration is armed (C-386).
     has_refused_change: bool,
+    /// Elections in an armed epoch wait for the witness's answer (C-389).
+    awaits_inspection: bool,
+    time_alone: Option<TimeAlone>,
+}
+
+/// A time alone that the witness has shown (C-389).
+#[derive(Clone, Copy, Debug)]
+struct TimeAlone {
+    ticket: Ticket,
+    /// An entry that the ticket's holder has committed alone.
+    committed: EntryId,
+    /// The last round that this node had begun by then, if it was the leader.
+    round: Option<Round>,
 }
 
 impl Pair {
@@ -56,6 +71,8 @@ impl Pair {
         is_current: false,
         learners_behind: Vec::new(),
         has_refused_change: false,
+        awaits_inspection: true,
+        time_alone: None,
     };
 }
 
@@ -137,6 +154,65 @@ impl Raft {
     pub(super) fn awaited_learners(&self) -> impl Iterator<Item = NodeId> + '_ {
         let learners = self.configuration().learners.iter().map(|learner| learner.member.id);
         learners.filter(|learner| self.ticket_to_check().is_some() && !self.pair.learners_behind.contains(learner))
+    }
+
+    /// Leader: the ticket with which it has gone on alone, and an entry that it has committed since (C-389). A crash
+    /// can take back a demotion that is not committed, and the announcement would then stop both members.
+    pub fn time_alone_to_announce(&self) -> Option<(Ticket, EntryId)> {
+        let configuration = self.configuration();
+        let pairing = &configuration.pairing;
+        let is_alone = self.is_leader() && configuration.voters.len() == 1 && pairing.demoted.is_some();
+        let is_committed = sabotage!(AloneAnnouncedEarly, self.is_configuration_committed(), true);
+        if !is_alone || !is_committed {
+            return None;
+        }
+        let ticket = Ticket { witness: pairing.witness.as_ref()?.id, epoch: pairing.epoch };
+        Some((ticket, self.log.id_at(self.commit)?))
+    }
+
+    /// Whether this node neither campaigns nor votes, because the witness may show a time alone (C-389).
+    pub fn awaits_inspection(&self) -> bool {
+        sabotage!(ElectionBeforeRead, self.pair.awaits_inspection && self.configuration().pairing.is_armed, false)
+    }
+
+    /// Begins that wait again, as a start does.
+    pub fn await_inspection(&mut self) {
+        self.pair.awaits_inspection = true;
+    }
+
+    /// Ends that wait, because the witness has answered or takes too long.
+    pub fn end_wait_for_inspection(&mut self, now: Time) {
+        if self.awaits_inspection() && self.leader().is_none() {
+            self.start_early(now, None);
+        }
+        self.pair.awaits_inspection = false;
+    }
+
+    /// Records that the witness shows a time alone, in which the holder of `ticket` has committed an entry (C-389).
+    pub fn note_time_alone(&mut self, now: Time, ticket: Ticket, committed: EntryId) {
+        let round = match &self.role {
+            Role::Leader(leader) => Some(leader.round),
+            _ => None,
+        };
+        self.pair.time_alone = Some(TimeAlone { ticket, committed, round });
+        // The votes for an earlier campaign may still arrive.
+        if self.leader().is_none() {
+            self.follow(now, self.hard_state.term, None);
+        }
+    }
+
+    /// An entry of the time alone that this node's log lacks, because it is still armed in that epoch (C-389).
+    pub fn missed_time_alone(&self) -> Option<EntryId> {
+        let time_alone = self.pair.time_alone?;
+        (self.configuration().pairing.ticket() == Some(time_alone.ticket)).then_some(time_alone.committed)
+    }
+
+    /// Leader: such an entry, if the pair has gone on without it (C-389). The other member has then answered a round
+    /// that began after the announcement. As the real holder, it would have been in a later term.
+    pub fn lost_time_alone(&self) -> Option<EntryId> {
+        let Role::Leader(leader) = &self.role else { return None };
+        let is_confirmed = leader.confirmed_round > self.pair.time_alone?.round?;
+        self.missed_time_alone().filter(|_| sabotage!(DeposedReportsLoss, is_confirmed, true))
     }
 
     /// Whether a change of the voters was refused since the last call, and so waits for the pair to be disarmed.

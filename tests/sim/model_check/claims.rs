@@ -5,7 +5,10 @@ use engine::replica::{BucketAction, BucketAnswer, BucketObject, Claim, Holder};
 use protocol::Incarnation;
 
 const EPOCH: u64 = 1;
-const HOLDERS: [Holder; 2] = [Holder { disk: Incarnation(1), process: 7 }, Holder { disk: Incarnation(2), process: 7 }];
+const HOLDERS: [Holder; 2] = [
+    Holder { disk: Incarnation(1), process: 7, committed: None },
+    Holder { disk: Incarnation(2), process: 7, committed: None },
+];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct State {
@@ -14,6 +17,8 @@ struct State {
     has_written: [bool; 2],
     ticket: Option<Holder>,
     has_marker: bool,
+    /// An earlier process on the first disk has won the ticket, and has announced its time alone.
+    was_alone: bool,
     checks_condition: bool,
 }
 
@@ -23,6 +28,7 @@ impl State {
         match action {
             BucketAction::Read(BucketObject::Notice(_)) => unreachable!("a claim reads no notice"),
             BucketAction::Read(BucketObject::Marker) => found(self.has_marker.then_some(Holder::NOBODY)),
+            BucketAction::Read(BucketObject::Alone(_)) => found(self.ticket.filter(|_| self.was_alone)),
             BucketAction::Read(BucketObject::Ticket(_)) => found(self.ticket),
             BucketAction::Create(..) if self.ticket.is_some() && self.checks_condition => BucketAnswer::Exists,
             BucketAction::Create(_, holder) => {
@@ -55,9 +61,11 @@ impl State {
 }
 
 /// The largest number of winners in any reachable state.
-fn winners_max(checks_condition: bool, accepts_earlier: bool) -> usize {
+fn winners_max(checks_condition: bool, accepts_earlier: bool, was_alone: bool) -> usize {
     let claims = HOLDERS.map(|holder| Claim::new(EPOCH, holder, accepts_earlier));
-    let mut states = vec![State { claims, has_written: [false; 2], ticket: None, has_marker: true, checks_condition }];
+    let ticket = was_alone.then_some(Holder { process: 6, ..HOLDERS[0] });
+    let mut states =
+        vec![State { claims, has_written: [false; 2], ticket, has_marker: true, was_alone, checks_condition }];
     let mut expanded = 0;
     while let Some(state) = states.get(expanded).copied() {
         expanded += 1;
@@ -73,8 +81,13 @@ fn winners_max(checks_condition: bool, accepts_earlier: bool) -> usize {
 #[test]
 fn one_claim_wins_and_none_if_the_store_ignores_the_condition_c380() {
     for accepts_earlier in [false, true] {
-        assert_eq!([true, false].map(|checks_condition| winners_max(checks_condition, accepts_earlier)), [1, 0]);
+        assert_eq!([true, false].map(|checks_condition| winners_max(checks_condition, accepts_earlier, false)), [1, 0]);
     }
+}
+
+#[test]
+fn no_claim_wins_a_ticket_that_was_used_for_a_time_alone_c389() {
+    assert_eq!(winners_max(true, true, true), 0);
 }
 
 #[test]
@@ -86,8 +99,12 @@ fn sabotage_claims_that_skip_a_step_are_found() {
         [(Bug::ClaimWithoutRefusal, false), (Bug::MarkerUnread, true), (Bug::MarkerReadFirst, true)]
     {
         arm(Some(bug));
-        let winners = winners_max(checks_condition, false);
+        let winners = winners_max(checks_condition, false, false);
         arm(None);
         assert_eq!(winners, 2, "{bug:?}");
     }
+    arm(Some(Bug::ClaimIgnoresAlone));
+    let winners = winners_max(true, true, true);
+    arm(None);
+    assert_eq!(winners, 1);
 }

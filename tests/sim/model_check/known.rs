@@ -291,6 +291,8 @@ fn code(node_input: NodeInput) -> u32 {
         Step::Vouch => 7,
         Step::Change(Change::Arm) => 8,
         Step::Change(Change::Disarm) => 9,
+        Step::EndWait => 10,
+        Step::FindAlone { term, index } => 0x4000 + 0x100 * u32::from(term) + u32::from(index),
         Step::Hold(epoch) => 0x140 + u32::from(epoch),
         Step::OtherEnds { term, index } => 0x1000 + 0x100 * u32::from(term) + u32::from(index),
         Step::Reconnect(peer) => 0x100 + u32::from(peer),

@@ -44,6 +44,13 @@ pub enum Step {
     Hold(u8),
     /// An operator declares that the data directory is no copy, or a sole voter finds no trace of the next epoch.
     Vouch,
+    /// The node stops waiting for the witness, which shows no time alone or does not answer.
+    EndWait,
+    /// The witness shows a time alone in the node's armed epoch, in which this entry was committed.
+    FindAlone {
+        term: u8,
+        index: u8,
+    },
     /// The other member of a pair reports the last entry of its log.
     OtherEnds {
         term: u8,
@@ -169,6 +176,16 @@ impl Node {
             Step::Vouch => {
                 self.raft.assume_current(self.clock);
                 self.settle(sent)
+            }
+            Step::EndWait => {
+                self.raft.end_wait_for_inspection(self.clock);
+                self.settle(sent)
+            }
+            Step::FindAlone { term, index } => {
+                let ticket = self.raft.configuration().pairing.ticket().expect("the event is possible");
+                let committed = EntryId { term: Term(term.into()), index: Index(index.into()) };
+                self.raft.note_time_alone(self.clock, ticket, committed);
+                self.take(Step::EndWait, sent)
             }
             Step::OtherEnds { term, index } => {
                 let other = self.setting.topology.member(1 - self.id);

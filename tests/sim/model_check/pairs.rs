@@ -1,4 +1,4 @@
-//! Model checking of two voters with a witness (C-381 to C-388).
+//! Model checking of two voters with a witness (C-381 to C-389).
 //!
 //! Either member may claim at any time, and its result may arrive at any later time or never. An operator may vouch for
 //! any data directory that is no copy. The claim itself, and an emptied bucket, are in [`claims`](super::claims).
@@ -16,6 +16,7 @@ fn unarmed_in(model: &mut Model, topology: Topology) -> World {
     let mut world = model.formed(topology);
     starts::elect(model, &mut world, 0, BOTH);
     starts::replicate(model, &mut world, BOTH);
+    (0..topology.disks()).for_each(|id| starts::step(model, &mut world, id, Step::EndWait));
     world
 }
 
@@ -96,6 +97,46 @@ fn copy_before_ticket(model: &mut Model) -> World {
     let mut world = copy_without_notice(model);
     starts::take(model, &mut world, Event::Claim { node: 0 });
     world
+}
+
+/// Node 1 has gone on alone, and runs on a copy from its time in the pair. Node 0 has restarted without hearing of
+/// that. Only the `readers` get the witness's answer before they stop waiting.
+fn reverted_survivor(model: &mut Model, readers: &[usize]) -> World {
+    let mut world = armed(model);
+    let copy = starts::restarted(model, &world, 1);
+    world.nodes[0] = starts::restarted(model, &world, 0);
+    starts::take(model, &mut world, Event::Claim { node: 1 });
+    starts::step(model, &mut world, 1, Step::Hold(1));
+    starts::replicate(model, &mut world, &[1]);
+    model.put_back(&mut world, 1, copy);
+    readers.iter().for_each(|id| model.answer_in_time(&mut world, *id));
+    world
+}
+
+fn copy_reads(model: &mut Model) -> World {
+    reverted_survivor(model, &[1])
+}
+
+fn other_reads(model: &mut Model) -> World {
+    reverted_survivor(model, &[0])
+}
+
+/// The bounds for a reverted survivor, whose second election has a later term than its time alone.
+const ELECTIONS: Bounds = Bounds { term: 3, left: Budget { timeouts: 2, ..QUIET }, ..PROMPT };
+
+#[test]
+fn a_reverted_survivor_stops_the_pair_if_either_member_reads_the_witness_c389() {
+    let crash = Bounds { left: Budget { timeouts: 3, crashes: 1, ..QUIET }, ..ELECTIONS };
+    holds("a reverted survivor that reads", copy_reads, ELECTIONS, &[crash]);
+    holds("a reverted survivor whose partner reads", other_reads, ELECTIONS, &[crash]);
+}
+
+/// Two members that meet must serve without the bucket.
+#[test]
+fn a_reverted_survivor_is_not_covered_if_neither_member_reads_the_witness_c389() {
+    let unread = |model: &mut Model| reverted_survivor(model, &[]);
+    let violation = super::search(unread, ELECTIONS, base::time::Span::ZERO).expect_err("they elect a leader");
+    assert!(violation.to_string().contains("EndWait"), "{violation}");
 }
 
 #[test]
@@ -192,6 +233,16 @@ mod sabotage {
     fn sabotage_changes_of_an_armed_pair_are_found() {
         counterexample(Bug::ArmsWhileArmed, armed, changes(1), STOPS_SOLE_VOTER);
         counterexample(Bug::ArmedVotersChange, armed, changes(1), "committed twice");
+    }
+
+    #[test]
+    fn sabotage_of_a_time_alone_is_found() {
+        let crash = Bounds { writes: 1, left: Budget { crashes: 1, ..QUIET }, ..PROMPT };
+        counterexample(Bug::AloneAnnouncedEarly, armed, crash, "nobody can be elected");
+        counterexample(Bug::DeposedReportsLoss, armed, PROMPT, "reports the loss");
+        counterexample(Bug::OutdatedCampaigns, copy_reads, ELECTIONS, "without the committed entry");
+        counterexample(Bug::OutdatedVotes, copy_reads, ELECTIONS, "both lead term 2");
+        counterexample(Bug::ElectionBeforeRead, copy_reads, ELECTIONS, "term 2");
     }
 
     #[test]

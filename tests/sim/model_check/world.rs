@@ -88,17 +88,27 @@ struct History {
     /// Whether each epoch has a notice. A notice lands as soon as a node may write it, which is the worst case for a
     /// rightful sole voter. None lands after a copy is put back, which is the worst case for that.
     notices: [bool; EPOCHS_MAX],
+    /// The entry in each epoch's object of a time alone. It lands as a notice does.
+    times_alone: [Option<EntryId>; EPOCHS_MAX],
+    /// The disks whose nodes get the witness's answer before they stop waiting for it.
+    reads_in_time: [bool; 2],
     /// The disk that was replaced by an older copy at the start.
     copy: Option<usize>,
 }
 
 impl History {
+    /// The entry of the time alone that the witness shows for this node's armed epoch.
+    fn time_alone_of(&self, node: &Known) -> Option<EntryId> {
+        self.times_alone[node.raft().configuration().pairing.ticket()?.epoch as usize]
+    }
+
     /// Runs a sole voter's real inspection of the next epoch. Objects only appear, so one moment stands for all reads.
     fn lets_lead(&self, next_epoch: u64) -> bool {
         let mut inspection = Inspection::of_next(next_epoch);
         loop {
             let exists = match inspection.object() {
                 BucketObject::Marker => true,
+                BucketObject::Alone(_) => unreachable!("a sole voter looks for no time alone"),
                 BucketObject::Notice(epoch) => self.notices[epoch as usize],
                 BucketObject::Ticket(epoch) => self.tickets[epoch as usize] != Slot::Free,
             };
@@ -146,11 +156,19 @@ impl Model {
         world.nodes[id] = copy;
         world.network = MessageSet::default();
         world.history = self.number_history(History { copy: Some(id), ..self.history(world).clone() });
+        self.update_tickets(world, Event::Step { node: id as u8, step: Step::Crash { written: 0, meta: false } });
     }
 
     /// Makes the bucket as it would be if no write of a notice had landed.
     pub fn lose_notices(&mut self, world: &mut World) {
         world.history = self.number_history(History { notices: Default::default(), ..self.history(world).clone() });
+    }
+
+    /// Lets the witness's answer reach this node before its wait ends.
+    pub fn answer_in_time(&mut self, world: &mut World, id: usize) {
+        let mut history = self.history(world).clone();
+        history.reads_in_time[id] = true;
+        world.history = self.number_history(history);
     }
 
     fn set_ticket(&mut self, world: &mut World, epoch: u64, slot: Slot) {
@@ -213,8 +231,9 @@ impl Model {
     }
 
     fn events_of_pair(&self, world: &World, node: u8, events: &mut Vec<Event>) {
-        let History { tickets, copy, .. } = self.history(world);
-        let raft = self.known.node(world.nodes[usize::from(node)]).raft();
+        let history @ History { tickets, copy, reads_in_time, .. } = self.history(world);
+        let known = self.known.node(world.nodes[usize::from(node)]);
+        let raft = known.raft();
         let is_free = |ticket: Ticket| tickets[ticket.epoch as usize] == Slot::Free;
         if raft.claimable_ticket().is_some_and(is_free) {
             events.push(Event::Claim { node });
@@ -224,6 +243,14 @@ impl Model {
             .zip(tickets)
             .filter(|(_, slot)| **slot == Slot::Held(node))
             .for_each(|(epoch, _)| push(Step::Hold(epoch)));
+        let time_alone = history.time_alone_of(known);
+        if let (Some(entry), None) = (time_alone, raft.missed_time_alone()) {
+            push(Step::FindAlone { term: entry.term.0 as u8, index: entry.index.0 as u8 });
+        }
+        let finds_it = time_alone.is_some() && reads_in_time.get(usize::from(node)) == Some(&true);
+        if raft.awaits_inspection() && !finds_it {
+            push(Step::EndWait);
+        }
         if *copy != Some(node.into()) {
             // The operator's word covers both proofs of C-388.
             if !raft.is_current() && raft.configuration().pairing.witness.is_some() {
@@ -356,9 +383,15 @@ impl Model {
         self.check_electable(world)?;
         self.check_commit(world, id, &mut history)?;
         if self.known.topology.is_pair() {
-            let announced = self.known.node(world.nodes[id]).raft().ticket_to_announce();
-            if let (Some(ticket), None) = (announced, history.copy) {
+            let raft = self.known.node(world.nodes[id]).raft();
+            if let (Some(ticket), None) = (raft.ticket_to_announce(), history.copy) {
                 history.notices[ticket.epoch as usize] = true;
+            }
+            if let (Some((ticket, committed)), None) = (raft.time_alone_to_announce(), history.copy) {
+                history.times_alone[ticket.epoch as usize].get_or_insert(committed);
+            }
+            if let (Some(entry), None) = (raft.lost_time_alone(), history.copy) {
+                return Err(format!("node {id} reports the loss of {entry:?}, and no disk is a copy"));
             }
             self.check_sole_voters(world, &history)?;
         }
@@ -379,7 +412,9 @@ impl Model {
             return Err(format!("nodes {led} and {id} both lead term {term}"));
         }
         for (position, (entry, seen_in)) in history.committed.iter().enumerate() {
-            if *seen_in < term && node.log.get(position) != Some(entry) {
+            // A copy may lead a term again that it has forgotten.
+            let must_have = *seen_in < term || *seen_in == term && history.copy == Some(id);
+            if must_have && node.log.get(position) != Some(entry) {
                 let entry = self.known.entries[usize::from(*entry)].0;
                 return Err(format!("node {id} leads term {term} without the committed entry {entry:?}"));
             }
@@ -399,12 +434,17 @@ impl Model {
         }
     }
 
-    /// Checks that a pair whose members both run can elect a leader without its witness (C-384).
+    /// Checks that a pair whose members both run can elect a leader without its witness (C-384), and whatever they
+    /// have read there, unless one is a copy (C-389).
     fn check_electable(&self, world: &World) -> Result<(), String> {
         let last = |id: usize| self.known.node(world.nodes[id]).raft().last();
+        let history = self.history(world);
+        let missed =
+            |id: usize| history.time_alone_of(self.known.node(world.nodes[id])).filter(|_| history.copy.is_none());
         let can_win = |(id, node): (usize, &Known)| {
-            let votes = node.voters.iter().filter(|voter| last(**voter) <= last(id)).count();
-            node.voters.contains(&id) && votes > node.voters.len() / 2
+            let would_vote = |voter: &&usize| last(**voter) <= last(id) && missed(**voter) <= Some(last(id));
+            let votes = node.voters.iter().filter(would_vote).count();
+            node.voters.contains(&id) && missed(id).is_none() && votes > node.voters.len() / 2
         };
         match !self.known.topology.is_pair() || self.nodes(world).enumerate().any(can_win) {
             true => Ok(()),
@@ -476,7 +516,10 @@ impl Model {
                 Slot::Orphaned(disk) => 2 + 2 * Digest::from(disk),
             });
             let copy = history.copy.map_or(0, |disk| disk as Digest + 1);
-            led.chain(committed).chain(tickets).chain(history.notices.map(Digest::from)).chain([copy]).fold(9, fold)
+            let entry = |id: EntryId| fold(id.term.0.into(), id.index.0.into());
+            let times_alone = history.times_alone.map(|committed| committed.map_or(0, entry));
+            let flags = history.notices.into_iter().chain(history.reads_in_time).map(Digest::from);
+            led.chain(committed).chain(tickets).chain(times_alone).chain(flags).chain([copy]).fold(9, fold)
         };
         let own = under(&OWN_NAMES);
         if let Some(number) = self.histories_by_digest.get(&own) {
@@ -526,6 +569,7 @@ impl Budget {
                 Step::Change(_) => &mut self.changes,
                 Step::Persist | Step::Notice | Step::Propose => return,
                 Step::Hold(_) | Step::Vouch | Step::OtherEnds { .. } => return,
+                Step::EndWait | Step::FindAlone { .. } => return,
             },
         };
         if *bound != ANY {

@@ -24,7 +24,8 @@ fn single_failures_do_not_overlap_c380() {
 }
 
 /// Each search begins at a seed that has found its bug before. Only the model checker finds `alone-in-any-epoch`,
-/// because the replica leaves a claim when its epoch ends, and so never passes such a ticket to Raft.
+/// because the replica leaves a claim when its epoch ends, and so never passes such a ticket to Raft. The same
+/// holds for `deposed-reports-loss`, because a leader moves to a new id only while it has fresh reports of the other.
 #[test]
 #[cfg(debug_assertions)]
 fn sabotage_of_a_pair_is_found() {
@@ -33,19 +34,24 @@ fn sabotage_of_a_pair_is_found() {
     const TWO_LEADERS: &str = "one leader per term";
     const LOST_ENTRY: &str = "a leader holds all that is committed";
     for (bug, invariant, first) in [
-        (Bug::ClaimWithoutRefusal, TWO_LEADERS, 141),
-        (Bug::MarkerUnread, LOST_ENTRY, 7),
+        (Bug::ClaimWithoutRefusal, TWO_LEADERS, 190),
+        (Bug::MarkerUnread, TWO_LEADERS, 10),
         (Bug::MarkerReadFirst, TWO_LEADERS, 21),
         (Bug::AloneInSameTerm, TWO_LEADERS, 2),
         (Bug::AloneAsAfterTransfer, "C-381", 0),
-        (Bug::AloneDespitePromise, "C-14: only the newest leader has a lease", 232),
-        (Bug::CopyClaims, LOST_ENTRY, 162),
+        (Bug::AloneDespitePromise, "C-14: only the newest leader has a lease", 48),
+        (Bug::CopyClaims, LOST_ENTRY, 412),
         (Bug::DemotionSentEarly, "C-384", 0),
-        (Bug::ArmsWhileArmed, TWO_LEADERS, 95),
-        (Bug::ArmedVotersChange, LOST_ENTRY, 154),
+        (Bug::ArmsWhileArmed, TWO_LEADERS, 99),
+        (Bug::ArmedVotersChange, LOST_ENTRY, 354),
         (Bug::AnyDemotionFollows, "C-387", 0),
-        (Bug::NoticeUnread, LOST_ENTRY, 122),
+        (Bug::NoticeUnread, LOST_ENTRY, 134),
         (Bug::CopyLeadsAlone, LOST_ENTRY, 20),
+        (Bug::AloneAnnouncedEarly, "C-389: a time alone stops only copies", 11),
+        (Bug::OutdatedCampaigns, TWO_LEADERS, 24),
+        (Bug::OutdatedVotes, TWO_LEADERS, 16),
+        (Bug::ElectionBeforeRead, TWO_LEADERS, 32),
+        (Bug::ClaimIgnoresAlone, "the committed prefix is the same everywhere", 32),
     ] {
         raftkv_sim::hunt::find(bug, invariant, (first..1_000).map(Profile::pair))
             .unwrap_or_else(|line| panic!("{line}"));

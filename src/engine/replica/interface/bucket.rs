@@ -4,7 +4,7 @@ use std::fmt;
 
 use base::time::Time;
 use protocol::pair::Witness;
-use protocol::Incarnation;
+use protocol::{EntryId, Incarnation, Index, Term};
 
 /// One request. The driver makes a single attempt, because the replica must know of each write that may land.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -13,6 +13,9 @@ pub struct BucketRequest {
     pub number: u64,
     pub witness: Witness,
     pub action: BucketAction,
+    /// An entry of a time alone that the pair has gone on without. The request leads to a new id, under which nothing
+    /// shows that any more, so the driver first records the loss (C-389).
+    pub lost: Option<EntryId>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -31,6 +34,8 @@ pub enum BucketObject {
     Notice(u64),
     /// The ticket of this epoch.
     Ticket(u64),
+    /// Says that the holder of this epoch's ticket has committed entries alone (C-389).
+    Alone(u64),
 }
 
 /// The process that an object names.
@@ -39,6 +44,8 @@ pub struct Holder {
     pub disk: Incarnation,
     /// A random number of the process.
     pub process: u64,
+    /// An entry that the process has committed alone. Only [`BucketObject::Alone`] has one.
+    pub committed: Option<EntryId>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -62,6 +69,8 @@ pub enum EpochState {
     Begun,
     /// The ticket names this disk, or that of [`Holder::NOBODY`].
     Decided(Incarnation),
+    /// This process has also committed entries alone. Only a member that is still armed looks for that.
+    Alone(Holder),
     /// The bucket was emptied, so no claim can succeed.
     NoMarker,
 }
@@ -75,7 +84,7 @@ pub struct PairCondition {
     pub awaits_proof: bool,
     /// The other voter counts as failed, and this node's claim is not decided yet.
     pub is_claiming: bool,
-    /// This process's claim for the armed epoch has failed for good.
+    /// This process's claim for the armed epoch has failed for good, or the witness shows a time alone in it.
     pub has_lost: bool,
     /// The last result for the armed epoch, or with `awaits_proof` for the next one.
     pub epoch: Option<EpochState>,
@@ -85,24 +94,33 @@ pub struct PairCondition {
 
 impl Holder {
     /// The contents of a marker, of a notice, and of a ticket that only closes its epoch. No disk has the id 0.
-    pub const NOBODY: Holder = Holder { disk: Incarnation(0), process: 0 };
+    pub const NOBODY: Holder = Holder { disk: Incarnation(0), process: 0, committed: None };
 
     /// Reads the contents of an object. A ticket that names no process readably is nobody's, so that no claim wins it.
     pub fn of(contents: &[u8]) -> Holder {
-        let text = std::str::from_utf8(contents).unwrap_or_default();
-        let number = |digits| u64::from_str_radix(digits, 16).ok();
-        let holder = match Vec::from_iter(text.split_whitespace())[..] {
-            ["disk", disk, "process", process] => number(disk).zip(number(process)),
-            _ => None,
+        std::str::from_utf8(contents).ok().and_then(Holder::parse).unwrap_or(Holder::NOBODY)
+    }
+
+    fn parse(text: &str) -> Option<Holder> {
+        let words = Vec::from_iter(text.split_whitespace());
+        let ["disk", disk, "process", process, ref rest @ ..] = words[..] else { return None };
+        let committed = match rest {
+            [] => None,
+            ["term", term, "index", index] => {
+                Some(EntryId { term: Term(term.parse().ok()?), index: Index(index.parse().ok()?) })
+            }
+            _ => return None,
         };
-        holder.map_or(Holder::NOBODY, |(disk, process)| Holder { disk: Incarnation(disk), process })
+        let number = |digits| u64::from_str_radix(digits, 16).ok();
+        Some(Holder { disk: Incarnation(number(disk)?), process: number(process)?, committed })
     }
 }
 
 /// The contents of an object.
 impl fmt::Display for Holder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "disk {:016x} process {:016x}", self.disk.0, self.process)
+        writeln!(f, "disk {:016x} process {:016x}", self.disk.0, self.process)?;
+        self.committed.iter().try_for_each(|EntryId { term, index }| writeln!(f, "term {term} index {index}"))
     }
 }
 
@@ -113,6 +131,7 @@ impl BucketObject {
             BucketObject::Marker => format!("{witness:016x}/0"),
             BucketObject::Notice(epoch) => format!("{witness:016x}/epoch-{epoch}"),
             BucketObject::Ticket(epoch) => format!("{witness:016x}/ticket-{epoch}"),
+            BucketObject::Alone(epoch) => format!("{witness:016x}/alone-{epoch}"),
         }
     }
 }
@@ -125,10 +144,14 @@ mod tests {
     fn objects_keep_their_names_and_contents() {
         let names = [BucketObject::Marker, BucketObject::Notice(4), BucketObject::Ticket(4)].map(|it| it.name(0xab));
         assert_eq!(names, ["00000000000000ab/0", "00000000000000ab/epoch-4", "00000000000000ab/ticket-4"]);
-        let holder = Holder { disk: Incarnation(0xc), process: u64::MAX };
+        let holder = Holder { disk: Incarnation(0xc), process: u64::MAX, committed: None };
         assert_eq!(holder.to_string(), "disk 000000000000000c process ffffffffffffffff\n");
         assert_eq!(Holder::of(holder.to_string().as_bytes()), holder);
-        for foreign in [&b""[..], b"<html>", b"disk c process", b"disk c process \xff"] {
+        assert_eq!(BucketObject::Alone(4).name(0xab), "00000000000000ab/alone-4");
+        let alone = Holder { committed: Some(EntryId { term: Term(3), index: Index(12) }), ..holder };
+        assert_eq!(alone.to_string(), format!("{holder}term 3 index 12\n"));
+        assert_eq!(Holder::of(alone.to_string().as_bytes()), alone);
+        for foreign in [&b""[..], b"<html>", b"disk c process 1 term 3", b"disk c process", b"disk c process \xff"] {
             assert_eq!(Holder::of(foreign), Holder::NOBODY);
         }
     }

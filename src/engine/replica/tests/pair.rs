@@ -1,4 +1,4 @@
-//! Two voters and a witness (C-380 to C-388). The simulator has the faults, and these tests the timing and the copies
+//! Two voters and a witness (C-380 to C-389). The simulator has the faults, and these tests the timing and the copies
 //! that its oracle would reject.
 
 use std::sync::Arc;
@@ -21,6 +21,9 @@ struct Pair {
     objects: BTreeMap<(u64, BucketObject), Holder>,
     /// The node whose requests land, although it gets no answers.
     deaf: Option<usize>,
+    is_down: bool,
+    /// The entries whose loss a node was to record.
+    losses: Vec<EntryId>,
 }
 
 /// A copy of a data directory.
@@ -36,11 +39,15 @@ fn witness(bucket: &str) -> Option<Witness> {
 }
 
 impl Pair {
+    fn of(rig: Rig) -> Pair {
+        Pair { rig, objects: BTreeMap::new(), deaf: None, is_down: false, losses: Vec::new() }
+    }
+
     /// Node 0 leads, and both nodes could claim epoch 1.
     fn armed() -> Pair {
         let mut rig = Rig::unformed_with(2, |settings| settings.replace_lost_after = Some(Span::secs(5)));
         rig.lead();
-        let mut pair = Pair { rig, objects: BTreeMap::new(), deaf: None };
+        let mut pair = Pair::of(rig);
         pair.arm();
         pair
     }
@@ -76,9 +83,10 @@ impl Pair {
     }
 
     fn step(&mut self) {
-        for (node, BucketRequest { number, witness, action }) in std::mem::take(&mut self.rig.bucket_requests) {
+        for (node, BucketRequest { number, witness, action, lost }) in std::mem::take(&mut self.rig.bucket_requests) {
+            self.losses.extend(lost);
             let answer = match action {
-                _ if witness.bucket != BUCKET || self.rig.cut.contains(&node) => BucketAnswer::Failed,
+                _ if self.is_down || witness.bucket != BUCKET || self.rig.cut.contains(&node) => BucketAnswer::Failed,
                 BucketAction::Read(object) => {
                     self.objects.get(&(witness.id, object)).copied().map_or(BucketAnswer::Absent, BucketAnswer::Found)
                 }
@@ -229,7 +237,7 @@ impl Image {
 #[test]
 fn a_copy_from_before_the_witness_does_not_end_the_member_that_has_gone_on_alone_c387() {
     for starts in [0, 1, 5] {
-        let mut pair = Pair { rig: Rig::led(1), objects: BTreeMap::new(), deaf: None };
+        let mut pair = Pair::of(Rig::led(1));
         pair.rig.waiting(1, 101);
         pair.rig.change(0, MemberChange::Admit { member: member(1, 101), is_to_vote: true });
         let copy = pair.image(0);
@@ -421,7 +429,7 @@ fn a_pair_whose_epochs_have_run_out_stays_unarmed_c385() {
 
 #[test]
 fn an_old_copy_does_not_end_a_sole_voter_whose_demoted_member_was_removed_c387() {
-    let mut pair = Pair { rig: Rig::led(1), objects: BTreeMap::new(), deaf: None };
+    let mut pair = Pair::of(Rig::led(1));
     pair.rig.waiting(1, 101);
     pair.rig.change(0, MemberChange::Admit { member: member(1, 101), is_to_vote: true });
     let copy = pair.image(0);
@@ -468,17 +476,85 @@ fn a_witness_whose_marker_cannot_be_written_again_can_be_removed_c386() {
     assert_eq!(pair.pairing(1).witness, None);
 }
 
-/// Nothing tells this from a crash just after the claim, so the writes of the time alone are lost.
-#[test]
-fn the_leader_warns_of_the_used_ticket_if_a_sole_voter_is_rolled_back_into_its_pair_c383() {
+/// Node 1 has gone on alone, and has restarted on a copy from its time in the pair. Node 0 runs on, and has not heard
+/// of that. Returns the latest directory of node 1 too.
+fn reverted_survivor() -> (Pair, Image) {
     let mut pair = Pair::armed();
     let copy = pair.image(1);
     pair.fail(0);
+    pair.run(ELECTION_TIMEOUT.times(4));
+    let latest = pair.image(1);
     pair.restart(1, copy);
+    (pair, latest)
+}
+
+#[test]
+fn a_reverted_survivor_stops_the_pair_until_its_latest_directory_is_back_c389() {
+    // Node 0 reads after its lost claim, and node 1 after its start.
+    for deaf in [None, Some(0), Some(1)] {
+        let (mut pair, latest) = reverted_survivor();
+        pair.deaf = deaf;
+        if deaf == Some(1) {
+            pair.run_until("node 0 has lost", |pair| pair.rig.replicas[0].local.witness.condition().has_lost);
+        }
+        pair.reconnect();
+        pair.run(Span::secs(5));
+        assert_eq!([0, 1].map(|node| pair.raft(node).term()), [Term(1); 2], "{deaf:?}");
+        pair.deaf = None;
+        pair.restart(1, latest);
+        pair.heal();
+        assert_eq!(pair.losses, []);
+    }
+}
+
+#[test]
+fn an_operators_word_does_not_let_a_reverted_survivor_use_its_ticket_again_c389() {
+    let (mut pair, _) = reverted_survivor();
+    pair.deaf = Some(1);
+    assert!(pair.rig.replicas[1].vouch_for_directory(pair.rig.now));
+    pair.run(Span::secs(3));
+    pair.deaf = None;
+    pair.run_until("the claim is lost", |pair| pair.rig.replicas[1].local.witness.condition().has_lost);
+    pair.run(ELECTION_TIMEOUT.times(4));
+    assert!(!pair.rig.leads(1));
+}
+
+#[test]
+fn without_the_bucket_an_election_waits_two_seconds_and_its_leader_reports_the_loss_later_c389() {
+    let (mut pair, latest) = reverted_survivor();
+    pair.restart(0, pair.image(0));
+    pair.reconnect();
+    pair.is_down = true;
+    let wait = pair.run_until("they elect a leader", |pair| pair.rig.leads(0) || pair.rig.leads(1));
+    assert!((Span::secs(2)..Span::secs(2) + ELECTION_TIMEOUT).contains(&wait), "{wait:?}");
+    pair.is_down = false;
+    pair.run_until("the pair is armed again", |pair| pair.pairing(0).epoch == 2 && pair.is_tolerant());
+    assert_eq!(pair.losses, [latest.log.last().expect("the demotion").header.id]);
+}
+
+/// Nothing tells this from a crash just after the claim.
+#[test]
+fn the_leader_only_warns_of_a_used_ticket_whose_time_alone_was_not_announced_c383() {
+    let (mut pair, _) = reverted_survivor();
+    pair.objects.retain(|(_, object), _| !matches!(object, BucketObject::Alone(_)));
     pair.reconnect();
     pair.run_until("the pair is armed again", |pair| pair.pairing(0).epoch == 2);
     let is_warning = |text: &&String| text.contains("node 1 has taken the ticket of epoch 1");
     assert_eq!(pair.rig.warnings.iter().filter(is_warning).count(), 1, "{:?}", pair.rig.warnings);
+    assert_eq!(pair.losses, []);
+}
+
+#[test]
+fn a_survivor_that_restarts_announces_the_time_alone_that_it_could_not_before_c389() {
+    let mut pair = Pair::armed();
+    pair.fail(0);
+    pair.is_down = true;
+    pair.run(ELECTION_TIMEOUT);
+    let is_announced = |pair: &Pair| pair.objects.keys().any(|(_, object)| *object == BucketObject::Alone(1));
+    assert!(!is_announced(&pair));
+    pair.restart(1, pair.image(1));
+    pair.is_down = false;
+    pair.run_until("the time alone is announced", is_announced);
 }
 
 #[test]

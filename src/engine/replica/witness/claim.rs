@@ -20,6 +20,8 @@ enum Stage {
     Create {
         has_created: bool,
     },
+    /// The ticket was there before. If it has been used already, this process runs on a copy or has lost (C-389).
+    ReadAlone,
     /// The answer to the write that has won may have been lost, so only the ticket says who holds it.
     ReadTicket,
     /// A marker that exists *after* the ticket was read shows that no earlier ticket has been emptied out.
@@ -39,6 +41,7 @@ impl Claim {
         let ticket = BucketObject::Ticket(self.epoch);
         match self.stage {
             Stage::Create { .. } => Some(BucketAction::Create(ticket, self.own)),
+            Stage::ReadAlone => Some(BucketAction::Read(BucketObject::Alone(self.epoch))),
             Stage::ReadTicket => Some(BucketAction::Read(ticket)),
             Stage::ReadMarker => Some(BucketAction::Read(BucketObject::Marker)),
             Stage::Won | Stage::Lost => None,
@@ -52,7 +55,12 @@ impl Claim {
                 sabotage!(ClaimWithoutRefusal, Stage::Create { has_created: true }, Stage::ReadTicket)
             }
             (Stage::Create { has_created: true }, BucketAnswer::Created) => Stage::Lost,
-            (Stage::Create { .. }, BucketAnswer::Exists) => Stage::ReadTicket,
+            (Stage::Create { has_created: true }, BucketAnswer::Exists) => Stage::ReadTicket,
+            (Stage::Create { has_created: false }, BucketAnswer::Exists) => {
+                sabotage!(ClaimIgnoresAlone, Stage::ReadAlone, Stage::ReadTicket)
+            }
+            (Stage::ReadAlone, BucketAnswer::Absent) => Stage::ReadTicket,
+            (Stage::ReadAlone, BucketAnswer::Found(_)) => Stage::Lost,
             (Stage::ReadTicket, BucketAnswer::Found(holder)) if self.is_own(holder) => {
                 let next = sabotage!(MarkerUnread, Stage::ReadMarker, Stage::Won);
                 sabotage!(MarkerReadFirst, next, Stage::Won)

@@ -1,4 +1,4 @@
-//! The replica's dealings with the witness of a pair (C-380, C-388). `raft/pair.rs` explains why they are safe.
+//! The replica's dealings with the witness of a pair (C-380, C-388, C-389). `raft/pair.rs` explains why they are safe.
 //!
 //! ```text
 //! node 1                                               bucket
@@ -10,6 +10,7 @@
 //! reads the ticket                               -->   it names this process
 //! reads the marker                               -->   it exists, so the bucket was not emptied
 //! passes the ticket to Raft, which goes on alone
+//! commits the demotion, and announces that       -->   created
 //! ```
 //!
 //! While both members work, each writes the notice of a new epoch, and checks that its ticket can still be won.
@@ -26,7 +27,7 @@ use base::random::SplitMix64;
 use base::time::{Span, Time};
 use protocol::disk::{Candidacy, DiskReport};
 use protocol::pair::{PairReport, Ticket, Witness, WITNESS_LEVEL};
-use protocol::NodeId;
+use protocol::{NodeId, Term};
 use raft::{AppendSequence, Raft};
 
 use self::arming::{with_witness, Arming, NewWitness, Probation};
@@ -64,8 +65,12 @@ pub struct WitnessClient {
     inspected: Option<(Ticket, EpochState)>,
     /// When that epoch is inspected again.
     next_inspection: Time,
-    /// The last epoch whose notice this process has written or found.
-    announced: Option<Ticket>,
+    /// When elections stop waiting for an inspection. The next batch sets it if it is missing.
+    wait_ends: Option<Time>,
+    /// The last term in which this process has led.
+    led: Term,
+    /// The last announcement whose object this process has written or found.
+    announced: Option<Task>,
     condition: PairCondition,
     work: Option<Work>,
     /// The number of the latest request.
@@ -79,6 +84,8 @@ enum Task {
     Inspect(Ticket),
     /// Creates the notice of an epoch whose arming is committed (C-388).
     Announce(Ticket),
+    /// Creates the object of a time alone whose demotion is committed (C-389).
+    AnnounceAlone(Ticket),
     /// Creates the marker of a new witness.
     Mark,
 }
@@ -105,7 +112,7 @@ impl WitnessClient {
         let mut report = PairReport::default();
         report.priority = Candidacy::DEFAULT_PRIORITY;
         WitnessClient {
-            own: Holder { disk: settings.incarnation, process: settings.boot },
+            own: Holder { disk: settings.incarnation, process: settings.boot, committed: None },
             random: SplitMix64::new(settings.seed ^ settings.boot),
             partner: None,
             report,
@@ -117,6 +124,8 @@ impl WitnessClient {
             probation: Probation::default(),
             inspected: None,
             next_inspection: Time(0),
+            wait_ends: None,
+            led: Term(0),
             announced: None,
             condition: PairCondition::default(),
             work: None,
@@ -226,6 +235,9 @@ impl WitnessClient {
                 claim.answered(answer);
                 if claim.is_won() {
                     raft.hold_ticket(ticket);
+                } else if claim.is_lost() {
+                    raft.await_inspection();
+                    self.wait_ends = None;
                 }
             }
             (Task::Inspect(ticket), BucketAnswer::Absent | BucketAnswer::Found(_)) => {
@@ -233,8 +245,8 @@ impl WitnessClient {
                     self.end_inspection(now, ticket, state, raft);
                 }
             }
-            (Task::Announce(ticket), BucketAnswer::Created | BucketAnswer::Exists) => {
-                self.announced = Some(ticket);
+            (task @ (Task::Announce(_) | Task::AnnounceAlone(_)), BucketAnswer::Created | BucketAnswer::Exists) => {
+                self.announced = Some(task);
                 self.work = None;
             }
             (Task::Mark, BucketAnswer::Created) => {
@@ -267,9 +279,14 @@ impl WitnessClient {
         let do_both_work = !disk.is_stalled && self.partner.as_ref().is_some_and(|partner| partner.works(now, timeout));
         if self.arming.new_witness.take_if(|new| now >= new.expires).is_some() {
             // A marker that cannot be written has kept the inspections waiting.
-            self.inspected = None;
+            self.inspected.take_if(|_| appender.raft.missed_time_alone().is_none());
+        }
+        let wait_ends = *self.wait_ends.get_or_insert(now + Span::millis(limits::WITNESS_ELECTION_WAIT_MS));
+        if now >= wait_ends || !appender.raft.configuration().pairing.is_armed {
+            appender.raft.end_wait_for_inspection(now);
         }
         if appender.raft.is_leader() && !disk.is_stopping {
+            self.begin_term(appender.raft.term());
             if do_both_work {
                 self.renew_used_ticket(now, appender.raft, effects);
             }
@@ -290,7 +307,8 @@ impl WitnessClient {
         // The reports wake the node often enough for the timers that need not be exact.
         let of_work = self.work.as_ref().map_or(Time::NEVER, |work| work.due);
         let is_in_use = raft.configuration().pairing.witness.is_some() || self.is_setting_witness();
-        let times = [self.next_report, claims_at, of_work].into_iter().filter(|time| is_in_use && *time > now);
+        let times =
+            [self.next_report, claims_at, of_work, wait_ends].into_iter().filter(|time| is_in_use && *time > now);
         self.next_deadline = times.min().unwrap_or(Time::NEVER);
         self.update_condition(raft, effects)
     }
@@ -341,6 +359,14 @@ impl WitnessClient {
         }
     }
 
+    /// Leader: inspects a used ticket again in each term, because its holder may have gone on alone since (C-389).
+    fn begin_term(&mut self, term: Term) {
+        if std::mem::replace(&mut self.led, term) != term {
+            self.inspected.take_if(|(_, state)| matches!(state, EpochState::Decided(_)));
+            self.work.take_if(|work| matches!(work.task, Task::Inspect(_)));
+        }
+    }
+
     /// Leader: moves to a new id if the ticket cannot be won any more (C-385).
     fn renew_used_ticket(&mut self, now: Time, raft: &Raft, effects: &mut Effects) {
         let configuration = raft.configuration();
@@ -349,13 +375,17 @@ impl WitnessClient {
         let Some((ticket, state)) = self.inspected.filter(is_used).filter(|_| !self.is_setting_witness()) else {
             return;
         };
+        // The other member may really be alone, and this node deposed without knowing it (C-389).
+        if raft.missed_time_alone() != raft.lost_time_alone() {
+            return;
+        }
         base::mark!("replica: a used ticket is replaced");
         if let Some(holder) = configuration.voters.iter().find(|voter| state == EpochState::Decided(voter.incarnation))
         {
             effects.warnings.push(format!(
-                "node {} has taken the ticket of epoch {}, but its log shows no time alone. After a crash or a short \
-                 failure of the link, that is harmless. If its data directory was restored, the writes that it has \
-                 acknowledged alone are lost",
+                "node {} has taken the ticket of epoch {}, but neither its log nor the witness shows a time alone. \
+                 After a crash or a short failure of the link, that is harmless. If its data directory was restored, \
+                 any writes that it has acknowledged alone are lost",
                 holder.id, ticket.epoch
             ));
         }
@@ -367,11 +397,12 @@ impl WitnessClient {
     /// Logs the steps of a failover, and returns whether the condition has changed.
     fn update_condition(&mut self, raft: &Raft, effects: &mut Effects) -> bool {
         let inspected = self.inspected.filter(|(ticket, _)| Some(*ticket) == ticket_of_interest(raft));
+        let has_lost = self.claim.is_some_and(|(of, claim)| Some(of) == ticket_of_interest(raft) && claim.is_lost());
         let condition = raft.configuration().pairing.witness.is_some().then(|| PairCondition {
             is_current: raft.is_current(),
             awaits_proof: raft.ticket_to_check().is_some(),
             is_claiming: self.work.as_ref().is_some_and(|work| matches!(work.task, Task::Claim(_))),
-            has_lost: self.claim.is_some_and(|(of, claim)| Some(of) == ticket_of_interest(raft) && claim.is_lost()),
+            has_lost: has_lost || raft.missed_time_alone().is_some(),
             epoch: inspected.map(|(_, state)| state),
             demoted_since: self.probation.demoted,
         });
@@ -392,7 +423,8 @@ impl WitnessClient {
         if let Some(new) = &self.arming.new_witness {
             return (!new.is_marked).then_some(Task::Mark);
         }
-        let announce = raft.ticket_to_announce().filter(|begun| Some(*begun) != self.announced).map(Task::Announce);
+        let alone = raft.time_alone_to_announce().map(|(ticket, _)| Task::AnnounceAlone(ticket));
+        let announce = raft.ticket_to_announce().map(Task::Announce).or(alone).filter(|it| Some(*it) != self.announced);
         let is_due =
             |ticket: &Ticket| now >= self.next_inspection || self.inspected.is_none_or(|(of, _)| of != *ticket);
         announce.or(ticket_of_interest(raft).filter(is_due).map(Task::Inspect))
@@ -414,7 +446,7 @@ impl WitnessClient {
                 work.inspection = Some(Inspection::of_next(ticket.epoch));
             }
             Task::Inspect(ticket) => work.inspection = Some(Inspection::of_present(ticket.epoch)),
-            Task::Announce(_) | Task::Mark => {}
+            Task::Announce(_) | Task::AnnounceAlone(_) | Task::Mark => {}
         }
         work
     }
@@ -431,6 +463,10 @@ impl WitnessClient {
             Task::Announce(ticket) => {
                 (present(), BucketAction::Create(BucketObject::Notice(ticket.epoch), Holder::NOBODY))
             }
+            Task::AnnounceAlone(ticket) => {
+                let committed = raft.time_alone_to_announce().map(|(_, committed)| committed);
+                (present(), BucketAction::Create(BucketObject::Alone(ticket.epoch), Holder { committed, ..self.own }))
+            }
             Task::Mark => {
                 // Each attempt has its own id. A late one could otherwise restore the marker in an emptied bucket.
                 let new = self.arming.new_witness.as_mut().and_then(|new| new.witness.as_mut());
@@ -440,7 +476,7 @@ impl WitnessClient {
             }
         };
         self.number += 1;
-        effects.bucket.push(BucketRequest { number: self.number, witness, action });
+        effects.bucket.push(BucketRequest { number: self.number, witness, action, lost: raft.lost_time_alone() });
         work.awaited = Some(self.number);
         work.due = now + Span::millis(limits::WITNESS_TIMEOUT_MS);
         self.work = Some(work);
@@ -449,7 +485,17 @@ impl WitnessClient {
     fn end_inspection(&mut self, now: Time, ticket: Ticket, state: EpochState, raft: &mut Raft) {
         self.work = None;
         self.inspected = Some((ticket, state));
-        self.next_inspection = now + Span::millis(limits::WITNESS_INSPECTION_MS);
+        self.next_inspection = match state {
+            EpochState::Alone(holder) => {
+                raft.note_time_alone(now, ticket, holder.committed.unwrap_or_default());
+                Time::NEVER
+            }
+            EpochState::Decided(_) if raft.leader().is_none() => {
+                now + Span::millis(limits::WITNESS_DECIDED_INSPECTION_MS)
+            }
+            _ => now + Span::millis(limits::WITNESS_INSPECTION_MS),
+        };
+        raft.end_wait_for_inspection(now);
         if state == EpochState::Open && raft.ticket_to_check() == Some(ticket) && !self.has_followed {
             base::mark!("replica: the witness lets a sole voter lead");
             raft.assume_current(now);
@@ -467,6 +513,11 @@ fn describe_change(before: PairCondition, after: PairCondition, raft: &Raft) -> 
         }
         _ if after.is_claiming && !before.is_claiming => {
             format!("the other voter has failed, so this node claims the ticket of epoch {epoch}")
+        }
+        _ if after.epoch != before.epoch && matches!(after.epoch, Some(EpochState::Alone(_))) => {
+            format!(
+                "the witness shows a time alone in epoch {epoch}, so this node does not campaign while it lacks that"
+            )
         }
         _ if after.has_lost && !before.has_lost => format!("this node has not won the ticket of epoch {epoch}"),
         _ if after.awaits_proof && !before.awaits_proof => {

@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 use base::time::{Span, Time};
 use engine::replica::{BucketAction, BucketAnswer, BucketObject, BucketRequest, Holder, Input};
 use protocol::pair::Ticket;
+use protocol::Incarnation;
 
 use super::PairEvent;
+use crate::oracle::violated;
 use crate::phases::Phase;
 use crate::world::{Event, World};
 
@@ -24,6 +26,8 @@ pub struct Bucket {
     /// The store overwrites an object although the request forbids that.
     pub ignores_condition: bool,
     pub is_erratic: bool,
+    /// An inspection takes longer than an election, but ends before that stops waiting for it (C-389).
+    pub is_slow: bool,
     /// The bucket is emptied just before the next write of a ticket that names another disk.
     pub empties_before_rival: bool,
     /// For each node, the time until which its requests fail.
@@ -55,6 +59,11 @@ impl Bucket {
         objects.into_iter().any(|object| self.objects.contains_key(&(witness, object)))
     }
 
+    /// The disk that has announced a time alone in this epoch.
+    pub fn alone_in(&self, Ticket { witness, epoch }: Ticket) -> Option<Incarnation> {
+        self.objects.get(&(witness, BucketObject::Alone(epoch))).map(|holder| holder.disk)
+    }
+
     fn is_rival(&self, witness: u64, action: BucketAction) -> bool {
         let BucketAction::Create(object, rival) = action else { return false };
         self.objects.get(&(witness, object)).is_some_and(|holder| holder.disk != rival.disk)
@@ -79,7 +88,10 @@ impl Bucket {
 }
 
 impl World {
-    pub fn send_to_bucket(&mut self, node: u32, BucketRequest { number, witness, action }: &BucketRequest) {
+    pub fn send_to_bucket(&mut self, node: u32, BucketRequest { number, witness, action, lost }: &BucketRequest) {
+        if lost.is_some() {
+            violated("C-389: only a loss is reported", node, format!("{lost:?}"));
+        }
         let caller = Caller { node, life: self.nodes[node as usize].life, number: *number };
         let is_cut_off = self.pair.bucket.fails_until.get(&node).is_some_and(|until| self.queue.now() < *until);
         // Damage to the disk of a member that is alone loses writes by design, so a damaged member must not win.
@@ -129,7 +141,13 @@ impl World {
     }
 
     fn pass_on(&mut self, event: PairEvent) {
-        let longest_ms = if self.is_erratic() { 4_000 } else { 40 };
+        let longest_ms = if self.is_erratic() {
+            4_000
+        } else if self.pair.bucket.is_slow {
+            300
+        } else {
+            40
+        };
         self.pair.bucket.in_flight += 1;
         self.queue.after(Span::millis(self.random.between(1, longest_ms)), Event::Pair(event));
     }

@@ -45,12 +45,18 @@ impl World {
         }
     }
 
-    /// Checks that the bucket would let each sole voter lead after a restart, unless it is a copy.
+    /// Checks that the bucket would let each sole voter lead after a restart, unless it is a copy. A node whose log is
+    /// still armed must not find its own time alone there either.
     pub(super) fn check_notices(&self) {
         for node in self.nodes.iter().filter(|node| !node.damage.is_harmed()) {
             let next = configuration(node).and_then(|it| next_ticket_of_sole_voter(it, node.id));
             if next.is_some_and(|next| self.pair.bucket.knows_of(next)) {
                 violated("C-388: the witness stops only copies", node.id, format!("{next:?}"));
+            }
+            let armed = configuration(node).and_then(|it| it.pairing.ticket());
+            let holder = armed.and_then(|ticket| self.pair.bucket.alone_in(ticket));
+            if holder.is_some() && holder == node.incarnation() {
+                violated("C-389: a time alone stops only copies", node.id, format!("{armed:?}"));
             }
         }
     }

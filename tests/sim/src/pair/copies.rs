@@ -1,20 +1,32 @@
-//! Members that lose their disks, or are replaced by the copies that the rules cover (C-383, C-388).
+//! Members that lose their disks, or are replaced by the copies that the rules cover (C-383, C-388, C-389).
 //!
-//! These faults, like the nemesis's damage, hit only a pair that tolerates a failure. The rules do not cover a machine
-//! that is reverted together with its memory, because its process is still current. A *revert* here hides the restart
-//! from the start history (C-78), but begins a new process.
+//! These faults, like the nemesis's damage, hit only a pair that tolerates a failure. The exception is the copy of a
+//! survivor, which must stop the pair until the latest disk is back. The rules do not cover a machine that is reverted
+//! together with its memory, because its process is still current. A *revert* here hides the restart from the start
+//! history (C-78), but begins a new process.
 
 use base::disk::VirtualDisk;
-use base::time::Span;
+use base::time::{Span, Time};
 use protocol::pair::Composition;
 use protocol::{Incarnation, NodeId};
 
 use super::{configuration, next_ticket_of_sole_voter};
 use crate::damage::{Damage, Out};
+use crate::oracle::Memory;
 use crate::world::World;
 
 /// The time after which a node is back with another disk.
 const SWAP: Span = Span::millis(400);
+/// How long a survivor runs on a copy. That outlasts the wait for the witness, and an election after it.
+const REVERTED: Span = Span::secs(5);
+
+/// The latest disk of a survivor that runs on a copy.
+pub struct Latest {
+    node: u32,
+    disk: VirtualDisk,
+    memory: Memory,
+    returns_at: Time,
+}
 
 /// A copy of a data directory.
 pub struct Backup {
@@ -107,6 +119,58 @@ impl World {
             base::mark!("pair: a copy of a member is put back");
         }
         self.put_back(backup);
+    }
+
+    /// Restarts both members, and the one that is alone from a copy of their last epoch, if the bucket shows its time
+    /// alone. At least one of them gets the witness's answer in time (C-389).
+    pub(super) fn revert_survivor(&mut self) {
+        let is_covered = |backup: &Backup| {
+            let is_alone = configuration(&self.nodes[backup.node as usize])
+                .is_some_and(|it| it.voters.len() == 1 && it.pairing.epoch == backup.configuration.pairing.epoch);
+            let holder = backup.configuration.pairing.ticket().and_then(|ticket| self.pair.bucket.alone_in(ticket));
+            is_alone && holder == Some(backup.incarnation)
+        };
+        let Some(position) = self.pair.backups.iter().position(is_covered) else { return };
+        // The healing expects a pair that can serve.
+        if self.elapsed() + REVERTED + SWAP >= self.profile.turmoil {
+            return;
+        }
+        let now = self.queue.now();
+        let returns_at = now + REVERTED;
+        base::mark!("pair: a survivor is reverted");
+        let Backup { node: id, disk, .. } = self.pair.backups.remove(position);
+        let (without_bucket, until, other_returns) = match self.random.below(3) {
+            0 => (id, returns_at, SWAP),
+            1 => (1 - id, returns_at, SWAP),
+            // The operator's claim is the copy's first request that gets through.
+            _ => (id, now + SWAP.times(3), REVERTED + SWAP),
+        };
+        self.pair.bucket.fails_until.insert(without_bucket, until);
+        self.pair.bucket.is_slow = true;
+        self.crash(1 - id, true, other_returns);
+        self.crash(id, true, SWAP.times(2));
+        let node = &mut self.nodes[id as usize];
+        let disk = std::mem::replace(&mut node.disk, disk);
+        node.damage = Damage::of_copy();
+        self.pair.latest = Some(Latest { node: id, disk, memory: self.oracle.memory(id), returns_at });
+        self.oracle.forgets(id);
+        self.oracle.forgets_votes(id);
+    }
+
+    /// The operator wrongly vouches for the copy while the other member is down, and later puts the latest disk back.
+    pub(super) fn tend_reverted_survivor(&mut self) {
+        let now = self.queue.now();
+        let Some(id) = self.pair.latest.as_ref().map(|latest| latest.node) else { return };
+        if self.nodes[1 - id as usize].process.is_none() {
+            self.operate(id, |replica, now| _ = replica.vouch_for_directory(now));
+        }
+        let Some(Latest { disk, memory, .. }) = self.pair.latest.take_if(|it| now >= it.returns_at) else { return };
+        self.crash(id, true, SWAP);
+        let node = &mut self.nodes[id as usize];
+        node.disk = disk;
+        node.damage = Damage::default();
+        self.oracle.remembers(id, memory);
+        self.pair.bucket.is_slow = false;
     }
 
     /// Restores a backup as it is, as a revert, or as the first part of a file-by-file copy (C-280).

@@ -44,10 +44,14 @@ impl World {
         if let Some(failing) = self.pair.failing.take_if(|failing| now >= failing.judged_at) {
             self.judge_failure(failing);
             self.network.partition(&mut self.queue, BTreeSet::new());
+            if matches!(failing.failure, Failure::Link | Failure::Site) {
+                self.revert_survivor();
+            }
         } else if let Some(voters) = self.tolerant_pair().filter(|_| now > self.pair.fails_until) {
             use Failure::*;
             let failure = self.random.pick(&[Kill, PowerCut, Pause, Stop, HungDisk, SlowDisk, Link, Site, Bucket]);
             let node = self.random.pick(&voters);
+            voters.into_iter().for_each(|id| self.copy_directory(id));
             self.begin_failure(failure, node);
         }
     }

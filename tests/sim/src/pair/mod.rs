@@ -1,4 +1,4 @@
-//! Two voters and a witness (C-380 to C-388). An operator sets the witness, and helps only where the design needs one.
+//! Two voters and a witness (C-380 to C-389). An operator sets the witness, and helps only where the design needs one.
 //!
 //! Most seeds add the [`faults`] and [`copies`] of a pair to those of the nemesis, and the oracle judges them as in any
 //! run. The others have one of the single [`failures`] at a time, and demand that writes resume. After healing, both
@@ -16,7 +16,7 @@ use protocol::pair::{Composition, Ticket, Witness};
 use protocol::{EntryId, NodeId};
 
 use self::bucket::{Bucket, Caller};
-use self::copies::Backup;
+use self::copies::{Backup, Latest};
 use self::failures::Failing;
 use self::faults::Fault;
 use crate::node::Node;
@@ -52,6 +52,7 @@ pub enum PairEvent {
 pub struct Pair {
     bucket: Bucket,
     backups: Vec<Backup>,
+    latest: Option<Latest>,
     faults: Vec<Fault>,
     failing: Option<Failing>,
     /// The end of the last single failure, which comes after its judgement. No other begins until then.
@@ -125,6 +126,10 @@ impl World {
 
     fn poll_pair(&mut self) {
         self.queue.after(POLL_INTERVAL, Event::Pair(PairEvent::Poll));
+        self.tend_reverted_survivor();
+        if self.pair.latest.is_some() {
+            return;
+        }
         self.forget_past_harm();
         self.check_notices();
         let lacks_witness =
