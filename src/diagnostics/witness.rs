@@ -79,7 +79,7 @@ pub enum WitnessRefusal {
     Frozen,
     /// The node has not had the witness's answer about its data directory yet.
     Unchecked,
-    /// That answer is that the data directory is a copy from an earlier time.
+    /// That answer is that the data directory is a copy from before a later epoch or a time alone.
     OutdatedCopy,
     /// The node knows that its data directory lacks entries.
     ShortCopy,

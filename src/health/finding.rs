@@ -39,6 +39,8 @@ kinds! {
     Frozen = "frozen";
     /// One member of a pair has gone on without the other, so new writes are on one disk.
     Alone = "alone";
+    /// A pair serves without the writes of a time alone, and the operator has not dismissed that yet.
+    LostTimeAlone = "lost_time_alone";
     /// A node denies this client access.
     Denied = "denied";
     /// A node answers neither this client nor the other nodes.
@@ -264,6 +266,12 @@ impl Finding {
         Finding { remedy: if self.kind == Kind::Stalled { Some(remedy) } else { self.remedy }, ..self }
     }
 
+    /// Adapts the remedy to a node that knows no leader, without which the witness cannot be changed.
+    fn without_leader(self) -> Finding {
+        let remedy = "repair the key or the store, as its server log says";
+        Finding { remedy: if self.kind == Kind::WitnessUnusable { Some(remedy) } else { self.remedy }, ..self }
+    }
+
     pub fn with_remedy(&self) -> String {
         self.remedy.map_or_else(|| self.to_string(), |remedy| format!("{self}; {remedy}"))
     }
@@ -297,7 +305,8 @@ impl Finding {
             let kind = Kind::ALL.iter().find(|kind| kind.name() == name)?;
             Some(Finding::new(*kind, text).of(status.id))
         };
-        status.notes.iter().zip(0..).map(finding).chain(status.counters.iter().filter_map(without_note)).collect()
+        let findings = status.notes.iter().zip(0..).map(finding).chain(status.counters.iter().filter_map(without_note));
+        findings.map(|finding| if status.leader.is_some() { finding } else { finding.without_leader() }).collect()
     }
 
     /// Whether a status counter only serves to derive findings.

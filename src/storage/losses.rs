@@ -25,6 +25,8 @@ pub enum Cause {
     Damage,
     /// The node ran alone on a directory that was rolled back (C-38).
     Rollback,
+    /// A pair has gone on without a time alone that its witness shows (C-389).
+    Alone,
 }
 
 /// A recorded loss.
@@ -41,6 +43,7 @@ impl Cause {
             Cause::Copy => "copy",
             Cause::Damage => "damage",
             Cause::Rollback => "rollback",
+            Cause::Alone => "alone",
         };
         format!("{PREFIX}{name}-")
     }
@@ -58,7 +61,8 @@ impl Loss {
 }
 
 /// Durably records a loss of entries up to `last`. A failure is only logged, so that a full disk stops no start.
-pub fn record(disk: &Disk, dir: &Path, cause: Cause, last: Index, text: &str) {
+/// Returns whether the record is durable.
+pub fn record(disk: &Disk, dir: &Path, cause: Cause, last: Index, text: &str) -> bool {
     let path = cause.path(dir, last);
     let write = || -> io::Result<()> {
         let _ = disk.unlink(&path); // left by an interrupted start
@@ -67,9 +71,8 @@ pub fn record(disk: &Disk, dir: &Path, cause: Cause, last: Index, text: &str) {
         file.sync()?;
         disk.sync_dir(dir)
     };
-    if let Err(error) = write() {
-        log::warn!("cannot write {}, so `status` may not show this loss: {error}", path.display());
-    }
+    let warn = |error: &_| log::warn!("cannot write {}, so `status` may not show this loss: {error}", path.display());
+    write().inspect_err(warn).is_ok()
 }
 
 /// Reads the recorded losses. A file counts by its name, even if its text has not reached the disk.

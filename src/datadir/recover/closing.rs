@@ -23,6 +23,7 @@ pub struct Epochs {
     pub witness: Witness,
     /// The epoch of the survivor's newest configuration. The other member is still armed in it if it lacks that entry.
     present: u64,
+    is_armed: bool,
     own_disk: Incarnation,
 }
 
@@ -32,6 +33,8 @@ pub struct Closing {
     witness: Witness,
     /// Another disk has won a ticket, so it may have acknowledged writes that the survivor lacks.
     other_has_ticket: bool,
+    /// The survivor is a copy from before a time in which its disk was alone (C-389).
+    lacks_time_alone: bool,
     failure: Option<String>,
 }
 
@@ -39,19 +42,25 @@ impl Epochs {
     /// Returns `None` if the survivor's cluster has no witness.
     pub(crate) fn of(survivor: &Survivor) -> Option<Epochs> {
         let pairing = survivor.changed()?.pairing.clone();
-        Some(Epochs { witness: pairing.witness?, present: pairing.epoch, own_disk: survivor.meta().incarnation })
+        let own_disk = survivor.meta().incarnation;
+        Some(Epochs { witness: pairing.witness?, present: pairing.epoch, is_armed: pairing.is_armed, own_disk })
     }
 
     /// Closes the present epoch and the next, and a further one for each later ticket that was won. It ends at the
     /// first request that fails, and can be repeated.
     pub fn close(&self, request: &mut Request<'_>) -> Closing {
         let mut other_has_ticket = false;
+        let mut lacks_time_alone = false;
         let mut close_all = || {
             // The first epoch is 1.
             for epoch in self.present.max(1)..u64::MAX {
                 let disk = close_one(epoch, request)?.disk;
                 let is_won = disk != Holder::NOBODY.disk;
                 other_has_ticket |= is_won && disk != self.own_disk;
+                if disk == self.own_disk && (self.is_armed || epoch > self.present) {
+                    let answer = request(BucketAction::Read(BucketObject::Alone(epoch)))?;
+                    lacks_time_alone |= matches!(answer, BucketAnswer::Found(_));
+                }
                 if epoch > self.present && !is_won {
                     break;
                 }
@@ -59,7 +68,7 @@ impl Epochs {
             Ok(())
         };
         let failure = close_all().err();
-        Closing { witness: self.witness.clone(), other_has_ticket, failure }
+        Closing { witness: self.witness.clone(), other_has_ticket, lacks_time_alone, failure }
     }
 }
 
@@ -90,8 +99,15 @@ impl Closing {
         if self.other_has_ticket {
             warnings.push(
                 "the other member has the witness's ticket, so it may have acknowledged writes that this data directory \
-                 lacks. If it still runs, it goes on serving: stop it. If its data directory exists, recover from that \
-                 one instead"
+                 lacks. If it still runs, it goes on serving: stop it. If its latest data directory exists, recover from \
+                 that one instead"
+                    .to_owned(),
+            );
+        }
+        if self.lacks_time_alone {
+            warnings.push(
+                "the witness shows that this node, or a clone of it, has gone on alone later, and this data directory \
+                 lacks those writes. If a later directory of either member exists, recover from that one instead"
                     .to_owned(),
             );
         }
@@ -109,6 +125,7 @@ impl Closing {
     pub fn json(&self) -> Value {
         json!({
             "is_closed": self.failure.is_none(), "other_has_ticket": self.other_has_ticket, "problem": self.failure,
+            "lacks_time_alone": self.lacks_time_alone,
         })
     }
 }
@@ -130,7 +147,7 @@ mod tests {
     const OTHER: u64 = 8;
 
     fn epochs(present: u64) -> Epochs {
-        Epochs { witness: Witness::default(), present, own_disk: Incarnation(OWN) }
+        Epochs { witness: Witness::default(), present, is_armed: true, own_disk: Incarnation(OWN) }
     }
 
     /// Takes the disks that have won tickets, by epoch. Returns the epochs that get a ticket for nobody.
@@ -143,7 +160,7 @@ mod tests {
                 Ok(BucketAnswer::Created)
             }
             BucketAction::Read(BucketObject::Ticket(epoch)) => {
-                Ok(BucketAnswer::Found(Holder { disk: Incarnation(won[&epoch]), process: 1 }))
+                Ok(BucketAnswer::Found(Holder { disk: Incarnation(won[&epoch]), process: 1, committed: None }))
             }
             _ => Ok(BucketAnswer::Exists),
         });

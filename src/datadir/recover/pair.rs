@@ -5,6 +5,7 @@
 
 use std::fmt;
 
+use notation::quoted;
 use protocol::pair::Witness;
 use protocol::NodeId;
 use serde_json::{json, Value};
@@ -15,6 +16,8 @@ use super::survivor::Survivor;
 /// The pairing in the newest configuration of the chosen directory.
 #[derive(Debug)]
 pub(super) struct Pair {
+    /// That directory, as a word for the shell.
+    dir: String,
     witness: Witness,
     epoch: u64,
     is_armed: bool,
@@ -33,6 +36,7 @@ impl Pair {
         let returning = demoted.filter(|member| accepted.any(|one| one.is(member) && one.last_at_start().is_some()));
         let sole_voter = configuration.voters.first().filter(|_| configuration.voters.len() == 1);
         Some(Pair {
+            dir: quoted(&best.dir.display().to_string()),
             witness: pairing.witness.clone()?,
             epoch: pairing.epoch,
             is_armed: pairing.is_armed,
@@ -64,6 +68,14 @@ impl Pair {
 
     /// Follows the advice to start the nodes.
     pub(super) fn after_restart(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_armed {
+            writeln!(f, "\n\nThey elect no leader if the witness shows that one of them has gone on alone")?;
+            writeln!(f, "later, and `raftkv status` then says so. To give up the writes of that time,")?;
+            writeln!(f, "create a new cluster. The `data` setting must name a new directory:")?;
+            writeln!(f, "  raftkv recover save {} recovered.snap", self.dir)?;
+            writeln!(f, "  raftkv snapshot restore recovered.snap --config raftkv.toml")?;
+            write!(f, "If the node runs as etcd, start it once with --force-new-cluster instead.")?;
+        }
         let Some((voter, demoted)) = self.alone else { return Ok(()) };
         write!(f, "\nNode {voter} leads once it has reached the witness or node {demoted}. If it can reach")?;
         write!(f, "\nneither, and its directory is no older copy, run `raftkv witness claim` there.")

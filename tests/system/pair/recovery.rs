@@ -30,13 +30,13 @@ fn closed_tickets(pair: &Pair) -> Vec<bool> {
 }
 
 /// Runs `recover save` with the node's key, and returns what it prints.
-fn save(pair: &Pair, node: usize, file: &str, flags: &[&str]) -> String {
+pub(super) fn save(pair: &Pair, node: usize, file: &str, flags: &[&str]) -> String {
     let [dir, file, key] = [pair.data(node), pair.dir.join(file), pair.key_file(node)].map(|path| word(&path));
     pair.ok(&[&["recover", "save", &dir, &file, "--witness-credentials", &key], flags].concat())
 }
 
 /// Replaces both stopped members by a new cluster from `source`, and checks that nothing of the pairing is left.
-fn restore_without_witness(pair: &mut Pair, source: &str) {
+pub(super) fn restore_without_witness(pair: &mut Pair, source: &str) {
     let objects = pair.store.objects();
     for node in 0..2 {
         std::fs::remove_dir_all(pair.data(node)).expect("it is there");

@@ -13,7 +13,7 @@ use crate::harness::{assert_refused, succeeded, text, wait_until, LONG};
 const HEALTHY: &str = "witness s3://example/pair: both nodes reach it; 1 further failure is tolerated";
 
 /// Returns a command's exit code, and its output without the line breaks.
-fn run(pair: &Pair, line: &str) -> (Option<i32>, String) {
+pub(super) fn run(pair: &Pair, line: &str) -> (Option<i32>, String) {
     let output = pair.cli(&Vec::from_iter(line.split(' ')));
     (output.status.code(), Vec::from_iter(text(&output.stdout).split_whitespace()).join(" "))
 }
@@ -165,6 +165,7 @@ fn a_claim_that_waits_for_the_bucket_says_so_and_so_does_a_sole_voter_c388() {
     pair.kill(1);
     let said = wait_for_problem(&pair, "no leader: node 0 needs the witness to go on alone. Start node 1");
     assert!(said.contains("(403 AccessDenied)") && !said.contains("witness claim"), "{said}");
+    assert!(!said.contains("witness set"), "that needs a leader: {said}");
     pair.store.set_mode(Mode::Works);
     wait_for_problem(&pair, "node 0 has been alone");
     pair.succeed("put alone 1");

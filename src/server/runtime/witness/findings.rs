@@ -11,6 +11,10 @@ use protocol::{Incarnation, NodeId};
 use super::{place_of, Reach};
 use crate::runtime::shared::process::Process;
 
+/// The way out if both members run, and the latest directory of one cannot be put back (C-389).
+const RECOVER_BOTH: &str = "If that is lost, or if a clone of the pair has used the witness instead, stop both nodes, \
+                            and give their directories to `raftkv recover plan`";
+
 /// The facts about a node that knows a witness.
 pub(in crate::runtime) struct PairFacts {
     own: NodeId,
@@ -30,6 +34,8 @@ pub(in crate::runtime) struct PairFacts {
 enum Obstacle {
     /// The node is no voter of an armed configuration.
     Disarmed,
+    /// The witness shows a time alone, which this node's log lacks.
+    TimeAlone,
     OtherHasTicket,
     /// Not even an operator's claim can win the ticket.
     UsedTicket,
@@ -71,9 +77,11 @@ impl PairFacts {
         self.reach == Reach::Works
     }
 
-    /// Whether the witness shows that this sole voter lacks a later epoch. A ticket for nobody shows only a recovery.
+    /// Whether the witness shows that this node lacks its own time alone, or as a sole voter a later epoch. A ticket
+    /// for nobody shows only a recovery.
     pub(in crate::runtime) fn is_outdated_copy(&self) -> bool {
         let has_moved_on = match self.condition.epoch {
+            Some(EpochState::Alone(holder)) => return self.configuration.names(self.own, holder.disk),
             Some(EpochState::Begun) => true,
             Some(EpochState::Decided(disk)) => disk != Holder::NOBODY.disk,
             Some(EpochState::Open | EpochState::NoMarker) | None => false,
@@ -81,9 +89,9 @@ impl PairFacts {
         self.condition.awaits_proof && has_moved_on
     }
 
-    /// Whether this sole voter is about to learn that from the witness.
+    /// Whether this node is about to learn that from the witness.
     pub(in crate::runtime) fn awaits_witness(&self) -> bool {
-        self.condition.awaits_proof && self.condition.epoch.is_none() && !matches!(self.reach, Reach::Fails { .. })
+        !self.condition.is_current && self.condition.epoch.is_none() && !matches!(self.reach, Reach::Fails { .. })
     }
 
     /// Whether this node is one of two voters, or was until one of them went on alone.
@@ -124,6 +132,7 @@ impl PairFacts {
         let is_of =
             |node, disk: Incarnation| self.configuration.member(node).is_some_and(|member| member.incarnation == disk);
         Some(match epoch {
+            Some(EpochState::Alone(_)) => Obstacle::TimeAlone,
             Some(EpochState::Decided(disk)) if is_of(partner, disk) => Obstacle::OtherHasTicket,
             Some(EpochState::Decided(disk)) if !is_of(self.own, disk) => Obstacle::UsedTicket,
             Some(EpochState::NoMarker) => Obstacle::NoMarker,
@@ -162,7 +171,7 @@ impl PairFacts {
         Some(Finding::new(Kind::NoFailover, text))
     }
 
-    /// Says why a node without a leader does not go on alone, and what helps.
+    /// Says why a member of a pair has no leader, and what helps. No remedy may need a leader.
     fn wait(&self) -> Option<String> {
         // A short copy has a finding of its own, and refuses a claim.
         if self.leader.is_some() || self.is_short_copy {
@@ -171,28 +180,47 @@ impl PairFacts {
         if self.condition.awaits_proof {
             return Some(self.wait_for_proof());
         }
-        // Members that hear each other hold an ordinary election.
-        let has_failed = self.condition.is_claiming || self.condition.has_lost;
-        let partner = self.partner().filter(|partner| has_failed || !self.connected.contains(partner))?;
-        let own = self.own;
-        let start = format!("Start node {partner}, or repair the link to it");
+        let (own, partner) = (self.own, self.partner()?);
+        let is_connected = self.connected.contains(&partner);
+        let start = match is_connected {
+            true => format!("If that lasts, check the disk of node {partner}, and the link to it"),
+            false => format!("Start node {partner}, or repair the link to it"),
+        };
         let recover = "If its data is lost for good, `raftkv recover` saves what is left";
+        let was_left = !self.configuration.is_voter(own) || self.obstacle() == Some(Obstacle::TimeAlone);
+        if self.is_outdated_copy() {
+            let otherwise = match is_connected {
+                true => RECOVER_BOTH.to_owned(),
+                false => format!("If that is lost, start node {partner}, which may have the writes. {recover}"),
+            };
+            return Some(format!("{}. {otherwise}", outdated_copy(own, "that it has gone on alone since")));
+        }
+        if was_left && is_connected {
+            let remedy = put_back_if_copy(partner);
+            return Some(format!("node {partner} has gone on alone, so node {own} waits for it to lead. {remedy}"));
+        }
         if !self.configuration.is_voter(own) {
             return Some(format!(
                 "node {partner} has gone on alone, so node {own} may lack writes. {start}. {recover}"
             ));
         }
-        // A sole voter that needs no proof is about to elect itself.
         if self.configuration.voters.len() == 1 {
-            return None;
+            return Some(format!("node {own} is about to elect itself. If that lasts, check its disk"));
+        }
+        // Members that hear each other hold an ordinary election.
+        if is_connected && !self.condition.is_claiming {
+            return Some(format!("node {own} waits for an election with node {partner}. {start}"));
         }
         let claim = claim_at(own);
         Some(match self.obstacle() {
             None | Some(Obstacle::Unchecked) => format!("node {own} waits for an answer of the witness. {start}"),
-            Some(Obstacle::Unreachable) => format!("node {own} needs the witness to go on alone. {start}"),
+            Some(Obstacle::Unreachable) => format!(
+                "node {own} needs the witness to go on alone. {start}. If its data and the witness are lost for good, \
+                 `raftkv recover` saves what is left"
+            ),
             Some(Obstacle::NotCurrent) => format!("node {own} has not met node {partner} since its start. {claim}"),
             Some(Obstacle::EarlierTicket) => format!("node {own} has taken the ticket before its start. {claim}"),
-            Some(Obstacle::OtherHasTicket) => {
+            Some(Obstacle::OtherHasTicket | Obstacle::TimeAlone) => {
                 format!("node {partner} has the ticket, so node {own} may lack writes. {start}. {recover}")
             }
             Some(obstacle) => {
@@ -204,23 +232,30 @@ impl PairFacts {
     /// The wait of a sole voter after its start (C-388).
     fn wait_for_proof(&self) -> String {
         let own = self.own;
-        let learners = named(&Vec::from_iter(self.configuration.learners.iter().map(|learner| learner.member.id)));
+        let all = Vec::from_iter(self.configuration.learners.iter().map(|learner| learner.member.id));
+        let absent = Vec::from_iter(all.iter().filter(|learner| !self.connected.contains(learner)));
+        let (learners, claim) = (named(&absent), claim_at(own));
+        let outdated = outdated_copy(own, "a later state of the cluster");
+        // Learners without further entries would have ended the wait.
+        if absent.is_empty() {
+            let reason = format!("node {own} may lack entries that {} received", named(&all));
+            return match self.is_outdated_copy() {
+                true => format!("{outdated}. {RECOVER_BOTH}"),
+                false => format!("{reason}. {claim}. {}", put_back_if_copy(own)),
+            };
+        }
         let without_proof = |cause: &str| {
-            format!(
-                "node {own} has not met {learners} since its start, and {cause}. Start {learners}. {}",
-                claim_at(own)
-            )
+            format!("node {own} has not met {learners} since its start, and {cause}. Start {learners}. {claim}")
         };
         match (self.condition.epoch, &self.reach) {
             _ if self.is_outdated_copy() => format!(
-                "the data directory of node {own} is an outdated copy, because the witness shows a later state of the \
-                 cluster. Stop node {own}, and put its latest directory back. If that is lost, start only {learners}"
+                "{outdated}. If that is lost, start only {learners}. If a clone of the pair has used the witness \
+                 instead, let node {own} run, and start {learners}"
             ),
             (Some(EpochState::Decided(_)), _) => format!(
                 "a recovery has closed the witness, so another cluster may have taken the place of node {own}. That \
                  cluster lacks the writes that node {own} has acknowledged alone. If no such cluster runs, start \
-                 {learners}. {}",
-                claim_at(own)
+                 {learners}. {claim}"
             ),
             (Some(EpochState::NoMarker), _) => without_proof(Obstacle::NoMarker.cause()),
             (_, Reach::Fails { .. }) => without_proof(Obstacle::Unreachable.cause()),
@@ -234,6 +269,7 @@ impl Obstacle {
         match self {
             Obstacle::Disarmed => "the witness is not armed during a change",
             Obstacle::OtherHasTicket | Obstacle::UsedTicket | Obstacle::EarlierTicket => "the ticket is used up",
+            Obstacle::TimeAlone => "it lacks the writes of a time alone that the witness shows",
             Obstacle::NoMarker => "the witness's objects were deleted",
             Obstacle::LostClaim => "the ticket is used up, or the witness's objects were deleted",
             Obstacle::Frozen => "it is frozen",
@@ -246,6 +282,17 @@ impl Obstacle {
 
 fn claim_at(node: NodeId) -> String {
     format!("If the data directory of node {node} is no older copy, run `raftkv witness claim` on its machine")
+}
+
+fn outdated_copy(node: NodeId, shown: &str) -> String {
+    format!(
+        "the data directory of node {node} is an outdated copy, because the witness shows {shown}. Stop node {node}, \
+         and put its latest directory back"
+    )
+}
+
+fn put_back_if_copy(node: NodeId) -> String {
+    format!("If node {node} runs on an older copy, stop it, and put its latest directory back. {RECOVER_BOTH}")
 }
 
 fn loss_of(partner: NodeId) -> String {
@@ -295,7 +342,8 @@ mod tests {
     }
 
     /// Each fault, and whether a claim helps a restarted node that has it.
-    const FAULTS: [(Change, bool); 11] = [
+    const FAULTS: [(Change, bool); 12] = [
+        (|facts| facts.condition.epoch = Some(EpochState::Alone(Holder::NOBODY)), false),
         (|facts| Arc::make_mut(&mut facts.configuration).pairing.is_armed = false, false),
         (|facts| facts.condition.epoch = None, false),
         (|facts| facts.condition.epoch = Some(EpochState::NoMarker), false),
@@ -319,6 +367,38 @@ mod tests {
             assert!(!facts.can_take_over(), "{number}");
             assert!(matches!(&findings[..], [one] if one.text.ends_with(&loss_of(NodeId(1)))), "{findings:?}");
         }
+    }
+
+    #[test]
+    fn a_member_without_a_leader_always_has_a_remedy_and_starts_no_node_that_runs() {
+        let shapes: [Change; 4] = [
+            |_| {},
+            |facts| demote(facts, 0),
+            |facts| demote(facts, 1),
+            |facts| {
+                demote(facts, 1);
+                facts.condition.awaits_proof = true;
+            },
+        ];
+        for (shape, (fault, _)) in shapes.into_iter().flat_map(|shape| FAULTS.map(|fault| (shape, fault))) {
+            for (is_connected, is_claiming) in [(false, false), (false, true), (true, false), (true, true)] {
+                let mut facts = PairFacts { leader: None, ..healthy() };
+                facts.connected.truncate(1 + usize::from(is_connected));
+                facts.condition.is_claiming = is_claiming;
+                shape(&mut facts);
+                fault(&mut facts);
+                let wait = facts.wait().expect("it has no leader").to_lowercase();
+                assert!(wait.contains(". ") && !(is_connected && wait.contains("start node")), "{wait}");
+            }
+        }
+    }
+
+    fn demote(facts: &mut PairFacts, node: usize) {
+        let configuration = Arc::make_mut(&mut facts.configuration);
+        let member = configuration.voters.remove(node);
+        configuration.pairing.is_armed = false;
+        configuration.pairing.demoted = Some(member.id);
+        configuration.learners.push(protocol::configuration::Learner { member, is_to_vote: true });
     }
 
     #[test]
