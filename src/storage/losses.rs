@@ -23,8 +23,6 @@ pub enum Cause {
     Copy,
     /// A new cluster was forced from a damaged log (C-202).
     Damage,
-    /// The node ran alone on a directory that was rolled back (C-38).
-    Rollback,
     /// A pair has gone on without a time alone that its witness shows (C-389).
     Alone,
 }
@@ -42,7 +40,6 @@ impl Cause {
         let name = match self {
             Cause::Copy => "copy",
             Cause::Damage => "damage",
-            Cause::Rollback => "rollback",
             Cause::Alone => "alone",
         };
         format!("{PREFIX}{name}-")

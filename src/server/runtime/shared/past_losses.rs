@@ -60,13 +60,3 @@ impl PastLosses {
         losses.iter().map(finding).collect()
     }
 }
-
-/// Records that this node gives up the history that it has written alone since a rollback (C-38).
-pub(in crate::runtime) fn record_fork(process: &Process) {
-    let last = process.published.last_index();
-    let text = format!(
-        "this node ran alone on a data directory that was rolled back. Its entries between the rollback and index {last} \
-         may have been acknowledged, and are not in the cluster"
-    );
-    losses::record(&process.disk, &process.config.data, Cause::Rollback, last, &text);
-}
