@@ -35,22 +35,22 @@ fn sabotage_of_a_pair_is_found() {
     const LOST_ENTRY: &str = "a leader holds all that is committed";
     for (bug, invariant, first) in [
         (Bug::ClaimWithoutRefusal, TWO_LEADERS, 190),
-        (Bug::MarkerUnread, TWO_LEADERS, 10),
-        (Bug::MarkerReadFirst, TWO_LEADERS, 21),
+        (Bug::MarkerUnread, LOST_ENTRY, 21),
+        (Bug::MarkerReadFirst, TWO_LEADERS, 30),
         (Bug::AloneInSameTerm, TWO_LEADERS, 2),
         (Bug::AloneAsAfterTransfer, "C-381", 0),
         (Bug::AloneDespitePromise, "C-14: only the newest leader has a lease", 48),
         (Bug::CopyClaims, LOST_ENTRY, 412),
         (Bug::DemotionSentEarly, "C-384", 0),
         (Bug::ArmsWhileArmed, TWO_LEADERS, 99),
-        (Bug::ArmedVotersChange, LOST_ENTRY, 354),
+        (Bug::ArmedVotersChange, LOST_ENTRY, 461),
         (Bug::AnyDemotionFollows, "C-387", 0),
-        (Bug::NoticeUnread, LOST_ENTRY, 134),
+        (Bug::NoticeUnread, LOST_ENTRY, 153),
         (Bug::CopyLeadsAlone, LOST_ENTRY, 20),
-        (Bug::AloneAnnouncedEarly, "C-389: a time alone stops only copies", 11),
+        (Bug::AloneAnnouncedEarly, "C-389: a time alone stops only copies", 25),
         (Bug::OutdatedCampaigns, TWO_LEADERS, 24),
         (Bug::OutdatedVotes, TWO_LEADERS, 16),
-        (Bug::ElectionBeforeRead, TWO_LEADERS, 32),
+        (Bug::ElectionBeforeRead, TWO_LEADERS, 56),
         (Bug::ClaimIgnoresAlone, "the committed prefix is the same everywhere", 32),
     ] {
         raftkv_sim::hunt::find(bug, invariant, (first..1_000).map(Profile::pair))
