@@ -148,7 +148,7 @@ groups:
           summary: "{{ $labels.instance }} reports the problem {{ $labels.kind }}."
           description: "`raftkv status` describes it, and gives the remedy."
       - alert: RaftkvPastLoss
-        expr: raftkv_problem{kind="past_loss"} == 1
+        expr: raftkv_problem{kind=~"past_loss|lost_time_alone"} == 1
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} may have lost acknowledged writes."

@@ -121,6 +121,12 @@ mod switch {
         AnyDemotionFollows, "any-demotion-follows", "a voter takes a snapshot in which it is demoted in an earlier epoch (C-387)";
         NoticeUnread, "notice-unread", "a sole voter with a witness does not look for the notice of the next epoch (C-388)";
         CopyLeadsAlone, "copy-leads-alone", "a sole voter with a witness leads after a start without a proof (C-388)";
+        AloneAnnouncedEarly, "alone-announced-early", "a time alone is announced before its demotion is committed (C-389)";
+        OutdatedCampaigns, "outdated-campaigns", "a node campaigns although it knows of a time alone that its log lacks (C-389)";
+        OutdatedVotes, "outdated-votes", "a node votes for a log that lacks a time alone of which it knows (C-389)";
+        ElectionBeforeRead, "election-before-read", "an election in a pair does not wait for the witness's answer (C-389)";
+        ClaimIgnoresAlone, "claim-ignores-alone", "a claim accepts a ticket that has been used for a time alone (C-389)";
+        DeposedReportsLoss, "deposed-reports-loss", "a deposed leader takes the other member's time alone for a loss (C-389)";
         // replication
         AnswerBeforeSync, "answer-early", "messages that must wait for a sync are sent before it (C-10)";
         AckBeforeSync, "ack-before-sync", "a follower acknowledges entries that are not durable (C-11)";

@@ -339,6 +339,10 @@ pub const WITNESS_RETRY_MS_MIN: u64 = 50;
 pub const WITNESS_RETRY_MS_MAX: u64 = 2_000;
 /// How often each member of a pair checks that the ticket can still be won.
 pub const WITNESS_INSPECTION_MS: u64 = 10_000;
+/// The same without a leader, while the ticket has a holder whose time alone the witness does not show yet.
+pub const WITNESS_DECIDED_INSPECTION_MS: u64 = 1_000;
+/// How long an election waits for such a check, after a start or a lost claim.
+pub const WITNESS_ELECTION_WAIT_MS: u64 = 2_000;
 /// How long a leader tries to change the witness. A change must not take effect long after its command has failed.
 pub const WITNESS_CHANGE_MS: u64 = 8_000;
 /// The election timeouts for which a pair stays disarmed, so that a refused change of its voters can be repeated.

@@ -2,6 +2,7 @@
 
 mod checks;
 mod commands;
+mod copies;
 mod failover;
 mod recovery;
 mod reports;

@@ -85,7 +85,7 @@ pub(in crate::runtime) struct Process {
     /// Connection counts per client address. `None` if there is no per-address limit.
     hosts: Option<Hosts>,
     etcd_copy: EtcdCopy,
-    past_losses: PastLosses,
+    pub(in crate::runtime) past_losses: PastLosses,
     found_log: FoundLog,
     pub(in crate::runtime) freeze: StoredFreeze,
     pub(in crate::runtime) addresses: Addresses,

@@ -49,7 +49,7 @@ pub(super) struct WitnessThreads {
 
 pub(super) fn spawn(process: &Arc<Process>, raft: Errands<Replica>) -> io::Result<()> {
     let [of_requests, of_checks] = [process.clone(), process.clone()];
-    thread("witness", move || of_requests.witness.serve_requests(&raft))?;
+    thread("witness", move || of_requests.witness.serve_requests(&of_requests, &raft))?;
     thread("witness-check", move || check::run(&of_checks.witness, of_checks.config.id))
 }
 
@@ -87,8 +87,12 @@ impl WitnessThreads {
         drop(sender.try_send(request));
     }
 
-    fn serve_requests(&self, raft: &Errands<Replica>) {
-        for BucketRequest { number, witness, action } in &self.requests.1 {
+    fn serve_requests(&self, process: &Process, raft: &Errands<Replica>) {
+        for BucketRequest { number, witness, action, lost } in &self.requests.1 {
+            // Without its record, a loss must stay visible in the bucket. The replica repeats the request (C-389).
+            if lost.is_some_and(|entry| !process.past_losses.record_time_alone(process, entry)) {
+                continue;
+            }
             let result = self.attempt(&witness, action);
             self.checks.note_request(&witness, result.as_ref().err());
             let answer = result.unwrap_or_else(|error| {
