@@ -25,10 +25,9 @@ pub(in crate::runtime) enum Reach {
     /// The first check of this witness has not ended.
     Unchecked,
     Works,
-    /// `brief` is a few words such as `403 AccessDenied`, and `text` names the place and the remedy.
+    /// `brief` is a few words such as `403 AccessDenied`. The server log has the place and the remedy.
     Fails {
         brief: String,
-        text: String,
     },
 }
 
@@ -122,11 +121,11 @@ impl State {
     }
 
     fn fail(&mut self, error: &s3::Error) {
-        let is_known = matches!(&self.reach, Reach::Fails { brief, .. } if *brief == error.brief());
+        let is_known = matches!(&self.reach, Reach::Fails { brief } if *brief == error.brief());
         if !is_known {
             warn!("this node cannot use the witness: {error}");
         }
-        self.reach = Reach::Fails { brief: error.brief(), text: error.to_string() };
+        self.reach = Reach::Fails { brief: error.brief() };
         self.last_version = None;
     }
 

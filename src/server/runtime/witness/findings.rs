@@ -157,7 +157,7 @@ impl PairFacts {
     }
 
     fn unusable(&self) -> Option<Finding> {
-        let Reach::Fails { brief, .. } = &self.reach else { return None };
+        let Reach::Fails { brief } = &self.reach else { return None };
         let partner = self.partner()?;
         let serves_as_pair = self.leader.is_some() && self.configuration.voters.len() == 2;
         let effect = if serves_as_pair { format!(": {}", loss_of(partner)) } else { String::new() };
@@ -353,7 +353,7 @@ mod tests {
         (|facts| facts.condition.has_lost = true, false),
         (|facts| facts.condition.is_current = false, true),
         (|facts| facts.reach = Reach::Unchecked, false),
-        (|facts| facts.reach = Reach::Fails { brief: "403".to_owned(), text: String::new() }, false),
+        (|facts| facts.reach = Reach::Fails { brief: "403".to_owned() }, false),
         (|facts| facts.is_frozen = true, false),
     ];
 
