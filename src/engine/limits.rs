@@ -232,6 +232,8 @@ pub const LOG_DELETION_WAIT_MS: u64 = 2_000;
 pub const WAL_QUIET_MS: u64 = 10;
 /// Idle time after which the log's end is marked, and the time between the marks of a busy log, in milliseconds (C-200).
 pub const WAL_REST_MS: u64 = 5_000;
+/// The time between the unsynced updates of the commit index in the end mark, in milliseconds (C-284).
+pub const WAL_COMMIT_MARK_MS: u64 = 100;
 /// Longest time that new writes wait for the previous group of writes to commit, in microseconds. The same limit applies to the wait for
 /// more writes after that commit.
 pub const PROPOSALS_WAIT_US: u64 = 2_000;

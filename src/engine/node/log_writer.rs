@@ -29,6 +29,8 @@ pub struct LogWriter {
     refusal: Option<bool>,
     /// The time of the first commit that the end mark may not cover.
     unmarked_since: Option<Time>,
+    /// When the commit index in the end mark may next be updated.
+    next_update: Time,
 }
 
 impl LogWriter {
@@ -43,6 +45,7 @@ impl LogWriter {
             has_probe: false,
             refusal: None,
             unmarked_since: None,
+            next_update: Time(0),
         }
     }
 
@@ -146,9 +149,18 @@ impl LogWriter {
         Ok(())
     }
 
-    /// See [`Wal::note_committed`].
-    pub fn note_committed(&mut self, index: Index) {
+    /// Takes the durable commit index for the next end mark, and from time to time puts it into the last one (C-284).
+    pub fn note_committed(&mut self, now: Time, index: Index) {
         self.wal.note_committed(index);
+        if now >= self.next_update {
+            self.next_update = now + Span::millis(limits::WAL_COMMIT_MARK_MS);
+            self.wal.update_mark();
+        }
+    }
+
+    /// When [`LogWriter::note_committed`] is next due. Entries are committed after their sync, without an append.
+    pub fn update_due(&self) -> Option<Time> {
+        self.wal.wants_update().then_some(self.next_update)
     }
 
     /// See [`Wal::begin_run`].

@@ -11,7 +11,7 @@ use kv::{Prediction, Restored, Store, Users};
 use log::{info, warn};
 use protocol::format::ClusterIdentity;
 use protocol::pair::Composition;
-use protocol::{Incarnation, Index, Position};
+use protocol::{EntryId, Incarnation, Index, Position};
 use storage::snapshot::{self, RunBoth, SnapshotError, Snapshots, Summary};
 use storage::wal::{self, Directory, LogReader, Wal, WalError};
 
@@ -236,6 +236,7 @@ fn for_replica(
         growth: found.growth,
         mark: found.mark,
         commit: found.commit.entry.index,
+        term_start: found.commit.term_start.map(|index| EntryId { index, ..found.commit.entry }),
         is_refusing: found.commit.is_refusing,
         tail: found.tail,
     };

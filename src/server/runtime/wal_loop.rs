@@ -136,7 +136,7 @@ impl WalLoop {
         spawn("wal", self.place.stop.clone(), move || {
             self.writer.begin_run().unwrap_or_else(|error| fail(&error));
             self.run(|| published.durable_commit());
-            self.writer.note_committed(published.durable_commit());
+            self.writer.note_committed(system::now(), published.durable_commit());
             // The raft thread has ended, so the role and the term belong together.
             let led = (published.role() == Role::Leader).then(|| published.term());
             match self.writer.close(led) {
@@ -160,7 +160,7 @@ impl WalLoop {
             self.log_write_mode(&mut logged);
             self.take(&mut queue, &mut group);
             // This follows the appends, because a refusal must be stored with the index that it protects (C-284).
-            self.writer.note_committed(committed());
+            self.writer.note_committed(system::now(), committed());
             if group.is_empty() {
                 if self.place.stop.is_asked() {
                     return;
@@ -322,7 +322,8 @@ impl WalLoop {
             }
             return written.check(&mut self.recorder, &self.writer, now, true);
         }
-        let timeout = confirm_due.map(|end| Duration::from(end - now));
+        let due = confirm_due.into_iter().chain(self.writer.update_due()).min();
+        let timeout = due.map(|end| Duration::from(end.since(now)));
         let (appends, persisted, stop) = (&self.appends, &self.persisted, &self.place.stop);
         if self.place.parking.may_sleep(|| appends.is_empty() && !persisted.can_flush() && !stop.is_asked()) {
             self.place.wait.sleep(timeout);

@@ -23,7 +23,8 @@
 //! | 104 | 16 | the last entry that the node knew to be committed: term, index (C-284) |
 //! | 120 | 8 | the node's term |
 //! | 128 | 8 | 1 if the node has refused a leader that lacks committed entries, or else 0 |
-//! | 136 | 8 | CRC-32C of the above |
+//! | 136 | 8 | the index at which the committed entry's term began, or 0 if that is unknown |
+//! | 144 | 8 | CRC-32C of the above |
 //!
 //! Zeroes fill the rest of the page. Version 0.6.0 reads 80 bytes and version 0.9.0 reads 104, and each writes zeroes
 //! after them.
@@ -46,7 +47,7 @@ const MAGIC: u64 = u64::from_le_bytes(*b"RKVEND\r\n");
 const WORDS: usize = 9;
 const FILE_ID_AT: usize = 8 * WORDS + CHECKSUM_BYTES;
 const COMMIT_AT: usize = FILE_ID_AT + 16 + CHECKSUM_BYTES;
-const BYTES: usize = COMMIT_AT + 32 + CHECKSUM_BYTES;
+const BYTES: usize = COMMIT_AT + 40 + CHECKSUM_BYTES;
 const CHECKSUM_BYTES: usize = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,8 +66,21 @@ pub(super) struct EndMark {
 pub struct Commit {
     /// The last entry that is known to be committed. Later ones may be committed too.
     pub entry: EntryId,
+    /// The index at which that entry's term began, if it is known. The log loses it at a compaction.
+    pub term_start: Option<Index>,
     /// The node has refused a leader that lacks committed entries, and has followed none since.
     pub is_refusing: bool,
+}
+
+impl Commit {
+    /// Moves on to the entry at `index`, if that is a later one in the log.
+    pub(super) fn advance(&mut self, index: Index, tip: &Tip) {
+        let Some(term) = tip.term_at(index).filter(|_| index > self.entry.index) else { return };
+        if term != self.entry.term || self.term_start.is_none() {
+            self.term_start = tip.start_of(term);
+        }
+        self.entry = EntryId { term, index };
+    }
 }
 
 /// The state of the node that has written a mark.
@@ -166,6 +180,14 @@ impl EndMark {
         }
     }
 
+    /// Writes the mark over its file without a sync, so that it outlasts at least the process. The next
+    /// [`EndMark::write`] reports any error.
+    pub(super) fn overwrite(&self, disk: &Disk, dir: &Path, owner: Owner) {
+        let path = dir.join(NAME);
+        let Some(file) = disk.open(&path).ok().filter(|file| disk.is_only_name(&path, file)) else { return };
+        let _ = file.id().and_then(|id| file.write_at(0, &self.encode(owner, id)));
+    }
+
     fn ahead_of_log(&self, dir: &Path) -> WalError {
         WalError::lost(format!(
             "{} is missing or damaged at its end: {NAME} says that it was synced up to offset {} and entry {}. If this \
@@ -218,8 +240,9 @@ impl EndMark {
             append_with_checksum(&mut page, &[file.inode, file.born_ns]);
         }
         page.resize(COMMIT_AT, 0);
-        let Commit { entry, is_refusing } = self.commit;
-        append_with_checksum(&mut page, &[entry.term.0, entry.index.0, self.term.0, is_refusing.into()]);
+        let Commit { entry, term_start, is_refusing } = self.commit;
+        let words = [entry.term.0, entry.index.0, self.term.0, is_refusing.into(), term_start.unwrap_or_default().0];
+        append_with_checksum(&mut page, &words);
         page.resize(PAGE_BYTES as usize, 0);
         page
     }
@@ -232,14 +255,15 @@ impl EndMark {
         let is_own = magic == MAGIC && cluster == owner.cluster.0 && incarnation == owner.incarnation.0;
         let file = last_words(&bytes[..COMMIT_AT]).map(|[inode, born_ns]| FileId { inode, born_ns });
         let stop = Occasion::Stop { led: (led > 0).then_some(Term(led)) };
-        let [commit_term, commit_index, own_term, is_refusing] = last_words(bytes).unwrap_or_default();
+        let [commit_term, commit_index, own_term, is_refusing, term_start] = last_words(bytes).unwrap_or_default();
         let committed = EntryId { term: Term(commit_term), index: Index(commit_index) };
+        let term_start = (term_start > 0).then_some(Index(term_start));
         let mark = EndMark {
             synced_to: FilePosition { segment, offset },
             last: EntryId { term: Term(term), index: Index(index) },
             chain: Chain(chain),
             occasion: if file.is_some() { Occasion::Running } else { stop },
-            commit: Commit { entry: committed, is_refusing: is_refusing == 1 },
+            commit: Commit { entry: committed, term_start, is_refusing: is_refusing == 1 },
             term: Term(own_term),
         };
         is_own.then_some((mark, file))

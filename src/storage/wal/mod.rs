@@ -187,13 +187,12 @@ pub struct Wal {
     beginning: Option<Position>,
     /// The position in the last end mark that this process has written.
     marked: Option<FilePosition>,
-    /// The start has found the end mark of a running node, which identifies a copy (C-225).
-    has_running_mark: bool,
+    /// The contents of the end mark's file, if they are those of a running node.
+    running_mark: Option<EndMark>,
     /// The last entry in the mark that a short copy keeps, until the log reaches it (C-280).
     kept_mark: Option<EntryId>,
-    /// The commit index and the refusal for the next end mark (C-284).
-    committed: Index,
-    is_refusing: bool,
+    /// The commit for the next end mark (C-284).
+    commit: Commit,
     /// The cut and [`View::newest_marked`] at the last release. Only a change of one of them frees another segment.
     released_for: (Index, Option<u64>),
     poisoned: bool,
@@ -299,10 +298,9 @@ impl Wal {
             next_meta: None,
             beginning: options.snapshot,
             marked: None,
-            has_running_mark: false,
+            running_mark: None,
             kept_mark: None,
-            committed: Index(0),
-            is_refusing: false,
+            commit: Commit::default(),
             released_for: (Index(0), None),
             poisoned: false,
             view: Arc::default(),
@@ -391,7 +389,7 @@ impl Wal {
     /// Replaces the end mark of a clean stop, or a missing one, with which a copy would pass for the original (C-225).
     /// Call this once the node is sure to run, because a start that fails should keep the proof of the stop (C-200).
     pub fn begin_run(&mut self) -> Result<(), WalError> {
-        if !self.has_running_mark {
+        if self.running_mark.is_none() {
             self.mark_end()?;
             // The first entries are marked as after any start, because they usually have a new term (C-280).
             self.marked = None;
@@ -413,12 +411,31 @@ impl Wal {
 
     /// Notes for the next end mark that the durable entries up to `index` are committed. Does no I/O.
     pub fn note_committed(&mut self, index: Index) {
-        self.committed = self.committed.max(index);
+        if let Some(writer) = &self.writer {
+            self.commit.advance(index, writer.tip());
+        }
+    }
+
+    /// Whether the log has entries that the end mark does not show to be committed.
+    pub fn wants_update(&self) -> bool {
+        let is_behind = |(writer, mark): (&Writer, EndMark)| mark.commit.entry.index < writer.last().id.index;
+        self.writer.as_ref().zip(self.running_mark).is_some_and(is_behind)
+    }
+
+    /// Puts a later commit index into the last end mark, without a sync. A crash of the process then loses none of it.
+    pub fn update_mark(&mut self) {
+        let meta = self.meta.meta();
+        let Some((mark, owner)) = self.running_mark.as_mut().zip(owner(meta)) else { return };
+        if mark.commit != self.commit && !self.poisoned {
+            mark.commit = self.commit;
+            mark.term = meta.hard_state.term;
+            mark.overwrite(&self.disk, &self.dir, owner);
+        }
     }
 
     /// Durably records whether the node refuses its leaders (C-284).
     pub fn store_refusal(&mut self, is_refusing: bool) -> Result<(), WalError> {
-        self.is_refusing = is_refusing;
+        self.commit.is_refusing = is_refusing;
         self.mark_end()
     }
 
@@ -517,7 +534,7 @@ impl Wal {
             return Ok(Recovered::empty(meta, options.snapshot.unwrap_or_default()));
         };
         let found = Reach::read(&self.disk, &self.dir, owner, options.copied)?;
-        self.has_running_mark = found.mark.is_some_and(|mark| mark.occasion == Occasion::Running);
+        self.running_mark = found.mark.filter(|mark| mark.occasion == Occasion::Running);
         let reach = found.for_start();
         let replayed = segments.and_then(|mut segments| {
             let replayed = segments.replay(&self.view, owner, reach, options.snapshot, options.tail_bytes)?;
@@ -535,10 +552,9 @@ impl Wal {
             );
             self.remove_file(lost)?;
         }
-        let commit = found.commit(&replayed.tip, &meta);
-        (self.committed, self.is_refusing) = (commit.entry.index, commit.is_refusing);
+        self.commit = found.commit(&replayed.tip, &meta);
         let recovered = Recovered {
-            commit,
+            commit: self.commit,
             last_user_change: replayed.last_user_change,
             time_entry: replayed.time_entry,
             meta,
@@ -592,8 +608,8 @@ impl Wal {
         self.view.clear();
         segment::paths(&self.disk, &self.dir)?.iter().try_for_each(|path| self.remove_file(path))?;
         self.begin_log(owner, Start::empty(snapshot, mark.synced_to))?;
-        self.is_refusing = mark.commit.is_refusing;
-        Ok(Recovered { commit: mark.commit, ..Recovered::empty(self.meta().clone(), snapshot) })
+        self.commit = Commit { entry: snapshot.id, term_start: None, ..mark.commit };
+        Ok(Recovered { commit: self.commit, ..Recovered::empty(self.meta().clone(), snapshot) })
     }
 
     /// Deletes the empty segments left by a crash during cluster formation. The first segment, and possibly the second, is created before the
@@ -676,10 +692,11 @@ impl Wal {
     fn write_mark(&mut self, occasion: Occasion) -> Result<(), WalError> {
         let Some((writer, owner)) = self.writer.as_ref().zip(owner(self.meta.meta())) else { return Ok(()) };
         let Position { id: last, chain, .. } = writer.last();
-        self.marked = Some(writer.end());
-        let commit = Commit { entry: writer.id_at(self.committed), is_refusing: self.is_refusing };
         let term = self.meta().hard_state.term;
-        EndMark { synced_to: writer.end(), last, chain, occasion, commit, term }.write(&self.disk, &self.dir, owner)
+        let mark = EndMark { synced_to: writer.end(), last, chain, occasion, commit: self.commit, term };
+        self.marked = Some(writer.end());
+        self.running_mark = Some(mark).filter(|_| occasion == Occasion::Running);
+        mark.write(&self.disk, &self.dir, owner)
     }
 
     /// Creates the first segment of an empty log.

@@ -88,6 +88,12 @@ impl Tip {
         }
     }
 
+    /// The index of the first entry of `term`, unless that may be compacted.
+    pub(super) fn start_of(&self, term: Term) -> Option<Index> {
+        let (_, first) = self.runs.iter().rfind(|run| run.0 == term)?;
+        self.term_at(first.previous()).is_some_and(|before| before < term).then_some(*first)
+    }
+
     /// The term of the entry at `index`, or of the base.
     pub(super) fn term_at(&self, index: Index) -> Option<Term> {
         if index == self.base.id.index && self.base_known {

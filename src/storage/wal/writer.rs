@@ -114,9 +114,9 @@ impl Writer {
         self.tip.last
     }
 
-    /// The id of the durable entry at `index`, or the default if that is compacted.
-    pub(super) fn id_at(&self, index: Index) -> EntryId {
-        self.tip.term_at(index).map_or_else(EntryId::default, |term| EntryId { term, index })
+    /// The durable state of the log.
+    pub(super) fn tip(&self) -> &Tip {
+        &self.tip
     }
 
     /// Makes the log begin after `base`, unless it already begins there or later.

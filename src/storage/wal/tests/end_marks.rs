@@ -262,7 +262,7 @@ fn refusing() -> (Rig, Commit) {
     rig.wal().note_committed(Index(7));
     rig.wal().store_refusal(true).unwrap();
     let entry = rig.position(7).id;
-    (rig, Commit { entry, is_refusing: true })
+    (rig, Commit { entry, term_start: Some(Index(1)), is_refusing: true })
 }
 
 #[test]
@@ -279,7 +279,7 @@ fn the_commit_and_the_refusal_outlast_crashes_and_stops_c284() {
 #[test]
 fn a_mark_of_0_9_0_counts_without_a_commit_c284() {
     let (mut rig, _) = refusing();
-    rig.disk.overwrite(&Rig::file(end_mark::NAME), 104, &[0; 40]);
+    rig.disk.overwrite(&Rig::file(end_mark::NAME), 104, &[0; 48]);
     assert_eq!(rig.copy().reopen().commit, Commit::default());
     rig.files().unlink(&Rig::segment_path(2)).unwrap();
     rig.assert_refused("log-0000000000000002 is missing");
@@ -309,4 +309,33 @@ fn a_commit_is_dropped_if_the_meta_files_were_copied_before_its_term_c284() {
         rig.disk.overwrite(&path, 0, &earlier.disk.contents(&path).unwrap());
     }
     assert_eq!(rig.reopen().commit, Commit::default());
+}
+
+#[test]
+fn an_update_of_the_commit_needs_no_sync_and_leaves_the_marked_end_c284() {
+    let (mut rig, _) = refusing();
+    let mark = |rig: &Rig| rig.disk.contents(&Rig::file(end_mark::NAME)).unwrap();
+    let before = mark(&rig);
+    rig.append(1, b"later");
+    rig.wal().note_committed(Index(11));
+    rig.disk.fail_sync(1);
+    rig.wal().update_mark();
+    rig.disk.fail_sync(u64::MAX);
+    assert_eq!(mark(&rig)[..104], before[..104]);
+    assert_eq!(rig.reopen().commit.entry, rig.position(11).id);
+}
+
+#[test]
+fn a_restarted_node_stores_a_commit_without_an_append_and_keeps_the_start_of_a_compacted_term_c284() {
+    let (mut rig, stored) = refusing();
+    rig.options.snapshot = Some(rig.position(5));
+    rig.open().unwrap();
+    rig.wal().begin_run().unwrap();
+    let base = rig.position(5);
+    rig.wal().compact(base).unwrap();
+    assert!(rig.wal().wants_update());
+    rig.wal().note_committed(Index(10));
+    rig.wal().update_mark();
+    assert!(!rig.wal().wants_update());
+    assert_eq!(rig.open().unwrap().commit, Commit { entry: rig.position(10).id, ..stored });
 }
