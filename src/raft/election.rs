@@ -404,6 +404,7 @@ impl Raft {
 
     pub(super) fn connected(&mut self, now: Time, peer: NodeId) {
         self.links.insert(peer);
+        self.note_commit_for(peer);
         self.forget_last_entries(peer);
         if let Role::Leader(leader) = &mut self.role {
             if let Some(progress) = leader.progress(peer) {

@@ -80,5 +80,5 @@ pub const SYNC_HUNG_MS: u64 = 5_000;
 /// a rotating disk, and above one retransmission by TCP.
 pub const SLOW_MS: u64 = 250;
 
-/// The compacted terms whose first entries a leader names before it offers a snapshot (C-284).
+/// The compacted terms whose first and last entries a leader names before it offers a snapshot (C-284).
 pub const COMPACTED_TERMS_KEPT: usize = 32;

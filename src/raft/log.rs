@@ -15,8 +15,10 @@ use crate::limits;
 pub(super) struct Log {
     base: Position,
     runs: Vec<TermRun>,
-    /// The first entries of the last terms that this process has compacted, oldest first (C-284).
-    compacted_terms: VecDeque<EntryId>,
+    /// The first and the last entry of each term that this process has compacted lately, oldest first (C-284).
+    compacted_terms: VecDeque<[EntryId; 2]>,
+    /// The index at which the base's term began, if it is known.
+    base_term_start: Option<Index>,
     tail: VecDeque<Entry>,
     tail_bytes: usize,
     last: Position,
@@ -50,7 +52,7 @@ fn bytes_of(entry: &Entry) -> usize {
 
 impl Log {
     pub(super) fn new(recovered: Recovered) -> Self {
-        let Recovered { base, runs, last, tail, .. } = recovered;
+        let Recovered { base, runs, last, tail, term_start, .. } = recovered;
         assert!(runs.windows(2).all(|pair| pair[0].term < pair[1].term && pair[0].first < pair[1].first));
         assert!(last.id.index >= base.id.index, "a log does not end before it begins");
         if let (Some(first), Some(newest)) = (tail.first(), tail.last()) {
@@ -64,6 +66,7 @@ impl Log {
             base,
             runs,
             compacted_terms: VecDeque::new(),
+            base_term_start: term_start.filter(|start| start.term == base.id.term).map(|start| start.index),
             tail,
             tail_bytes,
             last,
@@ -93,7 +96,16 @@ impl Log {
     }
 
     pub(super) fn compacted_terms(&self) -> impl Iterator<Item = EntryId> + '_ {
-        self.compacted_terms.iter().copied()
+        self.compacted_terms.iter().flatten().copied()
+    }
+
+    /// Whether an entry before the base can have had this id. Terms never fall along a log.
+    pub(super) fn may_have_had(&self, id: EntryId) -> bool {
+        match self.base_term_start {
+            Some(start) if id.index >= start => id.term == self.base.id.term,
+            Some(_) => id.term < self.base.id.term,
+            None => id.term <= self.base.id.term,
+        }
     }
 
     /// The index of the first entry in memory, or one past the last entry if none is in memory.
@@ -190,6 +202,7 @@ impl Log {
     pub(super) fn restart(&mut self, base: Position, committed: Index) {
         assert!(base.id.index > committed, "a snapshot takes nothing back");
         self.runs.clear();
+        self.base_term_start = None;
         self.tail.clear();
         (self.tail_bytes, self.unhanded_bytes) = (0, 0);
         (self.base, self.last, self.restarted) = (base, base, true);
@@ -208,12 +221,7 @@ impl Log {
             let entry = self.tail.pop_front().expect("looked at");
             self.tail_bytes -= bytes_of(&entry);
         }
-        for run in self.runs.iter().take_while(|run| run.first <= to.id.index) {
-            if self.compacted_terms.back().is_none_or(|known| known.term < run.term) {
-                self.compacted_terms.push_back(EntryId { term: run.term, index: run.first });
-            }
-        }
-        self.compacted_terms.drain(..self.compacted_terms.len().saturating_sub(limits::COMPACTED_TERMS_KEPT));
+        self.remember_terms(to.id);
         let first = to.id.index.next();
         let ended = self.runs.partition_point(|run| run.first <= first).saturating_sub(1);
         self.runs.drain(..ended);
@@ -223,6 +231,22 @@ impl Log {
             None => {}
         }
         self.base = to;
+    }
+
+    /// Keeps the bounds of the terms up to `to`, which is about to become the base.
+    fn remember_terms(&mut self, to: EntryId) {
+        for (position, run) in self.runs.iter().enumerate().take_while(|(_, run)| run.first <= to.index) {
+            let end = self.runs.get(position + 1).map_or(to.index, |next| next.first.previous().min(to.index));
+            let [first, last] = [run.first, end].map(|index| EntryId { term: run.term, index });
+            match self.compacted_terms.back_mut() {
+                Some([_, known_last]) if known_last.term == run.term => *known_last = last,
+                _ => self.compacted_terms.push_back([first, last]),
+            }
+            if run.term > self.base.id.term {
+                self.base_term_start = Some(run.first);
+            }
+        }
+        self.compacted_terms.drain(..self.compacted_terms.len().saturating_sub(limits::COMPACTED_TERMS_KEPT));
     }
 
     /// Returns the new base on the first call after [`Log::restart`], and `None` otherwise.

@@ -23,6 +23,8 @@ pub(super) struct Progress {
     pub(super) matched_in: Round,
     /// The follower has lost entries that it had acknowledged (C-78).
     pub(super) is_rolled_back: bool,
+    /// The follower's last reply said that this leader lacks its settled entries (C-284).
+    pub(super) has_refuted: bool,
     /// The next entry to send.
     pub(super) next: Index,
     pub(super) state: State,
@@ -132,6 +134,7 @@ impl Progress {
             matched: Index(0),
             matched_in: Round(0),
             is_rolled_back: false,
+            has_refuted: false,
             next: last.next(),
             state: State::Probe { outstanding: None, sent_to: last },
             pacing: Pacing::new(),

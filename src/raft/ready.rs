@@ -103,6 +103,8 @@ pub struct Recovered {
     pub mark: Option<EntryId>,
     /// An index that was known to be committed, or 0. It is no later than `last` (C-284).
     pub commit: Index,
+    /// The first entry of the term that the entry at `commit` has, if it is known.
+    pub term_start: Option<EntryId>,
     /// The last stored value of [`Append::refusal`].
     pub is_refusing: bool,
 }
@@ -123,6 +125,7 @@ impl Recovered {
             growth: Index(0),
             mark: None,
             commit: Index(0),
+            term_start: None,
             is_refusing: false,
         }
     }

@@ -319,6 +319,7 @@ impl Raft {
         }
         // Even a rejection shows that the follower accepts this leader, so it counts for CheckQuorum (thesis 6.2).
         progress.contacted = now;
+        progress.has_refuted = false;
         progress.sync_time = Span::micros(reply.sync_us.into());
         if let Attachment::Capacity(capacity) = reply.attachment() {
             progress.capacity = Some(capacity);

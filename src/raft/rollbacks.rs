@@ -15,6 +15,7 @@
 //! leader first names the entry 6, with which a term began. A later leader may not know that entry any more. Node 2
 //! therefore stores that it has refused a leader, and then takes no snapshot.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base::sabotage;
@@ -38,6 +39,8 @@ pub const REFUTED: Round = Round(u64::MAX);
 pub(super) struct Refusal {
     /// The last such leader, and its term.
     refuted: Option<(NodeId, Term)>,
+    /// For each peer, this node's last committed entry when their connection began.
+    committed_before: BTreeMap<NodeId, EntryId>,
     /// No leader has shown since that it has those entries.
     is_in_force: bool,
     /// The value of `is_in_force` that the log writer has.
@@ -46,7 +49,7 @@ pub(super) struct Refusal {
 
 impl Refusal {
     pub(super) fn new(is_stored: bool) -> Refusal {
-        Refusal { refuted: None, is_in_force: is_stored, was_in_force: is_stored }
+        Refusal { refuted: None, committed_before: BTreeMap::new(), is_in_force: is_stored, was_in_force: is_stored }
     }
 
     pub(super) fn end(&mut self) {
@@ -141,6 +144,7 @@ impl Raft {
         let is_current = *term >= self.term();
         let contradicts = match message {
             Message::AppendEntries(append) if append.heartbeat => self.excludes(append.previous, None),
+            Message::AppendEntries(append) if is_current && self.has_forgotten(*from, *term, append.commit) => true,
             Message::AppendEntries(append) => {
                 let headers = append.entries.iter().map(|entry| (entry.header.id, entry.header.chain));
                 let overlap = headers.take_while(|(id, _)| id.index <= self.log.last().index);
@@ -156,6 +160,18 @@ impl Raft {
         contradicts || self.refusal.refuted == Some((*from, *term))
     }
 
+    /// Whether a leader knows of less than it had committed in its own term before its connection began. That term
+    /// has then had two leaders, whose entries have the same ids, and differ only in chains that may not be in memory.
+    fn has_forgotten(&self, leader: NodeId, term: Term, commit: Index) -> bool {
+        let before = self.refusal.committed_before.get(&leader);
+        before.is_some_and(|before| before.term == term && before.index > commit)
+    }
+
+    /// Notes what is committed when a connection begins. No message on that connection can be older.
+    pub(super) fn note_commit_for(&mut self, peer: NodeId) {
+        self.refusal.committed_before.extend(self.log.id_at(self.commit).map(|entry| (peer, entry)));
+    }
+
     /// Whether a log with the entry `id` cannot have this node's settled entries. Terms never fall along a log, so an
     /// entry can show that even from outside this node's log.
     fn excludes(&self, id: EntryId, chain: Option<Chain>) -> bool {
@@ -164,11 +180,11 @@ impl Raft {
             Some(own) if own == id.term => self.log.chain_at(id.index).zip(chain).is_some_and(|(own, of)| own != of),
             _ if id.index > settled => self.log.term_at(settled) > Some(id.term),
             Some(_) => true,
-            None => id.term > self.log.base().id.term,
+            None => !self.log.may_have_had(id),
         }
     }
 
-    /// Leader: sends a heartbeat with the first entry of each compacted term, ahead of a snapshot's offer.
+    /// Leader: sends a heartbeat with the first and the last entry of each compacted term, ahead of a snapshot's offer.
     pub(super) fn name_compacted_terms(&mut self, follower: NodeId) {
         for previous in sabotage!(CompactedTermsUnnamed, Vec::from_iter(self.log.compacted_terms()), Vec::new()) {
             let heartbeat = AppendEntries { heartbeat: true, previous, commit: Index(0), ..self.empty_append() };
@@ -197,6 +213,14 @@ impl Raft {
             leader,
             Message::AppendReply(AppendReply { round: REFUTED, digest: epoch, ..AppendReply::default() }),
         );
+    }
+
+    /// Leader: records that `follower` has refuted it. The follower then calls other voters although its link works.
+    pub fn note_refutation(&mut self, follower: NodeId) {
+        let Role::Leader(leader) = &mut self.role else { return };
+        if let Some(progress) = leader.progress(follower) {
+            progress.has_refuted = true;
+        }
     }
 
     /// Leader: whether an entry that adds or demotes the second voter is not durable yet. No entries are sent until it

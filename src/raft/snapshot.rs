@@ -246,13 +246,15 @@ impl Raft {
     /// Leader: offers the newest snapshot to a follower that needs one, once per heartbeat.
     pub(super) fn offer_snapshot(&mut self, progress: &mut Progress) {
         let Role::Leader(leader) = &self.role else { return };
-        let State::Snapshot { offered, .. } = &mut progress.state else { return };
+        let State::Snapshot { offered, is_served, .. } = &mut progress.state else { return };
         if offered.is_some_and(|round| round >= leader.heartbeat_round) {
             return;
         }
         *offered = Some(leader.heartbeat_round);
         if let Some(offer) = self.snapshots.newest() {
-            self.name_compacted_terms(progress.id);
+            if !*is_served {
+                self.name_compacted_terms(progress.id);
+            }
             self.send(progress.id, Message::InstallSnapshot(offer));
         }
     }

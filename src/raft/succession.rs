@@ -293,6 +293,10 @@ impl Raft {
             if voter == self.settings.id || self.is_in_contact(now, voter) {
                 return sabotage!(PriorityIgnoresReach, unconnected.contains(position), false);
             }
+            // A voter with another history would refuse the candidate too (C-284).
+            if self.progress_of(voter).is_some_and(|peer| peer.has_refuted) {
+                return false;
+            }
             // This leader does not hear the voter. It runs if it calls any peer, and only that peer reaches it.
             let is_running = self.voting_peers().any(|peer| lists_of(peer.id).1.contains(position));
             sabotage!(SilenceIsCutLink, is_running && !calling.contains(position), candidate == self.settings.id)

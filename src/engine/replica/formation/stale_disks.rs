@@ -23,7 +23,9 @@ pub const REMOVED_FOR_DEPLOYERS: &str = "the member has been permanently removed
 
 /// Whether a peer with this HELLO may connect (C-17). Also used for a peer's reply to this node's HELLO.
 pub fn admit(hello: &Hello, formation: &Formation, raft: Option<&Raft>) -> Result<(), Refusal> {
-    let leads = sabotage!(FollowerEndsCopy, raft.is_some_and(Raft::is_leader), true);
+    // A leader that has committed nothing may be alone with its history, beside a majority that serves (C-284).
+    let has_committed = |raft: &Raft| raft.leads_from().is_some_and(|first| first <= raft.commit_index());
+    let leads = sabotage!(FollowerEndsCopy, raft.is_some_and(has_committed), true);
     let renewal = || renewal(hello, raft?, formation);
     match formation.admit(hello) {
         Err(Refusal::MissingStart(node)) if leads => Err(renewal().unwrap_or(Refusal::Outrun(node))),
@@ -123,9 +125,7 @@ pub fn intercept_other_history(
             return Some(Intercepted::Fork { holder: formation.id() });
         }
         // Either of the two may be the rightful leader. The other one is refuted once it sends entries.
-        _ if leads && term == raft.term() && raft.leader().is_some_and(|leader| leader != from) => {
-            return Some(Intercepted::Fork { holder: formation.id() });
-        }
+        _ if leads && term == raft.term() && raft.leader().is_some_and(|leader| leader != from) => {}
         // A leader of several voters trusts their majority more than one follower. The configuration in force
         // decides, because the committed one is the founder's own again after a restart.
         Message::AppendReply(reply) if reply.round == raft::REFUTED => {
@@ -136,6 +136,7 @@ pub fn intercept_other_history(
             } else if is_alone(raft.configuration()) {
                 return stop(format!("node {from} holds committed entries that this node lacks"));
             } else if raft.is_leader() {
+                raft.note_refutation(from);
                 return Some(Intercepted::Fork { holder: from });
             }
         }
@@ -157,8 +158,9 @@ pub fn intercept_other_history(
 fn stop_as_rolled_back(proof: &str) -> Intercepted {
     let text = format!(
         "{proof}, although this node knows of no other voter: its data directory was rolled back. The writes that it \
-         has acknowledged since then are not in the cluster. `raftkv recover save` can write them to a file. To give \
-         them up, move the data directory away, and start the node again"
+         has acknowledged since then are not in the cluster. Keep the directory until you have chosen. If the other \
+         nodes have a leader, `raftkv recover save` can write those writes to a file, and a start with an empty \
+         directory gives them up. Otherwise, stop them, and run `raftkv recover plan` on all directories"
     );
     Intercepted::Stop(Stop { exit_code: exit::REFUSED, text, mark: Some(Mark::Stale) })
 }

@@ -256,6 +256,15 @@ fn a_slow_leader_stays_if_a_link_soon_returns_or_a_follower_hangs_after_it_has_c
 }
 
 #[test]
+fn a_follower_that_refutes_the_leader_moves_nothing_c284() {
+    let mut rig = Rig::with_priorities(&[50, 50, 50]);
+    let Phase::Member(member) = &mut rig.replicas[2].phase else { unreachable!("it has a leader") };
+    let raft = member.raft_mut();
+    raft.refute(rig.now, NodeId(0), raft.term());
+    assert!(rig.stays_with(0));
+}
+
+#[test]
 fn a_hung_or_dead_follower_moves_nothing_c313() {
     let mut rig = Rig::led(3);
     rig.cut.insert(1);

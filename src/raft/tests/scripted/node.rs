@@ -170,6 +170,7 @@ impl Image {
             configuration: members.clone(),
             mark: self.mark,
             commit: Index(0),
+            term_start: None,
             is_refusing: false,
             changes: configurations(&self.entries),
             growth: self

@@ -100,7 +100,7 @@ fn any_committed_entry_of_a_leader_can_show_that_it_lacks_committed_ones_c284() 
         for rightful in [id(0, 0), id(1, 1), id(3, 3), id(4, 5), id(3, 9), id(4, 9)] {
             assert!(!refutes(&net, 4, naming(rightful)), "{rightful:?}, {is_compacted}");
         }
-        for forked in [id(4, 2), id(4, 4), id(2, 4), id(2, 5), id(2, 9)] {
+        for forked in [id(4, 2), id(4, 4), id(3, 2), id(2, 3), id(2, 4), id(2, 5), id(2, 9)] {
             assert!(refutes(&net, 4, naming(forked)) && refutes(&net, 4, offer(forked)), "{forked:?}, {is_compacted}");
         }
         net.snapshot(0);
@@ -130,4 +130,13 @@ fn a_refusal_bars_snapshots_until_a_leader_shows_that_it_has_the_settled_entries
         net.deliver(2, 0, 4, message);
         assert_eq!(refutes(&net, 4, offer(id(4, 9))), is_barred);
     }
+}
+
+#[test]
+fn a_leader_that_knows_of_less_than_its_term_had_committed_is_a_second_one_c284() {
+    let (mut net, own) = (with_commit(), Image::of_terms(&OWN));
+    assert!(!refutes(&net, 3, own.append(4, 3, 1, 3)), "the message may be late");
+    net.input(0, Input::Connected(NodeId(2)));
+    assert!(refutes(&net, 3, own.append(4, 3, 1, 3)));
+    assert!(!refutes(&net, 3, own.append(4, 3, 1, 4)) && !refutes(&net, 4, own.append(4, 3, 1, 0)));
 }
