@@ -126,8 +126,9 @@ impl DataDirectory {
             ),
             State::Stale => format!(
                 "this data directory is a copy, or was rolled back, and must not vote (see {} for details). Start the \
-                 node with the original. If that is lost, remove this directory, start the node, and run \
-                 `raftkv member replace ID` on the leader's machine",
+                 node with the original. If that is lost, move this directory away, start the node, and run \
+                 `raftkv member replace ID` on the leader's machine. If there is no leader, stop all nodes, and run \
+                 `raftkv recover plan` on their directories instead",
                 marker()
             ),
             State::Damaged | State::Rejoins | State::Unmarked => return Ok(()),

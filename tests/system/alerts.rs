@@ -17,6 +17,7 @@ const ALERTED: &[(Kind, &[&str])] = &[
     (Kind::ShortCopy, &["RaftkvNodeNotReady"]),
     (Kind::Frozen, &["RaftkvFrozen"]),
     (Kind::Alone, &["RaftkvPairAlone", "RaftkvNoFailureTolerated"]),
+    (Kind::LostTimeAlone, &["RaftkvPastLoss"]),
     (Kind::WitnessUnusable, &["RaftkvWitnessUnusable", "RaftkvNoFailureTolerated"]),
     (Kind::NoFailover, &["RaftkvNoFailureTolerated"]),
     (Kind::Down, &["RaftkvNodeDown", "RaftkvMemberMissing"]),

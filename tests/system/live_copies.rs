@@ -185,7 +185,10 @@ fn the_printed_steps_accept_the_loss_of_a_short_copy_c281() {
     fs::remove_file(cluster.data(copied).join(name.expect("a remedy"))).expect("it exists");
     cluster.start_node(copied);
     write(&cluster, "new", 1);
+    // The voter that had the writes is gone for good. With its directory, it would refuse the leader (C-284).
+    fs::remove_dir_all(cluster.data(intact)).expect("it is there");
     cluster.start_node(intact);
+    cluster.retry(LONG, &["member", "replace", &intact.to_string()]);
     assert!(has(&cluster, "early1") && !has(&cluster, "later39"));
     let loss = dismiss_loss(&cluster);
     assert!(loss.starts_with(&format!("[{copied}]")) && loss.contains("are missing"), "{loss}");

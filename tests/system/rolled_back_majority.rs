@@ -56,6 +56,14 @@ fn assert_refuses(cluster: &Cluster) {
     cluster.retry(LONG, &["update", "majority", "serves"]);
 }
 
+fn take_later_terms(cluster: &Cluster) {
+    for _ in 0..4 {
+        let successor = (cluster.wait_for_leader() + 1) % 3;
+        cluster.retry(LONG, &["member", "lead", &successor.to_string()]);
+    }
+    cluster.wait_caught_up();
+}
+
 /// Does what the finding says.
 fn give_up(cluster: &mut Cluster) {
     cluster.stop(INTACT, LONG);
@@ -74,6 +82,22 @@ fn a_restarted_member_keeps_its_writes_until_the_operator_gives_them_up_c284() {
     assert_refuses(&cluster);
     give_up(&mut cluster);
     wait_for(LONG, "all is well", || (findings(&cluster, "refused") == (Some(0), Vec::new())).then_some(()));
+}
+
+#[test]
+fn a_member_that_is_killed_before_its_log_rests_keeps_its_writes_c284() {
+    let (mut cluster, volumes) = with_late_write("fork-killed");
+    // Each attempt writes, so the log never rests, and the marked end stays behind the commit index.
+    wait_for(LONG, "the commit index is stored ahead of the end", || {
+        cluster.succeed("update busy value");
+        let mark = fs::read(cluster.data(INTACT).join("log-end.mark")).ok()?;
+        let [end, commit] = [48, 112].map(|at| Some(u64::from_le_bytes(*mark.get(at..)?.first_chunk()?)));
+        (commit > end && commit >= Some(cluster.json(&["get", "late"])["revision"].as_u64()?)).then_some(())
+    });
+    cluster.kill(INTACT);
+    revert(&mut cluster, &volumes);
+    cluster.start_node(INTACT);
+    assert_refuses(&cluster);
 }
 
 #[test]
@@ -115,11 +139,7 @@ fn a_member_that_first_meets_a_later_leader_after_a_compaction_keeps_its_writes_
 #[test]
 fn the_majority_goes_on_serving_beside_a_member_with_a_later_term_c284() {
     let (mut cluster, volumes) = with_late_write("fork-later-term");
-    for _ in 0..4 {
-        let successor = (cluster.wait_for_leader() + 1) % 3;
-        cluster.retry(LONG, &["member", "lead", &successor.to_string()]);
-    }
-    cluster.wait_caught_up();
+    take_later_terms(&cluster);
     cluster.stop(INTACT, LONG);
     revert(&mut cluster, &volumes);
     (0..2).for_each(|node| cluster.stop(node, LONG));
@@ -135,4 +155,20 @@ fn the_majority_goes_on_serving_beside_a_member_with_a_later_term_c284() {
     compact(&cluster, [1, 2]);
     cluster.start_node(0);
     cluster.assert_same_state();
+}
+
+#[test]
+fn a_member_that_cannot_commit_declares_no_node_of_the_majority_stale_c284() {
+    let (mut cluster, volumes) = with_late_write("fork-outrun");
+    // The intact node records this start, which the volume lacks.
+    cluster.restart(0);
+    take_later_terms(&cluster);
+    cluster.stop(INTACT, LONG);
+    revert(&mut cluster, &volumes);
+    (0..2).for_each(|node| cluster.stop(node, LONG));
+    [INTACT, 1].into_iter().for_each(|node| cluster.start_node(node));
+    cluster.wait_for_log(1, LONG, "node 1 has writes that a leader lacks");
+    cluster.start_node(0);
+    cluster.retry(LONG, &["get", "forked"]);
+    assert!(!cluster.data(0).join("STALE").exists());
 }

@@ -446,8 +446,8 @@ impl Process {
     }
 
     /// Makes the current group durable. If `is_quiet`, also does the wal thread's idle work. May be retried after the disk was full.
-    pub fn commit_group(&mut self, is_quiet: bool) -> Result<(), WalError> {
-        self.writer.note_committed(self.replica.published().durable_commit());
+    pub fn commit_group(&mut self, now: Time, is_quiet: bool) -> Result<(), WalError> {
+        self.writer.note_committed(now, self.replica.published().durable_commit());
         self.writer.commit()?;
         let done = self.writer.shorten().and_then(|()| match is_quiet && self.appends.is_empty() {
             // The second call writes the end mark.

@@ -180,7 +180,7 @@ impl World {
         let process = node.process.as_mut().expect("it runs");
         let is_quiet = self.random.chance(300);
         let steps = self.random.below(4);
-        match process.commit_group(is_quiet).and_then(|()| process.prepare_segment(steps)) {
+        match process.commit_group(self.queue.now(), is_quiet).and_then(|()| process.prepare_segment(steps)) {
             Ok(()) => {}
             Err(error) if error.is_no_space() && node.disk_is_full => {
                 base::mark!("simulation: no space for the log");

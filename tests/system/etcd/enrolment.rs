@@ -227,7 +227,7 @@ fn a_founder_keeps_the_writes_since_its_rollback_for_the_operator_c136() {
     Gateway::connect(&deployed.cluster, 0).put("forked", "v");
     deployed.start(1, &joiner);
     assert_eq!(deployed.cluster.wait_exit(0, LONG), Some(78));
-    deployed.wait_for_line(0, "`raftkv recover save` can write them to a file");
+    deployed.wait_for_line(0, "`raftkv recover save` can write those writes to a file");
     let [data, file] = [data, deployed.path("forked.snap")].map(|path| path.display().to_string());
     let saved = deployed.cluster.ok(&["recover", "save", &data, &file]);
     assert!(saved.contains("saved 1 key"), "{saved}");

@@ -249,8 +249,8 @@ impl PairFacts {
         };
         match (self.condition.epoch, &self.reach) {
             _ if self.is_outdated_copy() => format!(
-                "{outdated}. If that is lost, start only {learners}. If a clone of the pair has used the witness \
-                 instead, let node {own} run, and start {learners}"
+                "{outdated}. If that is lost, start only {learners}, and ask `raftkv status` again, which may advise \
+                 a recovery. If a clone of the pair has used the witness instead, let node {own} run, and start {learners}"
             ),
             (Some(EpochState::Decided(_)), _) => format!(
                 "a recovery has closed the witness, so another cluster may have taken the place of node {own}. That \

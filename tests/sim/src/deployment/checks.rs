@@ -108,7 +108,7 @@ impl World {
         let Some(cluster) = self.nodes[host as usize].cluster() else { return };
         let raft = self.nodes[host as usize].raft().expect("it has a cluster");
         // A rolled-back sole voter elects itself in whichever term follows its own.
-        let leads = (raft.is_leader() && !self.runs_on_live_copy(host)).then(|| raft.term());
+        let leads = (raft.is_leader() && !self.runs_on_live_copy(host) && !self.is_forked()).then(|| raft.term());
         let committed = raft.committed_configuration().clone();
         let observed = &self.observed;
         if observed.cluster != Some(cluster)

@@ -32,7 +32,7 @@ const POLL_INTERVAL: Span = Span::millis(200);
 #[derive(Default)]
 pub struct Deployer {
     steps: u32,
-    step: Option<Step>,
+    pub(super) step: Option<Step>,
     pub(super) faults_until: Time,
     pub(super) strangers: Strangers,
     pub(super) live_copies: LiveCopies,

@@ -19,7 +19,7 @@ pub(super) struct Fork {
 }
 
 enum Stage {
-    /// The cluster acknowledges writes that these copies lack.
+    /// The cluster acknowledges writes that these copies lack, and may change its leader and compact its logs.
     Copied(Vec<(u32, VirtualDisk)>),
     /// The intact member is cut off, and the others change their leader and compact their logs.
     Apart,
@@ -42,20 +42,23 @@ impl World {
         self.stop_strangers();
         // A restart would give a copy away by its start history.
         self.deployer.faults_until = self.queue.now();
-        Some(Step::Fork(Fork { intact, stage: Stage::Copied(copies), until: self.queue.now() + Span::secs(2) }))
+        let until = self.queue.now() + Span::secs(self.random.pick(&[2, 2, 30]));
+        Some(Step::Fork(Fork { intact, stage: Stage::Copied(copies), until }))
     }
 
     pub(super) fn continue_fork(&mut self, fork: Fork) -> Step {
         let Fork { intact, stage, until } = fork;
         let now = self.queue.now();
         let (stage, lasts) = match stage {
-            Stage::Apart if now < until => {
-                if self.random.chance(20) {
-                    self.hand_over_in_majority(intact);
+            stage if now < until => {
+                // A term that both histories begin at one index would hide the fork from a snapshot's offer.
+                let may_move =
+                    matches!(stage, Stage::Copied(_) | Stage::Apart) && self.deployer.has_written_since_faults;
+                if may_move && self.random.chance(15) {
+                    self.hand_over_anywhere();
                 }
-                (Stage::Apart, until - now)
+                (stage, until - now)
             }
-            stage if now < until => (stage, until - now),
             Stage::Copied(copies) if self.has_all_writes(intact) && self.deployer.has_written_since_faults => {
                 (Stage::Apart, self.put_majority_back(intact, copies))
             }
@@ -76,6 +79,11 @@ impl World {
         Step::Fork(Fork { intact, stage, until: now + lasts })
     }
 
+    /// Whether two histories may be running, which can use the same terms.
+    pub(super) fn is_forked(&self) -> bool {
+        matches!(self.deployer.step, Some(Step::Fork(_)))
+    }
+
     /// Returns how long the intact member is cut off.
     fn put_majority_back(&mut self, intact: u32, copies: Vec<(u32, VirtualDisk)>) -> Span {
         self.note_held_writes(|host| host == intact);
@@ -85,7 +93,7 @@ impl World {
         }
         if self.random.chance(500) {
             let mut process = self.nodes[intact as usize].process.take().expect("it has all writes");
-            process.writer.note_committed(process.replica.published().durable_commit());
+            process.writer.note_committed(self.queue.now(), process.replica.published().durable_commit());
             process.writer.close(None).unwrap_or_else(|error| violated("a healthy disk is closed", intact, error));
             self.restart(intact);
         }
@@ -94,8 +102,8 @@ impl World {
         apart_for
     }
 
-    fn hand_over_in_majority(&mut self, intact: u32) {
-        let leader = self.nodes.iter().find(|node| node.id != intact && node.leads());
+    fn hand_over_anywhere(&mut self) {
+        let leader = self.nodes.iter().find(|node| node.leads());
         if let Some(host) = leader.map(|node| node.id) {
             self.hand_over(host);
         }
