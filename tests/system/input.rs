@@ -158,8 +158,10 @@ fn the_survivor_of_a_lost_quorum_warns_that_its_export_may_lack_writes() {
     let survivor = without_leader(&cluster);
     assert_eq!((survivor.status.code(), text(&survivor.stdout)), (Some(9), before));
     assert!(text(&survivor.stderr).contains("exported 1 key as of"), "{}", text(&survivor.stderr));
-    // After a restart the node does not even know which of its entries were committed.
-    cluster.restart(0);
+    // Without its end mark, a restarted node does not even know which of its entries were committed.
+    cluster.kill(0);
+    fs::remove_file(cluster.data(0).join("log-end.mark")).expect("removed");
+    cluster.start_node(0);
     let restarted = without_leader(&cluster);
     assert_refused(&restarted, 9, "entries of its own log took effect");
 }
@@ -178,8 +180,9 @@ fn the_survivor_of_a_lost_quorum_warns_that_its_backup_may_lack_writes() {
     assert_refused(&saved, 9, "later writes may be missing");
     assert_refused(&saved, 9, "\neffect: applied\n");
     cluster.ok(&["snapshot", "verify", save[3]]);
-    // After a restart without a snapshot the node has nothing to save, and reports that instead of waiting.
+    // After a restart without a snapshot and an end mark, the node has nothing to save, and says so at once.
     cluster.kill(0);
+    fs::remove_file(cluster.data(0).join("log-end.mark")).expect("removed");
     let files = fs::read_dir(cluster.data(0)).expect("its directory").map(|file| file.expect("a file").path());
     let is_snapshot =
         |path: &PathBuf| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("snapshot-"));

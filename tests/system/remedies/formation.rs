@@ -54,11 +54,12 @@ fn a_member_returns_with_its_original_directory_or_is_replaced_c38() {
 
     db2.stop().succeed("rm -r node-2 && mv old node-2");
     let at_exit = db2.refused_start(78, "If that is lost, remove this");
-    let at_start = db2.refused_start(78, "If that is lost, remove this").replace(" ID`", " 2`");
-    assert_eq!(quoted(&at_start, "raftkv"), quoted(&at_exit, "raftkv"));
+    let at_start = db2.refused_start(78, "If that is lost, move this directory away").replace(" ID`", " 2`");
+    let (at_start, _) = at_start.split_once("If there is no leader").expect("the other case");
+    assert_eq!(quoted(at_start, "raftkv"), quoted(&at_exit, "raftkv"));
     db2.move_data_away().start();
     db0.finding("is not the one that joined the cluster");
-    db0.follow(&at_start, "raftkv");
+    db0.follow(at_start, "raftkv");
     db2.wait_until_well();
 }
 
