@@ -169,11 +169,6 @@ impl World {
             self.oracle.model.all().map(|(key, stored)| (key.clone(), stored.revision)).collect();
         for node in self.nodes.iter().filter(|node| self.can_run(node.id)) {
             let process = node.process.as_ref().expect("all that can run do so at the end");
-            // The compaction after the last writes may still be on its way.
-            let bytes = process.replica.store().history_size().bytes;
-            if bytes > self.profile.history_bytes() + 10_000 {
-                violated("C-82: history stays within its limit", node.id, format!("{bytes} bytes"));
-            }
             let mut reader = process.replica.store().reader();
             let pinned = reader.pin();
             let held: Vec<(Vec<u8>, u64)> =

@@ -246,11 +246,17 @@ impl World {
         led && same && idle && unsettled.is_none()
     }
 
-    /// Finds a node that has discarded more history than the cluster. Its digest differs until the leader has compacted that far.
+    /// Finds a node that waits for a compaction. Its history is too large, or it has discarded more than the cluster,
+    /// and then has another digest.
     fn unsettled_history(&self) -> Option<(u32, &'static str)> {
-        let has_shed = |node: &&Node| node.process.as_ref().is_some_and(|own| own.replica.store().has_shed_history());
-        let node = self.nodes.iter().filter(|node| self.can_run(node.id)).find(has_shed)?;
-        Some((node.id, "C-99: the cluster compacts what a node has discarded"))
+        self.nodes.iter().filter(|node| self.can_run(node.id)).find_map(|node| {
+            let store = node.process.as_ref()?.replica.store();
+            if store.has_shed_history() {
+                return Some((node.id, "C-99: the cluster compacts what a node has discarded"));
+            }
+            let is_too_large = store.history_size().bytes > self.profile.history_bytes() + 10_000;
+            is_too_large.then_some((node.id, "C-82: history stays within its limit"))
+        })
     }
 
     /// Finds a running node that was removed from the cluster, or whose new disk has not yet replaced its lost disk in the configuration.
