@@ -209,6 +209,10 @@ impl Raft {
         let Role::Follower(follower) = &mut self.role else { return };
         let (index, agreed) = (append.digest_index, Digest::of_field(append.digest));
         follower.asked = if append.digest == DEFINITION { index } else { Index(0) };
+        // A leader that has not shown the applied entries may have another history, and so another state (C-284).
+        if follower.matched < self.applied {
+            return;
+        }
         // Keep a pending result until this node reaches its index. If newer results replaced it, a lagging node would never compare.
         if let (Some(agreed), None) = (agreed, self.digests.agreed) {
             if index > self.digests.equal {

@@ -146,6 +146,15 @@ impl Log {
         self.entry(index).map(|entry| entry.header.chain)
     }
 
+    /// Whether the chain at `index` is known to differ from `chain`. The last committed entry may have left memory, but
+    /// the entry after it then shows its chain.
+    pub(super) fn has_other_chain(&self, index: Index, chain: Chain) -> bool {
+        match self.chain_at(index) {
+            Some(own) => own != chain,
+            None => self.entry(index.next()).is_some_and(|next| next.header.verify_chain(chain).is_err()),
+        }
+    }
+
     /// The last entry at or below `index` whose term is at most `term`, or the base if there is none. This lookup lets a leader repair a
     /// follower's log with one round trip per *term* instead of one per entry (the optimisation in paper section 5.3).
     pub(super) fn last_at_most(&self, index: Index, term: Term) -> EntryId {

@@ -177,7 +177,7 @@ impl Raft {
     fn excludes(&self, id: EntryId, chain: Option<Chain>) -> bool {
         let settled = self.settled_index();
         match self.log.term_at(id.index) {
-            Some(own) if own == id.term => self.log.chain_at(id.index).zip(chain).is_some_and(|(own, of)| own != of),
+            Some(own) if own == id.term => chain.is_some_and(|chain| self.log.has_other_chain(id.index, chain)),
             _ if id.index > settled => self.log.term_at(settled) > Some(id.term),
             Some(_) => true,
             None => !self.log.may_have_had(id),

@@ -1,11 +1,11 @@
 //! Tests for detecting replicas whose states differ (C-43). Each test defines a node's state by the digest that it hands to the core.
 
-use protocol::message::{Capacity, Message};
+use protocol::message::{AppendEntries, Capacity, Message};
 use protocol::{Index, NodeId};
 use raftkv_raft::Digest;
 
 use super::net::Net;
-use super::node::{ET, HB};
+use super::node::{heartbeat, ET, HB};
 
 /// A number of seconds that exceeds the timeout of a comparison.
 const PAST_COMPARISON_TIMEOUT_SECS: u64 = 11;
@@ -165,4 +165,22 @@ fn a_follower_reports_its_free_space_as_well_as_its_digest_c43() {
     });
     assert!(replies.clone().any(|reply| reply.digest_index == Index(64) && reply.capacity() == Capacity::Enough));
     assert!(replies.any(|reply| reply.capacity() == Capacity::Removals));
+}
+
+/// Such a leader may have another history, and this node the only copy of its own.
+#[test]
+fn a_leader_that_has_not_shown_the_applied_entries_stops_no_node_c284() {
+    let mut net = Net::led(3);
+    keep_all(&mut net, 64, &[7; 3]);
+    net.run(HB.times(4));
+    let digest = net.sent.iter().rev().find_map(|envelope| match &envelope.message {
+        Message::AppendEntries(append) if append.digest_index == Index(64) => Some(append.digest),
+        _ => None,
+    });
+    keep(&mut net, 2, 128, 8);
+    let Message::AppendEntries(bare) = heartbeat(1, 0) else { unreachable!("it is a heartbeat") };
+    let result = AppendEntries { digest_index: Index(128), digest: digest.expect("it was sent"), ..bare };
+    let term = net.term(0) + 1;
+    net.send(1, 2, term, Message::AppendEntries(result));
+    assert_eq!((net.term(2), stopped(&net)), (term, vec![]));
 }

@@ -140,3 +140,14 @@ fn a_leader_that_knows_of_less_than_its_term_had_committed_is_a_second_one_c284(
     assert!(refutes(&net, 3, own.append(4, 3, 1, 3)));
     assert!(!refutes(&net, 3, own.append(4, 3, 1, 4)) && !refutes(&net, 4, own.append(4, 3, 1, 0)));
 }
+
+#[test]
+fn a_committed_entry_that_has_left_memory_is_still_compared_by_its_chain_c284() {
+    let own = Image::of_terms(&OWN);
+    let mut net = Net::lone_tuned(3, own.clone().in_term(3), |settings| settings.tuning.tail_bytes_max = 1);
+    net.deliver(1, 0, 3, own.append(6, 5, 1, 4));
+    assert!(net.raft(0).entry(protocol::Index(4)).is_none());
+    let Message::AppendEntries(rightful) = own.append(5, 4, 1, 4) else { unreachable!("it is an append") };
+    let forked = AppendEntries { previous_chain: Chain(1), ..rightful.clone() };
+    assert_eq!([rightful, forked].map(|append| refutes(&net, 4, Message::AppendEntries(append))), [false, true]);
+}
