@@ -82,3 +82,6 @@ pub const SLOW_MS: u64 = 250;
 
 /// The compacted terms whose first and last entries a leader names before it offers a snapshot (C-284).
 pub const COMPACTED_TERMS_KEPT: usize = 32;
+/// How long a leader must report too low a commit index before it is refuted, in milliseconds (C-284). The messages
+/// of a replaced connection end sooner.
+pub const DOUBT_MS: u64 = 3_000;

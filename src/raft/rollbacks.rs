@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base::sabotage;
-use base::time::Time;
+use base::time::{Span, Time};
 use protocol::configuration::RemovedDisk;
 use protocol::message::{AppendEntries, AppendReply, Envelope, Message};
 use protocol::pair::Composition;
@@ -41,6 +41,8 @@ pub(super) struct Refusal {
     refuted: Option<(NodeId, Term)>,
     /// For each peer, this node's last committed entry when their connection began.
     committed_before: BTreeMap<NodeId, EntryId>,
+    /// A leader and term whose last appends had too low a commit index, and the time of the first of them.
+    doubted: Option<((NodeId, Term), Time)>,
     /// No leader has shown since that it has those entries.
     is_in_force: bool,
     /// The value of `is_in_force` that the log writer has.
@@ -49,7 +51,13 @@ pub(super) struct Refusal {
 
 impl Refusal {
     pub(super) fn new(is_stored: bool) -> Refusal {
-        Refusal { refuted: None, committed_before: BTreeMap::new(), is_in_force: is_stored, was_in_force: is_stored }
+        Refusal {
+            refuted: None,
+            committed_before: BTreeMap::new(),
+            doubted: None,
+            is_in_force: is_stored,
+            was_in_force: is_stored,
+        }
     }
 
     pub(super) fn end(&mut self) {
@@ -144,7 +152,6 @@ impl Raft {
         let is_current = *term >= self.term();
         let contradicts = match message {
             Message::AppendEntries(append) if append.heartbeat => self.excludes(append.previous, None),
-            Message::AppendEntries(append) if is_current && self.has_forgotten(*from, *term, append.commit) => true,
             Message::AppendEntries(append) => {
                 let headers = append.entries.iter().map(|entry| (entry.header.id, entry.header.chain));
                 let overlap = headers.take_while(|(id, _)| id.index <= self.log.last().index);
@@ -160,14 +167,31 @@ impl Raft {
         contradicts || self.refusal.refuted == Some((*from, *term))
     }
 
-    /// Whether a leader knows of less than it had committed in its own term before its connection began. That term
-    /// has then had two leaders, whose entries have the same ids, and differ only in chains that may not be in memory.
-    fn has_forgotten(&self, leader: NodeId, term: Term, commit: Index) -> bool {
-        let before = self.refusal.committed_before.get(&leader);
-        before.is_some_and(|before| before.term == term && before.index > commit)
+    /// Whether the message must be ignored, because its leader knows of less than its own term had committed before
+    /// their connection began. The term may have had two leaders, whose entries have the same ids, and differ only in
+    /// chains that are not in memory. The message may also be late, so the leader is refuted only if that lasts.
+    pub fn doubts(&mut self, now: Time, Envelope { from, term, message, .. }: &Envelope) -> bool {
+        let leader = (*from, *term);
+        let is_current = *term == self.term();
+        let Refusal { doubted, committed_before, refuted, .. } = &mut self.refusal;
+        let since = doubted.filter(|(known, _)| *known == leader).map(|(_, since)| since);
+        let has_forgotten = match message {
+            Message::AppendEntries(append) if append.heartbeat => return since.is_some(),
+            Message::AppendEntries(append) => {
+                let before = committed_before.get(from);
+                is_current && before.is_some_and(|before| before.term == *term && before.index > append.commit)
+            }
+            _ => false,
+        };
+        *doubted = has_forgotten.then_some((leader, since.unwrap_or(now)));
+        let has_lasted = since.is_some_and(|since| now.since(since) >= Span::millis(limits::DOUBT_MS));
+        if has_forgotten && has_lasted {
+            *refuted = Some(leader);
+        }
+        has_forgotten
     }
 
-    /// Notes what is committed when a connection begins. No message on that connection can be older.
+    /// Notes what is committed when a connection begins.
     pub(super) fn note_commit_for(&mut self, peer: NodeId) {
         self.refusal.committed_before.extend(self.log.id_at(self.commit).map(|entry| (peer, entry)));
     }

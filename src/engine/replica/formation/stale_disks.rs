@@ -124,6 +124,7 @@ pub fn intercept_other_history(
             raft.refute(now, from, term);
             return Some(Intercepted::Fork { holder: formation.id() });
         }
+        _ if leads && raft.doubts(now, envelope) => {}
         // Either of the two may be the rightful leader. The other one is refuted once it sends entries.
         _ if leads && term == raft.term() && raft.leader().is_some_and(|leader| leader != from) => {}
         // A leader of several voters trusts their majority more than one follower. The configuration in force

@@ -1,10 +1,11 @@
 //! C-38, C-78, C-284: the evidence that a log has lost entries.
 
+use base::time::Span;
 use protocol::configuration::RemovedDisk;
 use protocol::message::{AppendEntries, Message, SnapshotOffer};
 use protocol::pair::Composition;
 use protocol::{Chain, EntryId, Incarnation, NodeId, Term};
-use raftkv_raft::limits::REMOVED_DISKS_KEPT;
+use raftkv_raft::limits::{DOUBT_MS, REMOVED_DISKS_KEPT};
 use raftkv_raft::{can_follow, Input};
 
 use super::members::change;
@@ -133,12 +134,21 @@ fn a_refusal_bars_snapshots_until_a_leader_shows_that_it_has_the_settled_entries
 }
 
 #[test]
-fn a_leader_that_knows_of_less_than_its_term_had_committed_is_a_second_one_c284() {
+fn a_leader_that_keeps_knowing_of_less_than_its_term_had_committed_is_a_second_one_c284() {
     let (mut net, own) = (with_commit(), Image::of_terms(&OWN));
-    assert!(!refutes(&net, 3, own.append(4, 3, 1, 3)), "the message may be late");
+    let [low, fresh] = [3, 4].map(|commit| own.append(4, 3, 1, commit));
+    let doubts = |net: &mut Net, after_ms, message: &Message| {
+        let Input::Message(envelope) = message_input(2, 0, 3, message.clone()) else { unreachable!("it is a message") };
+        net.call(0, |raft, now| raft.doubts(now + Span::millis(after_ms), &envelope))
+    };
+    assert!(!doubts(&mut net, 0, &low), "the commit is from this connection");
     net.input(0, Input::Connected(NodeId(2)));
-    assert!(refutes(&net, 3, own.append(4, 3, 1, 3)));
-    assert!(!refutes(&net, 3, own.append(4, 3, 1, 4)) && !refutes(&net, 4, own.append(4, 3, 1, 0)));
+    assert!(doubts(&mut net, 0, &low) && doubts(&mut net, 0, &heartbeat(1, 0)));
+    assert!(!doubts(&mut net, 1, &fresh) && !doubts(&mut net, 1, &heartbeat(1, 0)), "those were late");
+    for (after_ms, is_refuted) in [(DOUBT_MS, false), (2 * DOUBT_MS - 1, false), (2 * DOUBT_MS, true)] {
+        assert!(doubts(&mut net, after_ms, &low));
+        assert_eq!(refutes(&net, 3, heartbeat(1, 0)), is_refuted);
+    }
 }
 
 #[test]
