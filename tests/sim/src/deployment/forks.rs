@@ -2,10 +2,14 @@
 //!
 //! The others elect a leader, and serve without the later writes. The intact member must keep those writes, and say
 //! so, until the deployer gives it an empty disk.
+//!
+//! A restart makes a node forget its compacted terms. If the intact member then won an election, the others could take
+//! its snapshot for their own history, which C-284 does not cover. It is therefore restarted only if it cannot win.
 
 use base::disk::VirtualDisk;
 use base::time::{Span, Time};
 use protocol::pair::Composition;
+use protocol::Term;
 
 use super::deployer::Step;
 use crate::oracle::violated;
@@ -13,6 +17,8 @@ use crate::world::World;
 
 pub(super) struct Fork {
     intact: u32,
+    /// The term of the intact member's last entry when the copies were made.
+    copied_in: Term,
     stage: Stage,
     /// The earliest end of the stage.
     until: Time,
@@ -43,11 +49,11 @@ impl World {
         // A restart would give a copy away by its start history.
         self.deployer.faults_until = self.queue.now();
         let until = self.queue.now() + Span::secs(self.random.pick(&[2, 2, 30]));
-        Some(Step::Fork(Fork { intact, stage: Stage::Copied(copies), until }))
+        Some(Step::Fork(Fork { intact, copied_in: self.last_term(intact)?, stage: Stage::Copied(copies), until }))
     }
 
     pub(super) fn continue_fork(&mut self, fork: Fork) -> Step {
-        let Fork { intact, stage, until } = fork;
+        let Fork { intact, copied_in, stage, until } = fork;
         let now = self.queue.now();
         let (stage, lasts) = match stage {
             stage if now < until => {
@@ -60,9 +66,14 @@ impl World {
                 (stage, until - now)
             }
             Stage::Copied(copies) if self.has_all_writes(intact) && self.deployer.has_written_since_faults => {
-                (Stage::Apart, self.put_majority_back(intact, copies))
+                let may_restart = self.last_term(intact) == Some(copied_in);
+                (Stage::Apart, self.put_majority_back(intact, may_restart, copies))
             }
             Stage::Apart => (Stage::Met, Span::secs(8)),
+            Stage::Met if !self.has_lost_race(intact) => {
+                self.hand_over_anywhere();
+                (Stage::Met, Span::secs(1))
+            }
             Stage::Met => {
                 self.deployer.faults_until = now + Span::secs(self.random.pick(&[3, 30]));
                 self.deployer.has_written_since_faults = false;
@@ -76,7 +87,7 @@ impl World {
             }
             stage => (stage, Span::ZERO),
         };
-        Step::Fork(Fork { intact, stage, until: now + lasts })
+        Step::Fork(Fork { intact, copied_in, stage, until: now + lasts })
     }
 
     /// Whether two histories may be running, which can use the same terms.
@@ -85,13 +96,13 @@ impl World {
     }
 
     /// Returns how long the intact member is cut off.
-    fn put_majority_back(&mut self, intact: u32, copies: Vec<(u32, VirtualDisk)>) -> Span {
+    fn put_majority_back(&mut self, intact: u32, may_restart: bool, copies: Vec<(u32, VirtualDisk)>) -> Span {
         self.note_held_writes(|host| host == intact);
         for (host, copy) in copies {
             self.restart(host);
             self.nodes[host as usize].disk = copy;
         }
-        if self.random.chance(500) {
+        if self.random.chance(500) && may_restart {
             let mut process = self.nodes[intact as usize].process.take().expect("it has all writes");
             process.writer.note_committed(self.queue.now(), process.replica.published().durable_commit());
             process.writer.close(None).unwrap_or_else(|error| violated("a healthy disk is closed", intact, error));
@@ -100,6 +111,16 @@ impl World {
         let apart_for = Span::secs(self.random.pick(&[5, 40]));
         self.cut_off(intact, apart_for);
         apart_for
+    }
+
+    fn last_term(&self, host: u32) -> Option<Term> {
+        self.nodes[host as usize].raft().map(|raft| raft.last().term)
+    }
+
+    /// Whether all other members have entries of a later term, and therefore never vote for the intact one.
+    fn has_lost_race(&self, intact: u32) -> bool {
+        let mut others = self.deployer.wanted.keys().filter(|host| **host != intact);
+        others.all(|host| self.last_term(*host) > self.last_term(intact))
     }
 
     fn hand_over_anywhere(&mut self) {
