@@ -2,6 +2,8 @@
 
 use crate::format::{ClusterIdentity, Member};
 use crate::ids::{Incarnation, NodeId};
+use crate::pair::{Pairing, EPOCH_MAX, WITNESS_LEVEL};
+use crate::roster::{peer_address, Listing, Roster, ROSTER_LEVEL};
 
 /// The feature level that membership changes need.
 pub const MEMBERS_LEVEL: u32 = 2;
@@ -19,6 +21,10 @@ pub struct Configuration {
     pub learners: Vec<Learner>,
     /// The data directories of former members, in order of removal.
     pub removed: Vec<RemovedDisk>,
+    /// The names, the URLs and the reservations. It is empty below [`ROSTER_LEVEL`].
+    pub roster: Roster,
+    /// The witness, and what it may decide. It is empty below [`WITNESS_LEVEL`].
+    pub pairing: Pairing,
 }
 
 /// A member without a vote.
@@ -73,13 +79,51 @@ impl Configuration {
         self.removed.contains(&RemovedDisk { node: id, incarnation, is_final: true })
     }
 
-    /// Returns whether the configuration is valid: it has a voter, ids are sorted and unique, and every member has a disk id.
+    /// Returns the listing of a member or a reservation.
+    pub fn listing(&self, id: NodeId) -> Option<&Listing> {
+        self.roster.listings.iter().find(|listing| listing.id == id)
+    }
+
+    /// Returns the members that were added and have no data directory yet.
+    pub fn reservations(&self) -> impl Iterator<Item = &Listing> + Clone {
+        self.roster.listings.iter().filter(|listing| self.member(listing.id).is_none())
+    }
+
+    /// Returns the reservation with this id.
+    pub fn reservation(&self, id: NodeId) -> Option<&Listing> {
+        self.reservations().find(|listing| listing.id == id)
+    }
+
+    /// Returns the number of members and reservations.
+    pub fn places(&self) -> usize {
+        self.members().count() + self.reservations().count()
+    }
+
+    /// Returns whether the members, the roster and the pairing are valid, and fit each other and the level.
     pub fn is_sound(&self) -> bool {
+        self.are_members_sound() && self.is_roster_sound() && self.is_pairing_sound()
+    }
+
+    fn are_members_sound(&self) -> bool {
         let learners = || self.learners.iter().map(|learner| &learner.member);
         !self.voters.is_empty()
             && self.voters.iter().is_sorted_by(|a, b| a.id < b.id)
             && learners().is_sorted_by(|a, b| a.id < b.id)
             && learners().all(|learner| !self.is_voter(learner.id))
             && self.members().all(|member| member.incarnation != Incarnation(0))
+    }
+
+    fn is_roster_sound(&self) -> bool {
+        (self.level >= ROSTER_LEVEL || self.roster == Roster::default())
+            && self.roster.listings.is_sorted_by(|a, b| a.id < b.id)
+            && self.reservations().all(|listing| peer_address(&listing.description.peer_urls).is_some())
+    }
+
+    fn is_pairing_sound(&self) -> bool {
+        let Pairing { witness, epoch, is_armed, demoted } = &self.pairing;
+        (self.level >= WITNESS_LEVEL || self.pairing == Pairing::default())
+            && *epoch <= EPOCH_MAX
+            && (!is_armed || witness.is_some() && *epoch > 0 && self.voters.len() == 2)
+            && demoted.is_none_or(|node| self.learners.iter().any(|learner| learner.member.id == node))
     }
 }

@@ -1,9 +1,8 @@
 //! Reports about a member's disk, from which every node knows which voters make durable progress.
-//!
-//! The frame has no [`Kind`](crate::Kind), for the same reason as that of [`starts`](crate::starts).
 
 use crate::error::DecodeError;
 use crate::frame::{self, Frame, Out};
+use crate::kind::Kind;
 use crate::message::Capacity;
 use crate::suitability::Suitability;
 use crate::{Incarnation, NodeId};
@@ -107,9 +106,9 @@ impl Candidacy {
     /// The priority of a node without the setting.
     pub const DEFAULT_PRIORITY: u8 = 50;
 
-    /// Decodes this part of a frame whose kind number is [`DiskReport::NUMBER`].
+    /// Decodes this part of the frame.
     pub fn decode(frame: &Frame<'_>) -> Result<Self, DecodeError> {
-        let flags = frame.fields_of(DiskReport::NUMBER)?.u64("flags")?;
+        let flags = frame.fields_of(Kind::DiskReport)?.u64("flags")?;
         let [priority, unreached, ..] = (flags >> CANDIDACY_SHIFT).to_le_bytes();
         Ok(Self { priority: priority ^ Self::DEFAULT_PRIORITY, unreached })
     }
@@ -126,17 +125,14 @@ impl Default for Candidacy {
 }
 
 impl Probing {
-    /// Decodes this part of a frame whose kind number is [`DiskReport::NUMBER`]. An unknown value asks for nothing.
+    /// Decodes this part of the frame. An unknown value asks for nothing.
     pub fn decode(frame: &Frame<'_>) -> Result<Self, DecodeError> {
-        let flags = frame.fields_of(DiskReport::NUMBER)?.u64("flags")?;
+        let flags = frame.fields_of(Kind::DiskReport)?.u64("flags")?;
         Ok(PROBINGS.get((flags >> PROBING_SHIFT & 7) as usize).copied().unwrap_or(Probing::OnRequest))
     }
 }
 
 impl DiskReport {
-    /// The frame's [number](Frame::number).
-    pub const NUMBER: u8 = 0xd7;
-
     /// Appends the whole frame.
     pub fn encode(&self, out: &mut impl Out) {
         self.encode_with(Probing::ByTimer, out);
@@ -167,7 +163,7 @@ impl DiskReport {
         let cannot_commit = if self.leader_cannot_commit { LEADER_CANNOT_COMMIT } else { 0 };
         let of_leader = cannot_commit | (self.leader_capacity as u64) << CAPACITY_SHIFT;
         let of_sender = stalled | short_of_space | fails_reads | hung | stopping | awaits_memory;
-        frame::write_numbered(Self::NUMBER, PAYLOAD_BYTES, PAYLOAD_BYTES, out, |out| {
+        frame::write(Kind::DiskReport, PAYLOAD_BYTES, out, |out| {
             out.put_u64_le(of_sender | of_leader | (probing as u64) << PROBING_SHIFT | other_flags);
             out.put_u64_le(self.snapshot_max_now.unwrap_or(u64::MAX));
             out.put_u64_le(self.snapshot_max.unwrap_or(u64::MAX));
@@ -179,9 +175,9 @@ impl DiskReport {
         });
     }
 
-    /// Decodes a frame whose kind number is [`DiskReport::NUMBER`]. Unknown flags are ignored.
+    /// Decodes the frame. Unknown flags are ignored.
     pub fn decode(frame: &Frame<'_>) -> Result<Self, DecodeError> {
-        let mut fields = frame.fields_of(Self::NUMBER)?;
+        let mut fields = frame.fields_of(Kind::DiskReport)?;
         let flags = fields.u64("flags")?;
         let snapshot_max_now = fields.u64("present limit of the snapshot")?;
         let snapshot_max = fields.u64("limit of the snapshot")?;

@@ -168,7 +168,3 @@ pub fn negotiate(ours: &Hello, theirs: &Hello) -> Result<u16, VersionError> {
     }
     Err(VersionError { ours: (ours.version_min, ours.version_max), theirs: (theirs.version_min, theirs.version_max) })
 }
-
-/// The former name of [`ClusterIdentity`].
-#[deprecated(since = "0.3.0", note = "renamed to `ClusterIdentity`")]
-pub type Format = ClusterIdentity;

@@ -38,7 +38,3 @@ pub enum ForwardResult {
     /// The write may have been executed, or may still be executed later.
     Unknown(Reason),
 }
-
-/// The former name of [`ForwardResult`].
-#[deprecated(since = "0.3.0", note = "renamed to `ForwardResult`")]
-pub use ForwardResult as Verdict;

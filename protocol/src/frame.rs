@@ -92,9 +92,9 @@ impl<'a> Frame<'a> {
         Ok(kind)
     }
 
-    /// Returns the fields of a frame that must have this number, and a checksum that covers all of its payload.
-    pub(crate) fn fields_of(&self, number: u8) -> Result<Fields<'a>, DecodeError> {
-        if self.number() != number {
+    /// Returns the fields of a frame that must be of this kind, with a checksum that covers all of its payload.
+    pub(crate) fn fields_of(&self, kind: Kind) -> Result<Fields<'a>, DecodeError> {
+        if self.number != kind as u8 {
             return Err(DecodeError::WrongKind { received: self.kind()? });
         }
         self.check_covered(self.payload.len())?;
@@ -156,32 +156,22 @@ pub fn split(bytes: &[u8], max: usize) -> Result<Option<(Frame<'_>, usize)>, Fra
 
 /// Appends a frame header and calls `payload` to write the payload. `payload_len` is the length of the whole payload. If the kind has
 /// a head ([`Kind::head_bytes`]), `payload` is allowed to stop after the head. The caller then sends the rest separately.
-pub(crate) fn write<B: Out>(kind: Kind, payload_len: usize, out: &mut B, payload: impl FnOnce(&mut B)) {
-    write_numbered(kind as u8, kind.head_bytes().unwrap_or(payload_len), payload_len, out, payload);
-}
-
-/// Like [`write`], but for any kind number. The checksum covers the first `head` bytes of the payload.
 #[inline]
-pub(crate) fn write_numbered<B: Out>(
-    number: u8,
-    head: usize,
-    payload_len: usize,
-    out: &mut B,
-    payload: impl FnOnce(&mut B),
-) {
+pub(crate) fn write<B: Out>(kind: Kind, payload_len: usize, out: &mut B, payload: impl FnOnce(&mut B)) {
+    let head = kind.head_bytes().unwrap_or(payload_len);
     let start = out.written().len();
     let length = u32::try_from(payload_len + HEADER_BYTES - LENGTH_BYTES).expect("a frame is shorter than 4 GiB");
     let covered = COVERED_MIN + u32::try_from(head).expect("a head is shorter than its frame");
     out.put_u32_le(length);
     out.put_u32_le(0);
     out.put_u32_le(covered);
-    out.put_u8(number);
+    out.put_u8(kind as u8);
     out.put_slice(&[0, 0, 0]);
     payload(out);
     let frame = &mut out.written()[start..];
     assert!(
         frame.len() == HEADER_BYTES + payload_len || frame.len() == HEADER_BYTES + head,
-        "frame {number:#04x} has the length that was announced"
+        "frame {kind} has the length that was announced"
     );
     let checksum = crc32c::crc32c_append(length, &frame[COVERED_FROM..COVERED_FROM + covered as usize]);
     LittleEndian::write_u32(&mut frame[4..8], checksum);

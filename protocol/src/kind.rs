@@ -14,9 +14,11 @@ pub enum Group {
     Request,
     /// 0x80-0xbf: to a client; the payload begins with the id of the request.
     Reply,
-    /// 0xc0-0xdf: between nodes; the payload begins with an envelope header.
+    /// 0xc0-0xd3: between nodes; the payload begins with an envelope header.
     Peer,
-    /// 0xe0-0xff: snapshot transfers, which use a separate connection.
+    /// 0xd4-0xdf: between nodes, without an envelope. Only the connection identifies the sender.
+    Control,
+    /// 0xe0-0xff: transfers of snapshots and log entries, which use a separate connection.
     Snapshot,
 }
 
@@ -28,7 +30,8 @@ impl Group {
             0x01..=0x0f => Some(Self::Hello),
             0x10..=0x7f => Some(Self::Request),
             0x80..=0xbf => Some(Self::Reply),
-            0xc0..=0xdf => Some(Self::Peer),
+            0xc0..=0xd3 => Some(Self::Peer),
+            0xd4..=0xdf => Some(Self::Control),
             0xe0..=0xff => Some(Self::Snapshot),
         }
     }
@@ -136,12 +139,26 @@ kinds! {
     Forward = 0xd2, "FORWARD";
     /// [`crate::message::Message::ForwardReply`].
     ForwardReply = 0xd3, "FORWARD_REPLY";
+    /// [`crate::starts::StartReport`].
+    StartReport = 0xd4, "START_REPORT";
+    /// [`crate::member_calls::MemberMessage`].
+    MemberMessage = 0xd5, "MEMBER_MESSAGE";
+    /// [`crate::memory::MemoryReport`].
+    MemoryReport = 0xd6, "MEMORY_REPORT";
+    /// [`crate::disk::DiskReport`].
+    DiskReport = 0xd7, "DISK_REPORT";
+    /// [`crate::pair::PairReport`].
+    PairReport = 0xd8, "PAIR_REPORT";
     /// [`crate::snapshot::Transfer::Fetch`].
     SnapshotFetch = 0xe0, "SNAPSHOT_FETCH";
     /// [`crate::snapshot::Transfer::Chunk`].
     SnapshotChunk = 0xe1, "SNAPSHOT_CHUNK";
     /// [`crate::snapshot::Transfer::Gone`].
     SnapshotGone = 0xe2, "SNAPSHOT_GONE";
+    /// [`crate::log_fetch::LogFetch`].
+    LogFetch = 0xe3, "LOG_FETCH";
+    /// [`crate::log_fetch::LogPage`].
+    LogPage = 0xe4, "LOG_PAGE";
 }
 
 impl Kind {

@@ -4,6 +4,8 @@
 //! `protocol/spec/README.md` has the byte layouts and test vectors for writing a client in another language. Most Rust
 //! programs should use the crate `raftkv-client` instead, which handles connections, redirects and retries.
 //!
+//! The specification is stable. The Rust API of this crate is not, and may change in any release.
+//!
 //! ```
 //! use raftkv_protocol::request::{Request, RequestHeader};
 //! use raftkv_protocol::{split, RequestId};

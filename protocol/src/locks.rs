@@ -25,10 +25,6 @@ pub struct LockKey<'a> {
     is_padded: bool,
 }
 
-/// The former name of [`LockKey`].
-#[deprecated(note = "use `LockKey`")]
-pub type Claim<'a> = LockKey<'a>;
-
 /// Returns the key with which a native client contends for the lock `name`.
 pub fn key(name: &[u8], lease: SessionId) -> Vec<u8> {
     [name, format!("/{:016x}", lease.0).as_bytes()].concat()
@@ -90,12 +86,6 @@ impl<'a> LockKey<'a> {
         self.hexadecimal.into_iter().chain(self.decimal)
     }
 
-    /// The first of the [lease names](Self::lease_names), or `None` if the key [always contends](Self::always_contends).
-    #[deprecated(note = "use `always_contends` and `lease_names`, because an ID can stand for two names")]
-    pub fn required_lease(&self) -> Option<u64> {
-        self.lease_names().next().filter(|_| !self.is_padded)
-    }
-
     /// Whether the key is one with which this lease contends. `name` is 0 for a lease without a name.
     pub fn is_made_by(&self, lease: SessionId, name: u64) -> bool {
         let has_id = self.is_padded && self.hexadecimal == Some(lease.0);
@@ -132,15 +122,6 @@ mod tests {
         {
             assert_eq!(LockKey::of(key.as_bytes()), None, "{key}");
         }
-    }
-
-    #[test]
-    #[expect(deprecated, reason = "released programs call it")]
-    fn only_a_padded_id_requires_no_lease() {
-        let required = |key: &[u8]| LockKey::of(key).expect("a contender").required_lease();
-        assert_eq!(required(b"job/000000000000002a"), None);
-        assert_eq!(required(b"job/42"), Some(0x42));
-        assert_eq!(required(b"job/9223372036854775807"), Some(i64::MAX.cast_unsigned()));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Reads a node's committed log entries, as the archiver does. These frames use a
 //! [snapshot connection](crate::format::Purpose::Snapshot), so they are for administrators only. The node answers each
-//! [`LogFetch`] with one [`LogPage`], or with [`Gone`](crate::snapshot::Gone). An older node closes the connection.
+//! [`LogFetch`] with one [`LogPage`], or with [`Gone`](crate::snapshot::Gone).
 //!
 //! | kind | payload, with sizes in bytes |
 //! |---|---|
@@ -15,6 +15,7 @@ use crate::entry::{Chain, Entry, EntryHeader};
 use crate::error::DecodeError;
 use crate::frame::{self, Frame, Out};
 use crate::ids::{ClusterId, Index, LogTime};
+use crate::kind::Kind;
 use crate::wire::{put_bytes, Fields};
 
 const FETCH_HEAD_BYTES: usize = 40;
@@ -64,8 +65,6 @@ pub struct LogPage {
 }
 
 impl<'a> LogFetch<'a> {
-    /// The number of this frame's kind.
-    pub const NUMBER: u8 = 0xe3;
     /// Stands for the node's [`LogPage::last`].
     pub const END: Index = Index(u64::MAX);
     /// The lag of an archive whose end cannot be restored by time, because it lacks a base or times.
@@ -74,7 +73,7 @@ impl<'a> LogFetch<'a> {
     /// Appends the frame.
     pub fn encode(&self, out: &mut impl Out) {
         let bytes = FETCH_HEAD_BYTES + self.archive.len();
-        frame::write_numbered(Self::NUMBER, bytes, bytes, out, |out| {
+        frame::write(Kind::LogFetch, bytes, out, |out| {
             out.put_u64_le(self.after.0);
             out.put_u64_le(self.unstored);
             out.put_u64_le(self.holder);
@@ -87,7 +86,7 @@ impl<'a> LogFetch<'a> {
 
     /// Decodes the frame.
     pub fn decode(frame: &Frame<'a>) -> Result<Self, DecodeError> {
-        let mut fields = frame.fields_of(Self::NUMBER)?;
+        let mut fields = frame.fields_of(Kind::LogFetch)?;
         let after = Index(fields.u64("after")?);
         let unstored = fields.u64("unstored")?;
         let holder = fields.u64("holder")?;
@@ -101,13 +100,10 @@ impl<'a> LogFetch<'a> {
 }
 
 impl LogPage {
-    /// The number of this frame's kind.
-    pub const NUMBER: u8 = 0xe4;
-
     /// Appends the frame.
     pub fn encode(&self, out: &mut impl Out) {
         let bytes = PAGE_HEAD_BYTES + self.entries.len();
-        frame::write_numbered(Self::NUMBER, bytes, bytes, out, |out| {
+        frame::write(Kind::LogPage, bytes, out, |out| {
             out.put_u64_le(self.cluster.0);
             out.put_u64_le(self.last.0);
             out.put_u64_le(self.previous.unwrap_or_default().0);
@@ -121,7 +117,7 @@ impl LogPage {
 
     /// Decodes the frame, but not its entries.
     pub fn decode(frame: &Frame<'_>) -> Result<Self, DecodeError> {
-        let mut fields = frame.fields_of(Self::NUMBER)?;
+        let mut fields = frame.fields_of(Kind::LogPage)?;
         let cluster = ClusterId(fields.u64("cluster")?);
         let last = Index(fields.u64("last")?);
         let previous = Chain(fields.u64("previous")?);

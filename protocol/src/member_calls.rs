@@ -1,7 +1,5 @@
 //! The calls by which any node asks the leader to change the [roster](crate::roster). They travel between peers,
 //! because the client addresses of several members may be equal.
-//!
-//! Like a [`StartReport`](crate::starts::StartReport), the frame has no [`Kind`](crate::Kind).
 
 use crate::ids::{ClusterId, Index, NodeId};
 use crate::roster::Description;

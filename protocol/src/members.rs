@@ -1,4 +1,4 @@
-//! Membership requests and replies for clients. See [`crate::configuration`] for membership as stored in the log.
+//! Configuration requests and replies for clients. See [`crate::configuration`] for membership as stored in the log.
 
 use crate::format::Member;
 use crate::ids::{Incarnation, Index, NodeId};

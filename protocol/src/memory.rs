@@ -1,10 +1,9 @@
 //! Reports about a member's memory, with which the leader keeps the keys and the history within what every member can
 //! hold.
-//!
-//! The frame has no [`Kind`](crate::Kind), for the same reason as that of [`starts`](crate::starts).
 
 use crate::error::DecodeError;
 use crate::frame::{self, Frame, Out};
+use crate::kind::Kind;
 
 /// The feature level that a node needs to receive a [`MemoryReport`].
 pub const MEMORY_REPORT_LEVEL: u32 = 7;
@@ -26,21 +25,18 @@ pub struct MemoryReport {
 }
 
 impl MemoryReport {
-    /// The frame's [number](Frame::number).
-    pub const NUMBER: u8 = 0xd6;
-
     /// Appends the whole frame.
     pub fn encode(&self, out: &mut impl Out) {
-        frame::write_numbered(Self::NUMBER, PAYLOAD_BYTES, PAYLOAD_BYTES, out, |out| {
+        frame::write(Kind::MemoryReport, PAYLOAD_BYTES, out, |out| {
             for number in [self.memory, self.state, self.store, self.keys, self.is_disk_short.into()] {
                 out.put_u64_le(number);
             }
         });
     }
 
-    /// Decodes a frame whose kind number is [`MemoryReport::NUMBER`].
+    /// Decodes the frame.
     pub fn decode(frame: &Frame<'_>) -> Result<Self, DecodeError> {
-        let mut fields = frame.fields_of(Self::NUMBER)?;
+        let mut fields = frame.fields_of(Kind::MemoryReport)?;
         let report = Self {
             memory: fields.u64("memory")?,
             state: fields.u64("limit of the state")?,

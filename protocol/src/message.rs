@@ -11,6 +11,9 @@ pub const ENVELOPE_HEADER_BYTES: usize = 40;
 /// The number of bytes before the entries in the payload of an AppendEntries message.
 pub const APPEND_ENTRIES_HEAD_BYTES: usize = ENVELOPE_HEADER_BYTES + 72;
 
+/// The width of a digest of the state.
+pub const DIGEST_BITS: u32 = 48;
+
 /// The feature level that a node needs to receive [`Message::Watched`].
 pub const WATCHED_LEVEL: u32 = 3;
 /// The lowest feature level at which nodes honour read leases. Older nodes echo the lease duration but still vote during the read lease.
@@ -128,12 +131,27 @@ pub struct AppendEntries {
     pub previous_chain: Chain,
     /// The leader's commit index.
     pub commit: Index,
-    /// The index that `digest` refers to, or 0 if there is no digest.
-    pub digest_index: Index,
-    /// The state digest that a majority reported for `digest_index`. A special value asks the receiver for its own digest instead.
-    pub digest: u64,
+    /// The leader's step in the comparison of the members' states.
+    pub digest: DigestCheck,
     /// Consecutive entries that follow `previous`.
     pub entries: Vec<Entry>,
+}
+
+/// The leader's step in the comparison of the members' states. A digest has 48 bits, and is never 0.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum DigestCheck {
+    /// There is no comparison, or it uses a definition of the digest that this version does not know.
+    #[default]
+    None,
+    /// Asks the receiver for its digest at this index.
+    Request(Index),
+    /// The digest that a majority has reported.
+    Agreed {
+        /// The index of the state, which is never 0.
+        index: Index,
+        /// The digest.
+        digest: u64,
+    },
 }
 
 /// A follower's progress report. The follower sends a report whenever `round` or `matched` increases. The two advance independently.
@@ -147,19 +165,15 @@ pub struct AppendReply {
     pub matched: Index,
     /// A hint for the leader's next attempt, if the previous entry did not match.
     pub reject: Option<RejectHint>,
-    /// The index that `digest` refers to, or 0 if there is no digest.
-    pub digest_index: Index,
-    /// The follower's digest of its state at `digest_index`. If that index is 0, this field holds the follower's [`Capacity`] instead.
-    /// [`AppendReply::attachment`] tells the two apart.
-    pub digest: u64,
+    /// The follower's capacity, its digest, or its refutation of the leader.
+    pub attachment: Attachment,
     /// How long the last synced append waited in the write-ahead log's queue, in microseconds.
     pub queue_us: u32,
     /// How long the sync of that append took, in microseconds.
     pub sync_us: u32,
 }
 
-/// The kinds of writes that a node still has space for. The variants are ordered from least to most restrictive. A follower reports its
-/// capacity in [`AppendReply::digest`] when `digest_index` is 0. Older versions ignore the field in that case.
+/// The kinds of writes that a node still has space for. The variants are ordered from least to most restrictive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Capacity {
@@ -197,39 +211,19 @@ pub enum Attachment {
     Digest {
         /// The index of the state, which is never 0.
         index: Index,
-        /// The digest, with the version of its definition.
+        /// The digest, which has 48 bits and is never 0.
         digest: u64,
+    },
+    /// The receiver lacks entries that are settled on the sender. The reply's other fields then mean nothing.
+    Refutation {
+        /// The [epoch](crate::pair::Pairing::epoch) of the sender's newest configuration.
+        epoch: u64,
     },
 }
 
-impl AppendReply {
-    /// Decodes `digest_index` and `digest`.
-    #[inline]
-    pub fn attachment(&self) -> Attachment {
-        match self.digest_index {
-            Index(0) => Attachment::Capacity(self.capacity()),
-            index => Attachment::Digest { index, digest: self.digest },
-        }
-    }
-
-    /// Encodes the attachment in `digest_index` and `digest`.
-    #[inline]
-    #[must_use]
-    pub fn with_attachment(self, attachment: Attachment) -> Self {
-        match attachment {
-            Attachment::Capacity(capacity) => Self { digest_index: Index(0), digest: capacity as u64, ..self },
-            Attachment::Digest { index, digest } => Self { digest_index: index, digest, ..self },
-        }
-    }
-
-    /// Returns the follower's capacity. An unknown level counts as [`Capacity::None`].
-    pub fn capacity(&self) -> Capacity {
-        match (self.digest_index, self.digest) {
-            (Index(0), 1) => Capacity::NoGrowth,
-            (Index(0), 2) => Capacity::Removals,
-            (Index(0), 3..) => Capacity::None,
-            _ => Capacity::Enough,
-        }
+impl Default for Attachment {
+    fn default() -> Self {
+        Self::Capacity(Capacity::Enough)
     }
 }
 
@@ -262,17 +256,5 @@ impl Message {
             Self::Forward { .. } => Kind::Forward,
             Self::ForwardReply { .. } => Kind::ForwardReply,
         }
-    }
-}
-
-/// The former name of [`Capacity`].
-#[deprecated(since = "0.3.0", note = "renamed to `Capacity`")]
-pub use Capacity as Room;
-
-impl AppendReply {
-    /// The former name of [`Self::capacity`].
-    #[deprecated(since = "0.3.0", note = "renamed to `capacity`")]
-    pub fn room(&self) -> Capacity {
-        self.capacity()
     }
 }

@@ -1,34 +1,18 @@
 //! Two voters and a *witness*, which is a bucket that decides which of them may go on alone.
 //!
-//! The [`Pairing`] follows the [`Membership`] in the same entry, so both change together.
+//! The [`Pairing`] is part of the [`Configuration`](crate::configuration::Configuration).
 
-use std::ops::{Deref, DerefMut};
-
-use crate::configuration::Configuration;
 use crate::entry::EntryId;
-use crate::format::ClusterIdentity;
 use crate::ids::NodeId;
-use crate::roster::Membership;
 
 /// The feature level that a [`Pairing`] and a [`PairReport`] need.
 pub const WITNESS_LEVEL: u32 = 10;
 
 /// The last epoch. No cluster counts that far, but a forged entry or file may claim it.
-const EPOCH_MAX: u64 = u64::MAX - 1;
-
-/// The whole body of a configuration entry. Below [`WITNESS_LEVEL`] the pairing is empty.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Composition {
-    /// The members, with their names and URLs.
-    pub membership: Membership,
-    /// The witness, and what it may decide.
-    pub pairing: Pairing,
-}
+pub(crate) const EPOCH_MAX: u64 = u64::MAX - 1;
 
 /// A cluster's use of a witness. A cluster that has never had one has the default.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Pairing {
     /// The witness, if one is set.
     pub witness: Option<Witness>,
@@ -65,10 +49,7 @@ pub struct Ticket {
 }
 
 /// The sign of life that a member of a pair sends at every heartbeat interval, with or without a leader.
-///
-/// The frame has no [`Kind`](crate::Kind), for the same reason as that of [`starts`](crate::starts).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PairReport {
     /// The last entry of the sender's log.
     pub last: EntryId,
@@ -80,23 +61,6 @@ pub struct PairReport {
     pub is_hung: bool,
     /// The sender's process is about to exit, and does not lead.
     pub is_leaving: bool,
-}
-
-impl Composition {
-    /// Returns the composition of a cluster whose members have never changed.
-    pub fn of(identity: &ClusterIdentity) -> Self {
-        Membership::of(identity).into()
-    }
-
-    /// Returns whether the membership is sound, and the pairing fits it.
-    pub fn is_sound(&self) -> bool {
-        let Pairing { witness, epoch, is_armed, demoted } = &self.pairing;
-        self.membership.is_sound()
-            && (self.level >= WITNESS_LEVEL || self.pairing == Pairing::default())
-            && *epoch <= EPOCH_MAX
-            && (!is_armed || witness.is_some() && *epoch > 0 && self.voters.len() == 2)
-            && demoted.is_none_or(|node| self.learners.iter().any(|learner| learner.member.id == node))
-    }
 }
 
 impl Pairing {
@@ -117,31 +81,5 @@ impl Pairing {
             self.epoch += 1;
             self.is_armed = true;
         }
-    }
-}
-
-impl From<Membership> for Composition {
-    fn from(membership: Membership) -> Self {
-        Self { membership, pairing: Pairing::default() }
-    }
-}
-
-impl From<Configuration> for Composition {
-    fn from(configuration: Configuration) -> Self {
-        Membership::from(configuration).into()
-    }
-}
-
-impl Deref for Composition {
-    type Target = Membership;
-
-    fn deref(&self) -> &Membership {
-        &self.membership
-    }
-}
-
-impl DerefMut for Composition {
-    fn deref_mut(&mut self) -> &mut Membership {
-        &mut self.membership
     }
 }

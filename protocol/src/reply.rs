@@ -459,7 +459,3 @@ pub struct Build {
     /// The newest version that the node writes of each format: "protocol", "log", "meta" and "snapshot".
     pub formats: Vec<(String, u32)>,
 }
-
-/// The former name of [`KeyExpiry`].
-#[deprecated(since = "0.3.0", note = "renamed to `KeyExpiry`")]
-pub type KeyEnd = KeyExpiry;

@@ -1,24 +1,12 @@
 //! The members as etcd's deployers know them: by name and URL, and before they have started.
 //!
-//! The roster follows the [`Configuration`] in the same entry, so both change together.
+//! The roster is part of the [`Configuration`](crate::configuration::Configuration).
 
-use std::ops::{Deref, DerefMut};
-
-use crate::configuration::Configuration;
-use crate::format::{ClusterIdentity, Member};
+use crate::format::Member;
 use crate::ids::NodeId;
 
 /// The feature level that a roster and [member calls](crate::member_calls) need.
 pub const ROSTER_LEVEL: u32 = 7;
-
-/// The body of a configuration entry. Below [`ROSTER_LEVEL`] the roster is empty.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Membership {
-    /// The members that have a data directory. Only they take part in Raft.
-    pub configuration: Configuration,
-    /// The names, the URLs and the reservations.
-    pub roster: Roster,
-}
 
 /// The names and URLs of a cluster's members.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -51,61 +39,6 @@ pub struct Description {
     pub peer_urls: Vec<String>,
     /// The URLs for clients.
     pub client_urls: Vec<String>,
-}
-
-impl Membership {
-    /// Returns the membership of a cluster whose members have never changed.
-    pub fn of(identity: &ClusterIdentity) -> Self {
-        Configuration::of(identity).into()
-    }
-
-    /// Returns the listing of a member or a reservation.
-    pub fn listing(&self, id: NodeId) -> Option<&Listing> {
-        self.roster.listings.iter().find(|listing| listing.id == id)
-    }
-
-    /// Returns the members that were added and have no data directory yet.
-    pub fn reservations(&self) -> impl Iterator<Item = &Listing> + Clone {
-        self.roster.listings.iter().filter(|listing| self.member(listing.id).is_none())
-    }
-
-    /// Returns the reservation with this id.
-    pub fn reservation(&self, id: NodeId) -> Option<&Listing> {
-        self.reservations().find(|listing| listing.id == id)
-    }
-
-    /// Returns the number of members and reservations.
-    pub fn places(&self) -> usize {
-        self.members().count() + self.reservations().count()
-    }
-
-    /// Returns whether the configuration is sound, the listings are sorted, and each reservation has a peer address.
-    pub fn is_sound(&self) -> bool {
-        self.configuration.is_sound()
-            && (self.level >= ROSTER_LEVEL || self.roster == Roster::default())
-            && self.roster.listings.is_sorted_by(|a, b| a.id < b.id)
-            && self.reservations().all(|listing| peer_address(&listing.description.peer_urls).is_some())
-    }
-}
-
-impl From<Configuration> for Membership {
-    fn from(configuration: Configuration) -> Self {
-        Self { configuration, roster: Roster::default() }
-    }
-}
-
-impl Deref for Membership {
-    type Target = Configuration;
-
-    fn deref(&self) -> &Configuration {
-        &self.configuration
-    }
-}
-
-impl DerefMut for Membership {
-    fn deref_mut(&mut self) -> &mut Configuration {
-        &mut self.configuration
-    }
 }
 
 impl Listing {

@@ -1,12 +1,10 @@
 //! Reports about the runs of a member's server process, which nodes use to detect copies of a data directory.
-//!
-//! The frame has no [`Kind`](crate::Kind), because adding a variant to that enum or to [`Message`](crate::message::Message) would break
-//! programs that match them exhaustively.
 
 use crate::error::DecodeError;
 use crate::format::Start;
 use crate::frame::{self, Frame, Out};
 use crate::ids::{ClusterId, Incarnation, NodeId};
+use crate::kind::Kind;
 
 /// The feature level that a node needs to receive a [`StartReport`].
 pub const START_REPORT_LEVEL: u32 = 5;
@@ -29,12 +27,9 @@ pub struct StartReport {
 }
 
 impl StartReport {
-    /// The frame's [number](Frame::number).
-    pub const NUMBER: u8 = 0xd4;
-
     /// Appends the whole frame.
     pub fn encode(&self, out: &mut impl Out) {
-        frame::write_numbered(Self::NUMBER, PAYLOAD_BYTES, PAYLOAD_BYTES, out, |out| {
+        frame::write(Kind::StartReport, PAYLOAD_BYTES, out, |out| {
             out.put_u64_le(self.cluster.0);
             out.put_u32_le(self.node.0);
             out.put_bytes(0, 4);
@@ -44,9 +39,9 @@ impl StartReport {
         });
     }
 
-    /// Decodes a frame whose kind number is [`StartReport::NUMBER`].
+    /// Decodes the frame.
     pub fn decode(frame: &Frame<'_>) -> Result<Self, DecodeError> {
-        let mut fields = frame.fields_of(Self::NUMBER)?;
+        let mut fields = frame.fields_of(Kind::StartReport)?;
         let (cluster, node) = (ClusterId(fields.u64("cluster")?), NodeId(fields.u32("node")?));
         fields.zeroes(4, "reserved")?;
         let incarnation = Incarnation(fields.u64("incarnation")?);

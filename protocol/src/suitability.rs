@@ -9,7 +9,7 @@
 //! | 32 to 47 | The voters that the sender is not connected to. | 0.9.0 |
 //! | 48 to 63 | The voters that ask the sender for votes. | 0.9.0 |
 
-use crate::disk::{Candidacy, DiskReport};
+use crate::disk::Candidacy;
 use crate::error::DecodeError;
 use crate::frame::Frame;
 
@@ -72,7 +72,7 @@ impl Suitability {
     /// Decodes this part of a frame whose kind number is [`DiskReport::NUMBER`].
     pub fn decode(frame: &Frame<'_>) -> Result<Self, DecodeError> {
         let Candidacy { priority, unreached } = Candidacy::decode(frame)?;
-        let flags = frame.fields_of(DiskReport::NUMBER)?.u64("flags")?;
+        let flags = frame.fields_of(crate::Kind::DiskReport)?.u64("flags")?;
         if flags & EXPLICIT == 0 {
             let is_frozen = unreached == SHOULD_NOT_LEAD;
             return Ok(Self {

@@ -571,27 +571,3 @@ impl TransactionBuilder {
         totals.is_some()
     }
 }
-
-/// The former name of [`Expiry`].
-#[deprecated(since = "0.3.0", note = "renamed to `Expiry`")]
-pub use Expiry as Ends;
-
-/// The former name of [`Ttl`].
-#[deprecated(since = "0.3.0", note = "renamed to `Ttl`")]
-pub use Ttl as Lasts;
-
-/// The former name of [`CompareTarget`].
-#[deprecated(since = "0.3.0", note = "renamed to `CompareTarget`")]
-pub use CompareTarget as Fact;
-
-/// The former name of [`TransactionResult`].
-#[deprecated(since = "0.3.0", note = "renamed to `TransactionResult`")]
-pub type Decided<'a> = TransactionResult<'a>;
-
-impl Step<'_> {
-    /// The former name of [`Self::with_ttl`].
-    #[deprecated(since = "0.3.0", note = "renamed to `with_ttl`")]
-    pub fn lasting(self, ttl: Ttl) -> Self {
-        self.with_ttl(ttl)
-    }
-}

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use base::disk::{Disk, Temporary};
 use bytes::Bytes;
 use kv::{Changes, Pinned, Store};
-use protocol::pair::Composition;
+use protocol::configuration::Configuration;
 use protocol::{Entry, EntryKind, Index, Position, FEATURE_LEVEL};
 use storage::snapshot::{self, SnapshotError};
 
@@ -150,7 +150,7 @@ impl State {
             .map_err(|_| Error::damaged(chunk, "it does not continue the state before it"))?;
         // The entries after this one may have results that this version does not know.
         let is_newer =
-            || Composition::decode(&entry.body).is_ok_and(|configuration| configuration.level > FEATURE_LEVEL);
+            || Configuration::decode(&entry.body).is_ok_and(|configuration| configuration.level > FEATURE_LEVEL);
         if entry.header.kind == EntryKind::Configuration && is_newer() {
             return Err(Error::Newer(chunk.to_string()));
         }

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use protocol::configuration::Configuration;
 use protocol::format::ClusterIdentity;
-use protocol::pair::Composition;
 use protocol::Position;
 
 use super::{Bounds, Built, CapturedSessions, Stamps, Users};
@@ -28,7 +28,7 @@ pub struct Contents {
     /// The cluster's id and initial members.
     pub identity: ClusterIdentity,
     /// The members at this position, or `None` if they are still the initial members in `identity`.
-    pub configuration: Option<Arc<Composition>>,
+    pub configuration: Option<Arc<Configuration>>,
     pub sessions: CapturedSessions,
     pub users: Arc<Users>,
     pub features: Features,
@@ -42,7 +42,7 @@ pub struct Restored {
     /// The cluster's id and initial members.
     pub identity: ClusterIdentity,
     /// The members at this position, or `None` if they are still the initial members in `identity`.
-    pub configuration: Option<Arc<Composition>>,
+    pub configuration: Option<Arc<Configuration>>,
     pub users: Arc<Users>,
     /// The keys and sessions as of `position`.
     pub built: Built,

@@ -1,8 +1,7 @@
 //! Divergence detection (C-43). The leader asks the voters for the digest of their state at one index. The digest of the majority counts as
 //! correct, and a node with a different digest stops.
 //!
-//! The exchange is piggybacked on replication messages. Each digest carries the version of the algorithm that computed it, and a node
-//! ignores versions that it does not know. Releases that predate digests send 0 in these fields:
+//! The exchange is piggybacked on replication messages:
 //!
 //! ```text
 //!  leader    AppendEntries  index, request    to voters that have not answered, until a majority agrees
@@ -13,16 +12,12 @@
 use std::collections::VecDeque;
 
 use base::time::{Span, Time};
-use protocol::message::{AppendEntries, AppendReply, Attachment};
+use protocol::message::{AppendEntries, AppendReply, Attachment, DigestCheck, DIGEST_BITS};
 use protocol::{Index, NodeId};
 
 use super::{quorum, Raft, Role, Stop};
 use crate::limits;
 
-/// The version of the digest definition (protocol/spec/peer-protocol.md), stored in the upper bits of a digest field.
-const DEFINITION: u64 = 1 << DIGEST_BITS;
-/// The width of a digest. The value 0 is a request for a digest.
-const DIGEST_BITS: u32 = 48;
 /// How long the leader waits for a majority to agree before it may start the next comparison.
 const TIMEOUT: Span = Span::secs(10);
 
@@ -65,15 +60,6 @@ impl Digest {
     /// The digest as a 48-bit number.
     pub fn number(self) -> u64 {
         self.0
-    }
-
-    /// Decodes a message field. Returns `None` for a request, or for a digest definition that this version does not know.
-    fn of_field(field: u64) -> Option<Self> {
-        Some(Self(field ^ DEFINITION)).filter(|digest| (1..DEFINITION).contains(&digest.0))
-    }
-
-    fn field(self) -> u64 {
-        DEFINITION | self.0
     }
 }
 
@@ -169,14 +155,16 @@ impl Raft {
         }
     }
 
-    /// Leader: the digest fields of an AppendEntries for `peer`.
-    pub(super) fn digest_for(&self, peer: NodeId) -> (Index, u64) {
-        let Role::Leader(leader) = &self.role else { return (Index(0), 0) };
+    /// Leader: the step of the comparison for `peer`.
+    pub(super) fn digest_for(&self, peer: NodeId) -> DigestCheck {
+        let Role::Leader(leader) = &self.role else { return DigestCheck::None };
         let votes = self.configuration().is_voter(peer);
         match &leader.comparison {
-            Some(Comparison { index, agreed: Some(agreed), .. }) => (*index, agreed.field()),
-            Some(comparison) if votes && !comparison.has_answered(peer) => (comparison.index, DEFINITION),
-            _ => (Index(0), 0),
+            Some(Comparison { index, agreed: Some(agreed), .. }) => {
+                DigestCheck::Agreed { index: *index, digest: agreed.0 }
+            }
+            Some(comparison) if votes && !comparison.has_answered(peer) => DigestCheck::Request(comparison.index),
+            _ => DigestCheck::None,
         }
     }
 
@@ -188,10 +176,12 @@ impl Raft {
             return;
         }
         let Role::Leader(leader) = &mut self.role else { return };
-        let Attachment::Digest { index, digest } = reply.attachment() else { return };
+        let Attachment::Digest { index, digest } = reply.attachment else { return };
         let Some(comparison) = leader.comparison.as_mut().filter(|asked| asked.index == index) else { return };
-        let Some(digest) = Digest::of_field(digest).filter(|_| !comparison.has_answered(from)) else { return };
-        comparison.answers.push((from, digest));
+        if comparison.has_answered(from) {
+            return;
+        }
+        comparison.answers.push((from, Digest(digest)));
         if let (None, Some(agreed)) = (comparison.agreed, comparison.majority(voters)) {
             comparison.agreed = Some(agreed);
             // Two heartbeats are enough to deliver the result to every connected peer.
@@ -204,21 +194,19 @@ impl Raft {
         }
     }
 
-    /// Follower: handles the digest fields of an AppendEntries, which hold a request or the majority's digest.
+    /// Follower: handles a request for a digest, or the majority's digest.
     pub(super) fn receive_digest(&mut self, append: &AppendEntries) {
         let Role::Follower(follower) = &mut self.role else { return };
-        let (index, agreed) = (append.digest_index, Digest::of_field(append.digest));
-        follower.asked = if append.digest == DEFINITION { index } else { Index(0) };
+        follower.asked = if let DigestCheck::Request(index) = append.digest { index } else { Index(0) };
+        let DigestCheck::Agreed { index, digest } = append.digest else { return };
         // A leader that has not shown the applied entries may have another history, and so another state (C-284).
         if follower.matched < self.applied {
             return;
         }
         // Keep a pending result until this node reaches its index. If newer results replaced it, a lagging node would never compare.
-        if let (Some(agreed), None) = (agreed, self.digests.agreed) {
-            if index > self.digests.equal {
-                self.digests.agreed = Some((index, agreed));
-                self.compare_with_majority();
-            }
+        if self.digests.agreed.is_none() && index > self.digests.equal {
+            self.digests.agreed = Some((index, Digest(digest)));
+            self.compare_with_majority();
         }
     }
 
@@ -227,7 +215,7 @@ impl Raft {
         let Role::Follower(follower) = &mut self.role else { return None };
         let own = self.digests.own_at(follower.asked).filter(|_| !follower.reported_digest);
         follower.reported_digest = own.is_some();
-        own.map(|own| Attachment::Digest { index: follower.asked, digest: own.field() })
+        own.map(|own| Attachment::Digest { index: follower.asked, digest: own.0 })
     }
 
     /// Stops this node if its digest differs from the majority's. A minority cannot stop a node, so a healthy cluster keeps running.

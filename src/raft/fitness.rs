@@ -16,10 +16,10 @@
 //! `succession` builds on this judgement to rank the voters that could lead.
 
 use base::time::{Span, Time};
+use protocol::configuration::Configuration;
 use protocol::disk::DiskReport;
 use protocol::format::Member;
 use protocol::message::Capacity;
-use protocol::roster::Membership;
 use protocol::{Index, NodeId};
 
 use super::progress::Progress;
@@ -133,7 +133,7 @@ impl Raft {
     }
 
     /// Like [`Raft::is_sidelined`], for a change of members that leads to `next`.
-    fn is_sidelined_in(&self, now: Time, member: NodeId, next: &Membership) -> bool {
+    fn is_sidelined_in(&self, now: Time, member: NodeId, next: &Configuration) -> bool {
         let Some(Fitness { disk, keeps_up: true }) = self.fitness(now, member) else { return true };
         // A voter that lags counts too if it stays, because it may be about to relieve this one.
         let is_better = |voter: &&Member| {
@@ -150,7 +150,7 @@ impl Raft {
     }
 
     /// Leader: whether the voters of `next` have a majority without the sidelined ones.
-    pub fn would_have_quorum(&self, now: Time, next: &Membership) -> bool {
+    pub fn would_have_quorum(&self, now: Time, next: &Configuration) -> bool {
         let counted = next.voters.iter().filter(|voter| !self.is_sidelined_in(now, voter.id, next));
         counted.count() >= quorum::majority(next.voters.len())
     }

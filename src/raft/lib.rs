@@ -201,7 +201,7 @@ pub use ready::{
     TermRun, Tuning,
 };
 pub use replication::AFTER_TRANSFER;
-pub use rollbacks::{can_follow, may_lack_removals, REFUTED};
+pub use rollbacks::{can_follow, may_lack_removals};
 pub use short_copy::{worst_electable, WithheldVote};
 pub use slow_leader::log_pause_max;
 pub use snapshot::{HeldFor, Retention};

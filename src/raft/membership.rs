@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use base::time::{Span, Time};
 use base::{limits, sabotage};
-use protocol::pair::Composition;
+use protocol::configuration::Configuration;
 use protocol::{Entry, EntryHeader, EntryId, EntryKind, Incarnation, Index, NodeId, Sequence};
 
 use super::progress::Progress;
@@ -15,7 +15,7 @@ use super::{quorum, Raft, Role};
 #[derive(Clone, Debug)]
 pub(super) struct Configurations {
     /// Sorted by index and never empty. The first comes from the snapshot, the cluster identity, or a later committed entry.
-    configurations: Vec<(Index, Arc<Composition>)>,
+    configurations: Vec<(Index, Arc<Configuration>)>,
     /// The last entry that is marked as adding a second voter, or 0 (C-38).
     growth: Index,
 }
@@ -24,8 +24,8 @@ impl Configurations {
     /// `first` is the configuration in force at `applied`, and `later` holds those of the entries after it.
     pub(super) fn new(
         applied: Index,
-        first: Arc<Composition>,
-        later: Vec<(Index, Arc<Composition>)>,
+        first: Arc<Configuration>,
+        later: Vec<(Index, Arc<Configuration>)>,
         growth: Index,
     ) -> Self {
         let mut configurations = vec![(applied, first)];
@@ -35,7 +35,7 @@ impl Configurations {
     }
 
     /// The configuration in force.
-    pub(super) fn current(&self) -> &Arc<Composition> {
+    pub(super) fn current(&self) -> &Arc<Configuration> {
         &self.configurations.last().expect("there is one").1
     }
 
@@ -53,12 +53,12 @@ impl Configurations {
     }
 
     /// The newest configuration at or below `commit`.
-    pub(super) fn committed(&self, commit: Index) -> &Arc<Composition> {
+    pub(super) fn committed(&self, commit: Index) -> &Arc<Configuration> {
         let committed = self.configurations.iter().rev().find(|(index, _)| *index <= commit);
         &committed.unwrap_or(&self.configurations[0]).1
     }
 
-    fn push(&mut self, index: Index, configuration: Arc<Composition>, is_growth: bool) {
+    fn push(&mut self, index: Index, configuration: Arc<Configuration>, is_growth: bool) {
         assert!(index > self.index(), "entries are appended in order");
         if is_growth {
             self.growth = index;
@@ -76,7 +76,7 @@ impl Configurations {
     }
 
     /// Records a snapshot that ends at `index`. The snapshot replaces the log up to `index` if `keeps_tail`, and the whole log otherwise.
-    fn cover(&mut self, index: Index, configuration: Arc<Composition>, keeps_tail: bool) {
+    fn cover(&mut self, index: Index, configuration: Arc<Configuration>, keeps_tail: bool) {
         self.configurations.retain(|(at, _)| keeps_tail && *at > index);
         self.configurations.insert(0, (index, configuration));
     }
@@ -102,17 +102,17 @@ const PACE: Span = Span::millis(500);
 
 impl Raft {
     /// The configuration in force, committed or not.
-    pub fn configuration(&self) -> &Arc<Composition> {
+    pub fn configuration(&self) -> &Arc<Configuration> {
         self.membership.current()
     }
 
     /// The newest configuration that is known to be committed.
-    pub fn committed_configuration(&self) -> &Arc<Composition> {
+    pub fn committed_configuration(&self) -> &Arc<Configuration> {
         self.membership.committed(self.commit)
     }
 
     /// The configuration at the last applied entry, which a snapshot of the state machine records.
-    pub fn applied_configuration(&self) -> &Arc<Composition> {
+    pub fn applied_configuration(&self) -> &Arc<Configuration> {
         self.membership.committed(self.applied)
     }
 
@@ -174,7 +174,7 @@ impl Raft {
 
     /// Leader: appends a new configuration, which takes effect immediately (C-29). The change may add or remove at most one voter, and must
     /// not remove this node.
-    pub fn change(&mut self, now: Time, mut configuration: Composition) -> Result<EntryId, ChangeRefused> {
+    pub fn change(&mut self, now: Time, mut configuration: Configuration) -> Result<EntryId, ChangeRefused> {
         if !self.is_leader() {
             return Err(ChangeRefused::NotLeader { leader: self.leader() });
         }
@@ -190,7 +190,7 @@ impl Raft {
     pub(super) fn append_configuration(
         &mut self,
         now: Time,
-        configuration: Composition,
+        configuration: Configuration,
     ) -> Result<EntryId, ChangeRefused> {
         let (current, own) = (self.configuration(), (self.settings.id, self.settings.incarnation));
         assert!(configuration.is_sound() && configuration.places() <= limits::MEMBERS_MAX, "{configuration:?}");
@@ -250,7 +250,7 @@ impl Raft {
     pub(super) fn take_configurations(&mut self, now: Time, end: Index, entries: &[Entry]) {
         let mut has_changed = self.membership.truncate_after(end);
         for entry in entries.iter().filter(|entry| entry.header.kind == EntryKind::Configuration) {
-            let configuration = Composition::decode(&entry.body).expect("it was read before");
+            let configuration = Configuration::decode(&entry.body).expect("it was read before");
             self.membership.push(entry.header.id.index, Arc::new(configuration), entry.header.is_growth());
             has_changed = true;
         }
@@ -264,7 +264,7 @@ impl Raft {
         &mut self,
         now: Time,
         index: Index,
-        configuration: Arc<Composition>,
+        configuration: Arc<Configuration>,
         keeps_tail: bool,
     ) {
         self.membership.cover(index, configuration, keeps_tail);
@@ -300,8 +300,8 @@ impl Raft {
 }
 
 /// Counts the voters that are in only one of the two configurations. A node with a different incarnation counts as a different voter.
-pub(super) fn voters_changed(before: &Composition, after: &Composition) -> usize {
-    let lacks = |configuration: &Composition, others: &Composition| {
+pub(super) fn voters_changed(before: &Configuration, after: &Configuration) -> usize {
+    let lacks = |configuration: &Configuration, others: &Configuration| {
         let is_there =
             |id, incarnation| others.voters.iter().any(|voter| (voter.id, voter.incarnation) == (id, incarnation));
         configuration.voters.iter().filter(|voter| !is_there(voter.id, voter.incarnation)).count()
@@ -313,7 +313,7 @@ pub(super) fn voters_changed(before: &Composition, after: &Composition) -> usize
 pub(super) fn are_valid(entries: &[Entry]) -> bool {
     let mut configurations = entries.iter().filter(|entry| entry.header.kind == EntryKind::Configuration);
     configurations.all(|entry| {
-        Composition::decode(&entry.body)
+        Configuration::decode(&entry.body)
             .is_ok_and(|configuration| configuration.is_sound() && configuration.places() <= limits::MEMBERS_MAX)
     })
 }

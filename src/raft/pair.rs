@@ -27,9 +27,9 @@
 
 use base::sabotage;
 use base::time::Time;
-use protocol::configuration::Learner;
+use protocol::configuration::{Configuration, Learner};
 use protocol::message::AppendEntries;
-use protocol::pair::{Composition, Ticket};
+use protocol::pair::Ticket;
 use protocol::{EntryId, Incarnation, NodeId, Round};
 
 use super::membership::voters_changed;
@@ -77,7 +77,7 @@ impl Pair {
 }
 
 /// Whether a voter of `settled` can have been demoted by the time of `later` (C-387).
-pub(super) fn may_have_demoted(settled: &Composition, later: &Composition) -> bool {
+pub(super) fn may_have_demoted(settled: &Configuration, later: &Configuration) -> bool {
     let (before, after) = (&settled.pairing, &later.pairing);
     let has_had_ticket = after.epoch > before.epoch || after.epoch == before.epoch && before.is_armed;
     sabotage!(AnyDemotionFollows, has_had_ticket, true)
@@ -287,7 +287,7 @@ impl Raft {
         base::mark!("raft: gone on alone");
         self.pair.ticket = None;
         self.lead(now);
-        let mut alone = Composition::clone(self.configuration());
+        let mut alone = Configuration::clone(self.configuration());
         let position = alone.voters.iter().position(|voter| voter.id != self.settings.id).expect("a pair has two");
         let member = alone.voters.remove(position);
         alone.pairing.is_armed = false;
@@ -302,7 +302,7 @@ impl Raft {
 
     /// Leader: adapts the pairing of `next` to its members, and checks that it may follow the configuration in force
     /// (C-385, C-386). The caller has checked that the latter is committed.
-    pub(super) fn fit_pairing(&mut self, next: &mut Composition) -> Result<(), ChangeRefused> {
+    pub(super) fn fit_pairing(&mut self, next: &mut Configuration) -> Result<(), ChangeRefused> {
         let current = self.membership.current();
         let before = &current.pairing;
         let is_same_learner = |node: &NodeId| !next.is_voter(*node) && has_same_disk(current, next, *node);
@@ -332,22 +332,21 @@ impl Raft {
     }
 }
 
-fn has_same_disk(current: &Composition, next: &Composition, node: NodeId) -> bool {
+fn has_same_disk(current: &Configuration, next: &Configuration, node: NodeId) -> bool {
     current.member(node).is_some_and(|member| next.names(node, member.incarnation))
 }
 
 #[cfg(test)]
 mod tests {
     use protocol::configuration::Configuration;
-    use protocol::roster::Membership;
 
     use super::*;
 
-    fn in_epoch(epoch: u64, is_armed: bool) -> Composition {
-        let mut composition = Composition::from(Membership::from(Configuration::default()));
-        composition.pairing.epoch = epoch;
-        composition.pairing.is_armed = is_armed;
-        composition
+    fn in_epoch(epoch: u64, is_armed: bool) -> Configuration {
+        let mut configuration = Configuration::default();
+        configuration.pairing.epoch = epoch;
+        configuration.pairing.is_armed = is_armed;
+        configuration
     }
 
     #[test]

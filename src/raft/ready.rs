@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use base::time::Span;
 use bytes::Bytes;
+use protocol::configuration::Configuration;
 use protocol::format::{ClusterIdentity, HardState};
 use protocol::message::{Envelope, SnapshotOffer};
-use protocol::pair::Composition;
 use protocol::{
     Chain, ClusterId, Entry, EntryId, EntryKind, Incarnation, Index, NodeId, Position, Sequence, SessionId, Term,
     UserId,
@@ -94,9 +94,9 @@ pub struct Recovered {
     /// The newest entries, consecutive, ending at `last`; may be empty.
     pub tail: Vec<Entry>,
     /// The configuration at `applied`, taken from the snapshot or else from the cluster identity.
-    pub configuration: Arc<Composition>,
+    pub configuration: Arc<Configuration>,
     /// The configurations in the entries after `applied`, in log order (C-28).
-    pub changes: Vec<(Index, Arc<Composition>)>,
+    pub changes: Vec<(Index, Arc<Configuration>)>,
     /// The last entry that is marked as adding a second voter, or 0 (C-38).
     pub growth: Index,
     /// If this node runs on a copy of its files: the last entry that the original is known to have had (C-280).
@@ -120,7 +120,7 @@ impl Recovered {
             runs: Vec::new(),
             last: base,
             tail: Vec::new(),
-            configuration: Arc::new(Composition::of(identity)),
+            configuration: Arc::new(Configuration::of(identity)),
             changes: Vec::new(),
             growth: Index(0),
             mark: None,

@@ -2,7 +2,7 @@
 
 use base::sabotage;
 use base::time::{Span, Time};
-use protocol::message::{AppendEntries, AppendReply, Attachment, Message, RejectHint};
+use protocol::message::{AppendEntries, AppendReply, Attachment, DigestCheck, Message, RejectHint};
 use protocol::{
     Chain, Entry, EntryHeader, EntryId, EntryKind, Incarnation, Index, NodeId, Position, Round, Sequence, Term,
 };
@@ -134,7 +134,7 @@ impl Raft {
             }
         };
         let Some(mut message) = message else { return };
-        (message.digest_index, message.digest) = self.digest_for(progress.id);
+        message.digest = self.digest_for(progress.id);
         (progress.sent_round, progress.sent_commit) = (round, progress.sent_commit.max(message.commit));
         if !message.heartbeat {
             self.note_sent(now, progress, &message);
@@ -187,8 +187,7 @@ impl Raft {
             previous: EntryId::default(),
             previous_chain: Chain::default(),
             commit: self.commit,
-            digest_index: Index(0),
-            digest: 0,
+            digest: DigestCheck::None,
             entries: Vec::new(),
         }
     }
@@ -321,7 +320,7 @@ impl Raft {
         progress.contacted = now;
         progress.has_refuted = false;
         progress.sync_time = Span::micros(reply.sync_us.into());
-        if let Attachment::Capacity(capacity) = reply.attachment() {
+        if let Attachment::Capacity(capacity) = reply.attachment {
             progress.capacity = Some(capacity);
         }
         // Replies may be repeated or overtaken, so a follower's marks only ever rise.
@@ -566,8 +565,8 @@ impl Raft {
         let asked_span_us = std::mem::take(&mut follower.asked_span_us);
         let lease_span_us = self.promise(now, asked_span_us);
         let attachment = self.digest_to_report().unwrap_or(Attachment::Capacity(self.capacities.own));
-        let reply = AppendReply { round, lease_span_us, matched, reject, queue_us, sync_us, ..AppendReply::default() };
-        self.send(leader, Message::AppendReply(reply.with_attachment(attachment)));
+        let reply = AppendReply { round, lease_span_us, matched, reject, queue_us, sync_us, attachment };
+        self.send(leader, Message::AppendReply(reply));
     }
 
     /// Sends an empty reply, from which the leader of an older term learns the current term (T-06, T-21).

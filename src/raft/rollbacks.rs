@@ -20,19 +20,14 @@ use std::sync::Arc;
 
 use base::sabotage;
 use base::time::{Span, Time};
-use protocol::configuration::RemovedDisk;
-use protocol::message::{AppendEntries, AppendReply, Envelope, Message};
-use protocol::pair::Composition;
-use protocol::{Chain, EntryId, Index, NodeId, Round, Term};
+use protocol::configuration::{Configuration, RemovedDisk};
+use protocol::message::{AppendEntries, AppendReply, Attachment, Envelope, Message};
+use protocol::{Chain, EntryId, Index, NodeId, Term};
 
 use super::pair::may_have_demoted;
 use super::progress::Progress;
 use super::{Raft, Role};
 use crate::limits;
-
-/// The round of the reply to a leader that lacks settled entries. Earlier versions ignore a round that they never
-/// began. The reply's field `digest` has the sender's epoch (C-387).
-pub const REFUTED: Round = Round(u64::MAX);
 
 /// What a node knows of leaders that lack its settled entries (C-284).
 #[derive(Clone, Debug)]
@@ -74,7 +69,7 @@ impl Refusal {
 /// Whether the configuration `later` can have come from `settled` by membership changes. Entries cannot be compared
 /// with a snapshot, but its members can: a voter loses its vote only by a removal or a demotion, and a final removal
 /// stays on record.
-pub fn can_follow(settled: &Composition, later: &Composition) -> bool {
+pub fn can_follow(settled: &Configuration, later: &Configuration) -> bool {
     let was_known = |disk: &RemovedDisk| {
         settled.removed.iter().any(|known| (known.node, known.incarnation) == (disk.node, disk.incarnation))
     };
@@ -90,7 +85,7 @@ pub fn can_follow(settled: &Composition, later: &Composition) -> bool {
 }
 
 /// Whether old removals may have been dropped from the configuration. A disk that returns leaves a full list one short.
-pub fn may_lack_removals(members: &Composition) -> bool {
+pub fn may_lack_removals(members: &Configuration) -> bool {
     members.removed.len() + 1 >= limits::REMOVED_DISKS_KEPT
 }
 
@@ -125,7 +120,7 @@ impl Raft {
     }
 
     /// The configuration at the settled index.
-    pub fn settled_configuration(&self) -> &Arc<Composition> {
+    pub fn settled_configuration(&self) -> &Arc<Configuration> {
         self.membership.committed(self.settled_index())
     }
 
@@ -232,11 +227,8 @@ impl Raft {
         }
         // A node that has another leader is in no danger from the next snapshot.
         self.refusal.is_in_force |= self.leader().is_none();
-        let epoch = self.configuration().pairing.epoch;
-        self.send(
-            leader,
-            Message::AppendReply(AppendReply { round: REFUTED, digest: epoch, ..AppendReply::default() }),
-        );
+        let attachment = Attachment::Refutation { epoch: self.configuration().pairing.epoch };
+        self.send(leader, Message::AppendReply(AppendReply { attachment, ..AppendReply::default() }));
     }
 
     /// Leader: records that `follower` has refuted it. The follower then calls other voters although its link works.

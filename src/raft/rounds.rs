@@ -296,7 +296,7 @@ impl LogClock {
 #[cfg(test)]
 mod tests {
     use protocol::format::{ClusterIdentity, Member};
-    use protocol::message::{AppendEntries, Envelope};
+    use protocol::message::{AppendEntries, DigestCheck, Envelope};
     use protocol::{Chain, ClusterId, EntryId, Incarnation, Term};
 
     use super::*;
@@ -334,8 +334,7 @@ mod tests {
             previous: EntryId::default(),
             previous_chain: Chain(0),
             commit: Index(0),
-            digest_index: Index(0),
-            digest: 0,
+            digest: DigestCheck::None,
             entries: Vec::new(),
         });
         follower.step(Time(0), from_leader(heartbeat_message));

@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use base::time::{Span, Time};
+use protocol::configuration::Configuration;
 use protocol::message::{Message, SnapshotOffer};
-use protocol::pair::Composition;
 use protocol::{Index, NodeId, Position};
 
 use super::progress::{Progress, State};
@@ -122,7 +122,7 @@ impl Raft {
     /// Installs the snapshot requested by [`Ready::fetch_snapshot`](super::Ready::fetch_snapshot), once it is fetched, verified and durable.
     /// `bytes` is its file size and `configuration` is the membership that it records. Unless the result is [`Installed::Ignored`], the state
     /// machine is at `end` from now on.
-    pub fn install(&mut self, now: Time, end: Position, bytes: u64, configuration: Arc<Composition>) -> Installed {
+    pub fn install(&mut self, now: Time, end: Position, bytes: u64, configuration: Arc<Configuration>) -> Installed {
         self.snapshots.fetch = Fetch::default();
         let index = end.id.index;
         if let Some(text) = self.contradiction(end) {

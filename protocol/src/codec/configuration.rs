@@ -3,9 +3,13 @@
 use bytes::BufMut;
 
 use super::format::{member, member_len, members, members_len, put_member, MEMBER_BYTES_MIN};
+use super::pair::{pairing, pairing_len, put_pairing};
+use super::roster::{put_roster, roster, roster_len};
 use crate::configuration::{Configuration, Learner, RemovedDisk};
 use crate::error::DecodeError;
 use crate::ids::{Incarnation, NodeId};
+use crate::pair::Pairing;
+use crate::roster::Roster;
 use crate::wire::{put_list, Fields};
 
 /// The size of a learner's fields in addition to its `Member`.
@@ -19,10 +23,12 @@ impl Configuration {
     pub fn encoded_len(&self) -> usize {
         let learner = |learner: &Learner| LEARNER_BYTES + member_len(&learner.member);
         let learners = 4 + self.learners.iter().map(learner).sum::<usize>();
-        4 + members_len(&self.voters) + learners + 4 + self.removed.len() * REMOVED_BYTES
+        let roster = if self.encodes_roster() { roster_len(&self.roster) } else { 0 };
+        let pairing = if self.encodes_pairing() { pairing_len(&self.pairing) } else { 0 };
+        4 + members_len(&self.voters) + learners + 4 + self.removed.len() * REMOVED_BYTES + roster + pairing
     }
 
-    /// Appends the configuration, without a frame header.
+    /// Appends the configuration, without a frame header. Empty parts at the end are left out.
     pub fn encode(&self, out: &mut impl BufMut) {
         out.put_u32_le(self.level);
         put_list(out, &self.voters, put_member);
@@ -37,19 +43,38 @@ impl Configuration {
             out.put_u8(if disk.is_final { IS_FINAL } else { 0 });
             out.put_slice(&[0, 0, 0]);
         });
+        if self.encodes_roster() {
+            put_roster(out, &self.roster);
+        }
+        if self.encodes_pairing() {
+            put_pairing(out, &self.pairing);
+        }
     }
 
-    /// Decodes a configuration. Trailing bytes are an error, so an entry with a roster needs
-    /// [`Membership::decode`](crate::roster::Membership::decode).
+    /// Decodes the body of a configuration entry. Trailing bytes are an error.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut fields = Fields::new(bytes);
-        let configuration = configuration(&mut fields)?;
+        let mut configuration = level_and_members(&mut fields)?;
+        if !fields.rest().is_empty() {
+            configuration.roster = roster(&mut fields)?;
+        }
+        if !fields.rest().is_empty() {
+            configuration.pairing = pairing(&mut fields)?;
+        }
         fields.end()?;
         Ok(configuration)
     }
+
+    fn encodes_roster(&self) -> bool {
+        self.roster != Roster::default() || self.encodes_pairing()
+    }
+
+    fn encodes_pairing(&self) -> bool {
+        self.pairing != Pairing::default()
+    }
 }
 
-pub(super) fn configuration(fields: &mut Fields<'_>) -> Result<Configuration, DecodeError> {
+fn level_and_members(fields: &mut Fields<'_>) -> Result<Configuration, DecodeError> {
     let level = fields.u32("feature level")?;
     let voters = members(fields)?;
     let learners = fields.list(LEARNER_BYTES + MEMBER_BYTES_MIN, "learners", |fields| {
@@ -63,7 +88,7 @@ pub(super) fn configuration(fields: &mut Fields<'_>) -> Result<Configuration, De
         fields.zeroes(3, "removed disk reserved")?;
         Ok(RemovedDisk { node, incarnation, is_final })
     })?;
-    Ok(Configuration { level, voters, learners, removed })
+    Ok(Configuration { level, voters, learners, removed, ..Configuration::default() })
 }
 
 #[cfg(test)]
@@ -86,6 +111,7 @@ mod tests {
                 Learner { member: member(3), is_to_vote: false },
             ],
             removed: vec![RemovedDisk { node: NodeId(1), incarnation: Incarnation(5), is_final: true }],
+            ..Configuration::default()
         }
     }
 

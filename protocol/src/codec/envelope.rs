@@ -11,13 +11,17 @@ use crate::frame::{self, Frame, Out, HEADER_BYTES};
 use crate::ids::{ClusterId, Incarnation, Index, NodeId, Round, Term};
 use crate::kind::{Group, Kind};
 use crate::message::{
-    AppendEntries, AppendReply, Envelope, Message, RejectHint, SnapshotOffer, APPEND_ENTRIES_HEAD_BYTES,
-    ENVELOPE_HEADER_BYTES,
+    AppendEntries, AppendReply, Attachment, Capacity, DigestCheck, Envelope, Message, RejectHint, SnapshotOffer,
+    APPEND_ENTRIES_HEAD_BYTES, DIGEST_BITS, ENVELOPE_HEADER_BYTES,
 };
 use crate::wire::{put_count, put_flag, Fields};
 use crate::{VERSION_MAX, VERSION_MIN};
 
 const HEARTBEAT: u8 = 1;
+/// The upper 16 bits of a digest field name the definition of the digest, which is 1.
+const DIGEST_DEFINITION: u64 = 1 << DIGEST_BITS;
+/// The round that marks a reply as a refutation.
+const REFUTED: Round = Round(u64::MAX);
 /// The size of a boolean with its padding.
 const FLAG_BYTES: usize = 8;
 
@@ -242,8 +246,7 @@ impl AppendEntries {
         put_entry_id(out, self.previous);
         out.put_u64_le(self.previous_chain.0);
         out.put_u64_le(self.commit.0);
-        out.put_u64_le(self.digest_index.0);
-        out.put_u64_le(self.digest);
+        self.digest.encode(out);
         out.put_u8(if self.heartbeat { HEARTBEAT } else { 0 });
         out.put_slice(&[0, 0, 0]);
         put_count(out, self.entries.len());
@@ -261,8 +264,7 @@ impl AppendEntries {
             previous: entry_id(fields)?,
             previous_chain: Chain(fields.u64("previous chain")?),
             commit: Index(fields.u64("commit")?),
-            digest_index: Index(fields.u64("digest index")?),
-            digest: fields.u64("digest")?,
+            digest: DigestCheck::of_fields(Index(fields.u64("digest index")?), fields.u64("digest")?),
             heartbeat: fields.flags(HEARTBEAT, "append flags")? & HEARTBEAT != 0,
             entries: Vec::new(),
         };
@@ -315,13 +317,56 @@ fn entry<'a>(fields: &mut Fields<'a>) -> Result<(EntryHeader, &'a [u8]), DecodeE
     Ok((header, body))
 }
 
+impl DigestCheck {
+    fn encode(self, out: &mut impl BufMut) {
+        let (index, field) = match self {
+            Self::None => (Index(0), 0),
+            Self::Request(index) => (index, DIGEST_DEFINITION),
+            Self::Agreed { index, digest } => (index, DIGEST_DEFINITION | digest),
+        };
+        out.put_u64_le(index.0);
+        out.put_u64_le(field);
+    }
+
+    fn of_fields(index: Index, field: u64) -> Self {
+        match field ^ DIGEST_DEFINITION {
+            _ if index == Index(0) => Self::None,
+            0 => Self::Request(index),
+            digest @ 1..DIGEST_DEFINITION => Self::Agreed { index, digest },
+            _ => Self::None,
+        }
+    }
+}
+
+impl Attachment {
+    /// An unknown capacity counts as [`Capacity::None`]. A digest of an unknown definition was not asked for.
+    fn of_fields(round: Round, index: Index, field: u64) -> Result<Self, DecodeError> {
+        Ok(match (index, field) {
+            _ if round == REFUTED => Self::Refutation { epoch: field },
+            (Index(0), 0) => Self::Capacity(Capacity::Enough),
+            (Index(0), 1) => Self::Capacity(Capacity::NoGrowth),
+            (Index(0), 2) => Self::Capacity(Capacity::Removals),
+            (Index(0), _) => Self::Capacity(Capacity::None),
+            _ => match DigestCheck::of_fields(index, field) {
+                DigestCheck::Agreed { index, digest } => Self::Digest { index, digest },
+                _ => return Err(DecodeError::Value { field: "digest", value: field }),
+            },
+        })
+    }
+}
+
 impl AppendReply {
     fn encode(&self, out: &mut impl BufMut) {
-        out.put_u64_le(self.round.0);
+        let (round, index, field) = match self.attachment {
+            Attachment::Capacity(capacity) => (self.round, Index(0), capacity as u64),
+            Attachment::Digest { index, digest } => (self.round, index, DIGEST_DEFINITION | digest),
+            Attachment::Refutation { epoch } => (REFUTED, Index(0), epoch),
+        };
+        out.put_u64_le(round.0);
         out.put_u64_le(self.lease_span_us);
         out.put_u64_le(self.matched.0);
-        out.put_u64_le(self.digest_index.0);
-        out.put_u64_le(self.digest);
+        out.put_u64_le(index.0);
+        out.put_u64_le(field);
         out.put_u32_le(self.queue_us);
         out.put_u32_le(self.sync_us);
         let hint = self.reject.unwrap_or_default();
@@ -331,12 +376,12 @@ impl AppendReply {
     }
 
     fn decode(fields: &mut Fields<'_>) -> Result<Self, DecodeError> {
+        let round = Round(fields.u64("round")?);
         Ok(Self {
-            round: Round(fields.u64("round")?),
+            round: if round == REFUTED { Round(0) } else { round },
             lease_span_us: fields.u64("lease span")?,
             matched: Index(fields.u64("matched")?),
-            digest_index: Index(fields.u64("digest index")?),
-            digest: fields.u64("digest")?,
+            attachment: Attachment::of_fields(round, Index(fields.u64("digest index")?), fields.u64("digest")?)?,
             queue_us: fields.u32("queue time")?,
             sync_us: fields.u32("sync time")?,
             reject: {

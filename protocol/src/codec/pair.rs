@@ -2,14 +2,12 @@
 
 use bytes::BufMut;
 
-use super::configuration::configuration;
 use super::envelope::{entry_id, put_entry_id};
-use super::roster::{put_roster, roster, roster_len};
 use crate::error::DecodeError;
 use crate::frame::{self, Frame, Out};
 use crate::ids::NodeId;
-use crate::pair::{Composition, PairReport, Pairing, Witness};
-use crate::roster::Membership;
+use crate::kind::Kind;
+use crate::pair::{PairReport, Pairing, Witness};
 use crate::wire::{bytes_len, put_bytes, Fields};
 
 /// The size of a pairing without its witness.
@@ -23,67 +21,35 @@ const IS_STALLED: u8 = 1;
 const IS_HUNG: u8 = 2;
 const IS_LEAVING: u8 = 4;
 
-impl Composition {
-    /// Returns the number of bytes that [`Composition::encode`] appends.
-    pub fn encoded_len(&self) -> usize {
-        if self.pairing == Pairing::default() {
-            return self.membership.encoded_len();
-        }
-        let of_witness = |witness: &Witness| 8 + texts(witness).into_iter().map(bytes_len).sum::<usize>();
-        let pairing = PAIRING_BYTES + self.pairing.witness.as_ref().map_or(0, of_witness);
-        self.configuration.encoded_len() + roster_len(&self.roster) + pairing
-    }
+pub(super) fn pairing_len(pairing: &Pairing) -> usize {
+    let of_witness = |witness: &Witness| 8 + texts(witness).into_iter().map(bytes_len).sum::<usize>();
+    PAIRING_BYTES + pairing.witness.as_ref().map_or(0, of_witness)
+}
 
-    /// Appends the membership and, unless it is empty, the pairing. A pairing follows even an empty roster.
-    pub fn encode(&self, out: &mut impl BufMut) {
-        if self.pairing == Pairing::default() {
-            return self.membership.encode(out);
-        }
-        self.configuration.encode(out);
-        put_roster(out, &self.roster);
-        let Pairing { witness, epoch, is_armed, demoted } = &self.pairing;
-        let flags =
-            bit(witness.is_some(), HAS_WITNESS) | bit(*is_armed, IS_ARMED) | bit(demoted.is_some(), HAS_DEMOTED);
-        out.put_slice(&[flags, 0, 0, 0]);
-        out.put_u32_le(demoted.unwrap_or_default().0);
-        out.put_u64_le(*epoch);
-        if let Some(witness) = witness {
-            out.put_u64_le(witness.id);
-            texts(witness).into_iter().for_each(|text| put_bytes(out, text.as_bytes()));
-        }
-    }
-
-    /// Decodes the body of a configuration entry. Trailing bytes are an error.
-    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let mut fields = Fields::new(bytes);
-        let mut composition = Self::from(Membership::from(configuration(&mut fields)?));
-        if !fields.rest().is_empty() {
-            composition.roster = roster(&mut fields)?;
-        }
-        if !fields.rest().is_empty() {
-            composition.pairing = pairing(&mut fields)?;
-        }
-        fields.end()?;
-        Ok(composition)
+pub(super) fn put_pairing(out: &mut impl BufMut, Pairing { witness, epoch, is_armed, demoted }: &Pairing) {
+    let flags = bit(witness.is_some(), HAS_WITNESS) | bit(*is_armed, IS_ARMED) | bit(demoted.is_some(), HAS_DEMOTED);
+    out.put_slice(&[flags, 0, 0, 0]);
+    out.put_u32_le(demoted.unwrap_or_default().0);
+    out.put_u64_le(*epoch);
+    if let Some(witness) = witness {
+        out.put_u64_le(witness.id);
+        texts(witness).into_iter().for_each(|text| put_bytes(out, text.as_bytes()));
     }
 }
 
 impl PairReport {
-    /// The frame's [number](Frame::number).
-    pub const NUMBER: u8 = 0xd8;
-
     /// Appends the whole frame.
     pub fn encode(&self, out: &mut impl Out) {
         let flags = bit(self.is_stalled, IS_STALLED) | bit(self.is_hung, IS_HUNG) | bit(self.is_leaving, IS_LEAVING);
-        frame::write_numbered(Self::NUMBER, REPORT_BYTES, REPORT_BYTES, out, |out| {
+        frame::write(Kind::PairReport, REPORT_BYTES, out, |out| {
             put_entry_id(out, self.last);
             out.put_slice(&[flags, self.priority, 0, 0]);
         });
     }
 
-    /// Decodes a frame whose kind number is [`PairReport::NUMBER`]. Unknown flags are ignored.
+    /// Decodes the frame. Unknown flags are ignored.
     pub fn decode(frame: &Frame<'_>) -> Result<Self, DecodeError> {
-        let mut fields = frame.fields_of(Self::NUMBER)?;
+        let mut fields = frame.fields_of(Kind::PairReport)?;
         let last = entry_id(&mut fields)?;
         let flags = fields.u8("flags")?;
         let priority = fields.u8("priority")?;
@@ -94,7 +60,7 @@ impl PairReport {
     }
 }
 
-fn pairing(fields: &mut Fields<'_>) -> Result<Pairing, DecodeError> {
+pub(super) fn pairing(fields: &mut Fields<'_>) -> Result<Pairing, DecodeError> {
     let flags = fields.flags(HAS_WITNESS | IS_ARMED | HAS_DEMOTED, "pairing flags")?;
     fields.zeroes(3, "pairing reserved")?;
     let demoted = NodeId(fields.u32("demoted node")?);
@@ -134,57 +100,56 @@ mod tests {
     use crate::pair::WITNESS_LEVEL;
     use crate::{split, EntryId, Incarnation, Index, Term};
 
-    fn armed() -> Composition {
+    fn armed() -> Configuration {
         let member = |id| Member { id: NodeId(id), incarnation: Incarnation(7), ..Member::default() };
         let learners = vec![Learner { member: member(2), is_to_vote: true }];
         let voters = vec![member(0), member(1)];
-        let mut armed =
-            Composition::from(Configuration { level: WITNESS_LEVEL, voters, learners, removed: Vec::new() });
+        let mut armed = Configuration { level: WITNESS_LEVEL, voters, learners, ..Configuration::default() };
         let [endpoint, region, bucket, prefix] = ["https://s3", "eu", "example", "pair"].map(String::from);
         armed.pairing.witness = Some(Witness { endpoint, region, bucket, prefix, id: 9 });
         armed.pairing.arm();
         armed
     }
 
-    fn encoded(composition: &Composition) -> Vec<u8> {
+    fn encoded(configuration: &Configuration) -> Vec<u8> {
         let mut bytes = Vec::new();
-        composition.encode(&mut bytes);
-        assert_eq!(bytes.len(), composition.encoded_len());
+        configuration.encode(&mut bytes);
+        assert_eq!(bytes.len(), configuration.encoded_len());
         bytes
     }
 
     #[test]
     fn a_pairing_is_read_as_it_was_written() {
-        let changes: [fn(&mut Composition); 4] = [
+        let changes: [fn(&mut Configuration); 4] = [
             |_| {},
             |it| it.roster.next_id = 3,
             |it| it.pairing.demoted = Some(NodeId(0)),
             |it| it.pairing = Pairing { epoch: 4, ..Pairing::default() },
         ];
         for change in changes {
-            let mut composition = armed();
-            change(&mut composition);
-            let mut bytes = encoded(&composition);
-            assert_eq!(Composition::decode(&bytes), Ok(composition));
-            assert!(Composition::decode(&bytes[..bytes.len() - 1]).is_err());
+            let mut configuration = armed();
+            change(&mut configuration);
+            let mut bytes = encoded(&configuration);
+            assert_eq!(Configuration::decode(&bytes), Ok(configuration));
+            assert!(Configuration::decode(&bytes[..bytes.len() - 1]).is_err());
             bytes.push(0);
-            assert!(Composition::decode(&bytes).is_err());
+            assert!(Configuration::decode(&bytes).is_err());
         }
     }
 
     #[test]
     fn a_cluster_without_a_witness_stores_the_bytes_of_its_membership() {
         for next_id in [0, 3] {
-            let mut membership = armed().membership;
+            let mut membership = Configuration { pairing: Pairing::default(), ..armed() };
             membership.roster.next_id = next_id;
-            assert_eq!(Membership::decode(&encoded(&membership.clone().into())), Ok(membership));
+            assert_eq!(Configuration::decode(&encoded(&membership)), Ok(membership));
         }
     }
 
     #[test]
     fn a_pairing_that_does_not_fit_the_members_is_unsound() {
         assert!(armed().is_sound());
-        let spoilers: [fn(&mut Composition); 6] = [
+        let spoilers: [fn(&mut Configuration); 6] = [
             |it| it.level = WITNESS_LEVEL - 1,
             |it| it.voters.truncate(1),
             |it| it.pairing.witness = None,
@@ -193,9 +158,9 @@ mod tests {
             |it| it.pairing.demoted = Some(NodeId(1)),
         ];
         for spoil in spoilers {
-            let mut composition = armed();
-            spoil(&mut composition);
-            assert!(!composition.is_sound(), "{composition:?}");
+            let mut configuration = armed();
+            spoil(&mut configuration);
+            assert!(!configuration.is_sound(), "{configuration:?}");
         }
     }
 

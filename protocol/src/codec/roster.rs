@@ -2,12 +2,12 @@
 
 use bytes::BufMut;
 
-use super::configuration::configuration;
 use crate::error::DecodeError;
 use crate::frame::{self, Frame, Out};
 use crate::ids::{ClusterId, Index, NodeId};
+use crate::kind::Kind;
 use crate::member_calls::{CallError, Done, MemberBody, MemberCall, MemberMessage};
-use crate::roster::{Description, Listing, Membership, Roster};
+use crate::roster::{Description, Listing, Roster};
 use crate::wire::{bytes_len, put_bytes, put_list, Fields, LENGTH_BYTES};
 
 /// The size of a listing's fields in addition to its description.
@@ -23,34 +23,6 @@ const PROMOTE: u8 = 4;
 const PUBLISH: u8 = 5;
 const DONE: u8 = 6;
 const FAILED: u8 = 7;
-
-impl Membership {
-    /// Returns the number of bytes that [`Membership::encode`] appends.
-    pub fn encoded_len(&self) -> usize {
-        self.configuration.encoded_len() + if self.roster == Roster::default() { 0 } else { roster_len(&self.roster) }
-    }
-
-    /// Appends the configuration and, unless it is empty, the roster.
-    pub fn encode(&self, out: &mut impl BufMut) {
-        self.configuration.encode(out);
-        if self.roster != Roster::default() {
-            put_roster(out, &self.roster);
-        }
-    }
-
-    /// Decodes the body of a configuration entry. Trailing bytes are an error, so an entry with a pairing needs
-    /// [`Composition::decode`](crate::pair::Composition::decode).
-    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let mut fields = Fields::new(bytes);
-        let configuration = configuration(&mut fields)?;
-        if fields.rest().is_empty() {
-            return Ok(configuration.into());
-        }
-        let roster = roster(&mut fields)?;
-        fields.end()?;
-        Ok(Self { configuration, roster })
-    }
-}
 
 pub(super) fn roster_len(roster: &Roster) -> usize {
     8 + roster.listings.iter().map(|listing| LISTING_BYTES + listing.description.encoded_len()).sum::<usize>()
@@ -98,21 +70,18 @@ impl Description {
 }
 
 impl MemberMessage {
-    /// The frame's [number](Frame::number).
-    pub const NUMBER: u8 = 0xd5;
-
     /// Appends the whole frame.
     pub fn encode(&self, out: &mut impl Out) {
         let mut payload = Vec::new();
         payload.put_u64_le(self.cluster.0);
         payload.put_u64_le(self.number);
         self.body.encode(&mut payload);
-        frame::write_numbered(Self::NUMBER, payload.len(), payload.len(), out, |out| out.put_slice(&payload));
+        frame::write(Kind::MemberMessage, payload.len(), out, |out| out.put_slice(&payload));
     }
 
-    /// Decodes a frame whose kind number is [`MemberMessage::NUMBER`].
+    /// Decodes the frame.
     pub fn decode(frame: &Frame<'_>) -> Result<Self, DecodeError> {
-        let mut fields = frame.fields_of(Self::NUMBER)?;
+        let mut fields = frame.fields_of(Kind::MemberMessage)?;
         let cluster = ClusterId(fields.u64("cluster")?);
         let number = fields.u64("call number")?;
         let body = MemberBody::decode(&mut fields)?;

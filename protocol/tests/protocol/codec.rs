@@ -340,8 +340,7 @@ fn only_the_verified_beginning_of_a_frame_passes_for_an_append_entries_c12() {
         previous: Default::default(),
         previous_chain: Default::default(),
         commit: Default::default(),
-        digest_index: Default::default(),
-        digest: 0,
+        digest: Default::default(),
         entries: Vec::new(),
     }));
     assert_eq!(Envelope::peek(&append), Some((Kind::AppendEntries, ClusterId(7), Term(3))));

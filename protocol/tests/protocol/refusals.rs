@@ -25,8 +25,7 @@ fn append() -> AppendEntries {
         previous,
         previous_chain: Chain(99),
         commit: Index(9),
-        digest_index: Index(0),
-        digest: 0,
+        digest: Default::default(),
         entries: chained(previous, Chain(99), vec![(0, b"one".to_vec()), (2, b"two".to_vec())]),
     }
 }

@@ -3,7 +3,7 @@
 use raftkv_protocol::configuration::Configuration;
 use raftkv_protocol::format::Member;
 use raftkv_protocol::member_calls::{CallError, Done, MemberBody, MemberCall, MemberMessage};
-use raftkv_protocol::roster::{address, peer_address, Description, Listing, Membership, Roster};
+use raftkv_protocol::roster::{address, peer_address, Description, Listing, Roster};
 use raftkv_protocol::{split, ClusterId, Incarnation, Index, NodeId};
 
 fn urls(urls: &[&str]) -> Vec<String> {
@@ -15,16 +15,14 @@ fn description() -> Description {
 }
 
 /// One voter that has started, and a reservation for a learner.
-pub fn membership() -> Membership {
+pub fn membership() -> Configuration {
     let (client_address, peer_address) = ("a:1".to_owned(), "a:2".to_owned());
     let voter = Member { id: NodeId(0), incarnation: Incarnation(7), client_address, peer_address };
     let started = Listing { id: NodeId(0), is_learner: false, has_started: true, description: description() };
     let description = Description { peer_urls: urls(&["http://b:2"]), ..Description::default() };
     let reserved = Listing { id: NodeId(1), is_learner: true, has_started: false, description };
-    Membership {
-        configuration: Configuration { level: 7, voters: vec![voter], ..Configuration::default() },
-        roster: Roster { next_id: 2, listings: vec![started, reserved] },
-    }
+    let roster = Roster { next_id: 2, listings: vec![started, reserved] };
+    Configuration { level: 7, voters: vec![voter], roster, ..Configuration::default() }
 }
 
 /// One message of each form, with its name.
@@ -44,22 +42,20 @@ pub fn messages() -> Vec<(&'static str, MemberMessage)> {
 #[test]
 fn a_roster_follows_the_configuration_and_an_empty_one_takes_no_bytes() {
     let membership = membership();
-    let (mut bytes, mut plain, mut released) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut bytes, mut plain) = (Vec::new(), Vec::new());
     membership.encode(&mut bytes);
-    Membership::from(membership.configuration.clone()).encode(&mut plain);
-    membership.configuration.encode(&mut released);
-    assert_eq!(plain, released);
+    Configuration { roster: Roster::default(), ..membership.clone() }.encode(&mut plain);
     assert_eq!(bytes.len(), membership.encoded_len());
-    assert_eq!(Membership::decode(&bytes), Ok(membership));
-    assert!((0..bytes.len()).all(|end| Membership::decode(&bytes[..end]).is_ok() == (end == plain.len())));
+    assert_eq!(Configuration::decode(&bytes), Ok(membership));
+    assert!((0..bytes.len()).all(|end| Configuration::decode(&bytes[..end]).is_ok() == (end == plain.len())));
     bytes.push(0);
-    assert!(Membership::decode(&bytes).is_err());
+    assert!(Configuration::decode(&bytes).is_err());
 }
 
 #[test]
 fn a_roster_needs_its_level_its_order_and_the_addresses_of_its_reservations() {
     assert!(membership().is_sound());
-    let spoilers: [fn(&mut Membership); 3] = [
+    let spoilers: [fn(&mut Configuration); 3] = [
         |it| it.level = 6,
         |it| it.roster.listings.reverse(),
         |it| it.roster.listings[1].description.peer_urls.clear(),

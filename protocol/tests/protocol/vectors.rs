@@ -106,6 +106,25 @@ fn frames_are_encoded_as_committed() {
     kinds.extend(check_frames("replies.txt", "Replies of a server.", replies()));
     kinds.extend(check_frames("peer.txt", "Messages between nodes.", peer_messages()));
     kinds.extend(check_frames("snapshot.txt", "The transfer of a snapshot between two nodes.", transfers()));
+    let plain = [
+        ("start_report", "Cluster 1 has accepted start 3, number 4, of node 2 with disk 2.", Kind::StartReport),
+        (
+            "memory_report",
+            "1 byte of memory, and limits of 2, 3 and 4 for the state, store and keys.",
+            Kind::MemoryReport,
+        ),
+        (
+            "log_fetch",
+            "Holder 3 of the archive a asks for 4 bytes after entry 1, and has 2 entries unstored.",
+            Kind::LogFetch,
+        ),
+        ("log_page", "Cluster 1 has entries up to 2. The previous chain is 3, and the wall clock 4.", Kind::LogPage),
+    ];
+    let plain =
+        plain.map(|(name, note, kind)| (name, note, Sample::Plain(crate::common::Plain::of(kind, [1, 2, 3, 4]))));
+    kinds.extend(check_frames("reports.txt", "Reports between nodes, and fetching the log.", plain.to_vec()));
+    // The tests below check the vectors of these kinds.
+    kinds.extend([Kind::MemberMessage, Kind::DiskReport, Kind::PairReport]);
     for kind in Kind::ALL {
         assert!(kinds.contains(kind), "{kind} has no test vector");
     }
@@ -209,10 +228,10 @@ fn the_roster_and_its_calls_are_encoded_as_committed() {
 #[test]
 fn the_pairing_and_the_report_of_a_pair_are_encoded_as_committed() {
     use raftkv_protocol::configuration::{Configuration, Learner};
-    use raftkv_protocol::pair::{Composition, PairReport, Witness, WITNESS_LEVEL};
+    use raftkv_protocol::pair::{PairReport, Witness, WITNESS_LEVEL};
     let member = |id| Member { id: NodeId(id), incarnation: Incarnation(7), ..Member::default() };
     let voters = vec![member(0), member(1)];
-    let mut armed = Composition::from(Configuration { level: WITNESS_LEVEL, voters, ..Configuration::default() });
+    let mut armed = Configuration { level: WITNESS_LEVEL, voters, ..Configuration::default() };
     let [endpoint, region, bucket, prefix] = ["https://s3", "eu", "example", "pair"].map(String::from);
     armed.pairing.witness = Some(Witness { endpoint, region, bucket, prefix, id: 0xab });
     armed.pairing.arm();
@@ -226,19 +245,16 @@ fn the_pairing_and_the_report_of_a_pair_are_encoded_as_committed() {
                     has the id 0xab, and is example/pair at https://s3 in the region eu.";
     let compositions = [("armed", of_armed, armed), ("alone", "The same, after node 0 has demoted node 1.", alone)];
     let mut vectors = Vec::new();
-    for (name, note, composition) in compositions {
+    for (name, note, configuration) in compositions {
         let mut bytes = Vec::new();
-        composition.encode(&mut bytes);
-        assert!(composition.is_sound());
-        assert_eq!(Composition::decode(&bytes), Ok(composition));
+        configuration.encode(&mut bytes);
+        assert!(configuration.is_sound());
+        assert_eq!(Configuration::decode(&bytes), Ok(configuration));
         vectors.push(Vector { name, note, bytes });
     }
 
-    let mut report = PairReport::default();
-    report.last = EntryId { term: Term(3), index: Index(8) };
-    report.priority = 60;
-    report.is_stalled = true;
-    report.is_leaving = true;
+    let last = EntryId { term: Term(3), index: Index(8) };
+    let report = PairReport { last, priority: 60, is_stalled: true, is_leaving: true, is_hung: false };
     let mut bytes = Vec::new();
     report.encode(&mut bytes);
     assert_eq!(PairReport::decode(&split(&bytes, 100).unwrap().unwrap().0), Ok(report));

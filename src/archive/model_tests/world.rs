@@ -15,7 +15,6 @@ use protocol::configuration::Configuration;
 use protocol::format::{ClusterIdentity, Member};
 use protocol::history::{HistoryAction, EVERYTHING};
 use protocol::log_fetch::{LogFetch, LogPage};
-use protocol::roster::Membership;
 use protocol::transaction::{Step, TransactionBuilder, Ttl};
 use protocol::{ClusterId, Entry, EntryKind, Incarnation, Index, LogTime, NodeId, Position, Sequence, Term};
 use s3::Names;
@@ -140,7 +139,7 @@ impl World {
         self.begin(History { cluster, log: Vec::new() });
         let configuration = Configuration { level: 7, voters: vec![member()], ..Configuration::default() };
         let mut body = Vec::new();
-        Membership::from(configuration).encode(&mut body);
+        configuration.encode(&mut body);
         self.append(EntryKind::Configuration, body, 0);
     }
 

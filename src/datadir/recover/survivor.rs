@@ -9,8 +9,8 @@ use engine::node::start_history::Starts;
 use engine::replica;
 use kv::snapshot::Header;
 use kv::{Restored, Store};
+use protocol::configuration::Configuration;
 use protocol::format::{ClusterIdentity, Member};
-use protocol::pair::Composition;
 use protocol::{Entry, EntryId, Index, Position};
 use storage::losses::{self, Cause};
 use storage::snapshot::{self, Backup, Newest};
@@ -177,7 +177,7 @@ impl Survivor {
     }
 
     /// Returns the latest membership configuration, or `None` if the membership has never changed.
-    pub(super) fn changed(&self) -> Option<Arc<Composition>> {
+    pub(super) fn changed(&self) -> Option<Arc<Configuration>> {
         let last = self.log.configurations.last();
         let of_log = last.map(|(_, configuration)| Arc::new(configuration.clone()));
         of_log.or_else(|| self.snapshot.as_ref()?.configuration())

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use base::disk::{Disk, VirtualDisk};
 use kv::Store;
 use protocol::command::Command;
-use protocol::configuration::Learner;
+use protocol::configuration::{Configuration, Learner};
 use protocol::format::{ClusterIdentity, HardState, Member};
-use protocol::pair::{Composition, Witness, WITNESS_LEVEL};
+use protocol::pair::{Witness, WITNESS_LEVEL};
 use protocol::{ClusterId, Entry, EntryKind, Incarnation, Index, NodeId, Position, Term};
 use serde_json::json;
 use storage::snapshot;
@@ -41,7 +41,12 @@ fn node_in(identity: ClusterIdentity, disk: &Disk, id: u32, terms: &[u64]) -> Pa
 }
 
 /// Each element of `entries` is a term, and a configuration in place of the update.
-fn node_with(mut identity: ClusterIdentity, disk: &Disk, id: u32, entries: &[(u64, Option<&Composition>)]) -> PathBuf {
+fn node_with(
+    mut identity: ClusterIdentity,
+    disk: &Disk,
+    id: u32,
+    entries: &[(u64, Option<&Configuration>)],
+) -> PathBuf {
     let dir = PathBuf::from(format!("/node-{id}"));
     let (mut wal, found) = Wal::open(disk, &dir, Options::new(NodeId(id), u64::from(id) + 1)).expect("a log");
     identity.members[id as usize].incarnation = found.meta.incarnation;
@@ -310,16 +315,16 @@ fn what_cannot_be_used_is_named() {
 /// The configurations of the nodes 0 and 1 as a pair.
 struct Pairings {
     identity: ClusterIdentity,
-    armed: Composition,
+    armed: Configuration,
     /// By the node that has gone on alone.
-    alone: [Composition; 2],
+    alone: [Configuration; 2],
 }
 
 impl Pairings {
     fn new() -> Pairings {
         let mut identity = identity_with_disks();
         identity.members.truncate(2);
-        let mut armed = Composition::of(&identity);
+        let mut armed = Configuration::of(&identity);
         let [endpoint, region, bucket, prefix] = ["http://store", "here", "b", "p"].map(str::to_owned);
         armed.level = WITNESS_LEVEL;
         armed.pairing.witness = Some(Witness { endpoint, region, bucket, prefix, id: 9 });
@@ -336,7 +341,7 @@ impl Pairings {
     }
 
     /// Returns the plan for the first nodes, whose logs have these entries after the arming.
-    fn plan(&self, logs: &[&[(u64, Option<&Composition>)]]) -> (serde_json::Value, String) {
+    fn plan(&self, logs: &[&[(u64, Option<&Configuration>)]]) -> (serde_json::Value, String) {
         let disk = disk();
         let whole = logs.iter().map(|log| [&[(1, Some(&self.armed))], *log].concat());
         let dirs = Vec::from_iter(whole.zip(0..).map(|(log, id)| node_with(self.identity.clone(), &disk, id, &log)));

@@ -9,8 +9,8 @@ use base::sabotage;
 use base::time::{Span, Time};
 use kv::Restored;
 use log::info;
+use protocol::configuration::Configuration;
 use protocol::format::{negotiate, Hello, HelloReply, Purpose};
-use protocol::pair::Composition;
 use protocol::snapshot::{Chunk, Transfer};
 use protocol::{snapshot as wire, Frame, Index, NodeId};
 use storage::snapshot::{Offer, Progress, SnapshotReceiver};
@@ -34,7 +34,7 @@ pub struct Wanted {
     /// The memory limit in bytes. A snapshot that would need more is stored but not loaded.
     memory_max: u64,
     /// The configuration from which the snapshot's must have come.
-    settled: Arc<Composition>,
+    settled: Arc<Configuration>,
 }
 
 /// Fetches one snapshot at a time.

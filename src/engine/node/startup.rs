@@ -9,8 +9,8 @@ use base::exit;
 use base::limits::memory::Budgets;
 use kv::{Prediction, Restored, Store, Users};
 use log::{info, warn};
+use protocol::configuration::Configuration;
 use protocol::format::ClusterIdentity;
-use protocol::pair::Composition;
 use protocol::{EntryId, Incarnation, Index, Position};
 use storage::snapshot::{self, RunBoth, SnapshotError, Snapshots, Summary};
 use storage::wal::{self, Directory, LogReader, Wal, WalError};
@@ -222,9 +222,9 @@ fn for_replica(
     found: wal::Recovered,
     applied: Option<Position>,
     snapshot: Option<SnapshotFile>,
-    configuration: Option<Arc<Composition>>,
+    configuration: Option<Arc<Configuration>>,
 ) -> replica::Recovered {
-    let of_format = || Arc::new(found.meta.identity.as_ref().map(Composition::of).unwrap_or_default());
+    let of_format = || Arc::new(found.meta.identity.as_ref().map(Configuration::of).unwrap_or_default());
     let log = raft::Recovered {
         hard_state: found.meta.hard_state,
         applied: applied.unwrap_or(found.base),

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use base::time::Time;
 use kv::provisional;
+use protocol::configuration::Configuration;
 use protocol::format::ClusterIdentity;
 use protocol::message::{Envelope, Message};
-use protocol::pair::Composition;
 use protocol::Position;
 
 use super::local::Local;
@@ -101,7 +101,7 @@ impl Forming {
         let identity = local.formation.stored().clone();
         let (log, newest) = match self.beginning.take() {
             Some((log, file)) => {
-                let configuration = Arc::new(Composition::of(&identity));
+                let configuration = Arc::new(Configuration::of(&identity));
                 let base = first_position(&file, &identity, local);
                 local.store.begin_at(base.id.index, base.log_time);
                 // A snapshot with a provisional position is never offered to peers.

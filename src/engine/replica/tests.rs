@@ -7,9 +7,9 @@ use base::time::Span;
 use kv::limits::VIEWS_MAX;
 use kv::{Outcome, Retired};
 use protocol::command::Command;
+use protocol::configuration::Configuration;
 use protocol::format::{ClusterIdentity, Member};
 use protocol::message::{AppendEntries, Message};
-use protocol::pair::Composition;
 use protocol::reply::Reason;
 use protocol::{
     Entry, EntryHeader, EntryId, EntryKind, Index, LogTime, NodeId, RequestId, Round, Sequence, SessionId, Term,
@@ -438,8 +438,7 @@ impl Rig {
             previous: previous.id,
             previous_chain: previous.chain,
             commit,
-            digest_index: Index(0),
-            digest: 0,
+            digest: Default::default(),
             entries: vec![entry],
         });
         let (cluster, incarnation) = (ClusterId(7), Incarnation(100 + u64::from(from)));
@@ -522,8 +521,7 @@ fn an_entry_that_cannot_be_applied_stops_with_its_reason_whatever_follows() {
         previous: last.id,
         previous_chain: last.chain,
         commit: Index(4),
-        digest_index: Index(0),
-        digest: 0,
+        digest: Default::default(),
         entries,
     });
     let (cluster, incarnation, term) = (ClusterId(7), Incarnation(100), last.id.term);

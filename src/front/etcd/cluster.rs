@@ -5,7 +5,7 @@ use std::sync::Arc;
 use engine::replica::Called;
 use protocol::configuration::Configuration;
 use protocol::member_calls::{CallError, MemberCall};
-use protocol::roster::{address, Description, Membership};
+use protocol::roster::{address, Description};
 use protocol::{ClusterId, Index, NodeId, Term};
 use serde_json::Value as Json;
 
@@ -54,7 +54,7 @@ pub fn members(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply
     if membership.voters.is_empty() {
         // The cluster is not formed yet.
         let voters = context.host.members().members.into_iter().map(|state| state.member).collect();
-        membership = Arc::new(Configuration { voters, ..Configuration::default() }.into());
+        membership = Arc::new(Configuration { voters, ..Configuration::default() });
     }
     list(context, &membership, None, reply);
     Ok(())
@@ -99,7 +99,7 @@ pub fn promote(context: &mut Context<'_>, request: &[u8], work: &mut Work, reply
 
 /// The JSON of `/members` at the peer port (C-253). Scripts search it as text, so the fields have etcd's order, and the
 /// empty ones that etcd leaves out are left out.
-pub fn peer_members_page(membership: &Membership, settings: &Settings) -> String {
+pub fn peer_members_page(membership: &Configuration, settings: &Settings) -> String {
     let entry = |id| {
         let Description { name, peer_urls, client_urls } = description(membership, id, settings);
         let mut fields = format!(r#""id":{},"peerURLs":{}"#, member_id(id), Json::from(peer_urls));
@@ -190,7 +190,7 @@ fn status(error: CallError) -> Status {
 }
 
 /// Writes a reply that lists all members but `removed`.
-fn list(context: &mut Context<'_>, membership: &Membership, removed: Option<NodeId>, reply: &mut Reply) {
+fn list(context: &mut Context<'_>, membership: &Configuration, removed: Option<NodeId>, reply: &mut Reply) {
     let mut response = MemberListResponse::write(&mut reply.bytes).header(&context.header_of_node());
     for id in ids(membership).into_iter().filter(|id| Some(*id) != removed) {
         response = response.members(&member(membership, id, &context.shared.settings));
@@ -198,19 +198,19 @@ fn list(context: &mut Context<'_>, membership: &Membership, removed: Option<Node
 }
 
 /// The sorted ids of the members and the reservations.
-fn ids(membership: &Membership) -> Vec<NodeId> {
+fn ids(membership: &Configuration) -> Vec<NodeId> {
     let reserved = membership.reservations().map(|listing| listing.id);
     let mut ids: Vec<NodeId> = membership.members().map(|member| member.id).chain(reserved).collect();
     ids.sort();
     ids
 }
 
-fn member(membership: &Membership, id: NodeId, settings: &Settings) -> Built<Member> {
+fn member(membership: &Configuration, id: NodeId, settings: &Settings) -> Built<Member> {
     describe(id, &description(membership, id, settings), engine::replica::is_listed_as_learner(membership, id))
 }
 
 /// Describes a member. What a node with raftkv's own settings has not published is derived from its id and addresses.
-fn description(membership: &Membership, id: NodeId, settings: &Settings) -> Description {
+fn description(membership: &Configuration, id: NodeId, settings: &Settings) -> Description {
     let listing = membership.listing(id);
     let mut description = listing.map(|listing| listing.description.clone()).unwrap_or_default();
     let scheme = if settings.has_tls { "https" } else { "http" };

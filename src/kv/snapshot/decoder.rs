@@ -5,10 +5,9 @@ use std::sync::Arc;
 
 use byteorder::{ByteOrder, LittleEndian};
 use bytes::Buf;
-use protocol::configuration::RECORDED_LEVEL;
+use protocol::configuration::{Configuration, RECORDED_LEVEL};
 use protocol::format::ClusterIdentity;
 use protocol::history::HISTORY_LEVEL;
-use protocol::pair::Composition;
 use protocol::roles::Role;
 use protocol::transaction::{Expiry, LARGE_LEVEL};
 use protocol::users::{UserTable, TOKEN_TTL_LEVEL};
@@ -489,7 +488,7 @@ fn read_header(fixed: &[u8], identity: &[u8], configuration: &[u8]) -> Result<He
     let configuration = match configuration {
         [] => None,
         bytes => {
-            let configuration = Composition::decode(bytes).ok().filter(Composition::is_sound);
+            let configuration = Configuration::decode(bytes).ok().filter(Configuration::is_sound);
             Some(Arc::new(configuration.ok_or(Reason::Field("configuration"))?))
         }
     };

@@ -4,9 +4,8 @@ use std::borrow::Borrow;
 
 use byteorder::{ByteOrder, LittleEndian};
 use bytes::BufMut;
-use protocol::configuration::RECORDED_LEVEL;
+use protocol::configuration::{Configuration, RECORDED_LEVEL};
 use protocol::history::HISTORY_LEVEL;
-use protocol::pair::Composition;
 use protocol::roles::Role;
 use protocol::transaction::{Expiry, LARGE_LEVEL};
 use protocol::users::USERS_LEVEL;
@@ -34,7 +33,7 @@ impl Encoder {
         let start = out.len();
         out.put_slice(MAGIC);
         let (identity, configuration) = (header.identity.encoded_len(), header.configuration.as_deref());
-        let changed = configuration.map_or(0, Composition::encoded_len);
+        let changed = configuration.map_or(0, Configuration::encoded_len);
         // From that feature level on, sessions may store results that earlier versions cannot read.
         let has_users =
             !header.users.are_initial() || configuration.is_some_and(|members| members.level >= USERS_LEVEL);

@@ -101,8 +101,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use base::limits;
+use protocol::configuration::Configuration;
 use protocol::format::{ClusterIdentity, Member};
-use protocol::pair::Composition;
 use protocol::transaction::LARGE_LEVEL;
 use protocol::{ClusterId, Incarnation, NodeId, Position};
 
@@ -162,7 +162,7 @@ pub struct Header {
     /// The cluster identity, with the initial members.
     pub identity: ClusterIdentity,
     /// The members at this position, or `None` if they are still the initial members.
-    pub configuration: Option<Arc<Composition>>,
+    pub configuration: Option<Arc<Configuration>>,
     pub features: Features,
     /// The users. In the file they are stored in the first block.
     pub users: Arc<Users>,

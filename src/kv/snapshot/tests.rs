@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use proptest::prelude::*;
 use protocol::command::Command;
+use protocol::configuration::Configuration;
 use protocol::format::{ClusterIdentity, Member};
-use protocol::pair::Composition;
 use protocol::transaction::Expiry;
 use protocol::watch::Happened;
 use protocol::{Chain, ClusterId, EntryId, Incarnation, Index, LogTime, NodeId, Position, Sequence, SessionId, Term};
@@ -221,7 +221,7 @@ fn a_later_version_or_level_is_reported_with_its_number() {
     let level = protocol::FEATURE_LEVEL + 1;
     let of_state = Header { features: Features { level, ..Features::default() }, ..header() };
     // This version cannot make sense of a configuration without voters.
-    let mut members = Composition::of(&header().identity);
+    let mut members = Configuration::of(&header().identity);
     members.level = level;
     members.voters.clear();
     for header in [of_state, Header { configuration: Some(Arc::new(members)), ..header() }] {
@@ -256,7 +256,7 @@ fn the_framing_of_a_later_version_shows_whether_the_file_is_whole() {
 #[test]
 fn members_that_have_changed_make_it_another_version_c36() {
     let first = header();
-    let mut configuration = Composition::of(&first.identity);
+    let mut configuration = Configuration::of(&first.identity);
     configuration.level = 2;
     let changed = Header { configuration: Some(Arc::new(configuration)), ..first.clone() };
     for (header, version) in [(first, 1), (changed, 2)] {

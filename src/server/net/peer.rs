@@ -449,8 +449,7 @@ mod tests {
             previous: EntryId::default(),
             previous_chain: Chain(0),
             commit: Index(0),
-            digest_index: Index(0),
-            digest: 0,
+            digest: Default::default(),
             entries,
         };
         Envelope {

@@ -23,9 +23,9 @@ use engine::replica::{
 use kv::memory_policy::Offer;
 use log::{error, info, warn};
 use mio::{Events, Poll};
+use protocol::configuration::Configuration;
 use protocol::format::Member;
 use protocol::message::Message;
-use protocol::pair::Composition;
 use protocol::reply::Role;
 use protocol::{ClusterId, Index, LogTime, NodeId, Term};
 use raft::{Append, Raft};
@@ -625,7 +625,7 @@ struct Seen {
     leader: Option<NodeId>,
     commit: Index,
     is_paused: bool,
-    configuration: Option<Arc<Composition>>,
+    configuration: Option<Arc<Configuration>>,
     /// The append whose time to commit is being measured: its last index, and when it was sent to the wal thread.
     watched: Option<(Index, Time)>,
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use base::disk::{Disk, File};
 use kv::snapshot::{Damaged, Piece};
 use kv::Restored;
-use protocol::pair::Composition;
+use protocol::configuration::Configuration;
 use protocol::{Chain, ClusterId, EntryId};
 
 use super::loader::PartialState;
@@ -127,7 +127,7 @@ impl SnapshotReceiver {
     }
 
     /// The snapshot's members, once its header has arrived, unless they are still the initial ones.
-    pub fn configuration(&self) -> Option<&Composition> {
+    pub fn configuration(&self) -> Option<&Configuration> {
         self.verifier.header()?.configuration.as_deref()
     }
 

@@ -10,9 +10,10 @@ use std::sync::Arc;
 use base::disk::Disk;
 use kv::snapshot::{fold, Damaged, Header, Piece, Reason};
 use kv::{provisional, Restored, Store};
+use protocol::configuration::Configuration;
 use protocol::format::{ClusterIdentity, Member};
 use protocol::member_list::BackupMark;
-use protocol::pair::{Composition, WITNESS_LEVEL};
+use protocol::pair::WITNESS_LEVEL;
 use protocol::{Chain, ClusterId, Entry, EntryId, Incarnation, Index, Position, Term};
 
 use super::backup_file::{self, Part, Verified};
@@ -50,7 +51,7 @@ pub struct RestorePoint {
     /// The position after which the new log begins.
     pub position: Position,
     /// The configuration, if it differs from the members in the cluster identity.
-    pub configuration: Option<Arc<Composition>>,
+    pub configuration: Option<Arc<Configuration>>,
 }
 
 impl RestorePoint {
@@ -210,7 +211,7 @@ impl Backup {
     }
 
     /// The configuration at the snapshot's position, if the members have changed since the cluster was formed.
-    pub fn configuration(&self) -> Option<Arc<Composition>> {
+    pub fn configuration(&self) -> Option<Arc<Configuration>> {
         self.header.configuration.clone()
     }
 

@@ -17,10 +17,9 @@ use std::sync::Arc;
 use base::disk::{self, DirLock, Disk, PAGE_BYTES};
 use base::random::SplitMix64;
 use base::sabotage;
-use protocol::configuration::MEMBERS_LEVEL;
+use protocol::configuration::{Configuration, MEMBERS_LEVEL};
 use protocol::format::{ClusterIdentity, HardState};
 use protocol::message::READ_LEASE_LEVEL;
-use protocol::pair::Composition;
 use protocol::{ClusterId, Entry, EntryId, EntryKind, Incarnation, Index, NodeId, Position, Term};
 
 use crate::limits;
@@ -125,7 +124,7 @@ pub struct Recovered {
     /// The newest entries, consecutive, ending at `last`; bounded by [`Options::tail_bytes`].
     pub tail: Vec<Entry>,
     /// The configurations in the log, in log order.
-    pub configurations: Vec<(Index, Composition)>,
+    pub configurations: Vec<(Index, Configuration)>,
     /// The last entry that is marked as adding a second voter, or 0 (C-38).
     pub growth: Index,
     /// No later entry changes users (C-59).
@@ -329,7 +328,9 @@ impl Wal {
             return Ok(());
         }
         for entry in entries.iter().filter(|entry| entry.header.kind == EntryKind::Configuration) {
-            self.push_level(Composition::decode(&entry.body).map_or(protocol::FEATURE_LEVEL, |changed| changed.level));
+            self.push_level(
+                Configuration::decode(&entry.body).map_or(protocol::FEATURE_LEVEL, |changed| changed.level),
+            );
         }
         let Some(writer) = &self.writer else {
             return Err(WalError::impossible("entries were appended before the cluster identity was durable"));

@@ -5,7 +5,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use base::disk::{DirLock, Disk};
-use protocol::pair::Composition;
+use protocol::configuration::Configuration;
 use protocol::{Entry, EntryId, Index, Position};
 
 use super::end_mark::{Commit, Reach};
@@ -35,7 +35,7 @@ pub struct OfflineLog {
     /// The position before the first entry.
     pub base: Position,
     /// The configurations in the log, in log order.
-    pub configurations: Vec<(Index, Composition)>,
+    pub configurations: Vec<(Index, Configuration)>,
     pub damage: Option<Damage>,
     /// As a start would find it. The default if the log is damaged.
     pub commit: Commit,

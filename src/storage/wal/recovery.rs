@@ -14,7 +14,7 @@ use base::limits::MEMBERS_MAX;
 use base::sabotage;
 use bytes::Bytes;
 use protocol::command::Command;
-use protocol::pair::Composition;
+use protocol::configuration::Configuration;
 use protocol::{Entry, EntryHeader, EntryKind, Index, Position};
 
 use super::end_mark::Reach;
@@ -37,7 +37,7 @@ pub(super) struct Replayed {
     /// The newest entries.
     pub(super) tail: Vec<Entry>,
     /// All configurations in the log, in log order.
-    pub(super) configurations: Vec<(Index, Composition)>,
+    pub(super) configurations: Vec<(Index, Configuration)>,
     /// The last entry that is marked as adding a second voter, or 0 (C-38).
     pub(super) growth: Index,
     /// No later entry changes users.
@@ -222,7 +222,7 @@ struct Replay<'a> {
     tip: Tip,
     batch_number: u64,
     tail: Tail,
-    configurations: Vec<(Index, Composition)>,
+    configurations: Vec<(Index, Configuration)>,
     growth: Index,
     last_user_change: Index,
     time_entry: Option<EntryHeader>,
@@ -338,7 +338,7 @@ impl Replay<'_> {
         }
         if header.kind == EntryKind::Configuration {
             let configuration =
-                Composition::decode(body).map_err(|error| segment.damaged(offset, error.to_string()))?;
+                Configuration::decode(body).map_err(|error| segment.damaged(offset, error.to_string()))?;
             // Raft relies on this, and checks it only for the entries that it gets from peers.
             if !configuration.is_sound() || configuration.places() > MEMBERS_MAX {
                 return Err(segment.damaged(offset, format!("entry {index} has an invalid configuration")));

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use base::disk::Disk;
 use bytes::Bytes;
-use protocol::pair::Composition;
+use protocol::configuration::Configuration;
 use protocol::{Entry, EntryHeader, EntryId, EntryKind, Index, Position};
 
 use super::end_mark::{EndMark, Reach};
@@ -20,7 +20,7 @@ use super::{Meta, WalError};
 pub(super) struct Salvage {
     pub(super) base: Position,
     pub(super) last: Position,
-    pub(super) configurations: Vec<(Index, Composition)>,
+    pub(super) configurations: Vec<(Index, Configuration)>,
     segments: Vec<Segment>,
     places: Vec<Place>,
     /// The newest entry that any intact record or other file names.
@@ -163,7 +163,7 @@ impl Salvage {
             // A lost entry has replaced the one before this.
             return self.discard_from(index.previous());
         }
-        let configuration = (header.kind == EntryKind::Configuration).then(|| Composition::decode(body));
+        let configuration = (header.kind == EntryKind::Configuration).then(|| Configuration::decode(body));
         let Ok(configuration) = configuration.transpose() else { return };
         self.discard_from(index);
         self.last = header.position();

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use engine::replica::{changed, MemberChange};
+use protocol::configuration::Configuration;
 use protocol::format::{ClusterIdentity, Member};
 use protocol::message::{Envelope, Message};
-use protocol::pair::{Composition, Witness, WITNESS_LEVEL};
+use protocol::pair::{Witness, WITNESS_LEVEL};
 use protocol::{ClusterId, Entry, EntryKind, Incarnation, Index, NodeId};
 
 use super::node::Node;
@@ -84,13 +85,13 @@ impl Topology {
     }
 
     /// Returns the disks that are voters.
-    pub fn voters(self, configuration: &Composition) -> Vec<usize> {
+    pub fn voters(self, configuration: &Configuration) -> Vec<usize> {
         let votes = |disk: &usize| configuration.voters.contains(&self.member(*disk));
         (0..self.disks()).filter(votes).collect()
     }
 
     /// Returns every valid change that keeps `leader` as a voter.
-    pub fn changes(self, leader: usize, current: &Composition) -> Vec<Change> {
+    pub fn changes(self, leader: usize, current: &Configuration) -> Vec<Change> {
         let disks = (0..self.disks() as u8).filter(|disk| usize::from(*disk) != leader);
         let changes = disks.flat_map(|disk| [Change::Admit(disk), Change::Promote(disk), Change::Remove(disk)]);
         let is_possible = |change: &Change| {
@@ -103,7 +104,7 @@ impl Topology {
 
 impl Change {
     /// Returns the configuration after the change, or `None` if the change has no effect or is refused.
-    pub fn after(self, topology: Topology, current: &Composition) -> Option<Composition> {
+    pub fn after(self, topology: Topology, current: &Configuration) -> Option<Configuration> {
         let of = |disk: u8| topology.member(disk.into());
         let mut next = current.clone();
         let change = match self {
@@ -123,10 +124,10 @@ impl Change {
 }
 
 /// Iterates over the configurations in a log, in index order.
-pub fn configurations(log: &[Entry]) -> impl DoubleEndedIterator<Item = (Index, Arc<Composition>)> + '_ {
+pub fn configurations(log: &[Entry]) -> impl DoubleEndedIterator<Item = (Index, Arc<Configuration>)> + '_ {
     let changes = log.iter().filter(|entry| entry.header.kind == EntryKind::Configuration);
     changes.map(|entry| {
-        let configuration = Composition::decode(&entry.body).expect("it was encoded");
+        let configuration = Configuration::decode(&entry.body).expect("it was encoded");
         (entry.header.id.index, Arc::new(configuration))
     })
 }
@@ -138,7 +139,7 @@ impl Node {
         let newest = |end: Index| {
             let found = configurations(&self.log).rfind(|(index, _)| *index <= end);
             found.map_or_else(
-                || Arc::new(Composition::of(&self.setting.topology.identity())),
+                || Arc::new(Configuration::of(&self.setting.topology.identity())),
                 |(_, configuration)| configuration,
             )
         };
@@ -157,7 +158,7 @@ impl Node {
 
     /// Checks that a snapshot with `current` would be taken at any earlier point of the log, and that a voter would
     /// refuse one from before its promotion (C-38, C-387).
-    fn check_snapshots(&self, current: &Composition) -> Result<(), String> {
+    fn check_snapshots(&self, current: &Configuration) -> Result<(), String> {
         for (index, earlier) in configurations(&self.log).filter(|_| self.setting.topology.is_pair()) {
             if !raft::can_follow(&earlier, current) {
                 return Err(format!("node {} would refuse a rightful snapshot at entry {index}", self.id));

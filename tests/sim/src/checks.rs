@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use base::disk::VirtualDisk;
 use engine::node::startup::Storage;
 use kv::Pinned;
+use protocol::configuration::Configuration;
 use protocol::message::{Envelope, Message};
-use protocol::roster::Membership;
 use protocol::{Entry, Index, Position};
 use storage::wal::{LogReader, ReadResult};
 
@@ -40,7 +40,7 @@ impl World {
         let committed = self.oracle.configuration().expect("something is committed");
         let raft = self.nodes[seen_by as usize].raft();
         let in_force = raft.map(|raft| (**raft.configuration()).clone());
-        let is_held = |members: &Membership| {
+        let is_held = |members: &Configuration| {
             let held = members.voters.iter().filter(|voter| holders.contains(&voter.id.0)).count();
             held > members.voters.len() / 2
         };

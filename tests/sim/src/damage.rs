@@ -12,8 +12,8 @@ use base::disk::VirtualDisk;
 use base::time::{Span, Time};
 use engine::limits::WAITING_KEPT_MS;
 use engine::node::startup::Storage;
+use protocol::configuration::Configuration;
 use protocol::format::{Life, Member};
-use protocol::pair::Composition;
 use protocol::{ClusterId, Incarnation, Index, NodeId};
 use storage::wal;
 
@@ -211,7 +211,7 @@ impl World {
     }
 
     /// Whether every running node has `members` as its configuration.
-    fn is_settled(&self, members: &Composition) -> bool {
+    fn is_settled(&self, members: &Configuration) -> bool {
         let mut rafts = self.nodes.iter().filter_map(Node::raft);
         rafts.all(|raft| **raft.configuration() == *members)
     }

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kv::{limits, Executed, Fate, Outcome, Refusal, Reply};
 use protocol::command::{Command, Operation, SINGLE_WRITE_LEVEL};
+use protocol::configuration::Configuration;
 use protocol::entry::{Entry, EntryHeader, EntryKind};
-use protocol::pair::Composition;
 use protocol::program::{Instruction, Op};
 use protocol::reply::Versioned;
 use protocol::transaction::{Action, CompareTarget, Expiry, Step, StepResult, Transaction, Ttl};
@@ -106,7 +106,7 @@ impl Model {
         self.sessions.retain(|_, session| session.lease_ms.is_some() || !session.is_overdue(log_time.0));
         self.forget_singles(log_time.0);
         if kind == EntryKind::Configuration
-            && Composition::decode(&entry.body).expect("it is committed").level >= SINGLE_WRITE_LEVEL
+            && Configuration::decode(&entry.body).expect("it is committed").level >= SINGLE_WRITE_LEVEL
         {
             self.singles_from.get_or_insert(id.index.0);
         }

@@ -5,9 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::command::level_of;
+use protocol::configuration::Configuration;
 use protocol::format::{ClusterIdentity, Member};
 use protocol::message::{Envelope, Message};
-use protocol::pair::Composition;
 use protocol::{Entry, EntryId, EntryKind, Incarnation, Index, NodeId};
 use raft::Raft;
 
@@ -33,7 +33,7 @@ pub struct Oracle {
     /// The identity of the cluster, set at the first commit.
     pub formed: Option<ClusterIdentity>,
     /// The last committed configuration. `None` while the initial members still apply.
-    pub changed: Option<Composition>,
+    pub changed: Option<Configuration>,
     /// The disks that have appeared in any committed configuration entry.
     admitted: BTreeSet<(u32, Incarnation)>,
     /// For each node whose disk was lost or rolled back, the last index that was durable on that disk.
@@ -287,8 +287,8 @@ impl Oracle {
     }
 
     /// Returns the latest committed configuration.
-    pub fn configuration(&self) -> Option<Composition> {
-        self.changed.clone().or_else(|| self.formed.as_ref().map(Composition::of))
+    pub fn configuration(&self) -> Option<Configuration> {
+        self.changed.clone().or_else(|| self.formed.as_ref().map(Configuration::of))
     }
 
     /// Whether this disk of a node is, or ever was, a member of the cluster.
@@ -456,9 +456,9 @@ impl Oracle {
 
 /// Checks that a newly committed configuration has the members' real addresses, and records it. For a newly committed command, checks
 /// that the cluster's feature level allows it.
-fn note_members(changed: &mut Option<Composition>, admitted: &mut BTreeSet<(u32, Incarnation)>, entry: &Entry) {
+fn note_members(changed: &mut Option<Configuration>, admitted: &mut BTreeSet<(u32, Incarnation)>, entry: &Entry) {
     if entry.header.kind == EntryKind::Configuration {
-        let configuration = Composition::decode(&entry.body).expect("only sound ones are committed");
+        let configuration = Configuration::decode(&entry.body).expect("only sound ones are committed");
         let is_there = |known: &Member| listens_at(known.id.0, &known.peer_address);
         if let Some(lost) = configuration.members().find(|known| !is_there(known)) {
             violated("C-37: members are known where they are", lost.id.0, format!("{configuration:?}"));

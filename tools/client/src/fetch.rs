@@ -124,7 +124,7 @@ impl SnapshotFetch {
         fetch.encode(&mut out);
         self.connection.send(&out)?;
         let frame = self.connection.receive_unless_silent(self.timeout)?;
-        if frame.number() != LogPage::NUMBER {
+        if frame.kind() != Ok(protocol::Kind::LogPage) {
             chunk(&frame)?;
         }
         LogPage::decode(&frame).map_err(unexpected)

@@ -135,13 +135,3 @@ pub use protocol::transaction::{
 pub use protocol::users::{Grant, Rights, User, UserList};
 pub use protocol::watch::Start;
 pub use protocol::{ClusterId, EntryId, Index, NodeId, Sequence, SessionId, Term, UserId};
-
-/// The former name of [`Lease`].
-#[deprecated(since = "0.3.0", note = "renamed to `Lease`")]
-pub type Session = Lease;
-
-#[allow(deprecated, reason = "the former names stay available")]
-pub use protocol::{
-    reply::KeyEnd,
-    transaction::{Ends, Fact, Lasts},
-};

@@ -34,12 +34,14 @@ use raftkv_protocol::*;
 mod changes;
 mod clients;
 mod peers;
+mod plain;
 pub mod writer;
 
 pub use changes::results;
 use changes::{events, history_action, history_status, start, step_result, transaction, version};
 use clients::*;
 use peers::{envelope, transfer};
+pub use plain::Plain;
 use writer::chained;
 
 pub const MAX: usize = 16 * 1024 * 1024;
@@ -54,6 +56,7 @@ pub enum Sample<'a> {
     Events(Events<'a>),
     Envelope(Envelope),
     Transfer(Transfer<'a>),
+    Plain(Plain<'a>),
 }
 
 /// Any error in received bytes.
@@ -81,6 +84,7 @@ impl<'a> Sample<'a> {
             Self::Events(events) => events.encode(out),
             Self::Envelope(envelope) => envelope.encode(out),
             Self::Transfer(transfer) => transfer.encode(out),
+            Self::Plain(plain) => plain.encode(out),
         }
     }
 
@@ -93,17 +97,21 @@ impl<'a> Sample<'a> {
             Self::Events(events) => events.encoded_len(),
             Self::Envelope(envelope) => envelope.encoded_len(),
             Self::Transfer(transfer) => transfer.encoded_len(),
+            Self::Plain(_) => self.encode().len(),
         }
     }
 
     /// Decodes a frame with the decoder for its kind.
     pub fn decode(frame: &Frame<'a>) -> Result<Self, DecodeError> {
+        if let Some(plain) = Plain::decode(frame) {
+            return plain.map(Self::Plain);
+        }
         match Group::of(frame.number()) {
             Some(Group::Hello) if frame.number() == Kind::Hello as u8 => Hello::decode(frame).map(Self::Hello),
             Some(Group::Hello) => HelloReply::decode(frame).map(Self::HelloReply),
             Some(Group::Reply) if frame.number() == Kind::Events as u8 => Events::decode(frame).map(Self::Events),
             Some(Group::Reply) => Reply::decode(frame).map(Self::Reply),
-            Some(Group::Peer) => Envelope::decode(frame, Bytes::copy_from_slice).map(Self::Envelope),
+            Some(Group::Peer | Group::Control) => Envelope::decode(frame, Bytes::copy_from_slice).map(Self::Envelope),
             Some(Group::Snapshot) => Transfer::decode(frame).map(Self::Transfer),
             Some(Group::Request) | None => {
                 let incoming = Request::decode(frame)?;
@@ -167,6 +175,13 @@ impl Sample<'static> {
             Kind::SnapshotFetch | Kind::SnapshotChunk | Kind::SnapshotGone => {
                 transfer(kind).prop_map(Self::Transfer).boxed()
             }
+            Kind::StartReport
+            | Kind::MemberMessage
+            | Kind::MemoryReport
+            | Kind::DiskReport
+            | Kind::PairReport
+            | Kind::LogFetch
+            | Kind::LogPage => any::<[u64; 4]>().prop_map(move |numbers| Self::Plain(Plain::of(kind, numbers))).boxed(),
         }
     }
 }

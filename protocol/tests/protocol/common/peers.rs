@@ -2,13 +2,15 @@
 
 use super::*;
 use raftkv_protocol::forward::{ForwardResult, Write};
+use raftkv_protocol::message::{Attachment, Capacity, DigestCheck, DIGEST_BITS};
 use raftkv_protocol::reply::Reason;
 use raftkv_protocol::transaction::StepResult;
 use raftkv_protocol::{Sequence, SessionId, UserId};
 
 prop_compose! {
     fn append_entries()(
-        numbers: [u64; 5],
+        numbers: [u64; 3],
+        digest in digest_check(),
         previous in (0..1000_u64, 0..1000_u64),
         previous_chain: u64,
         heartbeat: bool,
@@ -23,8 +25,7 @@ prop_compose! {
             previous,
             previous_chain: Chain(previous_chain),
             commit: Index(numbers[2]),
-            digest_index: Index(numbers[3]),
-            digest: numbers[4],
+            digest,
             entries: chained(previous, Chain(previous_chain), parts),
         }
     }
@@ -32,21 +33,43 @@ prop_compose! {
 
 prop_compose! {
     fn append_reply()(
-        numbers: [u64; 5],
+        numbers: [u64; 3],
+        attachment in attachment(),
         times: (u32, u32),
         reject in option::of((any::<u64>(), entry_id())),
     ) -> AppendReply {
+        let is_refutation = matches!(attachment, Attachment::Refutation { .. });
         AppendReply {
-            round: Round(numbers[0]),
+            round: Round(if is_refutation { 0 } else { numbers[0] % u64::MAX }),
             lease_span_us: numbers[1],
             matched: Index(numbers[2]),
             reject: reject.map(|(rejected, hint)| RejectHint { rejected: Index(rejected), hint }),
-            digest_index: Index(numbers[3]),
-            digest: numbers[4],
+            attachment,
             queue_us: times.0,
             sync_us: times.1,
         }
     }
+}
+
+fn digest_at_index() -> impl Strategy<Value = (Index, u64)> {
+    ((1..=u64::MAX).prop_map(Index), 1..1_u64 << DIGEST_BITS)
+}
+
+fn digest_check() -> impl Strategy<Value = DigestCheck> {
+    prop_oneof![
+        Just(DigestCheck::None),
+        digest_at_index().prop_map(|(index, _)| DigestCheck::Request(index)),
+        digest_at_index().prop_map(|(index, digest)| DigestCheck::Agreed { index, digest }),
+    ]
+}
+
+fn attachment() -> impl Strategy<Value = Attachment> {
+    let capacities = vec![Capacity::Enough, Capacity::NoGrowth, Capacity::Removals, Capacity::None];
+    prop_oneof![
+        prop::sample::select(capacities).prop_map(Attachment::Capacity),
+        digest_at_index().prop_map(|(index, digest)| Attachment::Digest { index, digest }),
+        any::<u64>().prop_map(|epoch| Attachment::Refutation { epoch }),
+    ]
 }
 
 fn message(kind: Kind) -> BoxedStrategy<Message> {

@@ -1,5 +1,7 @@
 //! The frames and entries from which the vectors are made.
 
+use raftkv_protocol::message::DigestCheck;
+
 use super::*;
 
 pub(super) fn members(incarnations: [u64; 3]) -> Vec<Member> {
@@ -392,19 +394,16 @@ pub(super) fn peer_messages() -> Vec<Described> {
         previous: last,
         previous_chain: Chain(0x0123_4567_89ab_cdef),
         commit: Index(10),
-        digest_index: Index(8),
-        digest: 0xd1,
+        digest: DigestCheck::Agreed { index: Index(8), digest: 0xd1 },
         entries: entries(),
     };
-    let heartbeat =
-        AppendEntries { heartbeat: true, entries: Vec::new(), digest_index: Index(0), digest: 0, ..append.clone() };
+    let heartbeat = AppendEntries { heartbeat: true, entries: Vec::new(), digest: DigestCheck::None, ..append.clone() };
     let reply = AppendReply {
         round: Round(9),
         lease_span_us: 0,
         matched: Index(12),
         reject: None,
-        digest_index: Index(0),
-        digest: 0,
+        attachment: Default::default(),
         queue_us: 15,
         sync_us: 220,
     };

@@ -3,8 +3,8 @@
 use base::sabotage;
 use base::time::Time;
 use protocol::command::{Command, KEEP_LEASES_LEVEL};
+use protocol::configuration::Configuration;
 use protocol::format::Member;
-use protocol::pair::Composition;
 use protocol::reply::Reason;
 use protocol::timeline::STAMPS_LEVEL;
 use protocol::users::{UserAction, UserChange, TOKEN_TTL_LEVEL, USERS_LEVEL};
@@ -78,7 +78,7 @@ impl Appender<'_> {
         if sabotage!(LevelNotRaised, current.level >= level, true) || !self.raft.is_leader() {
             return Ok(Raised::Recorded); // a node that is not the leader proposes nothing
         }
-        let mut next = Composition::clone(current);
+        let mut next = Configuration::clone(current);
         next.level = level;
         self.check_versions(current, &next).map_err(|_| Reason::Version)?;
         match self.raft.change(now, next) {
@@ -91,7 +91,7 @@ impl Appender<'_> {
     /// Checks that all connected members support the new level, ignoring a member that the change removes (C-36).
     /// Disconnected members need no check, because one that runs an older version cannot win an election. It would need
     /// the vote of a node that has the change, and such a node refuses older versions and has a longer log.
-    pub fn check_versions(&self, current: &Composition, next: &Composition) -> Result<(), NotChanged> {
+    pub fn check_versions(&self, current: &Configuration, next: &Configuration) -> Result<(), NotChanged> {
         // A restored state may already need a higher level: its keys must still expire, its users must be able to
         // write, and its history must be compacted.
         let is_needed = next.level <= KEEP_LEASES_LEVEL && self.store.next_expiry().is_some()

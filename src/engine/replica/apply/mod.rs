@@ -11,7 +11,7 @@ use base::{exit, sabotage};
 use kv::sessions::Origin;
 use kv::{Reply, Store};
 use protocol::command::Command;
-use protocol::pair::Composition;
+use protocol::configuration::Configuration;
 use protocol::{Entry, EntryHeader, EntryKind, Index};
 use raft::AFTER_TRANSFER;
 
@@ -161,7 +161,7 @@ fn execute(
         }
         // Raft has used this configuration since the entry was appended.
         (EntryKind::Configuration, _) => {
-            let configuration = Composition::decode(body)
+            let configuration = Configuration::decode(body)
                 .map_err(|error| format!("the committed entry {id:?} is not a valid configuration: {error}"))?;
             store.pass(log_time);
             store.reach_level(id.index, configuration.level);

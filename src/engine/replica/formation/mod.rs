@@ -32,11 +32,10 @@ use std::sync::Arc;
 use base::sabotage;
 use base::time::{Span, Time};
 use kv::provisional;
-use protocol::configuration::MEMBERS_LEVEL;
+use protocol::configuration::{Configuration, MEMBERS_LEVEL};
 use protocol::format::{ClusterIdentity, Hello, Member};
 use protocol::member_list::BackupMark;
 use protocol::message::{Envelope, Message};
-use protocol::pair::Composition;
 use protocol::roster::Listing;
 use protocol::{ClusterId, Incarnation, NodeId, Term};
 
@@ -72,9 +71,9 @@ pub(super) struct Formation {
     identity: Option<ClusterIdentity>,
     is_identity_durable: bool,
     /// The current configuration, committed or not (C-28). Empty without a cluster.
-    configuration: Arc<Composition>,
+    configuration: Arc<Configuration>,
     /// The newest configuration known to be committed.
-    committed: Arc<Composition>,
+    committed: Arc<Configuration>,
     /// False after a start, while `committed` is known only up to the snapshot.
     knows_committed: bool,
     /// The current members sorted by id, or the initial members while there is no cluster.
@@ -161,7 +160,7 @@ impl Formation {
     }
 
     fn adopt(&mut self, identity: ClusterIdentity) {
-        let first = Arc::new(Composition::of(&identity));
+        let first = Arc::new(Configuration::of(&identity));
         self.identity = Some(identity);
         self.callers.blocked = None;
         self.use_configuration(&first, &first);
@@ -171,8 +170,8 @@ impl Formation {
     /// cluster.
     pub(super) fn set_configuration(
         &mut self,
-        configuration: &Arc<Composition>,
-        committed: &Arc<Composition>,
+        configuration: &Arc<Configuration>,
+        committed: &Arc<Configuration>,
     ) -> Vec<NodeId> {
         self.use_configuration(configuration, committed);
         self.knows_committed |= self.is_settled();
@@ -185,7 +184,7 @@ impl Formation {
         self.links.values().filter(must_leave).map(|link| link.hello.node).collect()
     }
 
-    fn use_configuration(&mut self, configuration: &Arc<Composition>, committed: &Arc<Composition>) {
+    fn use_configuration(&mut self, configuration: &Arc<Configuration>, committed: &Arc<Configuration>) {
         self.configuration = configuration.clone();
         self.committed = committed.clone();
         self.members = configuration.members().cloned().collect();
@@ -203,7 +202,7 @@ impl Formation {
     }
 
     /// Whether these are the configurations that were set last.
-    pub(super) fn knows(&self, configuration: &Arc<Composition>, committed: &Arc<Composition>) -> bool {
+    pub(super) fn knows(&self, configuration: &Arc<Configuration>, committed: &Arc<Configuration>) -> bool {
         Arc::ptr_eq(&self.configuration, configuration) && Arc::ptr_eq(&self.committed, committed)
     }
 
@@ -255,7 +254,7 @@ impl Formation {
     }
 
     /// The configuration that clients are shown: the committed one once that is known, and else the newest one.
-    pub(super) fn listed(&self) -> &Arc<Composition> {
+    pub(super) fn listed(&self) -> &Arc<Configuration> {
         if self.knows_committed {
             &self.committed
         } else {
@@ -278,7 +277,7 @@ impl Formation {
         self.listed().member(self.id).is_some_and(|member| member.client_address.is_empty())
     }
 
-    pub(super) fn configuration(&self) -> &Arc<Composition> {
+    pub(super) fn configuration(&self) -> &Arc<Configuration> {
         &self.configuration
     }
 
@@ -509,7 +508,7 @@ impl Formation {
             return Err("another cluster lists this node");
         }
         // An invalid identity must not be stored, because every restart would trust it.
-        if !Composition::of(identity).is_sound() {
+        if !Configuration::of(identity).is_sound() {
             return Err("its member list is empty or unsorted, has a duplicate, or lacks a disk id");
         }
         self.links.entry(envelope.from).and_modify(|link| link.cluster = identity.cluster);

@@ -4,10 +4,10 @@
 
 use base::time::Time;
 use base::{exit, sabotage};
+use protocol::configuration::Configuration;
 use protocol::format::Hello;
-use protocol::message::{Envelope, Message};
+use protocol::message::{AppendReply, Attachment, Envelope, Message};
 use protocol::reply::Reason;
-use protocol::roster::Membership;
 use protocol::starts::StartReport;
 use protocol::NodeId;
 use raft::Raft;
@@ -110,7 +110,8 @@ pub fn intercept_other_history(
 ) -> Option<Intercepted> {
     let Envelope { from, term, incarnation, .. } = *envelope;
     let own = (formation.id(), settings.incarnation);
-    let is_alone = |members: &Membership| matches!(&members.voters[..], [only] if (only.id, only.incarnation) == own);
+    let is_alone =
+        |members: &Configuration| matches!(&members.voters[..], [only] if (only.id, only.incarnation) == own);
     let leads = matches!(envelope.message, Message::AppendEntries(_) | Message::InstallSnapshot(_));
     let stop = |proof: String| Some(stop_as_rolled_back(&proof));
     // A sole voter votes for nobody else, so no other node can lead.
@@ -129,9 +130,8 @@ pub fn intercept_other_history(
         _ if leads && term == raft.term() && raft.leader().is_some_and(|leader| leader != from) => {}
         // A leader of several voters trusts their majority more than one follower. The configuration in force
         // decides, because the committed one is the founder's own again after a restart.
-        Message::AppendReply(reply) if reply.round == raft::REFUTED => {
-            let epoch_of_sender = reply.digest;
-            if epoch_of_sender < raft.configuration().pairing.epoch {
+        Message::AppendReply(AppendReply { attachment: Attachment::Refutation { epoch }, .. }) => {
+            if *epoch < raft.configuration().pairing.epoch {
                 // The sender lacks the entry that began this epoch, so it is the copy.
                 raft.refute(now, from, term);
             } else if is_alone(raft.configuration()) {

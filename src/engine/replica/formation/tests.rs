@@ -62,7 +62,7 @@ fn a_refusal_is_not_shown_once_nothing_could_clear_it() {
     zero.turned_away(None, ReceivedRefusal::decode("a late answer".to_owned()));
     zero.turned_away(Some(NodeId(2)), ReceivedRefusal::decode("node 2 refuses this node".to_owned()));
     assert_eq!(notes(&zero), ["not connected: node 2", "node 2 refuses this node"]);
-    let mut without_two = Composition::of(&identity);
+    let mut without_two = Configuration::of(&identity);
     without_two.voters.pop();
     let without_two = Arc::new(without_two);
     zero.set_configuration(&without_two, &without_two);
@@ -106,7 +106,7 @@ fn an_old_copy_of_a_removed_member_is_refused_as_removed_c133() {
     zero.start_records.accept(&run(2), &zero.configuration);
     assert_eq!(zero.admit(&run(7)), Err(Refusal::MissingStart(NodeId(2))));
 
-    let mut without_two = Composition::of(&identity);
+    let mut without_two = Configuration::of(&identity);
     without_two.voters.pop();
     without_two.removed.push(RemovedDisk { node: NodeId(2), incarnation: Incarnation(12), is_final: true });
     let without_two = Arc::new(without_two);
@@ -529,7 +529,7 @@ fn a_connected_disk_that_is_no_member_any_more_waits_to_be_one_c33() {
     let (mut one, mut two) = (node(1, 11, 3, Some(&identity)), node(2, 12, 3, Some(&identity)));
     connect(&mut one, &mut two);
     assert_eq!(one.waits_now(NOW).count(), 0);
-    let mut changed = Composition::of(&identity);
+    let mut changed = Configuration::of(&identity);
     changed.voters[2].incarnation = Incarnation(99);
     let changed = Arc::new(changed);
     assert_eq!(one.set_configuration(&changed, &changed), []);
@@ -567,7 +567,7 @@ fn a_call_is_decoded_as_it_was_sent_c138() {
 
 #[test]
 fn a_member_with_unchanged_flags_does_not_undo_an_update_of_its_address_c134() {
-    let mut updated = Composition::of(&format_of_three());
+    let mut updated = Configuration::of(&format_of_three());
     updated.voters[1].peer_address = "updated:1".to_owned();
     let updated = Arc::new(updated);
     let own = members(3).remove(1).peer_address;
@@ -589,7 +589,7 @@ fn a_member_calls_with_its_updated_address_before_it_restarts_c138() {
     let flag = Some(members(3).remove(1).peer_address);
     let mut one = enrolled(1, 7, Enrolment { advertised: flag.clone(), ..Enrolment::default() });
     one.enrolled.as_mut().expect("it is enrolled").flags.advertised = flag;
-    let mut updated = Composition::of(&format_of_three());
+    let mut updated = Configuration::of(&format_of_three());
     updated.voters[1].peer_address = "updated:1".to_owned();
     let updated = Arc::new(updated);
     one.set_configuration(&updated, &updated);
@@ -598,7 +598,7 @@ fn a_member_calls_with_its_updated_address_before_it_restarts_c138() {
 
 /// Makes `member` know that node 2 is at `address`.
 fn update(member: &mut Formation, address: &str) {
-    let mut updated = Composition::of(&format_of_three());
+    let mut updated = Configuration::of(&format_of_three());
     updated.voters[2].peer_address = address.to_owned();
     let updated = Arc::new(updated);
     member.set_configuration(&updated, &updated);

@@ -1,17 +1,18 @@
 //! How member lists show the members of a configuration.
 
-use protocol::roster::{address, Membership};
+use protocol::configuration::Configuration;
+use protocol::roster::address;
 use protocol::NodeId;
 
 /// Whether the member or reservation is a learner that stays one until it is promoted.
-pub fn awaits_promotion(membership: &Membership, node: NodeId) -> bool {
+pub fn awaits_promotion(membership: &Configuration, node: NodeId) -> bool {
     let is_waiting_learner = membership.learners.iter().any(|learner| learner.member.id == node && !learner.is_to_vote);
     is_waiting_learner || membership.reservation(node).is_some_and(|listing| listing.is_learner)
 }
 
 /// Whether etcd's member list shows a learner. A member that MemberAdd has added as a voter is listed as one while it
 /// catches up. Only raftkv's own commands show a new voter as a learner.
-pub fn is_listed_as_learner(membership: &Membership, node: NodeId) -> bool {
+pub fn is_listed_as_learner(membership: &Configuration, node: NodeId) -> bool {
     let has_urls = membership.listing(node).is_some_and(|listing| !listing.description.peer_urls.is_empty());
     awaits_promotion(membership, node) || !has_urls && !membership.is_voter(node)
 }

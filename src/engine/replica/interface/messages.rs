@@ -7,7 +7,7 @@ use protocol::message::Envelope;
 use protocol::pair::PairReport;
 use protocol::starts::StartReport;
 use protocol::suitability::Suitability;
-use protocol::{DecodeError, Frame, NodeId, Out};
+use protocol::{DecodeError, Frame, Kind, NodeId, Out};
 
 use super::Input;
 
@@ -66,15 +66,15 @@ impl Control {
     /// Returns `None` if the frame is of another kind.
     #[inline]
     pub fn decode(frame: &Frame<'_>) -> Option<Result<Control, DecodeError>> {
-        match frame.number() {
-            StartReport::NUMBER => Some(StartReport::decode(frame).map(Control::Start)),
-            MemoryReport::NUMBER => Some(MemoryReport::decode(frame).map(Control::Memory)),
-            DiskReport::NUMBER => Some(
+        match frame.kind().ok()? {
+            Kind::StartReport => Some(StartReport::decode(frame).map(Control::Start)),
+            Kind::MemoryReport => Some(MemoryReport::decode(frame).map(Control::Memory)),
+            Kind::DiskReport => Some(
                 DiskReport::decode(frame)
                     .and_then(|report| Ok(Control::Disk(report, Probing::decode(frame)?, Suitability::decode(frame)?))),
             ),
-            MemberMessage::NUMBER => Some(MemberMessage::decode(frame).map(Control::Member)),
-            PairReport::NUMBER => Some(PairReport::decode(frame).map(Control::Pair)),
+            Kind::MemberMessage => Some(MemberMessage::decode(frame).map(Control::Member)),
+            Kind::PairReport => Some(PairReport::decode(frame).map(Control::Pair)),
             _ => None,
         }
     }

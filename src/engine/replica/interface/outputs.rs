@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::vec::Drain;
 
 use kv::{Changes, Contents, Fate, NamedLeases, Outcome, Restored, Retired};
+use protocol::configuration::Configuration;
 use protocol::format::Member;
 use protocol::forward::ForwardResult;
 use protocol::member_calls::CallError;
-use protocol::pair::Composition;
 use protocol::reply::{OpenLease, Reason};
 use protocol::request::ViewId;
 use protocol::{Chain, EntryId, Index, NodeId};
@@ -42,7 +42,7 @@ pub struct FetchSnapshot {
     /// ([`Input::SnapshotStored`]).
     pub memory_max: u64,
     /// A configuration that precedes the snapshot in every rightful leader's history (C-38).
-    pub settled: Arc<Composition>,
+    pub settled: Arc<Configuration>,
 }
 
 /// The work that results from the inputs so far. The caller takes it with [`Effects::deliver`]. The vectors are reused
@@ -243,7 +243,7 @@ pub struct Called {
     /// The member that was added or changed.
     pub node: NodeId,
     /// The committed members. They include the change, unless it has removed this node.
-    pub membership: Arc<Composition>,
+    pub membership: Arc<Configuration>,
 }
 
 /// The reason why a membership change failed.

@@ -2,9 +2,8 @@
 
 use base::sabotage;
 use base::time::{Span, Time};
-use protocol::configuration::Learner;
+use protocol::configuration::{Configuration, Learner};
 use protocol::format::Member;
-use protocol::pair::Composition;
 use raft::Raft;
 
 use super::changes::user_of_addresses;
@@ -68,7 +67,7 @@ pub fn change_due(
 }
 
 /// Gives a reservation the data directory that has answered at its address (C-131).
-fn binding(now: Time, configuration: &Composition, formation: &Formation) -> Option<MemberChange> {
+fn binding(now: Time, configuration: &Configuration, formation: &Formation) -> Option<MemberChange> {
     formation.waits_now(now).filter(|waiting| waiting.has_answered).find_map(|waiting| {
         let reservation = configuration.reservation(waiting.member.id)?;
         Some(MemberChange::Admit { member: waiting.member.clone(), is_to_vote: !reservation.is_learner })
@@ -77,7 +76,7 @@ fn binding(now: Time, configuration: &Composition, formation: &Formation) -> Opt
 
 /// A waiting node that may be admitted without an operator's request. A node with data was a member before, and is left
 /// to the operator.
-fn new_node(now: Time, configuration: &Composition, formation: &Formation, settings: &Settings) -> Option<Member> {
+fn new_node(now: Time, configuration: &Configuration, formation: &Formation, settings: &Settings) -> Option<Member> {
     let may_admit = settings.admits_new_nodes && configuration.places() < base::limits::MEMBERS_MAX;
     let is_new = |waiting: &&Waiting| {
         !waiting.has_data
@@ -107,7 +106,7 @@ pub fn replacements<'a>(
 }
 
 /// The log line for a change that the leader makes by itself.
-pub fn describe(change: &MemberChange, current: &Composition) -> String {
+pub fn describe(change: &MemberChange, current: &Configuration) -> String {
     let then = |is_to_vote| if is_to_vote { "then becomes a voter" } else { "stays a learner until it is promoted" };
     match change {
         MemberChange::Admit { member: Member { id, .. }, is_to_vote } if current.member(*id).is_none() => {

@@ -1,9 +1,8 @@
 //! Checks one change of the membership, and appends it (C-29).
 
 use base::time::Time;
-use protocol::configuration::{Learner, RemovedDisk, MEMBERS_LEVEL};
+use protocol::configuration::{Configuration, Learner, RemovedDisk, MEMBERS_LEVEL};
 use protocol::format::Member;
-use protocol::pair::Composition;
 use protocol::{EntryId, NodeId};
 use raft::{ChangeRefused, Raft};
 
@@ -57,7 +56,7 @@ pub fn change_members(
 }
 
 /// Checks that all members can store `next`.
-pub fn check_membership(next: &Composition, appender: &Appender<'_>) -> Result<(), NotChanged> {
+pub fn check_membership(next: &Configuration, appender: &Appender<'_>) -> Result<(), NotChanged> {
     let Some(identity) = appender.formation.identity() else {
         return Err(NotChanged::Forming);
     };
@@ -71,7 +70,7 @@ pub fn check_membership(next: &Composition, appender: &Appender<'_>) -> Result<(
     Ok(())
 }
 
-pub fn append_membership(now: Time, next: Composition, raft: &mut Raft) -> Result<EntryId, NotChanged> {
+pub fn append_membership(now: Time, next: Configuration, raft: &mut Raft) -> Result<EntryId, NotChanged> {
     raft.change(now, next).map_err(|refused| match refused {
         ChangeRefused::NotLeader { leader } => NotChanged::NotLeader(leader),
         // The leader disarms the pair for the next attempt, if both members work.
@@ -91,7 +90,7 @@ pub fn fate_of_change(id: EntryId, raft: &Raft) -> Option<bool> {
 /// Leader: whether the other voters would have a quorum after its removal. Its successor would otherwise refuse the
 /// removal, so the transfer would be in vain.
 pub fn would_leave_quorum(now: Time, appender: &Appender<'_>) -> bool {
-    let mut next = Composition::clone(appender.raft.configuration());
+    let mut next = Configuration::clone(appender.raft.configuration());
     remove_member(&mut next, appender.formation.id(), true);
     appender.raft.would_have_quorum(now, &next)
 }
@@ -106,7 +105,7 @@ pub fn lack_of_quorum(now: Time, raft: &Raft) -> NotChanged {
 
 /// Another member or a reservation that has one of the addresses of `member`. The client addresses that come from URLs
 /// may repeat, because a deployer may let each client use only its own host's member (C-132).
-pub fn user_of_addresses(configuration: &Composition, member: &Member) -> Option<NodeId> {
+pub fn user_of_addresses(configuration: &Configuration, member: &Member) -> Option<NodeId> {
     let has_urls = configuration.listing(member.id).is_some_and(|listing| !listing.description.client_urls.is_empty());
     let client_address = Some(&member.client_address).filter(|address| !has_urls && !address.is_empty());
     let is_there = |other: &&Member| {
@@ -119,7 +118,7 @@ pub fn user_of_addresses(configuration: &Composition, member: &Member) -> Option
 }
 
 /// The configuration that results from `change`, or `None` if the current configuration already matches.
-pub fn changed(current: &Composition, change: &MemberChange) -> Result<Option<Composition>, NotChanged> {
+pub fn changed(current: &Configuration, change: &MemberChange) -> Result<Option<Configuration>, NotChanged> {
     let mut next = current.clone();
     next.level = next.level.max(MEMBERS_LEVEL);
     match change {
@@ -175,7 +174,7 @@ pub fn changed(current: &Composition, change: &MemberChange) -> Result<Option<Co
 }
 
 /// Removes a member and records its disk id as removed. With `is_final`, that disk id can never be admitted again.
-fn remove_member(configuration: &mut Composition, node: NodeId, is_final: bool) {
+fn remove_member(configuration: &mut Configuration, node: NodeId, is_final: bool) {
     let Some(member) = configuration.member(node) else { return };
     let disk = RemovedDisk { node, incarnation: member.incarnation, is_final: false };
     configuration.voters.retain(|voter| voter.id != node);
@@ -189,7 +188,7 @@ fn remove_member(configuration: &mut Composition, node: NodeId, is_final: bool) 
 }
 
 /// Marks all removed disk ids of `node` as final, so that they cannot be admitted again.
-fn settle(configuration: &mut Composition, node: NodeId) {
+fn settle(configuration: &mut Configuration, node: NodeId) {
     for disk in configuration.removed.iter_mut().filter(|disk| disk.node == node) {
         disk.is_final = true;
     }

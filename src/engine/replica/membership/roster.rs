@@ -6,7 +6,6 @@ use core::net::IpAddr;
 use base::sabotage;
 use protocol::configuration::Configuration;
 use protocol::member_calls::{CallError, MemberCall};
-use protocol::pair::Composition;
 use protocol::roster::{address, peer_address, Description, Listing, ROSTER_LEVEL};
 use protocol::NodeId;
 
@@ -17,7 +16,7 @@ use crate::replica::{awaits_promotion, MemberChange};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Append this membership, which has the same voters.
-    Append(Composition),
+    Append(Configuration),
     /// Change the voters, which needs the checks of C-29.
     Change(MemberChange),
     /// The membership already matches.
@@ -26,7 +25,7 @@ pub enum Step {
 
 /// Decides a call of the member `caller`. Returns the member that the call is about, and the step to take.
 pub fn decide(
-    current: &Composition,
+    current: &Configuration,
     caller: NodeId,
     call: &MemberCall,
     learners_max: usize,
@@ -61,7 +60,7 @@ pub fn decide(
 }
 
 /// Removes the listing of a member that leaves, and keeps its id from being used again.
-pub(super) fn unlist(membership: &mut Composition, node: NodeId) {
+pub(super) fn unlist(membership: &mut Configuration, node: NodeId) {
     membership.roster.listings.retain(|listing| listing.id != node);
     if membership.level >= ROSTER_LEVEL {
         membership.roster.next_id = membership.roster.next_id.max(node.0.saturating_add(1));
@@ -69,7 +68,7 @@ pub(super) fn unlist(membership: &mut Composition, node: NodeId) {
 }
 
 /// Drops a member's peer URLs if it now has another address. The member then publishes its new ones.
-pub(super) fn drop_outdated_urls(membership: &mut Composition, node: NodeId) {
+pub(super) fn drop_outdated_urls(membership: &mut Configuration, node: NodeId) {
     let recorded = membership.member(node).map(|member| member.peer_address.clone());
     for listing in membership.roster.listings.iter_mut().filter(|listing| listing.id == node) {
         if peer_address(&listing.description.peer_urls) != recorded {
@@ -79,7 +78,7 @@ pub(super) fn drop_outdated_urls(membership: &mut Composition, node: NodeId) {
 }
 
 /// The member or reservation, other than `node`, that has this peer address.
-pub(super) fn user_of_peer_address(membership: &Composition, node: NodeId, wanted: &str) -> Option<NodeId> {
+pub(super) fn user_of_peer_address(membership: &Configuration, node: NodeId, wanted: &str) -> Option<NodeId> {
     let recorded = membership.members().filter(|member| member.peer_address == wanted).map(|member| member.id);
     let has_url = |listing: &&Listing| {
         listing.description.peer_urls.iter().any(|url| address(url).is_some_and(|address| address == wanted))
@@ -95,7 +94,7 @@ enum Target {
     Member { incarnation: protocol::Incarnation, is_learner: bool },
 }
 
-fn call_target(membership: &Composition, call: &MemberCall) -> Target {
+fn call_target(membership: &Configuration, call: &MemberCall) -> Target {
     let (MemberCall::Remove(node) | MemberCall::Promote(node)) = *call else { return Target::Missing };
     let is_learner = awaits_promotion(membership, node);
     match (membership.member(node), membership.listing(node)) {
@@ -105,7 +104,7 @@ fn call_target(membership: &Composition, call: &MemberCall) -> Target {
     }
 }
 
-fn add(next: &mut Composition, urls: &[String], is_learner: bool, learners_max: usize) -> Result<NodeId, CallError> {
+fn add(next: &mut Configuration, urls: &[String], is_learner: bool, learners_max: usize) -> Result<NodeId, CallError> {
     let (id, next_id) = new_id(next);
     check_peer_urls(next, id, urls)?;
     let learners = ids(next).filter(|id| awaits_promotion(next, *id)).count();
@@ -128,7 +127,7 @@ fn add(next: &mut Composition, urls: &[String], is_learner: bool, learners_max: 
     Ok(id)
 }
 
-fn update(next: &mut Composition, node: NodeId, urls: &[String]) -> Result<NodeId, CallError> {
+fn update(next: &mut Configuration, node: NodeId, urls: &[String]) -> Result<NodeId, CallError> {
     let address = peer_address(urls).ok_or(CallError::InvalidUrls)?;
     ids(next).find(|id| *id == node).ok_or(CallError::NotFound)?;
     check_peer_urls(next, node, urls)?;
@@ -143,7 +142,7 @@ fn update(next: &mut Composition, node: NodeId, urls: &[String]) -> Result<NodeI
     Ok(node)
 }
 
-fn publish(next: &mut Composition, node: NodeId, own: &Description) -> Result<NodeId, CallError> {
+fn publish(next: &mut Configuration, node: NodeId, own: &Description) -> Result<NodeId, CallError> {
     let client_address = client_address(next, node, &own.client_urls)?;
     let member = member_mut(next, node).ok_or(CallError::NotFound)?;
     if let Some(address) = client_address {
@@ -167,7 +166,7 @@ fn publish(next: &mut Composition, node: NodeId, own: &Description) -> Result<No
 
 /// The address to which native clients are sent for a member with these client URLs. On another member's host, loopback
 /// would lead to the wrong node. It is therefore replaced by the member's own host, which an error can then name.
-fn client_address(membership: &Composition, node: NodeId, urls: &[String]) -> Result<Option<String>, CallError> {
+fn client_address(membership: &Configuration, node: NodeId, urls: &[String]) -> Result<Option<String>, CallError> {
     let addresses = urls.iter().map(|url| valid_address(url)).collect::<Result<Vec<_>, _>>()?;
     let Some(first) = addresses.first() else { return Ok(None) };
     let peer_address = &membership.member(node).ok_or(CallError::NotFound)?.peer_address;
@@ -191,7 +190,7 @@ fn is_local(address: &str) -> bool {
     ip.map_or(host == "localhost", |ip| ip.is_loopback() || ip.is_unspecified())
 }
 
-fn check_peer_urls(membership: &Composition, node: NodeId, urls: &[String]) -> Result<(), CallError> {
+fn check_peer_urls(membership: &Configuration, node: NodeId, urls: &[String]) -> Result<(), CallError> {
     let addresses = urls.iter().map(|url| valid_address(url)).collect::<Result<Vec<_>, _>>()?;
     if addresses.is_empty() {
         return Err(CallError::InvalidUrls);
@@ -208,7 +207,7 @@ fn valid_address(url: &str) -> Result<String, CallError> {
 
 /// The id for a new member, and the counter after it. Once the ids have run out, they begin again, so that the id of a
 /// removed member stays unused for as long as possible.
-fn new_id(membership: &Composition) -> (NodeId, u32) {
+fn new_id(membership: &Configuration) -> (NodeId, u32) {
     let known = ids(membership).chain(membership.removed.iter().map(|disk| disk.node));
     let above_known = known.map(|id| id.0.saturating_add(1)).fold(membership.roster.next_id, u32::max);
     let mut count = sabotage!(IdReused, above_known, 0);
@@ -222,13 +221,13 @@ fn new_id(membership: &Composition) -> (NodeId, u32) {
 }
 
 /// The ids of the members and the reservations.
-fn ids(membership: &Composition) -> impl Iterator<Item = NodeId> + '_ {
+fn ids(membership: &Configuration) -> impl Iterator<Item = NodeId> + '_ {
     let reserved = membership.reservations().map(|listing| listing.id);
     membership.members().map(|member| member.id).chain(reserved)
 }
 
 /// The listing of `id`, which is created if it is missing.
-fn listing(membership: &mut Composition, id: NodeId) -> &mut Listing {
+fn listing(membership: &mut Configuration, id: NodeId) -> &mut Listing {
     let listings = &mut membership.roster.listings;
     let position = listings.binary_search_by_key(&id, |listing| listing.id).unwrap_or_else(|position| {
         listings.insert(position, Listing { id, ..Listing::default() });

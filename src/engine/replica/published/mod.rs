@@ -23,12 +23,12 @@ use base::time::{Span, Time};
 use health::{Finding, Kind, Voters};
 use kv::sessions::SessionCounts;
 use kv::{ChangeCounts, Deadlines};
+use protocol::configuration::Configuration;
 use protocol::disk::{DiskReport, MemberVolume};
 use protocol::format::Member;
 use protocol::history::HistoryStatus;
 use protocol::members::{MemberState, Members, Vote, WaitingNode};
 use protocol::message::Capacity;
-use protocol::pair::Composition;
 use protocol::reply::{MemberStatus, NodeStatus, Role};
 use protocol::{ClusterId, Incarnation, Index, LogTime, NodeId, Term};
 
@@ -91,9 +91,9 @@ pub(crate) struct Names {
     pub(crate) members: Vec<Member>,
     /// The configuration, from which [`Published::membership`] reports each member's voting status. Empty without a
     /// cluster.
-    pub(crate) configuration: Arc<Composition>,
+    pub(crate) configuration: Arc<Configuration>,
     /// The members as clients are to see them. See [`Published::listed`].
-    pub(crate) listed: Arc<Composition>,
+    pub(crate) listed: Arc<Configuration>,
     /// The cluster does not know this node's name and client address yet.
     pub(crate) is_unpublished: bool,
     pub(crate) is_restored_founder: bool,
@@ -572,12 +572,12 @@ impl Published {
 
     /// The committed members and reservations, or those in the log until the node knows what is committed. Empty
     /// without a cluster.
-    pub fn listed(&self) -> Arc<Composition> {
+    pub fn listed(&self) -> Arc<Configuration> {
         self.names().listed.clone()
     }
 
     /// The newest configuration in the log, and this process's part in a pair at the same moment.
-    pub fn pair(&self) -> (Arc<Composition>, super::PairCondition) {
+    pub fn pair(&self) -> (Arc<Configuration>, super::PairCondition) {
         let names = self.names();
         (names.configuration.clone(), names.pair)
     }

@@ -16,7 +16,7 @@ use base::exit;
 use base::time::{Span, Time};
 use kv::{Contents, Restored, Store};
 use protocol::command::Command;
-use protocol::pair::Composition;
+use protocol::configuration::Configuration;
 use protocol::reply::Reason;
 use protocol::request::ViewId;
 use protocol::{Entry, EntryKind, Index, LogTime, Position};
@@ -494,7 +494,7 @@ impl Snapshots {
         effects: &mut Effects,
     ) -> bool {
         let position = restored.position;
-        let of_format = || Arc::new(formation.identity().map(Composition::of).unwrap_or_default());
+        let of_format = || Arc::new(formation.identity().map(Configuration::of).unwrap_or_default());
         let configuration = restored.configuration.clone().unwrap_or_else(of_format);
         match raft.install(now, position, bytes, configuration) {
             Installed::Ignored => {

@@ -7,7 +7,6 @@ use base::limits;
 use base::random::SplitMix64;
 use protocol::configuration::Configuration;
 use protocol::format::Member;
-use protocol::pair::Composition;
 use protocol::{Incarnation, NodeId};
 
 use crate::replica::membership::changed;
@@ -87,7 +86,7 @@ impl Model {
         self.left.iter_mut().filter(|((id, _), _)| *id == node).for_each(|(_, is_final)| *is_final = true);
     }
 
-    fn of(configuration: &Composition) -> Self {
+    fn of(configuration: &Configuration) -> Self {
         let known =
             |member: &Member, votes| (member.id.0, Known { disk: member.incarnation.0, votes, port: port(member) });
         let voters = configuration.voters.iter().map(|voter| known(voter, true));
@@ -121,7 +120,7 @@ fn random_changes_are_those_of_a_small_model_c29() {
     for _ in 0..sequences {
         let founders = (0..1 + random.below(5) as u32).map(|id| member(id, 1, 7400));
         let founders = Configuration { voters: founders.collect(), ..Configuration::default() };
-        let mut current = Arc::new(Composition::from(founders));
+        let mut current = Arc::new(founders);
         for _ in 0..LENGTH {
             let id = random.below(limits::MEMBERS_MAX as u64 + 2) as u32;
             let disk = 1 + random.below(3);

@@ -113,8 +113,7 @@ fn a_member_keeps_its_log_from_a_founder_that_was_rolled_back_to_before_its_prom
                 previous: EntryId { term, index: last.index },
                 previous_chain: protocol::Chain(1),
                 commit: last.index,
-                digest_index: Index(0),
-                digest: 0,
+                digest: Default::default(),
                 entries: Vec::new(),
             };
             let envelope = rig.replicas[0].local.formation.envelope(NodeId(1), Message::AppendEntries(append));
@@ -136,7 +135,7 @@ fn every_configuration_can_follow_all_earlier_ones_c38() {
         random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         usize::try_from(random >> 40).expect("it is small") % bound
     };
-    let mut history = vec![Composition::clone(Rig::led(1).replicas[0].raft().expect("formed").configuration())];
+    let mut history = vec![Configuration::clone(Rig::led(1).replicas[0].raft().expect("formed").configuration())];
     for disk in 200..700 {
         let current = history.last().expect("there is one");
         let id = u32::try_from(below(3)).expect("it is small");

@@ -190,7 +190,7 @@ impl Pair {
                 recovered.runs.push(raft::TermRun { term: header.id.term, first: header.id.index });
             }
             if header.kind == EntryKind::Configuration {
-                recovered.changes.push((header.id.index, Arc::new(Composition::decode(body).expect("it is sound"))));
+                recovered.changes.push((header.id.index, Arc::new(Configuration::decode(body).expect("it is sound"))));
             }
             if header.is_growth() {
                 recovered.growth = header.id.index;
@@ -413,7 +413,7 @@ fn a_pair_whose_epochs_have_run_out_stays_unarmed_c385() {
     let mut pair = Pair::armed();
     pair.fail(1);
     let mut image = pair.image(0);
-    let mut worn = Composition::clone(pair.raft(0).configuration());
+    let mut worn = Configuration::clone(pair.raft(0).configuration());
     worn.pairing.epoch = u64::MAX - 1;
     let mut body = Vec::new();
     worn.encode(&mut body);

@@ -2,7 +2,6 @@
 
 use protocol::configuration::Configuration;
 use protocol::member_calls::{CallError, MemberCall};
-use protocol::pair::Composition;
 use protocol::roster::Description;
 
 use super::*;
@@ -12,18 +11,18 @@ fn url(host: u32) -> Vec<String> {
     vec![format!("https://h{host}:2380")]
 }
 
-fn founders(count: u32) -> Composition {
+fn founders(count: u32) -> Configuration {
     let voters = (0..count).map(|id| Member {
         id: NodeId(id),
         incarnation: Incarnation(1),
         client_address: String::new(),
         peer_address: format!("h{id}:2380"),
     });
-    Configuration { voters: voters.collect(), ..Configuration::default() }.into()
+    Configuration { voters: voters.collect(), ..Configuration::default() }
 }
 
 /// Makes a call of node 0, and returns the member that it is about.
-fn call(membership: &mut Composition, call: &MemberCall) -> Result<NodeId, CallError> {
+fn call(membership: &mut Configuration, call: &MemberCall) -> Result<NodeId, CallError> {
     let (node, step) = decide(membership, NodeId(0), call, 2)?;
     match step {
         Step::Append(next) => *membership = next,
@@ -34,11 +33,11 @@ fn call(membership: &mut Composition, call: &MemberCall) -> Result<NodeId, CallE
     Ok(node)
 }
 
-fn change_members(membership: &mut Composition, change: &MemberChange) {
+fn change_members(membership: &mut Configuration, change: &MemberChange) {
     *membership = changed(membership, change).expect("it is possible").expect("it changes something");
 }
 
-fn add(membership: &mut Composition, host: u32, is_learner: bool) -> Result<NodeId, CallError> {
+fn add(membership: &mut Configuration, host: u32, is_learner: bool) -> Result<NodeId, CallError> {
     call(membership, &MemberCall::Add { peer_urls: url(host), is_learner })
 }
 
@@ -80,7 +79,7 @@ fn reservations_count_towards_the_limits_c131() {
 fn a_member_publishes_its_name_and_client_urls_but_no_unverified_peer_url_c132() {
     let mut membership = founders(1);
     let own = Description { name: "a".to_owned(), peer_urls: url(0), client_urls: vec!["http://A:2379".to_owned()] };
-    let listed = |membership: &Composition| membership.listing(NodeId(0)).expect("it is listed").description.clone();
+    let listed = |membership: &Configuration| membership.listing(NodeId(0)).expect("it is listed").description.clone();
     call(&mut membership, &MemberCall::Publish(own.clone())).expect("a member");
     assert_eq!((listed(&membership), &*membership.voters[0].client_address), (own.clone(), "a:2379"));
     assert_eq!(decide(&membership, NodeId(0), &MemberCall::Publish(own.clone()), 1), Ok((NodeId(0), Step::Nothing)));

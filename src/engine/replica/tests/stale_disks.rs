@@ -56,8 +56,7 @@ fn a_sole_voter_that_meets_another_leader_was_rolled_back_c38() {
         previous: origin.id,
         previous_chain: origin.chain,
         commit: Index(0),
-        digest_index: Index(0),
-        digest: 0,
+        digest: Default::default(),
         entries: Vec::new(),
     };
     for terms_ahead in [0, 1] {
@@ -77,7 +76,10 @@ fn a_sole_voter_that_meets_an_unknown_candidate_was_rolled_back_c38() {
 }
 
 fn refutation() -> Message {
-    Message::AppendReply(AppendReply { round: raft::REFUTED, ..AppendReply::default() })
+    Message::AppendReply(AppendReply {
+        attachment: protocol::message::Attachment::Refutation { epoch: 0 },
+        ..AppendReply::default()
+    })
 }
 
 #[test]

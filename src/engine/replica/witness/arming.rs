@@ -2,7 +2,8 @@
 
 use base::sabotage;
 use base::time::{Span, Time};
-use protocol::pair::{Composition, Witness, WITNESS_LEVEL};
+use protocol::configuration::Configuration;
+use protocol::pair::{Witness, WITNESS_LEVEL};
 
 use crate::limits;
 use crate::replica::appender::Appender;
@@ -52,8 +53,8 @@ impl NewWitness {
 }
 
 /// Returns the configuration in force with this witness, if all members can store it.
-pub fn with_witness(witness: Option<Witness>, appender: &Appender<'_>) -> Result<Composition, NotChanged> {
-    let mut next = Composition::clone(appender.raft.configuration());
+pub fn with_witness(witness: Option<Witness>, appender: &Appender<'_>) -> Result<Configuration, NotChanged> {
+    let mut next = Configuration::clone(appender.raft.configuration());
     if witness.is_some() {
         next.level = next.level.max(WITNESS_LEVEL);
     }
@@ -78,7 +79,7 @@ impl Arming {
             if does_change_wait {
                 self.arms_at = now + timeout.times(limits::DISARMED_FOR_CHANGE_TIMEOUTS);
             }
-            let mut next = Composition::clone(current);
+            let mut next = Configuration::clone(current);
             next.pairing.is_armed = false;
             return appender.raft.change(now, next).is_ok();
         }
@@ -87,7 +88,7 @@ impl Arming {
         let next = match marked {
             Some(witness) => with_witness(witness, appender),
             None if may_arm && !current.pairing.is_armed && current.pairing.can_arm() => {
-                Ok(Composition::clone(current))
+                Ok(Configuration::clone(current))
             }
             None => return false,
         };

@@ -109,8 +109,7 @@ struct Work {
 
 impl WitnessClient {
     pub fn new(settings: &Settings) -> WitnessClient {
-        let mut report = PairReport::default();
-        report.priority = Candidacy::DEFAULT_PRIORITY;
+        let report = PairReport { priority: Candidacy::DEFAULT_PRIORITY, ..PairReport::default() };
         WitnessClient {
             own: Holder { disk: settings.incarnation, process: settings.boot, committed: None },
             random: SplitMix64::new(settings.seed ^ settings.boot),

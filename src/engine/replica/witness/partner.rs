@@ -80,10 +80,7 @@ mod tests {
     const TIMEOUT: Span = Span::secs(1);
 
     fn report(priority: u8, is_stalled: bool) -> PairReport {
-        let mut report = PairReport::default();
-        report.priority = priority;
-        report.is_stalled = is_stalled;
-        report
+        PairReport { priority, is_stalled, ..PairReport::default() }
     }
 
     fn heard_at_zero(report: PairReport) -> Partner {

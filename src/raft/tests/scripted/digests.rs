@@ -1,6 +1,6 @@
 //! Tests for detecting replicas whose states differ (C-43). Each test defines a node's state by the digest that it hands to the core.
 
-use protocol::message::{AppendEntries, Capacity, Message};
+use protocol::message::{AppendEntries, Attachment, Capacity, DigestCheck, Message};
 use protocol::{Index, NodeId};
 use raftkv_raft::Digest;
 
@@ -118,21 +118,8 @@ fn only_the_own_state_is_compared_c43() {
     assert!(stopped(&net).is_empty());
 }
 
-/// Versions without state digests send 0 in the digest fields. For their sake, a reply that reports free space carries no digest index.
 #[test]
-fn older_versions_are_left_alone_c43() {
-    let has_digest = |message: &Message| match message {
-        Message::AppendEntries(append) => append.digest_index > Index(0),
-        Message::AppendReply(reply) => reply.digest_index > Index(0),
-        _ => false,
-    };
-    // The leader runs an old version, so it keeps no digests and requests none.
-    let mut net = Net::led(3);
-    keep(&mut net, 1, 64, 7);
-    keep(&mut net, 2, 64, 8);
-    net.run(HB.times(4));
-    assert!(!net.sent.iter().any(|envelope| has_digest(&envelope.message)));
-    // Two of three nodes run an old version and never answer, and one node is not a majority.
+fn a_single_digest_is_no_majority_c43() {
     let mut net = Net::led(3);
     for index in [64, 128] {
         keep(&mut net, 0, index, 7);
@@ -163,8 +150,8 @@ fn a_follower_reports_its_free_space_as_well_as_its_digest_c43() {
             None
         }
     });
-    assert!(replies.clone().any(|reply| reply.digest_index == Index(64) && reply.capacity() == Capacity::Enough));
-    assert!(replies.any(|reply| reply.capacity() == Capacity::Removals));
+    assert!(replies.clone().any(|reply| matches!(reply.attachment, Attachment::Digest { index: Index(64), .. })));
+    assert!(replies.any(|reply| reply.attachment == Attachment::Capacity(Capacity::Removals)));
 }
 
 /// Such a leader may have another history, and this node the only copy of its own.
@@ -174,12 +161,13 @@ fn a_leader_that_has_not_shown_the_applied_entries_stops_no_node_c284() {
     keep_all(&mut net, 64, &[7; 3]);
     net.run(HB.times(4));
     let digest = net.sent.iter().rev().find_map(|envelope| match &envelope.message {
-        Message::AppendEntries(append) if append.digest_index == Index(64) => Some(append.digest),
+        Message::AppendEntries(AppendEntries { digest: DigestCheck::Agreed { digest, .. }, .. }) => Some(*digest),
         _ => None,
     });
     keep(&mut net, 2, 128, 8);
     let Message::AppendEntries(bare) = heartbeat(1, 0) else { unreachable!("it is a heartbeat") };
-    let result = AppendEntries { digest_index: Index(128), digest: digest.expect("it was sent"), ..bare };
+    let digest = DigestCheck::Agreed { index: Index(128), digest: digest.expect("it was sent") };
+    let result = AppendEntries { digest, ..bare };
     let term = net.term(0) + 1;
     net.send(1, 2, term, Message::AppendEntries(result));
     assert_eq!((net.term(2), stopped(&net)), (term, vec![]));

@@ -1,8 +1,7 @@
 //! Tests for membership changes in the Raft core: which nodes count, and from which point on (C-28 to C-35).
 
-use protocol::configuration::Learner;
+use protocol::configuration::{Configuration, Learner};
 use protocol::message::{Envelope, Message};
-use protocol::pair::Composition;
 use protocol::{Incarnation, NodeId, Term};
 use raftkv_raft::{ChangeRefused, Input};
 
@@ -12,7 +11,7 @@ use super::node::{member, members, reply, Image, CLUSTER, ET, HB};
 /// Makes node `id` propose a configuration with exactly these voters and learners.
 pub fn change(net: &mut Net, id: u32, voters: &[u32], learners: &[u32]) -> Result<(), ChangeRefused> {
     let learners = learners.iter().map(|id| Learner { member: member(*id), is_to_vote: true }).collect();
-    let mut next = Composition::clone(&members(voters.iter().copied()));
+    let mut next = Configuration::clone(&members(voters.iter().copied()));
     next.learners = learners;
     net.call(id, |raft, now| raft.change(now, next)).map(drop)
 }

@@ -7,7 +7,6 @@ use base::time::{Span, Time};
 use protocol::configuration::Configuration;
 use protocol::format::{HardState, Member};
 use protocol::message::{AppendEntries, AppendReply, Message, RejectHint, SnapshotOffer};
-use protocol::pair::Composition;
 use protocol::{
     Chain, ClusterId, Entry, EntryId, EntryKind, Incarnation, Index, LogTime, NodeId, Position, Round, Term,
 };
@@ -78,7 +77,7 @@ impl Image {
     }
 
     /// Appends a configuration entry in `term`.
-    pub fn append_members(&mut self, term: u64, members: &Composition) {
+    pub fn append_members(&mut self, term: u64, members: &Configuration) {
         let last = self.entries.last().expect("a log").header.position();
         let mut body = Vec::new();
         members.encode(&mut body);
@@ -152,7 +151,7 @@ impl Image {
 
     /// Returns the state that a starting node recovers. The newest `tail` entries are in memory, and `members` is the configuration at
     /// `applied`.
-    pub fn recovered(&self, applied: Option<Position>, tail: usize, members: &Arc<Composition>) -> Recovered {
+    pub fn recovered(&self, applied: Option<Position>, tail: usize, members: &Arc<Configuration>) -> Recovered {
         let mut runs: Vec<TermRun> = Vec::new();
         for entry in &self.entries {
             let EntryId { term, index } = entry.header.id;
@@ -211,9 +210,9 @@ impl Image {
 }
 
 /// Returns the configurations among the entries, with their indexes.
-fn configurations(entries: &[Entry]) -> Vec<(Index, Arc<Composition>)> {
+fn configurations(entries: &[Entry]) -> Vec<(Index, Arc<Configuration>)> {
     let changes = entries.iter().filter(|entry| entry.header.kind == EntryKind::Configuration);
-    let read = |entry: &Entry| Arc::new(Composition::decode(&entry.body).expect("sound"));
+    let read = |entry: &Entry| Arc::new(Configuration::decode(&entry.body).expect("sound"));
     changes.map(|entry| (entry.header.id.index, read(entry))).collect()
 }
 
@@ -236,7 +235,7 @@ pub struct Fetch {
 pub struct Node {
     pub settings: Settings,
     /// The initial members of the cluster.
-    pub members: Arc<Composition>,
+    pub members: Arc<Configuration>,
     /// `None` if the node has crashed, or if the test scripts its messages.
     pub raft: Option<Raft>,
     pub puppet: bool,
@@ -272,7 +271,7 @@ pub struct Node {
 }
 
 impl Node {
-    pub fn new(settings: Settings, members: Arc<Composition>, image: Image) -> Self {
+    pub fn new(settings: Settings, members: Arc<Configuration>, image: Image) -> Self {
         Self {
             settings,
             members,
@@ -325,7 +324,7 @@ impl Node {
     }
 
     /// Returns the configuration after the given entries are applied.
-    pub fn members_after(&self, applied: &[Entry]) -> Arc<Composition> {
+    pub fn members_after(&self, applied: &[Entry]) -> Arc<Configuration> {
         configurations(applied).pop().map_or(self.members.clone(), |(_, members)| members)
     }
 
@@ -373,8 +372,8 @@ impl Node {
     }
 }
 
-pub fn members(voters: impl IntoIterator<Item = u32>) -> Arc<Composition> {
-    Arc::new(Configuration { voters: voters.into_iter().map(member).collect(), ..Configuration::default() }.into())
+pub fn members(voters: impl IntoIterator<Item = u32>) -> Arc<Configuration> {
+    Arc::new(Configuration { voters: voters.into_iter().map(member).collect(), ..Configuration::default() })
 }
 
 pub fn member(id: u32) -> Member {
@@ -433,8 +432,7 @@ fn bare(round: u64, commit: u64) -> AppendEntries {
         previous: EntryId::default(),
         previous_chain: Chain(0),
         commit: Index(commit),
-        digest_index: Index(0),
-        digest: 0,
+        digest: Default::default(),
         entries: Vec::new(),
     }
 }

@@ -1,6 +1,7 @@
 //! Tests for the part of a pair's rules that depends on durations, which the model checker does not have.
 
-use protocol::pair::{Composition, Witness, WITNESS_LEVEL};
+use protocol::configuration::Configuration;
+use protocol::pair::{Witness, WITNESS_LEVEL};
 
 use super::leases::{has_lease, leased, request_lease, RENEWAL, SPAN};
 use super::net::Net;
@@ -8,7 +9,7 @@ use super::net::Net;
 /// Returns an armed pair in which node 0 has just renewed its read lease, and node 1 has then won the ticket.
 fn won_during_lease() -> Net {
     let mut net = leased(2);
-    let mut armed = Composition::clone(net.raft(0).configuration());
+    let mut armed = Configuration::clone(net.raft(0).configuration());
     armed.level = WITNESS_LEVEL;
     armed.pairing.witness = Some(Witness::default());
     armed.pairing.arm();

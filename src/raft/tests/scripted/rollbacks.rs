@@ -1,9 +1,8 @@
 //! C-38, C-78, C-284: the evidence that a log has lost entries.
 
 use base::time::Span;
-use protocol::configuration::RemovedDisk;
+use protocol::configuration::{Configuration, RemovedDisk};
 use protocol::message::{AppendEntries, Message, SnapshotOffer};
-use protocol::pair::Composition;
 use protocol::{Chain, EntryId, Incarnation, NodeId, Term};
 use raftkv_raft::limits::{DOUBT_MS, REMOVED_DISKS_KEPT};
 use raftkv_raft::{can_follow, Input};
@@ -13,9 +12,9 @@ use super::net::{message_input, Net};
 use super::node::{heartbeat, id, members, rejection, reply, Image, HB};
 
 /// A configuration with these voters, from which one disk of each of the `removed` nodes was removed for good.
-fn configuration(voters: &[u32], removed: impl IntoIterator<Item = u32>) -> Composition {
+fn configuration(voters: &[u32], removed: impl IntoIterator<Item = u32>) -> Configuration {
     let disk = |node| RemovedDisk { node: NodeId(node), incarnation: Incarnation(77), is_final: true };
-    let mut configuration = Composition::clone(&members(voters.iter().copied()));
+    let mut configuration = Configuration::clone(&members(voters.iter().copied()));
     configuration.removed = removed.into_iter().map(disk).collect();
     configuration
 }

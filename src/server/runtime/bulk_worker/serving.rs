@@ -195,11 +195,11 @@ impl Served {
         let mut turn = None;
         loop {
             if let Some(frame) = self.socket.next_frame(engine::limits::SNAPSHOT_FRAME_BYTES_MAX).map_err(text)? {
-                self.has_asked |= frame.number() != LogFetch::NUMBER;
+                self.has_asked |= frame.kind() != Ok(protocol::Kind::LogFetch);
                 self.requester.check()?;
                 let mut output = Vec::new();
                 match (&self.requester, log) {
-                    (Requester::Client(_, published), Some(log)) if frame.number() == LogFetch::NUMBER => {
+                    (Requester::Client(_, published), Some(log)) if frame.kind() == Ok(protocol::Kind::LogFetch) => {
                         let fetch = LogFetch::decode(&frame).map_err(text)?;
                         let read = || {
                             let page = log_reads::page(log, published, &fetch, now, system::wall_clock_ms())?;

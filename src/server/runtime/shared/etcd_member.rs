@@ -6,7 +6,8 @@ use std::path::PathBuf;
 use client::Address;
 use datadir::enrol::Flags;
 use datadir::takeover::FormerMember;
-use protocol::roster::{self, Description, Membership};
+use protocol::configuration::Configuration;
+use protocol::roster::{self, Description};
 
 use crate::net::tls::is_loopback;
 
@@ -88,7 +89,7 @@ impl EtcdMember {
     }
 
     /// Whether the peer at `address` is to be dialled with TLS (C-121). The flags count until `listed` has URLs.
-    pub fn dials_with_tls(&self, listed: &Membership, address: &str) -> bool {
+    pub fn dials_with_tls(&self, listed: &Configuration, address: &str) -> bool {
         let initial = self.initial_cluster.iter().flat_map(|member| &member.peer_urls).map(|url| &url.text);
         let listed = listed.roster.listings.iter().flat_map(|listing| &listing.description.peer_urls);
         let has_list = listed.clone().next().is_some();

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{bounded, Receiver, Sender};
 use log::{info, warn};
-use protocol::pair::{Composition, Witness};
+use protocol::configuration::Configuration;
+use protocol::pair::Witness;
 use protocol::NodeId;
 use s3::witness::Store;
 
@@ -59,7 +60,7 @@ impl Checks {
     }
 
     /// Takes the configuration in force. A node needs the witness if it is one of at most two voters, or will be.
-    pub(in crate::runtime) fn follow(&self, configuration: &Composition, own: NodeId) {
+    pub(in crate::runtime) fn follow(&self, configuration: &Configuration, own: NodeId) {
         let will_vote = configuration.learners.iter().any(|learner| learner.member.id == own && learner.is_to_vote);
         let voters = configuration.voters.len() + usize::from(will_vote);
         let is_needed = voters <= 2 && (will_vote || configuration.is_voter(own));

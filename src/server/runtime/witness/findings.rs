@@ -5,7 +5,7 @@ use std::sync::Arc;
 use base::time::{Span, Time};
 use engine::replica::{EpochState, Holder, PairCondition};
 use health::{named, Finding, Kind, Side, NO_LEADER_IN_PAIR};
-use protocol::pair::Composition;
+use protocol::configuration::Configuration;
 use protocol::{Incarnation, NodeId};
 
 use super::{place_of, Reach};
@@ -19,7 +19,7 @@ const RECOVER_BOTH: &str = "If that is lost, or if a clone of the pair has used 
 pub(in crate::runtime) struct PairFacts {
     own: NodeId,
     /// The newest configuration in the log.
-    configuration: Arc<Composition>,
+    configuration: Arc<Configuration>,
     condition: PairCondition,
     reach: Reach,
     leader: Option<NodeId>,
@@ -324,8 +324,8 @@ mod tests {
             client_address: String::new(),
             peer_address: String::new(),
         };
-        let mut configuration = Composition::default();
-        configuration.membership.voters = vec![member(0), member(1)];
+        let mut configuration = Configuration::default();
+        configuration.voters = vec![member(0), member(1)];
         let [endpoint, region, bucket, prefix] = ["e", "r", "b", "p"].map(String::from);
         configuration.pairing.witness = Some(Witness { endpoint, region, bucket, prefix, id: 1 });
         configuration.pairing.arm();

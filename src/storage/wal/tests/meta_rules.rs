@@ -187,8 +187,8 @@ fn an_interrupted_formation_is_started_over() {
 }
 
 /// Pushes a configuration entry after index `after`, and returns the configuration.
-fn change(rig: &mut Rig, after: u64, term: u64, level: u32) -> Composition {
-    let mut configuration = Composition::of(&identity());
+fn change(rig: &mut Rig, after: u64, term: u64, level: u32) -> Configuration {
+    let mut configuration = Configuration::of(&identity());
     configuration.level = level;
     // A sound configuration has no disk id 0.
     configuration.voters[0].incarnation = Incarnation(9);

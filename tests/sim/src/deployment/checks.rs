@@ -7,8 +7,8 @@ use base::exit;
 use base::time::{Span, Time};
 use engine::limits::SOLE_FOUNDER_LISTENS_MS;
 use engine::replica::{awaits_promotion, Stop};
+use protocol::configuration::Configuration;
 use protocol::format::{Hello, Member};
-use protocol::pair::Composition;
 use protocol::{ClusterId, Incarnation, NodeId, Term};
 
 use super::{host_at, peer_address};
@@ -32,7 +32,7 @@ pub struct Observed {
     pub(super) learners: BTreeSet<(ClusterId, NodeId)>,
     pub(super) promoted: BTreeSet<(ClusterId, NodeId)>,
     /// The membership that was checked last on each host.
-    checked: BTreeMap<u32, Arc<Composition>>,
+    checked: BTreeMap<u32, Arc<Configuration>>,
 }
 
 /// The history of a host's current disk.
@@ -163,7 +163,7 @@ impl World {
     }
 
     /// Checks that a node that is meant to vote reports ready only once its vote is committed.
-    fn check_vote(&self, host: u32, committed: &Composition) {
+    fn check_vote(&self, host: u32, committed: &Configuration) {
         let node = &self.nodes[host as usize];
         let is_own = |member: &Member| Some(member.incarnation) == node.incarnation();
         let stays_learner = committed.members().any(|member| is_own(member) && awaits_promotion(committed, member.id));
@@ -174,7 +174,7 @@ impl World {
     }
 
     /// Checks that the host was entitled to form this cluster.
-    fn check_new_cluster(&mut self, host: u32, cluster: ClusterId, founders: &Composition) {
+    fn check_new_cluster(&mut self, host: u32, cluster: ClusterId, founders: &Configuration) {
         if self.is_skipped_by_restore(host) {
             if let Some(founder) = self.deployer.wanted.keys().find(|it| **it != host && self.could_reach(**it, host)) {
                 violated(
@@ -205,7 +205,8 @@ impl World {
 
     /// Whether `member` lists `host` in the deployer's cluster, and could reach it.
     fn could_have_claimed(&self, member: u32, host: u32) -> bool {
-        let lists_host = |members: &Arc<Composition>| members.members().any(|it| it.peer_address == peer_address(host));
+        let lists_host =
+            |members: &Arc<Configuration>| members.members().any(|it| it.peer_address == peer_address(host));
         self.could_reach(member, host)
             && self.observed.checked.get(&member).is_some_and(lists_host)
             && self.nodes[member as usize].cluster() == self.observed.cluster
@@ -219,7 +220,7 @@ impl World {
         has_run && self.network.is_clear_since(caller, host, since)
     }
 
-    fn check_members(&mut self, host: u32, cluster: ClusterId, committed: &Composition) {
+    fn check_members(&mut self, host: u32, cluster: ClusterId, committed: &Configuration) {
         let observed = &mut self.observed;
         for member in committed.members() {
             let owner = observed.hosts_of_disks[&member.incarnation];

@@ -8,8 +8,8 @@ use datadir::data_directory::ASIDE;
 use datadir::enrol::Flags;
 use engine::replica::{awaits_promotion, Called, Completion, Input, ReplyTo, Request, WriteResult};
 use protocol::command::Command;
+use protocol::configuration::Configuration;
 use protocol::member_calls::{CallError, MemberCall};
-use protocol::pair::Composition;
 use protocol::{Entry, NodeId, RequestId, UserId};
 
 use super::forks::Fork;
@@ -364,7 +364,7 @@ impl World {
         Step::Settle
     }
 
-    fn add(&mut self, host: u32, membership: &Composition) -> Step {
+    fn add(&mut self, host: u32, membership: &Configuration) -> Step {
         let is_learner = membership.learners.is_empty() && self.random.chance(400);
         self.clear_host(host);
         self.deployer.wanted.insert(host, is_learner);
@@ -416,7 +416,7 @@ impl World {
     }
 
     /// Starts a host that was never added as a founder beside the members, and stops the member whose id is its rank.
-    fn start_stray(&mut self, stray: u32, membership: &Composition) -> Option<Step> {
+    fn start_stray(&mut self, stray: u32, membership: &Configuration) -> Option<Step> {
         let mut flags = self.flags(stray);
         flags.initial_cluster.push(flags.own.clone());
         let rank = flags.initial_cluster.iter().filter(|address| **address < flags.own).count();
@@ -631,11 +631,11 @@ impl World {
     }
 
     /// The committed members, as a leader of the deployer's cluster knows them.
-    fn membership(&self) -> Option<Composition> {
+    fn membership(&self) -> Option<Configuration> {
         let is_current = |node: &&Node| node.cluster() == self.observed.cluster && node.history.rolled_back.is_none();
         let mut rafts = self.nodes.iter().filter(is_current).filter_map(Node::raft);
         let leader = rafts.find(|raft| raft.is_leader() && raft.is_configuration_committed())?;
-        Some(Composition::clone(leader.configuration()))
+        Some(Configuration::clone(leader.configuration()))
     }
 
     /// The first thing that is not yet as the deployer wants it.
@@ -700,6 +700,6 @@ impl Node {
     }
 }
 
-fn id_of(membership: &Composition, host: u32) -> NodeId {
+fn id_of(membership: &Configuration, host: u32) -> NodeId {
     membership.members().find(|member| member.peer_address == peer_address(host)).expect("it is a member").id
 }

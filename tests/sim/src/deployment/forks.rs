@@ -8,7 +8,7 @@
 
 use base::disk::VirtualDisk;
 use base::time::{Span, Time};
-use protocol::pair::Composition;
+use protocol::configuration::Configuration;
 use protocol::Term;
 
 use super::deployer::Step;
@@ -37,7 +37,7 @@ enum Stage {
 
 impl World {
     /// Copies the disks of all members except `intact`, if those are a majority.
-    pub(super) fn copy_majority(&mut self, intact: u32, membership: &Composition) -> Option<Step> {
+    pub(super) fn copy_majority(&mut self, intact: u32, membership: &Configuration) -> Option<Step> {
         let members = Vec::from_iter(self.deployer.wanted.keys().map(|host| &self.nodes[*host as usize]));
         let is_plain = members.iter().all(|node| node.has_cluster() && !node.has_files_aside());
         if !is_plain || members.len() < 3 || membership.voters.len() < members.len() {

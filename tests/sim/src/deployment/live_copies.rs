@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use base::disk::VirtualDisk;
 use base::time::Span;
-use protocol::pair::Composition;
+use protocol::configuration::Configuration;
 use protocol::{Incarnation, Index, RequestId};
 
 use super::deployer::Step;
@@ -49,7 +49,7 @@ impl World {
 
     /// Puts the copy back, if its cluster has grown since. Most other members restart, and so find an earlier
     /// commit index.
-    pub(super) fn revert_to_live_copy(&mut self, membership: &Composition, can_be_forced: bool) -> Option<Step> {
+    pub(super) fn revert_to_live_copy(&mut self, membership: &Configuration, can_be_forced: bool) -> Option<Step> {
         let (host, disk, _) = *self.deployer.live_copies.copy.as_ref()?;
         let others = membership.voters.iter().filter(|voter| voter.incarnation != disk);
         let others = Vec::from_iter(others.map(|voter| host_at(&voter.peer_address)));

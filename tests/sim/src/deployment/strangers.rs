@@ -12,7 +12,7 @@ use datadir::recover;
 use datadir::restore::etcd::RestoreArgs;
 use datadir::restore::{self, NewNode, Source};
 use engine::node::enrolment;
-use protocol::pair::Composition;
+use protocol::configuration::Configuration;
 
 use super::deployer::Step;
 use super::peer_address;
@@ -61,7 +61,7 @@ impl Strangers {
 
 impl World {
     /// Starts most strangers for the next step, except those that are entitled to stop the cluster.
-    pub(super) fn run_strangers(&mut self, membership: &Composition) {
+    pub(super) fn run_strangers(&mut self, membership: &Configuration) {
         let now = self.queue.now();
         let strangers = &mut self.deployer.strangers;
         let is_voter = |host: &u32| membership.voters.iter().any(|voter| voter.peer_address == peer_address(*host));

@@ -7,7 +7,7 @@
 
 use base::disk::VirtualDisk;
 use base::time::{Span, Time};
-use protocol::pair::Composition;
+use protocol::configuration::Configuration;
 use protocol::{Incarnation, NodeId};
 
 use super::{configuration, next_ticket_of_sole_voter};
@@ -34,7 +34,7 @@ pub struct Backup {
     incarnation: Incarnation,
     /// The generation of the process that ran at the time.
     life: u32,
-    configuration: Composition,
+    configuration: Configuration,
     disk: VirtualDisk,
 }
 
@@ -91,7 +91,7 @@ impl World {
         disk.power_cut(self.random.next());
         disk.set_free_space(None);
         let incarnation = node.incarnation().expect("it runs");
-        let configuration = Composition::clone(raft.configuration());
+        let configuration = Configuration::clone(raft.configuration());
         self.pair.backups.retain(|old| (old.node, &old.configuration) != (id, &configuration));
         self.pair.backups.push(Backup { node: id, incarnation, life: node.life, configuration, disk });
     }

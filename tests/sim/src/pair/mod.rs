@@ -12,7 +12,8 @@ mod faults;
 
 use base::time::{Span, Time};
 use engine::replica::{BucketAction, BucketAnswer, Replica};
-use protocol::pair::{Composition, Ticket, Witness};
+use protocol::configuration::Configuration;
+use protocol::pair::{Ticket, Witness};
 use protocol::{EntryId, NodeId};
 
 use self::bucket::{Bucket, Caller};
@@ -228,12 +229,12 @@ impl World {
     }
 }
 
-fn configuration(node: &Node) -> Option<&Composition> {
+fn configuration(node: &Node) -> Option<&Configuration> {
     node.raft().map(|raft| &**raft.configuration())
 }
 
 /// The epoch that this node checks at a start, if it is a sole voter with a witness and a learner (C-388).
-fn next_ticket_of_sole_voter(configuration: &Composition, id: u32) -> Option<Ticket> {
+fn next_ticket_of_sole_voter(configuration: &Configuration, id: u32) -> Option<Ticket> {
     let is_alone = configuration.voters.len() == 1 && configuration.is_voter(NodeId(id));
     let witness = configuration.pairing.witness.as_ref().filter(|_| is_alone && !configuration.learners.is_empty())?;
     Some(Ticket { witness: witness.id, epoch: configuration.pairing.epoch + 1 })

@@ -3,15 +3,14 @@
 use bytes::Bytes;
 use engine::replica::Control;
 use protocol::command::Command;
+use protocol::configuration::Configuration;
 use protocol::format::{Hello, HelloReply};
 use protocol::kind::Kind;
 use protocol::log_fetch::{LogFetch, LogPage};
 use protocol::member_list::SenderFlags;
-use protocol::message::{AppendReply, Envelope, Message};
-use protocol::pair::Composition;
+use protocol::message::Envelope;
 use protocol::reply::Reply;
 use protocol::request::Request;
-use protocol::roster::Membership;
 use protocol::snapshot::Transfer;
 use protocol::watch::Events;
 use protocol::{split, Frame};
@@ -63,22 +62,18 @@ pub fn decodes_from_peer(data: &[u8]) -> bool {
 
 /// Decodes the body of a configuration entry, which must survive a round trip.
 fn is_sound_configuration(body: &[u8]) -> bool {
-    let decoded = Composition::decode(body);
-    if let Ok(membership) = Membership::decode(body) {
-        assert_eq!(decoded, Ok(membership.into()), "the two decoders differ on an entry without a pairing");
-    }
-    let Ok(mut composition) = decoded else { return false };
+    let Ok(mut configuration) = Configuration::decode(body) else { return false };
     let mut again = Vec::new();
-    composition.encode(&mut again);
-    assert_eq!(again.len(), composition.encoded_len());
-    assert_eq!(Composition::decode(&again).as_ref(), Ok(&composition));
-    if !composition.is_sound() {
+    configuration.encode(&mut again);
+    assert_eq!(again.len(), configuration.encoded_len());
+    assert_eq!(Configuration::decode(&again).as_ref(), Ok(&configuration));
+    if !configuration.is_sound() {
         return false;
     }
-    assert_eq!(composition.pairing.ticket().is_some(), composition.pairing.is_armed);
-    if composition.voters.len() == 2 {
-        composition.pairing.arm();
-        assert!(composition.is_sound(), "the next epoch is unsound: {composition:?}");
+    assert_eq!(configuration.pairing.ticket().is_some(), configuration.pairing.is_armed);
+    if configuration.voters.len() == 2 {
+        configuration.pairing.arm();
+        assert!(configuration.is_sound(), "the next epoch is unsound: {configuration:?}");
     }
     true
 }
@@ -111,10 +106,6 @@ fn check_envelope(envelope: &Envelope) {
     let mut again = Vec::new();
     envelope.encode(&mut again);
     assert_eq!(Envelope::decode(&whole_frame(&again), Bytes::copy_from_slice).as_ref(), Ok(envelope));
-    if let Message::AppendReply(reply) = &envelope.message {
-        let attachment = reply.attachment();
-        assert_eq!(AppendReply::default().with_attachment(attachment).attachment(), attachment);
-    }
 }
 
 fn whole_frame(encoded: &[u8]) -> Frame<'_> {

@@ -2,9 +2,9 @@
 //! well formed, because the codec rejects all others.
 
 use base::time::{Span, Time};
+use protocol::configuration::Configuration;
 use protocol::format::{ClusterIdentity, Member};
 use protocol::message::{AppendEntries, AppendReply, Envelope, Message, RejectHint, SnapshotOffer};
-use protocol::pair::Composition;
 use protocol::{
     Chain, ClusterId, Entry, EntryId, EntryKind, Incarnation, Index, LogTime, NodeId, Position, Round, Term,
 };
@@ -95,7 +95,7 @@ impl Node {
                 self.raft.note_end_of_learner(self.now, learner, Incarnation(1), last);
             }
             _ => {
-                let mut promoted = Composition::clone(self.raft.configuration());
+                let mut promoted = Configuration::clone(self.raft.configuration());
                 let Some(learner) = promoted.learners.pop() else { return };
                 promoted.voters.push(learner.member);
                 promoted.voters.sort_by_key(|voter| voter.id);
@@ -192,8 +192,7 @@ impl Node {
             previous,
             previous_chain,
             commit: self.index(input),
-            digest_index: Index(0),
-            digest: 0,
+            digest: Default::default(),
             entries,
         }
     }

@@ -6,7 +6,8 @@ use base::time::Time;
 use engine::replica::Replica;
 use front::etcd::{peer_members_page, version_page};
 use front::http::{Framing, RequestHead};
-use protocol::roster::{Description, Listing, Membership, Roster};
+use protocol::configuration::Configuration;
+use protocol::roster::{Description, Listing, Roster};
 use protocol::{ClusterId, NodeId};
 
 use super::Peers;
@@ -85,8 +86,9 @@ fn asked(input: &[u8]) -> Asked {
 
 fn members(process: &Process, own: &EtcdMember) -> Answer {
     let published = &process.published;
-    let page =
-        |membership: &Membership| Answer::new(Status::Ok, JSON, peer_members_page(membership, process.etcd.settings()));
+    let page = |membership: &Configuration| {
+        Answer::new(Status::Ok, JSON, peer_members_page(membership, process.etcd.settings()))
+    };
     if !published.is_outsider() {
         return page(&published.listed());
     }
@@ -98,14 +100,14 @@ fn members(process: &Process, own: &EtcdMember) -> Answer {
 }
 
 /// The members in `--initial-cluster`, with the ids that they get when they form their cluster.
-fn founders(own: &EtcdMember) -> Membership {
+fn founders(own: &EtcdMember) -> Configuration {
     let listing = |(id, member): (u32, &InitialMember)| {
         let peer_urls = member.peer_urls.iter().map(|url| url.text.clone()).collect();
         let description = Description { name: member.name.clone(), peer_urls, client_urls: Vec::new() };
         Listing { id: NodeId(id), description, ..Listing::default() }
     };
     let listings = (0..).zip(&own.initial_cluster).map(listing).collect();
-    Membership { roster: Roster { listings, ..Roster::default() }, ..Membership::default() }
+    Configuration { roster: Roster { listings, ..Roster::default() }, ..Configuration::default() }
 }
 
 #[cfg(test)]
